@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 
 pub fn routes() -> Api {
     let request = json!({"records": [{"partition": 0, "offset": 3}], "to": "orders", "edit": {"value": {"amount": 80}}});
-    let outcome = json!({"applied": true, "sent": 1, "already_sent": 0, "failed": 0,
+    let outcome = json!({"applied": true, "sent": 1, "already_sent": 0, "duplicates": 0, "failed": 0,
         "targets": [{"topic": "orders", "partition": 2, "records": 1, "last_offset": 57}], "failures": []});
     let doc = RouteDoc::new(
         "Write records again with their stored bytes: dead letters to their origin, other records to their own topic. It needs Write on each target.",

@@ -5,12 +5,14 @@
 
 mod content;
 mod history;
+mod origins;
 mod plan;
 
 pub use self::history::{ResendHistory, Sent, SentRanges};
 
 use self::content::Edit;
 use self::history::Resent;
+use self::origins::SentOrigins;
 use self::plan::{Planned, Planner};
 use super::dead_letter::DeadLetter;
 use super::select::{Selection, Source};
@@ -76,6 +78,8 @@ pub struct ResendOutcome {
     sent: usize,
     /// Number of dead letters that were left out, because they were sent before.
     already_sent: usize,
+    /// Number of dead letters that were left out, because another one of the same record was sent.
+    duplicates: usize,
     /// Number of records that could not be sent.
     failed: usize,
     /// Partitions that were written.
@@ -143,6 +147,7 @@ struct Job<'a> {
     source: Source,
     planner: Planner<'a>,
     sent_before: SentRanges,
+    origins: SentOrigins,
     outcome: ResendOutcome,
 }
 
@@ -181,11 +186,15 @@ impl Records {
             },
             planner: Planner::new(self, name, request, sender)?,
             sent_before: history.sent(self, &topic).await?,
+            origins: SentOrigins::default(),
             outcome: ResendOutcome {
                 applied: !request.dry_run,
                 ..ResendOutcome::default()
             },
         };
+        if request.all && !request.again && request.to.is_none() {
+            job.origins = SentOrigins::read(&self.unfiltered(name), &job.sent_before).await?;
+        }
         // The ends are fixed first, so that a record that fails again is not sent again.
         let mut ranges = Vec::new();
         for (partition, offsets) in selected {
@@ -197,6 +206,15 @@ impl Records {
             sent.map_err(|error| job.outcome.with_progress(error))?;
         }
         job.outcome.or_unauthorized()
+    }
+
+    fn unfiltered(&self, name: &str) -> Source {
+        Source {
+            topics: self.topics.clone(),
+            name: name.to_owned(),
+            selection: Selection::default(),
+            read_bytes: READ_BYTES,
+        }
     }
 }
 
@@ -315,11 +333,21 @@ impl Job<'_> {
             .ok()
     }
 
-    async fn write(&mut self, from: TopicPartition, planned: Vec<Planned>) -> Result<(), Error> {
+    async fn write(
+        &mut self,
+        from: TopicPartition,
+        mut waiting: Vec<Planned>,
+    ) -> Result<(), Error> {
+        while !waiting.is_empty() {
+            let next = self.origins.take_next(&mut waiting);
+            self.commit(from, &next).await?;
+        }
+        Ok(())
+    }
+
+    async fn commit(&mut self, from: TopicPartition, planned: &[Planned]) -> Result<(), Error> {
         if self.request.dry_run || planned.is_empty() {
-            planned
-                .iter()
-                .for_each(|one| self.outcome.add_sent(one, None));
+            planned.iter().for_each(|one| self.add_sent(one, None));
             return Ok(());
         }
         let bytes = planned.iter().map(|one| one.content.bytes()).sum();
@@ -327,15 +355,16 @@ impl Job<'_> {
         let user = self.sender.name();
         let results = self
             .history
-            .send(self.log, (from, &planned), user, self.request.again)
+            .send(self.log, (from, planned), user, self.request.again)
             .await?;
         let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
         for (one, result) in planned.iter().zip(results) {
             match result {
                 Resent::At(offset) => {
                     *counts.entry(&one.topic).or_default() += 1;
-                    self.outcome.add_sent(one, Some(offset));
+                    self.add_sent(one, Some(offset));
                 }
+                Resent::Before if one.is_duplicate => self.add_sent(one, None),
                 Resent::Before => self.outcome.already_sent += 1,
                 Resent::Refused(error) => self.outcome.add_failure(from, one.offset, error.into()),
             }
@@ -344,6 +373,17 @@ impl Job<'_> {
             self.sender.audit(&self.source.name, topic, count);
         }
         Ok(())
+    }
+
+    fn add_sent(&mut self, planned: &Planned, offset: Option<Offset>) {
+        if planned.is_duplicate {
+            self.outcome.duplicates += 1;
+            return;
+        }
+        if let Some(origin) = planned.origin {
+            self.origins.add(origin);
+        }
+        self.outcome.add_sent(planned, offset);
     }
 }
 

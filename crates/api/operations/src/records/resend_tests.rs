@@ -379,3 +379,23 @@ async fn an_edit_keeps_the_other_parts_and_the_schema_id() {
             .any(|key| key == Some(b"\0\0\0\0\x01\x10"))
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_record_that_failed_in_several_readers_returns_once() {
+    let world = World::new().await;
+    let event = record(b"k", b"v");
+    for offset in 0..2 {
+        world.fail("orders", &event).await;
+        world
+            .append("dead", &letter(&event, "orders", offset))
+            .await;
+    }
+    assert_eq!(world.send("dead", one(1, Value::Null)).await, [1, 0, 0]);
+    for dry_run in [true, false] {
+        let request = json!({"all": true, "dry_run": dry_run});
+        let outcome = world.send_as(&User(&[]), "dead", request).await.unwrap();
+        assert_eq!([&outcome["sent"], &outcome["duplicates"]], [1, 2]);
+    }
+    assert_eq!(world.read("orders").await.len(), 4);
+    assert_eq!(world.send("dead", all()).await, [0, 4, 0]);
+}

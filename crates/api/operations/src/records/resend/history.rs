@@ -13,6 +13,7 @@ use millstream_task::{Error, Producer, TopicView};
 use millstream_types::{ErrorKind, Offset, PartitionIndex, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 use tokio::sync::Mutex;
 
@@ -26,7 +27,7 @@ const DELETIONS_MAX: usize = 2_000;
 /// The first resend of a dead letter.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sent {
-    topic: String,
+    pub(super) topic: String,
     /// Milliseconds since the epoch.
     time: i64,
     user: String,
@@ -48,13 +49,23 @@ impl SentRanges {
         let ((found, _), range) = self.0.range(..=(partition, offset)).next_back()?;
         (*found == partition && offset < range.end).then_some(&range.sent)
     }
+
+    /// Returns the offsets from the first to the last sent dead letter of each partition.
+    pub(super) fn spans(&self) -> BTreeMap<TopicPartition, Range<Offset>> {
+        let mut spans = BTreeMap::new();
+        for ((partition, first), range) in &self.0 {
+            let end = Offset(range.end);
+            spans.entry(*partition).or_insert(Offset(*first)..end).end = end;
+        }
+        spans
+    }
 }
 
 /// Outcome for one record.
 #[derive(Clone)]
 pub enum Resent {
     At(Offset),
-    /// Another request has sent it meanwhile.
+    /// Another request has sent it meanwhile, or it is a duplicate.
     Before,
     Refused(Error),
 }
@@ -102,10 +113,13 @@ impl ResendHistory {
             index.catch_up(log).await?;
             let now = log.runtime.clock.now().0;
             let is_known = |one: &Planned| index.ranges.get(from, one.offset).is_some();
-            let is_wanted = |one: &Planned| again || !one.is_dead_letter || !is_known(one);
+            let is_wanted = |one: &Planned| {
+                !one.is_duplicate && (again || !one.is_dead_letter || !is_known(one))
+            };
             let results = append(producer.as_ref(), planned, is_wanted, now).await?;
             let new = planned.iter().zip(&results).filter(|(one, result)| {
-                one.is_dead_letter && matches!(result, Resent::At(_)) && !is_known(one)
+                let is_sent = one.is_duplicate || matches!(result, Resent::At(_));
+                one.is_dead_letter && is_sent && !is_known(one)
             });
             let mut entries = Columns::default();
             for (first, range) in ranges(new.map(|(one, _)| one), user, now) {
@@ -117,7 +131,7 @@ impl ResendHistory {
                 index.delete_outdated(log, from, &mut entries).await?;
                 producer.append(create(log).await?, &entries).await?;
             }
-            if results.iter().any(|result| matches!(result, Resent::At(_))) {
+            if !entries.is_empty() || results.iter().any(|result| matches!(result, Resent::At(_))) {
                 producer.commit(TRANSACTIONAL_ID, &[]).await?;
             }
             Ok(results)

@@ -1,6 +1,7 @@
 //! Decides the topic, the partition and the bytes with which a record is sent again.
 
 use super::content::Content;
+use super::origins::OriginId;
 use super::{Refusal, Resend, Sender};
 use crate::records::dead_letter::{DeadLetter, Origin};
 use crate::records::select::{Selection, Source};
@@ -21,6 +22,10 @@ pub struct Planned {
     /// Offset of the stored record.
     pub offset: i64,
     pub is_dead_letter: bool,
+    /// Set for a dead letter that returns to its confirmed origin.
+    pub origin: Option<OriginId>,
+    /// Set if another dead letter of the same record was sent. This one is only marked as sent.
+    pub is_duplicate: bool,
     pub topic: String,
     pub to: TopicPartition,
     pub content: Content,
@@ -96,9 +101,13 @@ impl<'a> Planner<'a> {
             (None, Some(key)) => partition_of(key, topic.partitions),
             (None, None) => from.partition.0 % topic.partitions,
         };
+        let origin = letter.and_then(|letter| letter.origin.as_ref());
+        let confirmed = origin.filter(|_| request.to.is_none());
         Ok(Planned {
             offset: records.offsets[at],
             is_dead_letter: letter.is_some(),
+            origin: confirmed.map(|origin| OriginId::new(origin, records, at)),
+            is_duplicate: false,
             topic: name.to_owned(),
             to: TopicPartition::new(topic.id, PartitionIndex(index)),
             content,

@@ -116,6 +116,12 @@ impl Resend {
         if parts.is_empty() {
             parts.push(format!("nothing {sent}"));
         }
+        if let Some(duplicates @ 1..) = answer["duplicates"].as_u64() {
+            parts.push(format!(
+                "{} with the same origin left out",
+                count(duplicates)
+            ));
+        }
         if let Some(before @ 1..) = answer["already_sent"].as_u64() {
             parts.push(format!("{} sent before (--again repeats)", count(before)));
         }
