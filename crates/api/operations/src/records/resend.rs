@@ -5,6 +5,7 @@
 
 mod content;
 mod history;
+mod keys;
 mod origins;
 mod plan;
 
@@ -339,7 +340,16 @@ impl Job<'_> {
         mut waiting: Vec<Planned>,
     ) -> Result<(), Error> {
         while !waiting.is_empty() {
-            let next = self.origins.take_next(&mut waiting);
+            let mut next = self.origins.take_next(&mut waiting);
+            let superseded = keys::superseded(self.log, &next).await?;
+            next.retain(|one| !superseded.contains_key(&one.offset));
+            for (offset, newer) in superseded {
+                let reason = format!(
+                    "the dead letter would replace the newer record of its key at offset {newer} of its compacted origin"
+                );
+                self.outcome
+                    .add_failure(from, offset, Refusal::NeedsTarget(reason));
+            }
             self.commit(from, &next).await?;
         }
         Ok(())

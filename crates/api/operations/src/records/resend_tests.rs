@@ -399,3 +399,21 @@ async fn a_record_that_failed_in_several_readers_returns_once() {
     assert_eq!(world.read("orders").await.len(), 4);
     assert_eq!(world.send("dead", all()).await, [0, 4, 0]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_dead_letter_does_not_replace_a_newer_value() {
+    let world = World::new().await;
+    let configs = [("cleanup.policy".to_owned(), "compact".to_owned())];
+    world
+        .topics
+        .create("rows", 2, &configs.into())
+        .await
+        .unwrap();
+    world.fail("rows", &record(b"a", b"wrong")).await;
+    world.fail("rows", &record(b"b", b"last")).await;
+    world.append("rows", &record(b"a", b"corrected")).await;
+    assert_eq!(world.send("dead", all()).await, [1, 0, 1]);
+    assert_eq!(world.read("rows").await[3..], [record(b"b", b"last")]);
+    let named = json!({"all": true, "to": "rows"});
+    assert_eq!(world.send("dead", named).await, [1, 1, 0]);
+}
