@@ -417,3 +417,21 @@ async fn a_dead_letter_does_not_replace_a_newer_value() {
     let named = json!({"all": true, "to": "rows"});
     assert_eq!(world.send("dead", named).await, [1, 1, 0]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_record_follows_its_key_to_another_partition() {
+    let world = World::new().await;
+    let key = (0..=u8::MAX).find(|key| millstream_task::partition_of(&[*key], 2) == 0);
+    let content = record(&[key.unwrap()], b"v");
+    world.append("orders", &content).await;
+    let first = partition(&world.log.topic("orders").unwrap(), 0).unwrap();
+    let mut moved = Columns::default();
+    content.push_to(&mut moved, 1);
+    for expected in [1, 0] {
+        let outcome = world
+            .send_as(&User(&[]), "orders", one(0, Value::Null))
+            .await;
+        assert_eq!(outcome.unwrap()["targets"][0]["partition"], expected);
+        world.topics.append(first, &moved).await.unwrap();
+    }
+}

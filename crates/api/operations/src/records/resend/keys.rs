@@ -4,7 +4,44 @@ use super::plan::Planned;
 use crate::records::Records;
 use millstream_task::{Error, TopicView};
 use millstream_types::{Offset, TopicPartition};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+
+/// Number of offsets at the end of a partition whose keys count as recent.
+const RECENT_OFFSETS: i64 = 1_000;
+/// Number of partitions whose recent keys are kept.
+const CACHED_PARTITIONS: usize = 1_024;
+
+/// Hashes of the keys at the ends of partitions.
+#[derive(Default)]
+pub struct RecentKeys(BTreeMap<TopicPartition, BTreeSet<u64>>);
+
+impl RecentKeys {
+    pub async fn contains(
+        &mut self,
+        log: &Records,
+        (topic, partition): (&TopicView, TopicPartition),
+        key: &[u8],
+    ) -> Result<bool, Error> {
+        let hasher = BuildHasherDefault::<DefaultHasher>::default();
+        if let Some(keys) = self.0.get(&partition) {
+            return Ok(keys.contains(&hasher.hash_one(key)));
+        }
+        let bounds = log.topics.bounds(partition).await?;
+        let from = Offset(bounds.high_watermark.0 - RECENT_OFFSETS).max(bounds.log_start);
+        let mut keys = BTreeSet::new();
+        scan(log, (topic, partition), from, |key, _| {
+            keys.insert(hasher.hash_one(key));
+        })
+        .await?;
+        let is_recent = keys.contains(&hasher.hash_one(key));
+        if self.0.len() >= CACHED_PARTITIONS {
+            self.0.clear();
+        }
+        self.0.insert(partition, keys);
+        Ok(is_recent)
+    }
+}
 
 /// Finds the dead letters that would replace a newer record of their key in a compacted origin.
 /// Returns the offset of that record by the offset of the dead letter.

@@ -1,6 +1,7 @@
 //! Decides the topic, the partition and the bytes with which a record is sent again.
 
 use super::content::Content;
+use super::keys::RecentKeys;
 use super::origins::OriginId;
 use super::{Refusal, Resend, Sender};
 use crate::records::dead_letter::{DeadLetter, Origin};
@@ -40,6 +41,7 @@ pub struct Planner<'a> {
     /// Outcomes of the checks of targets, so that a refusal is audited once.
     targets: BTreeMap<String, Result<Arc<TopicView>, Error>>,
     reads: VecDeque<(TopicPartition, Arc<Columns>)>,
+    recent_keys: RecentKeys,
 }
 
 impl<'a> Planner<'a> {
@@ -58,6 +60,7 @@ impl<'a> Planner<'a> {
             sender,
             targets: BTreeMap::new(),
             reads: VecDeque::new(),
+            recent_keys: RecentKeys::default(),
         };
         if let Some(to) = &request.to {
             planner.target(to)?;
@@ -91,13 +94,12 @@ impl<'a> Planner<'a> {
         if let Some(edit) = &request.edit {
             edit.apply(&mut content, name, &self.log.lookup)?;
         }
-        // Clients hash keys differently, so only the old partition keeps the records of a key
-        // together.
         let kept = home.filter(|(home, index)| {
             *home == name && key == content.key && (0..topic.partitions).contains(index)
         });
         let index = match (kept, &content.key) {
-            (Some((_, index)), _) => index,
+            (Some((_, index)), Some(key)) => self.partition_of_key(&topic, key, index).await?,
+            (Some((_, index)), None) => index,
             (None, Some(key)) => partition_of(key, topic.partitions),
             (None, None) => from.partition.0 % topic.partitions,
         };
@@ -112,6 +114,24 @@ impl<'a> Planner<'a> {
             to: TopicPartition::new(topic.id, PartitionIndex(index)),
             content,
         })
+    }
+
+    /// Returns the partition for a key that was in partition `old`. Clients hash keys differently,
+    /// so the key moves only if its producer has moved it, as after partitions were added.
+    async fn partition_of_key(
+        &mut self,
+        topic: &TopicView,
+        key: &[u8],
+        old: i32,
+    ) -> Result<i32, Error> {
+        let hashed = partition_of(key, topic.partitions);
+        let new = TopicPartition::new(topic.id, PartitionIndex(hashed));
+        let has_moved = hashed != old
+            && self
+                .recent_keys
+                .contains(self.log, (topic, new), key)
+                .await?;
+        Ok(if has_moved { hashed } else { old })
     }
 
     /// Returns the origin of a dead letter if the record there is `content`.
