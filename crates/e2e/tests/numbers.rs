@@ -7,8 +7,12 @@ use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const TOPICS: [&str; 4] = ["plain", "txn", "emptied", "copy"];
+/// Records of the open transaction in each partition of `txn`.
+const OPEN: usize = 5;
 /// Groups with their topic and the committed offset of each partition.
-const GROUPS: [(&str, &str, &[Option<i64>]); 7] = [
+const GROUPS: [(&str, &str, &[Option<i64>]); 8] = [
+    // This group has no member.
+    ("died", "plain", &[Some(1000), None, None]),
     ("stuck", "plain", &[None, None, None]),
     ("stuck-new", "txn", &[None, None]),
     ("below", "emptied", &[Some(10)]),
@@ -84,8 +88,17 @@ fn named(rows: &Value, field: &str, name: &str) -> Value {
 
 #[track_caller]
 fn assert_exact(row: &Value, field: &str, expected: usize) {
+    assert_number(row, field, (expected, false));
+}
+
+fn printed((number, is_estimate): (usize, bool)) -> String {
+    format!("{}{number}", if is_estimate { "~" } else { "" })
+}
+
+#[track_caller]
+fn assert_number(row: &Value, field: &str, (expected, is_estimate): (usize, bool)) {
     let shown = (&row[field], &row[format!("{field}_estimated")]);
-    assert_eq!(shown, (&json!(expected), &json!(false)), "{row}");
+    assert_eq!(shown, (&json!(expected), &json!(is_estimate)), "{row}");
 }
 
 fn check_topics(node: &Node, consumed: &Consumed) {
@@ -117,15 +130,18 @@ fn check_groups(node: &Node, consumed: &Consumed) {
         let rows: Vec<&Value> = system.iter().filter(|row| row["name"] == group).collect();
         assert_eq!(rows.len(), commits.len(), "{group}");
         let mut total = 0;
+        let open = if topic == "txn" { OPEN } else { 0 };
         for (index, commit) in commits.iter().enumerate() {
-            let expected = consumed.from(topic, index, *commit);
+            let expected = consumed.from(topic, index, *commit) + open;
+            let lag = (expected, open > 0 || commit.is_none());
             total += expected;
             assert_eq!(detail["offsets"][index]["offset"], json!(commit));
-            assert_exact(&detail["offsets"][index], "lag", expected);
-            assert_exact(rows[index], "lag", expected);
+            assert_number(&detail["offsets"][index], "lag", lag);
+            assert_number(rows[index], "lag", lag);
         }
-        assert_exact(&named(&listed, "group", group), "lag", total);
-        assert_eq!(cell(&table, group, "LAG"), total.to_string());
+        let lag = (total, open > 0 || commits.contains(&None));
+        assert_number(&named(&listed, "group", group), "lag", lag);
+        assert_eq!(cell(&table, group, "LAG"), printed(lag));
         for metric in ["millstream_group_lag{", "kafka_consumergroup_lag{consumer"] {
             let series = format!("{metric}group=\"{group}\"");
             assert_eq!(node.metric(&series), total as u64, "{series}");
@@ -137,15 +153,16 @@ fn check_streams(node: &Node, consumed: &Consumed) {
     let listed = get(node, "streams");
     let table = cli(node, "stream list");
     let system = json!(sql(node, "SELECT * FROM system.streams"));
-    for (stream, expected) in [("copy", 0), ("idle", consumed.of_topic("txn"))] {
-        assert_exact(&named(&listed, "name", stream), "lag", expected);
-        assert_exact(&named(&system, "name", stream), "lag", expected);
-        assert_eq!(cell(&table, stream, "LAG"), expected.to_string());
+    let waiting = consumed.of_topic("txn") + 2 * OPEN;
+    for (stream, expected) in [("copy", (0, false)), ("idle", (waiting, true))] {
+        assert_number(&named(&listed, "name", stream), "lag", expected);
+        assert_number(&named(&system, "name", stream), "lag", expected);
+        assert_eq!(cell(&table, stream, "LAG"), printed(expected));
     }
 }
 
 fn check_last_hour(node: &Node, consumed: &Consumed) {
-    let waiting = consumed.of_topic("txn");
+    let waiting = consumed.of_topic("txn") + 2 * OPEN;
     for (path, lag) in [
         ("groups/stuck", 3000),
         ("topics/plain", 3000),
@@ -190,6 +207,7 @@ fn prepare(node: &Node) {
     client(
         node,
         "write plain 3 1000 + transact txn 2 + trim txn 14 + write emptied 1 1000 + trim emptied 1000
+         + commit died plain 1000
          + commit below emptied 10 + commit early txn 2 26 + commit done txn 71 72
          + commit copies copy 7 0 500 + hang stuck plain classic + hang stuck-new txn consumer",
     );

@@ -59,7 +59,9 @@ impl GroupDetail {
             *self.row.topics.entry(one.topic.clone()).or_default() += one.lag.unwrap_or(0);
         }
         self.row.lag = self.row.topics.values().sum();
-        self.row.lag_estimated = self.offsets.iter().any(|one| one.lag_estimated);
+        // The topics of a group without commits and assignments are unknown.
+        self.row.lag_estimated =
+            self.offsets.is_empty() || self.offsets.iter().any(|one| one.lag_estimated);
     }
 }
 

@@ -4,7 +4,7 @@ use crate::report::{Probe, REPORT_TIMEOUT, partitions_of};
 use crate::{Call, Failure, Router};
 use millstream_metadata::Topic;
 use millstream_operations::TopicTotals;
-use millstream_task::Error;
+use millstream_task::{Error, RecordCount};
 use millstream_telemetry::catalogue::{BYTES_IN, BYTES_OUT, MESSAGES_IN};
 use millstream_types::{BrokerId, Offset, TopicPartition};
 use serde::{Deserialize, Serialize};
@@ -31,6 +31,19 @@ pub struct Figures {
     pub remote_bytes: u64,
     /// Damage of the leader's log, with the next step for the operator.
     pub problem: Option<String>,
+}
+
+impl Figures {
+    /// Returns the counted records of `offsets`, and an estimate of those that wait in or behind an
+    /// open transaction. Without these, a reader that a transaction blocks would have no lag.
+    pub(crate) fn with_waiting(&self, offsets: Range<Offset>) -> RecordCount {
+        let first = offsets.start.max(self.last_stable).max(self.log_start);
+        let waiting = u64::try_from(offsets.end.min(self.high_watermark).0 - first.0).unwrap_or(0);
+        RecordCount {
+            records: self.records + waiting,
+            is_estimate: self.records_estimated || waiting > 0,
+        }
+    }
 }
 
 /// Lag of a follower that has fetched from the current leader.

@@ -138,11 +138,16 @@ fn lag(
         member: position.member,
     };
     if let Some(figures) = figures.filter(|_| !position.is_undecided) {
-        let offsets = figures.last_stable.0 - position.offset.unwrap_or(0);
+        let from = position.offset.unwrap_or(0);
+        let count = figures.with_waiting(Offset(from)..figures.high_watermark);
+        let offsets = figures.last_stable.0 - from;
+        // Without a commit, only the consumer knows where it starts.
+        let is_start_unknown = position.offset.is_none() && count.records > 0;
         // The completed offsets are records only if all offsets are.
         let are_records = u64::try_from(offsets) == Ok(figures.records);
-        row.lag = i64::try_from(figures.records.saturating_sub(position.completed)).ok();
-        row.lag_estimated = figures.records_estimated || (position.completed > 0 && !are_records);
+        row.lag = i64::try_from(count.records.saturating_sub(position.completed)).ok();
+        row.lag_estimated =
+            count.is_estimate || is_start_unknown || (position.completed > 0 && !are_records);
     }
     row
 }

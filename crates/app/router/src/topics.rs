@@ -169,15 +169,12 @@ impl Topics for Router {
     ) -> Result<RecordCount, Error> {
         let probe = Measure {
             partition,
-            offsets,
+            offsets: offsets.clone(),
             count_time: PARTITION_COUNT_TIME,
         };
         let figures = self.probe(vec![probe]).await.pop();
         let figures = figures.ok_or_else(|| self.offline(partition))??;
-        Ok(RecordCount {
-            records: figures.records,
-            is_estimate: figures.records_estimated,
-        })
+        Ok(figures.with_waiting(offsets))
     }
 
     async fn read(

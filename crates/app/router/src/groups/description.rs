@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 pub(crate) struct Description {
     pub row: GroupRow,
     pub members: Vec<GroupMember>,
-    /// Partitions that are assigned or have a commit.
+    /// Partitions that are assigned, or whose topic has a commit.
     pub positions: Vec<((String, i32), Position)>,
 }
 
@@ -127,6 +127,12 @@ impl Router {
     async fn committed_positions(&self, group: &str) -> Result<Positions, Failure> {
         let mut positions = Positions::new();
         for (topic, offsets) in Committed(group.to_owned()).run(self).await? {
+            // A consumer that fails on the first record of a partition never commits there.
+            if let Some(known) = self.quorum.image().topic_named(&topic) {
+                for (index, _) in known.partitions() {
+                    positions.entry((topic.clone(), index.0)).or_default();
+                }
+            }
             for (partition, offset) in offsets {
                 let position = positions.entry((topic.clone(), partition.0)).or_default();
                 position.offset = Some(offset.0);
