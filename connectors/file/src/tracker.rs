@@ -258,6 +258,7 @@ impl Tracker {
             }
             Search::Lost(candidates) => {
                 self.check_copy_is_complete(&position)?;
+                self.check_copy_is_rotated(&position)?;
                 let expected = position.finished || position.blocked && !self.settings.follow;
                 let notice = if expected {
                     self.reread_notice(&position)
@@ -299,6 +300,30 @@ impl Tracker {
             here.len()
         );
         Err(OperatorError::new(ErrorKind::Unavailable, message))
+    }
+
+    /// Fails with a retriable error while the followed file is a copy of a finished one, as on a
+    /// node whose copy is one rotation behind.
+    fn check_copy_is_rotated(&self, position: &Position) -> Result<(), OperatorError> {
+        let here = self.at_path()?.filter(|_| self.settings.follow);
+        let Some(here) = here.filter(|here| !Identity::of(here).is(position.identity)) else {
+            return Ok(());
+        };
+        let path = &self.settings.path;
+        for end in self.history.ends(position) {
+            // A short match may be a coincidence.
+            if end.offset == here.len()
+                && end.offset >= WINDOW_BYTES as u64
+                && OpenFile::resume(&self.settings, self.policy, path, &end)?.is_some()
+            {
+                let message = format!(
+                    "{} equals a rotated file that was read to its end: the connector continues when it is rotated on this node too. If it is a new file, reset the connector",
+                    path.display()
+                );
+                return Err(OperatorError::new(ErrorKind::Unavailable, message));
+            }
+        }
+        Ok(())
     }
 
     /// Continues in the file in which a position was found.
@@ -548,7 +573,7 @@ impl Tracker {
             )
         };
         format!(
-            "{path} was truncated or replaced after line {} (byte {}) was read, and no file in its folder has the rest: lines that were added in between were not read.{hint} The connector continues with the new file",
+            "{path} was truncated or replaced after line {} (byte {}) was read, and no file in its folder has the rest: lines that were added in between were not read.{hint} The connector continues with the new file from its start, so rows that both files have are written again",
             position.line.saturating_sub(1),
             position.offset,
         )

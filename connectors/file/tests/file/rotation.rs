@@ -563,3 +563,22 @@ async fn a_failover_waits_for_a_copy_that_is_behind() {
     assert_eq!(node.values(), [&first, "b", "c"]);
     assert!(host.stop().await);
 }
+
+#[tokio::test]
+async fn a_failover_waits_for_a_copy_that_is_not_rotated_yet() {
+    let node = Node::new();
+    let first = "x".repeat(2_000);
+    let path = node.write("app.log", format!("{first}\n").as_bytes());
+    let host = follow(&node, &path, &[&first]).await;
+    std::fs::rename(node.write("next", b"b\n"), &path).unwrap();
+    until("the second file", || node.values().len() == 2).await;
+    assert!(host.stop().await);
+    replace_with_copy(&path, &format!("{first}\n"));
+    let host = node.start();
+    let error = until_state(&host, State::Retrying).await.error.unwrap();
+    assert!(error.message.contains("rotated on this node too"));
+    replace_with_copy(&path, "b\nc\n");
+    until("the new line", || node.values().last().unwrap() == "c").await;
+    assert_eq!(node.values(), [&first, "b", "c"]);
+    assert!(host.stop().await);
+}
