@@ -598,6 +598,8 @@ fn a_reader_gets_the_versions_that_its_schemas_reference() {
     );
     register("address", json!({"$ref": "city"}), to("city"));
     register("open-value", json!({"$ref": "address"}), to("address"));
+    let created = register("open-Created", json!({"title": "Created"}), json!([]));
+    register("open-secrets", json!({"title": "Other"}), json!([]));
     let one = Curl::user(&node, "one");
     for (status, path) in [
         (200, "/subjects/address/versions/1?deleted=true"),
@@ -605,10 +607,21 @@ fn a_reader_gets_the_versions_that_its_schemas_reference() {
         (200, &format!("/schemas/ids/{city}")),
         (404, &format!("/schemas/ids/{later}")),
         (403, "/subjects/city/versions/2"),
+        (200, &format!("/schemas/ids/{created}")),
+        (200, "/subjects/open-Created/versions/latest"),
+        (403, "/subjects/open-secrets/versions/1"),
         (403, "/subjects/city/versions/latest"),
         (403, "/subjects/absent/versions/1"),
     ] {
         one.expect(status, &format!("GET {path}"));
+    }
+    for (status, subject, schema) in [
+        (200, "city", json!({"type": "string"})),
+        (403, "city", json!({"type": "string", "title": "later"})),
+        (403, "absent", json!({})),
+    ] {
+        let body = json!({"schemaType": "JSON", "schema": schema.to_string()});
+        one.expect(status, &format!("POST /subjects/{subject} {body}"));
     }
 }
 

@@ -12,6 +12,7 @@ use millstream_access::{Caller, Right};
 use millstream_metadata::Image;
 use millstream_operations::SchemasError;
 use millstream_task::Error;
+use serde_json::Value;
 use std::collections::BTreeMap;
 
 const DESCRIBE: Permission = Permission::OnResource(|subject| Right::Describe(topic_of(subject)));
@@ -50,9 +51,40 @@ fn may_describe(caller: &Caller, subject: &str) -> bool {
     caller.may(Right::Describe(topic_of(subject)))
 }
 
-/// Returns the schema ids of the versions that the caller's schemas reference, directly or through
-/// others. A reader needs them to decode records, whatever their subjects are. Deleted versions
-/// count, because records still use them.
+/// Returns the full name of an Avro record, or the title of a JSON schema.
+fn record_name(image: &Image, id: i32) -> Option<String> {
+    let schema: Value = serde_json::from_str(&image.schema(id)?.text).ok()?;
+    let name = schema["name"].as_str().or(schema["title"].as_str())?;
+    Some(match schema["namespace"].as_str() {
+        Some(space) if !space.is_empty() && !name.contains('.') => format!("{space}.{name}"),
+        _ => name.to_owned(),
+    })
+}
+
+/// Returns the schema ids of the versions that `TopicRecordNameStrategy` has registered for the
+/// caller's topics.
+fn of_record_subjects<'a>(image: &'a Image, caller: &Caller) -> BTreeMap<(&'a str, i32), i32> {
+    let mut ids = BTreeMap::new();
+    for (name, subject) in image.subjects() {
+        let name: &str = name;
+        if topic_of(name) == name
+            && image.topic_named(name).is_none()
+            && let Some((topic, record)) = name.rsplit_once('-')
+            && caller.may(Right::Describe(topic))
+        {
+            for (number, version) in &subject.versions {
+                if record_name(image, version.id).as_deref() == Some(record) {
+                    ids.insert((name, *number), version.id);
+                }
+            }
+        }
+    }
+    ids
+}
+
+/// Returns the schema ids of the versions that a reader needs beside its own subjects: those of
+/// [`of_record_subjects`], and all that its schemas reference, directly or through others. Deleted
+/// versions count, because records still use them.
 fn referenced<'a>(image: &'a Image, caller: &Caller) -> BTreeMap<(&'a str, i32), i32> {
     let mut waiting: Vec<i32> = image
         .subjects()
@@ -60,7 +92,8 @@ fn referenced<'a>(image: &'a Image, caller: &Caller) -> BTreeMap<(&'a str, i32),
         .filter(|(name, _)| may_describe(caller, name))
         .flat_map(|(_, subject)| subject.versions.values().map(|version| version.id))
         .collect();
-    let mut ids = BTreeMap::new();
+    let mut ids = of_record_subjects(image, caller);
+    waiting.extend(ids.values());
     while let Some(id) = waiting.pop() {
         for reference in image
             .schema(id)

@@ -1,7 +1,7 @@
 //! `/subjects` and `/compatibility`: versioned schemas by subject.
 
 use super::response::{RegistryError, RegistryJson, RegistryResult};
-use super::{DELETE, DESCRIBE, WRITE, may_describe, require_version};
+use super::{DELETE, DESCRIBE, WRITE, may_describe, referenced, require_version};
 use crate::api::Api;
 use crate::middleware::authorization::Permission;
 use crate::ports::Node;
@@ -93,7 +93,7 @@ fn subject_routes() -> Api {
             find,
             with_schema_body(
                 RouteDoc::new("Find the version of a subject that has this schema.")
-                    .needs(DESCRIBE)
+                    .needs(Permission::Login)
                     .unaudited(),
             )
             .registry_response(version_example()),
@@ -438,9 +438,16 @@ async fn find(
     body: Bytes,
 ) -> RegistryResult<Value> {
     let image = node.schemas.image();
+    if !may_describe(&caller, &name) {
+        let mut readable = referenced(&image, &caller).into_keys();
+        let any = readable.find_map(|(subject, number)| (subject == name).then_some(number));
+        require_version(&image, &caller, &name, any)?;
+    }
     find_subject(&image, &name)?;
     let schema = parse_schema(&node, &caller, &body)?;
-    let (number, id) = find_equivalent(&node, &image, &name, &schema).ok_or_else(|| {
+    let found = find_equivalent(&node, &image, &name, &schema);
+    require_version(&image, &caller, &name, found.map(|(number, _)| number))?;
+    let (number, id) = found.ok_or_else(|| {
         RegistryError::new(40403, format!("schema not found in subject {name:?}"))
     })?;
     Ok(RegistryJson(version_json(&image, &name, number, id)?))
