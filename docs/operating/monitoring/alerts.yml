@@ -50,6 +50,13 @@ groups:
         annotations:
           summary: "{{ $labels.kind }} {{ $labels.name }} has failed tasks"
           description: "`millstream {{ $labels.kind }} describe {{ $labels.name }}` shows the error."
+      - alert: MillstreamPausedAfterError
+        expr: max by (kind, name) (millstream_task_last_error_time_seconds) unless sum by (kind, name) (millstream_tasks{state!="paused"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.kind }} {{ $labels.name }} has had an error and does not run"
+          description: "Its author may have lost a right. `millstream {{ $labels.kind }} describe {{ $labels.name }}` shows the reason."
       - alert: MillstreamRecordsFail
         expr: sum by (kind, name) (increase(millstream_task_records_failed_total[10m])) > 0
         labels: {severity: warning}

@@ -45,6 +45,20 @@ fn until_paused(root: &Curl, path: &str, words: &str) {
     assert!(row["error"].as_str().unwrap().contains(words), "{row}");
 }
 
+/// Waits for the condition of the alert `MillstreamPausedAfterError`.
+fn until_alert(node: &Node) {
+    eventually("the metrics show the pause", TIMEOUT, || {
+        let text = Curl::user(node, "root").expect(200, "GET /metrics");
+        let mut set = text
+            .lines()
+            .filter(|line| line.contains("name=\"copy\"") && !line.ends_with(" 0"));
+        let is_active =
+            |line: &str| line.starts_with("millstream_tasks{") && !line.contains("paused");
+        let is_stopped = !set.clone().any(is_active);
+        (is_stopped && set.any(|line| line.starts_with("millstream_task_last_error"))).then_some(())
+    });
+}
+
 fn count(root: &Curl, topic: &str) -> usize {
     root.send(&format!("GET /v1/topics/{topic}/records"))
         .1
@@ -84,8 +98,10 @@ fn deployments_pause_when_the_rights_of_their_author_end() {
 
     read_right(&node, "delete");
     until_paused(&root, "streams/copy", "read on topic \"salaries\"");
+    until_alert(&node);
     node.kill_and_restart();
     until_paused(&root, "streams/copy", "stream take-over copy");
+    until_alert(&node);
     root.expect(200, RECORD);
     until_copied(&root, "other", 2);
     assert_eq!(count(&root, "copy"), 1);
