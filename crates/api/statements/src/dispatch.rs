@@ -234,7 +234,9 @@ impl Statements {
             sql: query.to_owned(),
             ..request.clone()
         }));
-        let query = planned.await.map_err(|error| measurement.fail(error))?;
+        let query = planned.await.map_err(|error| {
+            measurement.fail(self.queries.explain_refusal(&running_query, error))
+        })?;
         measurement.set_stats(query.watch_stats());
         let rows = running_query.rows(query, destination);
         Ok(Rows {

@@ -83,6 +83,12 @@ fn queries_have_shares_and_end_with_their_user() {
         });
         child
     };
+    let cancelled = start(1, &|| spawn(ann.command(&sql(ENDLESS))));
+    let refusal = ann.expect(429, &sql("SHOW QUERIES"));
+    let (_, ids) = refusal.split_once("oldest first: ").unwrap();
+    let id: String = ids.chars().take_while(char::is_ascii_digit).collect();
+    ann.expect(200, &sql(&format!("CANCEL QUERY {id}")));
+    assert!(output(cancelled).contains("cancel"));
     let of_ann = start(1, &|| spawn(ann.command(&sql(ENDLESS))));
     assert!(ann.expect(429, &sql("SELECT 1")).contains("its share"));
     let of_bob = start(2, &|| psql(&node, "bob", ENDLESS));
