@@ -379,3 +379,59 @@ async fn an_edit_keeps_the_other_parts_and_the_schema_id() {
             .any(|key| key == Some(b"\0\0\0\0\x01\x10"))
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_record_that_failed_in_several_readers_returns_once() {
+    let world = World::new().await;
+    let event = record(b"k", b"v");
+    for offset in 0..2 {
+        world.fail("orders", &event).await;
+        world
+            .append("dead", &letter(&event, "orders", offset))
+            .await;
+    }
+    assert_eq!(world.send("dead", one(1, Value::Null)).await, [1, 0, 0]);
+    for dry_run in [true, false] {
+        let request = json!({"all": true, "dry_run": dry_run});
+        let outcome = world.send_as(&User(&[]), "dead", request).await.unwrap();
+        assert_eq!([&outcome["sent"], &outcome["duplicates"]], [1, 2]);
+    }
+    assert_eq!(world.read("orders").await.len(), 4);
+    assert_eq!(world.send("dead", all()).await, [0, 4, 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dead_letter_does_not_replace_a_newer_value() {
+    let world = World::new().await;
+    let configs = [("cleanup.policy".to_owned(), "compact".to_owned())];
+    world
+        .topics
+        .create("rows", 2, &configs.into())
+        .await
+        .unwrap();
+    world.fail("rows", &record(b"a", b"wrong")).await;
+    world.fail("rows", &record(b"b", b"last")).await;
+    world.append("rows", &record(b"a", b"corrected")).await;
+    assert_eq!(world.send("dead", all()).await, [1, 0, 1]);
+    assert_eq!(world.read("rows").await[3..], [record(b"b", b"last")]);
+    let named = json!({"all": true, "to": "rows"});
+    assert_eq!(world.send("dead", named).await, [1, 1, 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_record_follows_its_key_to_another_partition() {
+    let world = World::new().await;
+    let key = (0..=u8::MAX).find(|key| millstream_task::partition_of(&[*key], 2) == 0);
+    let content = record(&[key.unwrap()], b"v");
+    world.append("orders", &content).await;
+    let first = partition(&world.log.topic("orders").unwrap(), 0).unwrap();
+    let mut moved = Columns::default();
+    content.push_to(&mut moved, 1);
+    for expected in [1, 0] {
+        let outcome = world
+            .send_as(&User(&[]), "orders", one(0, Value::Null))
+            .await;
+        assert_eq!(outcome.unwrap()["targets"][0]["partition"], expected);
+        world.topics.append(first, &moved).await.unwrap();
+    }
+}

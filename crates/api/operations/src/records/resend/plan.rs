@@ -1,6 +1,8 @@
 //! Decides the topic, the partition and the bytes with which a record is sent again.
 
 use super::content::Content;
+use super::keys::RecentKeys;
+use super::origins::OriginId;
 use super::{Refusal, Resend, Sender};
 use crate::records::dead_letter::{DeadLetter, Origin};
 use crate::records::select::{Selection, Source};
@@ -21,6 +23,10 @@ pub struct Planned {
     /// Offset of the stored record.
     pub offset: i64,
     pub is_dead_letter: bool,
+    /// Set for a dead letter that returns to its confirmed origin.
+    pub origin: Option<OriginId>,
+    /// Set if another dead letter of the same record was sent. This one is only marked as sent.
+    pub is_duplicate: bool,
     pub topic: String,
     pub to: TopicPartition,
     pub content: Content,
@@ -35,6 +41,7 @@ pub struct Planner<'a> {
     /// Outcomes of the checks of targets, so that a refusal is audited once.
     targets: BTreeMap<String, Result<Arc<TopicView>, Error>>,
     reads: VecDeque<(TopicPartition, Arc<Columns>)>,
+    recent_keys: RecentKeys,
 }
 
 impl<'a> Planner<'a> {
@@ -53,6 +60,7 @@ impl<'a> Planner<'a> {
             sender,
             targets: BTreeMap::new(),
             reads: VecDeque::new(),
+            recent_keys: RecentKeys::default(),
         };
         if let Some(to) = &request.to {
             planner.target(to)?;
@@ -86,23 +94,44 @@ impl<'a> Planner<'a> {
         if let Some(edit) = &request.edit {
             edit.apply(&mut content, name, &self.log.lookup)?;
         }
-        // Clients hash keys differently, so only the old partition keeps the records of a key
-        // together.
         let kept = home.filter(|(home, index)| {
             *home == name && key == content.key && (0..topic.partitions).contains(index)
         });
         let index = match (kept, &content.key) {
-            (Some((_, index)), _) => index,
+            (Some((_, index)), Some(key)) => self.partition_of_key(&topic, key, index).await?,
+            (Some((_, index)), None) => index,
             (None, Some(key)) => partition_of(key, topic.partitions),
             (None, None) => from.partition.0 % topic.partitions,
         };
+        let origin = letter.and_then(|letter| letter.origin.as_ref());
+        let confirmed = origin.filter(|_| request.to.is_none());
         Ok(Planned {
             offset: records.offsets[at],
             is_dead_letter: letter.is_some(),
+            origin: confirmed.map(|origin| OriginId::new(origin, records, at)),
+            is_duplicate: false,
             topic: name.to_owned(),
             to: TopicPartition::new(topic.id, PartitionIndex(index)),
             content,
         })
+    }
+
+    /// Returns the partition for a key that was in partition `old`. Clients hash keys differently,
+    /// so the key moves only if its producer has moved it, as after partitions were added.
+    async fn partition_of_key(
+        &mut self,
+        topic: &TopicView,
+        key: &[u8],
+        old: i32,
+    ) -> Result<i32, Error> {
+        let hashed = partition_of(key, topic.partitions);
+        let new = TopicPartition::new(topic.id, PartitionIndex(hashed));
+        let has_moved = hashed != old
+            && self
+                .recent_keys
+                .contains(self.log, (topic, new), key)
+                .await?;
+        Ok(if has_moved { hashed } else { old })
     }
 
     /// Returns the origin of a dead letter if the record there is `content`.
