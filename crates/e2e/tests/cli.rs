@@ -194,13 +194,14 @@ fn every_column_of_the_system_tables_is_filled() {
         "--to-url",
         "http://a:b@127.0.0.1:1/x?token=y",
     ]);
+    // This node has no users. `listeners::authors` checks the authors.
     for (table, may_be_null) in [
         ("topics", &["schema_id"][..]),
         ("partitions", &[]),
         ("segments", &["object", "max_timestamp"]),
-        ("connectors", &["last_error", "lag"]),
-        ("streams", &["last_error", "lag"]),
-        ("rules", &["last_error", "lag", "bus"]),
+        ("connectors", &["author", "last_error", "lag"]),
+        ("streams", &["author", "last_error", "lag"]),
+        ("rules", &["author", "last_error", "lag", "bus"]),
     ] {
         let sql = format!("SELECT * FROM system.{table}");
         let rows = json(&node.ok(&["sql", "-o", "json", "-c", &sql]));

@@ -5,6 +5,7 @@
 mod access;
 mod brokers;
 mod command_line;
+mod databases;
 mod deployments;
 mod machine;
 mod produce_consume;
@@ -63,7 +64,10 @@ fn every_command_and_option_is_run() {
             });
             machine::logs(&line, &second);
         });
-        scope.spawn(|| repairs::all(&line));
+        scope.spawn(|| {
+            repairs::all(&line);
+            with_node(&line, &of("databases"), &[], databases::source);
+        });
         access::users(&line, &of("access"));
         brokers::logins(&line, &of("brokers"));
         records::cold(&line, &third);

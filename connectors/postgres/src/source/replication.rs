@@ -41,7 +41,8 @@ impl Replication {
         start: Lsn,
         committed: Committed,
     ) -> Result<Self, OperatorError> {
-        let (server, name) = (&slot.server, &slot.name);
+        let server = &slot.server;
+        let name = &slot.name;
         let command = format!(
             "START_REPLICATION SLOT {name} LOGICAL {start} (proto_version '1', publication_names '{name}', messages 'true')"
         );

@@ -362,7 +362,10 @@ fn invalid_connector_settings_are_refused(node: &Node) {
         &["--type", "generator", "--topic", "t", "--partitions", "0"],
         &["partitions is 0: expected at least 1"],
     );
-    create(&["--type", "generator"], &["topics: expected a value"]);
+    create(
+        &["--type", "generator"],
+        &["topics: expected at least one topic"],
+    );
     create(
         &["--type", "nothing", "--topic", "t"],
         &[

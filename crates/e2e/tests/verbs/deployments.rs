@@ -35,6 +35,19 @@ fn shared_verbs(shell: &Shell<'_>, kind: &str, name: &str) {
     assert!(shell.ok(&[kind, "logs", name]).starts_with("TIME"));
 }
 
+fn repeat_partition(shell: &Shell<'_>, [kind, name]: [&str; 2], partition: &str) {
+    shell.ok(&[
+        kind,
+        "reset",
+        name,
+        "--partition",
+        partition,
+        "--to",
+        "earliest",
+    ]);
+    shell.wait_until_caught_up(kind, name, "running");
+}
+
 /// Rolls back to the first generation, which creates a new generation.
 fn roll_back(shell: &Shell<'_>, kind: &str, name: &str, before: &Value) {
     let now = shell.rows(&[kind, "describe", name]).remove(0);
@@ -133,6 +146,8 @@ pub fn functions(shell: &Shell<'_>) {
     shared_verbs(shell, "function", "discount");
     // The function was reset to the start, so it processes all records again.
     assert_eq!(shell.lines_of("discounted", 4).len(), 4);
+    repeat_partition(shell, ["function", "discount"], "payments:0");
+    assert_eq!(shell.lines_of("discounted", 6).len(), 6);
     let again = [
         "function",
         "deploy",
@@ -383,7 +398,13 @@ pub fn events(shell: &Shell<'_>) {
         2,
         "it was reset to the start, so it matched once more"
     );
+    repeat_partition(shell, ["rule", "large"], "bus.shop:0");
+    repeat_partition(shell, ["rule", "large"], "bus.shop:1");
+    assert_eq!(shell.lines_of("large-orders", 3).len(), 3);
+    replace_and_delete_rule(shell, &first);
+}
 
+fn replace_and_delete_rule(shell: &Shell<'_>, first: &Value) {
     shell.ok(&["topic", "create", "plain"]);
     let whole = shell.file("rule.json", &json!({"pattern": {"n": [1]}}).to_string());
     let posted = format!("http://{}/v1/topics/ones/records", shell.http());
@@ -400,7 +421,7 @@ pub fn events(shell: &Shell<'_>) {
         "--no-wait",
     ];
     replaces_only_on_request(shell, &other);
-    roll_back(shell, "rule", "large", &first);
+    roll_back(shell, "rule", "large", first);
     assert_deletes(shell, "rule", "large");
     assert_eq!(shell.ok(&["bus", "delete", "shop"]), "shop: deleted\n");
     assert!(shell.rows(&["bus", "list"]).is_empty());

@@ -41,7 +41,12 @@ enum Verb {
     },
     /// Check settings without creating anything. For a database, list every missing prerequisite
     /// with the SQL that fixes it.
-    Validate(Settings),
+    Validate {
+        #[command(flatten)]
+        settings: Settings,
+        #[command(flatten)]
+        routing: Routing,
+    },
     /// List the tables that a database source can read.
     Discover(Settings),
     /// Create a connector, or change its settings with --replace.
@@ -49,6 +54,8 @@ enum Verb {
     Create {
         #[command(flatten)]
         settings: Settings,
+        #[command(flatten)]
+        routing: Routing,
         /// Replace the settings of an existing connector. It keeps its progress.
         #[arg(long)]
         replace: bool,
@@ -97,6 +104,19 @@ struct Settings {
     /// The connector's type: `millstream connector types` lists them.
     #[arg(long = "type", short = 't', value_name = "TYPE")]
     kind: Option<String>,
+    /// A JSON or TOML file with the whole connector: type, topics, settings. Options override the
+    /// file.
+    #[arg(long, short)]
+    file: Option<PathBuf>,
+    /// A setting, or a field of one (`timestamp.column=at`). Values that are not valid JSON are
+    /// taken as text. Can be repeated.
+    #[arg(long = "set", short, value_name = "NAME=VALUE")]
+    set: Vec<String>,
+}
+
+/// A connector's topics and its error policy.
+#[derive(Args, Default)]
+struct Routing {
     /// A topic that a source writes, or that a sink reads. For a sink, `*` matches any characters.
     /// Can be repeated.
     #[arg(long = "topic", value_name = "TOPIC")]
@@ -110,14 +130,6 @@ struct Settings {
     /// The topic for records that cannot be processed, with `--on-error dead-letter`.
     #[arg(long)]
     dead_letter_topic: Option<String>,
-    /// A JSON or TOML file with the whole connector: type, topics, settings. Options override the
-    /// file.
-    #[arg(long, short)]
-    file: Option<PathBuf>,
-    /// A setting, or a field of one (`timestamp.column=at`). Values that are not valid JSON are
-    /// taken as text. Can be repeated.
-    #[arg(long = "set", short, value_name = "NAME=VALUE")]
-    set: Vec<String>,
 }
 
 /// Runs the command.
@@ -143,14 +155,15 @@ pub async fn run(command: Connector) -> Result<(), Error> {
                 settings::text(&name, &schema)
             )?)
         }
-        Verb::Validate(settings) => validate(node, &client, &settings).await,
+        Verb::Validate { settings, routing } => validate(node, &client, &settings, &routing).await,
         Verb::Discover(settings) => discover(node, &client, &settings).await,
         Verb::Create {
             settings,
+            routing,
             replace,
             wait,
         } => {
-            let mut request = body(&settings)?;
+            let mut request = body(&settings, &routing)?;
             request["replace"] = json!(replace);
             // Missing prerequisites do not prevent the deploy: the database may only be down.
             let checked = client.call(Method::POST, VALIDATE, &request).await?;
@@ -183,10 +196,15 @@ fn deployed<'a>(name: &'a str, answer: &'a Value) -> Deployed<'a> {
     }
 }
 
-async fn validate(node: &Node, client: &Client, settings: &Settings) -> Result<(), Error> {
+async fn validate(
+    node: &Node,
+    client: &Client,
+    settings: &Settings,
+    routing: &Routing,
+) -> Result<(), Error> {
     let name = &settings.name;
     let answer = client
-        .call(Method::POST, VALIDATE, &body(settings)?)
+        .call(Method::POST, VALIDATE, &body(settings, routing)?)
         .await?;
     let text = findings::text(&answer);
     let problems = match findings::error_count(&answer) {
@@ -205,7 +223,11 @@ async fn validate(node: &Node, client: &Client, settings: &Settings) -> Result<(
 
 async fn discover(node: &Node, client: &Client, settings: &Settings) -> Result<(), Error> {
     let answer = client
-        .call(Method::POST, "/v1/connectors/discover", &body(settings)?)
+        .call(
+            Method::POST,
+            "/v1/connectors/discover",
+            &body(settings, &Routing::default())?,
+        )
         .await?;
     let mut tables = rows(answer);
     if node.output != Format::Json {
@@ -222,12 +244,12 @@ async fn discover(node: &Node, client: &Client, settings: &Settings) -> Result<(
     )
 }
 
-fn body(from: &Settings) -> Result<Value, Error> {
+fn body(from: &Settings, routing: &Routing) -> Result<Value, Error> {
     let mut spec = from
         .file
         .as_deref()
         .map_or_else(|| Ok(Map::new()), read_object)?;
-    if from.on_error.is_some() {
+    if routing.on_error.is_some() {
         // The flag also replaces the former name of the field.
         spec.remove("errors");
     }
@@ -235,16 +257,16 @@ fn body(from: &Settings) -> Result<Value, Error> {
         ("type", from.kind.as_ref().map(|kind| json!(kind))),
         (
             "topics",
-            (!from.topics.is_empty()).then(|| json!(from.topics)),
+            (!routing.topics.is_empty()).then(|| json!(routing.topics)),
         ),
-        ("partitions", from.partitions.map(|count| json!(count))),
+        ("partitions", routing.partitions.map(|count| json!(count))),
         (
             "on_error",
-            from.on_error.as_ref().map(|policy| json!(policy)),
+            routing.on_error.as_ref().map(|policy| json!(policy)),
         ),
         (
             "dead_letter_topic",
-            from.dead_letter_topic.as_ref().map(|topic| json!(topic)),
+            routing.dead_letter_topic.as_ref().map(|topic| json!(topic)),
         ),
         ("name", Some(json!(from.name))),
     ];
