@@ -1,6 +1,8 @@
 //! From a table through a topic into a table, with real databases, while nodes and databases fail.
 //!
 //! `MILLSTREAM_DATABASE_KILLS` sets the number of kills, and adds the faults to the test of MySQL.
+//! `MILLSTREAM_DATABASE_ROWS` sets the rows of the large transaction, and with them the size of the
+//! large value.
 
 mod workload;
 
@@ -14,20 +16,32 @@ use workload::Workload;
 const TIMEOUT: Duration = Duration::from_secs(180);
 /// Kills of the node for each restart of the database.
 const KILLS_PER_RESTART: u64 = 6;
+/// Maximum number of further kills while none has hit a snapshot.
+const EXTRA_KILLS_MAX: u64 = 20;
 
-fn kills() -> Option<u64> {
-    let kills = std::env::var("MILLSTREAM_DATABASE_KILLS").ok()?;
-    Some(kills.parse().unwrap())
+fn size(name: &str, default: u64) -> u64 {
+    let text = std::env::var(format!("MILLSTREAM_DATABASE_{name}"));
+    text.map_or(default, |text| text.parse().unwrap())
 }
 
 #[test]
 fn postgres_arrives_exactly_once_through_faults() {
-    Pipeline::start(Engine::Postgres, kills().unwrap_or(4)).run();
+    Pipeline::start(Engine::Postgres, size("KILLS", 4)).run();
 }
 
 #[test]
 fn mysql_arrives_exactly_once() {
-    Pipeline::start(Engine::Mysql, kills().unwrap_or(0)).run();
+    Pipeline::start(Engine::Mysql, size("KILLS", 0)).run();
+}
+
+#[test]
+fn postgres_copies_a_large_transaction_and_a_large_value() {
+    Pipeline::start(Engine::Postgres, 0).copy_large_changes("text");
+}
+
+#[test]
+fn mysql_copies_a_large_transaction_and_a_large_value() {
+    Pipeline::start(Engine::Mysql, 0).copy_large_changes("longtext");
 }
 
 /// The table `shop.orders`, its topic, and its copy `reports.orders`.
@@ -43,7 +57,11 @@ struct Pipeline {
 
 impl Pipeline {
     fn start(engine: Engine, kills: u64) -> Self {
-        let database = Database::start(engine);
+        let database = match engine {
+            Engine::Postgres => Database::start(engine),
+            // This is MySQL's default. MariaDB's is below the large value.
+            Engine::Mysql => Database::start_with(engine, &[("max_allowed_packet", "64M")]),
+        };
         database.create_database("shop");
         database.create_database("reports");
         let mut workload = Workload::default();
@@ -52,7 +70,9 @@ impl Pipeline {
             Engine::Postgres => ("postgres", "shop.public.orders"),
             Engine::Mysql => ("mysql", "shop.shop.orders"),
         };
-        let cluster = Cluster::start(1, &[]);
+        let cluster = Cluster {
+            nodes: vec![Node::start(&[])],
+        };
         let create = |line: String| {
             let words = ["connector", "create", "--no-wait"].into_iter();
             cluster.nodes[0].ok(&words.chain(line.split(' ')).collect::<Vec<_>>());
@@ -79,25 +99,8 @@ impl Pipeline {
         // Changes before the first commit of the source may be only in its snapshot.
         self.until_topic_grows();
         self.workload.add_column();
-        let mut kills_in_snapshot = 0;
-        for kill in 0..self.kills {
-            self.change_rows();
-            // The delay moves the kill through the phases of a commit.
-            std::thread::sleep(Duration::from_millis(kill * 37 % 150));
-            kills_in_snapshot += u64::from(self.phase() == "snapshot");
-            self.cluster.nodes[0].kill_and_restart();
-            if kill % KILLS_PER_RESTART == 2 {
-                self.database.restart();
-            }
-            if kill % 5 == 1 {
-                self.workload.replace_column();
-            }
-            self.change_rows();
-            self.until_topic_grows();
-        }
         if self.kills > 0 {
-            println!("{kills_in_snapshot} of {} kills hit a snapshot", self.kills);
-            assert!(kills_in_snapshot > 0);
+            self.kill_repeatedly();
             self.fail_over();
         }
         self.change_rows();
@@ -106,6 +109,71 @@ impl Pipeline {
         for node in &self.cluster.nodes {
             assert!(!node.log().contains(Database::PASSWORD));
         }
+    }
+
+    fn kill_repeatedly(&mut self) {
+        let mut kills_in_snapshot = 0;
+        for kill in 0..self.kills + EXTRA_KILLS_MAX {
+            if kill >= self.kills && kills_in_snapshot > 0 {
+                println!("{kills_in_snapshot} of {kill} kills hit a snapshot");
+                return;
+            }
+            self.change_rows();
+            // The delay moves the kill through the phases of a commit.
+            std::thread::sleep(Duration::from_millis(kill * 37 % 150));
+            kills_in_snapshot += u64::from(self.phase() == "snapshot");
+            self.cluster.nodes[0].kill_and_restart();
+            if kill % KILLS_PER_RESTART == 2 {
+                self.database.restart();
+            }
+            self.change_rows();
+            self.until_topic_grows();
+            if kill % 5 == 1 || kills_in_snapshot == 0 {
+                self.workload.replace_column();
+            }
+        }
+        panic!("no kill hit a snapshot");
+    }
+
+    /// Commits one transaction of many rows, whose last change is above the topic's size limit.
+    fn copy_large_changes(&self, text_type: &str) {
+        let rows = size("ROWS", 25_000);
+        let bytes = rows * 50;
+        eventually("the snapshot ends", TIMEOUT, || {
+            (self.phase() == "streaming").then_some(())
+        });
+        let changes = format!(
+            "ALTER TABLE orders ADD body {text_type}; BEGIN;
+             INSERT INTO orders (id) SELECT a.id * 1000 + b.id FROM orders a, orders b
+                 WHERE a.id * 1000 <= {rows};
+             UPDATE orders SET body = repeat('x', {bytes}) WHERE id = 7; COMMIT;"
+        );
+        self.database.sql("shop", &changes);
+        let described = eventually("the source stops", TIMEOUT, || {
+            let described = self
+                .node()
+                .ok(&["connector", "describe", "shop", "-o", "json"]);
+            let described: Value = serde_json::from_str(&described).unwrap();
+            (described["state"] == "failed").then_some(described)
+        });
+        let message = described["status"]["error"]["message"].as_str();
+        for part in [self.topic, r#"{"id":7}"#, "max.message.bytes"] {
+            assert!(
+                message.is_some_and(|text| text.contains(part)),
+                "{described:#}"
+            );
+        }
+        let limit = format!("max.message.bytes={}", bytes + 1_000);
+        self.node()
+            .ok(&["topic", "alter", self.topic, "--config", &limit]);
+        self.node().ok(&["connector", "resume", "shop"]);
+        let length = "SELECT length(body) FROM orders WHERE id = 7";
+        eventually("the sink has the large value", TIMEOUT, || {
+            self.describe("copy")?;
+            (self.database.try_sql("reports", length) == Ok(bytes.to_string())).then_some(())
+        });
+        let copied = self.database.sql("reports", "SELECT count(*) FROM orders");
+        assert_eq!(copied, (rows + 1_000).to_string());
     }
 
     fn fail_over(&mut self) {

@@ -136,6 +136,16 @@ const LONG: &[Check] = &[
         "MILLSTREAM_SINK=mysql MILLSTREAM_TEST_MYSQL={mysql} cargo test --workspace --test sinks",
     ),
     Check(
+        "all-databases",
+        "MILLSTREAM_DATABASE_KILLS=30 MILLSTREAM_DATABASE_ROWS=1000000 \
+         cargo test --workspace --test e2e databases::",
+    ),
+    Check(
+        "all-databases-mysql",
+        "MILLSTREAM_DATABASE_KILLS=30 MILLSTREAM_DATABASE_ROWS=1000000 MILLSTREAM_TEST_MYSQL={mysql} \
+         cargo test --workspace --test e2e databases::mysql",
+    ),
+    Check(
         "all-faults",
         "MILLSTREAM_FAULT_ROUNDS=30 cargo test --workspace --test e2e cluster::faults::",
     ),
