@@ -2,6 +2,7 @@
 
 mod coordinators;
 mod faults;
+mod follow;
 mod history;
 mod hosts;
 mod leaders;

@@ -91,6 +91,7 @@ pub trait Sql: Send + Sync + 'static {
         &self,
         caller: &Caller,
         query: &str,
+        position: Option<&str>,
     ) -> Result<BoxStream<'static, Result<Bytes, Error>>, Error>;
     /// Compiles a condition over the columns of a topic's table, such as `amount > 100`.
     async fn condition(

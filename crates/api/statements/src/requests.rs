@@ -162,8 +162,16 @@ impl Statements {
     }
 
     /// Returns the rows of a query and then their changes, as JSON lines.
-    pub async fn follow(&self, caller: &Caller, query: &str) -> Result<Body, TaskError> {
-        let follower = self.client(caller.clone()).session.follow(query).await?;
+    pub async fn follow(
+        &self,
+        caller: &Caller,
+        query: &str,
+        position: Option<&str>,
+    ) -> Result<Body, TaskError> {
+        let mut follower = self.client(caller.clone()).session.follow(query).await?;
+        if let Some(position) = position {
+            follower.resume(position)?;
+        }
         let caller = caller.clone();
         let topic = follower.topic().to_owned();
         // The response is endless, so it must stop when the caller loses the permission.

@@ -58,7 +58,8 @@ pub enum Command {
 /// Options of every command that calls a running node.
 #[derive(ClapArgs, Clone)]
 pub struct Node {
-    /// The node's HTTP address, with https:// for TLS. `millstream profile` changes the default.
+    /// The node's HTTP address, with https:// for TLS, or several separated by commas.
+    /// `millstream profile` changes the default.
     #[arg(long, global = true, value_name = "HOST:PORT", help_heading = CONNECTION_HEADING)]
     #[arg(env = "MILLSTREAM_HTTP", hide_env_values = true, default_value_t = crate::profiles::default_address())]
     pub http: String,

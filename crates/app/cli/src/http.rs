@@ -4,11 +4,14 @@ use crate::error::Error;
 use crate::profiles::Profile;
 use millstream_types::with_causes;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use reqwest::{Certificate, ClientBuilder, Identity, Method, RequestBuilder, Response, StatusCode};
+use reqwest::{
+    Certificate, ClientBuilder, Identity, Method, RequestBuilder, Response, StatusCode, Url,
+};
 use serde_json::Value;
 use std::convert::Infallible;
 use std::path::Path;
 use std::sync::Once;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 /// The characters that a path segment has to escape.
@@ -30,6 +33,8 @@ pub struct Client {
     /// Error of the profile or its files. Every request fails with it.
     problem: Option<String>,
     unresponsive_warning: Once,
+    /// Index of the profile's URL that has answered last.
+    current: AtomicUsize,
 }
 
 impl Client {
@@ -44,12 +49,13 @@ impl Client {
                 inner: reqwest::Client::new(),
                 problem: Some(error.to_string()),
                 unresponsive_warning: Once::new(),
+                current: AtomicUsize::new(0),
             })
     }
 
     /// Creates a client with exactly these credentials.
     pub fn with_profile(profile: Profile) -> Result<Self, Error> {
-        let uses_system_roots = profile.url.starts_with("https:") && profile.ca_file.is_none();
+        let uses_system_roots = profile.url.contains("https:") && profile.ca_file.is_none();
         let mut builder = reqwest::Client::builder()
             .no_proxy()
             .tls_built_in_root_certs(uses_system_roots);
@@ -76,13 +82,12 @@ impl Client {
             inner,
             problem: None,
             unresponsive_warning: Once::new(),
+            current: AtomicUsize::new(0),
         })
     }
 
     pub fn request(&self, method: Method, path: &str) -> RequestBuilder {
-        let request = self
-            .inner
-            .request(method, format!("{}{path}", self.profile.url));
+        let request = self.inner.request(method, format!("{}{path}", self.url(0)));
         match &self.profile {
             Profile {
                 token: Some(token), ..
@@ -106,9 +111,19 @@ impl Client {
         if let Some(problem) = &self.problem {
             return Err(Error::Local(problem.clone()));
         }
+        let mut request = request.build().map_err(|error| self.unreachable(&error))?;
+        if self.profile.url.contains(',') {
+            self.choose_node().await;
+            *request.url_mut() = self.on_current_node(request.url()).ok_or_else(|| {
+                Error::Usage(format!(
+                    "the addresses are {:?}: expected HOST:PORT or URLs, separated by commas",
+                    self.profile.url
+                ))
+            })?;
+        }
         tokio::select! {
             biased;
-            response = request.send() => response.map_err(|error| self.unreachable(&error)),
+            response = self.inner.execute(request) => response.map_err(|error| self.unreachable(&error)),
             never = self.warn_if_unresponsive() => match never {},
         }
     }
@@ -120,7 +135,7 @@ impl Client {
             tokio::time::sleep(HEALTH_CHECK_AFTER).await;
             let probe = self
                 .inner
-                .get(format!("{}/healthz", self.profile.url))
+                .get(format!("{}/healthz", self.current_url()))
                 .timeout(HEALTH_CHECK_AFTER)
                 .send()
                 .await;
@@ -136,8 +151,41 @@ impl Client {
         }
     }
 
+    /// Keeps the current node if it is ready. Otherwise takes the next ready one, or any that
+    /// answers. A request itself is never repeated, because it may have taken effect.
+    async fn choose_node(&self) {
+        let count = self.profile.url.split(',').count();
+        let first = self.current.load(Ordering::Relaxed);
+        for index in (0..count).cycle().skip(first).take(count) {
+            let probe = self.inner.get(format!("{}/readyz", self.url(index)));
+            if let Ok(response) = probe.timeout(HEALTH_CHECK_AFTER).send().await {
+                self.current.store(index, Ordering::Relaxed);
+                if response.status().is_success() {
+                    return;
+                }
+            }
+        }
+    }
+
+    /// Converts a URL of [`Self::request`], which names the first node.
+    fn on_current_node(&self, url: &Url) -> Option<Url> {
+        let first = Url::parse(self.url(0)).ok()?;
+        let path = url
+            .as_str()
+            .strip_prefix(first.as_str().trim_end_matches('/'))?;
+        format!("{}{path}", self.current_url()).parse().ok()
+    }
+
+    fn url(&self, index: usize) -> &str {
+        self.profile.url.split(',').nth(index).unwrap_or_default()
+    }
+
+    fn current_url(&self) -> &str {
+        self.url(self.current.load(Ordering::Relaxed))
+    }
+
     fn address(&self) -> &str {
-        self.profile.url.trim_start_matches("http://")
+        self.current_url().trim_start_matches("http://")
     }
 
     /// As [`Self::send`], but a node that does not listen or can't answer now gives

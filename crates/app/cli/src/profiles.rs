@@ -19,6 +19,7 @@ pub struct Profiles {
 /// A node and the credentials for it.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Profile {
+    /// One URL, or those of several nodes separated by commas.
     pub url: String,
     pub user: Option<String>,
     /// Session or API token.
@@ -98,11 +99,14 @@ impl Profile {
             .selected()?
             .into_iter()
             .chain(stored.profiles.values())
-            .find(|one| one.url == url);
-        let mut profile = found.cloned().unwrap_or(Self {
+            .find(|one| {
+                url.split(',')
+                    .all(|wanted| one.url.split(',').any(|own| own == wanted))
+            });
+        let mut profile = Self {
             url,
-            ..Self::default()
-        });
+            ..found.cloned().unwrap_or_default()
+        };
         if let Some(user) = variable("MILLSTREAM_USER") {
             profile = Self {
                 user: Some(user),
@@ -131,8 +135,13 @@ pub fn default_address() -> String {
         .to_owned()
 }
 
+/// Converts a list of addresses that are separated by commas to such a list of URLs.
+pub fn url(addresses: &str) -> String {
+    Vec::from_iter(addresses.split(',').map(|one| single_url(one.trim()))).join(",")
+}
+
 /// Converts `HOST:PORT` or a URL to a URL without a trailing slash.
-pub fn url(address: &str) -> String {
+fn single_url(address: &str) -> String {
     let scheme = if address.contains("://") {
         ""
     } else {

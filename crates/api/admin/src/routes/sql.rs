@@ -108,6 +108,10 @@ struct Create {
 struct Follow {
     /// `SELECT columns FROM name WHERE condition`.
     query: String,
+    /// The last `position` line of an earlier response, to resume there. `""` starts at the
+    /// beginning. Without this field the response has no such lines.
+    #[serde(default)]
+    position: Option<String>,
 }
 
 pub fn engine(node: &Node) -> ApiResult<&Arc<dyn Sql>> {
@@ -136,7 +140,9 @@ async fn follow(
     Extension(caller): Extension<Caller>,
     JsonBody(follow): JsonBody<Follow>,
 ) -> ApiResult<Response> {
-    let lines = engine(&node)?.follow(&caller, &follow.query).await?;
+    let lines = engine(&node)?
+        .follow(&caller, &follow.query, follow.position.as_deref())
+        .await?;
     let body = axum::body::Body::new(StreamBody::new(frames(
         lines,
         Format::Json,

@@ -51,7 +51,8 @@ enum Verb {
 
 #[derive(Args)]
 struct Login {
-    /// The node's HTTP address, such as https://kafka.example.com:9080.
+    /// The node's HTTP address, such as https://kafka.example.com:9080, or those of several
+    /// nodes separated by commas.
     url: String,
     /// The name of the profile.
     #[arg(long, default_value = "default")]

@@ -1,5 +1,8 @@
 //! `millstream sql`: runs queries from a prompt, an option, a file or standard input.
 
+mod follow;
+
+use self::follow::follow;
 use crate::args::Node;
 use crate::error::Error;
 use crate::http::Client;
@@ -111,34 +114,6 @@ async fn execute(client: &Client, format: Format, sql: &str) -> Result<(), Error
         .iter()
         .for_each(|sentence| eprintln!("{sentence}"));
     cause.map_or(Ok(()), |cause| Err(Error::Node(cause)))
-}
-
-/// Prints changes until the node ends the response with an error.
-async fn follow(client: &Client, query: &str) -> Result<(), Error> {
-    let mut response = client
-        .send(
-            client
-                .request(Method::POST, "/v1/sql/follow")
-                .json(&json!({"query": query})),
-        )
-        .await?;
-    let mut pending = Vec::new();
-    while let Ok(Some(chunk)) = response.chunk().await {
-        pending.extend_from_slice(&chunk);
-        let whole = pending
-            .iter()
-            .rposition(|byte| *byte == b'\n')
-            .map_or(0, |at| at + 1);
-        for line in pending[..whole].split_inclusive(|byte| *byte == b'\n') {
-            trailing_error(Format::Json, line).map_or(Ok(()), |cause| Err(Error::Node(cause)))?;
-            std::io::stdout().write_all(line)?;
-        }
-        pending.drain(..whole);
-    }
-    Err(Error::Node(
-        "the connection to the node was lost; run the command again for the current rows"
-            .to_owned(),
-    ))
 }
 
 /// Returns a sentence for each topic with records that the query skipped. The header's form is

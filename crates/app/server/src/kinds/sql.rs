@@ -55,8 +55,9 @@ impl Sql for HttpSql {
         &self,
         caller: &Caller,
         query: &str,
+        position: Option<&str>,
     ) -> Result<BoxStream<'static, Result<Bytes, TaskError>>, TaskError> {
-        self.0.follow(caller, query).await
+        self.0.follow(caller, query, position).await
     }
 
     async fn condition(

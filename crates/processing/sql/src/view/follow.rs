@@ -22,7 +22,8 @@ use millstream_schema::{Decoder, SchemaType};
 use millstream_sql_dialect::unsupported;
 use millstream_task::{Output, TopicView, Topics};
 use millstream_types::{ErrorKind, Offset, TopicId, TopicPartition};
-use std::collections::{HashSet, VecDeque};
+use serde_json::json;
+use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -44,6 +45,8 @@ pub struct Follower {
     current: std::vec::IntoIter<Entry>,
     /// Next offset of each partition. The partition that was read last is at the back.
     positions: VecDeque<(TopicPartition, Offset)>,
+    /// Set if a line with the position follows the changes.
+    reports_position: bool,
     _slot: Slot,
 }
 
@@ -95,6 +98,7 @@ impl Engine {
             positions: VecDeque::new(),
             context,
             program,
+            reports_position: false,
             _slot: slot,
         })
     }
@@ -105,6 +109,30 @@ impl Follower {
     #[must_use]
     pub fn topic(&self) -> &str {
         &self.program.input
+    }
+
+    /// Continues at a position that an earlier follower has reported, or at the start if it is
+    /// empty, and reports positions too. A view with a key always begins with all its rows.
+    ///
+    /// # Errors
+    /// The position is malformed, or its topic was deleted.
+    pub fn resume(&mut self, position: &str) -> Result<(), Error> {
+        self.reports_position = true;
+        if position.is_empty() {
+            return Ok(());
+        }
+        let (id, offsets): (TopicId, Vec<Offset>) =
+            serde_json::from_str(position).map_err(|_| Error::Invalid {
+                reason: format!(
+                    "position is {position:?}: expected one that this query has returned, or \"\""
+                ),
+            })?;
+        self.topic_id = Some(id);
+        let topic = self.current_topic()?;
+        if self.delivered.is_none() {
+            self.positions = topic.topic_partitions().zip(offsets).collect();
+        }
+        Ok(())
     }
 
     /// Returns chunks of whole lines. The stream ends only with an error.
@@ -147,12 +175,21 @@ impl Follower {
             let mut outcome = outcome.map_err(|error| Error::Invalid {
                 reason: error.message,
             })?;
-            let lines = self.render(&records, &outcome.outputs.pop().unwrap_or_default())?;
+            let mut lines = self.render(&records, &outcome.outputs.pop().unwrap_or_default())?;
+            if self.reports_position && self.current.as_slice().is_empty() {
+                lines.extend(self.position_line().bytes());
+            }
             if !lines.is_empty() {
                 return Ok(lines.into());
             }
             tokio::task::yield_now().await;
         }
+    }
+
+    fn position_line(&self) -> String {
+        let offsets: BTreeMap<_, _> = self.positions.iter().copied().collect();
+        let position = json!([self.topic_id, Vec::from_iter(offsets.values())]);
+        format!("{}\n", json!({"position": position.to_string()}))
     }
 
     fn current_topic(&self) -> Result<TopicView, Error> {
