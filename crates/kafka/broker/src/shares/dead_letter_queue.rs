@@ -38,7 +38,7 @@ pub(super) async fn write_dead_letters(
     let Some(letters) = registry.options(group).dead_letters else {
         return Ok(());
     };
-    let target = match target(registry, opened, &letters).await? {
+    let target = match target(registry, &letters).await? {
         Ok(target) => target,
         Err(mistake) => {
             let origin = opened.log.topic();
@@ -57,7 +57,6 @@ pub(super) async fn write_dead_letters(
 /// Returns the topic for dead letters. The inner error describes a configuration mistake.
 async fn target(
     registry: &Registry,
-    opened: &OpenPartition,
     letters: &DeadLetterOptions,
 ) -> Result<Result<Arc<Topic>, String>, Failure> {
     let name = &letters.topic;
