@@ -115,7 +115,7 @@ export function Overview() {
   const behind = (groups.data ?? []).filter((group) => group.lag > 0).sort((a, b) => b.lag - a.lag).slice(0, 6)
   const deadLetters = own.filter((topic) => topic.records > 0 && deployments.some((one) => one.dead_letter_topic === topic.name)).map((topic) => topic.name)
   const history = traffic.data?.history ?? []
-  const now = (of: 'records_in' | 'bytes_in') => traffic.data && Object.values(traffic.data.topics).reduce((sum, rates) => sum + rates[of], 0)
+  const now = (of: 'records_in' | 'bytes_in') => traffic.data && own.reduce((sum, { name }) => sum + (traffic.data?.topics[name]?.[of] ?? 0), 0)
   return (
     <>
       <Heading title="Overview"><ClientSettings brokers={brokers.data} /></Heading>

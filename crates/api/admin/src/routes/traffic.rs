@@ -75,7 +75,7 @@ struct Report {
     /// Seconds between two points of the history.
     interval_seconds: u64,
     /// Last hour, oldest first: seconds since the epoch, then records in, bytes in and bytes out
-    /// per second.
+    /// per second, without internal topics.
     history: Vec<(i64, f64, f64, f64)>,
     /// Current rates of the topics that are written or read.
     topics: BTreeMap<String, Rates>,
@@ -140,8 +140,9 @@ impl History {
             .retain(|topic, _| totals.contains_key(topic));
         let sum = self
             .topics
-            .values()
-            .fold(Rates::default(), |sum, one| Rates {
+            .iter()
+            .filter(|(topic, _)| !topic.starts_with("__"))
+            .fold(Rates::default(), |sum, (_, one)| Rates {
                 records_in: sum.records_in + one.records_in,
                 bytes_in: sum.bytes_in + one.bytes_in,
                 bytes_out: sum.bytes_out + one.bytes_out,
@@ -385,7 +386,11 @@ mod tests {
         history.add(
             10,
             10.0,
-            totals(&[("a", [150, 2000, 0]), ("new", [10, 100, 100])]),
+            totals(&[
+                ("a", [150, 2000, 0]),
+                ("new", [10, 100, 100]),
+                ("__transaction_state", [70, 700, 0]),
+            ]),
         );
         assert_eq!(
             history.topics["a"],
