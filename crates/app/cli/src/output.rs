@@ -3,7 +3,26 @@
 use crate::error::Error;
 use clap::ValueEnum;
 use serde_json::Value;
-use std::io::Write;
+use std::io::{IsTerminal, Write};
+
+/// Asks a question on the terminal.
+///
+/// # Errors
+/// The answer is not yes, or there is no terminal.
+pub fn confirm(question: &str, action: &str) -> Result<(), Error> {
+    if !std::io::stdin().is_terminal() {
+        return Err(Error::Usage(format!(
+            "nothing was changed: add --yes to {action}"
+        )));
+    }
+    eprint!("{question} [y/N] ");
+    let mut said = String::new();
+    std::io::stdin().read_line(&mut said)?;
+    if !matches!(said.trim().to_ascii_lowercase().as_str(), "y" | "yes") {
+        return Err(Error::Local("nothing was changed".to_owned()));
+    }
+    Ok(())
+}
 
 /// An output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

@@ -130,16 +130,17 @@ fn skip(shell: &Shell<'_>) {
 
 fn empty(shell: &Shell<'_>) {
     let ok = |command: &str| shell.ok(&words(command));
-    ok("topic empty orders --partition 1");
+    assert!(shell.fails(&words("topic empty orders")).contains("--yes"));
+    ok("topic empty orders --partition 1 --yes");
     assert_eq!(ok("topic consume orders"), "{\"amount\":\"7\"}\n");
-    assert_eq!(ok("topic empty orders"), "orders: emptied\n");
+    assert_eq!(ok("topic empty orders -y"), "orders: emptied\n");
     assert_eq!(ok("topic consume orders"), "");
     ok("topic create table -c cleanup.policy=compact");
     for (topic, expected) in [
         ("table", "compact,delete"),
         ("__consumer_offsets", "internal state"),
     ] {
-        let error = shell.fails(&["topic", "empty", topic]);
+        let error = shell.fails(&["topic", "empty", topic, "--yes"]);
         assert!(error.contains(expected), "{error}");
     }
 }

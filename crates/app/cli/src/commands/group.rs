@@ -3,11 +3,10 @@
 use crate::args::Node;
 use crate::backend::Backend;
 use crate::error::Error;
-use crate::output::{Format, counted, print, print_result};
+use crate::output::{Format, confirm, counted, print, print_result};
 use crate::target::Target;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
-use std::io::IsTerminal;
 
 const RESET_EXAMPLES: &str = r"Examples:
   millstream group reset billing --all-topics --to earliest
@@ -183,17 +182,8 @@ async fn move_offsets(node: &Node, backend: &Backend, reset: &Reset) -> Result<(
     if reset.dry_run || reset.yes {
         return Ok(());
     }
-    if !std::io::stdin().is_terminal() {
-        return Err(Error::Usage(
-            "nothing was changed: add --yes to move the offsets".to_owned(),
-        ));
-    }
-    eprint!("Move the offsets of {} like this? [y/N] ", reset.name);
-    let mut said = String::new();
-    std::io::stdin().read_line(&mut said)?;
-    if !matches!(said.trim().to_ascii_lowercase().as_str(), "y" | "yes") {
-        return Err(Error::Local("nothing was changed".to_owned()));
-    }
+    let question = format!("Move the offsets of {} like this?", reset.name);
+    confirm(&question, "move the offsets")?;
     ask(false).await?;
     print_result(
         node.output,

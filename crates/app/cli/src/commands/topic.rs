@@ -10,7 +10,7 @@ mod template;
 use crate::args::Node;
 use crate::error::Error;
 use crate::http::{Client, segment};
-use crate::output::{Format, counted, print, print_result};
+use crate::output::{Format, confirm, counted, print, print_result};
 use crate::target::Target;
 use clap::{Args, Subcommand};
 use serde_json::{Map, Value, json};
@@ -56,6 +56,9 @@ enum Verb {
         /// Only these partitions, such as 2 or 0,2.
         #[arg(long, short, value_delimiter = ',', value_name = "NUMBERS")]
         partition: Vec<i32>,
+        /// Delete the records without asking for confirmation, for scripts.
+        #[arg(long, short)]
+        yes: bool,
     },
     /// Delete a topic and all its records.
     Delete {
@@ -150,8 +153,24 @@ pub async fn run(command: Topic) -> Result<(), Error> {
             backend.delete_topic(&name).await?;
             print_result(node.output, &format!("{name}: deleted"), &Value::Null)
         }
-        Verb::Empty { name, partition } => {
-            empty(node, backend.node("empty")?, &name, &partition).await
+        Verb::Empty {
+            name,
+            partition,
+            yes,
+        } => {
+            let client = backend.node("empty")?;
+            if !yes {
+                let part = if partition.is_empty() {
+                    ""
+                } else {
+                    "these partitions of "
+                };
+                confirm(
+                    &format!("Delete all records of {part}{name}?"),
+                    "delete the records",
+                )?;
+            }
+            empty(node, client, &name, &partition).await
         }
         Verb::Resend(resend) => resend::run(node, backend.node("resend")?, &resend).await,
         Verb::Produce(produce) => produce::run(node, &backend, &produce).await,
