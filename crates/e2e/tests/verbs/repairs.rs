@@ -135,6 +135,10 @@ fn empty(shell: &Shell<'_>) {
     assert_eq!(ok("topic consume orders"), "{\"amount\":\"7\"}\n");
     assert_eq!(ok("topic empty orders -y"), "orders: emptied\n");
     assert_eq!(ok("topic consume orders"), "");
+    assert_eq!(
+        ok("topic resend orders --all"),
+        "orders: nothing sent, no dead letter found\n"
+    );
     ok("topic create table -c cleanup.policy=compact");
     for (topic, expected) in [
         ("table", "compact,delete"),

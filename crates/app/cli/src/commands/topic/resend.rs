@@ -22,6 +22,7 @@ const EXAMPLES: &str = r#"Examples:
 /// not be sent.
 #[derive(Args)]
 #[command(after_help = EXAMPLES, group = ArgGroup::new("selection").required(true))]
+#[command(override_usage = "millstream topic resend [OPTIONS] <NAME> <PARTITION:OFFSET...|--all>")]
 pub struct Resend {
     /// The topic that has the records.
     name: String,
@@ -124,6 +125,10 @@ impl Resend {
         }
         if let Some(before @ 1..) = answer["already_sent"].as_u64() {
             parts.push(format!("{} sent before (--again repeats)", count(before)));
+        }
+        let counts = ["sent", "already_sent", "duplicates", "failed"];
+        if counts.iter().all(|count| answer[count] == 0) {
+            parts.push("no dead letter found".to_owned());
         }
         format!("{}: {}", self.name, parts.join(", "))
     }
