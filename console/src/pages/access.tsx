@@ -185,7 +185,7 @@ const addQuota = () => ask('New quota', (
 
 function Quotas() {
   const remove = ({ entity, limits }: Quota) => send('PATCH', '/v1/quotas', { entity, limits: Object.fromEntries(Object.keys(limits).map((name) => [name, null])) })
-  return <List<Quota> path="/v1/quotas" noun="quota" about="Kafka clients beyond their quota are slowed down." add={addQuota} columns={[
+  return <List<Quota> path="/v1/quotas" noun="quota" about="Clients beyond their quota are slowed down. Byte rates also apply to HTTP and SQL, the other quotas only to Kafka clients." add={addQuota} columns={[
     { title: 'Applies to', cell: (one) => Object.entries(one.entity).map(([kind, name]) => (name === null ? `every ${kind}` : `${kind} ${name}`)).join(', ') },
     { title: 'Limits', cell: (one) => Object.entries(one.limits).map(([name, limit]) => <div key={name} className="mono">{name} = {text(limit)}</div>) },
     { title: '', right: true, cell: (one) => <Remove what="these quotas" effect="The defaults apply to these clients again." action={() => remove(one)} /> },
