@@ -40,3 +40,6 @@ export function parseOption(name: string, input: string): string {
   if (value !== undefined) return String(value)
   throw new ApiError('invalid', `“${typed}” is not a ${unit === 'ms' ? 'duration. Write it like 7 days or 1h30m' : 'size. Write it like 500 MB or 1 GiB'}.`, 400)
 }
+
+/** Returns whether a change of an option can delete records that the topic would have kept. */
+export const shortensRetention = (name: string, before: string, after: string) => name.startsWith('retention.') && Number(after) >= 0 && (Number(before) < 0 || Number(after) < Number(before))

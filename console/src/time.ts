@@ -92,6 +92,8 @@ export function duration(ms: number): string {
 
 /** Reads `7 days`, `1.5h` or `1h30m` as milliseconds. A number needs a unit. */
 export function parseDuration(input: string): number | undefined {
+  // `1M` may mean a month.
+  if (/\d\s*M(?![A-Za-z])/.test(input)) return undefined
   let total = 0
   const rest = input.toLowerCase().replace(/(\d+(?:\.\d+)?)\s*([a-z]+)/g, (_, amount: string, unit: string) => {
     total += Number(amount) * (UNITS.find(([, , names]) => names.test(unit))?.[1] ?? NaN)

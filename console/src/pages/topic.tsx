@@ -6,7 +6,7 @@ import { useRef, useState } from 'react'
 import { identifier, send, useApi, type Deployment, type DeploymentDetail, type Group as ConsumerGroup, type Option, type TopicDetail } from '../api'
 import { Card, DataTable, Empty, Heading, Problem, attempt, confirm, succeeded } from '../components'
 import { bytes, exact, many } from '../format'
-import { parseOption, showOption } from '../options'
+import { parseOption, shortensRetention, showOption } from '../options'
 import { go, link, useQuery } from '../route'
 import { useRights } from '../session'
 import { GroupState } from './groups'
@@ -63,7 +63,13 @@ function Options({ topic, changed }: { topic: TopicDetail; changed: () => void }
   }
   const set = () => attempt('change the topic', async () => {
     const parsed = parseOption(name, value)
-    await alter({ configs: { [name]: parsed } }, `Set ${name} to ${showOption(name, parsed)}.`)
+    const action = () => alter({ configs: { [name]: parsed } }, `Set ${name} to ${showOption(name, parsed)}.`)
+    const before = topic.options.find((one) => one.name === name)?.value ?? '-1'
+    if (!shortensRetention(name, before, parsed)) return action()
+    confirm({
+      title: `Keep fewer records in ${topic.name}?`, label: 'Shorten the retention', action,
+      children: <>{name} changes from {showOption(name, before)} to <b>{showOption(name, parsed)}</b>. Records beyond that are deleted. This cannot be undone.</>,
+    })
   })
   return (
     <Stack>
