@@ -4,7 +4,7 @@ import { Alert, Anchor, Code, List, SimpleGrid, Skeleton, Stack, Text } from '@m
 import { IconAlertTriangle, IconCircleCheck, IconCircleX } from '@tabler/icons-react'
 import { Suspense, lazy, useState } from 'react'
 import useSWR from 'swr'
-import { KINDS, errorText, url, useApi, type Broker, type Deployment, type Group as ConsumerGroup, type GroupDetail, type Kind, type Record_, type Topic, type Traffic } from '../api'
+import { KINDS, SESSION, errorText, lines, request, send, url, useApi, type Broker, type Deployment, type Group as ConsumerGroup, type GroupDetail, type Kind, type Record_, type Topic, type Traffic } from '../api'
 import { Card, Empty, Figure, Heading, Problem, State } from '../components'
 import { bytes, count, many, measure, rate } from '../format'
 import { address } from '../records'
@@ -17,6 +17,8 @@ const Chart = lazy(() => import('../chart').then(({ Chart }) => ({ default: Char
 
 const NEEDS_MAX = 8
 const GROWING_MAX = 3
+/** Newest dead letters of a topic that are checked for their mark. */
+const LETTERS_MAX = 100
 
 /** Something that needs a person, with the page that helps. */
 interface Need {
@@ -35,29 +37,51 @@ export function useDeployments() {
   return { all, loaded: KINDS.every((kind) => lists[kind].data) }
 }
 
-/** `deadLetters` has the names of the dead-letter topics that hold records. */
-function Health({ needs, deadLetters, growing }: { needs: Need[]; deadLetters: string[]; growing: Traffic['growing_lags'] }) {
+/** Describes the dead letters of a topic that were not sent back. Returns an empty text if there are none. */
+async function unsent({ name, records }: Topic): Promise<string> {
+  const may = await send<{ read?: boolean }>('GET', `${SESSION}/rights?${new URLSearchParams({ name })}`)
+  if (!may.read) return many(records, 'dead letter')
+  let amount = 0
+  const response = await request('GET', address(name, {}, { dead_letters: 'true', last: String(LETTERS_MAX) }))
+  await lines(response, (more) => { amount += (more as Record_[]).filter(({ dead_letter }) => dead_letter && !dead_letter.sent).length })
+  return amount === 0 ? '' : `${records > LETTERS_MAX ? 'at least ' : ''}${many(amount, 'unsent dead letter')}`
+}
+
+/** One line for each of these topics that has dead letters to look at. */
+function useDeadLetters(topics: Topic[]) {
+  const all = (topic: Topic) => many(topic.records, 'dead letter')
+  const load = () => Promise.all(topics.map((topic) => unsent(topic).catch(() => all(topic))))
+  const { data = topics.map(all) } = useSWR(['unsent', ...topics.map(({ name }) => name)], load, { refreshInterval: 15_000 })
+  return topics.flatMap(({ name }, at) => (data[at] ? [<Text key={name} size="sm"><a className="name-link" href={link(['topics', name])}>{name}</a> has {data[at]}.</Text>] : []))
+}
+
+/** `deadLetters` has the dead-letter topics that hold records. */
+function Health({ needs, deadLetters, growing }: { needs: Need[]; deadLetters: Topic[]; growing: Traffic['growing_lags'] }) {
+  const letters = useDeadLetters(deadLetters)
+  const calm = `The node serves clients, and no deployment ${useSession().user.is_admin ? '' : 'that you may see '}has failed.`
   const lags = growing.slice(0, GROWING_MAX).map(({ kind, name, lag, lag_estimated }) => (
     <Text key={`${kind} ${name}`} size="sm">The lag of the {kind} <a className="name-link" href={link([`${kind}s`, name])}>{name}</a> grows: it is {many(lag, 'record', lag_estimated)} behind.</Text>
   ))
   if (growing.length > GROWING_MAX) lags.push(<Text key="more" size="sm">So does the lag of {growing.length - GROWING_MAX} more.</Text>)
-  if (needs.length === 0 && deadLetters.length + growing.length > 0) {
+  if (needs.length === 0 && letters.length + growing.length > 0) {
     return (
       <Alert color="yellow" icon={<IconAlertTriangle />} title={growing.length === 0 ? 'Some records have failed' : growing.length === 1 ? 'A lag grows' : `${growing.length} lags grow`} mb="md" styles={{ body: { gap: 2 } }}>
         {lags}
-        The node serves clients, and no deployment has failed.
-        {deadLetters.length > 0 && <> There are dead letters in {deadLetters.map((name, at) => <span key={name}>{at > 0 && ', '}<a className="name-link" href={link(['topics', name])}>{name}</a></span>)}.</>}
+        {letters}
+        {calm}
       </Alert>
     )
   }
   if (needs.length === 0) {
-    return <Alert color="teal" icon={<IconCircleCheck />} title="All is well" mb="md" styles={{ body: { gap: 2 } }}>The node serves clients, and no deployment has failed.</Alert>
+    return <Alert color="teal" icon={<IconCircleCheck />} title="All is well" mb="md" styles={{ body: { gap: 2 } }}>{calm}</Alert>
   }
   return (
     <Alert color="red" icon={<IconCircleX />} title={needs.length === 1 ? 'One thing needs you' : `${needs.length} things need you`} mb="md">
       <List size="sm">{needs.slice(0, NEEDS_MAX).map((need) => <List.Item key={need.text}><Anchor href={need.to} size="sm" c="inherit" underline="always" lineClamp={2} style={{ overflowWrap: 'anywhere' }}>{need.text}</Anchor></List.Item>)}</List>
       {needs.length > NEEDS_MAX && <Text size="sm" c="dimmed">and {needs.length - NEEDS_MAX} more</Text>}
+      {lags.length + letters.length > 0 && <Text size="sm" fw={600} mt="xs">Also worth a look</Text>}
       {lags}
+      {letters}
     </Alert>
   )
 }
@@ -113,7 +137,7 @@ export function Overview() {
   if (!topics.data || !loaded) return <Stack>{[70, 90, 220].map((height) => <Skeleton key={height} height={height} />)}</Stack>
   const own = topics.data.filter((topic) => !topic.internal)
   const behind = (groups.data ?? []).filter((group) => group.lag > 0).sort((a, b) => b.lag - a.lag).slice(0, 6)
-  const deadLetters = own.filter((topic) => topic.records > 0 && deployments.some((one) => one.dead_letter_topic === topic.name)).map((topic) => topic.name)
+  const deadLetters = own.filter((topic) => topic.records > 0 && deployments.some((one) => one.dead_letter_topic === topic.name))
   const history = traffic.data?.history ?? []
   const now = (of: 'records_in' | 'bytes_in') => traffic.data && own.reduce((sum, { name }) => sum + (traffic.data?.topics[name]?.[of] ?? 0), 0)
   return (
@@ -146,7 +170,7 @@ export function Overview() {
       )}
       <SimpleGrid cols={{ base: 1, md: 2 }} spacing="md">
         <Card title="Furthest behind" p={0} right={<Anchor size="xs" href="#/groups">All groups</Anchor>}>
-          {behind.length === 0 ? <Empty title="Every group has read everything" /> : (
+          {behind.length === 0 ? <Empty title={`Every group ${user.is_admin ? '' : 'that you may see '}has read everything`} /> : (
             <table className="table">
               <tbody>{behind.map((group) => (
                 <tr key={group.group}>

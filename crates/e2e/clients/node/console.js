@@ -353,6 +353,8 @@ async function main() {
     await see('Sent 3 records to departures')
     await row('bad three').nth(1).waitFor()
     assert.deepEqual(await stored('refunds'), [])
+    await open('')
+    await see('departures-rejected has 3 unsent dead letters')
   })
   await job('try a function and deploy it', async () => {
     await api('POST', 'topics', { name: 'gate', partitions: 2 })
