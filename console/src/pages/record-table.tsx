@@ -132,7 +132,7 @@ export function RecordTable({ topic, records, fields, selected, select, send, ed
     [!isNarrow, `Time (${zone})`, (record) => <span title={ago(record.timestamp)}>{moment(record.timestamp)}</span>],
     [true, 'Offset', (record) => <span title={`Partition ${record.partition}, offset ${record.offset}`}>{idOf(record)}</span>],
     [letters.length > 0, '', (record) => record.dead_letter && <SendButton topic={topic} letter={record.dead_letter} send={() => send(record)} />],
-    [letters.length > 0, 'Error', (record) => <Text span size="xs" c="red" ff="text" title={record.dead_letter?.error.slice(0, PREVIEW)}>{record.dead_letter?.error.slice(0, PREVIEW)}</Text>],
+    [letters.length > 0, 'Error', (record) => <Text span size="xs" c="red" ff="text" title={record.dead_letter?.error.slice(0, PREVIEW)}>{record.dead_letter?.error.replace(/^(\w+ error: )+/, '').slice(0, PREVIEW)}</Text>],
     [records.some((record) => record.key !== null), 'Key', (record) => <Field value={record.key} />],
   ] satisfies [unknown, ReactNode, (record: Record_) => ReactNode][]).filter(([isShown]) => isShown)
   const isNumber = fields.map((name) => approximate(records.map((record) => fieldsOf(record)?.get(name)).find((value) => value != null)) !== null)

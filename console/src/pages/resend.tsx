@@ -14,6 +14,7 @@ export type Choice = { records: { partition: number; offset: number }[] } | { al
 interface Outcome {
   sent: number
   already_sent: number
+  duplicates: number
   failed: number
   targets: { topic: string; partition: number; records: number; last_offset: number | null }[]
   failures: { partition: number; offset: number; message: string; needs_to?: boolean }[]
@@ -21,6 +22,9 @@ interface Outcome {
 
 /** Failures that a dialog lists. */
 const FAILURES_MAX = 5
+
+/** The node's advice names an option of the command line, for which the dialogs have a field. */
+const withoutFlag = (message: string) => message.replace('the topic with --to ("to")', 'a target topic')
 
 export const choose = (records: Record_[]): Choice => ({ records: records.map(({ partition, offset }) => ({ partition, offset })) })
 
@@ -44,7 +48,7 @@ function Target({ value, change, description }: { value: string; change: (value:
 function Failures({ outcome, title }: { outcome: Outcome; title: string }) {
   return (
     <Alert color="orange" title={title} style={{ overflowWrap: 'anywhere' }}>
-      <List size="sm">{outcome.failures.slice(0, FAILURES_MAX).map(({ partition, offset, message }) => <List.Item key={`${partition}:${offset}`}>{partition}:{offset}: {message}</List.Item>)}</List>
+      <List size="sm">{outcome.failures.slice(0, FAILURES_MAX).map(({ partition, offset, message }) => <List.Item key={`${partition}:${offset}`}>{partition}:{offset}: {withoutFlag(message)}</List.Item>)}</List>
       {outcome.failed > FAILURES_MAX && <Text size="sm" c="dimmed">and {exact(outcome.failed - FAILURES_MAX)} more</Text>}
     </Alert>
   )
@@ -74,13 +78,14 @@ export function SendBack({ topic, choice, close, sent }: { topic: string; choice
     <form onSubmit={(event) => { event.preventDefault(); void submit() }}>
       <Stack gap="sm">
         {planned ? <Text size="sm">{planned.sent > 0 ? <>This sends <b>{destinations(planned)}</b>.</> : 'There is nothing to send.'}</Text> : !plan.error && <Loader size="sm" />}
+        {planned && planned.duplicates > 0 && <Text size="sm">A record that failed in several readers returns once, so this only marks {many(planned.duplicates, 'dead letter')} as sent.</Text>}
         {(again || Boolean(planned?.already_sent)) && <Checkbox label={again ? 'Also send those that were sent before' : `Also send the ${exact(planned?.already_sent)} that ${planned?.already_sent === 1 ? 'was' : 'were'} sent before`} checked={again} onChange={(event) => setAgain(event.currentTarget.checked)} />}
         {planned && planned.failed > 0 && <Failures outcome={planned} title={`${many(planned.failed, 'record')} cannot be sent`} />}
         {(typed || plan.data?.failures.some((one) => one.needs_to) || to) && <Target value={typed} change={setTyped} description="All chosen records go to this topic, wherever they came from." />}
         {(result.error ?? plan.error) !== undefined && <Problem title="The records cannot be sent" error={result.error ?? plan.error} />}
         <Group justify="flex-end">
           <Button variant="default" onClick={close}>Cancel</Button>
-          <Button type="submit" loading={isBusy} disabled={!planned?.sent}>Send{planned?.sent ? ` ${many(planned.sent, 'record')}` : ''}</Button>
+          <Button type="submit" loading={isBusy} disabled={!planned?.sent && !planned?.duplicates}>Send{planned?.sent ? ` ${many(planned.sent, 'record')}` : ''}</Button>
         </Group>
       </Stack>
     </form>
@@ -114,7 +119,7 @@ export function Editor({ topic, from, close, sent }: { topic: string; from?: Rec
     const edit = Object.fromEntries((['key', 'value', 'headers'] as const).filter((part) => typed[part] !== first[part]).map((part) => [part, record[part]]))
     const { targets: [target], failures: [failure] } = await resend(topic, { ...choose([from]), edit, to: to?.trim() || null, again: Boolean(from.dead_letter?.sent) })
     if (failure?.needs_to) setTo(to ?? '')
-    if (!target) throw new Error(failure?.message ?? 'Somebody has sent this dead letter in the meantime.')
+    if (!target) throw new Error(failure ? withoutFlag(failure.message) : 'Somebody has sent this dead letter in the meantime.')
     return `Wrote the record to ${target.topic}, partition ${target.partition}, at offset ${target.last_offset}.`
   }
   const submit = () => {

@@ -228,7 +228,8 @@ export function Records({ topic, partitions }: { topic: string; partitions: numb
       {letters.length > 0 && user.writes_topics && (
         <Group px="sm" pb="sm" gap="xs">
           <Button size="xs" variant="light" leftSection={<IconArrowBackUp size={14} />} disabled={ticked.length === 0} onClick={() => setSending(choose(ticked))}>Send back the {ticked.length > 0 && `${ticked.length} `}selected</Button>
-          {!isNarrowed && <Button size="xs" variant="default" onClick={() => setSending({ all: true, text: text || null })}>{text ? 'Send back all that match' : 'Send back all'}</Button>}
+          <Button size="xs" variant="default" disabled={isNarrowed} onClick={() => setSending({ all: true, text: text || null })}>{text ? 'Send back all that match' : 'Send back all'}</Button>
+          {isNarrowed && <Text size="xs" c="dimmed">To send all, filter by text only.</Text>}
         </Group>
       )}
       {!records || (error && isFiltered) ? !error && <Text p="md" size="sm" c="dimmed">Reading…</Text> : records.length === 0 ? (
