@@ -54,6 +54,7 @@ function Histogram({ topic, where, onRange }: { topic: string; where: string; on
 
 const EXAMPLES = [
   ['ada', 'text in the key, the value or a header'],
+  ["'/a?x=1'", 'text that looks like a condition'],
   ["amount > 100 AND country = 'DE'", 'fields of the schema'],
   ["_value->>'user' = 'ada'", 'a field, without a schema'],
   ["_key LIKE 'order-%'", 'the key'],
@@ -221,7 +222,7 @@ export function Records({ topic, partitions }: { topic: string; partitions: numb
         </Group>
       )}
       {error !== undefined && <Box px="sm"><Problem title={isBadFilter ? 'The filter is not valid' : 'The records cannot be read'} error={error} /></Box>}
-      {isBadFilter && where && <Text size="sm" c="dimmed" px="sm" pb="sm">Text in a condition takes single quotes: <Code>country = 'DE'</Code>. To search for the whole input as text, put it in single quotes.</Text>}
+      {isBadFilter && where && <Text size="sm" c="dimmed" px="sm" pb="sm">Text in a condition takes single quotes: <Code>country = 'DE'</Code>. <Button size="compact-sm" variant="light" onClick={() => setInput(`'${input.trim().replaceAll("'", "''")}'`)}>Find it as text</Button></Text>}
       {text && !error && <Text size="xs" c="dimmed" px="sm" pb="xs">Records with “{text}” in the key, the value or a header.</Text>}
       {notice && <Text size="xs" c="orange" px="sm" pb="xs">{notice}</Text>}
       {sampled && <Text size="xs" c="dimmed" px="sm" pb="xs">More records arrive than a page can show, so some are left out. A filter shows those that you look for.</Text>}

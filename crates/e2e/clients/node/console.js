@@ -73,6 +73,10 @@ async function main() {
     await page.locator('tbody tr').filter({ hasText: 'ada' }).waitFor({ state: 'detached' })
     await page.locator('tbody tr').filter({ hasText: '<b>bob</b>' }).click()
     await see('12345678901234567890')
+    await page.getByLabel('Filter with an SQL condition').fill('<b>bob')
+    await page.keyboard.press('Enter')
+    await click('Find it as text')
+    await see('Records with “<b>bob”')
   })
   await job('see records as they arrive', async () => {
     await open('topics/orders?live=yes')
