@@ -7,12 +7,11 @@ import { Background, Controls, Handle, MarkerType, Position, ReactFlow, type Edg
 import '@xyflow/react/dist/style.css'
 import { useMemo } from 'react'
 import useSWR from 'swr'
-import { errorText, send, useApi, type Deployment, type DeploymentDetail, type Group as ConsumerGroup, type Kind, type Topic, type Traffic } from '../api'
+import { KINDS, errorText, polling, send, useApi, type Deployment, type DeploymentDetail, type Group as ConsumerGroup, type Kind, type Topic, type Traffic } from '../api'
 import { Card, Empty, Heading, Problem, State } from '../components'
 import { SIZE, neighbours, place } from '../flow-graph'
 import { count, many, rate } from '../format'
 import { go, link, useQuery } from '../route'
-import { useDeployments } from './overview'
 
 type Part = { kind: string; name: string; path: string[]; note: string; state?: string; behind?: string; failed?: boolean; isFocus?: boolean }
 type Database = { name: string; server: string; isSource: boolean }
@@ -32,6 +31,9 @@ const FAILED_MAX = 6
 /** Links between a focused part and its furthest neighbours: from a topic through a deployment to the next topic. */
 const FOCUS_STEPS = 2
 
+/** Cuts the middle of a long name, because names often differ only at their end. */
+const shortened = (name: string) => (name.length > 20 ? `${name.slice(0, 5)}…${name.slice(-10)}` : name)
+
 function PartNode({ id, data, sourcePosition = Position.Right, targetPosition = Position.Left }: NodeProps<Node<Part>>) {
   return (
     <div className="flow-node" data-failed={data.failed} data-focus={data.isFocus} style={{ '--kind': COLOURS[data.kind] } as React.CSSProperties}>
@@ -41,7 +43,7 @@ function PartNode({ id, data, sourcePosition = Position.Right, targetPosition = 
           <span className="kind">{data.kind}</span>
           {data.state && data.state !== 'running' ? <State state={data.state} /> : <span className="behind">{data.behind}</span>}
         </Group>
-        <div className="cut" style={{ fontWeight: 600 }}>{data.name}</div>
+        <div className="cut" style={{ fontWeight: 600 }}>{shortened(data.name)}</div>
         <div className="cut note">{data.note}</div>
       </a>
       <a className="focus" href={link(['flow'], { focus: id })} title="Show only this part and its neighbours" aria-label={`Focus on the ${data.kind} ${data.name}`}><IconFocus2 size={16} /></a>
@@ -137,24 +139,31 @@ function Drawing({ graph, ids, failed, focus, frame }: { graph: Graph; ids: stri
   )
 }
 
+/** Loads all counts together, so that those of neighbouring parts are from the same moment. */
+async function loadParts() {
+  const ofKind = async (kind: Kind) => (await send<Deployment[]>('GET', `/v1/${kind}`)).map((one) => ({ ...one, kind }))
+  const [topics, ...deployments] = await Promise.all([send<Topic[]>('GET', '/v1/topics'), ...KINDS.map(ofKind)])
+  return { topics, deployments: deployments.flat() }
+}
+
 export default function Flow() {
-  const topics = useApi<Topic[]>('/v1/topics')
+  const { data, error } = useSWR(['flow'], loadParts, polling(3000))
   const traffic = useApi<Traffic>('/v1/traffic', 3000)
   const groups = useApi<ConsumerGroup[]>('/v1/groups')
-  const { all: deployments, loaded } = useDeployments()
-  const databases = useDatabases(deployments, loaded)
+  const deployments = data?.deployments ?? []
+  const databases = useDatabases(deployments, data !== undefined)
   const [filter, setFilter] = useQuery('filter')
   const [focus, setFocus] = useQuery('focus')
   const { ref, ...frame } = useElementSize()
-  if (topics.error && !topics.data) return <Problem title="The topics cannot be loaded" error={topics.error} />
-  const graph = build(topics.data ?? [], deployments, groups.data ?? [], traffic.data?.topics ?? {}, databases ?? new Map())
+  if (error && !data) return <Problem title="The flow cannot be loaded" error={error} />
+  const graph = build(data?.topics ?? [], deployments, groups.data ?? [], traffic.data?.topics ?? {}, databases ?? new Map())
   const failed = [...graph.parts].filter(([, part]) => part.failed).map(([id]) => id)
   const ids = choose(graph, focus, filter, failed)
-  const isReady = topics.data && databases && (groups.data || groups.error) && frame.width > 0
+  const isReady = data && databases && (groups.data || groups.error) && frame.width > 0
   const empty = graph.parts.size === 0 ? <Empty title="Nothing flows yet">Write to a topic, or create a connector.</Empty> : <Empty title="No part has this name" />
   return (
     <>
-      <Heading title="Flow" about="How records move through this cluster. Click a part to open it.">
+      <Heading title="Flow" about="How records move through this cluster. In and out count since a part’s last start. Click a part to open it.">
         {focus && <Button size="xs" variant="light" rightSection={<IconX size={14} />} aria-label="Show all parts" onClick={() => go('#/flow')}>Around {graph.parts.get(focus)?.name ?? focus}</Button>}
         <TextInput size="xs" w={220} aria-label="Filter" placeholder={`Filter ${many(graph.parts.size, 'part')} by name`} leftSection={<IconSearch size={14} />} value={filter} onChange={(event) => { setFilter(event.currentTarget.value); setFocus('') }}
           rightSection={filter && <CloseButton size="sm" aria-label="Clear the filter" onClick={() => setFilter('')} />} />
