@@ -37,7 +37,7 @@ export const positionText = ({ kind, typed }: Position) => (kind === 'time' ? rf
 /** Input for the place in a topic at which a group or a deployment goes on. */
 export function PositionInput({ value, change, offsets, canSkip }: { value: Position; change: (value: Position) => void; offsets: string; canSkip: boolean }) {
   const kinds = [
-    ...(canSkip ? [{ value: 'skip', label: 'The record after the next one, skipping one record' }] : []),
+    ...(canSkip ? [{ value: 'skip', label: 'Skip one record' }] : []),
     { value: 'earliest', label: 'The first record' }, { value: 'latest', label: 'The end, skipping what is unread' }, { value: 'time', label: 'A time' }, { value: 'offset', label: 'An offset' },
   ]
   return (

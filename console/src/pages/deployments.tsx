@@ -102,10 +102,10 @@ function ViewRows({ name, keys }: { name: string; keys: string[] }) {
   )
 }
 
-function Errors({ data }: { data: DeploymentDetail }) {
+function Errors({ data, skip }: { data: DeploymentDetail; skip?: (partition: string, offset: string) => void }) {
   if (data.pause_reason) return <Failure title="The rights of its author have ended" message={`It is ${data.pause_reason}.`} />
   const failed = data.status.tasks.filter((task) => task.state === 'failed')
-  if (failed.length > 0) return failed.slice(0, ERRORS_MAX).map((task) => <Failure key={task.task} title={`The task ${task.task} has failed`} message={errorText(task.error) ?? ''} />)
+  if (failed.length > 0) return failed.slice(0, ERRORS_MAX).map((task) => <Failure key={task.task} title={`The task ${task.task} has failed`} message={errorText(task.error) ?? ''} skip={skip} />)
   const [error, earlier] = [errorText(data.error), errorText(data.last_error)]
   if (error) return <Failure title={data.state === 'failed' ? 'It has failed' : 'It is retrying'} message={error} />
   return earlier && <Failure past title="Earlier error" message={earlier} />
@@ -167,6 +167,11 @@ function Detail({ kind, name }: { kind: Kind; name: string }) {
     title: `Take over ${name}?`, label: 'Take over', action: act('take-over', `You are the author of ${name}.`),
     children: <>It then reads {data.inputs.join(', ') || 'its source'} and writes {data.outputs.join(', ') || 'its target'} with your rights{data.pause_reason && ', and runs again'}. Check who can read what it writes.</>,
   })
+  const mayMove = data.may_change && data.inputs.length > 0 && !data.spec.state
+  const skip = (partition: string, offset: string) => confirm({
+    title: 'Skip this record?', label: 'Skip', action: act('reset', `${name} skips one record.`, { to: 'skip', partition }),
+    children: <>{name} goes on without the record at offset {offset} of {partition.replace(':', '-')}. The record stays in its topic.</>,
+  })
   const about = [
     view && 'Materialized view', `${view ? 'g' : 'G'}eneration ${data.generation}`, !data.status.progress && lagOf(data.status.lag, data.lag_estimated),
   ].filter(Boolean).join(', ')
@@ -192,7 +197,7 @@ function Detail({ kind, name }: { kind: Kind; name: string }) {
           </Menu>
         )}
       </Heading>
-      <Errors data={data} />
+      <Errors data={data} skip={mayMove ? skip : undefined} />
       <Stack>
         {view && (
           <SimpleGrid cols={{ base: 1, lg: 2 }} style={{ alignItems: 'start' }}>
@@ -210,7 +215,7 @@ function Detail({ kind, name }: { kind: Kind; name: string }) {
         <LastHour path={path} labels={{ records_in: 'In', records_out: 'Out', lag: 'Behind' }} />
         <SimpleGrid cols={{ base: 1, lg: 2 }} style={{ alignItems: 'start' }}>
           <Stack miw={0}>
-            <Tasks tasks={data.status.tasks} move={data.may_change && data.inputs.length > 0 && !data.spec.state ? (only) => setResetting({ only }) : undefined} />
+            <Tasks tasks={data.status.tasks} move={mayMove ? (only) => setResetting({ only }) : undefined} />
             <Log path={`${path}/logs`} />
           </Stack>
           <Stack miw={0}>

@@ -1,6 +1,6 @@
 // An error of a deployment, with the record that caused it.
 
-import { Alert, Anchor, Group, Text } from '@mantine/core'
+import { Alert, Anchor, Button, Group, Text } from '@mantine/core'
 import { IconAlertTriangle } from '@tabler/icons-react'
 import { useApi, type Record_ } from '../api'
 import { Block } from '../code'
@@ -30,12 +30,13 @@ function Cause({ topic, partition, offset }: { topic: string; partition: string;
 }
 
 /** `past` marks an error that does not block the deployment any more. */
-export function Failure({ title, message, past }: { title: string; message: string; past?: boolean }) {
+export function Failure({ title, message, past, skip }: { title: string; message: string; past?: boolean; skip?: (partition: string, offset: string) => void }) {
   const [, offset, topic, partition] = PLACE.exec(message) ?? []
   return (
     <Alert color="red" variant={past ? 'default' : 'light'} icon={<IconAlertTriangle size={18} />} title={title} mb="md" styles={{ body: { minWidth: 0 } }} style={{ overflowWrap: 'anywhere' }}>
       {message}
       {offset && topic && partition && <Cause key={`${topic} ${partition} ${offset}`} {...{ topic, partition, offset }} />}
+      {offset && skip && <Button size="xs" variant="default" mt="xs" display="block" onClick={() => skip(`${topic}:${partition}`, offset)}>Skip this record</Button>}
     </Alert>
   )
 }

@@ -388,6 +388,9 @@ async function main() {
   })
   await job('skip the record that a task fails on', async () => {
     await open('functions/flights-enrich')
+    await click('Skip this record')
+    await see('without the record at offset 0 of gate-1')
+    await click('Cancel')
     await click('Move the offset of gate-1')
     await click('Move')
     await page.getByText('The task gate-1 has failed').waitFor({ state: 'detached' })
