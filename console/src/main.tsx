@@ -22,7 +22,7 @@ const theme = createTheme({
   defaultRadius: 'md',
   respectReducedMotion: true,
   cursorType: 'pointer',
-  components: { Menu: { defaultProps: { shadow: 'md' } } },
+  components: { Checkbox: { defaultProps: { radius: 'sm' } }, Menu: { defaultProps: { shadow: 'md' } } },
 })
 
 createRoot(document.getElementById('root')!).render(

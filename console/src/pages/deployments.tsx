@@ -119,7 +119,7 @@ function Tasks({ tasks, move }: { tasks: TaskStatus[]; move?: (partition: string
         { title: 'Task', cell: (task) => task.task, by: (task) => task.task },
         { title: 'State', cell: (task) => <span title={errorText(task.error) ?? undefined}><State state={task.state} /></span>, by: (task) => task.state },
         { title: 'In', cell: (task) => count(task.records_in), by: (task) => task.records_in, right: true },
-        { title: 'Out', cell: (task) => count(task.records_out), by: (task) => task.records_out, right: true, optional: true },
+        { title: 'Out', cell: (task) => count(task.records_out || null), by: (task) => task.records_out, right: true, optional: true },
         { title: 'Behind', cell: (task) => (task.lag?.amount ? count(task.lag.amount, task.lag_estimated) : '–'), by: (task) => task.lag?.amount ?? 0, right: true },
         { title: '', right: true, cell: ({ task, state }) => move && /-\d+$/.test(task) && <Button size="compact-xs" variant="subtle" aria-label={`Move the offset of ${task}`} onClick={() => move(task.replace(/-(\d+)$/, ':$1'))}>{state === 'failed' ? 'Skip…' : 'Move'}</Button> },
       ]} />
@@ -207,8 +207,8 @@ function Detail({ kind, name }: { kind: Kind; name: string }) {
         )}
         {data.status.progress && <SourceProgress name={name} progress={data.status.progress} mayChange={data.may_change} changed={() => void one.mutate()} />}
         <SimpleGrid cols={{ base: 2, md: 4 }}>
-          <Figure label="Records in" value={count(data.records_in)} note={data.inputs.length > 0 ? <>from <Topics names={data.inputs} /></> : 'since the last start'} />
-          <Figure label="Records out" value={count(data.records_out)} note={data.outputs.length > 0 ? <>to <Topics names={data.outputs} /></> : 'since the last start'} />
+          <Figure label="Records in" value={count(data.records_in)} note={data.inputs.length > 0 ? <>since the last start, from <Topics names={data.inputs} /></> : 'since the last start'} />
+          <Figure label="Records out" value={count(data.records_out)} note={data.outputs.length > 0 ? <>since the last start, to <Topics names={data.outputs} /></> : 'since the last start'} />
           <Figure label="Failed records" value={count(data.records_failed)} colour={data.records_failed > 0 ? 'red' : undefined} note={data.dead_letter_topic ? <>dead letters in <Topics names={[data.dead_letter_topic]} /></> : 'since the last start'} />
           <Figure label="Tasks" value={count(data.tasks)} note={failed.length > 0 ? `${failed.length} failed` : 'none has failed'} />
         </SimpleGrid>

@@ -119,8 +119,8 @@ function Detail({ name }: { name: string }) {
             { title: 'Partition', cell: (one) => one.partition, by: (one) => one.partition, right: true },
             { title: 'Member', cell: (one) => data?.member_details.find((member) => member.member_id === one.member)?.client_id ?? '–', by: (one) => one.member ?? '', optional: true },
             { title: 'Committed', cell: (one) => (one.offset === null ? <Text span size="sm" c="orange">never</Text> : <Position {...one} offset={one.offset} />), by: (one) => one.offset ?? -1, right: true },
-            { title: 'End', cell: (one) => exact(one.high_watermark), by: (one) => one.high_watermark ?? 0, right: true, optional: true },
-            { title: 'Behind', cell: (one) => <Text span size="sm" fw={one.lag ? 600 : 400} c={one.lag ? 'orange' : undefined}>{exact(one.lag, one.lag_estimated)}</Text>, by: (one) => one.lag ?? 0, right: true },
+            { title: 'End offset', cell: (one) => exact(one.high_watermark), by: (one) => one.high_watermark ?? 0, right: true, optional: true },
+            { title: 'Behind', cell: (one) => <Text span title="Records. Transaction markers and deleted records have offsets, but do not count." size="sm" fw={one.lag ? 600 : 400} c={one.lag ? 'orange' : undefined}>{exact(one.lag, one.lag_estimated)}</Text>, by: (one) => one.lag ?? 0, right: true },
             { title: '', right: true, cell: (one) => may.change_group && !owner(name) && <Button size="compact-xs" variant="subtle" aria-label={`Move the offset of ${one.topic}-${one.partition}`} onClick={() => setResetting({ only: `${one.topic}:${one.partition}` })}>Move</Button> },
           ]} />
         </Card>

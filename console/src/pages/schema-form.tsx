@@ -76,6 +76,7 @@ export function SchemaForm({ latest, close }: { latest?: Version; close: () => v
         {verdict?.is_compatible && <Alert color="teal" p="xs">{verdict.isFirst ? 'The subject is new, so there is no version to compare with.' : 'The schema is compatible with the subject.'}</Alert>}
         {verdict?.is_compatible === false && <Alert color="red" title="The schema is not compatible"><List size="sm">{verdict.messages?.map((message) => <List.Item key={message}>{message}</List.Item>)}</List></Alert>}
         {verdict && latest && <div className="scroll card" style={{ maxHeight: 220 }}><Differences before={latest.schema} after={schema} /></div>}
+        {type === 'JSON' && /"type"\s*:\s*"record"/.test(schema) && <Text size="sm" c="orange">This looks like Avro. Choose that format above.</Text>}
         {error !== undefined && <Problem title="The schema is refused" error={error} />}
         <Group justify="flex-end">
           <Button variant="default" disabled={!subject.trim() || !schema.trim()} onClick={check}>Check compatibility</Button>

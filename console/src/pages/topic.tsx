@@ -166,7 +166,7 @@ export default function Topic({ name }: { name: string }) {
         </Tabs.List>
         <Tabs.Panel value="records"><Records key={emptiedAt} topic={name} partitions={data?.partitions ?? 1} /></Tabs.Panel>
         <Tabs.Panel value="readers"><Readers topic={name} /></Tabs.Panel>
-        <Tabs.Panel value="traffic"><LastHour path={`/v1/topics/${encodeURIComponent(name)}`} labels={{ records_in: 'Written', lag: 'Slowest group', bytes_in: 'Written', bytes_out: 'Read' }} /></Tabs.Panel>
+        <Tabs.Panel value="traffic"><LastHour path={`/v1/topics/${encodeURIComponent(name)}`} labels={{ records_in: 'Written', lag: 'Slowest group', bytes_in: 'Written', bytes_out: 'Read by Kafka clients' }} /></Tabs.Panel>
         <Tabs.Panel value="partitions">{data && <Partitions topic={data} />}</Tabs.Panel>
         <Tabs.Panel value="options">{data && <Options key={data.partitions} topic={data} changed={() => void topic.mutate()} />}</Tabs.Panel>
       </Tabs>
