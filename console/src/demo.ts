@@ -1,6 +1,6 @@
 // Loads a sample of the demo into the node, with the steps of `millstream demo` and the rights of the user. A generator adds live traffic.
 
-import { ApiError, send } from './api'
+import { ApiError, send, type Topic } from './api'
 
 interface Sample {
   tables: Record<string, string>
@@ -72,3 +72,6 @@ export async function loadDemo(step: (what: string) => void) {
   for (const sql of LIVE_STATEMENTS) await create('/v1/streams', { sql })
   await create('/v1/connectors', { name: 'shop', type: 'generator', topics: ['orders'], settings: SHOP, replace: false })
 }
+
+/** Returns whether the demo's topics exist, but its last table was not written. */
+export const isDemoIncomplete = (topics: Topic[]) => Object.keys(PARTITIONS).every((name) => topics.some((one) => one.name === name && (name !== 'departures' || one.records === 0)))

@@ -9,7 +9,7 @@ import { loadDemo } from '../demo'
 import { go, parse } from '../route'
 import { useSession } from '../session'
 
-const STOPPED = 'The demo is incomplete. Load it again to add the rest.'
+export const STOPPED = 'The demo is incomplete. Load it again to add the rest.'
 
 function Settings({ brokers = [] }: { brokers?: Broker[] }) {
   const { needs_login } = useSession()

@@ -6,12 +6,13 @@ import { Suspense, lazy, useState } from 'react'
 import useSWR from 'swr'
 import { KINDS, SESSION, errorText, lines, request, send, url, useApi, type Broker, type Deployment, type Group as ConsumerGroup, type GroupDetail, type Kind, type Record_, type Topic, type Traffic } from '../api'
 import { Card, Empty, Figure, Heading, Problem, State } from '../components'
+import { isDemoIncomplete } from '../demo'
 import { bytes, count, many, measure, rate } from '../format'
 import { address } from '../records'
 import { link } from '../route'
 import { useRights, useSession } from '../session'
 import { roughly } from '../time'
-import { ClientSettings, FirstSteps } from './first-steps'
+import { ClientSettings, FirstSteps, STOPPED } from './first-steps'
 
 const Chart = lazy(() => import('../chart').then(({ Chart }) => ({ default: Chart })))
 
@@ -131,11 +132,12 @@ export function Overview() {
   const traffic = useApi<Traffic>('/v1/traffic', 5000)
   const { all: deployments, loaded } = useDeployments()
   const { user } = useSession()
-  const [step, setStep] = useState<string>()
+  const [progress, setStep] = useState<string>()
   const needs = useNeeds(brokers.data, deployments, traffic.data)
   if (topics.error && !topics.data) return <Problem title="The overview cannot be loaded" error={topics.error} />
   if (!topics.data || !loaded) return <Stack>{[70, 90, 220].map((height) => <Skeleton key={height} height={height} />)}</Stack>
   const own = topics.data.filter((topic) => !topic.internal)
+  const step = progress ?? (isDemoIncomplete(own) ? STOPPED : undefined)
   const behind = (groups.data ?? []).filter((group) => group.lag > 0).sort((a, b) => b.lag - a.lag).slice(0, 6)
   const deadLetters = own.filter((topic) => topic.records > 0 && deployments.some((one) => one.dead_letter_topic === topic.name))
   const history = traffic.data?.history ?? []

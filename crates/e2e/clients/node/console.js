@@ -314,6 +314,10 @@ async function main() {
   await page.setViewportSize({ width: 1280, height: 860 })
   await job('load the demo', async () => {
     await open('')
+    await page.route('**/v1/components', (route) => route.fulfill({ status: 413, body: 'too large' }), { times: 1 })
+    await click('Load the demo')
+    await see('The demo is incomplete')
+    await page.reload()
     await page.getByRole('button', { name: 'Load the demo' }).click()
     await page.locator('.flow-node', { hasText: 'late_airlines' }).first().waitFor({ timeout: 120_000 })
     await page.locator('.react-flow__edge-text', { hasText: /\d\/s/ }).first().waitFor()
