@@ -2,9 +2,12 @@
 
 mod coordinators;
 mod faults;
+mod follow;
 mod history;
 mod hosts;
 mod leaders;
+mod owners;
+mod pipeline;
 mod power_failure;
 mod reboot;
 mod recovery;
