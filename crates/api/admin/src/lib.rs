@@ -26,7 +26,6 @@ pub use routes::traffic::{Traffic, TrafficSources};
 
 use crate::middleware::{
     authentication, authorization, body_timeout, cross_site, forwarding, metrics, quotas,
-    stale_metadata,
 };
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
@@ -43,7 +42,6 @@ pub fn router(node: Arc<Node>) -> Router {
     let types = Arc::new(api.media_types());
     let policies = Arc::new(api.policies());
     api.into_router()
-        .route_layer(from_fn_with_state(node.clone(), stale_metadata::refresh))
         .fallback(console::file_or_error)
         .layer(DefaultBodyLimit::max(JSON_BYTES_MAX))
         .layer(from_fn_with_state(policies.clone(), quotas::pace))
@@ -68,7 +66,6 @@ pub fn router_for_nodes(node: Arc<Node>) -> Router {
     let api = routes::all();
     let policies = Arc::new(api.policies());
     api.into_router()
-        .route_layer(from_fn_with_state(node.clone(), stale_metadata::refresh))
         .fallback(console::file_or_error)
         .layer(DefaultBodyLimit::max(JSON_BYTES_MAX))
         .layer(from_fn_with_state(policies.clone(), quotas::pace))

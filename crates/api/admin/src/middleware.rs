@@ -7,4 +7,3 @@ pub mod cross_site;
 pub mod forwarding;
 pub mod metrics;
 pub mod quotas;
-pub mod stale_metadata;

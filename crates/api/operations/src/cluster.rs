@@ -175,9 +175,6 @@ pub trait Cluster: Send + Sync + 'static {
     async fn traffic(&self) -> BTreeMap<i32, TopicTotals>;
     /// Describes a partition of the topic that has no leader, if there is one.
     fn outage(&self, topic: &str) -> Option<String>;
-    /// Fetches the newest metadata after a name was not found. Returns whether a second lookup can
-    /// help.
-    async fn refresh(&self) -> bool;
     /// Lists the options that a new topic gets unless it sets them.
     fn topic_options(&self) -> Vec<EffectiveOption>;
     /// Lists the options of this node.

@@ -26,15 +26,10 @@ impl Connection {
         &self.client.caller
     }
 
-    /// Describes a statement with the engine and the caller's permissions. `plan` runs again if it
-    /// lacks a table that another node has just created.
-    pub async fn describe<'a, T, F: Future<Output = Result<T, Error>>>(
-        &'a self,
-        plan: impl Fn(&'a Session) -> F,
-    ) -> Result<T, Error> {
-        self.statements
-            .with_current_tables(|| plan(&self.client.session))
-            .await
+    /// Returns the engine with the caller's permissions, to describe statements.
+    #[must_use]
+    pub fn session(&self) -> &Session {
+        &self.client.session
     }
 
     /// Runs one statement. The next one sees its effect.

@@ -136,43 +136,14 @@ impl Statements {
         is_last: bool,
     ) -> BoxFuture<'a, Result<Outcome, Error>> {
         Box::pin(async move {
-            self.with_current_tables(|| self.run_once(client, &request, is_last))
-                .await
-        })
-    }
-
-    /// Plans again if a table is unknown only because the metadata of this node lag.
-    pub(crate) async fn with_current_tables<T, F: Future<Output = Result<T, Error>>>(
-        &self,
-        attempt: impl Fn() -> F,
-    ) -> Result<T, Error> {
-        let quorum = &self.views.0;
-        let applied = quorum.applied_index();
-        let unknown = match attempt().await {
-            Err(error @ Error::UnknownTable { .. }) => error,
-            outcome => return outcome,
-        };
-        if quorum.refresh().await && quorum.applied_index() > applied {
-            return attempt().await;
-        }
-        Err(unknown)
-    }
-
-    fn run_once<'a>(
-        &'a self,
-        client: &'a Client,
-        request: &'a Request,
-        is_last: bool,
-    ) -> BoxFuture<'a, Result<Outcome, Error>> {
-        Box::pin(async move {
             client.caller.require_not_revoked()?;
             match Command::parse(&request.sql)? {
                 Command::Query => self
-                    .rows(client, request, &request.sql, Destination::Client)
+                    .rows(client, &request, &request.sql, Destination::Client)
                     .await
                     .map(Outcome::Rows),
-                Command::Insert(insert) => self.insert(client, request, &insert).await,
-                Command::CreateTable(table) => self.create_table(client, request, &table).await,
+                Command::Insert(insert) => self.insert(client, &request, &insert).await,
+                Command::CreateTable(table) => self.create_table(client, &request, &table).await,
                 Command::CreateView(view) => self.create_view(client, &view).await,
                 Command::DropView { name, if_exists } => {
                     self.drop_view(client, &name, if_exists).await

@@ -12,6 +12,8 @@ fn a_node_works_with_the_partitions_of_other_nodes() {
     let mut cluster = Cluster::start(3, &[&store]);
     let topics = [
         json!({"topic": "__consumer_offsets", "nodes": [2]}),
+        json!({"topic": "__transaction_state", "nodes": [1]}),
+        json!({"topic": "copied", "nodes": [2, 3, 1]}),
         json!({"topic": "input", "nodes": [1, 2, 3]}),
     ];
     assert!(run_script("placed.py", &[&cluster.bootstrap()], &topics).is_empty());
@@ -84,6 +86,9 @@ fn deploy(node: &Node, lake: &Path) {
         lake.display()
     );
     cli(node, &sink);
+    let stream = "CREATE STREAM copied AS SELECT id FROM input";
+    let view = "CREATE MATERIALIZED VIEW total AS SELECT count(*) AS n FROM copied";
+    node.ok(&["sql", "-c", &format!("{stream}; {view}")]);
 }
 
 /// Waits until every reader of `input` has each of its records once.
@@ -94,6 +99,10 @@ fn until_everywhere(node: &Node, lake: &Path, count: u64) {
         sorted_ids(&json_lines(&cli(node, "topic consume input"))),
         all
     );
+    eventually("the view has counted everything", PATIENCE, || {
+        (sql(node, "SELECT n FROM total") == [json!({"n": count})]).then_some(())
+    });
+    assert_eq!(ids(node, "copied"), all);
     eventually("the sink has written everything", PATIENCE, || {
         let mut lines = String::new();
         for file in std::fs::read_dir(lake.join("input")).ok()? {
@@ -125,6 +134,7 @@ fn check_third_node_is_missing(node: &Node) {
     let names_it = |text: String| assert!(text.contains("node 3"), "{text}");
     names_it(node.fails(&["sql", "-c", "SELECT id FROM input"]));
     names_it(node.fails(&["sql", "-c", "SELECT * FROM system.segments"]));
+    names_it(node.fails(&["sql", "-c", "SELECT n FROM total"]));
     names_it(String::from_utf8(node.run(&["topic", "list"]).stderr).unwrap());
     names_it(cli(node, "topic describe input -o json"));
     assert_eq!(sql(node, TOPIC)[0]["records_estimated"], true);

@@ -176,10 +176,7 @@ impl Session<'_> {
         types.resize(parameter_count(sql)?.max(declared.len()), Type::UNKNOWN);
         if types.contains(&Type::UNKNOWN) {
             let (request, _) = self.request(sql, types.iter().map(parameter::null).collect());
-            let inferred = self
-                .connection
-                .describe(|session| session.parameter_types(request.clone()))
-                .await?;
+            let inferred = self.connection.session().parameter_types(request).await?;
             for (data_type, inferred) in types
                 .iter_mut()
                 .zip(&inferred)
@@ -199,10 +196,7 @@ impl Session<'_> {
             Statement::Query(sql) => {
                 let (request, frontend) =
                     self.request(sql, prepared.types.iter().map(parameter::null).collect());
-                let schema = self
-                    .connection
-                    .describe(|session| session.columns(request.clone()))
-                    .await?;
+                let schema = self.connection.session().columns(request).await?;
                 Ok(Some(frontend.columns(&schema)))
             }
             Statement::Show(name) => Ok(Some(self.show(name)?.columns)),

@@ -218,10 +218,6 @@ impl Cluster for QuorumCluster {
         self.log.outage(topic)
     }
 
-    async fn refresh(&self) -> bool {
-        self.log.quorum.refresh().await
-    }
-
     fn topic_options(&self) -> Vec<EffectiveOption> {
         let image = self.log.quorum.image();
         let replicas = usize::try_from(self.default_replicas);

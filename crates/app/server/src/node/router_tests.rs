@@ -20,6 +20,7 @@ async fn topics_behave_the_same_locally_and_remotely() {
     let first = start(&folder.path().join("1"), None).await;
     let second = start(&folder.path().join("2"), Some(&first)).await;
     create(&first.core.router, "__consumer_offsets").await;
+    create(&first.core.router, "__transaction_state").await;
     for (name, node) in [("local", &first), ("remote", &second)] {
         let contract = contract(&node.core.router, name);
         tokio::time::timeout(PATIENCE, contract).await.expect(name);
@@ -82,6 +83,7 @@ async fn contract(router: &Router, name: &str) {
     assert_eq!(router.traffic().await[&1][name][0], 2);
     only_new_records_end_a_wait(router, &partitions, now).await;
     offsets_are_committed_and_deleted(router, &partitions, name).await;
+    only_the_newest_producer_commits(router, partitions[1], now).await;
 
     assert_eq!(router.empty(partitions[0]).await, Ok(Offset(2)));
     assert_eq!(
@@ -129,6 +131,7 @@ async fn keys(topics: &dyn Topics, partition: TopicPartition, max_bytes: usize) 
         .batches
         .into_iter()
         .flat_map(|one| split(one).unwrap())
+        .filter(|batch| !batch.is_control())
     {
         records
             .append_batch(&batch, Offset(0), &Limits::default())
@@ -176,4 +179,27 @@ async fn offsets_are_committed_and_deleted(
         topics.delete_group(group).await.unwrap();
     }
     assert_eq!(committed().await.unwrap(), [None, None]);
+}
+
+async fn only_the_newest_producer_commits(
+    topics: &dyn Topics,
+    partition: TopicPartition,
+    now: i64,
+) {
+    let before = keys(topics, partition, usize::MAX).await;
+    let old = topics.producer("id", PATIENCE).await.unwrap();
+    old.append(partition, &record(now, Some("x")))
+        .await
+        .unwrap();
+    let new = topics.producer("id", PATIENCE).await.unwrap();
+    let late = old.append(partition, &record(now, Some("x"))).await;
+    assert_eq!(late.unwrap_err().kind, ErrorKind::Fenced);
+    for key in ["y", "z"] {
+        new.append(partition, &record(now, Some(key)))
+            .await
+            .unwrap();
+    }
+    assert_eq!(keys(topics, partition, usize::MAX).await, before);
+    new.commit_durably().await.unwrap();
+    assert_eq!(keys(topics, partition, usize::MAX).await, before + "yz");
 }

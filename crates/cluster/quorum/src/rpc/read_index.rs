@@ -14,24 +14,8 @@ use std::time::Duration;
 
 /// Timeout for the controller's answer, and for applying the log up to the read index.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// Longest delay of a "not found" by [`Handle::refresh`].
-const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Handle {
-    /// Catches up with the controller before this node says that a name does not exist, because
-    /// another node may have just created it. Returns whether a second lookup can help: false on a
-    /// single node, and if no controller answers.
-    pub async fn refresh(&self) -> bool {
-        if !self.image().has_several_brokers() || !self.reaches_majority() {
-            return false;
-        }
-        tokio::select! {
-            biased;
-            outcome = self.catch_up() => outcome.is_ok(),
-            () = self.shared().runtime.clock.sleep(REFRESH_TIMEOUT) => false,
-        }
-    }
-
     /// Returns whether a majority of the voters confirms that this node leads `partition` in
     /// `epoch`.
     pub async fn confirm_leadership(&self, partition: TopicPartition, epoch: LeaderEpoch) -> bool {
