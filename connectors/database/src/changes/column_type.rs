@@ -41,10 +41,24 @@ impl ColumnType {
         )
     }
 
+    pub(crate) const fn is_text(&self) -> bool {
+        matches!(self, Self::Char(_) | Self::VarChar(_) | Self::Text)
+    }
+
+    /// Returns whether a column of this type stores the meaning of a text, and not its letters.
+    pub(crate) const fn parses_text(&self) -> bool {
+        !self.is_text()
+            && !matches!(
+                self,
+                Self::Bytes | Self::Json | Self::Array(_) | Self::Other
+            )
+    }
+
     /// Returns whether every value of `other` is a value of this type.
     pub(crate) fn holds(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Text | Self::Json | Self::Other, _) | (Self::Integer(_), Self::Boolean) => true,
+            (Self::Timestamp(_) | Self::TimestampTz(_), Self::Date) => true,
             (Self::Numeric, other) => other.is_number(),
             (Self::Float64, Self::Float32 | Self::Integer(..=53)) => true,
             (Self::Integer(own), Self::Integer(other))

@@ -53,6 +53,12 @@ pub(super) fn alteration<S: Session>(layout: &Layout<'_>, table: &Table) -> Opti
         let may_widen =
             table.is_own && !column.has_default && (layout.is_declared || !source.is_key);
         let kind = S::column_type(&wanted);
+        // The old type would accept some texts and change them, such as '007' to 7.
+        if may_widen && source.field.native.is_some() && kind.is_text() && column.kind.parses_text()
+        {
+            clauses.push(S::change_type(&S::quote(&column.name), &wanted));
+            continue;
+        }
         let wider = column.kind.widened(&kind).filter(|_| may_widen);
         let wider = wider.map(|wider| {
             if wider == kind {

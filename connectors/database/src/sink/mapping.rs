@@ -102,14 +102,16 @@ impl<'a> Layout<'a> {
     }
 
     /// Gives each field the column of its name, or else a free one that differs only in case.
+    /// Dropped fields come last, because a rename may have changed only the case.
     fn match_columns(&mut self, table: &Table) {
         let mut is_taken = vec![false; table.columns.len()];
         let rules: [fn(&str, &str) -> bool; 2] = [|a, b| a == b, same_but_for_case];
-        for is_same in rules {
+        let passes = [true, false].map(|is_present| rules.map(|rule| (is_present, rule)));
+        for (is_present, is_same) in passes.into_iter().flatten() {
             for source in self
                 .sources
                 .iter_mut()
-                .filter(|source| source.column.is_none())
+                .filter(|source| source.column.is_none() && source.field.needs_column == is_present)
             {
                 let fits =
                     |at: &usize| !is_taken[*at] && is_same(&table.columns[*at].name, source.name);
@@ -293,6 +295,13 @@ fn missing_index<S: Session>(table: &Table, key: &[&str]) -> String {
     if key.is_empty() {
         return format!(
             "table {name} has no primary key, which upserts need: add one, or set mode=append"
+        );
+    }
+    if table.is_own && !table.keys.is_empty() {
+        return format!(
+            "table {name} was created for another key than ({}), which the records have now. Run DROP TABLE {}, and then `millstream connector reset NAME --to earliest`, which creates and fills it again",
+            key.join(", "),
+            name.quoted::<S>()
         );
     }
     let quoted: Vec<String> = key.iter().map(|column| S::quote(column)).collect();

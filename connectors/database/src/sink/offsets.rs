@@ -114,13 +114,10 @@ impl OffsetRow {
     }
 }
 
-/// Returns the statement that deletes the rows of a connector.
-pub(super) fn delete<S: Session>(table: &TableName, connector: &str) -> String {
+/// Returns the FROM clause for the rows of a connector.
+pub(super) fn rows_of<S: Session>(table: &TableName, connector: &str) -> String {
     let table = table.quoted::<S>();
-    format!(
-        "DELETE FROM {table} WHERE connector = {}",
-        S::literal(connector)
-    )
+    format!("{table} WHERE connector = {}", S::literal(connector))
 }
 
 fn offset_in(lines: &Lines) -> Option<Offset> {

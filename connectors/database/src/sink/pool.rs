@@ -1,9 +1,10 @@
 //! Connections that the tasks of one connector share.
 
-use super::Session;
+use super::{Session, TableName};
 use millstream_connect::OperatorError;
 use millstream_types::ErrorKind;
 use parking_lot::Mutex;
+use std::collections::HashMap;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -13,6 +14,8 @@ pub(super) struct Pool<S: Session> {
     server: S::Server,
     permits: Arc<Semaphore>,
     idle: Mutex<Vec<S>>,
+    /// The topic that has last written to each table.
+    writers: Mutex<HashMap<String, String>>,
     /// Held while a table is created or altered, because several tasks may write to it.
     pub definitions: tokio::sync::Mutex<()>,
 }
@@ -29,6 +32,7 @@ impl<S: Session> Pool<S> {
             server,
             permits: Arc::new(Semaphore::new(connections)),
             idle: Mutex::default(),
+            writers: Mutex::default(),
             definitions: tokio::sync::Mutex::default(),
         }
     }
@@ -51,6 +55,15 @@ impl<S: Session> Pool<S> {
     /// Takes back a connection that has no open transaction.
     pub fn release(&self, lease: Lease<S>) {
         self.idle.lock().push(lease.session);
+    }
+
+    /// Records that a topic writes to a table. Returns the previous writer if it is another topic.
+    pub fn other_writer(&self, table: &TableName, topic: &str) -> Option<String> {
+        let previous = self
+            .writers
+            .lock()
+            .insert(table.to_string(), topic.to_owned());
+        previous.filter(|previous| previous != topic)
     }
 
     /// Closes the idle connections. If one connection is broken, the others usually are too.

@@ -102,6 +102,8 @@ pub(super) struct Rows<'a> {
     columns: Vec<&'a Column>,
     key_len: usize,
     pub entries: Vec<Entry>,
+    /// Set if changes were left out because of [`has_former_key`].
+    pub has_former_keys: bool,
     cells: Vec<Cell>,
     text: Vec<u8>,
 }
@@ -128,11 +130,16 @@ impl<'a> Rows<'a> {
             columns,
             key_len: layout.key_len,
             entries: Vec::new(),
+            has_former_keys: false,
             cells: Vec::new(),
             text: Vec::new(),
         };
         for change in changes.iter() {
             if change.entry.is_delete && layout.key_len == 0 {
+                continue;
+            }
+            if has_former_key(changes, &change, layout) {
+                rows.has_former_keys = true;
                 continue;
             }
             match rows.push(changes, &change, &slots) {
@@ -327,6 +334,14 @@ impl Groups {
         }
         self.mask = group.1;
     }
+}
+
+/// Returns whether one of our sources wrote a change before its table got other key columns. The
+/// source copies all rows again after that.
+fn has_former_key(changes: &Changes<'_>, change: &Change<'_>, layout: &Layout<'_>) -> bool {
+    let key = layout.sources[..layout.key_len].iter();
+    key.filter_map(|source| source.in_key)
+        .any(|at| change.key[at].is_none() && changes.key.fields[at].native.is_some())
 }
 
 fn slots<'a, 't: 'a>(layout: &'a Layout<'a>, table: &'t Table) -> (Vec<Slot<'a>>, Vec<&'t Column>) {

@@ -143,6 +143,16 @@ impl Settings {
         }
     }
 
+    /// Returns a warning if two topics get the same table, although `table` depends on the topic.
+    pub(super) fn collision(&self, topic: &str, other: &str) -> Option<String> {
+        let table = self.table_name(topic);
+        let is_harmless = topic == other || self.mode == Mode::Append || !self.table.contains('{');
+        (!is_harmless && table == self.table_name(other)).then(|| format!(
+            "the topics {} and {} both write to table {table}, where rows with equal keys replace and delete each other; to separate them, set `table` to {{schema}}.{{table}} or {{topic}}",
+            topic.min(other), topic.max(other)
+        ))
+    }
+
     /// Returns the table of the offsets. It is beside the other tables if they have one schema,
     /// because the user may have no rights elsewhere.
     pub(super) fn offsets_table(&self) -> TableName {

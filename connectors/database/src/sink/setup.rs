@@ -22,12 +22,18 @@ pub async fn probe<S: Session>(
         }
         let offsets = settings.offsets_table();
         let mut tables = vec![offsets.clone()];
-        for topic in context.topics.iter().filter(|topic| !is_pattern(topic)) {
+        let topics = || context.topics.iter().filter(|topic| !is_pattern(topic));
+        for topic in topics() {
             let table = settings.table_name(topic);
-            if !tables.contains(&table) {
+            if tables.contains(&table) {
+                let collision = topics().find_map(|other| settings.collision(topic, other));
+                findings.extend(collision.map(Finding::warning));
+            } else {
                 tables.push(table);
             }
         }
+        let own_offsets = offsets::rows_of::<S>(&offsets, &context.connector);
+        let is_new = !has_rows(&mut session, &own_offsets).await;
         for name in &tables {
             let Some(table) = session.describe(name).await? else {
                 check_creation(&mut session, name, &mut findings).await?;
@@ -36,6 +42,13 @@ pub async fn probe<S: Session>(
             let appends = settings.mode == Mode::Append && *name != offsets;
             findings.extend(check_privileges(&mut session, &table, appends).await?);
             findings.extend(risks::<S>(&table, appends));
+            let quoted = name.quoted::<S>();
+            if is_new && table.is_own && *name != offsets && has_rows(&mut session, &quoted).await {
+                findings.push(Finding::warning(format!(
+                    "table {name} has rows of another or a deleted sink, which stay even if the topic does not have them; for an exact copy, empty the table and run `millstream connector reset {} --to earliest`",
+                    context.connector
+                )));
+            }
         }
         Ok::<(), OperatorError>(())
     };
@@ -55,7 +68,10 @@ pub async fn cleanup<S: Session>(
     context: &SetupContext,
 ) -> Result<(), Error> {
     let table = settings.offsets_table();
-    let sql = offsets::delete::<S>(&table, &context.connector);
+    let sql = format!(
+        "DELETE FROM {}",
+        offsets::rows_of::<S>(&table, &context.connector)
+    );
     let deleted = async {
         let mut session = S::open(server).await?;
         if session.describe(&table).await?.is_some() {
@@ -83,6 +99,13 @@ pub(super) fn lacks_transactions<S: Session>(table: &TableName) -> Finding {
         "ALTER TABLE {} ENGINE = InnoDB;",
         table.quoted::<S>()
     ))
+}
+
+/// Returns whether a FROM clause has a row. Other checks report missing tables and privileges.
+async fn has_rows<S: Session>(session: &mut S, from: &str) -> bool {
+    let sql = format!("SELECT 1 FROM {from} LIMIT 1");
+    let lines = session.run("look for a row", &sql).await;
+    lines.is_ok_and(|lines| !lines.is_empty())
 }
 
 async fn check_creation<S: Session>(

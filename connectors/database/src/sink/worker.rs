@@ -231,6 +231,12 @@ impl<S: Session> Worker<S> {
         let stops = self.target.context.policy == ErrorPolicy::Fail;
         for mapped in &all_mapped {
             let rows = Rows::new(mapped.changes, &mapped.layout, &mapped.table, &mut failures);
+            if rows.has_former_keys {
+                self.target.notice(format!(
+                    "records with a former key of the source table are left out, deletes too. Unless table {} was empty at the start, empty it and run `millstream connector reset {} --to earliest`",
+                    self.target.name, self.target.context.connector
+                ));
+            }
             let stop = failures
                 .iter()
                 .map(|failure| failure.input)
@@ -375,6 +381,13 @@ impl<S: Session> Target<S> {
             .filter_map(|source| source.column);
         self.last_key = key.map(|at| table.columns[at].name.clone()).collect();
         let name = &self.name;
+        let topic = &self.context.topic;
+        if layout.key_len > 0
+            && let Some(other) = self.pool.other_writer(name, topic)
+            && let Some(warning) = self.settings.collision(&other, topic)
+        {
+            self.notice(warning);
+        }
         let appends_by_default = layout.key_len == 0 && self.settings.mode == Mode::Auto;
         if appends_by_default && changes.iter().any(|change| change.entry.is_delete) {
             self.notice(format!(
@@ -447,7 +460,7 @@ fn explain<S: Session>(mapped: &Mapped<'_>, violation: Violation, reason: &str) 
         Violation::Unique if mapped.layout.key_len == 0 => {
             "; set mode=upsert and `key` to replace such rows, or drop the unique index".to_owned()
         }
-        Violation::Unique => "; delete the other row, or drop the unique index".to_owned(),
+        Violation::Unique => "; delete the other row, or drop the unique index. After a reset of the connector, empty the table and reset it again".to_owned(),
         Violation::ForeignKey => {
             "; each topic is written on its own, so related rows arrive in any order: drop the foreign key".to_owned()
         }

@@ -35,6 +35,9 @@ pub(super) struct TablePosition {
     /// Number of rows that the last snapshot has read.
     pub copied: u64,
     pub stage: Stage,
+    /// Set if a sweep has written tombstones after the rows of a snapshot.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_swept: bool,
     /// Columns that were written while the catalog did not have them.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unregistered: BTreeSet<String>,
@@ -45,6 +48,20 @@ impl TablePosition {
     pub fn restart(&mut self) {
         self.copied = 0;
         self.stage = Stage::Start;
+        self.has_swept = false;
+    }
+
+    /// Ends the sweep of a snapshot. After tombstones the rows are copied once more, because a
+    /// target may take an old key for a new one, such as `1` for `"1"`, and have deleted its row.
+    pub fn finish_sweep(&mut self) {
+        self.stage = Stage::Done;
+        if std::mem::take(&mut self.has_swept) {
+            self.copied = 0;
+            self.stage = Stage::Rows {
+                after: None,
+                id: None,
+            };
+        }
     }
 }
 

@@ -288,8 +288,7 @@ impl<D: Database> Session<D> {
             };
             if let Err(bad) = self.encoder.change(&mut target, operation) {
                 let mut failure = layout.failure(&bad);
-                failure.message +=
-                    " (this change stays in the database's log even if the row is corrected)";
+                failure.message += " (correcting the row does not remove this change from the database's log: only the error policy gets past it)";
                 self.batch_bytes += failure.raw.len();
                 self.batch.failures.push(failure);
                 if self.context.policy == ErrorPolicy::Fail {

@@ -1,9 +1,10 @@
 //! Tables that travel from a source through a topic to a sink arrive equal.
 
-use crate::rig::{Rig, shared_server};
+use crate::rig::{Rig, assert_has, either, shared_server};
+use millstream_connect::Phase;
 use millstream_connect::testing::until;
 use millstream_connector_database::testing::{Database, Engine};
-use millstream_task::{DeploymentKey, DeploymentKind};
+use millstream_task::{DeploymentKey, DeploymentKind, ResetTo, State};
 use serde_json::json;
 use std::sync::Arc;
 
@@ -76,27 +77,27 @@ fn create(rig: &Rig, columns: &[(&str, &str)]) -> String {
     values
 }
 
+fn key(name: &str) -> DeploymentKey {
+    DeploymentKey {
+        kind: DeploymentKind::Connector,
+        name: name.to_owned(),
+    }
+}
+
 /// Copies a table of one database to the table `target` of another. The connectors run on the node
 /// of `from`, and are named after `target`.
 async fn copy((from, table): (&Rig, &str), (to, target): (&Rig, &str), format: &str) {
-    let key = |name: String| DeploymentKey {
-        kind: DeploymentKind::Connector,
-        name,
-    };
     let url = from.server.url(&from.database);
     let kind = format!("{}-cdc", url.split(':').next().unwrap());
     let settings = json!({"url": url, "tables": table, "format": format});
     let source = json!({"type": kind, "settings": settings});
-    from.host
-        .deploy(key(target.to_owned()), source)
-        .await
-        .unwrap();
+    from.host.deploy(key(target), source).await.unwrap();
     let sink = to.spec(
         json!({"topics": [format!("{target}.*")]}),
         json!({"table": target}),
     );
     from.host
-        .deploy(key(format!("{target}-sink")), sink)
+        .deploy(key(&format!("{target}-sink")), sink)
         .await
         .unwrap();
 }
@@ -123,7 +124,7 @@ fn rows(rig: &Rig, table: &str) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_has_the_same_types_and_values_in_both_formats() {
     let rig = Rig::new();
-    let own = crate::rig::either(&POSTGRES[..], &MYSQL[..]);
+    let own = either(&POSTGRES[..], &MYSQL[..]);
     let values = create(&rig, &[&COMMON[..], own].concat());
     let copies = [("as_rows", "row"), ("as_envelopes", "debezium")];
     for (table, format) in copies {
@@ -177,4 +178,99 @@ async fn a_table_travels_from_postgres_to_mysql_and_back() {
         )
     };
     assert_eq!(columns("back"), columns("source"));
+}
+
+/// Copies the table `source`: two rows in the snapshot, and a third one after it. Its schemas may
+/// then change in any way.
+async fn copy_for_migration(target: &str, key_type: &str) -> Rig {
+    let rig = Rig::new();
+    rig.sql(&format!(
+        "CREATE TABLE source (id {key_type} PRIMARY KEY, zip int, day date); INSERT INTO source VALUES (1, 7, '2024-01-31'), (2, 8, NULL)"
+    ));
+    copy((&rig, "source"), (&rig, target), "row").await;
+    until_ids(
+        &[&rig],
+        target,
+        &rig.sql("SELECT id FROM source ORDER BY id"),
+    )
+    .await;
+    rig.sql("INSERT INTO source VALUES (3, 9, NULL)");
+    until_ids(
+        &[&rig],
+        target,
+        &rig.sql("SELECT id FROM source ORDER BY id"),
+    )
+    .await;
+    let schema = either("public", rig.database.as_str());
+    for part in ["key", "value"] {
+        rig.node
+            .schemas
+            .delete_version(&format!("{target}.{schema}.source-{part}"), 1);
+    }
+    rig
+}
+
+/// Waits until the sink has applied a snapshot of all three rows, and compares the tables.
+async fn assert_equal_after_snapshot(rig: &Rig, target: &str) {
+    until("the snapshot ends", || {
+        let progress = rig.host.deployment_status(&key(target)).unwrap().progress;
+        progress.is_some_and(|progress| {
+            progress.phase == Phase::Streaming && progress.tables[0].copied_rows == 3
+        })
+    })
+    .await;
+    rig.sql("INSERT INTO source VALUES (4, '404', NULL)");
+    let last = format!("SELECT zip FROM {target} WHERE zip = '404'");
+    until("the copy has the last row", || {
+        rig.server
+            .try_sql(&rig.database, &last)
+            .is_ok_and(|zip| zip == "404")
+    })
+    .await;
+    let all = |table| rig.sql(&format!("SELECT * FROM {table} ORDER BY 1"));
+    assert_eq!(all(target), all("source"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_follows_new_types_also_of_its_key() {
+    let rig = copy_for_migration("retyped", "numeric(6,2)").await;
+    rig.sql(either(
+        "ALTER TABLE source ALTER id TYPE numeric(8,3), ALTER zip TYPE varchar(9), ALTER day TYPE timestamp",
+        "ALTER TABLE source MODIFY id numeric(8,3), MODIFY zip varchar(9), MODIFY day datetime",
+    ));
+    rig.sql("UPDATE source SET zip = '007', day = '2024-01-31 10:00:00' WHERE id = 3");
+    assert_equal_after_snapshot(&rig, "retyped").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_follows_a_name_in_another_case() {
+    let rig = Rig::new();
+    rig.sql("CREATE TABLE source (id int PRIMARY KEY, n int); INSERT INTO source VALUES (1, 1)");
+    copy((&rig, "source"), (&rig, "cased"), "row").await;
+    until_ids(&[&rig], "cased", "1").await;
+    let name = either("\"N\"", "N");
+    rig.sql(&format!(
+        "ALTER TABLE source RENAME COLUMN n TO {name}; INSERT INTO source VALUES (2, 2)"
+    ));
+    until_ids(&[&rig], "cased", "1;2").await;
+    assert_eq!(rows(&rig, "cased"), "1|1;2|2");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_is_reloaded_after_its_key_got_another_column() {
+    let rig = copy_for_migration("rekeyed", "int").await;
+    rig.sql(&format!(
+        "ALTER TABLE source DROP {}, ADD PRIMARY KEY (id, zip)",
+        either("CONSTRAINT source_pkey", "PRIMARY KEY")
+    ));
+    let sink = key("rekeyed-sink");
+    let status = || rig.host.deployment_status(&sink).unwrap();
+    until("the sink stops", || status().state == State::Failed).await;
+    assert_has(
+        &status().error.unwrap().message,
+        &["(id, zip)", "DROP TABLE", "connector reset"],
+    );
+    rig.sql("DROP TABLE rekeyed");
+    rig.host.reset(&sink, ResetTo::Earliest).await.unwrap();
+    assert_equal_after_snapshot(&rig, "rekeyed").await;
 }

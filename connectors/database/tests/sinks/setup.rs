@@ -1,6 +1,7 @@
 //! The findings of `probe`.
 
 use crate::rig::{Rig, assert_has, either};
+use millstream_connect::testing::key;
 use millstream_connect::{Finding, Severity};
 use millstream_connector_database::testing::Database;
 use serde_json::{Value, json};
@@ -64,4 +65,37 @@ async fn a_wrong_password_is_named_but_not_shown() {
         assert_has(message, &["password"]);
         assert!(!message.contains("hunter2"));
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn topics_that_share_a_table_by_accident_are_named() {
+    let rig = Rig::new();
+    let topics = ["s.eu.t", "s.us.t"];
+    for topic in topics {
+        rig.compacted(topic).await;
+        rig.produce(topic, &[(r#"{"id":1}"#, r#"{"id":1}"#)]).await;
+    }
+    let fields = || json!({"topics": ["s.*"]});
+    let spec = |table: &str| rig.spec(fields(), json!({"table": table}));
+    assert_eq!(probe(&rig, &spec("merged"), Severity::Warning).await, []);
+    let warnings = probe(&rig, &spec("{table}"), Severity::Warning).await;
+    assert_has(&warnings[0].message, &topics);
+    rig.deploy(fields(), json!({"table": "{table}"})).await;
+    for topic in topics {
+        rig.settle(topic).await;
+    }
+    assert_has(&rig.notices(), &[&warnings[0].message]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rows_of_a_deleted_sink_are_named() {
+    let rig = Rig::new();
+    rig.append(&[r#"{"id":1}"#]).await;
+    rig.deploy(json!({}), json!({})).await;
+    rig.settle("t").await;
+    let spec = rig.spec(json!({}), json!({}));
+    assert_eq!(probe(&rig, &spec, Severity::Warning).await, []);
+    rig.host.delete(&key()).await.unwrap();
+    let warnings = probe(&rig, &spec, Severity::Warning).await;
+    assert_has(&warnings[0].message, &["table t has rows"]);
 }

@@ -5,6 +5,7 @@
 //! and also work while it is stopped.
 
 pub(crate) mod compile;
+mod dropped_columns;
 mod encoding;
 mod follow;
 mod health;

@@ -123,6 +123,7 @@ impl<D: Database> Session<D> {
         };
         let capture = &mut self.captures[pending.capture];
         if let Some(keys) = pending.sweep.next(&self.context.handle).await? {
+            capture.position.has_swept |= pending.truncate.is_none() && !keys.is_empty();
             for key in keys {
                 self.encoder.tombstone(&mut capture.records, &key);
             }
@@ -130,7 +131,7 @@ impl<D: Database> Session<D> {
         }
         match (pending.truncate, &capture.position.stage) {
             (Some(ordinal), _) => self.changes = ordinal + 1,
-            (None, Stage::Sweep { .. }) => capture.position.stage = Stage::Done,
+            (None, Stage::Sweep { .. }) => capture.position.finish_sweep(),
             (None, _) => {}
         }
         self.snapshots.sweep = None;

@@ -1,5 +1,6 @@
 //! A dataflow as the operator of a stateful task: converts records to rows, and changes to records.
 
+use super::dropped_columns::DroppedColumns;
 use super::encoding::{RowEncoder, key_rows};
 use super::late;
 use crate::dataflow::{Changes, Dataflow, Input, Program};
@@ -22,6 +23,7 @@ pub(super) struct DataflowOperator {
     dataflow: Dataflow,
     /// Converter for each source of the program.
     row_builders: Vec<RowBuilder>,
+    dropped_columns: Vec<DroppedColumns>,
     schemas: Arc<dyn SchemaLookup>,
     /// Error after a successful push. The state contains records without their output, so it must
     /// not be committed.
@@ -38,7 +40,10 @@ impl DataflowOperator {
         let row_builders = sources
             .map(|source| RowBuilder::new(&source.layout, &source.projection, schemas.clone()))
             .collect();
+        let watch = |source| DroppedColumns::new(&spec, source, schemas.as_ref());
+        let dropped_columns = program.sources.iter().map(watch).collect();
         Ok(Self {
+            dropped_columns,
             dataflow: Dataflow::new(program.clone())?,
             spec,
             program,
@@ -106,6 +111,9 @@ impl StatefulOperator for DataflowOperator {
             input: source,
             partition,
         } = from;
+        self.dropped_columns[source]
+            .check(self.schemas.as_ref())
+            .map_err(|error| Rejection::Fatal(error.into()))?;
         let converted = self.row_builders[source]
             .build(records, partition, &Scope::ALL)
             .map_err(rejection)?;
