@@ -194,7 +194,24 @@ pub fn quote(name: &str) -> String {
     format!("`{}`", name.replace('`', "``"))
 }
 
+/// Explains that an account has no privilege on a database. Such an account cannot connect, so only
+/// the server's message tells its host.
+fn denied_database(error: &ServerError) -> Option<String> {
+    let message = (error.code == 1044).then_some(&error.message)?;
+    let (account, database) = message
+        .split_once("for user ")?
+        .1
+        .split_once(" to database ")?;
+    let database = quote(database.trim_matches('\''));
+    Some(format!(
+        "{message} (error 1044); check the name of the database. A source needs SELECT on it, and a sink: GRANT CREATE, ALTER, SELECT, INSERT, UPDATE, DELETE ON {database}.* TO {account}"
+    ))
+}
+
 fn server_error(error: &ServerError) -> (ErrorKind, String) {
+    if let Some(reason) = denied_database(error) {
+        return (ErrorKind::Unauthorized, reason);
+    }
     let (kind, remedy) = match error.code {
         1045 | 1698 => (ErrorKind::Unauthorized, "check the user and the password"),
         1044 | 1142 | 1143 | 1227 => (

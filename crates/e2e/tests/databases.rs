@@ -47,9 +47,7 @@ fn mysql_copies_a_large_transaction_and_a_large_value() {
 #[test]
 fn a_view_stops_only_when_it_reads_a_dropped_column() {
     let pipeline = Pipeline::start(Engine::Postgres, 0);
-    eventually("the snapshot ends", TIMEOUT, || {
-        (pipeline.phase() == "streaming").then_some(())
-    });
+    pipeline.until_streaming();
     let create = |column: &str| {
         let statement = format!(
             "CREATE OR REPLACE MATERIALIZED VIEW total AS SELECT sum({column}) AS n FROM latest({:?})",
@@ -77,6 +75,27 @@ fn a_view_stops_only_when_it_reads_a_dropped_column() {
     create("revision");
     change("UPDATE orders SET revision = 11 WHERE id = 2");
     until("SELECT n FROM total", "88");
+}
+
+#[test]
+fn settings_that_would_stop_a_running_source_are_refused() {
+    let pipeline = Pipeline::start(Engine::Postgres, 0);
+    pipeline.until_streaming();
+    let url = pipeline.database.url("shop");
+    let line = format!(
+        "connector create shop --replace --type postgres-cdc --set url={url} --set tables=orders,missing"
+    );
+    let refusal = pipeline.node().fails(&Vec::from_iter(line.split(' ')));
+    assert!(refusal.contains("public.missing"), "{refusal}");
+    let described = pipeline.node().ok(&["connector", "describe", "shop"]);
+    for part in [
+        "shop: running, generation 1",
+        r#""tables":"orders""#,
+        pipeline.topic,
+    ] {
+        assert!(described.contains(part), "{described}");
+    }
+    assert!(!described.contains(Database::PASSWORD));
 }
 
 /// The table `shop.orders`, its topic, and its copy `reports.orders`.
@@ -163,7 +182,10 @@ impl Pipeline {
             }
             self.change_rows();
             self.until_topic_grows();
-            if kill % 5 == 1 || kills_in_snapshot == 0 {
+            // The last third of the kills hits a source that only follows the log.
+            if (kill + 1) * 3 >= self.kills * 2 && kills_in_snapshot > 0 {
+                self.until_streaming();
+            } else if kill % 5 == 1 || kills_in_snapshot == 0 {
                 self.workload.replace_column();
             }
         }
@@ -174,9 +196,7 @@ impl Pipeline {
     fn copy_large_changes(&self, text_type: &str) {
         let rows = size("ROWS", 25_000);
         let bytes = rows * 50;
-        eventually("the snapshot ends", TIMEOUT, || {
-            (self.phase() == "streaming").then_some(())
-        });
+        self.until_streaming();
         let changes = format!(
             "ALTER TABLE orders ADD body {text_type}; BEGIN;
              INSERT INTO orders (id) SELECT a.id * 1000 + b.id FROM orders a, orders b
@@ -236,6 +256,12 @@ impl Pipeline {
 
     fn phase(&self) -> Value {
         self.describe("shop").unwrap_or_default()["status"]["progress"]["phase"].take()
+    }
+
+    fn until_streaming(&self) {
+        eventually("the snapshot ends", TIMEOUT, || {
+            (self.phase() == "streaming").then_some(())
+        });
     }
 
     /// Waits until a transaction that began after this call is committed to the topic.

@@ -99,3 +99,22 @@ async fn rows_of_a_deleted_sink_are_named() {
     let warnings = probe(&rig, &spec, Severity::Warning).await;
     assert_has(&warnings[0].message, &["table t has rows"]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_user_without_any_privilege_gets_a_grant() {
+    let rig = Rig::new();
+    rig.sql(either(
+        "CREATE USER novice PASSWORD 'hunter2'; REVOKE CREATE ON SCHEMA public FROM public",
+        "CREATE USER novice IDENTIFIED BY 'hunter2'",
+    ));
+    let login = format!("{}:{}", either("postgres", "root"), Database::PASSWORD);
+    let url = rig
+        .server
+        .url(&rig.database)
+        .replace(&login, "novice:hunter2");
+    let spec = rig.spec(json!({}), json!({"url": url}));
+    let finding = probe(&rig, &spec, Severity::Error).await.remove(0);
+    let text = finding.sql.unwrap_or(finding.message);
+    rig.sql(&text[text.find("GRANT").unwrap()..]);
+    assert_eq!(probe(&rig, &spec, Severity::Error).await, []);
+}

@@ -155,7 +155,7 @@ fn server_warnings(row: &tokio_postgres::Row) -> Result<Vec<Finding>, OperatorEr
     if get(row, 8)? {
         let message = "max_slot_wal_keep_size is unlimited, so the WAL can fill the database's disk while the connector is paused or down";
         let statement =
-            "ALTER SYSTEM SET max_slot_wal_keep_size = '10GB'; SELECT pg_reload_conf();";
+            "ALTER SYSTEM SET max_slot_wal_keep_size = '10GB';\nSELECT pg_reload_conf();";
         findings.push(Finding::warning(message).with_sql(statement));
     }
     if get(row, 9)? {
@@ -227,10 +227,11 @@ async fn publication(
     let row = sql.row(ACTION, PUBLICATION, &[&name]).await?;
     let user = quote(sql.server.address.user());
     let mut findings = Vec::new();
+    let database = sql.server.address.database();
     let Some(is_owner) = get::<Option<bool>>(&row, 1)? else {
         if !(owns_missing && get(&row, 0)?) {
             let message = format!(
-                "user {user} cannot create publication {name}, which takes CREATE on the database and ownership of the tables: create it as a superuser"
+                "user {user} cannot create publication {name}, which takes CREATE on the database and ownership of the tables: create it as a superuser in database {database:?}"
             );
             findings.push(Finding::error(message).with_sql(create_publication(name, missing)));
         }
@@ -254,7 +255,7 @@ async fn publication(
     }
     if !(missing.is_empty() || is_owner && owns_missing) {
         let message = format!(
-            "user {user} cannot add tables to publication {name}, which takes ownership of it and of them: add them as a superuser"
+            "user {user} cannot add tables to publication {name}, which takes ownership of it and of them: add them as a superuser in database {database:?}"
         );
         let statement = format!("ALTER PUBLICATION {name} ADD TABLE {};", missing.join(", "));
         findings.push(Finding::error(message).with_sql(statement));

@@ -130,7 +130,7 @@ impl Wait {
 }
 
 /// Returns what the user should know about a deployment that has caught up.
-fn warnings(described: &Value) -> Vec<String> {
+pub fn warnings(described: &Value) -> Vec<String> {
     let failed = described["records_failed"]
         .as_u64()
         .filter(|count| *count > 0)

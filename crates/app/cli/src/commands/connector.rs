@@ -165,9 +165,7 @@ pub async fn run(command: Connector) -> Result<(), Error> {
         } => {
             let mut request = body(&settings, &routing)?;
             request["replace"] = json!(replace);
-            // Missing prerequisites do not prevent the deploy: the database may only be down.
-            let checked = client.call(Method::POST, VALIDATE, &request).await?;
-            eprint!("{}", findings::text(&checked));
+            check_prerequisites(&client, &settings.name, &request).await?;
             let answer = client
                 .call(Method::POST, "/v1/connectors", &request)
                 .await?;
@@ -186,6 +184,28 @@ pub async fn run(command: Connector) -> Result<(), Error> {
         }
         Verb::Shared(verb) => deployments::run(node, "connectors", verb).await,
     }
+}
+
+/// Prints missing prerequisites. They do not prevent a deploy, because the database may only be
+/// down, unless it would stop a connector that runs.
+async fn check_prerequisites(client: &Client, name: &str, request: &Value) -> Result<(), Error> {
+    let checked = client.call(Method::POST, VALIDATE, request).await?;
+    eprint!("{}", findings::text(&checked));
+    if findings::error_count(&checked) == 0 {
+        return Ok(());
+    }
+    let current = client
+        .get(&format!("/v1/connectors/{}", segment(name)))
+        .await;
+    if request["replace"] == true && current.is_ok_and(|current| current["state"] == "running") {
+        return Err(Error::Node(format!(
+            "connector {name:?} keeps its settings, because the new ones would stop it; correct the errors and repeat the command, or pause the connector first"
+        )));
+    }
+    eprintln!(
+        "note: if the connector stops, correct this and run `millstream connector resume {name}`"
+    );
+    Ok(())
 }
 
 fn deployed<'a>(name: &'a str, answer: &'a Value) -> Deployed<'a> {
@@ -234,6 +254,9 @@ async fn discover(node: &Node, client: &Client, settings: &Settings) -> Result<(
         for table in &mut tables {
             let key = table["key"].as_array().into_iter().flatten();
             table["key"] = json!(key.filter_map(Value::as_str).collect::<Vec<_>>().join(", "));
+            if table["key"] == "" {
+                table["key"] = json!("(none: needs a primary key)");
+            }
             table["columns"] = json!(table["columns"].as_array().map(Vec::len));
         }
     }

@@ -205,6 +205,9 @@ fn list(node: &Node, mut listed: Vec<Value>) -> Result<(), Error> {
 
 fn describe(node: &Node, one: &Value) -> Result<(), Error> {
     if node.output == crate::output::Format::Table {
+        if let Some(progress) = source_progress::of(&one["status"]) {
+            return source_progress::describe(one, &progress);
+        }
         let text =
             serde_json::to_string_pretty(one).map_err(|error| Error::Local(error.to_string()))?;
         writeln!(std::io::stdout(), "{text}")?;

@@ -1,7 +1,11 @@
 //! The progress of a database source as text, for lists and for the wait after its creation.
 
+use crate::commands::backlog;
+use crate::error::Error;
+use crate::output::{Format, print};
 use millstream_task::{Phase, SourceProgress};
-use serde_json::Value;
+use serde_json::{Value, json};
+use std::io::Write;
 
 /// Number of characters in the bar of a snapshot.
 const BAR_WIDTH: usize = 20;
@@ -28,6 +32,34 @@ pub fn summary(progress: &SourceProgress) -> String {
         count => Some(format!("{count} warnings")),
     });
     parts.join(", ")
+}
+
+/// Prints the state of a source, its problems, and a row for each table.
+pub fn describe(described: &Value, progress: &SourceProgress) -> Result<(), Error> {
+    let text = |name: &str| described[name].as_str().unwrap_or_default();
+    let mut out = std::io::stdout();
+    writeln!(
+        out,
+        "{}: {}, generation {}",
+        text("name"),
+        text("state"),
+        described["generation"]
+    )?;
+    writeln!(out, "settings: {}", described["spec"]["settings"])?;
+    writeln!(out, "progress: {}", summary(progress))?;
+    if let Some(error) = described["status"]["error"]["message"].as_str() {
+        writeln!(out, "error: {error}")?;
+    }
+    for warning in backlog::warnings(described) {
+        writeln!(out, "warning: {warning}")?;
+    }
+    writeln!(
+        out,
+        "`-o json` adds the position and earlier generations.\n"
+    )?;
+    let tables = Vec::from_iter(progress.tables.iter().map(|table| json!(table)));
+    let columns = ["table", "topic", "phase", "copied_rows", "estimated_rows"];
+    print(Format::Table, &columns, &tables)
 }
 
 /// Returns the state of a snapshot, such as "[#####---------------] 25% 500 rows of orders".
@@ -62,7 +94,6 @@ fn percent(progress: &SourceProgress) -> Option<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
 
     fn snapshot(estimated_rows: Option<u64>) -> SourceProgress {
         let table = |name, phase, copied_rows, estimated_rows: Option<u64>| json!({"table": name, "topic": name, "phase": phase, "copied_rows": copied_rows, "estimated_rows": estimated_rows});
