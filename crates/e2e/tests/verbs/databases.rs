@@ -56,6 +56,10 @@ fn sink_repeats_one_partition(shell: &Shell<'_>, database: &Database) {
     ok(&format!(
         "connector create copy --type postgres --topic shop.public.orders --set url={url} --set table=copied"
     ));
+    // `create` does not wait for a sink.
+    eventually("the row is copied", Duration::from_secs(60), || {
+        (database.try_sql("shop", "SELECT id FROM copied").ok()? == "7").then_some(())
+    });
     database.sql("shop", "TRUNCATE copied");
     ok("connector reset copy --partition shop.public.orders:0 --to earliest");
     eventually("the row is back", Duration::from_secs(60), || {
