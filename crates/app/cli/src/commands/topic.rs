@@ -50,16 +50,7 @@ enum Verb {
     #[command(after_help = ALTER_EXAMPLES)]
     Alter(Alter),
     /// Delete all records of a topic. Its options and the offsets of its groups stay.
-    Empty {
-        /// The topic.
-        name: String,
-        /// Only these partitions, such as 2 or 0,2.
-        #[arg(long, short, value_delimiter = ',', value_name = "NUMBERS")]
-        partition: Vec<i32>,
-        /// Delete the records without asking for confirmation, for scripts.
-        #[arg(long, short)]
-        yes: bool,
-    },
+    Empty(Empty),
     /// Delete a topic and all its records.
     Delete {
         /// The topic.
@@ -68,6 +59,18 @@ enum Verb {
     Produce(produce::Produce),
     Consume(consume::Consume),
     Resend(resend::Resend),
+}
+
+#[derive(Args)]
+struct Empty {
+    /// The topic.
+    name: String,
+    /// Only these partitions, such as 2 or 0,2.
+    #[arg(long, short, value_delimiter = ',', value_name = "NUMBERS")]
+    partition: Vec<i32>,
+    /// Delete the records without asking for confirmation, for scripts.
+    #[arg(long, short)]
+    yes: bool,
 }
 
 #[derive(Args)]
@@ -153,38 +156,26 @@ pub async fn run(command: Topic) -> Result<(), Error> {
             backend.delete_topic(&name).await?;
             print_result(node.output, &format!("{name}: deleted"), &Value::Null)
         }
-        Verb::Empty {
-            name,
-            partition,
-            yes,
-        } => {
-            let client = backend.node("empty")?;
-            if !yes {
-                let part = if partition.is_empty() {
-                    ""
-                } else {
-                    "these partitions of "
-                };
-                confirm(
-                    &format!("Delete all records of {part}{name}?"),
-                    "delete the records",
-                )?;
-            }
-            empty(node, client, &name, &partition).await
-        }
+        Verb::Empty(args) => empty(node, backend.node("empty")?, &args).await,
         Verb::Resend(resend) => resend::run(node, backend.node("resend")?, &resend).await,
         Verb::Produce(produce) => produce::run(node, &backend, &produce).await,
         Verb::Consume(consume) => consume::run(node, &backend, &consume).await,
     }
 }
 
-async fn empty(node: &Node, client: &Client, name: &str, partitions: &[i32]) -> Result<(), Error> {
-    let list = Vec::from_iter(partitions.iter().map(i32::to_string)).join(",");
+async fn empty(node: &Node, client: &Client, args: &Empty) -> Result<(), Error> {
+    let name = &args.name;
+    let list = Vec::from_iter(args.partition.iter().map(i32::to_string)).join(",");
     let mut path = format!("/v1/topics/{}/records", segment(name));
     let mut sentence = format!("{name}: emptied");
+    let mut question = format!("Delete all records of {name}");
     if !list.is_empty() {
         path += &format!("?partition={list}");
         sentence += &format!(" partition {list}");
+        question += &format!(" in partition {list}");
+    }
+    if !args.yes {
+        confirm(&format!("{question}?"), "delete the records")?;
     }
     print_result(node.output, &sentence, &client.delete(&path).await?)
 }
