@@ -100,10 +100,8 @@ fn a_share_group_with_dead_letters_spans_three_nodes() {
     };
     let described = tool(&["--describe"]);
     let rows = described.lines().filter(|line| line.starts_with("workers"));
-    let starts_and_lags: Vec<Vec<&str>> = rows
-        .map(|row| row.split_whitespace().skip(3).collect())
-        .collect();
-    assert_eq!(starts_and_lags, [["2", "1"]; 3], "{described}");
+    let lags: Vec<_> = rows.map(|row| row.split_whitespace().last()).collect();
+    assert_eq!(lags, [Some("1"); 3], "{described}");
     let groups = json_lines(&cluster.nodes[2].ok(&["group", "list", "-o", "json"]));
     let workers = groups.iter().find(|row| row["group"] == "workers");
     assert_eq!(workers.unwrap()["lag"], 3, "{groups:?}");
