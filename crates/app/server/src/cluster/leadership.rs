@@ -9,7 +9,7 @@ use millstream_quorum::{Error as QuorumError, Handle as Quorum};
 use millstream_runtime::Runtime;
 use millstream_types::BrokerId;
 use std::time::Duration;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 /// Pause before each round of the balancer. It limits the rate of moves.
 const BALANCE_INTERVAL: Duration = Duration::from_secs(1);
@@ -23,8 +23,8 @@ const DRAIN_MOVES_MAX: usize = 2_000;
 const DRAIN_CATCH_UP: Duration = Duration::from_secs(5);
 /// Time after which a stopping node begins no more moves.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
-/// Longest wait for a decision of the controller.
-const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(4);
+/// Longest wait for a decision of a controller that has a majority.
+const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(15);
 /// Pause before another attempt.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
@@ -102,8 +102,7 @@ impl Leadership {
         if !self.has_others() {
             return;
         }
-        let fenced = timeout(CONTROLLER_TIMEOUT, self.quorum.heartbeat(true)).await;
-        if let Err(error) = fenced.unwrap_or(Err(QuorumError::Unknown)) {
+        if let Err(error) = self.decision(self.quorum.heartbeat(true)).await {
             tracing::warn!(%error, "the node stops without leaving the in-sync replicas first");
         }
     }
@@ -172,9 +171,26 @@ impl Leadership {
             }
             Ok(())
         };
-        let outcome = timeout(CONTROLLER_TIMEOUT, known).await;
-        if let Err(error) = outcome.unwrap_or(Err(QuorumError::Unknown)) {
+        if let Err(error) = self.decision(known).await {
             tracing::warn!(%error, "the controller did not confirm that other nodes take over");
+        }
+    }
+
+    /// Waits for a slow controller, but not for a majority that is gone.
+    async fn decision<T>(
+        &self,
+        answer: impl Future<Output = Result<T, QuorumError>>,
+    ) -> Result<T, String> {
+        let majority_lost = async {
+            while self.quorum.check_majority().is_ok() {
+                sleep(RETRY_PAUSE).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            answer = answer => answer.map_err(|error| error.to_string()),
+            () = majority_lost => Err("less than a majority of the voters answers".to_owned()),
+            () = sleep(CONTROLLER_TIMEOUT) => Err(format!("no answer within {CONTROLLER_TIMEOUT:?}")),
         }
     }
 }
