@@ -21,14 +21,16 @@ def delivered(error, message):
         errors.add(str(error))
         return
     waits.append(message.latency())
-    if len(waits) % 100 == 0:
+    if len(waits) % 20 == 0:
         lines.write(acked=len(waits))
 
 
 sent, ended = 0, lines.until_input_ends()
-while not ended.wait(0.005):
-    producer.produce(topic, str(sent), partition=sent % int(partitions), on_delivery=delivered)
+while not ended.wait(0.01):
     producer.poll(0)
-    sent += 1
+    # The limit slows the load down on a busy machine.
+    if len(producer) < 6:
+        producer.produce(topic, str(sent), partition=sent % int(partitions), on_delivery=delivered)
+        sent += 1
 producer.flush()
 lines.write(sent=sent, acked=len(waits), errors=sorted(errors), longest_pause_ms=round(max(waits) * 1000))

@@ -5,9 +5,10 @@ use crate::middleware::authorization::Permission;
 use crate::ports::Node;
 use crate::response::ApiResult;
 use crate::route_doc::RouteDoc;
-use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
+use axum::{Extension, Json};
+use millstream_access::{Caller, Right};
 use millstream_operations::{EffectiveOption, NodeStatus, UncleanElection};
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -54,8 +55,19 @@ pub fn routes() -> Api {
         .delete("/v1/cluster/nodes/{node}", remove_node, remove)
 }
 
-async fn status(State(node): State<Arc<Node>>) -> Json<Vec<NodeStatus>> {
-    Json(node.cluster.node_statuses().await)
+async fn status(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+) -> Json<Vec<NodeStatus>> {
+    let mut nodes = node.cluster.node_statuses().await;
+    if !caller.may(Right::DescribeCluster) {
+        // The risks name topics and folders.
+        for one in nodes.iter_mut().filter(|one| !one.row.at_risk.is_empty()) {
+            "the reason needs the permission to describe the cluster"
+                .clone_into(&mut one.row.at_risk);
+        }
+    }
+    Json(nodes)
 }
 
 async fn options(State(node): State<Arc<Node>>) -> Json<Vec<EffectiveOption>> {

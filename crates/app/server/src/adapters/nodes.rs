@@ -114,15 +114,17 @@ pub fn describe_leaderless(image: &Image) -> Option<String> {
 /// Checks that a starting node has caught up. Waiting does not help a replica that is offline or
 /// has no leader.
 pub fn check_in_sync(image: &Image, node: BrokerId) -> Result<(), String> {
-    let lagging = describe_partitions(image, |_, one| {
+    let partitions = image.topics().flat_map(|topic| &topic.partitions);
+    let lagging = partitions.filter(|one| {
         one.replicas.contains(&node)
             && !one.isr.contains(&node)
             && !one.offline.contains(&node)
             && one.leader != BrokerId::NONE
     });
-    lagging.map_or(Ok(()), |lagging| {
-        Err(format!("{lagging} are not in sync yet"))
-    })
+    match lagging.count() {
+        0 => Ok(()),
+        count => Err(format!("{count} replicas are not in sync yet")),
+    }
 }
 
 /// Counts the matching partitions and names their topics, if there are any.

@@ -23,8 +23,9 @@ const DRAIN_MOVES_MAX: usize = 2_000;
 const DRAIN_CATCH_UP: Duration = Duration::from_secs(5);
 /// Time after which a stopping node begins no more moves.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
-/// Longest wait for a decision of a controller that has a majority.
-const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(15);
+/// Longest wait for a decision of a controller that has a majority. A move that is decided after
+/// appends have resumed loses those with `acks=1`.
+const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Pause before another attempt.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
@@ -133,6 +134,10 @@ impl Leadership {
             *balanced_brokers = brokers;
             return;
         }
+        // A new controller has not fenced its dead predecessor yet.
+        if self.quorum.describe().await.members.len() < brokers.len() {
+            return;
+        }
         let spread =
             |image: &Image| Ok(Decision::new(balancer::spread_preferred(image, scope), ()));
         if let Err(error) = self.quorum.decide(spread).await {
@@ -164,7 +169,7 @@ impl Leadership {
     async fn ask<C: Command<Answer = ()>>(&self, command: C) {
         let known = async {
             while let Err(error) = self.quorum.ask(command.clone()).await {
-                if !matches!(error, QuorumError::Unknown) {
+                if !matches!(error, QuorumError::Unknown | QuorumError::NoMajority { .. }) {
                     return Err(error);
                 }
                 sleep(RETRY_PAUSE).await;
