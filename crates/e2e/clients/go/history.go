@@ -97,6 +97,8 @@ func endTransaction(client *kgo.Client, value string, commits bool) {
 
 func consumeRounds(seeds kgo.Opt, topic string) {
 	client, err := kgo.NewClient(seeds, kgo.ConsumeTopics(topic), kgo.ConsumerGroup(topic), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
+		// franz-go 1.22 passes a hidden marker without taking its leader epoch, and reports lost records at the next change of leader.
+		kgo.KeepControlRecords(),
 		kgo.OnPartitionsAssigned(func(context.Context, *kgo.Client, map[string][]int32) { write(map[string]any{"assigned": true}) }))
 	check(err)
 	for {
@@ -107,6 +109,9 @@ func consumeRounds(seeds kgo.Opt, topic string) {
 			}
 		})
 		fetches.EachRecord(func(one *kgo.Record) {
+			if one.Attrs.IsControl() {
+				return
+			}
 			note(string(one.Value), &consumed, &unconfirmed)
 			write(map[string]any{"read": string(one.Value), "partition": one.Partition, "offset": one.Offset})
 		})

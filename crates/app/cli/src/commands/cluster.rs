@@ -243,11 +243,8 @@ pub async fn run(command: Cluster) -> Result<(), Error> {
         }
         Verb::Remove { id } => {
             client.delete(&format!("/v1/cluster/nodes/{id}")).await?;
-            print_result(
-                node.output,
-                &format!("node {id}: removed"),
-                &json!({"node": id}),
-            )
+            let sentence = format!("node {id}: removed");
+            print_result(node.output, &sentence, &json!({"node": id}))
         }
     }
 }

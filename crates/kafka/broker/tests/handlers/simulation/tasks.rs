@@ -44,10 +44,7 @@ pub async fn start(node: &Node) -> Host {
 /// to be durable in `confirmed`.
 pub async fn start_kinds(node: &Node, kinds: &[DeploymentKind], confirmed: Arc<AtomicU64>) -> Host {
     let topics = router(node);
-    let store = Arc::new(QuorumDeployments::follow(
-        node.quorum.clone(),
-        &node.runtime.tasks,
-    ));
+    let store = QuorumDeployments::follow(node.quorum.clone(), &node.runtime.tasks);
     let runtime = node.runtime.clone();
     let host = Host::new(
         Ports {
