@@ -270,7 +270,10 @@ impl Reset {
             return Ok(self.topics.clone());
         }
         // Only partitions with a committed offset, as kafka-consumer-groups does.
-        let offsets = known.offsets.into_iter().filter(|one| exists(&one.topic));
+        let offsets = known
+            .offsets
+            .into_iter()
+            .filter(|one| one.offset.is_some() && exists(&one.topic));
         Ok(offsets
             .map(|one| format!("{}:{}", one.topic, one.partition))
             .collect())

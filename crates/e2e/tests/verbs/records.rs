@@ -243,14 +243,11 @@ fn reset_creates_a_group_on_request(shell: &Shell<'_>) {
         "earliest",
         "--dry-run",
     ]);
-    assert_eq!(
-        shell
-            .rows(&["group", "list"])
-            .iter()
-            .find(|one| one["group"] == "new")
-            .unwrap()["lag"],
-        1
-    );
+    let group = shell.rows(&["group", "describe", "new"]).remove(0);
+    let offsets = group["offsets"].as_array().unwrap().iter();
+    let committed = offsets.filter(|one| !one["offset"].is_null());
+    let lags: Vec<_> = committed.map(|one| one["lag"].as_u64()).collect();
+    assert_eq!(lags, [Some(1)], "{group}");
 }
 
 pub fn schemas(shell: &Shell<'_>) {

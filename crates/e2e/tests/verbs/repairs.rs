@@ -41,11 +41,7 @@ fn resend(shell: &Shell<'_>, node: &mut Node) {
         ok("topic resend a-dead-letters --all --text eighty --dry-run"),
         "a-dead-letters: 1 record would be sent to orders\n"
     );
-    // A transaction marker can lie between the two dead letters.
-    let second = &shell.rows(&words("topic consume a-dead-letters"))[1]["offset"];
-    ok(&format!(
-        r#"topic resend a-dead-letters 0:{second} --value {{"amount":"2"}}"#
-    ));
+    ok(r#"topic resend a-dead-letters 1:1 --value {"amount":"2"}"#);
     assert!(
         ok("topic resend a-dead-letters --all")
             .contains("1 record sent to orders, 1 record sent before")
@@ -61,9 +57,7 @@ fn resend(shell: &Shell<'_>, node: &mut Node) {
     assert_eq!(ok("topic consume refunds"), "");
     ok("stream resume a");
     assert_eq!(shell.lines_of("a", 1), [r#"{"amount":2}"#]);
-    ok(&format!(
-        "topic resend a-dead-letters 0:{second} --again --to refunds --key k"
-    ));
+    ok("topic resend a-dead-letters 1:1 --again --to refunds --key k");
     assert_eq!(
         ok("topic consume refunds -f %k=%v"),
         "k={\"amount\":\"two\"}\n"

@@ -149,11 +149,8 @@ impl Handle {
         // A controller that has just regained its majority can need much longer to fence the
         // predecessor of a new folder.
         let fencing_deadline = session_deadline + shared.config.leader_wait;
-        let limit = if waits {
-            REPORT_INTERVAL
-        } else {
-            shared.config.leader_wait
-        };
+        let leader_wait = shared.config.leader_wait;
+        let limit = if waits { REPORT_INTERVAL } else { leader_wait };
         loop {
             match self.ask_within(request.clone(), limit).await {
                 // This node has applied other entries than the controller. The controller's next
