@@ -301,12 +301,12 @@ fn deleted_unread_input_stops_its_reader() {
 fn new_coordinator_answers_the_first_offset_fetch() {
     let first = Node::start(&[]);
     let second = Node::start(&[&format!("cluster.join={}", first.cluster)]);
-    let mut home = Connection::open(&first);
-    let mut other = Connection::open(&second);
-    // This request creates the offsets topic, whose logs the home node then has to open.
-    let mut found = other.ask(api::FIND_COORDINATOR, 0, &Body::default().text("first"));
-    assert_eq!((found.i16(), found.i32()), (0, 1), "error code and node");
-    let mut fetched = home.ask(api::OFFSET_FETCH, 2, &Body::default().text("first").i32(-1));
+    let mut nodes = [&first, &second].map(Connection::open);
+    // This request creates the offsets topic, whose logs the coordinator then has to open.
+    let mut found = nodes[1].ask(api::FIND_COORDINATOR, 0, &Body::default().text("first"));
+    assert_eq!(found.i16(), 0, "error code");
+    let coordinator = &mut nodes[usize::try_from(found.i32() - 1).unwrap()];
+    let mut fetched = coordinator.ask(api::OFFSET_FETCH, 2, &Body::default().text("first").i32(-1));
     assert_eq!(
         (fetched.i32(), fetched.i16()),
         (0, 0),
