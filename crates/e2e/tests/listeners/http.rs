@@ -484,10 +484,13 @@ fn a_forwarded_request_keeps_its_identity() {
     eventually("the other node knows ann", TIMEOUT, || {
         (ann.send("GET /v1/topics").0 == 200).then_some(())
     });
-    assert!(
-        ann.expect(403, r#"POST /v1/topics {"name": "t"}"#)
-            .contains(r#"user \"ann\""#)
-    );
+    // Two of the nodes pass events on to the leader of the bus.
+    Curl::user(other, "root").expect(201, r#"POST /v1/buses {"name": "b"}"#);
+    for node in &cluster.nodes {
+        let ann = Curl::new(node, &["-H", &forged, "-u", "ann:ann-password"]);
+        let refusal = ann.expect(403, "POST /v1/buses/b/events {}");
+        assert!(refusal.contains(r#"user \"ann\""#), "{refusal}");
+    }
 }
 
 #[test]
