@@ -132,7 +132,12 @@ pub fn cluster(line: &CommandLine, folder: &Path) {
     ];
     let args = [&ports[..], &[&newcomer], &join].concat();
     let second = Running::start(line, &args, &[], &folder.join("newcomer.log"), "http");
-    assert_eq!(shell.rows(&["cluster", "status", "--wait", "2"]).len(), 2);
+    assert_eq!(
+        shell
+            .rows(&["cluster", "status", "--wait", "2", "--timeout", "300"])
+            .len(),
+        2
+    );
     second.stop();
     eventually("the stopped node can be removed", TIMEOUT, || {
         shell
