@@ -132,12 +132,8 @@ pub fn cluster(line: &CommandLine, folder: &Path) {
     ];
     let args = [&ports[..], &[&newcomer], &join].concat();
     let second = Running::start(line, &args, &[], &folder.join("newcomer.log"), "http");
-    assert_eq!(
-        shell
-            .rows(&["cluster", "status", "--wait", "2", "--timeout", "300"])
-            .len(),
-        2
-    );
+    let wait = ["cluster", "status", "--wait", "2", "--timeout", "300"];
+    assert_eq!(shell.rows(&wait).len(), 2);
     second.stop();
     eventually("the stopped node can be removed", TIMEOUT, || {
         shell
