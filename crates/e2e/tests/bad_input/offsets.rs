@@ -303,9 +303,18 @@ fn new_coordinator_answers_the_first_offset_fetch() {
     let second = Node::start(&[&format!("cluster.join={}", first.cluster)]);
     let mut nodes = [&first, &second].map(Connection::open);
     // This request creates the offsets topic, whose logs the coordinator then has to open.
-    let mut found = nodes[1].ask(api::FIND_COORDINATOR, 0, &Body::default().text("first"));
-    assert_eq!(found.i16(), 0, "error code");
-    let coordinator = &mut nodes[usize::try_from(found.i32() - 1).unwrap()];
+    let id = eventually(
+        "a node coordinates",
+        std::time::Duration::from_secs(60),
+        || {
+            let mut found = nodes[1].ask(api::FIND_COORDINATOR, 0, &Body::default().text("first"));
+            // A node answers COORDINATOR_NOT_AVAILABLE instead of naming itself too early.
+            let code = found.i16();
+            assert!(matches!(code, 0 | 15), "error code {code}");
+            (code == 0).then(|| found.i32())
+        },
+    );
+    let coordinator = &mut nodes[usize::try_from(id - 1).unwrap()];
     let mut fetched = coordinator.ask(api::OFFSET_FETCH, 2, &Body::default().text("first").i32(-1));
     assert_eq!(
         (fetched.i32(), fetched.i16()),

@@ -25,7 +25,8 @@ pub struct Driver {
 /// Records sent by the driver, with their acknowledged offsets.
 pub struct Sent {
     pub count: u64,
-    /// Number, partition and offset, in acknowledgement order.
+    /// Number, partition and offset, in acknowledgement order. The offset is -1 if librdkafka has
+    /// reported none, which can happen after a failover.
     pub acked: Vec<(u64, i64, i64)>,
 }
 
@@ -94,7 +95,7 @@ impl Driver {
                 (
                     ack[0].as_u64().unwrap(),
                     ack[1].as_i64().unwrap(),
-                    ack[2].as_i64().unwrap(),
+                    ack[2].as_i64().unwrap_or(-1),
                 )
             };
             let sent = Sent {
