@@ -13,6 +13,7 @@ mod dead_letters;
 mod deployment;
 mod error;
 mod error_log;
+mod functions;
 mod handle;
 mod host;
 mod input;
@@ -51,6 +52,7 @@ pub use deployment::{
 };
 pub use error::Error;
 pub use error_log::LoggedError;
+pub use functions::{FunctionReference, FunctionRunner, FunctionUse, OpenFunction, Origin};
 pub use host::{AuthorRights, Host, Ports};
 pub use millstream_record::{Failure, Outcome, Output};
 pub use operator::{ErrorPolicy, Guarantee, Kind, Operator, OperatorError, Plan, StartAt, Work};

@@ -1,7 +1,10 @@
 //! Operator port: processes the batches of a deployment. Wasm, SQL, connectors and the bus
 //! implement it.
 
-use crate::{Deployment, DeploymentKey, DeploymentKind, Error, Report, SourcePlan, StatefulPlan};
+use crate::{
+    Deployment, DeploymentKey, DeploymentKind, Error, FunctionReference, Report, SourcePlan,
+    StatefulPlan,
+};
 use async_trait::async_trait;
 use millstream_record::{Columns, Failure, Outcome};
 use millstream_types::{ErrorKind, Offset, TopicPartition};
@@ -229,6 +232,12 @@ pub trait Kind: Send + Sync + 'static {
     fn secret_fields(&self, spec: &serde_json::Value) -> &'static [&'static str] {
         let _ = spec;
         &[]
+    }
+
+    /// Returns the functions that the deployment calls, which therefore cannot be deleted.
+    fn functions(&self, deployment: &Deployment) -> Vec<FunctionReference> {
+        let _ = deployment;
+        Vec::new()
     }
 
     /// Returns whether an input with `*` in its name is a pattern, which stands for all topics

@@ -1,0 +1,75 @@
+//! Port to deployed functions, for SQL, connectors, rules and the check on produce.
+
+use crate::{Error, OperatorError};
+use async_trait::async_trait;
+use millstream_record::{Columns, Outcome};
+use millstream_types::PartitionIndex;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// A place that calls a function. None of them has state, timers or tables.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum FunctionUse {
+    /// The `transform` of a connector: any number of outputs for a record, with HTTP.
+    Connector,
+    /// The transformer of a rule: at most one output for an event, with HTTP.
+    Rule,
+    /// An SQL function, without HTTP.
+    Sql,
+    /// The check on produce: one output with the same key for each record, without HTTP.
+    Produce,
+}
+
+/// Names the function that a use calls.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct FunctionReference {
+    /// Name of the deployed function.
+    pub name: String,
+    /// Hash of the component to run, which streams and views keep. With `None`, each call runs the
+    /// function as it is deployed at that time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub component: Option<String>,
+}
+
+/// The partition that the records of a call are read from or written to.
+#[derive(Debug, Clone, Copy)]
+pub struct Origin<'a> {
+    /// Name of the topic; empty for rows of SQL.
+    pub topic: &'a str,
+    /// Index of the partition; 0 if there is none.
+    pub partition: PartitionIndex,
+}
+
+/// Port to the deployed functions.
+#[async_trait]
+pub trait FunctionRunner: Send + Sync + 'static {
+    /// Returns the hash of the function's current component, or `NotFound`.
+    fn component(&self, name: &str) -> Result<String, Error>;
+
+    /// Compiles the function if necessary, and prepares it for a use. Returns `NotFound` if it is
+    /// not deployed, and `Invalid` if it needs something that the use does not allow.
+    async fn open(
+        &self,
+        function: &FunctionReference,
+        used_for: FunctionUse,
+    ) -> Result<Arc<dyn OpenFunction>, Error>;
+}
+
+/// A function that is ready for calls, also for concurrent ones.
+#[async_trait]
+pub trait OpenFunction: Send + Sync {
+    /// Processes records on a compute thread. The outcome has at most one output, in the order of
+    /// the input; the caller checks the number of records for each input. A trap or an exceeded
+    /// limit is an error of kind `Guest` for the whole batch. Messages name the function.
+    async fn call(&self, origin: Origin<'_>, input: &Columns) -> Result<Outcome, OperatorError>;
+
+    /// Like [`Self::call`], on the calling thread, which must not be an I/O thread. The guest is
+    /// interrupted when `is_cancelled` returns true.
+    fn call_blocking(
+        &self,
+        origin: Origin<'_>,
+        input: &Columns,
+        is_cancelled: &dyn Fn() -> bool,
+    ) -> Result<Outcome, OperatorError>;
+}
