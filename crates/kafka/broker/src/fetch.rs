@@ -1,6 +1,7 @@
 //! Parts of Fetch: the session, one read pass over its partitions, and the response.
 
 pub(crate) mod append_gate;
+pub(crate) mod cold_reads;
 pub(crate) mod followers;
 pub(crate) mod pass;
 pub(crate) mod response;

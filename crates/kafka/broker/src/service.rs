@@ -7,6 +7,7 @@ use crate::authorization::{self, Access};
 use crate::client_metrics::instances::Instances;
 use crate::config::{Config, Settings};
 use crate::fetch::append_gate::AppendGate;
+use crate::fetch::cold_reads::ColdReads;
 use crate::fetch::followers::FollowerSessions;
 use crate::fetch::response::FetchResponseBuilder;
 use crate::fetch::session::Sessions;
@@ -67,6 +68,7 @@ pub(crate) struct Broker {
     pub(crate) coordinator: Coordinator,
     pub(crate) sessions: Mutex<Sessions>,
     pub(crate) follower_sessions: FollowerSessions,
+    pub(crate) cold_reads: ColdReads,
     pub(crate) append_gate: AppendGate,
     pub(crate) share_sessions: Arc<Mutex<ShareSessions>>,
     pub(crate) shares: Arc<Registry>,
@@ -189,6 +191,7 @@ impl Service {
             coordinator,
             sessions,
             follower_sessions: FollowerSessions::default(),
+            cold_reads: ColdReads::default(),
             append_gate: AppendGate::default(),
             share_sessions,
             shares,

@@ -1,6 +1,7 @@
 //! One read pass over the partitions of a fetch, within its byte limit.
 
 use crate::codes::Failure;
+use crate::fetch::cold_reads::Source;
 use crate::fetch::session::{Key, PartitionFetch};
 use millstream_partition::{Bounds, EpochEnd, Isolation, PartitionHandle, Read, ReadRequest};
 use millstream_protocol::ResponseError;
@@ -11,6 +12,7 @@ pub(crate) struct Target {
     pub(crate) key: Key,
     pub(crate) wanted: PartitionFetch,
     pub(crate) handle: Result<PartitionHandle, Failure>,
+    pub(crate) source: Source,
 }
 
 /// Result of reading one partition.
@@ -88,7 +90,7 @@ async fn read(
         leader_epoch,
         isolation,
     };
-    match handle.read(request).await {
+    match read_from(&target.source, handle, request).await {
         // Kafka has no specific code for a negative limit, and checks it only if there are records
         // to read.
         Ok(read) if target.wanted.max_bytes < 0 && offset < read.bounds.end(isolation) => {
@@ -102,9 +104,36 @@ async fn read(
         Ok(read) => PartitionRead::Read(read),
         Err(error) => {
             handle.meter().failed_fetch_requests.inc();
-            PartitionRead::Failed(error.into())
+            PartitionRead::Failed(error)
         }
     }
+}
+
+/// Reads local records, or takes the result of a cold read if it has ended and fits.
+async fn read_from(
+    source: &Source,
+    handle: &PartitionHandle,
+    request: ReadRequest,
+) -> Result<Read, Failure> {
+    let result = match source {
+        Source::Local => return Ok(handle.read(request).await?),
+        Source::Cold(read) => read.result(),
+        Source::Postponed => None,
+    };
+    // A read of no bytes checks the leadership and the offset, without a request to the store.
+    let nothing = ReadRequest {
+        max_bytes: 0,
+        at_least_one: false,
+        ..request
+    };
+    let empty = handle.read(nothing).await?;
+    Ok(match result.transpose()? {
+        Some(read) if request.at_least_one || read.len <= request.max_bytes => Read {
+            bounds: empty.bounds,
+            ..read
+        },
+        _ => empty,
+    })
 }
 
 fn diverges(

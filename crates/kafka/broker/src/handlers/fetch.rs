@@ -11,13 +11,16 @@
 
 use crate::codes::Failure;
 use crate::endpoints;
+use crate::fetch::cold_reads::Source;
 use crate::fetch::pass::{self, Budget, PartitionRead, Target};
 use crate::fetch::response::{FetchResponseBuilder, session_outcome};
 use crate::fetch::session::{Context, Key, PartitionFetch, Refused, Request, TopicKey};
 use crate::quotas::{Client, QuotaType};
 use crate::service::{Broker, Call};
 use crate::topics;
+use futures::StreamExt;
 use futures::future::select_all;
+use futures::stream::FuturesUnordered;
 use kafka_protocol::messages::fetch_request::FetchRequest;
 use millstream_metadata::access::{Operation, Resource};
 use millstream_metadata::{CLUSTER_LISTENER, Image, Topic};
@@ -126,9 +129,9 @@ impl Broker {
                 return FetchResponseBuilder::new(answer, isolation);
             }
         };
-        let targets = self.targets(call, &limits, &context);
+        let mut targets = self.targets(call, &limits, &context);
         let found = self
-            .read_until_min_bytes(&limits, &targets, isolation)
+            .read_until_min_bytes(&limits, &mut targets, isolation)
             .await;
         let mut builder = FetchResponseBuilder::new(
             FetchAnswer {
@@ -260,6 +263,7 @@ impl Broker {
                 key: key.clone(),
                 wanted: *wanted,
                 handle: limits.check_not_follower(handle),
+                source: Source::Local,
             });
         }
         targets
@@ -269,7 +273,7 @@ impl Broker {
     async fn read_until_min_bytes(
         &self,
         limits: &FetchLimits,
-        targets: &[Target],
+        targets: &mut [Target],
         isolation: Isolation,
     ) -> Vec<PartitionRead> {
         let deadline = self.runtime.clock.elapsed() + limits.max_wait;
@@ -277,10 +281,26 @@ impl Broker {
             max_bytes: limits.max_bytes,
             isolation,
         };
+        self.cold_reads.start(&self.runtime, targets, budget).await;
+        let targets = &*targets;
+        let mut cold = FuturesUnordered::new();
+        for target in targets {
+            if let Source::Cold(read) = &target.source {
+                cold.push(read.ended());
+            }
+        }
         let mut found = pass::run(targets, budget).await;
         while !targets.is_empty() && !pass::is_enough(&found, limits.min_bytes) {
             let left = deadline.saturating_sub(self.runtime.clock.elapsed());
-            if left.is_zero() || !self.wait_for_records(targets, &found, left).await {
+            if left.is_zero() {
+                break;
+            }
+            let has_changed = tokio::select! {
+                biased;
+                Some(()) = cold.next() => true,
+                has_changed = self.wait_for_records(targets, &found, left) => has_changed,
+            };
+            if !has_changed {
                 break;
             }
             found = pass::run(targets, budget).await;
@@ -330,6 +350,11 @@ impl Broker {
         for (target, found) in targets.iter().zip(found) {
             if let Ok(handle) = &target.handle {
                 handle.meter().bytes_out.add(found.bytes() as u64);
+            }
+            if let Source::Cold(read) = &target.source
+                && (found.bytes() > 0 || matches!(found, PartitionRead::Failed(_)))
+            {
+                self.cold_reads.remove(read);
             }
             if sessions.record_response(context, &target.key, session_outcome(&found)) {
                 builder.add(&target.key, found);
