@@ -10,6 +10,7 @@ mod clients;
 mod cloudevents;
 mod cluster;
 mod cold;
+mod cold_reads;
 mod consumer_groups;
 mod crash;
 mod damage;

@@ -5,9 +5,10 @@ use crate::{Call, Failure, Lane, Router};
 use bytes::Bytes;
 use millstream_partition::{Bounds as PartitionBounds, PartitionHandle, TimeQuery};
 use millstream_record::Batch;
-use millstream_task::Bounds;
+use millstream_task::{Bounds, Error};
 use millstream_types::{LeaderEpoch, Offset, TimestampMs, TopicPartition};
 use serde::{Deserialize, Serialize};
+use std::ops::Range;
 use std::time::Duration;
 
 /// Longest wait for a new leader to learn its high watermark from its followers.
@@ -138,6 +139,31 @@ impl Call for OffsetForTime {
         let handle = node.led(self.partition)?;
         let found = handle.offset_for_time(TimeQuery::At(self.time), LeaderEpoch::NONE);
         Ok(found.await?.map(|at| at.offset))
+    }
+}
+
+/// Returns the cold offsets whose records are newer than a time.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct OffsetsAfter {
+    pub partition: TopicPartition,
+    pub time: TimestampMs,
+}
+
+impl Call for OffsetsAfter {
+    const API: u16 = 419;
+    const IS_REPEATABLE: bool = true;
+    type Answer = Vec<Range<Offset>>;
+
+    async fn run(&self, node: &Router) -> Result<Self::Answer, Failure> {
+        let bounds = node.led(self.partition)?.bounds();
+        if bounds.log_start >= bounds.local_start {
+            return Ok(Vec::new());
+        }
+        let ranges = node
+            .tier
+            .offsets_after(self.partition, self.time, bounds.local_start)
+            .await;
+        Ok(ranges.map_err(|error| Error::new(error.kind(), error.to_string()))?)
     }
 }
 

@@ -173,6 +173,7 @@ mod tests {
             base: Offset(base),
             end: Offset(end),
             max_timestamp: TimestampMs(9),
+            min_timestamps: Vec::new(),
             records: 1,
             leader_epoch: LeaderEpoch(0),
             uploaded: TimestampMs(1),

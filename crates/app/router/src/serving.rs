@@ -4,7 +4,7 @@ use crate::appends::{Append, Empty};
 use crate::figures::{Followers, Measure, Traffic};
 use crate::groups::{DeleteGroup, DescribeGroup, ListGroups};
 use crate::offsets::{Commit, Committed, DeleteOffsets};
-use crate::reads::{GetBounds, GetCompaction, OffsetForTime, Read};
+use crate::reads::{GetBounds, GetCompaction, OffsetForTime, OffsetsAfter, Read};
 use crate::report::Batched;
 use crate::segments::ListSegments;
 use crate::tiering::{AcceptLoss, Offload, Restore, TierStatus};
@@ -33,6 +33,7 @@ impl Router {
             GetBounds::API => self.answer::<GetBounds>(request),
             GetCompaction::API => self.answer::<GetCompaction>(request),
             OffsetForTime::API => self.answer::<OffsetForTime>(request),
+            OffsetsAfter::API => self.answer::<OffsetsAfter>(request),
             Wait::API => self.answer::<Wait>(request),
             Append::API => self.answer::<Append>(request),
             Empty::API => self.answer::<Empty>(request),

@@ -5,7 +5,7 @@ use crate::error::{coordinator_error, refusal_error};
 use crate::figures::Measure;
 use crate::offsets::{Commit, Committed, DeleteOffsets};
 use crate::producer::LogProducer;
-use crate::reads::{GetBounds, GetCompaction, OffsetForTime, READ_BYTES_MAX, Read};
+use crate::reads::{GetBounds, GetCompaction, OffsetForTime, OffsetsAfter, READ_BYTES_MAX, Read};
 use crate::report::partitions_of;
 use crate::{Call, Failure, Router};
 use async_trait::async_trait;
@@ -237,6 +237,15 @@ impl Topics for Router {
         time: TimestampMs,
     ) -> Result<Option<Offset>, Error> {
         self.at_leader(partition, &OffsetForTime { partition, time })
+            .await
+    }
+
+    async fn offsets_after(
+        &self,
+        partition: TopicPartition,
+        time: TimestampMs,
+    ) -> Result<Vec<Range<Offset>>, Error> {
+        self.at_leader(partition, &OffsetsAfter { partition, time })
             .await
     }
 

@@ -20,6 +20,19 @@ impl Shared {
         partition: &Partition,
         segment: &Segment,
     ) -> Result<Arc<ChunkIndex>, Error> {
+        // The manifest has all that is needed to read a small segment as one chunk.
+        let log = object_of(partition, segment, Kind::Log)?;
+        if let Ok(len) = u32::try_from(log.bytes)
+            && len as usize <= self.config.chunk_bytes
+        {
+            return Ok(Arc::new(ChunkIndex::new(vec![Chunk {
+                first: segment.base,
+                position: 0,
+                len,
+                max_timestamp: segment.max_timestamp,
+                crc32c: log.crc32c,
+            }])));
+        }
         if let Some(index) = self.indexes.lock().get(&segment.id) {
             return Ok(index);
         }

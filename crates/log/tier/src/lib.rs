@@ -12,6 +12,7 @@
 //! The crate depends on closed segments of `storage`, not on replicas, clients or the quorum.
 //! [`SegmentSource`] connects it to the leader.
 
+mod bucket;
 mod cache;
 mod chunks;
 mod commit;
@@ -32,6 +33,7 @@ mod state;
 mod stats;
 mod store;
 mod tier;
+mod times;
 mod topic;
 mod upload;
 

@@ -36,6 +36,10 @@ pub struct Segment {
     pub end: Offset,
     /// Largest timestamp, -1 if no record has one.
     pub max_timestamp: TimestampMs,
+    /// First offset and smallest timestamp of each part of the segment. Empty if an older version
+    /// has uploaded it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub min_timestamps: Vec<(Offset, TimestampMs)>,
     /// Number of records.
     pub records: u64,
     /// Epoch of the leader that uploaded it.
@@ -268,6 +272,7 @@ mod tests {
             base: Offset(base),
             end: Offset(end),
             max_timestamp: TimestampMs(5),
+            min_timestamps: Vec::new(),
             records: 1,
             leader_epoch: LeaderEpoch(0),
             uploaded: TimestampMs(6),

@@ -28,6 +28,7 @@ fn manifest(segments: &[(i64, i64)]) -> Manifest {
         base: Offset(base),
         end: Offset(end),
         max_timestamp: TimestampMs(end),
+        min_timestamps: Vec::new(),
         records: 1,
         leader_epoch: LeaderEpoch(0),
         uploaded: TimestampMs(0),

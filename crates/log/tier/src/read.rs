@@ -7,11 +7,15 @@ use crate::manifest::{Manifest, Segment};
 use crate::state::Partition;
 use crate::tier::Tier;
 use bytes::{Bytes, BytesMut};
+use futures::future::{join, join_all};
 use millstream_record::{Batch, split};
 use millstream_storage::{AbortedTxn, decode_txn_index};
 use millstream_types::{LeaderEpoch, Offset, TimestampMs, TopicPartition};
 use std::ops::Range;
 use std::sync::Arc;
+
+/// Further small segments that one read fetches in parallel.
+const SEGMENTS_AHEAD_MAX: usize = 15;
 
 /// Result of a search by timestamp.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,12 +67,20 @@ impl Tier {
         max_bytes: usize,
     ) -> Result<Option<Bytes>, Error> {
         let from = from.max(manifest.log_start);
-        for segment in &manifest.segments[manifest.ordinal_of(from)..] {
-            let records = self
-                .read_segment((partition, segment), from, max_bytes)
-                .await?;
-            if records.is_some() {
-                return Ok(records);
+        let max_bytes = max_bytes.min(self.0.config.read_bytes_max);
+        for ordinal in manifest.ordinal_of(from)..manifest.segments.len() {
+            let first =
+                self.read_segment((partition, &manifest.segments[ordinal]), from, max_bytes);
+            // A quiet topic has many small segments, and each would cost a round trip.
+            let mut ahead = Vec::new();
+            for segment in self.segments_ahead(manifest, ordinal, max_bytes) {
+                ahead.push(self.read_segment((partition, segment), from, max_bytes));
+            }
+            let (first, ahead) = join(first, join_all(ahead)).await;
+            if let Some(first) = first? {
+                // The read that starts at a failed segment reports its error.
+                let ahead = ahead.into_iter().map_while(|read| read.ok().flatten());
+                return Ok(join_consecutive(first, ahead));
             }
         }
         Ok(None)
@@ -166,8 +178,29 @@ impl Tier {
         Ok(out.join())
     }
 
-    /// Chunks to fetch together with the one at `place`: as many as the caller can take, and more
-    /// for a sequential reader.
+    /// Returns the segments that fit into a read after the whole one at `ordinal`. Their number
+    /// grows with those that were read before, so that a short read fetches little in vain.
+    fn segments_ahead<'a>(
+        &self,
+        manifest: &'a Manifest,
+        ordinal: usize,
+        max_bytes: usize,
+    ) -> &'a [Segment] {
+        let (before, rest) = manifest.segments.split_at(ordinal);
+        let before = before.iter().rev().take(2 * SEGMENTS_AHEAD_MAX);
+        let read_before = before
+            .take_while(|segment| self.is_cached(segment, 0))
+            .count();
+        let mut bytes = 0;
+        let fitting = rest.iter().take(1 + read_before / 2).take_while(|segment| {
+            bytes += segment.bytes();
+            bytes <= max_bytes as u64
+        });
+        &rest[1..fitting.count().max(1)]
+    }
+
+    /// Chunks to fetch together with the one at `ordinal`: as many as the caller can take, and for
+    /// a sequential reader half as many as it has read.
     fn prefetch_range(
         &self,
         segment: &Segment,
@@ -175,17 +208,25 @@ impl Tier {
         ordinal: usize,
         remaining_bytes: usize,
     ) -> Range<usize> {
-        let is_sequential = ordinal > 0
-            && self.0.cache.contains(&crate::cache::Key {
-                segment: segment.id,
-                ordinal: ordinal - 1,
-            });
-        let most = if is_sequential {
-            self.0.config.read_bytes_max
-        } else {
-            remaining_bytes
-        };
-        chunk_range(index, ordinal, most)
+        let config = &self.0.config;
+        let before = (0..ordinal)
+            .rev()
+            .take(2 * config.read_bytes_max / config.chunk_bytes);
+        let read_before = before
+            .take_while(|ordinal| self.is_cached(segment, *ordinal))
+            .count();
+        chunk_range(
+            index,
+            ordinal,
+            remaining_bytes.max(read_before * config.chunk_bytes / 2),
+        )
+    }
+
+    fn is_cached(&self, segment: &Segment, ordinal: usize) -> bool {
+        self.0.cache.contains(&crate::cache::Key {
+            segment: segment.id,
+            ordinal,
+        })
     }
 
     /// Finds the first cold record at or after the log start with a timestamp of at least `time`.
@@ -265,7 +306,27 @@ impl Tier {
     }
 }
 
-/// Range of chunks from `place` with at most `most` bytes, at least one.
+/// Joins the batches of segments as long as their offsets have no gap and no overlap.
+fn join_consecutive(first: Bytes, ahead: impl Iterator<Item = Bytes>) -> Option<Bytes> {
+    let mut parts = vec![first];
+    for part in ahead {
+        let batches = |part: &Bytes| split(part.clone()).unwrap_or_default();
+        let end = batches(parts.last()?).last().map(Batch::next_offset);
+        if end != batches(&part).first().map(Batch::base_offset) {
+            break;
+        }
+        parts.push(part);
+    }
+    let bytes = parts.iter().map(Bytes::len).sum();
+    ReadBuffer {
+        parts,
+        bytes,
+        remaining_bytes: 0,
+    }
+    .join()
+}
+
+/// Range of chunks from `ordinal` with at most `most` bytes, at least one.
 fn chunk_range(index: &ChunkIndex, ordinal: usize, most: usize) -> Range<usize> {
     let mut bytes = 0;
     let fits = index.chunks()[ordinal..].iter().take_while(|chunk| {

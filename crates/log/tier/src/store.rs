@@ -1,4 +1,4 @@
-//! The object store, a folder or S3, with counters and with errors that name the object but never a
+//! The object store, a folder or a bucket, with counters and with errors that name the object but never a
 //! secret.
 
 use crate::config::{MANIFEST_BYTES_MAX, PART_BYTES, PARTS_IN_FLIGHT};
@@ -6,24 +6,22 @@ use crate::error::Error;
 use crate::stats::Counters;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
-use millstream_aws::{Environment, without_credentials};
+use millstream_aws::without_credentials;
 use millstream_runtime::{Disk, OpenMode};
 use millstream_types::with_causes;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::{
-    BackoffConfig, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode, PutOptions, PutPayload,
-    RetryConfig, WriteMultipart,
+    ObjectMeta, ObjectStore, ObjectStoreExt, PutMode, PutOptions, PutPayload, WriteMultipart,
 };
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use tokio::sync::OnceCell;
 
-/// Retries within the S3 client. The number is low because callers retry later.
-const REQUEST_RETRIES: usize = 2;
-const REQUEST_RETRY_LIMIT: Duration = Duration::from_secs(10);
+/// Attempts to see a conditional write refused. Another node may delete the object in between.
+const CHECK_ATTEMPTS: usize = 4;
 /// Object that [`TierStore::check`] writes and deletes. No topic can have this name.
 const CHECK_OBJECT: &str = "millstream=check";
 const OBJECTS_LISTED_MAX: usize = 1_000_000;
@@ -37,6 +35,8 @@ pub struct TierStore {
     /// Set if the store is a local folder. The object_store crate does not sync its files, so
     /// [`TierStore`] does.
     folder: Option<Arc<PathBuf>>,
+    /// Set when the store is known to have conditional writes.
+    conditional: Arc<OnceCell<()>>,
 }
 
 /// Prints only the name, because the options contain secrets.
@@ -55,11 +55,12 @@ impl TierStore {
             name: name.into(),
             prefix,
             folder: None,
+            conditional: Arc::new(OnceCell::new_with(Some(()))),
         }
     }
 
     /// Opens the store at `url`: a folder (a path or `file://` and a path), which is created if
-    /// necessary, or `s3://BUCKET/PREFIX`.
+    /// necessary, or `SCHEME://BUCKET/PREFIX` with the scheme `s3`, `gs` or `az`.
     ///
     /// Options are those of S3: `endpoint`, `region`, `access_key_id`, `secret_access_key`,
     /// `allow_http`, `virtual_hosted_style_request` and others that `object_store` knows. Dots can
@@ -73,11 +74,11 @@ impl TierStore {
         match url.split_once("://") {
             None => Self::folder(url, url),
             Some(("file", path)) => Self::folder(url, path),
-            Some(("s3" | "s3a", rest)) => Self::s3(url, rest, options),
+            Some(parts @ ("s3" | "s3a" | "gs" | "az", _)) => Self::bucket(url, parts, options),
             Some((scheme, _)) => Err(settings(
                 url,
                 &format!(
-                    "unknown scheme {scheme:?}; expected a folder, file://PATH or s3://BUCKET/PREFIX"
+                    "unknown scheme {scheme:?}; expected a folder, file://PATH, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX"
                 ),
             )),
         }
@@ -97,37 +98,29 @@ impl TierStore {
         })
     }
 
-    fn s3(url: &str, rest: &str, options: &BTreeMap<String, String>) -> Result<Self, Error> {
+    fn bucket(
+        url: &str,
+        (scheme, rest): (&str, &str),
+        options: &BTreeMap<String, String>,
+    ) -> Result<Self, Error> {
         let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
         if bucket.is_empty() {
-            return Err(settings(url, "no bucket; expected s3://BUCKET/PREFIX"));
+            return Err(settings(
+                url,
+                &format!("no bucket; expected {scheme}://BUCKET/PREFIX"),
+            ));
         }
-        let retry = RetryConfig {
-            backoff: BackoffConfig::default(),
-            max_retries: REQUEST_RETRIES,
-            retry_timeout: REQUEST_RETRY_LIMIT,
-        };
-        let names: Vec<String> = options.keys().map(|name| name.replace('.', "_")).collect();
-        let given = names.iter().zip(options.values());
-        let store = Environment::of_process()
-            .s3(
-                bucket,
-                given.map(|(name, value)| (name.as_str(), value.as_str())),
-            )
-            .map_err(|error| settings(url, &error.to_string()))?
-            .with_retry(retry)
-            .build()
+        let store = crate::bucket::open(scheme, bucket, options)
             .map_err(|error| settings(url, &error.to_string()))?;
         let prefix = Path::parse(prefix.trim_matches('/'))
             .map_err(|error| settings(url, &error.to_string()))?;
-        Ok(Self::new(
-            Arc::new(store),
-            &format!("s3://{bucket}"),
-            prefix,
-        ))
+        Ok(Self {
+            conditional: Arc::default(),
+            ..Self::new(store, &format!("{scheme}://{bucket}"), prefix)
+        })
     }
 
-    /// Checks that objects can be listed, written and deleted.
+    /// Checks that objects can be listed, written and deleted, and that writes can be conditional.
     ///
     /// # Errors
     /// [`Error::Settings`] with the request that failed.
@@ -136,19 +129,50 @@ impl TierStore {
             let cause = without_credentials(&with_causes(&error));
             settings(&self.name, &format!("can't {action} objects: {cause}"))
         };
-        let object = Path::from_iter(self.prefix.parts().chain([CHECK_OBJECT.into()]));
         let listed = self.store.list(Some(&self.prefix)).try_next().await;
         listed.map_err(|error| failed("list", error))?;
-        let written = self
-            .store
-            .put(&object, PutPayload::from_static(b"check"))
-            .await;
-        written.map_err(|error| failed("write", error))?;
+        let object = self.check_object();
+        let has_conditional_writes = self.has_conditional_writes().await;
+        if !has_conditional_writes.map_err(|error| failed("write", error))? {
+            return Err(self.unconditional());
+        }
         match self.store.delete(&object).await {
             // Another node may check at the same time.
             Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
             Err(error) => Err(failed("delete", error)),
         }
+    }
+
+    fn check_object(&self) -> Path {
+        Path::from_iter(self.prefix.parts().chain([CHECK_OBJECT.into()]))
+    }
+
+    /// Creates one object several times. Some stores ignore the condition, and others refuse it.
+    async fn has_conditional_writes(&self) -> Result<bool, object_store::Error> {
+        use object_store::Error::{AlreadyExists, NotImplemented, Precondition};
+        let object = self.check_object();
+        for _ in 0..CHECK_ATTEMPTS {
+            let content = PutPayload::from_static(b"check");
+            match self
+                .store
+                .put_opts(&object, content, PutMode::Create.into())
+                .await
+            {
+                Ok(_) => {}
+                Err(AlreadyExists { .. } | Precondition { .. }) => return Ok(true),
+                Err(NotImplemented { .. }) => break,
+                Err(error) if with_causes(&error).contains("501 Not Implemented") => break,
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(false)
+    }
+
+    fn unconditional(&self) -> Error {
+        settings(
+            &self.name,
+            "the store has no conditional writes (If-None-Match), so two nodes could overwrite each other's manifests; nothing is uploaded: upgrade the store, or choose another one",
+        )
     }
 
     /// Prefix of all object names.
@@ -214,6 +238,22 @@ impl CountingStore {
         }
     }
 
+    /// Refuses to write `object` to a store without conditional writes.
+    async fn require_conditional_writes(&self, object: &Path) -> Result<(), Error> {
+        let check = || async {
+            match self.store.has_conditional_writes().await {
+                Ok(true) => {
+                    // An object that stays does no harm.
+                    let _ = self.store.store.delete(&self.store.check_object()).await;
+                    Ok(())
+                }
+                Ok(false) => Err(self.store.unconditional()),
+                Err(error) => Err(self.failed("write", object, error)),
+            }
+        };
+        self.store.conditional.get_or_try_init(check).await.copied()
+    }
+
     /// Reads a small object completely.
     pub async fn get(&self, object: &Path) -> Result<Bytes, Error> {
         let found = self
@@ -265,6 +305,7 @@ impl CountingStore {
 
     /// Writes an object with a unique name and verifies its length.
     pub async fn put(&self, object: &Path, content: Bytes) -> Result<(), Error> {
+        self.require_conditional_writes(object).await?;
         let bytes = content.len();
         self.store
             .store
@@ -277,6 +318,7 @@ impl CountingStore {
 
     /// Writes an object unless the name is taken.
     pub async fn create(&self, object: &Path, content: Bytes) -> Result<Created, Error> {
+        self.require_conditional_writes(object).await?;
         let bytes = content.len();
         let options = PutOptions {
             mode: PutMode::Create,
@@ -303,6 +345,7 @@ impl CountingStore {
 
     /// Starts a multipart upload.
     pub async fn begin(&self, object: &Path) -> Result<Upload<'_>, Error> {
+        self.require_conditional_writes(object).await?;
         let upload = self
             .store
             .store
@@ -463,7 +506,7 @@ mod tests {
     fn errors_name_invalid_settings() {
         assert_eq!(
             refused("ftp://x", &[]),
-            "ftp://x: unknown scheme \"ftp\"; expected a folder, file://PATH or s3://BUCKET/PREFIX"
+            "ftp://x: unknown scheme \"ftp\"; expected a folder, file://PATH, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX"
         );
         assert_eq!(
             refused("s3://", &[]),
@@ -472,6 +515,14 @@ mod tests {
         assert_eq!(
             refused("s3://b", &[("colour", "red")]),
             "s3://b: colour: the object store has no such option"
+        );
+        assert_eq!(
+            refused("gs://b", &[("options", "colour=red")]),
+            "gs://b: colour: the object store has no such option"
+        );
+        assert_eq!(
+            refused("az://b", &[("options", "account_name=a,aHVzaA==")]),
+            "az://b: entry 2 of tier.store.options is malformed: expected NAME=VALUE"
         );
     }
 

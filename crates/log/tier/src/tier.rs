@@ -24,7 +24,7 @@ use uuid::Uuid;
 
 /// Number of locks for readers of the same range. Different ranges can share a lock, which only
 /// delays them.
-const FETCH_LOCKS: usize = 64;
+const FETCH_LOCKS: usize = 1024;
 
 /// Cold storage. Clones share their state.
 #[derive(Clone)]

@@ -9,10 +9,12 @@ use crate::source::SegmentSource;
 use crate::state::{Partition, backoff};
 use crate::store::Upload;
 use crate::tier::Shared;
+use crate::times;
 use bytes::{Bytes, BytesMut};
 use millstream_record::{BATCH_HEADER_BYTES, Batch, Crc32c, crc32c, split};
 use millstream_runtime::{DiskFile, OpenMode};
 use millstream_storage::ClosedSegment;
+use millstream_types::{Offset, TimestampMs};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -28,6 +30,8 @@ enum Target<'a> {
 /// Results of reading a log: chunks, checksum, record count.
 struct VerifiedLog {
     chunks: Vec<Chunk>,
+    /// First offset and smallest timestamp of each chunk.
+    min_timestamps: Vec<(Offset, TimestampMs)>,
     crc32c: u32,
     records: u64,
 }
@@ -103,6 +107,7 @@ impl Shared {
             base: closed.base,
             end: closed.next,
             max_timestamp: closed.max_timestamp,
+            min_timestamps: times::merge(&verified.min_timestamps),
             records: verified.records,
             leader_epoch: source.leader_epoch(),
             uploaded: self.runtime.clock.now(),
@@ -182,6 +187,7 @@ impl Shared {
             .map_err(disk("open", path))?;
         let mut verified = VerifiedLog {
             chunks: Vec::new(),
+            min_timestamps: Vec::new(),
             crc32c: 0,
             records: 0,
         };
@@ -204,9 +210,15 @@ impl Shared {
                 batch.base_offset() >= closed.base && batch.next_offset() <= closed.next
             });
             let chunk = Chunk::of(&batches, &bytes, position).filter(|_| is_within);
-            verified.chunks.push(
-                chunk.ok_or_else(|| corrupt("it has batches of another segment".to_owned()))?,
-            );
+            let chunk =
+                chunk.ok_or_else(|| corrupt("it has batches of another segment".to_owned()))?;
+            verified.chunks.push(chunk);
+            let oldest = self
+                .runtime
+                .compute
+                .run(async move { times::min_timestamp(&batches) });
+            let oldest = oldest.await.unwrap_or(TimestampMs(i64::MIN));
+            verified.min_timestamps.push((chunk.first, oldest));
             crc.update(&bytes);
             position += bytes.len() as u64;
             match target {

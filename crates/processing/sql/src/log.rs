@@ -8,6 +8,7 @@ use millstream_types::{ErrorKind, Offset, TimestampMs, TopicPartition};
 use serde_json::{Map, Value};
 use std::collections::{BTreeSet, HashMap};
 use std::future::Future;
+use std::ops::Range;
 use std::sync::Arc;
 use tokio::sync::Mutex;
 
@@ -127,6 +128,18 @@ impl Log {
         Ok(self
             .run(async move { topics.offset_for_time(partition, time).await })
             .await??)
+    }
+
+    /// Returns ascending ranges of offsets whose records are known to be newer than `time`.
+    pub(crate) async fn offsets_after(
+        &self,
+        partition: TopicPartition,
+        time: TimestampMs,
+    ) -> Result<Vec<Range<Offset>>, Error> {
+        let topics = self.topics.clone();
+        let ranges = self.run(async move { topics.offsets_after(partition, time).await });
+        // A leader with an older version does not know the call. The scan reports other errors.
+        Ok(ranges.await?.unwrap_or_default())
     }
 
     fn is_visible(&self, topic: &TopicView) -> bool {

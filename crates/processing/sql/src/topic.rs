@@ -5,6 +5,7 @@ pub(crate) mod exec;
 pub(crate) mod latest;
 pub(crate) mod layout;
 pub(crate) mod optimizer_rules;
+mod preimage;
 pub(crate) mod prune;
 pub(crate) mod rows;
 mod scan;

@@ -9,6 +9,7 @@ use millstream_types::{
     ErrorKind, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId, TopicPartition,
 };
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::ops::{AddAssign, Range};
 use std::sync::Arc;
 use std::time::Duration;
@@ -288,6 +289,17 @@ pub trait Topics: Send + Sync + 'static {
         partition: TopicPartition,
         time: TimestampMs,
     ) -> Result<Option<Offset>, Error>;
+
+    /// Returns ascending ranges of offsets whose records are known to be newer than `time`. Other
+    /// records may be newer too.
+    async fn offsets_after(
+        &self,
+        partition: TopicPartition,
+        time: TimestampMs,
+    ) -> Result<Vec<Range<Offset>>, Error> {
+        let _ = (partition, time);
+        Ok(Vec::new())
+    }
 
     /// Commits a group's offsets like a consumer without group membership, so that Kafka's tools
     /// show them.

@@ -180,6 +180,8 @@ const NODE_CONFIGS: &[ConfigDef] = &[
         "",
         "URL of an S3-compatible object store, for example http://127.0.0.1:9000. Empty uses AWS_ENDPOINT_URL, or Amazon S3.",
     ),
+    ConfigDef::new("tier.store.options", Text, "", "Further options of the library object_store as NAME=VALUE, separated by commas: encryption and address style of S3, and the credentials of Google Cloud Storage and Azure. Never logged.")
+        .secret(),
     ConfigDef::new("tier.store.region", Text, "", "Region of the object store. Empty uses AWS_REGION, the region of the AWS profile, or us-east-1."),
     ConfigDef::new(
         "tier.store.secret.access.key",
@@ -192,7 +194,7 @@ const NODE_CONFIGS: &[ConfigDef] = &[
         "tier.url",
         Text,
         "",
-        "Destination of cold segments: a folder or s3://BUCKET/PREFIX. Empty uses the folder `cold` in the data folder.",
+        "Destination of cold segments: a folder, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX. Empty uses the folder `cold` in the data folder.",
     ),
 ];
 

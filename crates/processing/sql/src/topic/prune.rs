@@ -2,6 +2,7 @@
 //! include too many records but never too few, and the conditions are applied to the rows again.
 
 use super::layout::{OFFSET, PARTITION, TIMESTAMP};
+use super::preimage::{self, DAY_MS};
 use arrow::datatypes::{DataType, TimeUnit};
 use datafusion::logical_expr::{Between, BinaryExpr, Cast, Expr, Operator, expr::InList};
 use datafusion::scalar::ScalarValue;
@@ -99,47 +100,40 @@ fn scope_of(filter: &Expr) -> Scope {
             right,
         }) => scope_of(left).or(&scope_of(right)),
         Expr::BinaryExpr(BinaryExpr { left, op, right }) => {
-            match (position(left), value(right), position(right), value(left)) {
-                (Some(position), Some(value), ..) => comparison_scope(position, *op, value),
-                (_, _, Some(position), Some(value)) => op
-                    .swap()
-                    .map_or(Scope::ALL, |op| comparison_scope(position, op, value)),
-                _ => Scope::ALL,
-            }
+            let swapped = op.swap().map_or(Scope::ALL, |op| compared(right, op, left));
+            compared(left, *op, right).and(&swapped)
         }
         Expr::Between(Between {
             expr,
             negated: false,
             low,
             high,
-        }) => match (position(expr), value(low), value(high)) {
-            (Some(position), Some(low), Some(high)) => comparison_scope(
-                position,
-                Operator::GtEq,
-                low,
-            )
-            .and(&comparison_scope(position, Operator::LtEq, high)),
-            _ => Scope::ALL,
-        },
+        }) => compared(expr, Operator::GtEq, low).and(&compared(expr, Operator::LtEq, high)),
         Expr::InList(InList {
             expr,
             list,
             negated: false,
-        }) => {
-            let Some(position) = position(expr) else {
-                return Scope::ALL;
-            };
-            let one = |item: &Expr| {
-                value(item).map_or(Scope::ALL, |value| {
-                    comparison_scope(position, Operator::Eq, value)
-                })
-            };
-            list.iter()
-                .map(one)
-                .reduce(|a, b| a.or(&b))
-                .unwrap_or(Scope::ALL)
-        }
+        }) => list
+            .iter()
+            .map(|item| compared(expr, Operator::Eq, item))
+            .reduce(|a, b| a.or(&b))
+            .unwrap_or(Scope::ALL),
         _ => Scope::ALL,
+    }
+}
+
+/// Returns the scope of a comparison of `expr` with a constant.
+fn compared(expr: &Expr, op: Operator, constant: &Expr) -> Scope {
+    let Some(value) = value(constant) else {
+        return Scope::ALL;
+    };
+    if let Some(position) = position(expr) {
+        return comparison_scope(position, op, value);
+    }
+    let times = matching(op, value).and_then(|values| preimage::timestamps(expr, values));
+    Scope {
+        times: times.unwrap_or(ALL),
+        ..Scope::ALL
     }
 }
 
@@ -161,7 +155,7 @@ pub(super) fn position_named(column: &str) -> Option<Position> {
     }
 }
 
-fn position(expr: &Expr) -> Option<Position> {
+pub(super) fn position(expr: &Expr) -> Option<Position> {
     match expr {
         Expr::Column(column) => position_named(&column.name),
         // A cast to a wider type preserves values and order, so it does not affect the comparison.
@@ -175,7 +169,7 @@ fn position(expr: &Expr) -> Option<Position> {
 const fn widens(position: Position, to: &DataType) -> bool {
     match position {
         Position::Partition => matches!(to, DataType::Int64),
-        Position::Offset => false,
+        Position::Offset => matches!(to, DataType::Float64),
         Position::Timestamp => {
             matches!(
                 to,
@@ -192,7 +186,7 @@ const fn widens(position: Position, to: &DataType) -> bool {
 /// microseconds.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Bound {
-    floor: i64,
+    pub(super) floor: i64,
     ceiling: i64,
 }
 
@@ -231,6 +225,13 @@ pub(super) fn bound(value: &ScalarValue) -> Option<Bound> {
         ScalarValue::UInt16(Some(value)) => exact((*value).into()),
         ScalarValue::UInt32(Some(value)) => exact((*value).into()),
         ScalarValue::UInt64(Some(value)) => exact(i64::try_from(*value).ok()?),
+        #[expect(clippy::cast_possible_truncation, reason = "the value is in range")]
+        ScalarValue::Float64(Some(value)) if value.abs() < 1e15 => Some(Bound {
+            floor: value.floor() as i64,
+            ceiling: value.ceil() as i64,
+        }),
+        ScalarValue::Date32(Some(days)) => exact(i64::from(*days) * DAY_MS),
+        ScalarValue::DurationMicrosecond(Some(value)) => scaled(*value, 1000),
         ScalarValue::TimestampSecond(Some(value), _) => exact(value.checked_mul(1000)?),
         ScalarValue::TimestampMillisecond(Some(value), _) => exact(*value),
         ScalarValue::TimestampMicrosecond(Some(value), _) => scaled(*value, 1000),
@@ -239,15 +240,23 @@ pub(super) fn bound(value: &ScalarValue) -> Option<Bound> {
     }
 }
 
-pub(super) fn comparison_scope(position: Position, op: Operator, value: Bound) -> Scope {
-    let range = match op {
-        Operator::Eq if value.floor == value.ceiling => (value.floor, value.floor),
-        Operator::Eq => NOTHING,
+/// Returns the first and the last whole number for which a comparison with `value` is true.
+const fn matching(op: Operator, value: Bound) -> Option<(i64, i64)> {
+    Some(match op {
+        Operator::Eq => (value.ceiling, value.floor),
         Operator::Gt => (value.floor.saturating_add(1), i64::MAX),
         Operator::GtEq => (value.ceiling, i64::MAX),
         Operator::Lt => (i64::MIN, value.ceiling.saturating_sub(1)),
         Operator::LtEq => (i64::MIN, value.floor),
-        _ => return Scope::ALL,
+        _ => return None,
+    })
+}
+
+pub(super) fn comparison_scope(position: Position, op: Operator, value: Bound) -> Scope {
+    let range = match matching(op, value) {
+        Some((first, last)) if first > last => NOTHING,
+        Some(range) => range,
+        None => return Scope::ALL,
     };
     match position {
         Position::Offset => Scope {
@@ -382,7 +391,7 @@ mod tests {
             ),
             (
                 cast(col("_timestamp"), DataType::Date32).eq(ms(0)),
-                Scope::ALL,
+                times(0, DAY_MS - 1),
             ),
             (col("other").gt(lit(5i64)), Scope::ALL),
             (col("_offset").gt(col("other")), Scope::ALL),

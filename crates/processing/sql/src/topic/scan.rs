@@ -20,6 +20,7 @@ use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use millstream_record::{Batch, Columns, Limits, TimestampType, split};
 use millstream_schema::SchemaLookup;
 use millstream_types::{Offset, TimestampMs, TopicPartition};
+use std::ops::Range;
 use std::sync::Arc;
 
 /// Number of offsets in the first range that the scan reads from each end of a partition. Each
@@ -44,6 +45,8 @@ pub(crate) struct Scan {
     pub(crate) partition: TopicPartition,
     /// First offset, and the offset after the last one.
     pub(crate) range: (Offset, Offset),
+    /// Ascending ranges of offsets whose records are too new for the scope.
+    pub(crate) skipped: Arc<[Range<Offset>]>,
     pub(crate) rows_max: Option<usize>,
     pub(crate) read_bytes_max: usize,
 }
@@ -155,6 +158,11 @@ impl ScanState {
             }
             (self.chunk.next, self.chunk.end) =
                 self.still_needed((self.chunk.next, self.chunk.end)).await?;
+            let skipped = &self.scan.skipped;
+            let next = skipped.get(skipped.partition_point(|range| range.end <= self.chunk.next));
+            if let Some(range) = next.filter(|range| range.start <= self.chunk.next) {
+                self.chunk.next = range.end;
+            }
             if self.chunk.next >= self.chunk.end {
                 continue;
             }

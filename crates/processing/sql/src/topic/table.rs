@@ -13,9 +13,13 @@ use datafusion::error::DataFusionError;
 use datafusion::logical_expr::{Expr, TableProviderFilterPushDown, TableType};
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::empty::EmptyExec;
+use futures::{StreamExt, stream};
 use millstream_task::TopicView;
 use millstream_types::{Offset, TimestampMs, TopicPartition};
 use std::sync::Arc;
+
+/// Partitions whose offsets are looked up at the same time.
+const LOOKUPS_MAX: usize = 32;
 
 /// A topic in a query. The first plan determines the high watermarks up to which the query reads.
 #[derive(Debug)]
@@ -62,14 +66,26 @@ impl TableProvider for TopicTable {
             .collect();
         let schema = Arc::new(Schema::new(fields));
         let scope = Scope::of(filters);
+        let mut lookups = Vec::new();
+        for partition in self.topic.topic_partitions() {
+            if scope.has_partition(partition.partition.0) {
+                let range = self.range(partition, &scope);
+                lookups.push(async move { (partition, range.await) });
+            }
+        }
+        // The lookup of a time can need the object store.
+        let ranges: Vec<_> = stream::iter(lookups).buffered(LOOKUPS_MAX).collect().await;
         let mut scans = Vec::new();
-        for partition in self
-            .topic
-            .topic_partitions()
-            .filter(|one| scope.has_partition(one.partition.0))
-        {
-            let Some(range) = self.range(partition, &scope).await? else {
-                continue;
+        for (partition, range) in ranges {
+            let Some(range) = range? else { continue };
+            let skipped = match scope.times.1 {
+                i64::MAX => Vec::new(),
+                last => {
+                    self.context
+                        .log
+                        .offsets_after(partition, TimestampMs(last))
+                        .await?
+                }
             };
             scans.push(Scan {
                 log: self.context.log.clone(),
@@ -81,6 +97,7 @@ impl TableProvider for TopicTable {
                 scope: scope.clone(),
                 partition,
                 range,
+                skipped: skipped.into(),
                 // With filters the scan cannot stop at the limit, because some of its rows are
                 // removed afterwards.
                 rows_max: limit.filter(|_| filters.is_empty()),

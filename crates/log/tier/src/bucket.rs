@@ -1,0 +1,79 @@
+//! Clients for the buckets of S3, Google Cloud Storage and Azure.
+
+use millstream_aws::Environment;
+use object_store::azure::MicrosoftAzureBuilder;
+use object_store::gcp::GoogleCloudStorageBuilder;
+use object_store::{BackoffConfig, ObjectStore, RetryConfig};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Retries within the client. The number is low because callers retry later.
+const REQUEST_RETRIES: usize = 2;
+const REQUEST_RETRY_LIMIT: Duration = Duration::from_secs(10);
+/// The option that holds further options.
+const FURTHER_OPTIONS: &str = "options";
+
+type Problem = Box<dyn std::error::Error>;
+
+/// Opens `bucket` of the store that `scheme` names: `gs`, `az`, or otherwise S3.
+pub(crate) fn open(
+    scheme: &str,
+    bucket: &str,
+    options: &BTreeMap<String, String>,
+) -> Result<Arc<dyn ObjectStore>, Problem> {
+    let options = flatten(options)?;
+    let options = options.iter().map(|(name, value)| (name.as_str(), *value));
+    let unknown = |name: &str| format!("{name}: the object store has no such option");
+    let retry = RetryConfig {
+        backoff: BackoffConfig::default(),
+        max_retries: REQUEST_RETRIES,
+        retry_timeout: REQUEST_RETRY_LIMIT,
+    };
+    Ok(match scheme {
+        "gs" => {
+            let mut builder = GoogleCloudStorageBuilder::from_env();
+            for (name, value) in options {
+                builder = builder.with_config(name.parse().map_err(|_| unknown(name))?, value);
+            }
+            Arc::new(builder.with_bucket_name(bucket).with_retry(retry).build()?)
+        }
+        "az" => {
+            let mut builder = MicrosoftAzureBuilder::from_env();
+            for (name, value) in options {
+                builder = builder.with_config(name.parse().map_err(|_| unknown(name))?, value);
+            }
+            Arc::new(
+                builder
+                    .with_container_name(bucket)
+                    .with_retry(retry)
+                    .build()?,
+            )
+        }
+        _ => {
+            let builder = Environment::of_process().s3(bucket, options)?;
+            Arc::new(builder.with_retry(retry).build()?)
+        }
+    })
+}
+
+/// Returns the options that are set, under the names of `object_store`.
+pub(crate) fn flatten(options: &BTreeMap<String, String>) -> Result<Vec<(String, &str)>, Problem> {
+    let mut flat = Vec::new();
+    for (name, value) in options.iter().filter(|(_, value)| !value.is_empty()) {
+        if name != FURTHER_OPTIONS {
+            flat.push((name.replace('.', "_"), value.as_str()));
+            continue;
+        }
+        for (number, entry) in (1..).zip(value.split(',')) {
+            // The entry is not quoted, because it can be a secret. Base64 ends with `=`.
+            let pair = entry.split_once('=');
+            let pair = pair.filter(|(_, value)| !value.trim_matches('=').is_empty());
+            let (name, value) = pair.ok_or_else(|| {
+                format!("entry {number} of tier.store.options is malformed: expected NAME=VALUE")
+            })?;
+            flat.push((name.trim().replace('.', "_"), value.trim()));
+        }
+    }
+    Ok(flat)
+}
