@@ -9,7 +9,6 @@ use millstream_types::{
     ErrorKind, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId, TopicPartition,
 };
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::ops::{AddAssign, Range};
 use std::sync::Arc;
 use std::time::Duration;
