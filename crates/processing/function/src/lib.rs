@@ -18,4 +18,4 @@ pub use components::{COMPONENTS_TOPIC, ComponentStore, MemoryComponents, TopicCo
 pub use error::Error;
 pub use functions::{Functions, Ports};
 pub use logs::{LogLine, Logs};
-pub use spec::{FunctionSpec, LimitsSpec};
+pub use spec::{FunctionSpec, LimitsSpec, OutputSchema, StateSpec, Time, Values};

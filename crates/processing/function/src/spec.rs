@@ -1,14 +1,17 @@
 //! Spec of a function deployment, stored as JSON in the metadata log.
 
 use crate::Error;
-use millstream_task::{Deployment, ErrorPolicy, Guarantee, StartAt, secret};
+use millstream_task::{Deployment, ErrorPolicy, Guarantee, StartAt};
 use millstream_wasm::{ComponentHash, EngineLimits, Limits};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Maximum number of input topics, and of output topics.
+/// Maximum number of input topics, of output topics, and of tables.
 const TOPICS_MAX: usize = 64;
+/// Maximum duration in a spec: ten years.
+const DURATION_MS_MAX: u64 = 3650 * 86_400_000;
 
 /// Spec of a function deployment.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -16,13 +19,15 @@ const TOPICS_MAX: usize = 64;
 pub struct FunctionSpec {
     /// Hash of the component (SHA-256, hexadecimal), as returned by its upload.
     pub component: String,
-    /// Input topics. Each partition of each topic gets one task.
+    /// Input topics. A function with outputs and without inputs is a polling source. One with
+    /// neither runs no task, and only serves SQL, connectors, rules and checks on produce.
+    #[serde(default)]
     pub inputs: Vec<String>,
-    /// Output topics, in the order of the indexes that the function uses. Missing topics are
-    /// created.
+    /// Output topics, which the function addresses by name or index. Missing topics are created.
     #[serde(default)]
     pub outputs: Vec<String>,
-    /// Settings for the function's `configure`, a JSON object.
+    /// Settings for the function's `configure`, a JSON object. Strings may contain
+    /// `${env:MILLSTREAM_SECRET_NAME}`.
     #[serde(default = "no_settings")]
     pub settings: serde_json::Value,
     /// Handling of records that the function cannot process.
@@ -41,25 +46,100 @@ pub struct FunctionSpec {
     /// `task.commit.interval.ms`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub commit_interval_ms: Option<u64>,
-    /// Resource limits of each instance.
+    /// Resource limits.
     #[serde(default)]
     pub limits: LimitsSpec,
     /// Validate input values against their topic's schema. Invalid values are handled by `on_error`
     /// and never reach the function.
     #[serde(default)]
     pub check_input_schema: bool,
+    /// Keyed state and timers. A polling source always has them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub state: Option<StateSpec>,
+    /// Topics and materialized views in which the function may look up the latest value of a key.
+    #[serde(default)]
+    pub tables: Vec<String>,
+    /// Origins to which the function may send HTTP requests, such as `https://api.example.com`.
+    #[serde(default)]
+    pub http: Vec<String>,
+    /// Form in which the function gets and returns values.
+    #[serde(default)]
+    pub values: Values,
+    /// Schemas of the values of output topics, by topic. They need decoded values.
+    #[serde(default)]
+    pub output_schemas: BTreeMap<String, OutputSchema>,
 }
 
-/// Resource limits of one instance.
+/// Form of the values that a function gets and returns.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum Values {
+    /// The bytes in the topic.
+    #[default]
+    Raw,
+    /// JSON, which the node converts from and to the schemas of the topics.
+    Decoded,
+}
+
+/// Schema of the values of an output topic, which a deploy registers.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct OutputSchema {
+    /// `AVRO`, `JSON` or `PROTOBUF`.
+    pub schema_type: String,
+    /// Text of the schema.
+    pub schema: String,
+}
+
+/// Keyed state of a function: one value, one timer and one expiry for each key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct StateSpec {
+    /// Field of the JSON value that is the key, such as `user.id`. The default is the record key.
+    pub key_by: Option<String>,
+    /// Clock of timers and expiries.
+    pub time: Time,
+    /// Distance of the watermark from the highest record timestamp, in milliseconds.
+    pub watermark_delay_ms: u64,
+    /// Time after its last change at which a state expires, in milliseconds, unless the function
+    /// sets an expiry.
+    pub ttl_ms: Option<u64>,
+}
+
+impl Default for StateSpec {
+    fn default() -> Self {
+        Self {
+            key_by: None,
+            time: Time::default(),
+            watermark_delay_ms: 5_000,
+            ttl_ms: None,
+        }
+    }
+}
+
+/// Clock of timers and expiries.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum Time {
+    /// The node's clock.
+    #[default]
+    WallClock,
+    /// The watermark of the record timestamps.
+    Event,
+}
+
+/// Resource limits of a function.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct LimitsSpec {
-    /// Maximum linear memory in bytes.
+    /// Maximum linear memory of one instance in bytes.
     pub memory_bytes: u64,
     /// Maximum CPU time per batch in milliseconds.
     pub cpu_ms: u64,
     /// Maximum number of log bytes per batch.
     pub batch_bytes: u64,
+    /// Maximum memory of state and tables together, in bytes.
+    pub state_bytes: u64,
 }
 
 impl Default for LimitsSpec {
@@ -68,6 +148,7 @@ impl Default for LimitsSpec {
             memory_bytes: 64 << 20,
             cpu_ms: 2_000,
             batch_bytes: 1 << 20,
+            state_bytes: 256 << 20,
         }
     }
 }
@@ -93,6 +174,24 @@ impl FunctionSpec {
         Ok(spec)
     }
 
+    /// Returns whether timers, and no input topic, drive the function.
+    #[must_use]
+    pub fn is_source(&self) -> bool {
+        self.inputs.is_empty() && !self.outputs.is_empty()
+    }
+
+    /// Returns whether the function has keyed state and timers.
+    #[must_use]
+    pub fn has_state(&self) -> bool {
+        self.state.is_some() || self.is_source()
+    }
+
+    /// Returns whether the function runs by itself, and not only when another feature calls it.
+    #[must_use]
+    pub fn has_task(&self) -> bool {
+        !self.inputs.is_empty() || self.is_source()
+    }
+
     fn check(&self, function: &str, engine: EngineLimits) -> Result<(), Error> {
         let field = |field, found: String, expected: &str| Error::Field {
             function: function.to_owned(),
@@ -101,12 +200,16 @@ impl FunctionSpec {
             expected: expected.to_owned(),
         };
         self.hash(function)?;
-        for (name, topics, least) in [("inputs", &self.inputs, 1), ("outputs", &self.outputs, 0)] {
-            if topics.len() < least || topics.len() > TOPICS_MAX {
+        for (name, topics) in [
+            ("inputs", &self.inputs),
+            ("outputs", &self.outputs),
+            ("tables", &self.tables),
+        ] {
+            if topics.len() > TOPICS_MAX {
                 return Err(field(
                     name,
                     format!("{} topics", topics.len()),
-                    &format!("{least} to {TOPICS_MAX}"),
+                    &format!("at most {TOPICS_MAX}"),
                 ));
             }
             if let Some(topic) = topics.iter().find(|topic| !is_valid_topic_name(topic)) {
@@ -136,16 +239,50 @@ impl FunctionSpec {
                 "a JSON object",
             ));
         }
-        if secret::has_reference(&self.settings.to_string()) {
-            let expected = "the value itself: a function cannot read the node's environment, and would get this text";
-            return Err(field(
-                "settings",
-                "a reference to a variable (${env:...})".into(),
-                expected,
-            ));
-        }
+        self.check_combinations(function)?;
         self.check_topics(function)?;
         self.check_ranges(function, engine)
+    }
+
+    fn check_combinations(&self, function: &str) -> Result<(), Error> {
+        let state = self.state.clone().unwrap_or_default();
+        let is_stateful = self.has_state() || !self.tables.is_empty();
+        let (field, found, expected) = if is_stateful && !self.has_task() {
+            (
+                "inputs",
+                "empty",
+                "an input or output topic, because only a task has state and tables",
+            )
+        } else if is_stateful && self.processing_guarantee == Guarantee::AtLeastOnce {
+            (
+                "processing_guarantee",
+                "at-least-once",
+                "exactly-once, because state and tables are committed in transactions",
+            )
+        } else if self.is_source() && (state.time == Time::Event || state.key_by.is_some()) {
+            (
+                "inputs",
+                "empty",
+                "an input topic, because event time and key_by come from its records",
+            )
+        } else if state
+            .key_by
+            .is_some_and(|path| path.split('.').any(str::is_empty))
+        {
+            (
+                "state.key_by",
+                "malformed",
+                "a field, such as user or user.id",
+            )
+        } else {
+            return Ok(());
+        };
+        Err(Error::Field {
+            function: function.to_owned(),
+            field,
+            found: found.to_owned(),
+            expected: expected.to_owned(),
+        })
     }
 
     fn check_ranges(&self, function: &str, engine: EngineLimits) -> Result<(), Error> {
@@ -153,7 +290,9 @@ impl FunctionSpec {
             memory_bytes,
             cpu_ms,
             batch_bytes,
+            state_bytes,
         } = self.limits;
+        let state = self.state.clone().unwrap_or_default();
         let ranges = [
             (
                 "commit_interval_ms",
@@ -169,6 +308,19 @@ impl FunctionSpec {
             ),
             ("limits.cpu_ms", cpu_ms, 1, 600_000),
             ("limits.batch_bytes", batch_bytes, 1 << 10, 64 << 20),
+            ("limits.state_bytes", state_bytes, 1 << 10, 1 << 40),
+            (
+                "state.ttl_ms",
+                state.ttl_ms.unwrap_or(1),
+                1,
+                DURATION_MS_MAX,
+            ),
+            (
+                "state.watermark_delay_ms",
+                state.watermark_delay_ms,
+                0,
+                DURATION_MS_MAX,
+            ),
         ];
         match ranges
             .into_iter()
