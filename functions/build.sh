@@ -1,8 +1,9 @@
 #!/bin/bash
 # Builds the functions in this folder next to their sources, and runs the tests of their sources.
 #
-#   build.sh              all functions
+#   build.sh              the guests of transform-2.0.0
 #   build.sh NAME..       only the named functions
+# The components of filter, filter-js, flights-enrich and hostile were built for transform-1.0.0, and the tests need them to stay so.
 # BUILT_BY names the toolchain of the components in the repository. Another toolchain produces other bytes with the same behaviour.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
@@ -38,10 +39,11 @@ javascript() { # folder
   )
 }
 
-for name in "${@:-filter flights-enrich hostile filter-js}"; do
+for name in "${@:-conformance}"; do
   for folder in $name; do
     case $folder in
       filter-js) javascript filter-js ;;
+      conformance) rust conformance conformance wasm32-unknown-unknown "" ;;
       hostile)
         rust hostile hostile wasm32-unknown-unknown ""
         # The two variants that import WASI need a target that only rustup provides.

@@ -16,7 +16,7 @@ pub fn install(root: &Path) -> Result<(), String> {
     run(root, "toolchain.sh", &[])
 }
 
-/// Builds the named functions, or all if none is named, and runs the tests of their sources. The
+/// Builds the named functions, or the current ones, and runs the tests of their sources. The
 /// result is stored next to each source.
 ///
 /// # Errors

@@ -137,7 +137,7 @@ fn amplify(batch: &Batch, out: &mut Output) {
 
 #[cfg(target_arch = "wasm32")]
 fn emit(batch: &[u8]) {
-    #[link(wasm_import_module = "millstream:transform/sink@1.0.0")]
+    #[link(wasm_import_module = "millstream:transform/sink@2.0.0")]
     extern "C" {
         #[link_name = "emit"]
         fn emit(at: *const u8, len: usize);

@@ -133,6 +133,14 @@ impl Topics for Router {
     async fn empty(&self, partition: TopicPartition) -> Result<Offset, Error> {
         // Records of open transactions stay, because they would be missing after their commit.
         let end = self.bounds(partition).await?.high_watermark;
+        Topics::delete_records(self, partition, end).await
+    }
+
+    async fn delete_records(
+        &self,
+        partition: TopicPartition,
+        end: Offset,
+    ) -> Result<Offset, Error> {
         self.at_leader(partition, &Empty { partition, end }).await
     }
 

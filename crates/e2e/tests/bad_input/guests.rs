@@ -96,7 +96,7 @@ fn invalid_components(node: &Node) -> [(String, Vec<&'static str>); 8] {
         ),
         (
             file(node, "nothing.wasm", b"\0asm\x0d\0\x01\0"),
-            vec!["millstream:transform/transform@1.0.0", "exports nothing"],
+            vec!["millstream:transform/transform", "exports nothing"],
         ),
         (
             file(node, "truncated.wasm", truncated),
@@ -119,15 +119,26 @@ fn invalid_components(node: &Node) -> [(String, Vec<&'static str>); 8] {
             ],
         ),
         (
-            function("hostile/hostile-sockets.wasm"),
+            file(node, "foreign.wasm", with_foreign_import()),
             vec![
-                "imports \"wasi:sockets/",
+                "imports \"acme:sockets/",
                 "which is not available to functions",
                 "They can import",
-                "no sockets",
+                "Use the SDK for HTTP",
             ],
         ),
     ]
+}
+
+/// Returns a component that imports a package which the host does not know.
+fn with_foreign_import() -> Vec<u8> {
+    let mut bytes = std::fs::read(function("hostile/hostile-sockets.wasm")).unwrap();
+    for at in 0..bytes.len() {
+        if bytes[at..].starts_with(b"wasi:sockets") {
+            bytes[at..at + 4].copy_from_slice(b"acme");
+        }
+    }
+    bytes
 }
 
 #[test]
@@ -240,7 +251,7 @@ fn invalid_specs_are_refused_over_http(node: &Node) {
 }
 
 /// Actions of the hostile guest, with the expected parts of the function's error.
-const ACTIONS: [(&str, &[&str]); 14] = [
+const ACTIONS: [(&str, &[&str]); 13] = [
     (
         "loop",
         &["2000 ms of CPU time in process", "raise its limit cpu_ms"],
@@ -281,7 +292,6 @@ const ACTIONS: [(&str, &[&str]); 14] = [
     ("topic", &["output topic 200", "the deployment has 1"]),
     ("flood-emit", &["emit more than 1024 times for one batch"]),
     ("exit", &["trapped in process", "Exited"]),
-    ("connect", &["which is not available to functions"]),
 ];
 
 #[test]
@@ -301,10 +311,9 @@ fn faulty_guest_stops_only_its_function() {
         "good-output",
     ]);
     let before = resident_bytes(&node);
-    for (action, words) in ACTIONS {
+    for (action, _) in ACTIONS {
         let component = match action {
             "exit" => function("hostile/hostile-wasi.wasm"),
-            "connect" => function("hostile/hostile-sockets.wasm"),
             _ => plain.clone(),
         };
         let settings = format!("{{\"deed\":\"{action}\"}}");
@@ -320,14 +329,10 @@ fn faulty_guest_stops_only_its_function() {
             "--settings",
             &settings,
         ];
-        if action == "connect" {
-            assert_refused(&node, &args, 1, words);
-        } else {
-            node.ok(&args);
-        }
+        node.ok(&args);
     }
     produce_one(&node, "input");
-    for (action, words) in ACTIONS.iter().filter(|(action, _)| *action != "connect") {
+    for (action, words) in ACTIONS {
         fails_with(&node, "function", action, words);
         let next = [
             "the record at offset 0 of input-0 can't be processed",

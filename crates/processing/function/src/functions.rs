@@ -154,6 +154,8 @@ fn config(
         settings: spec.settings.to_string(),
         outputs: spec.outputs.len(),
         limits: spec.limits(),
+        context: millstream_wasm::Context::default(),
+        http: None,
         log: Arc::new(MaskedSink {
             sink: log,
             secrets: secret::inline_secrets(&spec.settings, &[]),

@@ -199,6 +199,17 @@ pub trait Topics: Send + Sync + 'static {
         Err(Error::new(ErrorKind::Unauthorized, message))
     }
 
+    /// Deletes the records of a partition before `end`, and returns its new log start. A port for
+    /// readers keeps the default, which refuses.
+    async fn delete_records(
+        &self,
+        partition: TopicPartition,
+        end: Offset,
+    ) -> Result<Offset, Error> {
+        let message = format!("a reader can't delete the records of {partition} before {end}");
+        Err(Error::new(ErrorKind::Unauthorized, message))
+    }
+
     /// Checks that clients and deployments may write to the topic of this name, or delete it.
     ///
     /// # Errors

@@ -3,7 +3,7 @@
 use crate::Error;
 use crate::engine::Shared;
 use crate::host::{Host, linker};
-use crate::imports;
+use crate::imports::{self, Version};
 use sha2::{Digest, Sha256};
 use std::fmt;
 use std::str::FromStr;
@@ -52,6 +52,7 @@ impl FromStr for ComponentHash {
 pub struct Compiled {
     hash: ComponentHash,
     from_cache: bool,
+    version: Version,
     pub(crate) wasi: bool,
     pub(crate) pre: InstancePre<Host>,
     pub(crate) engine: Arc<Shared>,
@@ -68,17 +69,19 @@ impl Compiled {
         component: &Component,
         from_cache: bool,
     ) -> Result<Self, Error> {
-        let wasi = imports::check(component, &engine.wasmtime)?;
-        let pre = linker(&engine.wasmtime, wasi)?
+        let version = imports::exported_version(component, &engine.wasmtime)?;
+        let wasi = imports::check(component, &engine.wasmtime, version)?;
+        let pre = linker(&engine, version, wasi)?
             .instantiate_pre(component)
             .map_err(|error| Error::Import {
                 import: format!("{error:#}"),
-                allowed: "the interfaces of wit/transform-1.0.0 with exactly their types",
+                allowed: "the interfaces of millstream:transform with exactly their types",
             })?;
         let calls = Arc::new(Semaphore::new(engine.limits.calls_max));
         Ok(Self {
             hash,
             from_cache,
+            version,
             wasi,
             pre,
             engine,
@@ -89,6 +92,12 @@ impl Compiled {
     #[must_use]
     pub fn hash(&self) -> ComponentHash {
         self.hash
+    }
+
+    /// Returns the version of the interface that the component exports.
+    #[must_use]
+    pub fn version(&self) -> Version {
+        self.version
     }
 
     /// Returns whether the code came from the disk cache.

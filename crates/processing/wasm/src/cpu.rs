@@ -16,6 +16,8 @@ pub struct Meter {
     used_ns: AtomicU64,
     since_ns: AtomicU64,
     limit_ns: AtomicU64,
+    /// Number of starts and ends of waits for HTTP responses, so it is odd during a wait.
+    wait_edges: AtomicU64,
 }
 
 impl Meter {
@@ -39,6 +41,17 @@ impl Meter {
     /// Returns the CPU time of the call.
     pub fn used(&self) -> Duration {
         Duration::from_nanos(self.used_ns.load(Ordering::Relaxed))
+    }
+
+    /// Marks the start or the end of a wait for HTTP responses.
+    pub fn toggle_wait(&self) {
+        self.wait_edges.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Returns the number of finished waits, or `None` during a wait.
+    pub fn waits(&self) -> Option<u64> {
+        let edges = self.wait_edges.load(Ordering::Relaxed);
+        edges.is_multiple_of(2).then_some(edges / 2)
     }
 
     /// The call may have moved to another thread, which has its own clock.

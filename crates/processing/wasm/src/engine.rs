@@ -63,6 +63,12 @@ impl Engine {
         self.0.limits
     }
 
+    /// Returns the runtime on which guests run.
+    #[must_use]
+    pub fn runtime(&self) -> &Runtime {
+        &self.0.runtime
+    }
+
     /// Validates and compiles a component, or loads its code from the cache. This takes seconds
     /// for large components, so never call it while handling a request.
     ///
@@ -100,7 +106,7 @@ impl Engine {
     }
 
     /// Returns the code from the disk cache if this engine can use it.
-    async fn cached(&self, hash: ComponentHash) -> Option<Compiled> {
+    pub async fn cached(&self, hash: ComponentHash) -> Option<Compiled> {
         let code = self.0.cache.as_ref()?.load(&hash).await?;
         let shared = self.0.clone();
         let load = async move {
@@ -149,6 +155,8 @@ fn interrupted(error: impl std::fmt::Display) -> Error {
 
 /// Maximum number of memories per component.
 const MEMORIES_PER_COMPONENT: u32 = 4;
+/// Maximum number of core instances per component. Python needs about 16.
+const CORE_INSTANCES_PER_COMPONENT: u32 = 32;
 
 /// Returns wasmtime's settings, with or without a memory pool.
 fn config(pool: Option<&EngineLimits>) -> Config {
@@ -165,11 +173,11 @@ fn config(pool: Option<&EngineLimits>) -> Config {
         pool.total_component_instances(count)
             // A component can consist of several modules. QuickJS has three memories, and the
             // wasip2 adapter adds one.
-            .total_core_instances(count.saturating_mul(8))
+            .total_core_instances(count.saturating_mul(CORE_INSTANCES_PER_COMPONENT))
             .total_memories(count.saturating_mul(MEMORIES_PER_COMPONENT))
             .total_tables(count.saturating_mul(8))
             .total_stacks(count)
-            .max_core_instances_per_component(24)
+            .max_core_instances_per_component(CORE_INSTANCES_PER_COMPONENT)
             .max_memories_per_component(MEMORIES_PER_COMPONENT)
             .max_tables_per_component(16)
             .max_memory_size(limits.memory_bytes_max)

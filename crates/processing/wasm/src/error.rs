@@ -35,7 +35,7 @@ pub enum Error {
     },
     /// The component does not export the transform interface, or with different types.
     #[error(
-        "the component does not export {expected}: {reason}. Build it against wit/transform-1.0.0"
+        "the component does not export {expected}: {reason}. Build it against wit/transform-2.0.0"
     )]
     Export {
         /// Name of the expected export.
@@ -119,6 +119,13 @@ pub enum Error {
         function: String,
         reason: InvalidOutput,
     },
+    /// An HTTP server does not answer now.
+    #[error("function {function}: {reason}")]
+    Http {
+        /// Name of the function.
+        function: String,
+        reason: String,
+    },
     /// The batch is too large for the packed format.
     #[error("function {function}: a batch of {bytes} bytes does not fit the packed layout")]
     BatchTooLarge {
@@ -177,6 +184,7 @@ impl Error {
             | Self::Wall { .. }
             | Self::Memory { .. }
             | Self::InvalidOutput { .. } => ErrorKind::Guest,
+            Self::Http { .. } => ErrorKind::Unavailable,
             Self::PoolExhausted { .. } => ErrorKind::Exhausted,
             Self::BatchTooLarge { .. } | Self::Engine { .. } => ErrorKind::Internal,
             Self::Interrupted { internal, .. } => {

@@ -1,18 +1,29 @@
-//! Host functions for guests: sink, logger and a restricted WASI, with their limits.
+//! Host functions for guests: sink, logger, HTTP, tables and a restricted WASI, with their limits.
 
-use crate::Error;
 use crate::cpu::Meter;
-use crate::imports::{LOGGER, SINK};
-use crate::limits::Limits;
+use crate::engine::Shared;
+use crate::limits::{REQUESTS_PER_CALL, REQUESTS_PER_RECORD};
 use crate::lines::{InstanceLog, LogLevel, StdioLog};
+use crate::packed::fields;
 use crate::pool::Lease;
+use crate::{Error, InstanceConfig, Tables, Version, http};
 use std::sync::Arc;
+use tokio::sync::OwnedSemaphorePermit;
 use wasmtime::component::{ComponentType, Lift, Linker, ResourceTable, WasmList, WasmStr};
 use wasmtime::{ResourceLimiter, StoreContextMut};
 use wasmtime_wasi::{WasiCtx, WasiCtxView, WasiView};
 
 /// Host state of one instance.
 pub struct Host {
+    pub config: Arc<InstanceConfig>,
+    /// Set from the first call of `process` on.
+    pub is_processing: bool,
+    /// Turn of this call among the function's calls. It is given up during HTTP requests.
+    pub permit: Option<OwnedSemaphorePermit>,
+    /// Tables of this call.
+    pub tables: Option<Arc<dyn Tables>>,
+    /// Number of HTTP requests that this call may still send.
+    pub requests_left: usize,
     /// Output batches that the guest emitted in this call.
     pub emitted: Vec<Vec<u8>>,
     emitted_bytes: usize,
@@ -41,6 +52,20 @@ pub enum LimitExceeded {
     /// The guest called `emit` too often.
     #[error("it called emit more than {EMITS_MAX} times for one batch")]
     TooManyEmits,
+    /// The guest sent too many HTTP requests.
+    #[error(
+        "it sent more HTTP requests than {REQUESTS_PER_CALL} per batch and {REQUESTS_PER_RECORD} per record"
+    )]
+    Requests,
+    /// An HTTP request has more than this number of headers.
+    #[error("it sent an HTTP request with more than {0} headers")]
+    Headers(usize),
+    /// The HTTP responses do not fit into the host's buffer.
+    #[error("the responses to its HTTP requests are too large together; send fewer at a time")]
+    Responses,
+    /// The guest looked into a table that it does not have.
+    #[error("it read table {0} (counted from 0), which is not available in this call")]
+    Table(u32),
 }
 
 /// Maximum number of `emit` calls per batch.
@@ -51,7 +76,13 @@ const RESOURCES_MAX: usize = 1024;
 
 impl Host {
     /// Creates the state of a new instance.
-    pub fn new(limits: &Limits, lines: Arc<InstanceLog>, meter: Arc<Meter>, lease: Lease) -> Self {
+    pub fn new(
+        config: Arc<InstanceConfig>,
+        lines: Arc<InstanceLog>,
+        meter: Arc<Meter>,
+        lease: Lease,
+    ) -> Self {
+        let limits = config.limits;
         let standard = |level| StdioLog {
             lines: lines.clone(),
             level,
@@ -61,6 +92,7 @@ impl Host {
             .stderr(standard(LogLevel::Error))
             .allow_tcp(false)
             .allow_udp(false)
+            .allow_ip_name_lookup(false)
             .build();
         // An output batch has a section table, bitmaps and end positions besides its records.
         let output_bytes = limits
@@ -74,6 +106,11 @@ impl Host {
             lease,
         };
         Self {
+            config,
+            is_processing: false,
+            permit: None,
+            tables: None,
+            requests_left: REQUESTS_PER_CALL,
             emitted: Vec::new(),
             emitted_bytes: 0,
             output_bytes,
@@ -86,10 +123,34 @@ impl Host {
     }
 
     /// Resets the state before a call.
-    pub fn begin(&mut self) {
+    pub fn begin(&mut self, records: usize) {
+        self.is_processing = true;
+        self.requests_left = REQUESTS_PER_CALL + records * REQUESTS_PER_RECORD;
         self.emitted.clear();
         self.emitted_bytes = 0;
         self.lines.take_error();
+    }
+
+    /// Implements `get` of the import `tables`.
+    fn look_up(&self, table: u32, mut keys: &[u8]) -> wasmtime::Result<Vec<u8>> {
+        let index = table as usize;
+        let is_known = index < self.config.context.tables.len();
+        let tables = self
+            .tables
+            .as_ref()
+            .filter(|_| is_known)
+            .ok_or(LimitExceeded::Table(table))?;
+        let mut values = Vec::with_capacity(256);
+        while !keys.is_empty() {
+            let key = fields::take(&mut keys)?;
+            fields::push_with(&mut values, |to| {
+                key.is_some_and(|key| tables.get(index, key, to))
+            });
+            if values.len() > self.memory.limit {
+                return Err(LimitExceeded::Memory(values.len()).into());
+            }
+        }
+        Ok(values)
     }
 
     fn reserve_output(&mut self, bytes: usize) -> Result<(), LimitExceeded> {
@@ -176,11 +237,11 @@ impl From<Level> for LogLevel {
     }
 }
 
-/// Creates a linker with the sink and the logger, and with WASI if the component needs it.
-pub fn linker(engine: &wasmtime::Engine, wasi: bool) -> Result<Linker<Host>, Error> {
+/// Creates a linker with the imports of a version, and with WASI if the component needs it.
+pub(crate) fn linker(engine: &Shared, version: Version, wasi: bool) -> Result<Linker<Host>, Error> {
     let linked = || -> wasmtime::Result<Linker<Host>> {
-        let mut linker = Linker::new(engine);
-        linker.instance(SINK)?.func_wrap(
+        let mut linker = Linker::new(&engine.wasmtime);
+        linker.instance(&version.interface("sink"))?.func_wrap(
             "emit",
             |mut store: StoreContextMut<'_, Host>, (batch,): (WasmList<u8>,)| {
                 store.data_mut().reserve_output(batch.len())?;
@@ -189,7 +250,7 @@ pub fn linker(engine: &wasmtime::Engine, wasi: bool) -> Result<Linker<Host>, Err
                 Ok(())
             },
         )?;
-        linker.instance(LOGGER)?.func_wrap(
+        linker.instance(&version.interface("logger"))?.func_wrap(
             "log",
             |store: StoreContextMut<'_, Host>, (level, message): (Level, WasmStr)| {
                 let text = message.to_str(&store)?;
@@ -197,6 +258,27 @@ pub fn linker(engine: &wasmtime::Engine, wasi: bool) -> Result<Linker<Host>, Err
                 Ok(())
             },
         )?;
+        if version == Version::V2 {
+            linker.instance(&version.interface("tables"))?.func_wrap(
+                "get",
+                |store: StoreContextMut<'_, Host>, (table, keys): (u32, WasmList<u8>)| {
+                    Ok((store.data().look_up(table, keys.as_le_slice(&store))?,))
+                },
+            )?;
+            let compute = engine.runtime.compute.clone();
+            linker
+                .instance(&version.interface("http"))?
+                .func_wrap_async(
+                    "send",
+                    move |mut store: StoreContextMut<'_, Host>, (requests,): (Vec<u8>,)| {
+                        let compute = compute.clone();
+                        Box::new(async move {
+                            let responses = http::send(store.data_mut(), &compute, requests).await;
+                            responses.map(|responses| (responses,))
+                        })
+                    },
+                )?;
+        }
         if wasi {
             wasmtime_wasi::p2::add_to_linker_async(&mut linker)?;
         }

@@ -6,32 +6,61 @@ use wasmtime::component::Component;
 use wasmtime::component::types::ComponentItem;
 
 /// Interface that a function must export.
-pub const TRANSFORM: &str = "millstream:transform/transform@1.0.0";
-/// Interface for the output of a function.
-pub const SINK: &str = "millstream:transform/sink@1.0.0";
-/// Interface for the log messages of a function.
-pub const LOGGER: &str = "millstream:transform/logger@1.0.0";
+pub const TRANSFORM: &str = "millstream:transform/transform";
+
+/// Major version of the WIT package that a component implements.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Version {
+    /// `transform-1.0.0`: records only.
+    V1,
+    /// `transform-2.0.0`: also state, timers, tables and HTTP.
+    V2,
+}
+
+impl Version {
+    /// Returns the full name of an interface of the package.
+    pub(crate) fn interface(self, name: &str) -> String {
+        format!("{}0.0", self.prefix(name))
+    }
+
+    /// Returns the part of an interface's full name that all minor versions share.
+    fn prefix(self, name: &str) -> String {
+        match self {
+            Self::V1 => format!("millstream:transform/{name}@1."),
+            Self::V2 => format!("millstream:transform/{name}@2."),
+        }
+    }
+
+    const fn imports(self) -> &'static [&'static str] {
+        match self {
+            Self::V1 => &["sink", "logger"],
+            Self::V2 => &["sink", "logger", "http", "tables"],
+        }
+    }
+}
 
 /// Description of the allowed imports for error messages.
-const ALLOWED: &str = "millstream:transform/sink and logger, and what a standard library asks for (wasi:io, clocks, random, cli, and filesystem, which is empty), but no sockets, HTTP or anything else";
+const ALLOWED: &str = "the interfaces of millstream:transform in the version that they export, and what a standard library asks for (wasi:io, clocks, random, cli, and filesystem and sockets, which open nothing). Use the SDK for HTTP";
 
-const WASI: [&str; 5] = [
+const WASI: [&str; 6] = [
     "wasi:io/",
     "wasi:clocks/",
     "wasi:random/",
     "wasi:cli/",
     "wasi:filesystem/",
+    "wasi:sockets/",
 ];
 
-/// Checks imports and exports. Returns whether the component uses WASI.
-pub fn check(component: &Component, engine: &Engine) -> Result<bool, Error> {
+/// Checks the imports. Returns whether the component uses WASI.
+pub fn check(component: &Component, engine: &Engine, version: Version) -> Result<bool, Error> {
     let component_type = component.component_type();
     let mut wasi = false;
     for (name, _) in component_type.imports(engine) {
         let of_wasi = WASI.iter().any(|prefix| name.starts_with(prefix));
-        let ours = [SINK, LOGGER]
+        let ours = version
+            .imports()
             .iter()
-            .any(|interface| same_major(name, interface));
+            .any(|interface| name.starts_with(&version.prefix(interface)));
         if !of_wasi && !ours {
             return Err(Error::Import {
                 import: name.to_owned(),
@@ -40,10 +69,17 @@ pub fn check(component: &Component, engine: &Engine) -> Result<bool, Error> {
         }
         wasi |= of_wasi;
     }
+    Ok(wasi)
+}
+
+/// Checks the exports, and returns their version.
+pub fn exported_version(component: &Component, engine: &Engine) -> Result<Version, Error> {
+    let component_type = component.component_type();
     for (name, export) in component_type.exports(engine) {
-        if !same_major(name, TRANSFORM) {
+        let is_exported = |version: &Version| name.starts_with(&version.prefix("transform"));
+        let Some(version) = [Version::V1, Version::V2].into_iter().find(is_exported) else {
             continue;
-        }
+        };
         let ComponentItem::ComponentInstance(instance) = export.ty else {
             return Err(Error::Export {
                 expected: TRANSFORM,
@@ -58,7 +94,7 @@ pub fn check(component: &Component, engine: &Engine) -> Result<bool, Error> {
                 });
             }
         }
-        return Ok(wasi);
+        return Ok(version);
     }
     let names: Vec<String> = component_type
         .exports(engine)
@@ -73,13 +109,4 @@ pub fn check(component: &Component, engine: &Engine) -> Result<bool, Error> {
         expected: TRANSFORM,
         reason,
     })
-}
-
-/// Returns whether `name` is the interface in any version 1.x.
-fn same_major(name: &str, interface: &str) -> bool {
-    let wanted = interface
-        .split_once('@')
-        .map_or(interface, |(name, _)| name);
-    name.split_once('@')
-        .is_some_and(|(name, version)| name == wanted && version.starts_with("1."))
 }

@@ -2,13 +2,15 @@
 
 use crate::cpu::{Meter, Metered};
 use crate::host::{Host, LimitExceeded};
+use crate::http::ServerUnavailable;
 use crate::imports::TRANSFORM;
 use crate::limits::{HOSTCALL_BYTES, LARGE_OUTPUT_BYTES, LARGE_OUTPUT_RECORDS, Limits};
 use crate::lines::{InstanceLog, LogLevel, LogSink};
-use crate::packed::{Assembler, OUTPUTS_MAX, pack};
+use crate::packed::{Assembler, OUTPUTS_MAX, pack, pack_call};
 use crate::pool::MemoryShortage;
-use crate::{Compiled, Error};
+use crate::{Call, Compiled, Context, Error, Http, Processed, Version};
 use millstream_record::{Columns, Outcome};
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
@@ -27,6 +29,10 @@ pub struct InstanceConfig {
     pub limits: Limits,
     /// Receiver of the function's log messages.
     pub log: Arc<dyn LogSink>,
+    /// Use of the function, for guests of version 2.
+    pub context: Context,
+    /// Sender of the function's HTTP requests, if it may send any.
+    pub http: Option<Arc<dyn Http>>,
 }
 
 /// Worker of a function. It instantiates the component on first use, after a trap, and after its
@@ -38,10 +44,11 @@ pub struct Instance {
     live: Option<LiveInstance>,
     permit: Option<OwnedSemaphorePermit>,
     started: u64,
+    is_inline: bool,
     cpu: Duration,
 }
 
-type Configure = TypedFunc<(String,), (Result<(), String>,)>;
+type Configure<Arguments> = TypedFunc<Arguments, (Result<(), String>,)>;
 type Process = TypedFunc<(Vec<u8>,), (Result<(), String>,)>;
 
 /// Instantiated and configured component.
@@ -80,6 +87,7 @@ impl Compiled {
             live: None,
             permit: None,
             started: 0,
+            is_inline: false,
             cpu: Duration::ZERO,
         })
     }
@@ -99,17 +107,24 @@ impl Instance {
                 lines: self.lines.clone(),
             };
             self.started += 1;
-            let live = self
-                .compiled
-                .engine
-                .runtime
-                .compute
-                .run(start.run())
-                .await
-                .map_err(|error| self.interrupted(&error.to_string()))??;
+            let live = self.run(Box::pin(start.run())).await??;
             self.live = Some(live);
         }
         Ok(())
+    }
+
+    /// Chooses whether the guest runs on the thread that polls a call, without waiting for a turn,
+    /// instead of on a compute thread. This is for callers that block their thread.
+    pub fn set_inline(&mut self, is_inline: bool) {
+        self.is_inline = is_inline;
+    }
+
+    /// Processes one batch without origin and state.
+    ///
+    /// # Errors
+    /// As for [`Self::call`].
+    pub async fn process(&mut self, records: &Columns) -> Result<Outcome, Error> {
+        Ok(self.call(records, &Call::default()).await?.outcome)
     }
 
     /// Processes one batch.
@@ -117,37 +132,42 @@ impl Instance {
     /// # Errors
     /// Errors of kind `Guest` are caused by the guest. The whole batch failed then, and the
     /// instance was discarded unless `process` returned the error normally.
-    pub async fn process(&mut self, records: &Columns) -> Result<Outcome, Error> {
-        self.release_permit();
-        // The semaphore is never closed.
-        let permit = self.compiled.calls.clone().acquire_owned().await.ok();
-        let function = || self.config.function.clone();
-        let mut packed = Vec::new();
-        if !pack(records, &mut packed) {
-            return Err(Error::BatchTooLarge {
-                function: function(),
-                bytes: records.payload_bytes(),
-            });
+    pub async fn call(&mut self, records: &Columns, call: &Call<'_>) -> Result<Processed, Error> {
+        let may_have_leaked = self.compiled.version() == Version::V2
+            && self
+                .live
+                .as_ref()
+                .is_some_and(|live| live.store.data().is_processing);
+        match self.attempt(records, call).await {
+            // Python leaks what it emits, so the batch may fit into a new instance.
+            Err(Error::Memory { .. }) if may_have_leaked => self.attempt(records, call).await,
+            result => result,
         }
+    }
+
+    async fn attempt(&mut self, records: &Columns, call: &Call<'_>) -> Result<Processed, Error> {
+        self.release_permit();
+        let permit = if self.is_inline {
+            None
+        } else {
+            // The semaphore is never closed.
+            self.compiled.calls.clone().acquire_owned().await.ok()
+        };
+        let packed = self.pack(records, call)?;
         self.prepare().await?;
-        let Some(live) = self.live.take() else {
+        let Some(mut live) = self.live.take() else {
             return Err(self.interrupted("its instance has stopped"));
         };
-        let call = Call {
+        live.store.data_mut().permit = permit;
+        live.store.data_mut().tables = call.tables.clone();
+        let invocation = Invocation {
             live,
             packed,
             records: records.len(),
             config: self.config.clone(),
             compiled: self.compiled.clone(),
         };
-        let done = self
-            .compiled
-            .engine
-            .runtime
-            .compute
-            .run(call.run())
-            .await
-            .map_err(|error| self.interrupted(&error.to_string()))?;
+        let done = self.run(Box::pin(invocation.run())).await?;
         self.live = done.live;
         self.cpu += done.cpu;
         let emitted = done.emitted?;
@@ -162,15 +182,50 @@ impl Instance {
             bytes_max: output_bytes,
             records_max: output_records,
         };
-        let outcome = assembler.assemble(&emitted).map_err(|reason| {
-            self.live = None;
-            Error::InvalidOutput {
-                function: self.config.function.clone(),
-                reason,
+        let processed = assembler
+            .assemble_with_states(&emitted, call.states.len())
+            .map_err(|reason| {
+                self.live = None;
+                Error::InvalidOutput {
+                    function: self.config.function.clone(),
+                    reason,
+                }
+            })?;
+        self.permit = done.permit.filter(|_| is_large(&processed.outcome));
+        Ok(processed)
+    }
+
+    fn pack(&self, records: &Columns, call: &Call<'_>) -> Result<Vec<u8>, Error> {
+        let mut packed = Vec::new();
+        let fits = match self.compiled.version() {
+            Version::V1 => pack(records, &mut packed),
+            Version::V2 => {
+                let now = self.compiled.engine.runtime.clock.now();
+                pack_call(records, call, now.0, &mut packed)
             }
-        })?;
-        self.permit = permit.filter(|_| is_large(&outcome));
-        Ok(outcome)
+        };
+        fits.then_some(packed).ok_or_else(|| Error::BatchTooLarge {
+            function: self.config.function.clone(),
+            bytes: records.payload_bytes(),
+        })
+    }
+
+    /// Runs guest code. The box keeps wasmtime's deep types out of the futures of all callers.
+    async fn run<T: Send + 'static>(
+        &mut self,
+        work: Pin<Box<dyn Future<Output = T> + Send>>,
+    ) -> Result<T, Error> {
+        if self.is_inline {
+            return Ok(work.await);
+        }
+        let compute = self.compiled.engine.runtime.compute.clone();
+        let result = compute.run(work).await;
+        result.map_err(|error| self.interrupted(&error.to_string()))
+    }
+
+    /// Takes the turn that the instance has kept for a large output; see [`Self::release_permit`].
+    pub fn take_permit(&mut self) -> Option<OwnedSemaphorePermit> {
+        self.permit.take()
     }
 
     /// Lets another instance of the function run, after the last output is written. An instance
@@ -189,6 +244,7 @@ impl Instance {
             .is_some()
         {
             warn_of_replacement(
+                &self.compiled,
                 &self.lines,
                 "the node needs its memory for other instances (function.memory.bytes)",
             );
@@ -244,7 +300,7 @@ impl Start {
         let lease = compiled.engine.pool.lease(&config.function);
         let mut store = Store::new(
             &compiled.engine.wasmtime,
-            Host::new(&config.limits, lines, meter.clone(), lease),
+            Host::new(config.clone(), lines, meter.clone(), lease),
         );
         store.limiter(|host| &mut host.memory);
         store.set_hostcall_fuel(HOSTCALL_BYTES);
@@ -304,7 +360,11 @@ async fn start(
         .map_err(StartError::Guest)?;
     let export = |reason: String| StartError::Export(reason);
     let interface = instance
-        .get_export_index(&mut *store, None, TRANSFORM)
+        .get_export_index(
+            &mut *store,
+            None,
+            compiled.version().interface("transform").as_str(),
+        )
         .ok_or_else(|| export("it is missing".into()))?;
     let mut index = |name: &str| {
         instance
@@ -316,21 +376,31 @@ async fn start(
     let typed = |name: &str, error: wasmtime::Error| {
         export(format!("the function {name} has other types: {error:#}"))
     };
-    let configure: Configure = instance
-        .get_typed_func(&mut *store, configure)
-        .map_err(|error| typed("configure", error))?;
     let process: Process = instance
         .get_typed_func(&mut *store, process)
         .map_err(|error| typed("process", error))?;
-    let (answer,) = configure
-        .call_async(&mut *store, (config.settings.clone(),))
-        .await
-        .map_err(StartError::Guest)?;
+    let settings = config.settings.clone();
+    let answer = match compiled.version() {
+        Version::V1 => {
+            let configure: Configure<(String,)> = instance
+                .get_typed_func(&mut *store, configure)
+                .map_err(|error| typed("configure", error))?;
+            configure.call_async(&mut *store, (settings,)).await
+        }
+        Version::V2 => {
+            let configure: Configure<(String, String)> = instance
+                .get_typed_func(&mut *store, configure)
+                .map_err(|error| typed("configure", error))?;
+            let context = config.context.to_json(&config.function);
+            configure.call_async(&mut *store, (settings, context)).await
+        }
+    };
+    let (answer,) = answer.map_err(StartError::Guest)?;
     Ok((answer, process))
 }
 
 /// Call of `process`, which runs on a compute thread.
-struct Call {
+struct Invocation {
     live: LiveInstance,
     packed: Vec<u8>,
     records: usize,
@@ -340,12 +410,13 @@ struct Call {
 
 /// Result of a call, with the state that the next call needs.
 struct CallResult {
+    permit: Option<OwnedSemaphorePermit>,
     live: Option<LiveInstance>,
     cpu: Duration,
     emitted: Result<Vec<Vec<u8>>, Error>,
 }
 
-impl Call {
+impl Invocation {
     async fn run(self) -> CallResult {
         let Self {
             mut live,
@@ -356,7 +427,7 @@ impl Call {
         } = self;
         let _running = compiled.engine.ticker.running();
         let meter = live.store.data().meter.clone();
-        live.store.data_mut().begin();
+        live.store.data_mut().begin(records);
         live.store.set_epoch_deadline(1);
         meter.start(config.limits.cpu);
         let clock = compiled.engine.runtime.clock.clone();
@@ -392,11 +463,14 @@ impl Call {
         let outgrown = store.data().memory.used > config.limits.recycle_threshold_bytes();
         if keep && outgrown {
             warn_of_replacement(
+                &compiled,
                 &store.data().lines,
                 "it uses more than three quarters of its limit memory_bytes",
             );
         }
+        store.data_mut().tables = None;
         CallResult {
+            permit: store.data_mut().permit.take(),
             live: (keep && !outgrown).then_some(LiveInstance { store, process }),
             cpu: meter.used(),
             emitted,
@@ -411,8 +485,11 @@ fn is_large(outcome: &Outcome) -> bool {
 }
 
 /// Tells the author of a function that counts or removes duplicates in its variables that they are
-/// gone.
-fn warn_of_replacement(lines: &InstanceLog, reason: &str) {
+/// gone. Version 2 has keyed state for that, so a replacement is routine.
+fn warn_of_replacement(compiled: &Compiled, lines: &InstanceLog, reason: &str) {
+    if compiled.version() == Version::V2 {
+        return;
+    }
     lines.write(
         LogLevel::Warn,
         &format!("the instance is replaced and loses its variables, because {reason}"),
@@ -439,10 +516,21 @@ async fn with_wall_limit<F: Future>(
     if !compiled.wasi {
         return Ok(call.await);
     }
+    let meter = call.meter.clone();
+    // A slow server is not the fault of a record, so a period with HTTP requests does not count.
+    let exceeded = async {
+        loop {
+            let waits = meter.waits();
+            clock.sleep(config.limits.wall).await;
+            if waits.is_some() && waits == meter.waits() {
+                return;
+            }
+        }
+    };
     tokio::select! {
         biased;
         answer = call => Ok(answer),
-        () = clock.sleep(config.limits.wall) => Err(WallTimeExceeded),
+        () = exceeded => Err(WallTimeExceeded),
     }
 }
 
@@ -455,6 +543,10 @@ fn guest_error(
     error: &wasmtime::Error,
 ) -> Error {
     let function = config.function.clone();
+    if let Some(ServerUnavailable(reason)) = error.downcast_ref::<ServerUnavailable>() {
+        let reason = reason.clone();
+        return Error::Http { function, reason };
+    }
     if let Some(shortage) = error.downcast_ref::<MemoryShortage>() {
         return Error::PoolExhausted {
             function,

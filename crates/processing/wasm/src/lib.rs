@@ -8,11 +8,13 @@
 //! use.
 
 mod cache;
+mod call;
 mod compiled;
 mod cpu;
 mod engine;
 mod error;
 mod host;
+mod http;
 mod imports;
 mod instance;
 mod limits;
@@ -21,9 +23,12 @@ pub mod packed;
 mod pool;
 mod ticker;
 
+pub use call::{Call, Context, NO_STATE, Processed, STATE_BYTES_MAX, State, StateChange, Tables};
 pub use compiled::{Compiled, ComponentHash};
 pub use engine::Engine;
 pub use error::Error;
+pub use http::{Http, HttpRequest, HttpResponse};
+pub use imports::Version;
 pub use instance::{Instance, InstanceConfig};
 pub use limits::{EngineLimits, Limits};
 pub use lines::{LogLevel, LogSink};

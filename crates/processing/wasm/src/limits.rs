@@ -42,7 +42,7 @@ pub struct Limits {
     /// Maximum CPU time of one call: a batch or `configure`.
     pub cpu: Duration,
     /// Maximum wall time of one call. It applies only to guests that import WASI's clocks, because
-    /// others cannot sleep.
+    /// others cannot sleep. HTTP requests have their own limits and extend it.
     pub wall: Duration,
     /// Maximum size of the output records of one batch.
     pub output_bytes: usize,
@@ -83,6 +83,9 @@ pub(crate) const HOSTCALL_BYTES: usize = 256 << 20;
 /// until it is written.
 pub(crate) const LARGE_OUTPUT_BYTES: usize = 4 << 20;
 pub(crate) const LARGE_OUTPUT_RECORDS: usize = 50_000;
+/// Maximum number of HTTP requests of a call: a base, and an addition for each record.
+pub(crate) const REQUESTS_PER_CALL: usize = 1000;
+pub(crate) const REQUESTS_PER_RECORD: usize = 10;
 /// Maximum number of entries in a guest's tables.
 pub(crate) const TABLE_ELEMENTS: usize = 100_000;
 /// Log lines per second and instance.

@@ -1,23 +1,20 @@
 //! Packed batches, the format for records sent to and from a guest.
-//! `wit/transform-1.0.0/transform.wit` shows the layout, and `docs/reference/packed-batch.md`
+//! `wit/transform-2.0.0/transform.wit` shows the layout, and `docs/reference/packed-batch.md`
 //! explains it. Guests depend on these numbers, so never change them.
 
 mod assemble;
+pub(crate) mod fields;
 mod pack;
 mod unpack;
 
 pub use assemble::{Assembler, InvalidOutput, OUTPUTS_MAX, truncate};
-pub use pack::pack;
+pub use pack::{pack, pack_call};
 pub use unpack::{Chunk, Malformed};
 
 /// First bytes of an input batch.
 const INPUT_MAGIC: [u8; 4] = *b"MSIB";
 /// First bytes of an output batch.
 const OUTPUT_MAGIC: [u8; 4] = *b"MSOB";
-/// Version of the layout.
-const VERSION: u16 = 1;
-/// Size of the input header before the section table.
-const INPUT_HEADER: usize = 24;
 /// Flag: all keys are ASCII, so the guest can use them as text without decoding.
 const KEYS_ASCII: u32 = 1;
 /// Flag: all values are ASCII.
@@ -27,16 +24,42 @@ const VALUES_ASCII: u32 = 2;
 const LONG_DIGITS: u32 = 4;
 /// Digits of the smallest integer that a double cannot hold.
 const DIGITS_ROUNDED: usize = 16;
-/// Number of sections in an input batch. The last one is reserved for keyed state.
-const INPUT_SECTIONS: usize = 15;
+/// Flag: all state keys and values are ASCII.
+const STATES_ASCII: u32 = 8;
+/// Flag: the function uses event time.
+const EVENT_TIME: u32 = 16;
+/// A watermark, timer or expiry that is not set.
+const NO_TIME: i64 = -1;
 /// Size of the output header before the section table.
 const OUTPUT_HEADER: usize = 32;
 /// Flag: the new keys are Latin-1 text, which the host converts to UTF-8.
 const KEYS_LATIN1: u32 = 1;
 /// Flag: the new values are Latin-1 text.
 const VALUES_LATIN1: u32 = 2;
-/// Number of sections in an output batch.
-const OUTPUT_SECTIONS: usize = 21;
+/// Flag: the new state values are Latin-1 text.
+const STATES_LATIN1: u32 = 4;
+
+/// Numbers that differ between the versions of the format. Version 2 only appends to version 1.
+struct Layout {
+    version: u16,
+    /// Size of the input header before the section table.
+    input_header: usize,
+    input_sections: u16,
+    output_sections: u16,
+}
+
+const V1: Layout = Layout {
+    version: 1,
+    input_header: 24,
+    input_sections: 15,
+    output_sections: 21,
+};
+const V2: Layout = Layout {
+    version: 2,
+    input_header: 48,
+    input_sections: 25,
+    output_sections: 27,
+};
 
 /// Parts that a row takes from its input record.
 mod inherits {

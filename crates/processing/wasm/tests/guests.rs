@@ -59,6 +59,8 @@ pub fn instance_with(
         outputs: 2,
         limits,
         log,
+        context: millstream_wasm::Context::default(),
+        http: None,
     };
     compiled.instance(config).unwrap()
 }

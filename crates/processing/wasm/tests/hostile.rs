@@ -354,13 +354,29 @@ async fn an_invalid_component_is_refused_with_a_reason() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_import_that_is_not_allowed_is_named() {
-    let error = engine()
+async fn sockets_can_be_imported_but_not_used() {
+    let compiled = engine()
         .compile(component("hostile/hostile-sockets.wasm"))
         .await
-        .unwrap_err();
+        .unwrap();
+    let log = Arc::new(RecordedLogs::default());
+    let mut instance = instance_with(&compiled, "\"connect\"", Limits::default(), log.clone());
+    instance.process(&records(&["a"])).await.unwrap();
+    let lines = log.lines();
+    assert!(lines[0].1.contains("PermissionDenied"), "{lines:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_that_is_not_allowed_is_named() {
+    let mut bytes = component("hostile/hostile-sockets.wasm").to_vec();
+    for at in 0..bytes.len() {
+        if bytes[at..].starts_with(b"wasi:sockets") {
+            bytes[at..at + 4].copy_from_slice(b"acme");
+        }
+    }
+    let error = engine().compile(Bytes::from(bytes)).await.unwrap_err();
     assert!(
-        matches!(&error, Error::Import { import, .. } if import.starts_with("wasi:sockets/")),
+        matches!(&error, Error::Import { import, .. } if import.starts_with("acme:sockets/")),
         "{error}"
     );
     assert_eq!(error.kind(), ErrorKind::Invalid);

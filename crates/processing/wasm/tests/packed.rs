@@ -3,8 +3,8 @@
 
 use millstream::{Batch, Output as Guest};
 use millstream_record::Columns;
-use millstream_wasm::packed::{Assembler, pack};
-use millstream_wasm::{Failure, Output};
+use millstream_wasm::packed::{Assembler, InvalidOutput, pack, pack_call};
+use millstream_wasm::{Call, Failure, NO_STATE, Output, State, StateChange};
 use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
@@ -256,7 +256,7 @@ proptest! {
     fn the_sdk_reads_what_the_host_packs(records in vec(plain(), 0..30)) {
         let input = columns(&records);
         let mut packed = Vec::new();
-        prop_assert!(pack(&input, &mut packed));
+        prop_assert!(pack_call(&input, &Call::default(), 0, &mut packed));
         let batch = Batch::unpack(&packed).unwrap();
         prop_assert_eq!(batch.len(), records.len());
         for (record, (time, key, value, headers)) in batch.iter().zip(&records) {
@@ -332,7 +332,7 @@ fn a_filter_emits_only_a_bitmap() {
         .collect();
     let packed = packed_by_guest(records.len(), &actions);
     assert!(
-        packed.len() < 32 + 21 * 8 + 1000 / 8 + 8,
+        packed.len() < 32 + 27 * 8 + 1000 / 8 + 8,
         "{}",
         packed.len()
     );
@@ -426,4 +426,101 @@ fn latin_1_text_becomes_utf_8() {
         Some(&b"\xe9"[..]),
         "only what is said to be"
     );
+}
+
+/// Counts the records of three keys with the SDK. The third record fails after its change.
+fn counted() -> (Columns, Vec<u8>) {
+    let input = columns(&vec![(100, None, None, Vec::new()); 6]);
+    let new = State {
+        key: b"b",
+        value: None,
+        timer: None,
+        expiry: None,
+    };
+    let old = State {
+        key: b"a",
+        value: Some(b"5"),
+        timer: Some(7),
+        expiry: Some(9),
+    };
+    let call = Call {
+        topic: "orders",
+        partition: 3,
+        source: "id-3",
+        watermark: Some(50),
+        is_event_time: true,
+        timers: &[false, false, false, false, false, true],
+        state_indexes: &[0, 1, 0, 0, NO_STATE, 2],
+        states: &[old, new, old, old],
+        ..Call::default()
+    };
+    let mut packed = Vec::new();
+    assert!(pack_call(&input, &call, 1, &mut packed));
+    let batch = Batch::unpack(&packed).unwrap();
+    let first = batch.record(0);
+    assert_eq!(
+        (first.topic(), first.partition(), first.watermark()),
+        ("orders", 3, Some(50))
+    );
+    assert_eq!(first.idempotency_key().unwrap(), "id-3-0");
+    let mut out = Guest::new();
+    out.clear(batch.len());
+    for record in batch.iter() {
+        record.attempt(&mut out, |_| {
+            let state = record.state()?;
+            state.set(&(state.get::<u32>()?.unwrap_or(0) + 1))?;
+            match record.index() {
+                1 => state.set_timer_in(std::time::Duration::from_secs(1)),
+                2 => return Err("undone".into()),
+                _ if record.is_timer() => state.delete(),
+                _ => {}
+            }
+            Ok(())
+        });
+    }
+    out.add_states(&batch);
+    (input, out.pack().to_vec())
+}
+
+#[test]
+fn states_have_the_changes_of_the_records_that_did_not_fail() {
+    let (input, packed) = counted();
+    let processed = assembler(&input)
+        .assemble_with_states(&[packed], 4)
+        .unwrap();
+    let change = |index, value: Option<&str>, timer, expiry| StateChange {
+        index,
+        value: value.map(Vec::from),
+        timer,
+        expiry,
+    };
+    let expected = [
+        change(0, Some("7"), Some(7), Some(9)),
+        change(1, Some("1"), Some(1100), None),
+        change(2, None, None, None),
+    ];
+    assert_eq!(processed.states, expected);
+    assert_eq!(processed.outcome.failures.len(), 2);
+}
+
+#[test]
+fn hostile_changes_of_state_are_refused() {
+    let (input, packed) = counted();
+    let assemble =
+        |packed: Vec<u8>, states| assembler(&input).assemble_with_states(&[packed], states);
+    assert_eq!(
+        assemble(packed.clone(), 2),
+        Err(InvalidOutput::StateIndex {
+            found: 2,
+            states: 2
+        })
+    );
+    for (at, bits) in (0..packed.len()).flat_map(|at| [(at, 1), (at, 4), (at, 0x80)]) {
+        let mut mutated = packed.clone();
+        mutated[at] ^= bits;
+        let mut seen = [false; 4];
+        for change in assemble(mutated, 4).unwrap_or_default().states {
+            assert!(!std::mem::replace(&mut seen[change.index as usize], true));
+        }
+    }
 }

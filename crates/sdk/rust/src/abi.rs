@@ -1,33 +1,41 @@
 //! Implements the component model's canonical ABI for the world
-//! `millstream:transform/function@1.0.0`, with two exports and two imports.
+//! `millstream:transform/function@2.0.0`, with two exports and four imports.
 //!
-//! `transform-1.0.0.world` is the component type as encoded by
-//! `wit-bindgen rust wit/transform-1.0.0 --world function` (0.63). The linker `wasm-component-ld`
-//! turns a core module with this custom section into a component.
+//! `transform-2.0.0.world` is the component type as encoded by
+//! `wasm-tools component embed wit/transform-2.0.0 --world function --only-custom` (1.262). The
+//! linker `wasm-component-ld` turns a core module with this custom section into a component.
 
 use crate::{Batch, Output, Transform};
 use std::alloc::{alloc, dealloc, handle_alloc_error, realloc, Layout};
 use std::cell::UnsafeCell;
 use std::ptr;
 
-const WORLD: &[u8] = include_bytes!("transform-1.0.0.world");
+const WORLD: &[u8] = include_bytes!("transform-2.0.0.world");
 
 #[cfg(target_arch = "wasm32")]
 #[used]
-#[link_section = "component-type:millstream:transform@1.0.0:function:encoded world"]
-static WORLD_SECTION: [u8; WORLD.len()] = *include_bytes!("transform-1.0.0.world");
+#[link_section = "component-type:millstream:transform@2.0.0:function:encoded world"]
+static WORLD_SECTION: [u8; WORLD.len()] = *include_bytes!("transform-2.0.0.world");
 
 #[cfg(target_arch = "wasm32")]
 mod imports {
-    #[link(wasm_import_module = "millstream:transform/sink@1.0.0")]
+    #[link(wasm_import_module = "millstream:transform/sink@2.0.0")]
     extern "C" {
         #[link_name = "emit"]
         pub fn emit(at: *const u8, len: usize);
     }
-    #[link(wasm_import_module = "millstream:transform/logger@1.0.0")]
+    #[link(wasm_import_module = "millstream:transform/logger@2.0.0")]
     extern "C" {
         #[link_name = "log"]
         pub fn log(level: i32, at: *const u8, len: usize);
+    }
+    #[link(wasm_import_module = "millstream:transform/http@2.0.0")]
+    extern "C" {
+        pub fn send(at: *const u8, len: usize, result: *mut super::List);
+    }
+    #[link(wasm_import_module = "millstream:transform/tables@2.0.0")]
+    extern "C" {
+        pub fn get(table: u32, at: *const u8, len: usize, result: *mut super::List);
     }
 }
 
@@ -38,6 +46,8 @@ mod imports {
     pub unsafe fn emit(_at: *const u8, _len: usize) {
         let _ = super::WORLD;
     }
+    pub unsafe fn send(_at: *const u8, _len: usize, _result: *mut super::List) {}
+    pub unsafe fn get(_table: u32, _at: *const u8, _len: usize, _result: *mut super::List) {}
     pub unsafe fn log(level: i32, at: *const u8, len: usize) {
         // SAFETY: `log` below passes the pointer and length of a string slice.
         let text = unsafe { std::slice::from_raw_parts(at, len) };
@@ -53,6 +63,36 @@ pub(crate) fn emit(batch: &[u8]) {
 pub(crate) fn log(level: i32, message: &str) {
     // SAFETY: the host only reads `len` bytes at `at`, and only during the call.
     unsafe { imports::log(level, message.as_ptr(), message.len()) }
+}
+
+/// Memory layout of a `list<u8>` that an import returns.
+#[repr(C)]
+struct List {
+    at: *mut u8,
+    len: usize,
+}
+
+const EMPTY_LIST: List = List {
+    at: ptr::null_mut(),
+    len: 0,
+};
+
+pub(crate) fn send(requests: &[u8]) -> Vec<u8> {
+    let mut result = EMPTY_LIST;
+    // SAFETY: the host only reads the slice, and allocates the result with `cabi_realloc`.
+    unsafe {
+        imports::send(requests.as_ptr(), requests.len(), &mut result);
+        take(result.at, result.len)
+    }
+}
+
+pub(crate) fn get(table: u32, keys: &[u8]) -> Vec<u8> {
+    let mut result = EMPTY_LIST;
+    // SAFETY: the host only reads the slice, and allocates the result with `cabi_realloc`.
+    unsafe {
+        imports::get(table, keys.as_ptr(), keys.len(), &mut result);
+        take(result.at, result.len)
+    }
 }
 
 /// The canonical ABI's allocator, which the host calls to allocate memory for arguments.
@@ -162,13 +202,21 @@ impl<T: Transform> Slot<T> {
     /// Implements the export `configure`.
     ///
     /// # Safety
-    /// `at` and `len` must be a buffer from [`cabi_realloc`] that contains UTF-8, and no other
+    /// Settings and context must be buffers from [`cabi_realloc`] with UTF-8, and no other
     /// export may run.
-    pub unsafe fn configure(&self, at: *mut u8, len: usize) -> *mut u8 {
+    pub unsafe fn configure(
+        &self,
+        at: *mut u8,
+        len: usize,
+        context: *mut u8,
+        context_len: usize,
+    ) -> *mut u8 {
         #[cfg(target_arch = "wasm32")]
         std::panic::set_hook(Box::new(|panic| log(3, &panic.to_string())));
         // SAFETY: guaranteed by the caller.
         let (settings, slot) = unsafe { (take(at, len), &mut *self.0.get()) };
+        // SAFETY: guaranteed by the caller.
+        crate::context::initialize(&unsafe { take(context, context_len) });
         let made = String::from_utf8(settings)
             .map_err(|_| "the settings are not UTF-8".to_owned())
             .and_then(|settings| T::configure(&settings));
@@ -189,6 +237,7 @@ impl<T: Transform> Slot<T> {
             out.clear(batch.len());
             transform.process_batch(&batch, out)?;
             out.check_begun()?;
+            out.add_states(&batch);
             emit(out.pack());
             Ok(())
         }))

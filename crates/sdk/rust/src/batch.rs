@@ -1,10 +1,16 @@
 //! Input of a function: a packed batch, read in place.
 
+use crate::http::{self, Request, Response};
 use crate::layout::{self, bit_at, i64_at, input, u32_at};
+use crate::state::{Change, States};
+use crate::{Output, State};
+use serde::Deserialize;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 
 /// A column of byte strings in the batch.
 #[derive(Clone, Copy)]
-struct Column<'a> {
+pub(crate) struct Column<'a> {
     ends: &'a [u8],
     nulls: &'a [u8],
     data: &'a [u8],
@@ -12,7 +18,7 @@ struct Column<'a> {
 
 impl<'a> Column<'a> {
     #[inline]
-    fn get(&self, index: usize) -> Option<&'a [u8]> {
+    pub fn get(&self, index: usize) -> Option<&'a [u8]> {
         if bit_at(self.nulls, index) {
             return None;
         }
@@ -35,6 +41,17 @@ pub struct Batch<'a> {
     header_ends: &'a [u8],
     header_names: Column<'a>,
     header_values: Column<'a>,
+    topic: &'a str,
+    source: &'a str,
+    partition: i32,
+    watermark: i64,
+    time: i64,
+    is_event_time: bool,
+    kinds: &'a [u8],
+    state_indexes: &'a [u8],
+    pub(crate) states: States<'a>,
+    /// Results of `Transform::request`, by index of the record.
+    responses: RefCell<BTreeMap<usize, Result<Response, String>>>,
 }
 
 impl<'a> Batch<'a> {
@@ -64,11 +81,12 @@ impl<'a> Batch<'a> {
             nulls: section(first + 1),
             data: section(first + 2),
         };
-        let names = Column {
-            ends: section(input::HEADER_NAMES),
+        let without_nulls = |first: usize| Column {
+            ends: section(first),
             nulls: &[],
-            data: section(input::HEADER_NAMES + 1),
+            data: section(first + 1),
         };
+        let text = |index: usize| std::str::from_utf8(section(index)).unwrap_or_default();
         Ok(Self {
             len: u32_at(packed, 2) as usize,
             offsets: section(input::OFFSETS),
@@ -76,8 +94,25 @@ impl<'a> Batch<'a> {
             keys: column(input::KEYS),
             values: column(input::VALUES),
             header_ends: section(input::HEADER_ENDS),
-            header_names: names,
+            header_names: without_nulls(input::HEADER_NAMES),
             header_values: column(input::HEADER_VALUES),
+            topic: text(input::TOPIC),
+            source: text(input::SOURCE),
+            partition: u32_at(packed, 24 / 4) as i32,
+            watermark: i64_at(packed, 32 / 8),
+            time: i64_at(packed, 40 / 8),
+            is_event_time: u32_at(packed, 16 / 4) & layout::EVENT_TIME != 0,
+            kinds: section(input::KINDS),
+            state_indexes: section(input::STATE_INDEXES),
+            states: States {
+                keys: without_nulls(input::STATE_KEYS),
+                values: column(input::STATE_VALUES),
+                timers: section(input::TIMERS),
+                expiries: section(input::EXPIRIES),
+                changes: RefCell::new(vec![Change::default(); u32_at(packed, 20 / 4) as usize]),
+                scratch: RefCell::default(),
+            },
+            responses: RefCell::default(),
         })
     }
 
@@ -103,6 +138,30 @@ impl<'a> Batch<'a> {
     /// Returns the records in order.
     pub fn iter(&self) -> impl Iterator<Item = Record<'_>> {
         (0..self.len).map(|index| self.record(index))
+    }
+
+    /// Sends the requests of all records together, and keeps the results.
+    pub(crate) fn fetch(
+        &self,
+        mut request: impl FnMut(&Record) -> Result<Option<Request>, String>,
+    ) {
+        let mut responses = BTreeMap::new();
+        let mut indexes = Vec::new();
+        let mut requests = Vec::new();
+        for record in self.iter().filter(|record| !record.is_timer()) {
+            match request(&record) {
+                Ok(None) => {}
+                Ok(Some(request)) => {
+                    indexes.push(record.index);
+                    requests.push(request);
+                }
+                Err(message) => {
+                    responses.insert(record.index, Err(message));
+                }
+            }
+        }
+        responses.extend(indexes.into_iter().zip(http::send_all(&requests)));
+        self.responses.replace(responses);
     }
 }
 
@@ -154,6 +213,128 @@ impl<'a> Record<'a> {
         let value = self.value().ok_or("the record has no value")?;
         std::str::from_utf8(value)
             .map_err(|error| format!("the value is not UTF-8 after byte {}", error.valid_up_to()))
+    }
+
+    /// Parses the value as JSON. With decoded values, Avro and Protobuf arrive as JSON too.
+    ///
+    /// # Errors
+    /// Returns an error if there is no value or it does not fit `T`.
+    pub fn json<T: Deserialize<'a>>(&self) -> Result<T, String> {
+        serde_json::from_str(self.text()?).map_err(|error| {
+            if error.is_data() {
+                format!("the value does not fit its type: {error}")
+            } else {
+                format!("the value is not JSON: {error}")
+            }
+        })
+    }
+
+    /// Returns the topic, which is empty for timers and rows of SQL.
+    #[must_use]
+    pub fn topic(&self) -> &'a str {
+        self.batch.topic
+    }
+
+    /// Returns the index of the partition.
+    #[must_use]
+    pub fn partition(&self) -> i32 {
+        self.batch.partition
+    }
+
+    /// Returns the event time up to which the inputs are considered complete.
+    #[must_use]
+    pub fn watermark(&self) -> Option<i64> {
+        (self.batch.watermark >= 0).then_some(self.batch.watermark)
+    }
+
+    /// Returns the function's time: the timestamp with event time, and otherwise the node's clock.
+    #[must_use]
+    pub fn now(&self) -> i64 {
+        if self.batch.is_event_time {
+            self.timestamp()
+        } else {
+            self.batch.time
+        }
+    }
+
+    /// Returns whether this is a due timer.
+    #[inline]
+    #[must_use]
+    pub fn is_timer(&self) -> bool {
+        self.batch.kinds.get(self.index) == Some(&1)
+    }
+
+    /// Returns a text that identifies a record of a task's input each time it is processed, so that
+    /// a server can recognize a repeated request.
+    #[must_use]
+    pub fn idempotency_key(&self) -> Option<String> {
+        let source = self.batch.source;
+        (!source.is_empty()).then(|| format!("{source}-{}", self.offset()))
+    }
+
+    /// Returns the state of the record's key.
+    ///
+    /// # Errors
+    /// Returns an error if the function is deployed without state, or the record has no key.
+    pub fn state(&self) -> Result<State<'a>, String> {
+        match self.state_index() {
+            Some(index) => Ok(State {
+                states: &self.batch.states,
+                index,
+                now: self.now(),
+            }),
+            None if crate::context().state => {
+                Err("the record has no key, so it has no state".into())
+            }
+            None => Err("the function has no state here; deploy it as a task with --state".into()),
+        }
+    }
+
+    /// Returns the response to the record's [`crate::Transform::request`].
+    ///
+    /// # Errors
+    /// Returns an error if the record had no request.
+    pub fn response(&self) -> Result<Response, String> {
+        let response = self.batch.responses.borrow().get(&self.index).cloned();
+        response.ok_or("Transform::request returned no request for this record")?
+    }
+
+    /// Runs `process` for this record. After an error the record fails, and its output and its
+    /// changes of state are undone. Only needed in [`crate::Transform::process_batch`].
+    #[inline]
+    pub fn attempt(
+        &self,
+        out: &mut Output,
+        process: impl FnOnce(&mut Output) -> Result<(), String>,
+    ) {
+        let changes = &self.batch.states.changes;
+        let before = self
+            .state_index()
+            .map(|index| (index, changes.borrow()[index].clone()));
+        out.begin(self.index);
+        if let Err(message) = process(out) {
+            out.fail(&message);
+        }
+        if let Some((index, change)) = before.filter(|_| out.has_failed()) {
+            changes.borrow_mut()[index] = change;
+        }
+    }
+
+    #[inline]
+    pub(crate) fn check_request(&self) -> Result<(), String> {
+        match self.batch.responses.borrow().get(&self.index) {
+            Some(Err(message)) => Err(message.clone()),
+            _ => Ok(()),
+        }
+    }
+
+    #[inline]
+    fn state_index(&self) -> Option<usize> {
+        if self.batch.state_indexes.is_empty() {
+            return None;
+        }
+        let index = u32_at(self.batch.state_indexes, self.index);
+        (index != layout::NO_STATE).then_some(index as usize)
     }
 
     /// Returns the headers in order. Names may be repeated.

@@ -1,6 +1,9 @@
 //! Output of a function: the result of each record in a batch.
 
 use crate::layout::{self, inherits};
+use crate::Batch;
+use serde::Serialize;
+use std::borrow::Cow;
 
 /// Builder for a column of byte strings.
 #[derive(Default)]
@@ -83,6 +86,10 @@ pub struct Output {
     header_ends: Vec<u32>,
     header_names: Column,
     header_values: Column,
+    state_indexes: Vec<u32>,
+    state_values: Column,
+    timers: Vec<i64>,
+    expiries: Vec<i64>,
     scratch: Vec<u8>,
     packed: Vec<u8>,
 }
@@ -114,11 +121,15 @@ impl Output {
         self.row_inherits.clear();
         self.row_timestamps.clear();
         self.header_ends.clear();
+        self.state_indexes.clear();
+        self.timers.clear();
+        self.expiries.clear();
         for column in [
             &mut self.keys,
             &mut self.values,
             &mut self.header_names,
             &mut self.header_values,
+            &mut self.state_values,
         ] {
             column.clear();
         }
@@ -172,6 +183,31 @@ impl Output {
         self.scratch = value;
     }
 
+    /// Like [`Self::value`], with the value written as JSON.
+    ///
+    /// # Errors
+    /// Returns an error if the value has no JSON form.
+    pub fn json<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), String> {
+        let mut json = std::mem::take(&mut self.scratch);
+        json.clear();
+        serde_json::to_writer(&mut json, value).map_err(not_json)?;
+        self.value(&json);
+        self.scratch = json;
+        Ok(())
+    }
+
+    /// Like [`Self::row`], for the output topic with this name.
+    ///
+    /// # Errors
+    /// Returns an error if the deployment does not name the topic.
+    pub fn to(&mut self, topic: &str) -> Result<Row<'_>, String> {
+        let outputs = &crate::context().outputs;
+        match outputs.iter().position(|output| output == topic) {
+            Some(index) => Ok(self.row().topic(index as u16)),
+            None => Err(format!("the function has no output {topic:?}, only {outputs:?}; deploy it with --to {topic}")),
+        }
+    }
+
     /// Starts a new record. Its key, value, headers and timestamp are those of the input until they
     /// are set.
     pub fn row(&mut self) -> Row<'_> {
@@ -200,6 +236,22 @@ impl Output {
         self.failed[self.input / 8] |= bit;
         self.messages.extend_from_slice(message.as_bytes());
         self.message_ends.push(self.messages.len() as u32);
+    }
+
+    /// Adds the changed states of a batch. The SDK calls this once, before [`Self::pack`].
+    pub fn add_states(&mut self, batch: &Batch) {
+        batch
+            .states
+            .for_each_changed(|index, value, timer, expiry| {
+                self.state_indexes.push(index as u32);
+                self.state_values.push(value);
+                self.timers.push(timer);
+                self.expiries.push(expiry);
+            });
+    }
+
+    pub(crate) fn has_failed(&self) -> bool {
+        layout::bit_at(&self.failed, self.input)
     }
 
     /// Refuses output without any [`Self::begin`]. All of it would belong to the first record and
@@ -249,12 +301,15 @@ impl Output {
             self.row_inputs.len(),
             self.header_names.ends.len(),
             self.message_ends.len(),
+            0, // flags
+            self.state_indexes.len(),
         ] {
             packed.extend_from_slice(&(count as u32).to_le_bytes());
         }
         packed.resize(layout::OUTPUT_HEADER + layout::OUTPUT_SECTIONS * 8, 0);
         self.pack_verdicts(&mut packed);
         self.pack_rows(&mut packed);
+        self.pack_states(&mut packed);
         self.packed = packed;
         &self.packed
     }
@@ -267,6 +322,15 @@ impl Output {
         bytes(packed, 4, true, &self.messages);
     }
 
+    fn pack_states(&self, packed: &mut Vec<u8>) {
+        words(packed, 21, true, &self.state_indexes);
+        words(packed, 22, true, &self.state_values.ends);
+        bytes(packed, 23, true, &self.state_values.null_bitmap());
+        bytes(packed, 24, true, &self.state_values.data);
+        times(packed, 25, true, &self.timers);
+        times(packed, 26, true, &self.expiries);
+    }
+
     fn pack_rows(&self, packed: &mut Vec<u8>) {
         words(packed, 5, true, &self.row_inputs);
         section(packed, 6, self.any_topic, |packed| {
@@ -275,11 +339,7 @@ impl Output {
                 .for_each(|topic| packed.extend_from_slice(&topic.to_le_bytes()))
         });
         bytes(packed, 7, self.any_inherits, &self.row_inherits);
-        section(packed, 8, self.any_timestamp, |packed| {
-            self.row_timestamps
-                .iter()
-                .for_each(|time| packed.extend_from_slice(&time.to_le_bytes()));
-        });
+        times(packed, 8, self.any_timestamp, &self.row_timestamps);
         for (first, column) in [(9, &self.keys), (12, &self.values)] {
             words(packed, first, column.any, &column.ends);
             bytes(packed, first + 1, true, &column.null_bitmap());
@@ -330,6 +390,18 @@ fn words(packed: &mut Vec<u8>, index: usize, wanted: bool, content: &[u32]) {
     });
 }
 
+fn times(packed: &mut Vec<u8>, index: usize, wanted: bool, content: &[i64]) {
+    section(packed, index, wanted, |packed| {
+        for time in content {
+            packed.extend_from_slice(&time.to_le_bytes());
+        }
+    });
+}
+
+fn not_json(error: serde_json::Error) -> String {
+    format!("the output can't be written as JSON: {error}")
+}
+
 /// An output record. [`Row::send`] writes it.
 #[must_use = "nothing is written until `send`"]
 pub struct Row<'a> {
@@ -338,7 +410,7 @@ pub struct Row<'a> {
     inherits: u8,
     timestamp: i64,
     key: Option<&'a [u8]>,
-    value: Option<&'a [u8]>,
+    value: Option<Cow<'a, [u8]>>,
 }
 
 impl<'a> Row<'a> {
@@ -358,8 +430,18 @@ impl<'a> Row<'a> {
     /// Sets the value. `None` means null (a tombstone).
     pub fn value(mut self, value: Option<&'a [u8]>) -> Self {
         self.inherits &= !inherits::VALUE;
-        self.value = value;
+        self.value = value.map(Cow::Borrowed);
         self
+    }
+
+    /// Sets the value, written as JSON.
+    ///
+    /// # Errors
+    /// Returns an error if the value has no JSON form.
+    pub fn json<T: Serialize + ?Sized>(mut self, value: &T) -> Result<Self, String> {
+        self.inherits &= !inherits::VALUE;
+        self.value = Some(Cow::Owned(serde_json::to_vec(value).map_err(not_json)?));
+        Ok(self)
     }
 
     /// Sets the timestamp in milliseconds since the Unix epoch.
@@ -395,7 +477,7 @@ impl<'a> Row<'a> {
         } = self;
         for (column, bit, own) in [
             (&mut out.keys, inherits::KEY, key),
-            (&mut out.values, inherits::VALUE, value),
+            (&mut out.values, inherits::VALUE, value.as_deref()),
         ] {
             if inherits & bit == 0 {
                 column.push(own);

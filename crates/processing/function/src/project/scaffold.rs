@@ -24,8 +24,12 @@ const RUST_SDK: &[(&str, &str)] = sdk![
     "rust/src/layout.rs",
     "rust/src/log.rs",
     "rust/src/output.rs",
+    "rust/src/context.rs",
+    "rust/src/http.rs",
+    "rust/src/state.rs",
+    "rust/src/table.rs",
 ];
-const RUST_WORLD: &[u8] = include_bytes!("../../../../sdk/rust/src/transform-1.0.0.world");
+const RUST_WORLD: &[u8] = include_bytes!("../../../../sdk/rust/src/transform-2.0.0.world");
 const JAVASCRIPT_SDK: &[(&str, &str)] = sdk![
     "js/package.json",
     "js/index.js",
@@ -110,7 +114,7 @@ fn write_rust_sdk(folder: &Path) -> Result<(), Error> {
             content.as_bytes(),
         )?;
     }
-    write(folder, "sdk/src/transform-1.0.0.world", RUST_WORLD)
+    write(folder, "sdk/src/transform-2.0.0.world", RUST_WORLD)
 }
 
 /// Updates the SDK copy of a Rust project that another version created. Projects without a copy are

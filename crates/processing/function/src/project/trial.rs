@@ -93,6 +93,8 @@ pub async fn test(runtime: &Runtime, trial: Trial) -> Result<TrialReport, Error>
         outputs: OUTPUTS,
         limits: Limits::default(),
         log,
+        context: millstream_wasm::Context::default(),
+        http: None,
     };
     let mut instance = engine.compile(trial.component).await?.instance(config)?;
     instance.prepare().await?;

@@ -313,6 +313,18 @@ impl Topics for MemoryTopics {
         }))
     }
 
+    async fn delete_records(
+        &self,
+        partition: TopicPartition,
+        end: Offset,
+    ) -> Result<Offset, Error> {
+        let mut state = self.state.lock();
+        if let Some(log) = state.logs.get_mut(&partition) {
+            log.delete_before(end.0);
+        }
+        Ok(state.log(partition)?.bounds().log_start)
+    }
+
     async fn bounds(&self, partition: TopicPartition) -> Result<Bounds, Error> {
         Ok(self.state.lock().log(partition)?.bounds())
     }

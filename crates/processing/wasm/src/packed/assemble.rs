@@ -2,6 +2,7 @@
 
 use super::inherits;
 use super::unpack::{Chunk, Malformed};
+use crate::{Processed, STATE_BYTES_MAX, StateChange};
 use millstream_record::{BinaryColumn, Columns, Failure, Outcome, Output};
 use std::borrow::Cow;
 
@@ -39,6 +40,22 @@ pub enum InvalidOutput {
         /// Last input index.
         most: usize,
     },
+    /// A changed state is not in the input, or is changed twice.
+    #[error("it changed state {found}; expected each of the batch's {states} states at most once")]
+    StateIndex {
+        /// Index from the guest.
+        found: u32,
+        /// Number of states in the input.
+        states: usize,
+    },
+    /// The value of a state is too large.
+    #[error(
+        "the state of a key has {bytes} bytes; the limit is {STATE_BYTES_MAX}. Store less, or spread it over more keys"
+    )]
+    StateTooLarge {
+        /// Size of the value.
+        bytes: usize,
+    },
     /// The output exceeds a limit.
     #[error("it wrote more than {limit} {unit} for one batch")]
     LimitExceeded {
@@ -75,6 +92,18 @@ impl Assembler<'_> {
     /// # Errors
     /// Returns the first problem. The whole output is then discarded.
     pub fn assemble(&self, emitted: &[Vec<u8>]) -> Result<Outcome, InvalidOutput> {
+        Ok(self.assemble_with_states(emitted, 0)?.outcome)
+    }
+
+    /// Like [`Self::assemble`], for a call with this number of states.
+    ///
+    /// # Errors
+    /// Returns the first problem.
+    pub fn assemble_with_states(
+        &self,
+        emitted: &[Vec<u8>],
+        states: usize,
+    ) -> Result<Processed, InvalidOutput> {
         let chunks = emitted
             .iter()
             .map(|bytes| Chunk::read(bytes, self.input.len()))
@@ -87,7 +116,10 @@ impl Assembler<'_> {
         }
         failures.sort_by_key(|failure| failure.input);
         let outputs = Writer::new(self, &chunks).write(&chunks, &verdicts)?;
-        Ok(Outcome { outputs, failures })
+        Ok(Processed {
+            outcome: Outcome { outputs, failures },
+            states: state_changes(&chunks, states)?,
+        })
     }
 
     fn keep(&self, chunk: &Chunk<'_>, verdicts: &mut [u8]) -> Result<(), InvalidOutput> {
@@ -105,6 +137,24 @@ impl Assembler<'_> {
         }
         Ok(())
     }
+}
+
+fn state_changes(chunks: &[Chunk<'_>], states: usize) -> Result<Vec<StateChange>, InvalidOutput> {
+    let mut changed = vec![false; states];
+    let mut changes = Vec::with_capacity(states);
+    for change in chunks.iter().flat_map(|chunk| chunk.states.changes()) {
+        let found = change.index;
+        match changed.get_mut(found as usize) {
+            Some(is_changed) if !*is_changed => *is_changed = true,
+            _ => return Err(InvalidOutput::StateIndex { found, states }),
+        }
+        let bytes = change.value.as_ref().map_or(0, Vec::len);
+        if bytes > STATE_BYTES_MAX {
+            return Err(InvalidOutput::StateTooLarge { bytes });
+        }
+        changes.push(change);
+    }
+    Ok(changes)
 }
 
 fn fail(

@@ -1,51 +1,84 @@
 //! Converts records to a packed input batch.
 
 use super::{
-    DIGITS_ROUNDED, INPUT_HEADER, INPUT_MAGIC, INPUT_SECTIONS, KEYS_ASCII, LONG_DIGITS,
-    VALUES_ASCII, VERSION,
+    DIGITS_ROUNDED, EVENT_TIME, INPUT_MAGIC, KEYS_ASCII, LONG_DIGITS, Layout, NO_TIME,
+    STATES_ASCII, V1, V2, VALUES_ASCII,
 };
+use crate::Call;
 use millstream_record::{BinaryColumn, Columns};
 
-/// Packs records into `to` and replaces its content. Copies each column once, and allocates nothing
-/// if `to` is large enough.
+/// Packs records into `to` in version 1 and replaces its content. Copies each column once.
 ///
 /// Returns false if the batch exceeds the 32-bit positions of the layout. Callers limit their
 /// batches to far less.
 #[must_use]
 pub fn pack(records: &Columns, to: &mut Vec<u8>) -> bool {
-    let headers = records.headers.header_count();
-    to.clear();
-    to.extend_from_slice(&INPUT_MAGIC);
-    to.extend_from_slice(&VERSION.to_le_bytes());
-    to.extend_from_slice(
-        &u16::try_from(INPUT_SECTIONS)
-            .unwrap_or(u16::MAX)
-            .to_le_bytes(),
-    );
-    for count in [records.len(), headers] {
-        let Ok(count) = u32::try_from(count) else {
-            return false;
-        };
-        to.extend_from_slice(&count.to_le_bytes());
+    pack_records(records, &V1, 0, to).bytes(&[]);
+    u32::try_from(to.len()).is_ok()
+}
+
+/// Like [`pack`], in version 2. `now` is the time of a call that has none of its own.
+#[must_use]
+pub fn pack_call(records: &Columns, call: &Call<'_>, now: i64, to: &mut Vec<u8>) -> bool {
+    let count = call.states.len();
+    let mut keys = BinaryColumn::with_capacity(count, count * 16);
+    let mut values = BinaryColumn::with_capacity(count, count * 32);
+    let mut timers = Vec::with_capacity(count);
+    let mut expiries = Vec::with_capacity(count);
+    for state in call.states {
+        keys.push(Some(state.key));
+        values.push(state.value);
+        timers.push(state.timer.unwrap_or(NO_TIME));
+        expiries.push(state.expiry.unwrap_or(NO_TIME));
     }
-    let keys = if records.keys.data().is_ascii() {
-        KEYS_ASCII
-    } else {
-        0
-    };
-    let values = if records.values.data().is_ascii() {
-        VALUES_ASCII
-    } else {
-        0
-    };
-    let digits = if has_long_digits(records.values.data()) {
-        LONG_DIGITS
-    } else {
-        0
-    };
-    to.extend_from_slice(&(keys | values | digits).to_le_bytes());
-    to.resize(INPUT_HEADER + INPUT_SECTIONS * 8, 0);
-    let mut packer = Packer { to, section: 0 };
+    let flags = flag(EVENT_TIME, call.is_event_time)
+        | flag(
+            STATES_ASCII,
+            keys.data().is_ascii() && values.data().is_ascii(),
+        )
+        | flag(LONG_DIGITS, has_long_digits(values.data()));
+    let kinds: Vec<u8> = call.timers.iter().copied().map(u8::from).collect();
+    let mut packer = pack_records(records, &V2, flags, to);
+    packer.bytes(call.topic.as_bytes());
+    packer.bytes(call.source.as_bytes());
+    packer.bytes(&kinds);
+    packer.u32s(call.state_indexes);
+    packer.u32s(keys.ends());
+    packer.bytes(keys.data());
+    packer.column(&values);
+    packer.i64s(&timers);
+    packer.i64s(&expiries);
+    to[20..24].copy_from_slice(&word(count));
+    to[24..28].copy_from_slice(&call.partition.to_le_bytes());
+    to[32..40].copy_from_slice(&call.watermark.unwrap_or(NO_TIME).max(NO_TIME).to_le_bytes());
+    to[40..48].copy_from_slice(&call.time.unwrap_or(now).to_le_bytes());
+    u32::try_from(to.len()).is_ok()
+}
+
+/// Writes the header and the sections that all versions share.
+fn pack_records<'a>(
+    records: &Columns,
+    layout: &Layout,
+    flags: u32,
+    to: &'a mut Vec<u8>,
+) -> Packer<'a> {
+    let headers = records.headers.header_count();
+    let flags = flags
+        | flag(KEYS_ASCII, records.keys.data().is_ascii())
+        | flag(VALUES_ASCII, records.values.data().is_ascii())
+        | flag(LONG_DIGITS, has_long_digits(records.values.data()));
+    to.clear();
+    // Without states, this is enough for all sections.
+    to.reserve(1024 + records.payload_bytes() + (records.len() + headers) * 32);
+    to.extend_from_slice(&INPUT_MAGIC);
+    to.extend_from_slice(&layout.version.to_le_bytes());
+    to.extend_from_slice(&layout.input_sections.to_le_bytes());
+    to.extend_from_slice(&word(records.len()));
+    to.extend_from_slice(&word(headers));
+    to.extend_from_slice(&flags.to_le_bytes());
+    let entry = layout.input_header;
+    to.resize(entry + usize::from(layout.input_sections) * 8, 0);
+    let mut packer = Packer { to, entry };
     packer.i64s(&records.offsets);
     packer.i64s(&records.timestamps);
     packer.column(&records.keys);
@@ -58,8 +91,16 @@ pub fn pack(records: &Columns, to: &mut Vec<u8>) -> bool {
     packer.u32s(records.headers.names().ends());
     packer.bytes(records.headers.names().data());
     packer.column(records.headers.values());
-    packer.bytes(&[]);
-    u32::try_from(packer.to.len()).is_ok()
+    packer
+}
+
+const fn flag(bit: u32, is_set: bool) -> u32 {
+    if is_set { bit } else { 0 }
+}
+
+/// Encodes a count or a position. A batch in which it does not fit is rejected as a whole.
+fn word(number: usize) -> [u8; 4] {
+    u32::try_from(number).unwrap_or(u32::MAX).to_le_bytes()
 }
 
 /// Returns whether `bytes` has `DIGITS_ROUNDED` digits in a row. Such a run covers one of the
@@ -84,7 +125,8 @@ fn has_long_digits(bytes: &[u8]) -> bool {
 
 struct Packer<'a> {
     to: &'a mut Vec<u8>,
-    section: usize,
+    /// Position of the next entry of the section table.
+    entry: usize,
 }
 
 impl Packer<'_> {
@@ -93,13 +135,10 @@ impl Packer<'_> {
         let start = self.to.len().next_multiple_of(8);
         self.to.resize(start + len, 0);
         write(&mut self.to[start..]);
-        let at = INPUT_HEADER + self.section * 8;
-        for (at, number) in [(at, start), (at + 4, len)] {
-            // `pack` rejects batches above 4 GiB as a whole.
-            let number = u32::try_from(number).unwrap_or(u32::MAX);
-            self.to[at..at + 4].copy_from_slice(&number.to_le_bytes());
+        for number in [start, len] {
+            self.to[self.entry..self.entry + 4].copy_from_slice(&word(number));
+            self.entry += 4;
         }
-        self.section += 1;
     }
 
     fn bytes(&mut self, content: &[u8]) {

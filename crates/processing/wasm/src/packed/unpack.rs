@@ -2,19 +2,20 @@
 //! guests are untrusted.
 
 use super::{
-    KEYS_LATIN1, OUTPUT_HEADER, OUTPUT_MAGIC, OUTPUT_SECTIONS, VALUES_LATIN1, VERSION, inherits,
+    KEYS_LATIN1, OUTPUT_HEADER, OUTPUT_MAGIC, STATES_LATIN1, V1, V2, VALUES_LATIN1, inherits,
 };
+use crate::StateChange;
 use std::borrow::Cow;
 
 /// Reason why bytes are not a valid output batch.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
     /// The header is incomplete or has wrong magic bytes.
-    #[error("it does not begin with \"MSOB\" and a table of {OUTPUT_SECTIONS} sections")]
+    #[error("it does not begin with \"MSOB\" and a table of sections")]
     Header,
     /// The host does not support the version.
     #[error(
-        "it has version {found} with {sections} sections; this host reads version {VERSION} with {OUTPUT_SECTIONS}"
+        "it has version {found} with {sections} sections; this host reads version 1 with 21, and version 2 with 27"
     )]
     Version {
         /// Version in the header.
@@ -85,7 +86,7 @@ pub enum Malformed {
 }
 
 /// Validated column of a batch.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 pub struct ColumnView<'a> {
     ends: &'a [u8],
     nulls: &'a [u8],
@@ -141,6 +142,27 @@ pub struct Chunk<'a> {
     header_ends: &'a [u8],
     header_names: ColumnView<'a>,
     header_values: ColumnView<'a>,
+    pub(super) states: States<'a>,
+}
+
+/// Changed states of a batch, with validated lengths.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct States<'a> {
+    indexes: &'a [u8],
+    values: ColumnView<'a>,
+    timers: &'a [u8],
+    expiries: &'a [u8],
+}
+
+impl States<'_> {
+    pub(super) fn changes(&self) -> impl Iterator<Item = StateChange> {
+        (0..self.indexes.len() / 4).map(move |at| StateChange {
+            index: u32_at(self.indexes, at),
+            value: self.values.written(at).map(Cow::into_owned),
+            timer: i64_at(self.timers, at).filter(|time| *time >= 0),
+            expiry: i64_at(self.expiries, at).filter(|time| *time >= 0),
+        })
+    }
 }
 
 struct Counts {
@@ -148,6 +170,8 @@ struct Counts {
     rows: usize,
     headers: usize,
     failed: usize,
+    /// Number of changed states; `None` in version 1.
+    states: Option<usize>,
 }
 
 impl<'a> Chunk<'a> {
@@ -156,16 +180,16 @@ impl<'a> Chunk<'a> {
     /// # Errors
     /// Returns the first problem.
     pub fn read(bytes: &'a [u8], inputs: usize) -> Result<Self, Malformed> {
-        let table = OUTPUT_HEADER + OUTPUT_SECTIONS * 8;
         if bytes.len() < 8 || bytes[..4] != OUTPUT_MAGIC {
             return Err(Malformed::Header);
         }
         let found = u16::from_le_bytes([bytes[4], bytes[5]]);
         let sections = u16::from_le_bytes([bytes[6], bytes[7]]);
-        if found != VERSION || usize::from(sections) != OUTPUT_SECTIONS {
+        let layout = if found == V1.version { V1 } else { V2 };
+        if found != layout.version || sections != layout.output_sections {
             return Err(Malformed::Version { found, sections });
         }
-        if bytes.len() < table {
+        if bytes.len() < OUTPUT_HEADER + usize::from(sections) * 8 {
             return Err(Malformed::Header);
         }
         let count = |at: usize| u32_at(bytes, at / 4);
@@ -180,6 +204,7 @@ impl<'a> Chunk<'a> {
             rows: count(12) as usize,
             headers: count(16) as usize,
             failed: count(20) as usize,
+            states: (found == V2.version).then(|| count(28) as usize),
         };
         Sections { bytes, at: 0 }.chunk(&counts)
     }
@@ -220,12 +245,7 @@ impl<'a> Chunk<'a> {
 
     /// Returns a row's own timestamp.
     pub fn row_timestamp(&self, row: usize) -> i64 {
-        let mut long = [0; 8];
-        match self.row_timestamps.get(row * 8..row * 8 + 8) {
-            Some(bytes) => long.copy_from_slice(bytes),
-            None => return 0,
-        }
-        i64::from_le_bytes(long)
+        i64_at(self.row_timestamps, row).unwrap_or(0)
     }
 
     /// Returns a row's own headers.
@@ -292,6 +312,10 @@ impl<'a> Sections<'a> {
         let header_ends = self.header_ends(counts)?;
         let header_names = self.header_names(counts.headers)?;
         let header_values = self.column(counts.headers, false)?;
+        let states = match counts.states {
+            Some(count) => self.states(count, flags & STATES_LATIN1 != 0)?,
+            None => States::default(),
+        };
         Ok(Chunk {
             keep,
             keep_topics,
@@ -307,6 +331,19 @@ impl<'a> Sections<'a> {
             header_ends,
             header_names,
             header_values,
+            states,
+        })
+    }
+
+    fn states(&mut self, count: usize, latin1: bool) -> Result<States<'a>, Malformed> {
+        let indexes = self.exact(count.saturating_mul(4), false)?;
+        let mut values = self.column(count, false)?;
+        values.latin1 = latin1 && !values.data.is_ascii();
+        Ok(States {
+            indexes,
+            values,
+            timers: self.exact(count.saturating_mul(8), true)?,
+            expiries: self.exact(count.saturating_mul(8), true)?,
         })
     }
 
@@ -443,6 +480,11 @@ fn u32_at(bytes: &[u8], index: usize) -> u32 {
     bytes.get(index * 4..index * 4 + 4).map_or(0, |four| {
         u32::from_le_bytes([four[0], four[1], four[2], four[3]])
     })
+}
+
+#[inline]
+fn i64_at(bytes: &[u8], index: usize) -> Option<i64> {
+    Some(i64::from_le_bytes(*bytes.get(index * 8..)?.first_chunk()?))
 }
 
 #[inline]

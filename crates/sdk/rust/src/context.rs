@@ -1,0 +1,59 @@
+//! Settings and use of the function, which are known from `configure` on.
+
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use std::sync::OnceLock;
+
+static CONTEXT: OnceLock<Context> = OnceLock::new();
+
+/// Description of the place where the function runs.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Context {
+    /// Name of the deployment.
+    pub function: String,
+    /// "task", "connector", "rule", "sql" or "produce".
+    pub used_for: String,
+    /// Input topics of a task.
+    pub inputs: Vec<String>,
+    /// Output topics of a task.
+    pub outputs: Vec<String>,
+    /// Tables of a task.
+    pub tables: Vec<String>,
+    /// Set if records have keyed state.
+    pub state: bool,
+}
+
+/// Returns the description of the place where the function runs.
+pub fn context() -> &'static Context {
+    CONTEXT.get_or_init(Context::default)
+}
+
+/// Parses the argument of [`crate::Transform::configure`].
+///
+/// # Errors
+/// Returns the setting that is missing or has another type.
+pub fn settings<T: DeserializeOwned>(settings: &str) -> Result<T, String> {
+    serde_json::from_str(settings).map_err(|error| error.to_string())
+}
+
+pub(crate) fn initialize(json: &[u8]) {
+    let json: Value = serde_json::from_slice(json).unwrap_or_default();
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    let names = |list: &str| {
+        json[list]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .map(text)
+            .collect()
+    };
+    CONTEXT.get_or_init(|| Context {
+        function: text(&json["function"]),
+        used_for: text(&json["use"]),
+        inputs: names("inputs"),
+        outputs: names("outputs"),
+        tables: names("tables"),
+        state: json["state"] == true,
+    });
+}
