@@ -96,7 +96,7 @@ fn granted(host: &Host) -> Result<Arc<dyn Http>, &'static str> {
         .ok_or(match host.config.context.used_for {
             Some("sql") => "HTTP is not allowed in an SQL function",
             Some("produce") => "HTTP is not allowed in a check on produce",
-            _ => "HTTP is not allowed for this function; deploy it with --http ORIGIN",
+            _ => "HTTP is not allowed for this function; deploy it with --allow-http ORIGIN",
         })
 }
 
