@@ -56,7 +56,11 @@ impl Statements {
         let name = &table.name;
         check_new_name(client, name)?;
         client.caller.require(Right::Write(name))?;
-        if table.configs.contains_key("remote.storage.enable") {
+        if table.configs.contains_key("remote.storage.enable")
+            || table
+                .configs
+                .contains_key(millstream_types::PRODUCE_FUNCTION)
+        {
             client.caller.require(Right::Admin)?;
         }
         if self.streams.topics.topic(name).is_some() {

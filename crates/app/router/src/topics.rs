@@ -11,7 +11,7 @@ use crate::{Call, Failure, Router};
 use async_trait::async_trait;
 use millstream_metadata::topics::{Create, Delete, Layout, TopicRef};
 use millstream_metadata::{AUTOMATIC, Topic};
-use millstream_partition::validation_rules;
+use millstream_partition::{CheckTarget, validation_rules};
 use millstream_record::{Codec, Columns, encode};
 use millstream_runtime::Runtime;
 use millstream_task::{
@@ -226,10 +226,22 @@ impl Topics for Router {
             return Vec::new();
         };
         let rules = validation_rules(&known.config, self.runtime.clock.now());
-        (0..records.len())
+        let mut refused: BTreeMap<usize, String> = (0..records.len())
             .filter_map(|at| Some((at, refusal(records, at, &rules)?)))
             .map(|(at, error)| (at, refusal_error(topic, &error).message))
-            .collect()
+            .collect();
+        if known.config.checks_records()
+            && let Some(check) = self.partitions.record_check()
+        {
+            let target = CheckTarget {
+                topic: known.name.clone(),
+                partition: PartitionIndex(0),
+                config: known.config.clone(),
+            };
+            // The append also reports a check that is unavailable.
+            refused.extend(check.refusals(target, records).await.unwrap_or_default());
+        }
+        refused.into_iter().collect()
     }
 
     fn retention_ms(&self, topic: &TopicView) -> Option<i64> {

@@ -48,6 +48,13 @@ pub enum InvalidRecord {
         /// Latest valid timestamp.
         latest: i64,
     },
+    /// The topic's schema or function does not accept the record.
+    #[error("record {index} of the batch: {reason}")]
+    Rejected {
+        /// Index of the record in its batch.
+        index: usize,
+        reason: String,
+    },
 }
 
 impl InvalidRecord {
@@ -57,6 +64,7 @@ impl InvalidRecord {
         match self {
             Self::KeyMissing { index }
             | Self::TimestampType { index }
+            | Self::Rejected { index, .. }
             | Self::Timestamp { index, .. } => *index,
         }
     }

@@ -574,6 +574,7 @@ fn decide_changes(
             check_disabling_remote_storage(before, &config)?;
             let topic = find(image, topic)?;
             check_keeps_state(&topic.name, &topic.config, &config)?;
+            crate::functions::check_topic(image, &topic.name, &config)?;
         }
         Resource::Group(_) => check_group(image, after)?,
         Resource::Broker(_) => check_broker(image, after)?,

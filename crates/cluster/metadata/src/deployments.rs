@@ -2,7 +2,7 @@
 //! deployment.
 
 use crate::record::DeploymentRecord;
-use crate::{Decision, DeploymentKey, Error, Image, Record, owners};
+use crate::{Decision, DeploymentKey, Error, Image, Record, functions, owners};
 use serde::{Deserialize, Serialize};
 
 /// Maximum size of a deployment in bytes. Larger content belongs in a topic.
@@ -10,6 +10,15 @@ pub const VALUE_LEN_MAX: usize = 1 << 20;
 
 /// Kind under which the metadata stores the views of `CREATE VIEW`. They have no tasks.
 pub const SAVED_VIEW: &str = "sql-view";
+
+/// Kind under which the metadata stores the signatures of `CREATE FUNCTION`.
+pub const SQL_FUNCTION: &str = "sql-function";
+
+/// Returns whether the deployments of a kind run on a node. The others are only stored.
+#[must_use]
+pub fn has_tasks(kind: &str) -> bool {
+    ![SAVED_VIEW, SQL_FUNCTION].contains(&kind)
+}
 
 /// Request to store a deployment.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -41,6 +50,11 @@ pub fn put(image: &Image, record: DeploymentRecord) -> Result<Decision<()>, Erro
             record.kind, record.name
         );
         return Err(Error::InvalidRequest { reason });
+    }
+    if record.kind == SQL_FUNCTION {
+        let function = record.value["function"].as_str().unwrap_or_default();
+        functions::check_deployed(image, function)
+            .map_err(|reason| Error::InvalidRequest { reason })?;
     }
     let stored = image.deployment(&record.kind, &record.name);
     let generation = stored.map_or(0, |stored| stored.generation);
@@ -79,12 +93,15 @@ pub fn put(image: &Image, record: DeploymentRecord) -> Result<Decision<()>, Erro
 /// Deletes a deployment.
 ///
 /// # Errors
-/// [`Error::UnknownDeployment`].
+/// [`Error::UnknownDeployment`], or [`Error::InvalidRequest`] for a function that is in use.
 pub fn delete(image: &Image, kind: &str, name: &str) -> Result<Decision<()>, Error> {
     let kind = kind.to_owned();
     let name = name.to_owned();
     if image.deployment(&kind, &name).is_none() {
         return Err(Error::UnknownDeployment { kind, name });
+    }
+    if kind == functions::KIND {
+        functions::check_unused(image, &name)?;
     }
     Ok(Decision::new(
         vec![Record::RemoveDeployment { kind, name }],

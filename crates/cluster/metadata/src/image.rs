@@ -5,7 +5,7 @@ mod replay;
 mod snapshot;
 
 use crate::access::AccessState;
-use crate::deployments::SAVED_VIEW;
+use crate::deployments::has_tasks;
 use crate::owners::Owner;
 use crate::quotas::Entity;
 use crate::record::{BrokerRecord, Listener, LogReport, SchemaReference, SchemaType};
@@ -473,9 +473,7 @@ impl Image {
         if self.is_spread() {
             return self.owners.get(key).copied();
         }
-        self.deployments
-            .get(key)
-            .filter(|_| key.kind != SAVED_VIEW)?;
+        self.deployments.get(key).filter(|_| has_tasks(&key.kind))?;
         let node = self.legacy_home().or(self.brokers.keys().next().copied())?;
         Some(Owner { node, epoch: 0 })
     }

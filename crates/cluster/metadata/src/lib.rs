@@ -18,6 +18,7 @@ pub mod deployments;
 mod election;
 mod error;
 pub mod features;
+pub mod functions;
 mod image;
 mod isr;
 mod join;

@@ -3,7 +3,7 @@
 //! The controller replaces owners that are fenced. For balance, an owner first stops the tasks and
 //! then sends [`Release`], so that no record is processed twice.
 
-use crate::deployments::SAVED_VIEW;
+use crate::deployments::has_tasks;
 use crate::{Decision, DeploymentKey, Image, Record, balancer};
 use millstream_types::BrokerId;
 use serde::{Deserialize, Serialize};
@@ -93,7 +93,7 @@ pub(crate) fn release(image: &Image, Release(ownership): &Release) -> Decision<(
 
 /// Returns the record that gives a deployment its next owner, if a node can take it.
 pub(crate) fn assign(image: &Image, key: &DeploymentKey, value: &Value) -> Option<Record> {
-    if !image.is_spread() || key.kind == SAVED_VIEW {
+    if !image.is_spread() || !has_tasks(&key.kind) {
         return None;
     }
     Placement::of(image).assign(key, value)
@@ -111,7 +111,7 @@ pub(crate) fn keep_current(image: &Image) -> impl Iterator<Item = Record> {
 
 fn with_tasks(image: &Image) -> impl Iterator<Item = (&DeploymentKey, &Value)> {
     let all = image.deployments().iter();
-    all.filter(|(key, _)| key.kind != SAVED_VIEW)
+    all.filter(|(key, _)| has_tasks(&key.kind))
         .map(|(key, stored)| (key, &stored.value))
 }
 

@@ -151,7 +151,8 @@ pub fn check_new(
         });
     }
     let overrides = TopicConfig::normalize(&overrides(options)?)?;
-    configs::check_topic(image, &overrides)?;
+    let config = configs::check_topic(image, &overrides)?;
+    crate::functions::check_topic(image, name, &config)?;
     Ok(overrides)
 }
 

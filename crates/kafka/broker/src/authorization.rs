@@ -18,7 +18,7 @@ use millstream_metadata::access::{
 use millstream_metadata::{CLUSTER_LISTENER, Image, Topic};
 use millstream_net::ConnectionContext;
 use millstream_protocol::{ApiKey, ResponseError};
-use millstream_types::TopicId;
+use millstream_types::{PRODUCE_FUNCTION, TopicId};
 use std::fmt::Display;
 use std::sync::Arc;
 
@@ -139,11 +139,27 @@ impl Access {
         if is_on == value.is_some_and(|value| !value.trim().eq_ignore_ascii_case("false")) {
             return Ok(());
         }
+        self.check_admin_option(COLD_STORAGE)
+    }
+
+    /// Checks that only an administrator changes a topic's function, which can hold secrets.
+    pub(crate) fn check_produce_function(
+        &self,
+        current: Option<&str>,
+        value: Option<&str>,
+    ) -> Result<(), Failure> {
+        if current.unwrap_or_default() == value.unwrap_or_default().trim() {
+            return Ok(());
+        }
+        self.check_admin_option(PRODUCE_FUNCTION)
+    }
+
+    fn check_admin_option(&self, option: &str) -> Result<(), Failure> {
         self.cluster(Operation::Alter).map_err(|failure| {
             Failure::new(
                 failure.code,
                 format!(
-                    "changing {COLD_STORAGE} needs an administrator: {}",
+                    "changing {option} needs an administrator: {}",
                     failure.message
                 ),
             )

@@ -2,6 +2,7 @@
 //! error needs an explicit code.
 
 use millstream_metadata::access::{Denied, ResourceType};
+use millstream_partition::CheckError;
 use millstream_protocol::{ResponseError, StrBytes};
 use millstream_types::ErrorKind;
 
@@ -158,6 +159,10 @@ impl From<millstream_partition::Error> for Failure {
             }
             E::Replica { source, .. } => replica_code(source),
             E::Producer { source, .. } => producer_code(source),
+            E::Check { source, .. } => match source {
+                CheckError::Rejected(error) => return error.clone().into(),
+                CheckError::Unavailable(_) => ResponseError::RequestTimedOut,
+            },
             E::Storage { source, .. } => storage_code(source),
             E::Cold { source, .. } => cold_storage_code(source.kind),
             E::Timeout { .. } => ResponseError::RequestTimedOut,

@@ -1,6 +1,6 @@
 //! Errors of partitions and data folders.
 
-use crate::ColdError;
+use crate::{CheckError, ColdError};
 use millstream_types::{
     DirectoryId, ErrorKind, FolderIdentity, InvalidFolderIdentity, Offset, TopicPartition,
 };
@@ -40,6 +40,13 @@ pub enum Error {
         /// Folder name of the partition.
         name: Arc<str>,
         source: millstream_txn::Error,
+    },
+    /// The records have not passed the check on produce.
+    #[error("partition {name}: {source}")]
+    Check {
+        /// Folder name of the partition.
+        name: Arc<str>,
+        source: CheckError,
     },
     /// The log rejected the operation, or it failed.
     #[error("partition {name}: {source}")]
@@ -169,6 +176,10 @@ impl Error {
             }
             Self::Replica { source, .. } => source.kind(),
             Self::Producer { source, .. } => source.kind(),
+            Self::Check { source, .. } => match source {
+                CheckError::Rejected(_) => ErrorKind::Invalid,
+                CheckError::Unavailable(_) => ErrorKind::Unavailable,
+            },
             Self::Storage { source, .. } => source.kind(),
             Self::Cold { source, .. } => source.kind,
             Self::Timeout { .. } => ErrorKind::Timeout,

@@ -106,7 +106,7 @@ impl PartitionHandle {
     /// # Errors
     /// `Replica` for leadership, epochs and in-sync replicas; `Producer` for epochs and sequences;
     /// `Storage` if the log could not be written; `Timeout` if it was written, but the in-sync
-    /// replicas did not confirm in time; `Busy`; `Closed`.
+    /// replicas did not confirm in time; `Check`; `Busy`; `Closed`.
     pub async fn append(
         &self,
         batches: Vec<Batch>,

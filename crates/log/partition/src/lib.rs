@@ -27,6 +27,7 @@ mod port;
 mod producer_checkpoint;
 mod producers;
 mod read;
+mod record_check;
 mod request;
 mod roles;
 mod service;
@@ -55,6 +56,7 @@ pub use port::{
     ReplicaFetch, ReplicaFetched, ReplicaRecords, ReplicaRefused,
 };
 pub use producer_checkpoint::{decode as decode_producers, encode as encode_producers};
+pub use record_check::{CheckError, CheckTarget, RecordCheck};
 pub use request::{
     AppendOptions, Appended, Bounds, Chunk, EpochEnd, Isolation, OffsetAt, Origin, Read,
     ReadRequest, TimeQuery,

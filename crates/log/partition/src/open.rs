@@ -266,6 +266,7 @@ async fn open_partition(
         meter: Meter::new(&shared.metrics, &topic.name),
         local: shared.config.local,
         isr_changes: shared.isr_changes.clone(),
+        record_check: shared.record_check.clone(),
         high_watermark,
     });
     let partition = partition.await?;

@@ -16,6 +16,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use tokio::sync::{Notify, watch};
 
 use crate::offline_replicas::LastWrite;
+use crate::record_check::{CheckPort, CheckQueue};
 use crate::writer::Queue;
 
 /// Value of `first_unstable` while no transaction is open.
@@ -35,6 +36,8 @@ pub(crate) struct Partition {
     pub(crate) meter: Meter,
     pub(crate) replica: Mutex<Replica>,
     pub(crate) queue: Mutex<Queue>,
+    pub(crate) check_queue: Mutex<CheckQueue>,
+    pub(crate) record_check: CheckPort,
     pub(crate) waiting_appends: WaitingAppends,
     /// Fetch sessions of followers.
     pub(crate) observers: Observers,
@@ -87,6 +90,7 @@ pub(crate) struct Parts {
     pub(crate) cold: Option<Arc<dyn ColdReader>>,
     pub(crate) meter: Meter,
     pub(crate) local: BrokerId,
+    pub(crate) record_check: CheckPort,
     pub(crate) isr_changes: Arc<IsrChanges>,
     /// High watermark from the checkpoint, or zero.
     pub(crate) high_watermark: Offset,
@@ -103,6 +107,7 @@ impl Partition {
             cold,
             meter,
             local,
+            record_check,
             isr_changes,
             high_watermark,
         } = parts;
@@ -130,6 +135,8 @@ impl Partition {
             meter,
             replica: Mutex::new(replica),
             queue: Mutex::default(),
+            check_queue: Mutex::default(),
+            record_check,
             waiting_appends: WaitingAppends::default(),
             observers: Observers::default(),
             isr_changes,

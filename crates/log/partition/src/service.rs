@@ -11,6 +11,7 @@ use crate::maintenance::checkpoint_file;
 use crate::maintenance::cleaner::Cleaners;
 use crate::maintenance::scrub::Scrubber;
 use crate::maintenance::{cleaner, scrub};
+use crate::record_check::CheckPort;
 use crate::roles::{PendingLogChanges, Roles};
 use crate::{
     ClusterPorts, ColdReader, Error, FolderStatus, Folders, PartitionHandle, lost_records,
@@ -55,6 +56,7 @@ pub(crate) struct Shared {
     pub(crate) cold: Option<Arc<dyn ColdReader>>,
     pub(crate) cluster: Option<ClusterPorts>,
     pub(crate) isr_changes: Arc<IsrChanges>,
+    pub(crate) record_check: CheckPort,
     pub(crate) image: watch::Receiver<Arc<Image>>,
     pub(crate) partitions: RwLock<BTreeMap<TopicPartition, Slot>>,
     /// High watermarks from the checkpoints of the last process. Entries are removed as logs are
@@ -123,6 +125,7 @@ impl Partitions {
             cluster,
             isr_changes: Arc::new(IsrChanges::new(image.clone(), lag_max)),
             image,
+            record_check: watch::Sender::new(None),
             partitions: RwLock::default(),
             high_watermarks: Mutex::default(),
             committed_ends: Mutex::default(),
@@ -371,6 +374,8 @@ impl Partitions {
     /// # Errors
     /// The first error. The next start recovers the logs of that data folder.
     pub async fn close(&self) -> Result<(), Error> {
+        // The check refers to these partitions.
+        self.0.record_check.send_replace(None);
         let in_time = self.0.tasks.stop_and_wait(STOP_LIMIT).await;
         let closing = self
             .0

@@ -18,7 +18,7 @@ use crate::folders::health;
 use crate::handle::PartitionHandle;
 use crate::partition::Partition;
 use crate::producers::{marker, sequenced};
-use crate::{AppendOptions, Appended, Error};
+use crate::{AppendOptions, Appended, Error, Origin, record_check};
 use millstream_record::Batch;
 use millstream_replica::Acks;
 use millstream_storage::Appended as Placed;
@@ -41,17 +41,17 @@ pub(crate) struct Queue {
     turn_waiters: VecDeque<oneshot::Sender<Turn>>,
 }
 
-struct Entry {
-    batches: Vec<Batch>,
-    bytes: usize,
+pub(crate) struct Entry {
+    pub(crate) batches: Vec<Batch>,
+    pub(crate) bytes: usize,
     acks: Acks,
     /// Epoch that the caller considers current, or `NONE`.
-    leader_epoch: LeaderEpoch,
-    guard: Option<Guard>,
+    pub(crate) leader_epoch: LeaderEpoch,
+    pub(crate) guard: Option<Guard>,
     version: Version,
     /// Offset and timestamp of the first batch if it is a duplicate.
-    duplicate: Option<Duplicate>,
-    answer: oneshot::Sender<Answer>,
+    pub(crate) duplicate: Option<Duplicate>,
+    pub(crate) answer: oneshot::Sender<Answer>,
 }
 
 /// A queued append. It is written after all appends that were queued before it, even if this value
@@ -95,7 +95,13 @@ impl Appending {
             duplicate: None,
             answer,
         };
-        let has_turn = enqueue(partition, entry)?;
+        let has_turn =
+            if options.origin != Origin::Coordinator && record_check::is_needed(partition) {
+                record_check::enqueue(partition, entry)?;
+                false
+            } else {
+                enqueue(partition, entry)?
+            };
         Ok(Self {
             turn: has_turn.then(|| Turn(Some(partition.clone()))),
             partition: partition.clone(),
@@ -152,15 +158,25 @@ impl Appending {
     }
 }
 
+/// Writes an append that has passed the check on produce.
+pub(crate) fn submit(partition: &Arc<Partition>, entry: Entry) {
+    if matches!(enqueue(partition, entry), Ok(true)) {
+        Turn(Some(partition.clone())).drain();
+    }
+}
+
 /// Adds an append to the queue. Returns whether the caller has to drain it.
 fn enqueue(partition: &Partition, entry: Entry) -> Result<bool, Error> {
     let mut queue = partition.queue.lock();
     let queued = queue.waiting.len();
     if queued >= APPENDS_QUEUED_MAX {
-        return Err(Error::Busy {
+        let error = Error::Busy {
             name: partition.name.clone(),
             queued,
-        });
+        };
+        // The caller of a checked append waits for the answer already.
+        let _ = entry.answer.send(Err(error.clone()));
+        return Err(error);
     }
     queue.waiting.push_back(entry);
     Ok(!std::mem::replace(&mut queue.draining, true))

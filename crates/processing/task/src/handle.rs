@@ -86,8 +86,14 @@ impl TaskHandle {
         if let (Some(first), Some(transaction), ErrorPolicy::Fail) =
             (refused.first(), &self.transaction, self.job.policy)
         {
-            // The topic's options changed after the check. Outputs of later records must not be
-            // committed.
+            // Outputs of later records must not be committed.
+            if !self.predicts_refusal(&decision.writes).await {
+                // A topic's function rejects only the real write, and would do so at each retry.
+                let (_, error) = self.stop_at(input, first);
+                transaction.mark_failed(error.clone());
+                return Err(Halt::Failed(error));
+            }
+            // The topic's options changed after the check. The retry stops exactly at the record.
             let error = Error::new(ErrorKind::Unavailable, first.message.clone());
             transaction.mark_failed(error.clone());
             return Err(Halt::Aborted(error));
@@ -183,6 +189,18 @@ impl TaskHandle {
             }
         }
         policy::with_failures(outcome, failed)
+    }
+
+    /// Returns whether [`Self::fail_rejected_outputs`] would now fail one of these records.
+    async fn predicts_refusal(&self, outputs: &[Output]) -> bool {
+        let topics = &self.job.context.topics;
+        for output in outputs {
+            let topic = &self.job.outputs[output.topic];
+            if !topics.refusals(topic, &output.records).await.is_empty() {
+                return true;
+            }
+        }
+        false
     }
 
     /// Mentions the reset that skips a failure. A sink gets no such hint, because it would lose its

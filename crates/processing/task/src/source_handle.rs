@@ -66,6 +66,14 @@ impl SourceHandle {
         Ok(job.add_output(topic))
     }
 
+    /// Returns the name of an output topic.
+    ///
+    /// # Errors
+    /// The source has no output with this index.
+    pub fn topic(&self, index: usize) -> Result<String, OperatorError> {
+        Ok(self.job.output(index)?)
+    }
+
     /// Follows the last position that is committed and survives a power failure. The external
     /// system may discard its data up to there.
     #[must_use]

@@ -11,7 +11,7 @@ use axum::{Extension, Json};
 use millstream_access::{Caller, Right};
 use millstream_operations::{AlterTopic, EffectiveOption, NewTopic, TopicDetail, TopicRow};
 use millstream_task::check_not_internal;
-use millstream_types::TOPIC_CONFIGS;
+use millstream_types::{PRODUCE_FUNCTION, TOPIC_CONFIGS};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -116,6 +116,9 @@ async fn create(
     caller.require(Right::Create(&topic.name))?;
     check_not_internal(&topic.name)?;
     check_cold_storage(&caller, topic.configs.contains_key(REMOTE_STORAGE_OPTION))?;
+    if topic.configs.contains_key(PRODUCE_FUNCTION) {
+        caller.require(Right::Admin)?;
+    }
     let created = node.cluster.create_topic(topic).await?;
     caller.audit_change("create", &format!("topic:{}", created.row.name));
     Ok((StatusCode::CREATED, Json(created)))
@@ -161,6 +164,9 @@ async fn alter(
     if !change.configs.is_empty() {
         caller.require(Right::AlterConfigs(&name))?;
         check_cold_storage(&caller, change.configs.contains_key(REMOTE_STORAGE_OPTION))?;
+        if change.configs.contains_key(PRODUCE_FUNCTION) {
+            caller.require(Right::Admin)?;
+        }
     }
     let action = format!(
         "alter {}",

@@ -1,7 +1,7 @@
 //! Storage of deployments in the metadata log.
 
 use async_trait::async_trait;
-use millstream_metadata::deployments::{Delete, Put, SAVED_VIEW};
+use millstream_metadata::deployments::{Delete, Put, has_tasks};
 use millstream_metadata::{DeploymentRecord, Image};
 use millstream_quorum::{Error as QuorumError, Handle as Quorum};
 use millstream_runtime::Tasks;
@@ -53,7 +53,7 @@ fn stored_deployments(image: &Image) -> Vec<Deployment> {
     let mut found: Vec<Deployment> = image
         .deployments()
         .iter()
-        .filter(|(key, _)| key.kind != SAVED_VIEW)
+        .filter(|(key, _)| has_tasks(&key.kind))
         .filter_map(|(key, stored)| match serde_json::from_value(stored.value.clone()) {
             Ok(deployment) => Some(deployment),
             Err(error) => {

@@ -6,6 +6,9 @@ use std::collections::BTreeMap;
 
 const COMPRESSION: &[&str] = &["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"];
 
+/// Topic option that names the function which checks produced records.
+pub const PRODUCE_FUNCTION: &str = "produce.function";
+
 /// Topic options, sorted by name.
 pub const TOPIC_CONFIGS: &[ConfigDef] = &[
     ConfigDef::new(
@@ -174,6 +177,19 @@ pub const TOPIC_CONFIGS: &[ConfigDef] = &[
     ConfigDef::new("preallocate", Boolean, "false", "Reserves the full size of a segment's file when the file is created.")
         .synonym("log.preallocate"),
     ConfigDef::new(
+        PRODUCE_FUNCTION,
+        Text,
+        "",
+        "Deployed function that keeps, rewrites or rejects each record before it is stored. A rejected record fails its batch. Only an administrator can change the option.",
+    ),
+    ConfigDef::new(
+        "produce.schema.validation",
+        Text,
+        "none",
+        "Parts of each record that must fit a schema of the subjects `<topic>-key` and `<topic>-value`. A record that does not fit fails its batch.",
+    )
+    .one_of(&["none", "value", "key-and-value"]),
+    ConfigDef::new(
         "remote.log.copy.disable",
         Boolean,
         "false",
@@ -268,6 +284,11 @@ pub struct TopicConfig {
     /// `None` if the option is not set. Its default depends on the replicas of a partition.
     pub min_insync_replicas: Option<usize>,
     pub preallocate: bool,
+    pub produce_function: Option<String>,
+    /// Set if `produce.schema.validation` includes keys.
+    pub validates_keys: bool,
+    /// Set if `produce.schema.validation` includes values.
+    pub validates_values: bool,
     pub remote_log_copy_disable: bool,
     pub remote_log_delete_on_disable: bool,
     pub remote_storage_enable: bool,
@@ -288,6 +309,12 @@ impl Default for TopicConfig {
 }
 
 impl TopicConfig {
+    /// Returns whether a schema or a function checks the records before they are stored.
+    #[must_use]
+    pub const fn checks_records(&self) -> bool {
+        self.validates_values || self.produce_function.is_some()
+    }
+
     /// Returns the definition of the option `name`.
     ///
     /// # Errors
@@ -351,6 +378,10 @@ impl TopicConfig {
             min_compaction_lag_ms: values.parsed("min.compaction.lag.ms")?,
             min_insync_replicas: values.parsed_if_set("min.insync.replicas")?,
             preallocate: values.parsed("preallocate")?,
+            produce_function: Some(values.text(PRODUCE_FUNCTION)?.to_owned())
+                .filter(|name| !name.is_empty()),
+            validates_keys: values.text("produce.schema.validation")? == "key-and-value",
+            validates_values: values.text("produce.schema.validation")? != "none",
             remote_log_copy_disable: values.parsed("remote.log.copy.disable")?,
             remote_log_delete_on_disable: values.parsed("remote.log.delete.on.disable")?,
             remote_storage_enable: values.parsed("remote.storage.enable")?,

@@ -23,6 +23,7 @@ use millstream_metadata::configs::{
 };
 use millstream_metadata::topics::{TopicRef, check_name};
 use millstream_protocol::{ResponseError, StrBytes};
+use millstream_types::PRODUCE_FUNCTION;
 use std::collections::{BTreeMap, BTreeSet};
 
 impl Broker {
@@ -117,15 +118,12 @@ impl Broker {
             return Err(missing_value(&config.name));
         }
         self.check_permission(call, kind, name)?;
-        if let Some(config) = configs
-            .iter()
-            .find(|config| config.name.as_str() == COLD_STORAGE)
-        {
+        for config in configs {
             let value = config
                 .value
                 .as_deref()
                 .filter(|_| config.config_operation != DELETE);
-            self.check_cold_storage(call, kind, name, value)?;
+            self.check_admin_option(call, kind, name, (config.name.as_str(), value))?;
         }
         match kind {
             TOPIC | CLIENT_METRICS | GROUP => Ok(()),
@@ -153,21 +151,27 @@ impl Broker {
         call.access.configs(AlterConfigs, kind, name)
     }
 
-    fn check_cold_storage(
+    /// Checks the permission for the new value of a topic option that needs an administrator.
+    fn check_admin_option(
         &self,
         call: &Call<'_>,
         kind: i8,
         name: &str,
-        value: Option<&str>,
+        (option, value): (&str, Option<&str>),
     ) -> Result<(), Failure> {
-        if kind != TOPIC {
-            return Ok(());
+        let image = self.image();
+        let config = image.topic_named(name).map(|topic| &topic.config);
+        match (kind, option) {
+            (TOPIC, COLD_STORAGE) => {
+                let is_on = config.is_some_and(|config| config.remote_storage_enable);
+                call.access.check_cold_storage(is_on, value)
+            }
+            (TOPIC, PRODUCE_FUNCTION) => {
+                let current = config.and_then(|config| config.produce_function.as_deref());
+                call.access.check_produce_function(current, value)
+            }
+            _ => Ok(()),
         }
-        let is_on = self
-            .image()
-            .topic_named(name)
-            .is_some_and(|topic| topic.config.remote_storage_enable);
-        call.access.check_cold_storage(is_on, value)
     }
 
     /// Runs the check that a Kafka broker leaves to the controller: whether these options can be
@@ -210,12 +214,18 @@ impl Broker {
                 None => self.check_permission(call, kind, &name),
             };
             // The last value of a repeated option wins, and a missing option gets its default.
-            let cold = resource
-                .configs
-                .iter()
-                .rfind(|config| config.name.as_str() == COLD_STORAGE);
-            let cold = cold.and_then(|config| config.value.as_deref());
-            let done = match done.and_then(|()| self.check_cold_storage(call, kind, &name, cold)) {
+            let check = |option: &str| {
+                let last = resource
+                    .configs
+                    .iter()
+                    .rfind(|config| config.name.as_str() == option);
+                let value = last.and_then(|config| config.value.as_deref());
+                self.check_admin_option(call, kind, &name, (option, value))
+            };
+            let allowed = done
+                .and_then(|()| check(COLD_STORAGE))
+                .and_then(|()| check(PRODUCE_FUNCTION));
+            let done = match allowed {
                 Ok(()) => {
                     self.replace(kind, &name, options.collect(), request.validate_only)
                         .await

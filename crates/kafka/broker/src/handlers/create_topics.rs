@@ -12,7 +12,7 @@ use kafka_protocol::messages::create_topics_response::{
 use millstream_metadata::access::{Operation, Resource};
 use millstream_metadata::topics::{Create, Created, Layout, check_new};
 use millstream_protocol::{ResponseError, StrBytes};
-use millstream_types::BrokerId;
+use millstream_types::{BrokerId, PRODUCE_FUNCTION};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// First version in which requests above the quota are refused (KIP-599).
@@ -65,6 +65,8 @@ impl Broker {
         let configs = options(&topic);
         call.access
             .check_cold_storage(false, configs.get(COLD_STORAGE).and_then(Option::as_deref))?;
+        let function = configs.get(PRODUCE_FUNCTION).and_then(Option::as_deref);
+        call.access.check_produce_function(None, function)?;
         let layout = match self.layout(&topic) {
             Ok(layout) => layout,
             // An invalid name or option takes precedence over an invalid layout.

@@ -25,7 +25,9 @@ use kafka_protocol::messages::produce_response::{
 };
 use millstream_metadata::access::Operation;
 use millstream_metadata::{Image, Topic};
-use millstream_partition::{AppendOptions, Appended, Appending, Origin, PartitionHandle};
+use millstream_partition::{
+    AppendOptions, Appended, Appending, CheckError, Origin, PartitionHandle,
+};
 use millstream_protocol::ResponseError;
 use millstream_record::{Batch, Codec};
 use millstream_replica::Acks;
@@ -304,7 +306,7 @@ async fn finish(topic: PendingTopic) -> TopicProduceResponse {
                 appending
                     .done()
                     .await
-                    .map_err(|error| refuse(&handle, error.into()))
+                    .map_err(|error| refuse_append(&handle, error))
             }
             Err(refused) => Err(refused),
         };
@@ -314,6 +316,21 @@ async fn finish(topic: PendingTopic) -> TopicProduceResponse {
         .with_name(topic.name)
         .with_topic_id(topic.id)
         .with_partition_responses(responses)
+}
+
+/// Converts the error of an append, and names the records that the check on produce has rejected.
+fn refuse_append(handle: &PartitionHandle, error: millstream_partition::Error) -> Refused {
+    let records = match &error {
+        millstream_partition::Error::Check {
+            source: CheckError::Rejected(rejected),
+            ..
+        } => record_errors(rejected),
+        _ => Vec::new(),
+    };
+    Refused {
+        records,
+        ..refuse(handle, error.into())
+    }
 }
 
 /// Counts a failed request, and adds the log start offset where Kafka returns it.

@@ -15,6 +15,7 @@ pub struct Difference {
     pub reason: &'static str,
 }
 
+pub const PRODUCE_CHECKS: &str = "schemas and functions can check records before they are stored";
 pub const DEAD_LETTER_QUEUES: &str =
     "dead-letter queues of share groups (KIP-1191), which a later Kafka version has";
 const CLASSIC_GROUP_STORED_LATER: &str = "a classic group is stored once its members have their partitions; Kafka also stores it when the first member joins";
@@ -306,6 +307,20 @@ pub const DIFFERENCES: &[Difference] = &[
         field: "Topics[].Configs[errors.deadletterqueue.group.enable]",
         behavior: "an additional option",
         reason: DEAD_LETTER_QUEUES,
+    },
+    Difference {
+        api: "CreateTopics",
+        versions: "5-7",
+        field: "Topics[].Configs[produce.function]",
+        behavior: "an additional option",
+        reason: PRODUCE_CHECKS,
+    },
+    Difference {
+        api: "CreateTopics",
+        versions: "5-7",
+        field: "Topics[].Configs[produce.schema.validation]",
+        behavior: "an additional option",
+        reason: PRODUCE_CHECKS,
     },
     Difference {
         api: "ShareGroupHeartbeat",

@@ -1,0 +1,60 @@
+//! References of topics and SQL functions to deployed functions. The controller keeps them valid,
+//! so that a concurrent deletion cannot leave a topic without its check.
+
+use crate::deployments::SQL_FUNCTION;
+use crate::{Error, Image};
+use millstream_types::{PRODUCE_FUNCTION, TopicConfig};
+
+/// Kind of the deployments that are functions.
+pub(crate) const KIND: &str = "function";
+
+/// Returns the kind, "topic" or "sql-function", and the name of each use of a function.
+#[must_use]
+pub fn uses(image: &Image, function: &str) -> Vec<(&'static str, String)> {
+    let topics = image
+        .topics()
+        .filter(|topic| topic.config.produce_function.as_deref() == Some(function))
+        .map(|topic| ("topic", topic.name.to_string()));
+    let signatures = image
+        .deployments()
+        .iter()
+        .filter(|(key, stored)| key.kind == SQL_FUNCTION && stored.value["function"] == function)
+        .map(|(key, _)| (SQL_FUNCTION, key.name.clone()));
+    topics.chain(signatures).collect()
+}
+
+pub(crate) fn check_unused(image: &Image, function: &str) -> Result<(), Error> {
+    let reason = match uses(image, function).first() {
+        None => return Ok(()),
+        Some((SQL_FUNCTION, name)) => format!(
+            "function {function:?} is used by the SQL function {name:?}; first run DROP FUNCTION {name}"
+        ),
+        Some((_, name)) => format!(
+            "function {function:?} checks the records of topic {name:?}; first run `millstream topic alter {name} --config {PRODUCE_FUNCTION}=`"
+        ),
+    };
+    Err(Error::InvalidRequest { reason })
+}
+
+pub(crate) fn check_deployed(image: &Image, function: &str) -> Result<(), String> {
+    image.deployment(KIND, function).map(drop).ok_or_else(|| {
+        format!(
+            "function {function:?} is not deployed; `millstream function list` shows the functions"
+        )
+    })
+}
+
+/// Checks the options by which a topic checks its records.
+pub(crate) fn check_topic(image: &Image, name: &str, config: &TopicConfig) -> Result<(), Error> {
+    let refused = |reason| Error::ConfigRefused { reason };
+    if config.checks_records() && name.starts_with("__") {
+        return Err(refused(format!(
+            "topic {name:?} is internal, so it can't have {PRODUCE_FUNCTION} or produce.schema.validation"
+        )));
+    }
+    let Some(function) = &config.produce_function else {
+        return Ok(());
+    };
+    check_deployed(image, function)
+        .map_err(|reason| refused(format!("{PRODUCE_FUNCTION}: {reason}")))
+}
