@@ -4,5 +4,7 @@ pub mod buses;
 pub mod connectors;
 #[cfg(feature = "functions")]
 pub mod functions;
+#[cfg(not(feature = "functions"))]
+pub mod no_functions;
 #[cfg(feature = "sql")]
 pub mod sql;

@@ -3,9 +3,11 @@
 
 mod memory;
 mod topic;
+mod upkeep;
 
 pub use memory::MemoryComponents;
 pub use topic::{COMPONENTS_TOPIC, TopicComponents};
+pub use upkeep::{compile_ahead, delete_unused};
 
 use crate::Error;
 use async_trait::async_trait;

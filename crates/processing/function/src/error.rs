@@ -49,6 +49,23 @@ pub enum Error {
         topic: String,
         reason: String,
     },
+    /// The spec needs something that components of `transform-1.0.0` do not have.
+    #[error(
+        "function {function} is deployed with {need}, but its component was built for transform-1.0.0; build it with the SDK of a new project (`millstream function new`)"
+    )]
+    OldComponent {
+        function: String,
+        need: &'static str,
+    },
+    /// The spec needs something that a use does not allow.
+    #[error(
+        "function {function} is deployed with {need}, which {used_for} cannot have; deploy its component under another name without {need}"
+    )]
+    Use {
+        function: String,
+        need: &'static str,
+        used_for: &'static str,
+    },
     /// The component is not stored.
     #[error(
         "component {hash} does not exist; upload it first (PUT /v1/components), as `millstream function deploy` does"
@@ -99,6 +116,8 @@ impl Error {
             Self::Spec { .. }
             | Self::Field { .. }
             | Self::Loop { .. }
+            | Self::OldComponent { .. }
+            | Self::Use { .. }
             | Self::BadSchema { .. }
             | Self::File { .. }
             | Self::Build { .. } => ErrorKind::Invalid,
@@ -109,6 +128,12 @@ impl Error {
             Self::Wasm(error) => error.kind(),
             Self::Log(error) => error.kind,
         }
+    }
+}
+
+impl From<millstream_task::OperatorError> for Error {
+    fn from(error: millstream_task::OperatorError) -> Self {
+        Self::Log(error.into())
     }
 }
 

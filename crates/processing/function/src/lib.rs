@@ -1,21 +1,35 @@
 //! Functions: deployments of Wasm components that transform records, run as tasks.
 //!
 //! [`Functions`] is their [`millstream_task::Kind`]. It validates a [`FunctionSpec`] at deploy,
-//! compiles the component in the background and gives each task its own instance. A
+//! and [`Runner`] opens functions for other features. Both run guests through a [`Caller`]. A
 //! [`ComponentStore`] (an internal topic) stores components by hash, and [`Logs`] holds the last
 //! log lines of functions in memory. [`project`] creates, builds and tests functions on a
 //! developer's machine without a node.
 
+mod caller;
 mod components;
 mod error;
 mod functions;
+mod http;
+mod input;
 mod logs;
 mod operator;
+mod pool;
+mod ports;
 pub mod project;
+mod runner;
 mod spec;
 
-pub use components::{COMPONENTS_TOPIC, ComponentStore, MemoryComponents, TopicComponents};
+pub use caller::Caller;
+pub use components::{
+    COMPONENTS_TOPIC, ComponentStore, MemoryComponents, TopicComponents, compile_ahead,
+    delete_unused,
+};
 pub use error::Error;
-pub use functions::{Functions, Ports};
+pub use functions::Functions;
+pub use http::HttpClient;
+pub use input::Input;
 pub use logs::{LogLine, Logs};
+pub use ports::Ports;
+pub use runner::Runner;
 pub use spec::{FunctionSpec, LimitsSpec, OutputSchema, StateSpec, Time, Values};

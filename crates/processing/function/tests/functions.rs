@@ -57,10 +57,13 @@ impl Node {
         let metrics = Metrics::new();
         let ports = Ports {
             engine: Engine::new(&runtime, limits, Some(cache)).unwrap(),
-            components: Arc::new(TopicComponents::new(topics.clone())),
+            components: Arc::new(TopicComponents::new(topics.clone(), Runtime::real().clock)),
             topics: topics.clone(),
             schemas: schemas.clone(),
             logs: logs.clone(),
+            environment: Arc::new(|name: &str| {
+                (name == "MILLSTREAM_SECRET_TOKEN").then(|| "hush-hush".to_owned())
+            }),
             metrics: metrics.clone(),
         };
         let functions = Arc::new(Functions::new(ports));
@@ -519,7 +522,7 @@ async fn a_hostile_function_stops_alone() {
 async fn components_are_chunked_verified_and_found_by_another_reader() {
     let topics = Arc::new(MemoryTopics::new());
     topics.set_append_bytes_max(1 << 20);
-    let store = TopicComponents::new(topics.clone());
+    let store = TopicComponents::new(topics.clone(), Runtime::real().clock);
     let large = Bytes::from(
         (0..3_000_000u32)
             .map(|at| at.to_le_bytes()[1] ^ at.to_le_bytes()[0])
@@ -539,7 +542,7 @@ async fn components_are_chunked_verified_and_found_by_another_reader() {
         "it is there already"
     );
     assert_eq!(
-        TopicComponents::new(topics.clone())
+        TopicComponents::new(topics.clone(), Runtime::real().clock)
             .get(hash)
             .await
             .unwrap(),
@@ -552,7 +555,7 @@ async fn components_are_chunked_verified_and_found_by_another_reader() {
 #[tokio::test]
 async fn an_upload_recreates_a_lost_topic() {
     let topics = Arc::new(MemoryTopics::new());
-    let store = TopicComponents::new(topics.clone());
+    let store = TopicComponents::new(topics.clone(), Runtime::real().clock);
     let one = Bytes::from_static(b"one");
     let two = Bytes::from_static(b"two");
     let hash = store.put(one.clone()).await.unwrap();
@@ -573,7 +576,7 @@ async fn an_upload_recreates_a_lost_topic() {
 #[tokio::test]
 async fn a_partial_upload_is_absent_and_a_mismatch_is_corrupt() {
     let topics = Arc::new(MemoryTopics::new());
-    let store = TopicComponents::new(topics.clone());
+    let store = TopicComponents::new(topics.clone(), Runtime::real().clock);
     store.put(Bytes::from_static(b"first")).await.unwrap();
     let partition = topics
         .topic(millstream_function::COMPONENTS_TOPIC)

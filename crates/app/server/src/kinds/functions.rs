@@ -5,11 +5,17 @@ use crate::adapters::schemas::QuorumSchemas;
 use crate::{Error, Settings};
 use async_trait::async_trait;
 use bytes::Bytes;
-use millstream_function::{Functions, LogLine, Logs, Ports, TopicComponents};
+use millstream_function::{
+    Functions, LogLine, Logs, Ports, Runner, TopicComponents, compile_ahead, delete_unused,
+};
 use millstream_operations::{Components, DryRun};
+use millstream_quorum::Handle as Quorum;
 use millstream_record::Columns;
 use millstream_runtime::Runtime;
-use millstream_task::{Deployment, DeploymentKind, Error as TaskError, Host, Topics};
+use millstream_task::secret::Environment;
+use millstream_task::{
+    Deployment, DeploymentKind, DeploymentStore, Error as TaskError, FunctionRunner, Host, Topics,
+};
 use millstream_telemetry::Metrics;
 use millstream_wasm::{Engine, EngineLimits};
 use serde_json::{Value, json};
@@ -19,13 +25,20 @@ use std::sync::Arc;
 /// Folder for compiled code, inside the data folder.
 const CACHE_FOLDER: &str = "components";
 
-/// Starts the Wasm engine and registers functions with the host.
+/// The Wasm engine with its ports. It exists before the task host, whose other kinds call functions.
+pub struct NodeFunctions {
+    ports: Ports,
+    store: Arc<TopicComponents>,
+    quorum: Quorum,
+}
+
+/// Starts the Wasm engine.
 pub fn start(
     runtime: &Runtime,
     settings: &Settings,
-    (topics, schemas, metrics): (Arc<dyn Topics>, Arc<QuorumSchemas>, Metrics),
-    host: &Host,
-) -> Result<Arc<dyn Components>, Error> {
+    (topics, quorum, metrics): (Arc<dyn Topics>, Quorum, Metrics),
+    environment: Environment,
+) -> Result<NodeFunctions, Error> {
     let defaults = EngineLimits::default();
     let limits = EngineLimits {
         component_bytes_max: settings.component_bytes_max,
@@ -40,17 +53,54 @@ pub fn start(
         what: "functions",
         reason: error.to_string(),
     })?;
-    let logs = Logs::new(runtime.clock.clone());
-    let components = Arc::new(TopicComponents::new(topics.clone()));
-    let functions = Arc::new(Functions::new(Ports {
+    let store = Arc::new(TopicComponents::new(topics.clone(), runtime.clock.clone()));
+    let ports = Ports {
         engine,
-        components,
+        components: store.clone(),
         topics,
-        schemas,
-        logs: logs.clone(),
+        schemas: Arc::new(QuorumSchemas(quorum.clone())),
+        logs: Logs::new(runtime.clock.clone()),
         metrics,
-    }));
-    host.register(functions.clone());
+        environment,
+    };
+    Ok(NodeFunctions {
+        ports,
+        store,
+        quorum,
+    })
+}
+
+impl NodeFunctions {
+    /// Returns the port through which other features call functions.
+    pub fn runner(&self, deployments: &dyn DeploymentStore) -> Arc<dyn FunctionRunner> {
+        Arc::new(Runner::new(self.ports.clone(), deployments.watch()))
+    }
+
+    /// Registers functions with the host, and starts their background work.
+    pub fn register(self, runtime: &Runtime, host: &Host) -> Option<Arc<dyn Components>> {
+        let Self {
+            ports,
+            store,
+            quorum,
+        } = self;
+        let logs = ports.logs.clone();
+        let functions = Arc::new(Functions::new(ports.clone()));
+        host.register(functions.clone());
+        drop_logs_of_deleted(runtime, host, &logs);
+        let tasks = &runtime.tasks;
+        tasks.spawn_until_stopped("compile components", compile_ahead(ports, host.clone()));
+        let host = host.clone();
+        let clock = runtime.clock.clone();
+        tasks.spawn_until_stopped("delete unused components", async move {
+            // The controller has the latest metadata.
+            let is_controller = move || quorum.controller() == Some(quorum.node_id());
+            delete_unused(&store, &host, clock.as_ref(), is_controller).await;
+        });
+        Some(Arc::new(NodeComponents { functions, logs }))
+    }
+}
+
+fn drop_logs_of_deleted(runtime: &Runtime, host: &Host, logs: &Logs) {
     let mut deployments = host.watch();
     let retained_logs = logs.clone();
     runtime
@@ -67,7 +117,6 @@ pub fn start(
                 retained_logs.retain(|function| names.contains(function));
             }
         });
-    Ok(Arc::new(NodeComponents { functions, logs }))
 }
 
 struct NodeComponents {

@@ -133,6 +133,13 @@ impl Parts {
         Ok((api, Arc::new(postgres)))
     }
 
+    #[cfg(feature = "functions")]
+    fn engine(&self, runtime: &Runtime) -> Result<kinds::functions::NodeFunctions, Error> {
+        let topics: Arc<dyn Topics> = Arc::new(self.core.router.clone());
+        let ports = (topics, self.core.quorum.clone(), self.metrics.clone());
+        kinds::functions::start(runtime, &self.settings, ports, self.environment.clone())
+    }
+
     fn traffic(&self, runtime: &Runtime, cluster: Arc<QuorumCluster>, host: &Host) -> Arc<Traffic> {
         let sources = TrafficSources {
             cluster,
@@ -172,6 +179,11 @@ pub fn start(runtime: &Runtime, parts: &Parts, links: &Links) -> Result<Workers,
         &links.client,
     ));
     let schemas = Arc::new(QuorumSchemas(core.quorum.clone()));
+    #[cfg(feature = "functions")]
+    let engine = parts.engine(runtime)?;
+    #[cfg(not(feature = "functions"))]
+    let engine = kinds::no_functions::NoFunctions;
+    let functions = engine.runner(calls.deployments.as_ref());
     let (host, connectors) = parts.host(runtime, topics.clone(), &calls);
     let buses = kinds::buses::start(
         runtime,
@@ -186,15 +198,6 @@ pub fn start(runtime: &Runtime, parts: &Parts, links: &Links) -> Result<Workers,
         settings,
         links.client.identity().clone(),
     )?);
-    #[cfg(feature = "functions")]
-    let components = Some(kinds::functions::start(
-        runtime,
-        settings,
-        (topics.clone(), schemas.clone(), metrics.clone()),
-        &host,
-    )?);
-    #[cfg(not(feature = "functions"))]
-    let components = None;
     let api = Api {
         runtime: runtime.clone(),
         access: parts.access.clone(),
@@ -213,7 +216,7 @@ pub fn start(runtime: &Runtime, parts: &Parts, links: &Links) -> Result<Workers,
         connectors,
         buses,
         tier: Arc::new(log),
-        components,
+        components: engine.register(runtime, &host),
         sql: None,
         component_bytes_max: settings.component_bytes_max,
         forwarding: Arc::new(Forwarder {

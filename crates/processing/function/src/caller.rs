@@ -1,0 +1,279 @@
+//! Calls one function for one use. Tasks, SQL, connectors, rules and checks on produce all use it.
+
+use crate::pool::{Mode, NO_TOPIC, Pool};
+use crate::{Error, FunctionSpec, HttpClient, Input, Ports};
+use millstream_record::Columns;
+use millstream_runtime::Clock;
+use millstream_schema::{Schema, Validator, value_subject};
+use millstream_task::secret::{self, Secrets};
+use millstream_task::{FunctionUse, OperatorError};
+use millstream_types::{PartitionIndex, TopicPartition};
+use millstream_wasm::{Call, Context, Http, InstanceConfig, Processed, Version};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+/// Records per call of a function with HTTP: at least, at first, and at most.
+const HTTP_RECORDS_MIN: usize = 16;
+const HTTP_RECORDS_FIRST: usize = 128;
+const HTTP_RECORDS_MAX: usize = 1024;
+/// Intended duration of such a call, well below the timeout of a transaction.
+const HTTP_CALL_TIME: Duration = Duration::from_secs(2);
+
+/// A compiled function with its settings, grants and instances. It takes concurrent calls.
+pub struct Caller {
+    pool: Pool,
+    /// Secrets of the settings, which the guest may quote in its errors.
+    secrets: Secrets,
+    /// Schemas for `check_input_schema`, by topic.
+    validators: BTreeMap<String, Validator>,
+    /// Set for a function with HTTP.
+    records_max: Option<AtomicUsize>,
+    clock: Arc<dyn Clock>,
+}
+
+/// Returns the prefix of the idempotency keys of a partition's records.
+#[must_use]
+pub fn source(partition: TopicPartition) -> String {
+    partition.to_string()
+}
+
+impl Caller {
+    /// Compiles a function for a use, or with `None` for its own task.
+    ///
+    /// # Errors
+    /// `NotFound` for a missing component, secret or schema. `Invalid` if the spec needs something
+    /// that the use or the component does not have.
+    pub async fn open(
+        ports: &Ports,
+        function: &str,
+        spec: &FunctionSpec,
+        used_for: Option<FunctionUse>,
+    ) -> Result<Self, Error> {
+        let (settings, secrets) = secret::resolve(&spec.settings, &[], &ports.environment)
+            .map_err(|error| {
+                millstream_task::Error::new(error.kind, format!("function {function}: {error}"))
+            })?;
+        let mut validators = BTreeMap::new();
+        if spec.check_input_schema && used_for.is_none() {
+            for topic in &spec.inputs {
+                validators.insert(topic.clone(), validator(ports, function, topic)?);
+            }
+        }
+        let runtime = ports.engine.runtime();
+        let http: Option<Arc<dyn Http>> = if spec.http.is_empty() {
+            None
+        } else {
+            Some(Arc::new(HttpClient::new(runtime, function, &spec.http)?))
+        };
+        let compiled = ports.compiled(spec.hash(function)?).await?;
+        check_needs(function, spec, used_for, compiled.version())?;
+        let records_max = http.is_some().then(|| AtomicUsize::new(HTTP_RECORDS_FIRST));
+        let config = InstanceConfig {
+            function: function.to_owned(),
+            settings: settings.to_string(),
+            outputs: used_for.map_or(spec.outputs.len(), |_| 1),
+            limits: spec.limits(),
+            log: ports.logs.sink(function, NO_TOPIC, PartitionIndex(0)),
+            context: context(spec, used_for),
+            http,
+        };
+        Ok(Self {
+            pool: Pool::new(ports, compiled, config, secrets.clone()),
+            secrets,
+            validators,
+            records_max,
+            clock: runtime.clock.clone(),
+        })
+    }
+
+    /// Lets the function check its settings.
+    ///
+    /// # Errors
+    /// `Invalid` with the function's message.
+    pub async fn prepare(&self) -> Result<(), OperatorError> {
+        self.pool
+            .prepare()
+            .await
+            .map_err(|error| self.masked(&error))
+    }
+
+    /// Decodes and processes records that have no state.
+    ///
+    /// # Errors
+    /// As for [`Self::call`].
+    pub async fn process(
+        &self,
+        records: &Columns,
+        call: &Call<'_>,
+    ) -> Result<Processed, OperatorError> {
+        let input = self.decode(call.topic, records).await?;
+        self.call(&input, call).await
+    }
+
+    /// Checks and decodes the records of a topic, as far as the spec asks for it.
+    ///
+    /// # Errors
+    /// None is caused by a record; those become failures in the outcome of the call.
+    pub async fn decode<'a>(
+        &self,
+        topic: &str,
+        records: &'a Columns,
+    ) -> Result<Input<'a>, OperatorError> {
+        let Some(validator) = self.validators.get(topic) else {
+            return Ok(Input::raw(records));
+        };
+        Ok(Input::convert(records, |value, to| {
+            validator.check(value).map_err(|error| error.to_string())?;
+            to.extend_from_slice(value);
+            Ok(())
+        }))
+    }
+
+    /// Runs the guest. `call` describes [`Input::records`], and the outcome the original records.
+    ///
+    /// # Errors
+    /// `Guest` if some record makes the whole batch fail, and a retriable kind if an HTTP server or
+    /// the node's memory is not available.
+    pub async fn call(
+        &self,
+        input: &Input<'_>,
+        call: &Call<'_>,
+    ) -> Result<Processed, OperatorError> {
+        self.call_in(Mode::Shared, input, call).await
+    }
+
+    pub(crate) async fn call_in(
+        &self,
+        mode: Mode<'_>,
+        input: &Input<'_>,
+        call: &Call<'_>,
+    ) -> Result<Processed, OperatorError> {
+        let started = self.clock.elapsed();
+        let result = self.pool.call(input.records(), call, mode).await;
+        self.adapt(
+            input.records().len(),
+            self.clock.elapsed().saturating_sub(started),
+        );
+        let mut processed = result.map_err(|error| self.masked(&error))?;
+        input.restore(&mut processed.outcome);
+        for failure in &mut processed.outcome.failures {
+            failure.message = self.secrets.mask_in(&failure.message);
+        }
+        Ok(processed)
+    }
+
+    /// Returns the number of records that the next call should have at most.
+    #[must_use]
+    pub fn records_max(&self) -> usize {
+        self.records_max
+            .as_ref()
+            .map_or(usize::MAX, |max| max.load(Ordering::Relaxed))
+    }
+
+    /// Frees unused instances. Call it about once a second.
+    pub fn tick(&self) {
+        self.pool.tick();
+    }
+
+    /// Returns the CPU time of the guest in all calls.
+    #[must_use]
+    pub fn cpu(&self) -> Duration {
+        self.pool.cpu()
+    }
+
+    /// Halves the size of calls after a slow one, and doubles it after a fast one that was full.
+    fn adapt(&self, records: usize, elapsed: Duration) {
+        let Some(max) = &self.records_max else {
+            return;
+        };
+        if elapsed > HTTP_CALL_TIME {
+            max.fetch_min((records / 2).max(HTTP_RECORDS_MIN), Ordering::Relaxed);
+        } else if elapsed < HTTP_CALL_TIME / 2 {
+            max.fetch_max((records * 2).min(HTTP_RECORDS_MAX), Ordering::Relaxed);
+        }
+    }
+
+    fn masked(&self, error: &millstream_wasm::Error) -> OperatorError {
+        OperatorError::new(error.kind(), self.secrets.mask_in(&error.to_string()))
+    }
+}
+
+/// Refuses state, tables and HTTP where the use or the component cannot have them.
+fn check_needs(
+    function: &str,
+    spec: &FunctionSpec,
+    used_for: Option<FunctionUse>,
+    version: Version,
+) -> Result<(), Error> {
+    let (need, is_allowed) = if spec.has_state() {
+        ("state", used_for.is_none())
+    } else if !spec.tables.is_empty() {
+        ("tables", used_for.is_none())
+    } else if !spec.http.is_empty() {
+        (
+            "HTTP",
+            !matches!(used_for, Some(FunctionUse::Sql | FunctionUse::Produce)),
+        )
+    } else {
+        return Ok(());
+    };
+    let function = function.to_owned();
+    match used_for {
+        _ if version == Version::V1 => Err(Error::OldComponent { function, need }),
+        Some(used_for) if !is_allowed => Err(Error::Use {
+            function,
+            need,
+            used_for: names(used_for).1,
+        }),
+        _ => Ok(()),
+    }
+}
+
+/// Returns the names of a use for guests and for messages.
+const fn names(used_for: FunctionUse) -> (&'static str, &'static str) {
+    match used_for {
+        FunctionUse::Connector => ("connector", "the transform of a connector"),
+        FunctionUse::Rule => ("rule", "the transformer of a rule"),
+        FunctionUse::Sql => ("sql", "an SQL function"),
+        FunctionUse::Produce => ("produce", "a check on produce"),
+    }
+}
+
+fn context(spec: &FunctionSpec, used_for: Option<FunctionUse>) -> Context {
+    match used_for {
+        Some(used_for) => Context {
+            used_for: Some(names(used_for).0),
+            ..Context::default()
+        },
+        None => Context {
+            used_for: None,
+            inputs: spec.inputs.clone(),
+            outputs: spec.outputs.clone(),
+            tables: spec.tables.clone(),
+            state: spec.has_state(),
+        },
+    }
+}
+
+/// Returns the validator for an input topic's values.
+fn validator(ports: &Ports, function: &str, topic: &str) -> Result<Validator, Error> {
+    let function = function.to_owned();
+    let topic = topic.to_owned();
+    let subject = value_subject(&topic);
+    let Some(registered) = ports.schemas.latest(&subject) else {
+        return Err(Error::NoSchema {
+            function,
+            topic,
+            subject,
+        });
+    };
+    Schema::of(&registered, ports.schemas.as_ref())
+        .and_then(|schema| Validator::new(&schema))
+        .map_err(|error| Error::BadSchema {
+            function,
+            topic,
+            reason: error.to_string(),
+        })
+}

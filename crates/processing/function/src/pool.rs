@@ -1,0 +1,235 @@
+//! Instances of one function, which its calls share, with their logs and metrics.
+
+use crate::logs::MaskedSink;
+use crate::{Logs, Ports};
+use millstream_record::Columns;
+use millstream_runtime::Clock;
+use millstream_task::secret::Secrets;
+use millstream_telemetry::{Counter, Gauge, catalogue};
+use millstream_types::PartitionIndex;
+use millstream_wasm::{
+    Call, Compiled, Error, Instance, InstanceConfig, LogLevel, LogSink, Processed, Version,
+};
+use parking_lot::Mutex;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// Number of instances that may wait for HTTP responses, besides one per core.
+const WAITING_INSTANCES: usize = 14;
+/// Time after which an unused instance is freed.
+const IDLE_MAX: Duration = Duration::from_secs(60);
+/// Stands for the topic in the log lines of an instance that has had no batch.
+pub const NO_TOPIC: &str = "(deploy)";
+
+/// Pool of instances.
+pub struct Pool {
+    compiled: Compiled,
+    config: InstanceConfig,
+    secrets: Secrets,
+    logs: Logs,
+    clock: Arc<dyn Clock>,
+    /// Limits the instances in use.
+    slots: Semaphore,
+    /// Unused workers with the time of their last call, latest last.
+    idle: Mutex<Vec<(Worker, Duration)>>,
+    cpu: Mutex<Duration>,
+    cpu_ms: Counter,
+    memory: Gauge,
+}
+
+/// The way in which a call gets its instance.
+pub enum Mode<'a> {
+    /// The call waits for a free instance.
+    Shared,
+    /// Like `Shared`, for the task of one partition.
+    Task(&'a mut Retained),
+    /// The guest runs on the calling thread. Threads limit such calls, so they never wait.
+    Inline,
+}
+
+/// Resources that the task of a partition holds between calls.
+#[derive(Default)]
+pub struct Retained {
+    /// A guest of version 1 may count on its variables, so each partition has its own.
+    worker: Option<Worker>,
+    /// Turn of the function, while a large output is not written.
+    pub permit: Option<OwnedSemaphorePermit>,
+}
+
+impl Retained {
+    /// Frees the instance if the engine has evicted it.
+    pub fn tick(&mut self) {
+        if let Some(worker) = &mut self.worker {
+            worker.tick();
+        }
+    }
+}
+
+impl Pool {
+    /// Creates an empty pool. It replaces the log of `config` for each instance.
+    pub fn new(
+        ports: &Ports,
+        compiled: Compiled,
+        config: InstanceConfig,
+        secrets: Secrets,
+    ) -> Self {
+        let waiting = config.http.as_ref().map_or(0, |_| WAITING_INSTANCES);
+        let labels = [config.function.as_str()];
+        Self {
+            cpu_ms: ports.metrics.counter(&catalogue::GUEST_CPU, &labels),
+            memory: ports.metrics.gauge(&catalogue::GUEST_MEMORY, &labels),
+            compiled,
+            config,
+            secrets,
+            logs: ports.logs.clone(),
+            clock: ports.engine.runtime().clock.clone(),
+            slots: Semaphore::new(ports.engine.limits().calls_max + waiting),
+            idle: Mutex::default(),
+            cpu: Mutex::default(),
+        }
+    }
+
+    /// Configures one instance.
+    pub async fn prepare(&self) -> Result<(), Error> {
+        let mut worker = self.take()?;
+        worker.instance.prepare().await?;
+        self.put_back(worker);
+        Ok(())
+    }
+
+    /// Processes one batch. Dropping the future discards the instance.
+    pub async fn call(
+        &self,
+        records: &Columns,
+        call: &Call<'_>,
+        mut mode: Mode<'_>,
+    ) -> Result<Processed, Error> {
+        let is_inline = matches!(mode, Mode::Inline);
+        let own = match &mut mode {
+            Mode::Task(retained) => {
+                retained.permit = None;
+                retained.worker.take()
+            }
+            Mode::Shared | Mode::Inline => None,
+        };
+        // The semaphore is never closed.
+        let _slot = if is_inline {
+            None
+        } else {
+            self.slots.acquire().await.ok()
+        };
+        let mut worker = own.map_or_else(|| self.take(), Ok)?;
+        *worker.log.origin.lock() = (call.topic.to_owned(), PartitionIndex(call.partition));
+        worker.instance.set_inline(is_inline);
+        let before = worker.instance.cpu();
+        let result = worker.instance.call(records, call).await;
+        self.count_cpu(worker.instance.cpu().saturating_sub(before));
+        worker.report_memory();
+        let permit = worker.instance.take_permit();
+        if let Mode::Task(retained) = mode {
+            retained.permit = permit;
+            if self.compiled.version() == Version::V1 {
+                retained.worker = Some(worker);
+                return result;
+            }
+        }
+        self.put_back(worker);
+        result
+    }
+
+    /// Frees the instances that are evicted or have not been used for long.
+    pub fn tick(&self) {
+        let now = self.clock.elapsed();
+        self.idle.lock().retain_mut(|(worker, since)| {
+            worker.tick();
+            now.saturating_sub(*since) < IDLE_MAX
+        });
+    }
+
+    /// Returns the CPU time of all calls.
+    pub fn cpu(&self) -> Duration {
+        *self.cpu.lock()
+    }
+
+    fn take(&self) -> Result<Worker, Error> {
+        if let Some((worker, _)) = self.idle.lock().pop() {
+            return Ok(worker);
+        }
+        let log = Arc::new(WorkerLog {
+            logs: self.logs.clone(),
+            function: self.config.function.clone(),
+            origin: Mutex::new((NO_TOPIC.to_owned(), PartitionIndex(0))),
+        });
+        let instance = self.compiled.instance(InstanceConfig {
+            log: Arc::new(MaskedSink {
+                sink: log.clone(),
+                secrets: self.secrets.clone(),
+            }),
+            ..self.config.clone()
+        })?;
+        Ok(Worker {
+            instance,
+            log,
+            memory: self.memory.clone(),
+            reported_bytes: 0,
+        })
+    }
+
+    fn put_back(&self, mut worker: Worker) {
+        // In a busy pool, no instance is idle at the time of a tick.
+        worker.tick();
+        self.idle.lock().push((worker, self.clock.elapsed()));
+    }
+
+    fn count_cpu(&self, used: Duration) {
+        let mut total = self.cpu.lock();
+        let counted_ms = total.as_millis();
+        *total += used;
+        self.cpu_ms
+            .add(u64::try_from(total.as_millis() - counted_ms).unwrap_or(0));
+    }
+}
+
+/// An instance with its share of the function's memory gauge.
+struct Worker {
+    instance: Instance,
+    log: Arc<WorkerLog>,
+    memory: Gauge,
+    reported_bytes: i64,
+}
+
+impl Worker {
+    fn tick(&mut self) {
+        self.instance.release_if_evicted();
+        self.report_memory();
+    }
+
+    fn report_memory(&mut self) {
+        let bytes = i64::try_from(self.instance.memory_bytes()).unwrap_or(i64::MAX);
+        self.memory.add(bytes - self.reported_bytes);
+        self.reported_bytes = bytes;
+    }
+}
+
+impl Drop for Worker {
+    fn drop(&mut self) {
+        self.memory.add(-self.reported_bytes);
+    }
+}
+
+/// Labels log lines with the partition of the instance's current batch.
+struct WorkerLog {
+    logs: Logs,
+    function: String,
+    origin: Mutex<(String, PartitionIndex)>,
+}
+
+impl LogSink for WorkerLog {
+    fn line(&self, level: LogLevel, message: &str) {
+        let (topic, partition) = self.origin.lock().clone();
+        self.logs
+            .sink(&self.function, &topic, partition)
+            .line(level, message);
+    }
+}

@@ -1,0 +1,36 @@
+//! Dependencies of functions.
+
+use crate::{ComponentStore, Error, Logs};
+use millstream_schema::SchemaLookup;
+use millstream_task::Topics;
+use millstream_task::secret::Environment;
+use millstream_telemetry::Metrics;
+use millstream_wasm::{Compiled, ComponentHash, Engine};
+use std::sync::Arc;
+
+/// Dependencies of functions.
+#[derive(Clone)]
+pub struct Ports {
+    /// Compiles and runs Wasm components.
+    pub engine: Engine,
+    /// Component store.
+    pub components: Arc<dyn ComponentStore>,
+    /// Port to the log.
+    pub topics: Arc<dyn Topics>,
+    /// Registered schemas, for functions with schema checks.
+    pub schemas: Arc<dyn SchemaLookup>,
+    /// Log lines of functions.
+    pub logs: Logs,
+    /// Registry for resource usage metrics of guests.
+    pub metrics: Metrics,
+    /// Variables of the node, for secrets in settings.
+    pub environment: Environment,
+}
+
+impl Ports {
+    /// Reads a stored component, and compiles it unless its code is cached.
+    pub(crate) async fn compiled(&self, hash: ComponentHash) -> Result<Compiled, Error> {
+        let component = self.components.get(hash).await?;
+        Ok(self.engine.compile(component).await?)
+    }
+}

@@ -1,0 +1,270 @@
+//! Opens deployed functions for SQL, connectors, rules and checks on produce.
+
+use crate::pool::Mode;
+use crate::{Caller, FunctionSpec, Ports};
+use async_trait::async_trait;
+use millstream_record::{Columns, Outcome};
+use millstream_task::{
+    Deployment, DeploymentKind, Error, FunctionReference, FunctionRunner, FunctionUse,
+    OpenFunction, OperatorError, Origin,
+};
+use millstream_types::ErrorKind;
+use millstream_wasm::Call;
+use parking_lot::Mutex;
+use serde_json::Value;
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::task::{Context, Poll, Wake, Waker};
+use std::time::Duration;
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+
+/// Interval at which an open function frees instances, and time for which a failure is remembered.
+const TICK: Duration = Duration::from_secs(1);
+/// Number of ticks for which a function without users stays open, for the next query.
+const UNUSED_TICKS_MAX: u32 = 60;
+/// Interval at which a blocked thread checks for its cancellation.
+const CANCEL_CHECK: Duration = Duration::from_millis(10);
+
+/// Implements [`FunctionRunner`]. All uses of one kind share a function's instances. Clones share
+/// their state.
+#[derive(Clone)]
+pub struct Runner {
+    ports: Ports,
+    deployments: watch::Receiver<Vec<Deployment>>,
+    callers: Arc<Mutex<HashMap<Key, watch::Receiver<Opening>>>>,
+    /// The node's runtime. That of a query may be blocked or gone.
+    io: Handle,
+}
+
+#[derive(Clone, PartialEq, Eq, Hash)]
+struct Key {
+    function: String,
+    spec: Value,
+    used_for: FunctionUse,
+}
+
+/// `None` until the function is compiled and configured.
+type Opening = Option<Result<Arc<Caller>, Error>>;
+
+impl Runner {
+    /// Creates a runner for the stored deployments. Must be called within the node's runtime.
+    #[must_use]
+    pub fn new(ports: Ports, deployments: watch::Receiver<Vec<Deployment>>) -> Self {
+        Self {
+            ports,
+            deployments,
+            callers: Arc::default(),
+            io: Handle::current(),
+        }
+    }
+
+    fn with_deployment<T>(
+        &self,
+        name: &str,
+        read: impl FnOnce(&Deployment) -> T,
+    ) -> Result<T, Error> {
+        let deployments = self.deployments.borrow();
+        let found = deployments
+            .iter()
+            .find(|one| one.key.kind == DeploymentKind::Function && one.key.name == name);
+        found.map(read).ok_or_else(|| {
+            let message = format!(
+                "function {name:?} does not exist; deploy it with `millstream function deploy`"
+            );
+            Error::new(ErrorKind::NotFound, message)
+        })
+    }
+
+    /// Waits for a caller. It is opened in a task of its own, so a user that gives up loses nothing.
+    async fn caller(
+        &self,
+        deployment: &Deployment,
+        used_for: FunctionUse,
+    ) -> Result<Arc<Caller>, Error> {
+        let spec = FunctionSpec::of(deployment, self.ports.engine.limits())?;
+        let key = Key {
+            function: deployment.key.name.clone(),
+            spec: deployment.spec.clone(),
+            used_for,
+        };
+        let mut opening = self.start(key, spec);
+        let opened = opening.wait_for(Option::is_some).await;
+        let opened = opened.ok().and_then(|opened| (*opened).clone());
+        opened.unwrap_or_else(|| Err(Error::new(ErrorKind::Unavailable, "the node is stopping")))
+    }
+
+    fn start(&self, key: Key, spec: FunctionSpec) -> watch::Receiver<Opening> {
+        let mut callers = self.callers.lock();
+        let opening = callers.entry(key).or_insert_with_key(|key| {
+            let (opened, opening) = watch::channel(None);
+            let _io = self.io.enter();
+            let work = self.clone().keep_open(key.clone(), spec, opened);
+            self.ports
+                .engine
+                .runtime()
+                .tasks
+                .spawn_until_stopped("open function", work);
+            opening
+        });
+        opening.clone()
+    }
+
+    async fn keep_open(self, key: Key, spec: FunctionSpec, opened: watch::Sender<Opening>) {
+        let clock = &self.ports.engine.runtime().clock;
+        let result = self.prepare(&key, &spec).await;
+        opened.send_replace(Some(result.clone()));
+        let mut unused_ticks = 0;
+        while unused_ticks < UNUSED_TICKS_MAX {
+            clock.sleep(TICK).await;
+            let Ok(caller) = &result else {
+                break;
+            };
+            caller.tick();
+            // This task and the channel have one reference each.
+            let is_used = Arc::strong_count(caller) > 2;
+            unused_ticks = if is_used { 0 } else { unused_ticks + 1 };
+        }
+        self.callers.lock().remove(&key);
+    }
+
+    async fn prepare(&self, key: &Key, spec: &FunctionSpec) -> Result<Arc<Caller>, Error> {
+        let caller = Caller::open(&self.ports, &key.function, spec, Some(key.used_for)).await?;
+        caller.prepare().await?;
+        Ok(Arc::new(caller))
+    }
+}
+
+#[async_trait]
+impl FunctionRunner for Runner {
+    fn component(&self, name: &str) -> Result<String, Error> {
+        self.with_deployment(name, |found| {
+            found.spec["component"]
+                .as_str()
+                .unwrap_or_default()
+                .to_owned()
+        })
+    }
+
+    async fn open(
+        &self,
+        function: &FunctionReference,
+        used_for: FunctionUse,
+    ) -> Result<Arc<dyn OpenFunction>, Error> {
+        let mut deployment = self.with_deployment(&function.name, Deployment::clone)?;
+        if let Some(component) = &function.component {
+            deployment.spec = pinned_spec(&deployment, component);
+        }
+        let caller = self.caller(&deployment, used_for).await?;
+        Ok(Arc::new(Opened {
+            runner: self.clone(),
+            function: function.clone(),
+            used_for,
+            current: Mutex::new((deployment.spec, caller)),
+        }))
+    }
+}
+
+/// Returns the latest kept spec with this component, because later settings may not fit it.
+fn pinned_spec(deployment: &Deployment, component: &str) -> Value {
+    let kept = deployment.history.iter().map(|(_, spec)| spec);
+    let found = kept
+        .chain([&deployment.spec])
+        .rfind(|spec| spec["component"] == component);
+    let mut spec = found.unwrap_or(&deployment.spec).clone();
+    spec["component"] = component.into();
+    spec
+}
+
+struct Opened {
+    runner: Runner,
+    function: FunctionReference,
+    used_for: FunctionUse,
+    /// Caller of the last call, with its spec.
+    current: Mutex<(Value, Arc<Caller>)>,
+}
+
+enum Generation {
+    Open(Arc<Caller>),
+    New(Box<Deployment>),
+}
+
+impl Opened {
+    fn generation(&self) -> Result<Generation, Error> {
+        let current = self.current.lock();
+        let (spec, caller) = &*current;
+        if self.function.component.is_some() {
+            return Ok(Generation::Open(caller.clone()));
+        }
+        self.runner.with_deployment(&self.function.name, |found| {
+            if found.spec == *spec {
+                Generation::Open(caller.clone())
+            } else {
+                Generation::New(Box::new(found.clone()))
+            }
+        })
+    }
+
+    async fn run(
+        &self,
+        mode: Mode<'_>,
+        origin: Origin<'_>,
+        records: &Columns,
+    ) -> Result<Outcome, OperatorError> {
+        let caller = match self.generation()? {
+            Generation::Open(caller) => caller,
+            Generation::New(deployment) => {
+                let caller = self.runner.caller(&deployment, self.used_for).await?;
+                *self.current.lock() = (deployment.spec, caller.clone());
+                caller
+            }
+        };
+        let call = Call {
+            topic: origin.topic,
+            partition: origin.partition.0,
+            ..Call::default()
+        };
+        let input = caller.decode(origin.topic, records).await?;
+        Ok(caller.call_in(mode, &input, &call).await?.outcome)
+    }
+}
+
+#[async_trait]
+impl OpenFunction for Opened {
+    async fn call(&self, origin: Origin<'_>, input: &Columns) -> Result<Outcome, OperatorError> {
+        self.run(Mode::Shared, origin, input).await
+    }
+
+    fn call_blocking(
+        &self,
+        origin: Origin<'_>,
+        input: &Columns,
+        is_cancelled: &dyn Fn() -> bool,
+    ) -> Result<Outcome, OperatorError> {
+        // The runtime of this thread can neither fire timers nor renew a task's budget meanwhile.
+        let _io = self.runner.io.enter();
+        let run = self.run(Mode::Inline, origin, input);
+        let mut run = std::pin::pin!(tokio::task::coop::unconstrained(run));
+        let waker = Waker::from(Arc::new(Unpark(std::thread::current())));
+        // A running guest yields at each tick of the engine.
+        while !is_cancelled() {
+            if let Poll::Ready(result) = run.as_mut().poll(&mut Context::from_waker(&waker)) {
+                return result;
+            }
+            std::thread::park_timeout(CANCEL_CHECK);
+        }
+        let message = format!(
+            "function {} was cancelled before it returned",
+            self.function.name
+        );
+        Err(OperatorError::new(ErrorKind::Timeout, message))
+    }
+}
+
+struct Unpark(std::thread::Thread);
+
+impl Wake for Unpark {
+    fn wake(self: Arc<Self>) {
+        self.0.unpark();
+    }
+}
