@@ -1,5 +1,8 @@
 //! Tests of functions on the task host with an in-memory log, real guests and the real engine.
 
+mod calls;
+mod requests;
+
 use bytes::Bytes;
 use millstream_function::{ComponentStore, Functions, Logs, Ports, TopicComponents};
 use millstream_record::{Columns, Outcome};
@@ -30,6 +33,7 @@ fn component(path: &str) -> Bytes {
 }
 
 struct Node {
+    ports: Ports,
     topics: Arc<MemoryTopics>,
     functions: Arc<Functions>,
     schemas: Arc<MemorySchemas>,
@@ -66,7 +70,7 @@ impl Node {
             }),
             metrics: metrics.clone(),
         };
-        let functions = Arc::new(Functions::new(ports));
+        let functions = Arc::new(Functions::new(ports.clone()));
         let tasks = millstream_task::Ports {
             runtime,
             topics: topics.clone(),
@@ -77,6 +81,7 @@ impl Node {
         host.register(functions.clone());
         host.start();
         Self {
+            ports,
             topics,
             functions,
             schemas,

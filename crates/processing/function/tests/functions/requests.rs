@@ -1,0 +1,177 @@
+//! Tests of functions that send HTTP requests to a real server.
+
+use super::calls::deploy;
+use super::{Node, key, until};
+use millstream_function::HttpClient;
+use millstream_runtime::{Runtime, Tasks};
+use millstream_wasm::{EngineLimits, Http, HttpRequest};
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU16, Ordering};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Barrier;
+
+/// Answers each request with its body.
+struct Server {
+    origin: String,
+    /// Returns the status for the request with this number.
+    status: Box<dyn Fn(usize) -> u16 + Send + Sync>,
+    /// Holds requests until enough of them are in flight.
+    together: Barrier,
+    headers: Mutex<Vec<BTreeMap<String, String>>>,
+}
+
+impl Server {
+    async fn start(
+        together: usize,
+        status: impl Fn(usize) -> u16 + Send + Sync + 'static,
+    ) -> Arc<Self> {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let server = Arc::new(Self {
+            origin: format!("http://{}", listener.local_addr().unwrap()),
+            status: Box::new(status),
+            together: Barrier::new(together),
+            headers: Mutex::default(),
+        });
+        let shared = server.clone();
+        Tasks::new().spawn("listener", async move {
+            while let Ok((stream, _)) = listener.accept().await {
+                let server = shared.clone();
+                Tasks::new().spawn("connection", async move {
+                    let mut stream = BufReader::new(stream);
+                    while server.answer(&mut stream).await.is_some() {}
+                });
+            }
+        });
+        server
+    }
+
+    async fn answer(&self, stream: &mut BufReader<TcpStream>) -> Option<()> {
+        let mut lines = (&mut *stream).lines();
+        lines.next_line().await.ok()??;
+        let mut headers = BTreeMap::new();
+        while let Some((name, value)) = lines.next_line().await.ok()??.split_once(": ") {
+            headers.insert(name.to_owned(), value.to_owned());
+        }
+        let len: usize = headers["content-length"].parse().unwrap();
+        let mut body = vec![0; len];
+        stream.read_exact(&mut body).await.ok()?;
+        let status = {
+            let mut all = self.headers.lock();
+            all.push(headers);
+            (self.status)(all.len())
+        };
+        self.together.wait().await;
+        let head = format!("HTTP/1.1 {status} X\r\nlocation: /\r\ncontent-length: {len}\r\n\r\n");
+        stream
+            .write_all(&[head.into_bytes(), body].concat())
+            .await
+            .ok()
+    }
+
+    fn spec(&self) -> Value {
+        json!({
+            "inputs": ["events"], "outputs": ["out"], "http": [self.origin],
+            "settings": {"mode": "http", "url": self.origin, "token": "${env:MILLSTREAM_SECRET_TOKEN}"},
+            "on_error": "dead-letter", "dead_letter_topic": "dead",
+        })
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_server_that_fails_now_and_then_causes_no_dead_letters() {
+    let server = Server::start(1, |number| [200, 503, 200, 429, 200][number % 5]).await;
+    let node = Node::start();
+    node.topic("events", 1).await;
+    let values: Vec<String> = (0..300).map(|number| number.to_string()).collect();
+    let texts: Vec<&str> = values.iter().map(String::as_str).collect();
+    node.produce("events", 0, &texts).await;
+    deploy(&node, server.spec()).await;
+    until("all are out in order", || node.values("out") == values).await;
+    assert!(node.values("dead").is_empty());
+    let headers = server.headers.lock();
+    let keys: BTreeSet<_> = headers.iter().map(|one| &one["idempotency-key"]).collect();
+    assert_eq!(keys.len(), 300);
+    assert_eq!(headers[0]["authorization"], "Bearer hush-hush");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sink_waits_for_a_server_that_is_down() {
+    static STATUS: AtomicU16 = AtomicU16::new(500);
+    let server = Server::start(1, |_| STATUS.load(Ordering::Relaxed)).await;
+    let node = Node::start();
+    node.topic("events", 1).await;
+    node.produce("events", 0, &["a", "b"]).await;
+    let mut spec = server.spec();
+    spec["outputs"] = json!([]);
+    spec["settings"]["sink"] = json!(true);
+    deploy(&node, spec).await;
+    let status = || node.host.deployment_status(&key("f")).unwrap();
+    until("the error is shown", || {
+        status()
+            .error
+            .is_some_and(|error| error.message.contains("answered 500"))
+    })
+    .await;
+    assert_eq!(status().counts.records_in, 0);
+    STATUS.store(200, Ordering::Relaxed);
+    until("both are sent", || status().counts.records_in == 2).await;
+    assert_eq!(status().counts.records_failed, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn requests_of_all_records_and_partitions_are_in_flight_together() {
+    let server = Server::start(64, |_| 200).await;
+    let node = Node::with(EngineLimits {
+        instances_max: 16,
+        calls_max: 1,
+        ..EngineLimits::default()
+    });
+    node.topic("events", 4).await;
+    for partition in 0..4 {
+        node.produce("events", partition, &["a"; 16]).await;
+    }
+    deploy(&node, server.spec()).await;
+    until("all are out", || node.values("out").len() == 64).await;
+    assert_eq!(server.headers.lock().len(), 64);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn requests_stay_within_the_grant_and_the_limits() {
+    let server = Server::start(1, |_| 307).await;
+    let other = Server::start(1, |_| 200).await;
+    // The resolver turns the machine's name into one of its own addresses.
+    let machine = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap();
+    let by_name = other.origin.replace("127.0.0.1", machine.trim());
+    let origins = [server.origin.clone(), by_name.clone()];
+    let client = HttpClient::new(&Runtime::real(), "f", &origins).unwrap();
+    let mut cases = vec![
+        (server.origin.as_str(), 1, 307, "x"),
+        (server.origin.as_str(), 9 << 20, 0, "is larger than"),
+        (other.origin.as_str(), 1, 0, "--allow-http"),
+        ("no url", 1, 0, "URL is invalid"),
+    ];
+    if machine.trim() != "localhost" && tokio::net::lookup_host((machine.trim(), 0)).await.is_ok() {
+        cases.push((by_name.as_str(), 1, 0, "the node itself"));
+    }
+    for (url, bytes, status, words) in cases {
+        let request = HttpRequest {
+            method: "POST".into(),
+            url: url.into(),
+            headers: vec![("Host".into(), "other".into())],
+            body: vec![b'x'; bytes].into(),
+        };
+        let response = client.send(vec![request]).await.unwrap().remove(0);
+        let body = String::from_utf8_lossy(&response.body);
+        assert!(
+            response.status == status && body.contains(words),
+            "{url}: {body:.200}"
+        );
+    }
+    assert_eq!(server.headers.lock().len(), 2);
+    assert_ne!(server.headers.lock()[0]["host"], "other");
+    assert!(other.headers.lock().is_empty());
+}
