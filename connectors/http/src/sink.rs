@@ -201,8 +201,12 @@ impl Operator for HttpSender {
         for post in posts {
             let message = match self.send(&post).await? {
                 Delivery::Accepted => {
-                    self.progress.sent_to = post.last + 1;
-                    self.has_advanced = true;
+                    // The results of a transform share the offset of their input.
+                    let next = post.indexes.last().map_or(0, |at| *at as usize + 1);
+                    let is_complete = input.offsets.get(next) != Some(&post.last);
+                    let sent_to = post.last + i64::from(is_complete);
+                    self.has_advanced |= sent_to > self.progress.sent_to;
+                    self.progress.sent_to = sent_to;
                     continue;
                 }
                 // The task then retries smaller batches to find the rejected record.

@@ -232,7 +232,9 @@ impl ObjectWriter {
             bytes += payload(input, end);
             records += 1;
             end += 1;
+            // The results of a transform share the offset of their input, and so their object.
             if !written
+                && input.offsets.get(end) != Some(&input.offsets[end - 1])
                 && (bytes >= self.settings.roll_bytes || records >= self.settings.roll_records)
             {
                 break;

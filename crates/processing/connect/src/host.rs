@@ -3,6 +3,7 @@
 mod folders;
 mod masked;
 mod setup;
+mod transform;
 
 pub use folders::AllowedFolders;
 
@@ -15,13 +16,15 @@ use masked::MaskedOperator;
 use millstream_runtime::Runtime;
 use millstream_task::secret::{self, Environment, Secrets};
 use millstream_task::{
-    Deployment, DeploymentKind, Guarantee, Kind, Plan, SourcePlan, Topics, Work,
+    Deployment, DeploymentKind, FunctionReference, FunctionRunner, FunctionUse, Guarantee, Kind,
+    Origin, Plan, SourcePlan, Topics, Work,
 };
-use millstream_types::{ErrorKind, TopicPartition};
+use millstream_types::{ErrorKind, PartitionIndex, TopicPartition};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
+use transform::Transform;
 
 /// Maximum number of log bytes in a sink's batch.
 const SINK_BATCH_BYTES_MAX: usize = 1 << 20;
@@ -37,6 +40,8 @@ pub struct ConnectorHost {
     pub topics: Arc<dyn Topics>,
     /// Port to the schema registry.
     pub schemas: Arc<dyn SchemaRegistry>,
+    /// Port to the functions for `transform`, if the node has any.
+    pub functions: Option<Arc<dyn FunctionRunner>>,
     /// Types that can be deployed.
     pub types: Arc<ConnectorTypes>,
     /// Resolves the secrets that settings refer to.
@@ -53,6 +58,7 @@ impl Kind for ConnectorHost {
 
     async fn validate(&self, deployment: &Deployment) -> Result<(), millstream_task::Error> {
         let spec = self.types.check(&deployment.spec)?;
+        self.transform(&spec).await?;
         if !self.folders.are_enforced() {
             return Ok(());
         }
@@ -100,6 +106,10 @@ impl Kind for ConnectorHost {
         self.types.secret_fields(spec)
     }
 
+    fn functions(&self, deployment: &Deployment) -> Vec<FunctionReference> {
+        Vec::from_iter(deployment.spec["transform"].as_str().map(current_version))
+    }
+
     fn reads_patterns(&self) -> bool {
         true
     }
@@ -122,15 +132,18 @@ impl Kind for ConnectorHost {
         let known = self.types.get(&spec.kind)?;
         let (settings, secrets) = self.resolve(&deployment.key.name, &spec).await?;
         let connector = deployment.key.name.clone();
+        let transform = self.transform(&spec).await?;
         Ok(
             match known
                 .worker_factory(&settings)
                 .map_err(|error| error.mask_secrets(&secrets))?
             {
                 WorkerFactory::Source { tasks, create } => {
+                    let create = transformed_source(create, transform, known.declares_topics());
                     Work::Source(self.source_plan(connector, spec, (tasks, create), secrets))
                 }
                 WorkerFactory::Sink(create) => {
+                    let create = transformed_sink(create, transform);
                     Work::Operator(self.sink_plan(connector, &spec, create, secrets))
                 }
             },
@@ -139,6 +152,23 @@ impl Kind for ConnectorHost {
 }
 
 impl ConnectorHost {
+    /// Opens the function of a spec.
+    async fn transform(&self, spec: &Spec) -> Result<Option<Transform>, millstream_task::Error> {
+        let Some(name) = &spec.transform else {
+            return Ok(None);
+        };
+        let functions = self.functions.as_ref().ok_or_else(|| {
+            let message = format!("transform is {name:?}, but this node has no functions");
+            millstream_task::Error::new(ErrorKind::Invalid, message)
+        })?;
+        let reference = current_version(name);
+        Ok(Some(Transform {
+            name: name.clone(),
+            function: functions.open(&reference, FunctionUse::Connector).await?,
+            policy: spec.on_error,
+        }))
+    }
+
     /// Returns the settings of a spec with its secrets in place of their references, after checking
     /// that the node allows their paths.
     async fn resolve(&self, name: &str, spec: &Spec) -> Result<(Value, Secrets), Error> {
@@ -293,4 +323,43 @@ impl ConnectorHost {
             }),
         }
     }
+}
+
+fn current_version(function: &str) -> FunctionReference {
+    FunctionReference {
+        name: function.to_owned(),
+        component: None,
+    }
+}
+
+fn transformed_source(
+    create: SourceFactory,
+    transform: Option<Transform>,
+    reads_topics: bool,
+) -> SourceFactory {
+    let Some(transform) = transform else {
+        return create;
+    };
+    Box::new(move |context| {
+        let handle = context.handle.clone();
+        Ok(Box::new(transform.after(
+            create(context)?,
+            handle,
+            reads_topics,
+        )))
+    })
+}
+
+fn transformed_sink(create: SinkFactory, transform: Option<Transform>) -> SinkFactory {
+    let Some(transform) = transform else {
+        return create;
+    };
+    Box::new(move |context| {
+        let topic = context.topic.clone();
+        let origin = Origin {
+            topic: &topic,
+            partition: PartitionIndex(context.partition),
+        };
+        Ok(Box::new(transform.before(create(context)?, origin)))
+    })
 }

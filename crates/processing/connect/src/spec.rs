@@ -29,6 +29,10 @@ pub struct Spec {
     /// Topic for dead letters. The default is the connector's name followed by "-dead-letters".
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dead_letter_topic: Option<String>,
+    /// Deployed function that changes, drops or splits each record between the connector and its
+    /// topics.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub transform: Option<String>,
     /// Initial position of a sink.
     #[serde(default)]
     pub from: StartAt,

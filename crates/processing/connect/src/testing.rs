@@ -104,6 +104,7 @@ impl TestNode {
             runtime: (self.runtime)(),
             topics: self.topics.clone(),
             schemas: self.schemas.clone(),
+            functions: None,
             types: self.types.clone(),
             environment: Arc::new(move |name| variables.get(name).map(|value| (*value).to_owned())),
             folders: AllowedFolders {

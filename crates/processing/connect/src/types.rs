@@ -87,6 +87,8 @@ impl ConnectorTypes {
             .collect();
         let known = self.type_of(spec);
         let needs_admin = known.is_none_or(|known| known.about().needs_admin)
+            // A function can have secrets and send requests.
+            || !spec["transform"].is_null()
             || secret::has_reference(&spec.to_string());
         match known.map(ErasedType::direction) {
             Some(Direction::Sink) => Resources {

@@ -130,6 +130,9 @@ struct Routing {
     /// The topic for records that cannot be processed, with `--on-error dead-letter`.
     #[arg(long)]
     dead_letter_topic: Option<String>,
+    /// A deployed function that changes, drops or splits each record.
+    #[arg(long, value_name = "FUNCTION")]
+    transform: Option<String>,
 }
 
 /// Runs the command.
@@ -290,6 +293,10 @@ fn body(from: &Settings, routing: &Routing) -> Result<Value, Error> {
         (
             "dead_letter_topic",
             routing.dead_letter_topic.as_ref().map(|topic| json!(topic)),
+        ),
+        (
+            "transform",
+            routing.transform.as_ref().map(|name| json!(name)),
         ),
         ("name", Some(json!(from.name))),
     ];
