@@ -1,5 +1,6 @@
 //! Runs one statement for a caller, whatever its protocol.
 
+use crate::functions::QuorumFunctions;
 use crate::metrics::QueryMetrics;
 use crate::permissions::{CallerAccess, Client};
 use crate::queries::{Destination, Queries};
@@ -23,6 +24,7 @@ pub struct Statements {
     pub(crate) engine: Arc<Engine>,
     pub(crate) streams: Streams,
     pub(crate) views: Arc<QuorumViews>,
+    pub(crate) functions: Arc<QuorumFunctions>,
     pub(crate) writes: Arc<Writes>,
     pub(crate) queries: Arc<Queries>,
     pub(crate) query_metrics: QueryMetrics,
@@ -80,6 +82,8 @@ impl Statements {
             },
             limits,
         })?);
+        let functions = Arc::new(QuorumFunctions(ports.quorum.clone()));
+        engine.use_functions(functions.clone(), ports.functions.clone());
         let cluster = ports.cluster.clone();
         engine.watch_outages(move |topic| cluster.outage(topic));
         engine.watch_views(host.watch());
@@ -90,6 +94,7 @@ impl Statements {
             engine,
             streams,
             views,
+            functions,
             writes,
             queries,
             query_metrics,
@@ -147,6 +152,12 @@ impl Statements {
                 Command::CreateView(view) => self.create_view(client, &view).await,
                 Command::DropView { name, if_exists } => {
                     self.drop_view(client, &name, if_exists).await
+                }
+                Command::CreateFunction(function, on_existing) => {
+                    self.create_function(client, &function, on_existing).await
+                }
+                Command::DropFunction { name, if_exists } => {
+                    self.drop_function(client, &name, if_exists).await
                 }
                 Command::CreateStream => {
                     let created = self.deploy(client, &request.sql).await?;

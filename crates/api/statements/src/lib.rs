@@ -7,6 +7,7 @@
 
 mod connection;
 mod dispatch;
+mod functions;
 mod materialized_views;
 mod metrics;
 mod permissions;

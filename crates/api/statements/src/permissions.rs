@@ -95,7 +95,9 @@ impl Access for CallerAccess {
                 .is_some_and(|stored| caller.may_see(&stored))
         };
         let is_visible = match table {
-            SystemTable::Topics | SystemTable::Views => caller.may(Right::Describe(name)),
+            SystemTable::Topics | SystemTable::Views | SystemTable::SqlFunctions => {
+                caller.may(Right::Describe(name))
+            }
             SystemTable::Partitions | SystemTable::Replicas | SystemTable::Segments => {
                 caller.may(Right::Describe(topic))
             }

@@ -7,7 +7,7 @@ use millstream_quorum::Handle as Quorum;
 use millstream_runtime::{Runtime, Tasks};
 use millstream_schema::SchemaLookup;
 use millstream_sql::system_rows::{PartitionRow, ReplicaRow, SegmentRow};
-use millstream_task::{Error, Host, Topics};
+use millstream_task::{Error, FunctionRunner, Host, Topics};
 use millstream_telemetry::Metrics;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -29,6 +29,7 @@ pub struct Ports {
     pub lookup: Arc<dyn SchemaLookup>,
     /// Task host that runs streams and materialized views.
     pub host: Host,
+    pub functions: Arc<dyn FunctionRunner>,
     pub cluster: Arc<dyn Cluster>,
     pub groups: Arc<dyn Groups>,
     pub connector_types: Arc<ConnectorTypes>,

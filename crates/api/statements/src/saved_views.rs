@@ -148,7 +148,7 @@ impl Statements {
     }
 }
 
-fn quorum_error(error: &millstream_quorum::Error) -> Error {
+pub(crate) fn quorum_error(error: &millstream_quorum::Error) -> Error {
     Error::Service {
         kind: error.kind(),
         message: error.to_string(),

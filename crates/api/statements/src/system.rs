@@ -1,6 +1,7 @@
 //! Tables of the schema `system`, with the same data as the HTTP API.
 
 use crate::Ports;
+use crate::functions::QuorumFunctions;
 use crate::queries::Queries;
 use crate::saved_views::QuorumViews;
 use async_trait::async_trait;
@@ -52,6 +53,9 @@ impl SystemTables for System {
                 ))
             }
             SystemTable::Views => Ok(to_rows(self.views.rows())),
+            SystemTable::SqlFunctions => {
+                Ok(to_rows(QuorumFunctions(self.ports.quorum.clone()).rows()))
+            }
             SystemTable::Queries => Ok(self.queries.cluster_rows().await),
             SystemTable::Rules => Ok(self.deployments(DeploymentKind::Rule).await),
         }

@@ -14,6 +14,7 @@ mod window;
 
 pub(crate) use centroids::check_centroids;
 pub(crate) use function::bounded;
+pub use function::unbounded;
 pub(crate) use joins::cancellable_joins;
 pub(crate) use rule::BoundFunctions;
 pub use rule::constant_bytes_max;

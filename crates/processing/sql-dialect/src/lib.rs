@@ -26,7 +26,7 @@ mod statement;
 mod subqueries;
 mod syntax;
 
-pub use bounded::{array_bytes, constant_bytes_max};
+pub use bounded::{array_bytes, constant_bytes_max, unbounded};
 pub use budget::QueryBudget;
 pub use complexity::{PositionedToken, check_depth, split_statements, tokens};
 pub use error::Error;

@@ -18,10 +18,12 @@ mod watermark;
 
 pub(crate) use changes::Changes;
 pub(crate) use compile::compile;
+pub(crate) use operator::unnest::Unnest;
 pub(crate) use program::{Emit, Key, Options, Program, Source};
 pub(crate) use watermark::LateRow;
 
 use crate::Error;
+use crate::user_function::service_error;
 use arrow::array::RecordBatch;
 use datafusion::error::DataFusionError;
 use delta::Delta;
@@ -202,9 +204,9 @@ impl Dataflow {
                 limit: options.state_bytes_max,
             },
             Err(DataFusionError::Internal(reason)) => Error::Internal { reason },
-            Err(error) => Error::Invalid {
+            Err(error) => service_error(&error).unwrap_or_else(|| Error::Invalid {
                 reason: error.find_root().message().into_owned(),
-            },
+            }),
         };
         self.store.roll_back(savepoint);
         Err(error)

@@ -13,9 +13,10 @@ use crate::stream::{StreamSpec, compile};
 use crate::topic::latest::LatestTable;
 use crate::topic::optimizer_rules::physical_rules;
 use crate::topic::table::TopicTable;
+use crate::user_function::{FunctionPorts, FunctionScope};
 use crate::view::index::MaterializedViews;
 use crate::view::table::ViewTable;
-use crate::{Error, Limits, SystemTables};
+use crate::{Error, Limits, SqlFunction, SqlFunctions, SystemTables};
 use datafusion::catalog::{CatalogProviderList, MemoryCatalogProviderList};
 use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::config::Dialect;
@@ -31,13 +32,11 @@ use futures::future::BoxFuture;
 use futures::future::{FutureExt, select};
 use millstream_runtime::Runtime;
 use millstream_schema::{SchemaLookup, UTC};
-use millstream_sql_dialect::{
-    build_session, constant_bytes_max, logical_plan, optimize, parse_query,
-};
-use millstream_task::{Deployment, Topics};
+use millstream_sql_dialect::{build_session, constant_bytes_max, optimize, parse_query};
+use millstream_task::{Deployment, FunctionRunner, Topics};
 use std::any::Any;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// Services and limits of an engine.
 pub struct EngineConfig {
@@ -58,6 +57,7 @@ pub struct Engine {
     base: SessionState,
     admission: Admission,
     memory: SharedMemory,
+    functions: OnceLock<FunctionPorts>,
 }
 
 impl Engine {
@@ -82,6 +82,7 @@ impl Engine {
             base,
             admission,
             memory: SharedMemory::default(),
+            functions: OnceLock::new(),
         })
     }
 
@@ -173,8 +174,9 @@ impl Engine {
     }
 
     /// Compiles the query of a stream for its tasks.
-    pub(crate) async fn compile(&self, query: &str) -> Result<compile::Program, Error> {
-        self.compile_in(self.context(), query).await
+    pub(crate) async fn compile(&self, spec: &StreamSpec) -> Result<compile::Program, Error> {
+        self.compile_in(self.stored_context(spec), &spec.query)
+            .await
     }
 
     pub(crate) fn compile_in<'a>(
@@ -191,6 +193,36 @@ impl Engine {
                 .compute
                 .run(async move { compile::program(&state, &query, &context).await });
             planned.await.map_err(|error| Error::Aborted {
+                reason: error.to_string(),
+            })?
+        })
+    }
+
+    /// Makes the functions of `CREATE FUNCTION` available. Only the first call has an effect.
+    pub fn use_functions(
+        &self,
+        signatures: Arc<dyn SqlFunctions>,
+        runner: Arc<dyn FunctionRunner>,
+    ) {
+        self.functions.get_or_init(|| FunctionPorts {
+            signatures,
+            runner,
+            compute: self.config.runtime.compute.clone(),
+        });
+    }
+
+    /// Checks a function before it is stored.
+    ///
+    /// # Errors
+    /// Its name is taken, a type is unknown, or its deployed function cannot run in SQL.
+    pub fn check_function(&self, function: SqlFunction) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let context = self.context();
+            let state = self.session(&context)?;
+            let compute = &self.config.runtime.compute;
+            let checked =
+                compute.run(async move { context.functions.check(&state, function).await });
+            checked.await.map_err(|error| Error::Aborted {
                 reason: error.to_string(),
             })?
         })
@@ -228,6 +260,14 @@ impl Engine {
         Arc::new(self.unshared_context())
     }
 
+    /// Returns a context with the functions that a stream had when its statement ran.
+    pub(crate) fn stored_context(&self, spec: &StreamSpec) -> Arc<Context> {
+        let mut context = self.unshared_context();
+        let named = |function: &SqlFunction| (function.name.clone(), function.clone());
+        *context.functions.bound.get_mut() = spec.functions.iter().map(named).collect();
+        Arc::new(context)
+    }
+
     pub(crate) fn unshared_context(&self) -> Context {
         self.materialized
             .evict(|name| self.config.topics.topic(name).map(|topic| topic.id));
@@ -241,6 +281,10 @@ impl Engine {
             }),
             materialized: self.materialized.clone(),
             counters: Arc::new(Counters::default()),
+            functions: FunctionScope {
+                ports: self.functions.get().cloned(),
+                ..FunctionScope::default()
+            },
             limits: self.config.limits.clone(),
         }
     }
@@ -323,7 +367,9 @@ async fn start(
     sql: &str,
     context: &Arc<Context>,
 ) -> Result<SendableRecordBatchStream, Error> {
-    let plan = logical_plan(&state, parse_query(sql)?)
+    let plan = context
+        .functions
+        .plan(&state, parse_query(sql)?)
         .await
         .map_err(|error| context.explain(error))?;
     execute_plan(state, plan)

@@ -26,6 +26,7 @@ mod session;
 mod stream;
 mod system;
 mod topic;
+mod user_function;
 mod view;
 mod windows;
 
@@ -46,6 +47,7 @@ pub use stream::{
     drop_stream_name, drops_view,
 };
 pub use system::{NoSystem, SystemTable, SystemTables, rows as system_rows};
+pub use user_function::{SqlFunction, SqlFunctions};
 pub use view::{
     Follower, OwnedSchema, StateSpec, ViewCreation, ViewSpec, decide as decide_view, refuse_if_read,
 };

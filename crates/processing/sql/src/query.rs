@@ -4,6 +4,7 @@ use crate::admission::Permit;
 use crate::counters::{Counters, LeftOut, Stats};
 use crate::limits::{BUFFERED_BATCHES_MAX, RESULT_BYTES_MAX};
 use crate::log::Log;
+use crate::user_function::FunctionScope;
 use crate::view::index::MaterializedViews;
 use crate::{Error, Limits, SystemTables};
 use arrow::datatypes::SchemaRef;
@@ -27,6 +28,7 @@ pub(crate) struct Context {
     pub(crate) system: Arc<dyn SystemTables>,
     pub(crate) materialized: Arc<MaterializedViews>,
     pub(crate) counters: Arc<Counters>,
+    pub(crate) functions: FunctionScope,
     pub(crate) limits: Limits,
 }
 

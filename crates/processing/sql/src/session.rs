@@ -3,6 +3,7 @@
 
 mod access;
 mod command;
+mod create_function;
 mod frontend;
 mod outcome;
 mod parameters;
@@ -196,6 +197,7 @@ impl Session {
     fn context(&self) -> Arc<Context> {
         let mut context = self.engine.unshared_context();
         context.log.restrict(self.access.clone());
+        context.functions.access = Some(self.access.clone());
         context.system = Arc::new(VisibleRows {
             all: context.system,
             access: self.access.clone(),

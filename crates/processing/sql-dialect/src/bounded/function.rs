@@ -48,6 +48,12 @@ pub(crate) fn bounded(function: Arc<ScalarUDF>, bytes_max: usize) -> Arc<ScalarU
     }))
 }
 
+/// Returns a function without its wrapper.
+pub fn unbounded(function: &ScalarUDF) -> &ScalarUDF {
+    let wrapper = function.inner().downcast_ref::<Bounded>();
+    wrapper.map_or(function, |wrapper| wrapper.inner.as_ref())
+}
+
 /// Wraps all functions in `expr`.
 pub(super) fn bound_all(
     expr: Expr,

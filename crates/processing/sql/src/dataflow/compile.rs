@@ -3,6 +3,7 @@
 
 mod aggregate;
 mod bounds;
+mod guests;
 mod join;
 mod optimize;
 mod result;
@@ -17,6 +18,7 @@ use super::expiry::Expiry;
 use super::operator::{Grouping, Operator};
 use super::store::RESERVED_TABLES;
 use super::{Emit, Options, Program, Source};
+use crate::user_function::calls_guest;
 use arrow::datatypes::{Schema, SchemaRef};
 use datafusion::common::{DFSchema, DataFusionError, Result};
 use datafusion::execution::SessionState;
@@ -41,7 +43,7 @@ pub(crate) fn compile(
     let drafts = Vec::new();
     let sources = Vec::new();
     let event_times = BTreeMap::new();
-    let optimized = optimize::optimize(state, plan)?;
+    let optimized = guests::extract_calls(optimize::optimize(state, plan)?)?;
     let mut compiler = Compiler {
         state,
         options,
@@ -195,6 +197,25 @@ impl<'a> Compiler<'a> {
     }
 
     fn expression(&self, expr: &Expr, schema: &DFSchema) -> Result<Expression> {
+        if calls_guest(expr) {
+            let what = "a user's function in ORDER BY, OVER, VALUES, an event time or the condition of an outer join";
+            return Err(self.refuse(
+                what,
+                "select it as a column of a subquery; for an event time, of a stream",
+            ));
+        }
+        self.impure_expression(expr, schema)
+    }
+
+    fn impure_expressions(&self, exprs: &[Expr], schema: &DFSchema) -> Result<Vec<Expression>> {
+        exprs
+            .iter()
+            .map(|expr| self.impure_expression(expr, schema))
+            .collect()
+    }
+
+    /// Compiles an expression that is evaluated only once for each row.
+    fn impure_expression(&self, expr: &Expr, schema: &DFSchema) -> Result<Expression> {
         create_physical_expr(
             expr,
             schema,

@@ -5,6 +5,7 @@ pub(super) mod accumulator;
 pub(super) mod aggregate;
 mod float_sum;
 pub(super) mod join;
+pub(super) mod memoized;
 mod probe;
 pub(super) mod retention;
 pub(super) mod scan;
@@ -117,6 +118,7 @@ pub(super) enum Operator {
     Union,
     Filter(Expression),
     Project(Vec<Expression>),
+    Memoized(Box<memoized::Memoized>),
     Unnest(unnest::Unnest),
     Aggregate(aggregate::Aggregate),
     Join(Box<join::Join>),
@@ -171,6 +173,7 @@ impl Operator {
                 Self::Union.apply(index, &input.take(&input.matching(condition)?)?, step)
             }
             Self::Project(expressions) => step.emit_for(input, input.evaluate_all(expressions)?),
+            Self::Memoized(memoized) => memoized.apply(input, step),
             Self::Unnest(unnest) => unnest.apply(input, step),
             Self::Aggregate(aggregate) => aggregate.apply(input, step),
             Self::Join(join) => join.apply(index, input, step),
@@ -182,6 +185,10 @@ impl Operator {
 
     fn close(&self, watermark_ms: i64, step: &mut Step<'_>) -> Result<()> {
         match self {
+            Self::Memoized(memoized) => {
+                step.store.expire(memoized.table, watermark_ms);
+                Ok(())
+            }
             Self::Aggregate(aggregate) => aggregate.close(watermark_ms, step),
             Self::Join(join) => join.close(watermark_ms, step),
             Self::TopN(top) => top.close(watermark_ms, step),

@@ -1,8 +1,8 @@
 //! Classifies statements, and parses those that change topics and views up to the query that they
 //! contain.
 
-use super::Words;
-use crate::Error;
+use super::{Words, create_function};
+use crate::{Error, SqlFunction};
 use millstream_sql_dialect::{StatementKind, statement_kind, unsupported};
 use std::collections::BTreeMap;
 
@@ -17,6 +17,11 @@ pub enum Command {
     DropStream,
     CreateView(CreateView),
     DropView {
+        name: String,
+        if_exists: bool,
+    },
+    CreateFunction(SqlFunction, OnExisting),
+    DropFunction {
         name: String,
         if_exists: bool,
     },
@@ -87,6 +92,14 @@ impl Command {
             let if_exists = words.skip_over("IF EXISTS");
             let name = words.table()?;
             words.end().map(|()| Self::DropView { name, if_exists })
+        } else if words.skip_over("CREATE FUNCTION IF NOT EXISTS") {
+            create_function::create(words, OnExisting::Keep)
+        } else if words.skip_over("CREATE FUNCTION") {
+            create_function::create(words, OnExisting::Fail)
+        } else if words.skip_over("CREATE OR REPLACE FUNCTION") {
+            create_function::create(words, OnExisting::Replace)
+        } else if words.skip_over("DROP FUNCTION") {
+            create_function::drop(words)
         } else if words.skip_over("CANCEL QUERY") {
             let error = words.expected("an id from SHOW QUERIES");
             let id = words

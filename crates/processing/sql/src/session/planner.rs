@@ -14,7 +14,7 @@ use datafusion::logical_expr::LogicalPlan;
 use datafusion::physical_plan::EmptyRecordBatchStream;
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::Statement as Sql;
-use millstream_sql_dialect::{logical_plan, parse_query};
+use millstream_sql_dialect::parse_query;
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -93,7 +93,11 @@ impl Planner {
         standard_sql(&mut statement)
             .map(|sql| parameters::bind(sql, &[], false))
             .transpose()?;
-        let plan = logical_plan(&inner.state()?, statement).await?;
+        let plan = self
+            .context
+            .functions
+            .plan(&inner.state()?, statement)
+            .await?;
         let mut names = HashSet::new();
         if let Some(repeated) = plan
             .schema()
@@ -175,7 +179,7 @@ impl Planner {
                 .sql_parser
                 .enable_subquery_sort_elimination = false;
         }
-        let plan = logical_plan(state, statement).await?;
+        let plan = self.context.functions.plan(state, statement).await?;
         self.context.log.require_on_referenced(right)?;
         Ok(plan)
     }

@@ -2,10 +2,10 @@
 
 use super::Words;
 use crate::query::Context;
-use crate::{Error, SystemTable};
+use crate::{Error, SqlFunction, SystemTable};
 use millstream_sql_dialect::unsupported;
 
-const LISTS: [(&str, &str); 5] = [
+const LISTS: [(&str, &str); 6] = [
     (
         "TOPICS",
         "name, partitions, records, bytes FROM system.topics WHERE NOT internal",
@@ -19,10 +19,15 @@ const LISTS: [(&str, &str); 5] = [
         "MATERIALIZED VIEWS",
         "* EXCLUDE (sql) FROM system.materialized_views",
     ),
+    (
+        "USER FUNCTIONS",
+        "* EXCLUDE (sql) FROM system.sql_functions",
+    ),
     ("QUERIES", "* FROM system.queries"),
 ];
 
-const DEFINITIONS: [(&str, SystemTable); 3] = [
+const DEFINITIONS: [(&str, SystemTable); 4] = [
+    ("function", SystemTable::SqlFunctions),
     ("stream", SystemTable::Streams),
     ("view", SystemTable::Views),
     ("materialized view", SystemTable::MaterializedViews),
@@ -52,7 +57,7 @@ pub(super) async fn query(sql: &str, context: &Context) -> Result<Option<String>
     else {
         return Err(unsupported(
             "this SHOW CREATE",
-            "name a STREAM, VIEW or MATERIALIZED VIEW, or use DESCRIBE topic",
+            "name a FUNCTION, STREAM, VIEW or MATERIALIZED VIEW, or use DESCRIBE topic",
         ));
     };
     let name = words.table()?;
@@ -64,6 +69,9 @@ pub(super) async fn query(sql: &str, context: &Context) -> Result<Option<String>
         .iter()
         .any(|row| row.get("name").is_some_and(|found| *found == name))
     {
+        if table == SystemTable::SqlFunctions {
+            return Err(SqlFunction::not_found(&name));
+        }
         return Err(Error::UnknownTable {
             table: name,
             hint: format!("SHOW {}S lists the {kind}s", kind.to_uppercase()),

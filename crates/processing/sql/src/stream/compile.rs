@@ -3,6 +3,7 @@
 use super::header::Header;
 use super::spec::StreamSpec;
 use super::wildcard;
+use crate::dataflow::Unnest;
 use crate::query::Context;
 use crate::topic::layout::Layout;
 use crate::topic::table::TopicTable;
@@ -19,7 +20,7 @@ use datafusion::logical_expr::{Expr, LogicalPlan, TableScan, Volatility};
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::Statement as Sql;
-use millstream_sql_dialect::{logical_plan, parse_continuous_query, unsupported};
+use millstream_sql_dialect::{parse_continuous_query, unsupported};
 use std::any::Any;
 use std::sync::Arc;
 
@@ -40,6 +41,7 @@ pub(crate) struct Program {
 pub(crate) enum Step {
     Filter(Arc<dyn PhysicalExpr>),
     Project(Vec<Arc<dyn PhysicalExpr>>, SchemaRef),
+    Unnest(Unnest, SchemaRef),
 }
 
 /// Parses and plans a `CREATE STREAM` or `CREATE MATERIALIZED VIEW` statement.
@@ -71,8 +73,10 @@ pub(crate) async fn spec(
         );
         return Err(Error::Invalid { reason });
     }
+    let functions = context.functions.bound.lock().values().cloned().collect();
     Ok(StreamSpec {
         sql: sql.trim().trim_end_matches(';').to_owned(),
+        functions,
         ..spec
     })
 }
@@ -109,7 +113,9 @@ pub(crate) async fn logical(
             "write AS SELECT ... FROM topic",
         ));
     }
-    logical_plan(state, statement)
+    context
+        .functions
+        .plan(state, statement)
         .await
         .map_err(|error| context.explain(error))
 }
@@ -154,8 +160,8 @@ fn chain(state: &SessionState, plan: &LogicalPlan, context: &Context) -> Result<
     })
 }
 
-/// Rejects operations other than filters and projections over one topic, with an error that names
-/// the operation.
+/// Rejects operations other than filters, projections and unnest over one topic, with an error
+/// that names the operation.
 fn check(plan: &LogicalPlan) -> Result<(), Error> {
     let mut found = None;
     let visited = plan.apply(|node| {
@@ -182,6 +188,7 @@ fn unsupported_node(node: &LogicalPlan) -> Option<(&'static str, &'static str)> 
         LogicalPlan::Projection(_)
         | LogicalPlan::Filter(_)
         | LogicalPlan::TableScan(_)
+        | LogicalPlan::Unnest(_)
         | LogicalPlan::SubqueryAlias(_) => None,
         LogicalPlan::Aggregate(_) => Some(("GROUP BY or an aggregate such as count", USE_A_QUERY)),
         LogicalPlan::Distinct(_) => Some(("DISTINCT", USE_A_QUERY)),
@@ -194,9 +201,6 @@ fn unsupported_node(node: &LogicalPlan) -> Option<(&'static str, &'static str)> 
             "make a stream of each part, both WITH (topic = 'the same')",
         )),
         LogicalPlan::Subquery(_) => Some(("a subquery", USE_A_QUERY)),
-        LogicalPlan::Unnest(_) => {
-            Some(("unnest", "use a function for one record that becomes many"))
-        }
         LogicalPlan::EmptyRelation(_) | LogicalPlan::Values(_) => {
             Some(("a query without a topic", "name a topic after FROM"))
         }
@@ -284,6 +288,18 @@ impl Chain<'_> {
                 let schema = Arc::new(Schema::new(fields));
                 self.schema = Some(schema.clone());
                 self.steps.push(Step::Project(expressions, schema));
+                Ok(below)
+            }
+            LogicalPlan::Unnest(unnest) => {
+                let below = self.walk(&unnest.input)?;
+                let step = Unnest::of(unnest).ok_or_else(|| {
+                    unsupported("unnest of anything but one array in a stream", USE_A_QUERY)
+                })?;
+                let fields = unnest.schema.fields().iter();
+                let fields = fields.map(|field| field.as_ref().clone().with_nullable(true));
+                let schema = Arc::new(Schema::new(Vec::from_iter(fields)));
+                self.schema = Some(schema.clone());
+                self.steps.push(Step::Unnest(step, schema));
                 Ok(below)
             }
             LogicalPlan::EmptyRelation(_) => Err(Error::Invalid {

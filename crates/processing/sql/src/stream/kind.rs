@@ -3,9 +3,11 @@
 use super::compile::Program;
 use super::operator::StreamOperator;
 use super::spec::StreamSpec;
-use crate::{Engine, Error};
+use crate::{Engine, Error, SqlFunction};
 use async_trait::async_trait;
-use millstream_task::{Deployment, DeploymentKind, Error as TaskError, Kind, Operator, Plan, Work};
+use millstream_task::{
+    Deployment, DeploymentKind, Error as TaskError, FunctionReference, Kind, Operator, Plan, Work,
+};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,7 +36,7 @@ impl Kind for StreamKind {
         if let Some(state) = &spec.state {
             return Ok(self.0.stateful_plan(&spec, state).await.map(drop)?);
         }
-        let program = self.0.compile(&spec.query).await?;
+        let program = self.0.compile(&spec).await?;
         if program.input == spec.output {
             let reason = format!(
                 "the stream {:?} would write into {:?}, the topic it reads",
@@ -43,6 +45,11 @@ impl Kind for StreamKind {
             return Err(Error::Invalid { reason }.into());
         }
         Ok(())
+    }
+
+    fn functions(&self, deployment: &Deployment) -> Vec<FunctionReference> {
+        let spec = StreamSpec::of(deployment).unwrap_or_default();
+        spec.functions.iter().map(SqlFunction::reference).collect()
     }
 
     async fn work(&self, deployment: &Deployment) -> Result<Work, TaskError> {
@@ -57,7 +64,7 @@ impl Kind for StreamKind {
         let spec = StreamSpec::from_value(&deployment.spec)?;
         let program = Arc::new(Program {
             partition_by: spec.partition_by.clone(),
-            ..self.0.compile(&spec.query).await?
+            ..self.0.compile(&spec).await?
         });
         let schemas = self.0.schemas();
         let compute = self.0.runtime().compute.clone();

@@ -6,9 +6,11 @@ use super::compile::{Program, Step};
 use super::rekey;
 use crate::topic::prune::Scope;
 use crate::topic::rows::RowBuilder;
+use crate::user_function::service_error;
 use arrow::array::{AsArray, RecordBatch, RecordBatchOptions, UInt32Array};
 use arrow::compute::{filter, filter_record_batch};
 use async_trait::async_trait;
+use datafusion::common::exec_err;
 use datafusion::error::DataFusionError;
 use millstream_record::{BinaryColumn, Columns};
 use millstream_runtime::Compute;
@@ -16,6 +18,9 @@ use millstream_schema::{Encoder, SchemaLookup};
 use millstream_task::{Failure, Operator, OperatorError, Outcome};
 use millstream_types::{ErrorKind, PartitionIndex};
 use std::sync::Arc;
+
+/// Maximum size of the rows that `unnest` repeats for one batch.
+const UNNESTED_BYTES_MAX: usize = 64 << 20;
 
 /// Worker for one partition.
 pub(crate) struct StreamOperator {
@@ -65,8 +70,13 @@ impl Program {
         let sources = UInt32Array::from(converted.records.unwrap_or_else(all));
         // An expression fails because of a single record, which the host then finds by retrying
         // smaller batches.
-        let guest_error =
-            |error: DataFusionError| OperatorError::new(ErrorKind::Guest, error.strip_backtrace());
+        let guest_error = |error: DataFusionError| match (service_error(&error), error) {
+            (Some(error), _) => OperatorError::new(error.kind(), error.to_string()),
+            (None, DataFusionError::External(error)) => {
+                OperatorError::new(ErrorKind::Guest, error.to_string())
+            }
+            (None, error) => OperatorError::new(ErrorKind::Guest, error.strip_backtrace()),
+        };
         let (batch, sources) = self.steps(converted.batch, sources).map_err(guest_error)?;
         let mut values = BinaryColumn::with_capacity(batch.num_rows(), input.values.data().len());
         Encoder::new()
@@ -109,6 +119,11 @@ impl Program {
                     batch = filter_record_batch(&batch, mask)?;
                     sources = kept.as_primitive::<arrow::datatypes::UInt32Type>().clone();
                 }
+                Step::Unnest(unnest, schema) => {
+                    let (rows, columns) = unnest.expand(&batch, check_unnested)?;
+                    sources = rows.iter().map(|row| sources.value(*row)).collect();
+                    batch = RecordBatch::try_new(schema.clone(), columns)?;
+                }
                 Step::Project(expressions, schema) => {
                     let columns = expressions
                         .iter()
@@ -121,4 +136,13 @@ impl Program {
         }
         Ok((batch, sources))
     }
+}
+
+fn check_unnested(bytes: usize) -> Result<(), DataFusionError> {
+    if bytes > UNNESTED_BYTES_MAX {
+        return exec_err!(
+            "a record becomes more than {UNNESTED_BYTES_MAX} bytes of rows; select fewer of its columns"
+        );
+    }
+    Ok(())
 }

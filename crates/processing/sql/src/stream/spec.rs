@@ -1,6 +1,6 @@
 //! Spec of a deployed continuous query.
 
-use crate::{Error, StateSpec, ViewSpec};
+use crate::{Error, SqlFunction, StateSpec, ViewSpec};
 use millstream_task::{ErrorPolicy, Guarantee, StartAt};
 use serde::{Deserialize, Serialize};
 
@@ -54,6 +54,9 @@ pub struct StreamSpec {
     /// Set for materialized views.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub view: Option<ViewSpec>,
+    /// Functions of `CREATE FUNCTION` that the query calls, as they were when the statement ran.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub functions: Vec<SqlFunction>,
 }
 
 /// Stored form of the initial position: true for the start of the log.

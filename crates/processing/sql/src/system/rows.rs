@@ -355,6 +355,19 @@ system_tables! {
         /// `CREATE VIEW` statement that creates the view again.
         sql: String,
     }
+    /// Functions of `CREATE FUNCTION`.
+    SqlFunctions "sql_functions" SqlFunctionRow {
+        /// Name in SQL.
+        name: String,
+        /// Names and types of the arguments.
+        arguments: String,
+        /// Type of the result, or `TABLE` with its columns.
+        returns: String,
+        /// Deployed function that computes the result.
+        function: String,
+        /// `CREATE FUNCTION` statement that creates the function again.
+        sql: String,
+    }
     /// Running queries.
     Queries "queries" QueryRow {
         /// Id for `CANCEL QUERY`.

@@ -181,6 +181,21 @@ fn program(
     Ok(program)
 }
 
+/// Returns the parts of a spec that determine its results.
+fn definition(spec: &StreamSpec, stored: &StateSpec) -> serde_json::Value {
+    let options = &stored.options;
+    let query = serde_json::json!([
+        spec.query,
+        options.lateness_ms,
+        options.retention_ms,
+        options.emits_final
+    ]);
+    match spec.functions.is_empty() {
+        true => query,
+        false => serde_json::json!([query, spec.functions]),
+    }
+}
+
 impl Engine {
     /// Compiles a stored query with the schemas that its inputs had when its statement ran.
     pub(crate) async fn stateful_plan(
@@ -188,7 +203,7 @@ impl Engine {
         spec: &StreamSpec,
         stored: &StateSpec,
     ) -> Result<StatefulPlan, Error> {
-        let mut context = self.context();
+        let mut context = self.stored_context(spec);
         if let Some(context) = Arc::get_mut(&mut context) {
             context.schemas = Arc::new(PinnedSchemas {
                 registry: self.schemas(),
@@ -221,12 +236,7 @@ impl Engine {
             configs: BTreeMap::new(),
         });
         let options = &stored.options;
-        let definition = serde_json::json!([
-            spec.query,
-            options.lateness_ms,
-            options.retention_ms,
-            options.emits_final
-        ]);
+        let definition = definition(spec, stored);
         let owned = spec.clone();
         let schemas = self.schemas();
         Ok(StatefulPlan {

@@ -1,6 +1,7 @@
 //! Optimizes the plan of a continuous query, and refuses expressions that do not depend on their
 //! row alone.
 
+use crate::user_function::is_guest_call;
 use datafusion::common::Result;
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::execution::SessionState;
@@ -48,7 +49,7 @@ fn check_repeatable(expr: &Expr) -> Result<TreeNodeRecursion> {
     let Expr::ScalarFunction(call) = expr else {
         return Ok(TreeNodeRecursion::Continue);
     };
-    if call.func.signature().volatility == Volatility::Immutable {
+    if call.func.signature().volatility == Volatility::Immutable || is_guest_call(expr) {
         return Ok(TreeNodeRecursion::Continue);
     }
     let instead = "its value changes without any input; use a column such as _timestamp, or call it in a query over the result";

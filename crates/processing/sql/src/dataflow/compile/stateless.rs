@@ -5,7 +5,6 @@ use crate::dataflow::Emit;
 use crate::dataflow::delta::Delta;
 use crate::dataflow::operator::{Operator, unnest};
 use arrow::array::new_null_array;
-use arrow::datatypes::DataType;
 use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::utils::split_conjunction;
 use datafusion::logical_expr::{Expr, Unnest};
@@ -53,13 +52,14 @@ impl Compiler<'_> {
                     .for_each(|key| key.retain(|column| *column != row_number));
             }
         }
-        Ok((
-            Operator::Filter(self.expression(condition, self.schema(input))?),
-            properties,
-        ))
+        let operator = match self.memoized(std::slice::from_ref(condition), input, true)? {
+            Some(operator) => operator,
+            None => Operator::Filter(self.impure_expression(condition, self.schema(input))?),
+        };
+        Ok((operator, properties))
     }
 
-    pub(super) fn project(&self, exprs: &[Expr], input: usize) -> Result<Compiled> {
+    pub(super) fn project(&mut self, exprs: &[Expr], input: usize) -> Result<Compiled> {
         let schema = self.schema(input);
         let mut properties = self.inherit(input);
         let position = |index: &usize| {
@@ -72,10 +72,11 @@ impl Compiler<'_> {
             .iter()
             .filter_map(|key| key.iter().map(position).collect())
             .collect();
-        Ok((
-            Operator::Project(self.expressions(exprs, schema)?),
-            properties,
-        ))
+        let operator = match self.memoized(exprs, input, false)? {
+            Some(operator) => operator,
+            None => Operator::Project(self.impure_expressions(exprs, schema)?),
+        };
+        Ok((operator, properties))
     }
 
     pub(super) fn union(&self, inputs: &[usize]) -> Result<Compiled> {
@@ -99,12 +100,9 @@ impl Compiler<'_> {
 
     pub(super) fn unnest(&self, unnest: &Unnest, input: usize) -> Result<Compiled> {
         let schema = self.schema(input);
-        let is_plain = unnest.struct_type_columns.is_empty() && !unnest.options.preserve_nulls();
-        let is_list = |index: usize| matches!(schema.field(index).data_type(), DataType::List(_));
-        let index = match unnest.list_type_columns.as_slice() {
-            [(index, list)] if is_plain && list.depth == 1 && is_list(*index) => *index,
-            _ => return Err(self.refuse("unnest of anything but one array", USE_A_QUERY)),
-        };
+        let operator = unnest::Unnest::of(unnest)
+            .ok_or_else(|| self.refuse("unnest of anything but one array", USE_A_QUERY))?;
+        let index = operator.column;
         let start = self
             .time_of(input, &column(schema, index))
             .map(|time| time.of_hop(self.drafts.len()));
@@ -117,9 +115,6 @@ impl Compiler<'_> {
             times,
             ..self.inherit(input)
         };
-        Ok((
-            Operator::Unnest(unnest::Unnest { column: index }),
-            properties,
-        ))
+        Ok((Operator::Unnest(operator), properties))
     }
 }

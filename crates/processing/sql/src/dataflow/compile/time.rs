@@ -128,7 +128,7 @@ impl Compiler<'_> {
                 draft.inputs[0],
                 &substitute(&expr, schema, &|index| plan.expr[index].clone())?,
             ),
-            (Operator::Filter(_) | Operator::Union, _) => draft
+            (Operator::Union, _) | (_, LogicalPlan::Filter(_)) => draft
                 .inputs
                 .iter()
                 .map(|input| below(*input))

@@ -1,0 +1,186 @@
+//! `CREATE FUNCTION` and `DROP FUNCTION`. The metadata log stores the signatures, and ACLs cover
+//! their names like those of topics.
+
+use crate::Statements;
+use crate::dispatch::done;
+use crate::permissions::Client;
+use crate::saved_views::quorum_error;
+use millstream_access::Right;
+use millstream_metadata::DeploymentRecord;
+use millstream_metadata::deployments::{Delete, Put, SQL_FUNCTION};
+use millstream_quorum::Handle as Quorum;
+use millstream_sql::system_rows::SqlFunctionRow;
+use millstream_sql::{Error, OnExisting, Outcome, SqlFunction, SqlFunctions, StreamSpec};
+use millstream_task::{DeploymentKey, DeploymentKind};
+use millstream_types::ErrorKind;
+use serde::Deserialize;
+use serde_json::json;
+
+const FUNCTIONS_MAX: usize = 1_000;
+const SIGNATURE_BYTES_MAX: usize = 16 << 10;
+
+pub(crate) struct QuorumFunctions(pub(crate) Quorum);
+
+impl QuorumFunctions {
+    pub(crate) fn rows(&self) -> Vec<SqlFunctionRow> {
+        let image = self.0.image();
+        let all = image.deployments().iter();
+        all.filter(|(key, _)| key.kind == SQL_FUNCTION)
+            .filter_map(|(_, stored)| SqlFunction::deserialize(&stored.value).ok())
+            .map(row)
+            .collect()
+    }
+
+    async fn put(&self, function: &SqlFunction, generation: u32) -> Result<(), Error> {
+        let value = json!(function);
+        let bytes = value.to_string().len();
+        if bytes > SIGNATURE_BYTES_MAX {
+            return Err(Error::TooComplex {
+                what: "a size in bytes of",
+                value: bytes,
+                limit: SIGNATURE_BYTES_MAX,
+            });
+        }
+        if generation == 1 && self.rows().len() >= FUNCTIONS_MAX {
+            let message = format!(
+                "the cluster has {FUNCTIONS_MAX} SQL functions, which is the limit; drop one first"
+            );
+            return Err(Error::Service {
+                kind: ErrorKind::Exhausted,
+                message,
+            });
+        }
+        let record = DeploymentRecord {
+            kind: SQL_FUNCTION.to_owned(),
+            name: function.name.clone(),
+            generation,
+            value,
+        };
+        self.0
+            .ask(Put(record))
+            .await
+            .map_err(|error| quorum_error(&error))
+    }
+}
+
+impl SqlFunctions for QuorumFunctions {
+    fn get(&self, name: &str) -> Option<SqlFunction> {
+        SqlFunction::deserialize(&self.0.image().deployment(SQL_FUNCTION, name)?.value).ok()
+    }
+}
+
+impl Statements {
+    pub(crate) async fn create_function(
+        &self,
+        client: &Client,
+        function: &SqlFunction,
+        on_existing: OnExisting,
+    ) -> Result<Outcome, Error> {
+        const TAG: &str = "CREATE FUNCTION";
+        let name = &function.name;
+        crate::tables::check_new_name(client, name)?;
+        let key = DeploymentKey {
+            kind: DeploymentKind::Function,
+            name: function.function.clone(),
+        };
+        let deployed = self
+            .streams
+            .host
+            .deployment(&key)
+            .ok_or_else(|| Error::Service {
+                kind: ErrorKind::NotFound,
+                message: format!(
+                    "function {:?} is not deployed; first run `millstream function deploy`",
+                    key.name
+                ),
+            })?;
+        // The signature lets others call the function with its settings and secrets.
+        client.caller.require_stored(&deployed)?;
+        self.engine.check_function(function.clone()).await?;
+        let _guard = self.streams.ddl_lock.lock().await;
+        let image = self.functions.0.image();
+        let generation = image
+            .deployment(SQL_FUNCTION, name)
+            .map(|stored| stored.generation);
+        match generation.map(|_| on_existing) {
+            None => {}
+            Some(OnExisting::Replace) => client.caller.require(Right::Delete(name))?,
+            Some(OnExisting::Keep) => {
+                return Ok(done(TAG, format!("function {name} already exists")));
+            }
+            Some(OnExisting::Fail) => {
+                let reason =
+                    format!("function {name} already exists; use CREATE OR REPLACE FUNCTION");
+                return Err(Error::AlreadyExists { reason });
+            }
+        }
+        self.functions
+            .put(function, generation.unwrap_or(0) + 1)
+            .await?;
+        client
+            .caller
+            .audit_change(TAG, &format!("{SQL_FUNCTION}:{name}"));
+        Ok(done(TAG, format!("function {name} created")))
+    }
+
+    pub(crate) async fn drop_function(
+        &self,
+        client: &Client,
+        name: &str,
+        if_exists: bool,
+    ) -> Result<Outcome, Error> {
+        const TAG: &str = "DROP FUNCTION";
+        client.caller.require(Right::Delete(name))?;
+        let _guard = self.streams.ddl_lock.lock().await;
+        if self.functions.get(name).is_some() {
+            self.check_function_unused(client, name)?;
+            let delete = Delete {
+                kind: SQL_FUNCTION.to_owned(),
+                name: name.to_owned(),
+            };
+            self.functions
+                .0
+                .ask(delete)
+                .await
+                .map_err(|error| quorum_error(&error))?;
+            client
+                .caller
+                .audit_change(TAG, &format!("{SQL_FUNCTION}:{name}"));
+        } else if !if_exists {
+            return Err(SqlFunction::not_found(name));
+        }
+        Ok(done(TAG, format!("function {name} dropped")))
+    }
+
+    fn check_function_unused(&self, client: &Client, name: &str) -> Result<(), Error> {
+        for deployment in self.streams.host.deployments() {
+            if let Some(spec) = StreamSpec::of(&deployment)
+                && spec.functions.iter().any(|function| function.name == name)
+            {
+                let user = match client.caller.may_see(&deployment) {
+                    true => format!("the {} {:?}", spec.noun(), spec.name),
+                    false => format!("a {} of another user", spec.noun()),
+                };
+                let message = format!("function {name} is used by {user}; drop that first");
+                return Err(Error::Service {
+                    kind: ErrorKind::Conflict,
+                    message,
+                });
+            }
+        }
+        Ok(())
+    }
+}
+
+fn row(stored: SqlFunction) -> SqlFunctionRow {
+    let arguments = stored.arguments();
+    let returns = stored.returns();
+    let SqlFunction { name, function, .. } = stored;
+    SqlFunctionRow {
+        sql: format!("CREATE FUNCTION {name}({arguments}) RETURNS {returns} AS '{function}'"),
+        name,
+        arguments,
+        returns,
+        function,
+    }
+}

@@ -1,0 +1,215 @@
+//! Functions of `CREATE FUNCTION`: a signature in front of a deployed WebAssembly function.
+//!
+//! Each statement opens only the functions that it names. A query runs them as they are deployed.
+//! A stream or materialized view stores their signatures and components in its spec.
+
+mod call;
+mod syntax;
+mod values;
+
+pub(crate) use call::{calls_guest, is_guest_call, service_error};
+
+use crate::{Access, Error, Right};
+use call::GuestCall;
+use datafusion::error::DataFusionError;
+use datafusion::execution::{FunctionRegistry, SessionState};
+use datafusion::logical_expr::{LogicalPlan, ScalarUDF};
+use datafusion::sql::parser::Statement;
+use millstream_runtime::Compute;
+use millstream_sql_dialect::{logical_plan, unsupported};
+use millstream_task::{FunctionReference, FunctionRunner, FunctionUse};
+use millstream_types::ErrorKind;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Names that are syntax of the dialect rather than registered functions.
+const RESERVED_NAMES: [&str; 4] = ["hop", "latest", "session", "unnest"];
+
+/// Content of a `CREATE FUNCTION` statement. It is stored: fields are only ever added.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct SqlFunction {
+    /// Name in SQL.
+    pub name: String,
+    /// Name and SQL type of each argument.
+    pub(crate) arguments: Vec<(String, String)>,
+    pub(crate) returns: Returns,
+    /// Name of the deployed function.
+    pub function: String,
+    /// Hash of its component, in the spec of a stream or materialized view.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) component: Option<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Returns {
+    /// One value of this SQL type.
+    Value(String),
+    /// Rows with these names and SQL types.
+    Table(Vec<(String, String)>),
+}
+
+/// Port to the stored signatures.
+pub trait SqlFunctions: Send + Sync + 'static {
+    fn get(&self, name: &str) -> Option<SqlFunction>;
+}
+
+/// Services that functions need.
+#[derive(Clone)]
+pub(crate) struct FunctionPorts {
+    pub(crate) signatures: Arc<dyn SqlFunctions>,
+    pub(crate) runner: Arc<dyn FunctionRunner>,
+    /// Shared compute threads, because a compilation must outlive the query that started it.
+    pub(crate) compute: Compute,
+}
+
+/// The functions of one statement.
+#[derive(Default)]
+pub(crate) struct FunctionScope {
+    pub(crate) ports: Option<FunctionPorts>,
+    /// Permissions of the caller; `None` for the node itself.
+    pub(crate) access: Option<Arc<dyn Access>>,
+    /// Functions by name: those of a stored spec, and those that the statement has named so far.
+    pub(crate) bound: Mutex<BTreeMap<String, SqlFunction>>,
+}
+
+impl SqlFunction {
+    /// Returns the arguments as SQL.
+    #[must_use]
+    pub fn arguments(&self) -> String {
+        columns_sql(&self.arguments)
+    }
+
+    /// Returns the result type as SQL.
+    #[must_use]
+    pub fn returns(&self) -> String {
+        match &self.returns {
+            Returns::Value(sql_type) => sql_type.clone(),
+            Returns::Table(columns) => format!("TABLE({})", columns_sql(columns)),
+        }
+    }
+
+    /// Returns the error for a function that does not exist.
+    #[must_use]
+    pub fn not_found(name: &str) -> Error {
+        Error::Service {
+            kind: ErrorKind::NotFound,
+            message: format!("function {name} does not exist; SHOW USER FUNCTIONS lists them"),
+        }
+    }
+
+    pub(crate) fn reference(&self) -> FunctionReference {
+        FunctionReference {
+            name: self.function.clone(),
+            component: self.component.clone(),
+        }
+    }
+}
+
+impl FunctionScope {
+    /// Plans a statement with the functions that it names.
+    pub(crate) async fn plan(
+        &self,
+        state: &SessionState,
+        mut statement: Statement,
+    ) -> Result<LogicalPlan, DataFusionError> {
+        let mut functions = Vec::new();
+        for name in syntax::called_names(&statement) {
+            functions.extend(self.bind(state, &name)?);
+        }
+        let mut extended = None;
+        for function in functions {
+            syntax::rewrite_tables(&mut statement, &function)?;
+            let call = self.open(state, function).await?;
+            extended
+                .get_or_insert_with(|| Box::new(state.clone()))
+                .register_udf(Arc::new(ScalarUDF::new_from_impl(call)))?;
+        }
+        logical_plan(extended.as_deref().unwrap_or(state), statement).await
+    }
+
+    /// Checks the name and the types of a new function, and that it can run.
+    pub(crate) async fn check(
+        &self,
+        state: &SessionState,
+        function: SqlFunction,
+    ) -> Result<(), Error> {
+        let name = &function.name;
+        if is_built_in(state, name) {
+            let reason = format!("{name} is a built-in function; choose another name");
+            return Err(Error::AlreadyExists { reason });
+        }
+        self.open(state, function).await.map(drop)
+    }
+
+    /// Returns the function with this name, at the version that the whole statement uses.
+    fn bind(&self, state: &SessionState, name: &str) -> Result<Option<SqlFunction>, Error> {
+        let mut bound = self.bound.lock();
+        if let Some(function) = bound.get(name) {
+            return Ok(Some(function.clone()));
+        }
+        let Some(ports) = self.ports.as_ref().filter(|_| !is_built_in(state, name)) else {
+            return Ok(None);
+        };
+        let Some(mut function) = ports.signatures.get(name) else {
+            return Ok(None);
+        };
+        if let Some(access) = &self.access {
+            if !access.may(Right::Describe, name) {
+                return Ok(None);
+            }
+            access.require(Right::Read, name)?;
+        }
+        function.component = Some(ports.runner.component(&function.function)?);
+        bound.insert(name.to_owned(), function.clone());
+        Ok(Some(function))
+    }
+
+    async fn open(&self, state: &SessionState, function: SqlFunction) -> Result<GuestCall, Error> {
+        let ports = self.ports.as_ref();
+        let ports =
+            ports.ok_or_else(|| unsupported("CREATE FUNCTION", "this node has no functions"))?;
+        let types = values::Types::of(state, &function)?;
+        let runner = ports.runner.clone();
+        let reference = function.reference();
+        let opened = ports
+            .compute
+            .run(async move { runner.open(&reference, FunctionUse::Sql).await });
+        let guest = opened.await.map_err(|error| Error::Aborted {
+            reason: error.to_string(),
+        })??;
+        Ok(GuestCall::new(function, types, guest))
+    }
+}
+
+fn is_built_in(state: &SessionState, name: &str) -> bool {
+    RESERVED_NAMES.contains(&name)
+        || name.starts_with("pg_")
+        || state.scalar_functions().contains_key(name)
+        || state.higher_order_functions().contains_key(name)
+        || state.aggregate_functions().contains_key(name)
+        || state.window_functions().contains_key(name)
+        || state.table_functions().contains_key(name)
+}
+
+/// Returns whether a name needs no quotes.
+pub(crate) fn is_plain_name(name: &str) -> bool {
+    name.starts_with(|first: char| first.is_ascii_lowercase())
+        && name
+            .bytes()
+            .all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_'))
+}
+
+fn quoted(name: &str) -> String {
+    format!("\"{}\"", name.replace('"', "\"\""))
+}
+
+fn columns_sql(columns: &[(String, String)]) -> String {
+    let column = |(name, sql_type): &(String, String)| match is_plain_name(name) {
+        true => format!("{name} {sql_type}"),
+        false => format!("{} {sql_type}", quoted(name)),
+    };
+    Vec::from_iter(columns.iter().map(column)).join(", ")
+}

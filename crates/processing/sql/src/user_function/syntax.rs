@@ -1,0 +1,158 @@
+//! Finds the calls in a statement, and rewrites those of table functions.
+
+use super::{Returns, SqlFunction, quoted};
+use crate::Error;
+use datafusion::sql::parser::Statement;
+use datafusion::sql::sqlparser::ast::{
+    Expr, FunctionArg, FunctionArguments, ObjectName, TableAlias, TableFactor, TableFunctionArgs,
+    Visit, VisitMut, Visitor, VisitorMut, visit_expressions_mut,
+};
+use datafusion::sql::sqlparser::parser::{Parser, ParserError};
+use millstream_sql_dialect::{Postgres, identifier, unsupported};
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::ops::ControlFlow;
+
+/// Returns the names of the functions that a statement calls.
+pub(super) fn called_names(statement: &Statement) -> BTreeSet<String> {
+    match statement {
+        Statement::Explain(explain) => called_names(&explain.statement),
+        Statement::Statement(sql) => {
+            let mut names = CalledNames::default();
+            let ControlFlow::Continue(()) = Visit::visit(sql, &mut names);
+            names.0
+        }
+        _ => BTreeSet::new(),
+    }
+}
+
+/// Replaces each call of a table function in FROM by a lateral subquery, which unnests the list of
+/// rows that the call returns.
+pub(super) fn rewrite_tables(
+    statement: &mut Statement,
+    function: &SqlFunction,
+) -> Result<(), Error> {
+    match statement {
+        Statement::Explain(explain) => rewrite_tables(&mut explain.statement, function),
+        Statement::Statement(sql) => VisitMut::visit(sql, &mut TableRewriter(function))
+            .break_value()
+            .map_or(Ok(()), Err),
+        _ => Ok(()),
+    }
+}
+
+#[derive(Default)]
+struct CalledNames(BTreeSet<String>);
+
+impl Visitor for CalledNames {
+    type Break = Infallible;
+
+    fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<Infallible> {
+        if let Expr::Function(call) = expr {
+            self.0.extend(unqualified(&call.name));
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn pre_visit_table_factor(&mut self, table: &TableFactor) -> ControlFlow<Infallible> {
+        if let TableFactor::Table {
+            name,
+            args: Some(_),
+            ..
+        }
+        | TableFactor::Function { name, .. } = table
+        {
+            self.0.extend(unqualified(name));
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+struct TableRewriter<'a>(&'a SqlFunction);
+
+impl VisitorMut for TableRewriter<'_> {
+    type Break = Error;
+
+    fn post_visit_table_factor(&mut self, table: &mut TableFactor) -> ControlFlow<Error> {
+        if let TableFactor::Table {
+            name,
+            args: Some(TableFunctionArgs { args, .. }),
+            alias,
+            with_ordinality,
+            ..
+        }
+        | TableFactor::Function {
+            name,
+            args,
+            alias,
+            with_ordinality,
+            ..
+        } = table
+            && unqualified(name).as_ref() == Some(&self.0.name)
+        {
+            if *with_ordinality {
+                return ControlFlow::Break(unsupported(
+                    "WITH ORDINALITY",
+                    "return the number as a column",
+                ));
+            }
+            match self.subquery(std::mem::take(args), alias.take()) {
+                Ok(subquery) => *table = subquery,
+                Err(error) => return ControlFlow::Break(error),
+            }
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+impl TableRewriter<'_> {
+    fn subquery(
+        &self,
+        mut args: Vec<FunctionArg>,
+        given: Option<TableAlias>,
+    ) -> Result<TableFactor, Error> {
+        let name = &self.0.name;
+        let Returns::Table(columns) = &self.0.returns else {
+            let reason = format!("{name} returns one value, not a table; call it after SELECT");
+            return Err(Error::Invalid { reason });
+        };
+        let field = |(column, _): &(String, String)| {
+            let literal = column.replace('\'', "''");
+            format!("get_field(__row, '{literal}') AS {}", quoted(column))
+        };
+        let fields = Vec::from_iter(columns.iter().map(field)).join(", ");
+        let name = quoted(name);
+        let sql =
+            format!("LATERAL (SELECT {fields} FROM UNNEST({name}()) AS __rows(__row)) AS {name}");
+        let internal = |error: ParserError| Error::Internal {
+            reason: error.to_string(),
+        };
+        let mut parser = Parser::new(&Postgres)
+            .try_with_sql(&sql)
+            .map_err(internal)?;
+        let mut subquery = parser.parse_table_factor().map_err(internal)?;
+        let ControlFlow::Continue(()) = visit_expressions_mut(&mut subquery, |expr| {
+            if let Expr::Function(call) = expr
+                && let FunctionArguments::List(list) = &mut call.args
+                && list.args.is_empty()
+            {
+                list.args = std::mem::take(&mut args);
+            }
+            ControlFlow::<Infallible>::Continue(())
+        });
+        if let TableFactor::Derived { alias, .. } = &mut subquery
+            && given.is_some()
+        {
+            *alias = given;
+        }
+        Ok(subquery)
+    }
+}
+
+fn unqualified(name: &ObjectName) -> Option<String> {
+    let [part] = name.0.as_slice() else {
+        return None;
+    };
+    let name = part.as_ident()?;
+    Some(identifier(&name.value, name.quote_style.is_some()))
+}

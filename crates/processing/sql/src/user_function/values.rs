@@ -1,0 +1,200 @@
+//! Converts arguments to the values of records, and the values of output records to results.
+
+use super::{Returns, SqlFunction};
+use crate::Error;
+use arrow::array::{
+    Array, ArrayRef, AsArray, BinaryArray, ListArray, RecordBatch, RecordBatchOptions, StringArray,
+    StructArray, new_empty_array,
+};
+use arrow::buffer::OffsetBuffer;
+use arrow::datatypes::{DataType, Field, FieldRef, Fields, Schema};
+use arrow::json::ReaderBuilder;
+use datafusion::common::DFSchema;
+use datafusion::execution::SessionState;
+use datafusion::logical_expr::Expr;
+use millstream_record::BinaryColumn;
+use millstream_schema::{Encoder, JSON_TEXT};
+use serde_json::Value;
+use serde_json::value::RawValue;
+use std::collections::HashMap;
+use std::sync::Arc;
+
+/// Reason why a value cannot be converted.
+pub(super) type Mismatch = Box<dyn std::error::Error>;
+
+/// The signature of a function in Arrow's types.
+pub(super) struct Types {
+    pub(super) arguments: Fields,
+    /// The result. That of a table function is a list of structs.
+    pub(super) result: FieldRef,
+    /// Columns of a table function.
+    pub(super) columns: Option<Fields>,
+}
+
+impl Types {
+    pub(super) fn of(state: &SessionState, function: &SqlFunction) -> Result<Self, Error> {
+        let fields = |columns: &[(String, String)]| {
+            let fields = columns
+                .iter()
+                .map(|(name, sql_type)| field(state, name, sql_type));
+            fields.collect::<Result<Fields, Error>>()
+        };
+        let (result, columns) = match &function.returns {
+            Returns::Value(sql_type) => (field(state, &function.name, sql_type)?, None),
+            Returns::Table(columns) => {
+                let columns = fields(columns)?;
+                let rows = DataType::new_list(DataType::Struct(columns.clone()), true);
+                (Field::new(&function.name, rows, true), Some(columns))
+            }
+        };
+        Ok(Self {
+            arguments: fields(&function.arguments)?,
+            result: Arc::new(result),
+            columns,
+        })
+    }
+
+    /// Returns one value per row: a single text or binary argument, or a JSON object of all.
+    pub(super) fn encode(
+        &self,
+        arrays: Vec<ArrayRef>,
+        rows: usize,
+    ) -> Result<BinaryColumn, Mismatch> {
+        let typed = |(field, array): (&FieldRef, &ArrayRef)| {
+            field
+                .as_ref()
+                .clone()
+                .with_data_type(array.data_type().clone())
+        };
+        let fields: Fields = self.arguments.iter().zip(&arrays).map(typed).collect();
+        if let [only] = arrays.as_slice() {
+            if let Some(texts) = only.as_string_opt::<i32>() {
+                return Ok(bytes_of(texts));
+            }
+            if let Some(values) = only.as_binary_opt::<i32>() {
+                return Ok(values.iter().collect());
+            }
+            if is_json(&fields[0]) {
+                return Ok(bytes_of(&Encoder::new().texts(&fields[0], only.as_ref())?));
+            }
+        }
+        let options = RecordBatchOptions::new().with_row_count(Some(rows));
+        let batch =
+            RecordBatch::try_new_with_options(Arc::new(Schema::new(fields)), arrays, &options)?;
+        let mut values = BinaryColumn::new();
+        Encoder::new().encode(&batch, &mut values)?;
+        Ok(values)
+    }
+
+    /// Returns the result of each row. `counts` has the number of `values` of each row.
+    pub(super) fn decode(&self, values: &[&[u8]], counts: &[usize]) -> Result<ArrayRef, Mismatch> {
+        if let Some(columns) = &self.columns {
+            let rows = table(columns, values)?;
+            let item = Arc::new(Field::new_list_field(rows.data_type().clone(), true));
+            let offsets = OffsetBuffer::from_lengths(counts.iter().copied());
+            return Ok(Arc::new(ListArray::try_new(
+                item,
+                offsets,
+                Arc::new(rows),
+                None,
+            )?));
+        }
+        let mut values = values.iter().copied();
+        let by_row = counts
+            .iter()
+            .map(|count| if *count == 0 { None } else { values.next() });
+        let by_row: Vec<Option<&[u8]>> = by_row.collect();
+        match self.result.data_type() {
+            DataType::Binary => Ok(Arc::new(BinaryArray::from(by_row))),
+            DataType::Utf8 if !is_json(&self.result) => texts(by_row),
+            _ => from_json(&self.result, by_row),
+        }
+    }
+}
+
+/// Returns whether a column has the SQL type `json`.
+pub(super) fn is_json(field: &Field) -> bool {
+    field.metadata().contains_key(JSON_TEXT)
+}
+
+fn field(state: &SessionState, name: &str, sql_type: &str) -> Result<Field, Error> {
+    let unknown = || Error::Invalid {
+        reason: format!(
+            "{name} has the type {sql_type}, expected text, bytea, json, boolean, a number, a date, a time, or an array of these"
+        ),
+    };
+    let cast = state.create_logical_expr(&format!("CAST(NULL AS {sql_type})"), &DFSchema::empty());
+    let Ok(Expr::Cast(cast)) = cast else {
+        return Err(unknown());
+    };
+    let field = Field::new(name, plain_type(cast.field.data_type()), true);
+    if matches!(sql_type, "json" | "jsonb") {
+        return Ok(field.with_metadata(HashMap::from([(JSON_TEXT.to_owned(), "true".to_owned())])));
+    }
+    from_json(&field, Vec::new()).map_err(|_| unknown())?;
+    Ok(field)
+}
+
+fn plain_type(data_type: &DataType) -> DataType {
+    match data_type {
+        DataType::Utf8View => DataType::Utf8,
+        DataType::List(item) => DataType::new_list(plain_type(item.data_type()), true),
+        other => other.clone(),
+    }
+}
+
+fn bytes_of(texts: &StringArray) -> BinaryColumn {
+    let mut values = BinaryColumn::with_capacity(texts.len(), texts.value_data().len());
+    texts
+        .iter()
+        .for_each(|text| values.push(text.map(str::as_bytes)));
+    values
+}
+
+fn texts(values: Vec<Option<&[u8]>>) -> Result<ArrayRef, Mismatch> {
+    Ok(Arc::new(StringArray::try_from_binary(BinaryArray::from(
+        values,
+    ))?))
+}
+
+/// Converts JSON objects to rows. A missing member is NULL.
+fn table(columns: &Fields, values: &[&[u8]]) -> Result<StructArray, Mismatch> {
+    let mut members = vec![Vec::new(); columns.len()];
+    for value in values {
+        let row: HashMap<String, &RawValue> = serde_json::from_slice(value)
+            .map_err(|error| format!("a row is not a JSON object: {error}"))?;
+        for (column, members) in columns.iter().zip(&mut members) {
+            let member = row.get(column.name()).copied().map(RawValue::get);
+            members.push(member.filter(|text| *text != "null").map(str::as_bytes));
+        }
+    }
+    let mut arrays = Vec::new();
+    for (column, members) in columns.iter().zip(members) {
+        let array = from_json(column, members);
+        arrays.push(array.map_err(|error| format!("column {:?}: {error}", column.name()))?);
+    }
+    Ok(StructArray::try_new(columns.clone(), arrays, None)?)
+}
+
+fn from_json(field: &Field, values: Vec<Option<&[u8]>>) -> Result<ArrayRef, Mismatch> {
+    // Arrow's decoder would read several values from one text, and does not limit their depth.
+    for value in values.iter().flatten() {
+        serde_json::from_slice::<Value>(value).map_err(|error| format!("not JSON: {error}"))?;
+    }
+    if is_json(field) {
+        return texts(values);
+    }
+    let mut decoder = ReaderBuilder::new_with_field(field.clone())
+        .with_batch_size(values.len() + 1)
+        .with_coerce_primitive(true)
+        .build_decoder()?;
+    for value in values {
+        decoder.decode(value.unwrap_or(b"null"))?;
+        decoder.decode(b"\n")?;
+    }
+    let batch = decoder.flush()?;
+    Ok(batch.map_or_else(
+        || new_empty_array(field.data_type()),
+        |batch| batch.column(0).clone(),
+    ))
+}
