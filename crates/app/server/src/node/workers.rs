@@ -15,7 +15,7 @@ use millstream_access::Access;
 use millstream_admin::{Node as Api, Oidc, Traffic, TrafficSources};
 use millstream_connect::{AllowedFolders, ConnectorHost, Environment};
 use millstream_runtime::{Runtime, Tasks};
-use millstream_task::{Config as TaskConfig, Host, Ports, Topics};
+use millstream_task::{Config as TaskConfig, FunctionRunner, Host, Ports, Topics};
 use millstream_telemetry::Metrics;
 use std::sync::Arc;
 
@@ -49,6 +49,7 @@ impl Parts {
         runtime: &Runtime,
         topics: Arc<dyn Topics>,
         calls: &Arc<WorkerCalls>,
+        functions: &Arc<dyn FunctionRunner>,
     ) -> (Host, Arc<ConnectorHost>) {
         let config = TaskConfig {
             commit_interval: self.settings.task_commit_interval,
@@ -70,12 +71,17 @@ impl Parts {
             "authors of deployments",
             self.access.watch_authors(host.clone()),
         );
-        let connectors = Arc::new(self.connector_host(runtime, topics));
+        let connectors = Arc::new(self.connector_host(runtime, topics, functions));
         host.register(connectors.clone());
         (host, connectors)
     }
 
-    fn connector_host(&self, runtime: &Runtime, topics: Arc<dyn Topics>) -> ConnectorHost {
+    fn connector_host(
+        &self,
+        runtime: &Runtime,
+        topics: Arc<dyn Topics>,
+        functions: &Arc<dyn FunctionRunner>,
+    ) -> ConnectorHost {
         let access = self.access.clone();
         let folders = AllowedFolders {
             folders: self.settings.http_security.connector_folders.clone(),
@@ -86,6 +92,7 @@ impl Parts {
             runtime: runtime.clone(),
             topics,
             schemas: Arc::new(QuorumSchemas(self.core.quorum.clone())),
+            functions: Some(functions.clone()),
             types,
             environment: self.environment.clone(),
             folders,
@@ -100,6 +107,7 @@ impl Parts {
         api: Api,
         queries: &Tasks,
         other_nodes: Arc<WorkerCalls>,
+        functions: Arc<dyn FunctionRunner>,
     ) -> Result<(Api, Arc<millstream_postgres::Server>), Error> {
         let ports = millstream_statements::Ports {
             runtime: api.runtime.clone(),
@@ -113,6 +121,7 @@ impl Parts {
             cluster: api.cluster.clone(),
             groups: api.groups.clone(),
             connector_types: api.connector_types.clone(),
+            functions,
             other_nodes,
             log_tables: Arc::new(RouterLogTables(self.core.router.clone())),
         };
@@ -184,7 +193,7 @@ pub fn start(runtime: &Runtime, parts: &Parts, links: &Links) -> Result<Workers,
     #[cfg(not(feature = "functions"))]
     let engine = kinds::no_functions::NoFunctions;
     let functions = engine.runner(calls.deployments.as_ref());
-    let (host, connectors) = parts.host(runtime, topics.clone(), &calls);
+    let (host, connectors) = parts.host(runtime, topics.clone(), &calls, &functions);
     let buses = kinds::buses::start(
         runtime,
         metrics,
@@ -226,7 +235,7 @@ pub fn start(runtime: &Runtime, parts: &Parts, links: &Links) -> Result<Workers,
         hosts: super::http::hosts(settings),
     };
     #[cfg(feature = "sql")]
-    let (api, postgres) = parts.with_sql(api, &queries, calls.clone())?;
+    let (api, postgres) = parts.with_sql(api, &queries, calls.clone(), functions)?;
     let workers = Workers {
         host,
         routers: Routers::new(&Arc::new(api)),
