@@ -4,7 +4,7 @@
 use crate::Right;
 use millstream_bus::{RuleSpec, Target};
 use millstream_connect::{ConnectorTypes, Resources};
-use millstream_task::{DeploymentKey, DeploymentKind, ErrorPolicy};
+use millstream_task::{DeploymentKey, DeploymentKind, ErrorPolicy, secret};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -17,12 +17,15 @@ pub struct Footprint {
     /// Set if the deployment uses nothing but topics: no files, no network and no secrets of the
     /// node.
     is_contained: bool,
+    /// Set for a function without topics and grants, which every user may see and call.
+    is_public: bool,
 }
 
 impl Footprint {
     pub fn of(key: &DeploymentKey, spec: &Value, connector_types: &ConnectorTypes) -> Self {
         let mut footprint = match key.kind {
-            DeploymentKind::Function | DeploymentKind::Stream => Self::of_operator(spec),
+            DeploymentKind::Function => Self::of_function(spec),
+            DeploymentKind::Stream => Self::of_operator(spec),
             DeploymentKind::Connector => Self::of_connector(spec, connector_types),
             DeploymentKind::Rule => Self::of_rule(spec),
         };
@@ -59,7 +62,7 @@ impl Footprint {
         } else {
             &self.reads
         };
-        if quoted.is_empty() {
+        if quoted.is_empty() && !self.is_public {
             return vec![Right::Admin];
         }
         let described = self.writes.iter().map(|topic| Right::Describe(topic));
@@ -68,6 +71,17 @@ impl Footprint {
             .map(|topic| Right::Read(topic))
             .chain(described)
             .collect()
+    }
+
+    /// A function without inputs needs an administrator: it is a source, or it gets the records of
+    /// other users.
+    fn of_function(spec: &Value) -> Self {
+        let mut footprint = Self::of_operator(spec);
+        footprint.reads.extend(names(spec, &["tables"]));
+        footprint.is_contained &= !has_grants(spec);
+        footprint.is_public =
+            !has_grants(spec) && footprint.reads.is_empty() && footprint.writes.is_empty();
+        footprint
     }
 
     fn of_operator(spec: &Value) -> Self {
@@ -117,6 +131,13 @@ impl Footprint {
     }
 }
 
+/// Returns whether a function can reach the network or the node's secrets.
+pub fn has_grants(spec: &Value) -> bool {
+    !spec.is_object()
+        || !names(spec, &["http"]).is_empty()
+        || secret::has_reference(&spec["settings"].to_string())
+}
+
 /// Collects the topic names in `fields`, each of which is a name or a list of names.
 fn names(spec: &Value, fields: &[&str]) -> Vec<String> {
     let values = fields.iter().map(|field| &spec[*field]);
@@ -159,6 +180,30 @@ mod tests {
             needs_admin,
             secret_fields: &[],
         })
+    }
+
+    #[test]
+    fn grants_of_a_function_need_rights() {
+        let key = DeploymentKey {
+            kind: Function,
+            name: "x".into(),
+        };
+        let of = |spec: &Value| Footprint::of(&key, spec, &ConnectorTypes::default());
+        for (field, value, right) in [
+            ("tables", json!(["t"]), Read("t")),
+            ("http", json!(["https://a.example"]), Admin),
+            (
+                "settings",
+                json!({"a": ["${env:MILLSTREAM_SECRET_A}"]}),
+                Admin,
+            ),
+        ] {
+            let spec = json!({"inputs": ["a"], "outputs": ["b"], field: value});
+            assert!(of(&spec).to_run(|_| true).contains(&right), "{spec}");
+            assert_eq!(of(&json!({field: value})).to_see(), [right]);
+        }
+        assert_eq!(of(&json!({})).to_run(|_| true), [Admin]);
+        assert!(of(&json!({})).to_see().is_empty());
     }
 
     #[test]
