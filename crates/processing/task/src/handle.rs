@@ -206,7 +206,7 @@ impl TaskHandle {
     /// Mentions the reset that skips a failure. A sink gets no such hint, because it would lose its
     /// buffered records.
     fn reset_hint(&self, to: Offset) -> String {
-        if self.job.outputs.is_empty() {
+        if self.job.outputs.is_empty() || self.input.topic.is_empty() {
             return String::new();
         }
         format!(
@@ -229,8 +229,8 @@ impl TaskHandle {
         let kind = self.job.key.kind.as_str();
         let name = &self.job.key.name;
         let message = format!(
-            "the record at offset {at} of {} can't be processed: {}; no later record of the partition is processed. Correct the {kind} and resume {name:?}, or set its error policy to skip or dead-letter{}",
-            self.input.name(),
+            "{} can't be processed: {}; no later record of the partition is processed. Correct the {kind} and resume {name:?}, or set its error policy to skip or dead-letter{}",
+            self.input.describe(input, stop.input as usize),
             stop.message,
             self.reset_hint(at + 1)
         );
@@ -312,12 +312,8 @@ impl TaskHandle {
         } else {
             format!(", with {others} more of its batch")
         };
-        let at = input.offsets[failure.input as usize];
-        let partition = self.input.name();
-        format!(
-            "the record at offset {at} of {partition} failed and {became}{more}: {}",
-            failure.message
-        )
+        let record = self.input.describe(input, failure.input as usize);
+        format!("{record} failed and {became}{more}: {}", failure.message)
     }
 }
 

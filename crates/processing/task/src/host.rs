@@ -14,8 +14,8 @@ use crate::context::Context;
 use crate::positions::Positions;
 use crate::status::StatusBoard;
 use crate::{
-    Config, Deployment, DeploymentKey, DeploymentKind, DeploymentStatus, DeploymentStore, Kind,
-    LoggedError, Owners, State, Topics, instruments,
+    Config, Deployment, DeploymentKey, DeploymentKind, DeploymentStatus, DeploymentStore,
+    FunctionReference, Kind, LoggedError, Owners, State, Topics, instruments,
 };
 use entry::Entry;
 use futures::StreamExt;
@@ -130,6 +130,20 @@ impl Host {
     #[must_use]
     pub fn deployments(&self) -> Vec<Deployment> {
         self.inner.store.watch().borrow().clone()
+    }
+
+    /// Returns each function that a stored deployment calls, with the key of that deployment.
+    #[must_use]
+    pub fn function_uses(&self) -> Vec<(DeploymentKey, FunctionReference)> {
+        let mut uses = Vec::new();
+        for deployment in self.deployments() {
+            let Ok(kind) = self.kind(deployment.key.kind) else {
+                continue;
+            };
+            let functions = kind.functions(&deployment).into_iter();
+            uses.extend(functions.map(|function| (deployment.key.clone(), function)));
+        }
+        uses
     }
 
     /// Returns a receiver of all stored deployments, which is updated at each change.

@@ -3,7 +3,7 @@
 use crate::context::Context;
 use crate::{Bounds, Error};
 use millstream_record::{Columns, split};
-use millstream_types::{ErrorKind, LeaderEpoch, Offset, TopicPartition};
+use millstream_types::{ErrorKind, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use std::ops::Range;
 
 /// Size of decoded records after which a read ends. Compressed batches can grow by a factor of
@@ -42,8 +42,33 @@ pub(crate) struct Damage {
 }
 
 impl Input {
+    /// Returns the origin of the timers of a stateful task. It has no topic and is never read.
+    pub fn timers() -> Self {
+        Self {
+            topic: String::new(),
+            partition: TopicPartition::new(TopicId::ZERO, PartitionIndex(0)),
+            bytes_max: 0,
+        }
+    }
+
+    /// Names one of the input's records in a message.
+    pub fn describe(&self, records: &Columns, at: usize) -> String {
+        if self.topic.is_empty() {
+            let key = String::from_utf8_lossy(records.keys.get(at).unwrap_or_default());
+            return format!("the timer of key \"{key:.200}\"");
+        }
+        format!(
+            "the record at offset {} of {}",
+            records.offsets[at],
+            self.name()
+        )
+    }
+
     /// Returns the partition's name, such as "flights-0".
     pub fn name(&self) -> String {
+        if self.topic.is_empty() {
+            return "timers".to_owned();
+        }
         format!("{}-{}", self.topic, self.partition.partition)
     }
 

@@ -70,7 +70,7 @@ pub use source_progress::{Phase, SourceProgress, TableProgress};
 pub use start::{ResetTo, after_next_record};
 pub use stateful::{
     InputPartition, Rejection, StateSink, StatefulInput, StatefulMode, StatefulOperator,
-    StatefulOutput, StatefulPlan,
+    StatefulOutput, StatefulPlan, committed_state,
 };
 pub use status::{Counts, DeploymentStatus, LastError, Notice, State, TaskStatus};
 pub use topics::{

@@ -255,6 +255,13 @@ pub trait Kind: Send + Sync + 'static {
         Ok(Work::Operator(self.plan(deployment).await?))
     }
 
+    /// Called before a generation without state deletes the state of an earlier one. An error stops
+    /// the deployment and keeps the state.
+    async fn check_state_unneeded(&self, key: &DeploymentKey) -> Result<(), Error> {
+        let _ = key;
+        Ok(())
+    }
+
     /// Removes what a stopped deployment keeps in an external system, such as a replication slot.
     /// Called when the deployment is reset or deleted; an error fails that operation.
     async fn release(&self, deployment: &Deployment) -> Result<(), Error> {
@@ -278,4 +285,6 @@ pub enum Work {
     Source(SourcePlan),
     /// One task with state reads all partitions of its inputs.
     Stateful(StatefulPlan),
+    /// The deployment has no task, because other deployments and requests call it.
+    OnDemand,
 }

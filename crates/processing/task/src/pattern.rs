@@ -50,6 +50,14 @@ impl Subscription {
         }
     }
 
+    pub const fn of_names(names: Vec<String>) -> Self {
+        Self {
+            names,
+            patterns: Vec::new(),
+            written: Vec::new(),
+        }
+    }
+
     pub const fn has_patterns(&self) -> bool {
         !self.patterns.is_empty()
     }

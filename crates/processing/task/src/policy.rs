@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 /// Origin of a batch, for the headers of its dead letters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Origin {
-    /// Input topic.
+    /// Input topic; empty for timers.
     pub topic: String,
     /// Input partition.
     pub partition: i32,
@@ -159,15 +159,22 @@ pub(crate) fn unreadable(
 }
 
 /// Returns the headers with the reason of a dead letter and the origin of its record.
-fn cause_headers(message: &str, offset: i64, origin: &Origin) -> [(&'static str, String); 6] {
-    [
+fn cause_headers(message: &str, offset: i64, origin: &Origin) -> Vec<(&'static str, String)> {
+    let mut headers = vec![
         (dead_letters::ERROR, message.to_owned()),
         ("millstream.deployment", origin.deployment.clone()),
         ("millstream.generation", origin.generation.to_string()),
+    ];
+    if origin.topic.is_empty() {
+        headers.push(("millstream.source.place", "a timer".to_owned()));
+        return headers;
+    }
+    headers.extend([
         ("millstream.source.topic", origin.topic.clone()),
         ("millstream.source.partition", origin.partition.to_string()),
         ("millstream.source.offset", offset.to_string()),
-    ]
+    ]);
+    headers
 }
 
 fn push_dead_letter(

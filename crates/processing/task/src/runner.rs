@@ -101,6 +101,11 @@ impl Runner {
                 self.run_operator(plan).await
             }
             Work::Stateful(plan) => self.run_stateful(plan).await,
+            Work::OnDemand => {
+                self.board.state(State::Running);
+                self.shutdown.requested().await;
+                Err(Halt::Stopped)
+            }
             Work::Source(plan) => {
                 let running_tasks = TaskGroup::new();
                 let ended = self.run_source(plan, &running_tasks).await;
@@ -149,6 +154,8 @@ impl Runner {
             &plan.inputs,
             plan.outputs.iter().chain(&plan.dead_letter_topic),
         )?;
+        self.retry(|| self.kind.check_state_unneeded(&self.deployment.key))
+            .await?;
         // The state of an earlier generation would be outdated after a rollback.
         self.retry(|| changelog::delete(self.context.topics.as_ref(), &self.deployment.key))
             .await?;

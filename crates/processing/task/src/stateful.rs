@@ -13,9 +13,12 @@ mod store;
 mod task;
 mod tombstones;
 
+pub use changelog::committed_state;
+
 use crate::context::Halt;
 use crate::pending_commit::{ErrorScope, error_scope};
-use crate::{Error, ErrorPolicy, Failure, Output, StartAt};
+use crate::{Error, ErrorPolicy, Failure, Outcome, StartAt};
+use async_trait::async_trait;
 use millstream_record::Columns;
 use millstream_types::TimestampMs;
 use std::collections::BTreeMap;
@@ -38,6 +41,8 @@ pub enum Rejection {
     Records(Vec<Failure>),
     /// An unknown record causes this error. The task finds it by bisection.
     Batch(String),
+    /// A dependency is unavailable. The task passes the records again after a backoff.
+    Retry(Error),
     /// The task must stop, regardless of its error policy.
     Fatal(Error),
 }
@@ -46,10 +51,16 @@ pub enum Rejection {
 pub type StateSink<'a> = dyn FnMut(&[u8], Option<&[u8]>) + 'a;
 
 /// Operator with state. Methods that change it are called on compute threads.
+#[async_trait]
 pub trait StatefulOperator: Send {
     /// Applies an entry of the changelog. All entries are restored before the first record is
     /// processed.
     fn restore(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), Error>;
+
+    /// Called with the committed state at the start of each attempt. An error stops the task.
+    fn start(&mut self, _now: TimestampMs) -> Result<(), Error> {
+        Ok(())
+    }
 
     /// Declares a partition before its first records, and reports when it becomes idle or active.
     fn set_idle(&mut self, partition: InputPartition, is_idle: bool);
@@ -60,13 +71,37 @@ pub trait StatefulOperator: Send {
         None
     }
 
-    /// Processes records atomically: after an error the state is unchanged.
-    fn process(
+    /// Returns the maximum number of records for the next call, if calls wait for an external
+    /// system. The task then commits after each call, so that no transaction is open during one.
+    fn records_max(&self) -> Option<usize> {
+        None
+    }
+
+    /// Processes records atomically: after an error the state is unchanged. Under
+    /// [`ErrorPolicy::Fail`] the outcome must have no failures, because the state must not contain
+    /// the records after one.
+    async fn process(
         &mut self,
         from: InputPartition,
         records: &Columns,
         now: TimestampMs,
-    ) -> Result<Vec<Output>, Rejection>;
+    ) -> Result<Outcome, Rejection>;
+
+    /// Advances the operator's time, and returns the first due timers as records.
+    fn due_timers(&mut self, _now: TimestampMs) -> Columns {
+        Columns::default()
+    }
+
+    /// Returns the time of the next timer, if the node's clock decides it.
+    fn next_timer(&self) -> Option<TimestampMs> {
+        None
+    }
+
+    /// Like [`Self::process`] for due timers. Rejected timers remain due, so a timer that the error
+    /// policy may skip must end as a failure in an outcome.
+    async fn fire(&mut self, _timers: &Columns, _now: TimestampMs) -> Result<Outcome, Rejection> {
+        Ok(Outcome::default())
+    }
 
     /// Returns pending records for the first output, and passes the entries that changed since the
     /// last call to `state`. The task calls it before each commit, and once per second without
@@ -114,13 +149,23 @@ pub enum StatefulMode {
     /// or at this position. Each record is processed after the changes of tables up to its
     /// timestamp, and before later ones.
     Stream(StartAt),
+    /// Like a stream, but the state outlives changes of the inputs and outputs, and there may be
+    /// none of them. Missing outputs are created with the partition count of the inputs.
+    Function {
+        /// Initial position in an input that the deployment has never had.
+        start_at: StartAt,
+        /// Set if the operator has timers.
+        has_timers: bool,
+        /// Maximum number of log bytes in one read.
+        batch_bytes_max: usize,
+    },
 }
 
 /// Execution plan of a stateful deployment. Its outputs are always exactly once.
 pub struct StatefulPlan {
     /// Input topics. A topic may occur twice.
     pub inputs: Vec<StatefulInput>,
-    /// Output topics, indexed by [`Output::topic`]. There is at least one.
+    /// Output topics, indexed by [`Output::topic`](crate::Output::topic).
     pub outputs: Vec<StatefulOutput>,
     /// Relation between state and outputs.
     pub mode: StatefulMode,
@@ -144,6 +189,10 @@ pub struct StatefulPlan {
 }
 
 impl StatefulPlan {
+    pub(crate) const fn is_function(&self) -> bool {
+        matches!(self.mode, StatefulMode::Function { .. })
+    }
+
     /// Returns the names of the input topics, each once.
     pub(crate) fn input_topics(&self) -> Vec<String> {
         let mut names: Vec<String> = self

@@ -9,10 +9,12 @@ use crate::topic::prune::Scope;
 use crate::topic::rows::RowBuilder;
 use crate::{Error, StreamSpec};
 use arrow::array::RecordBatch;
+use async_trait::async_trait;
 use millstream_record::Columns;
 use millstream_schema::{SchemaLookup, key_subject};
 use millstream_task::{
-    Error as TaskError, Failure, InputPartition, Output, Rejection, StateSink, StatefulOperator,
+    Error as TaskError, Failure, InputPartition, Outcome, Output, Rejection, StateSink,
+    StatefulOperator,
 };
 use millstream_types::TimestampMs;
 use std::sync::Arc;
@@ -86,6 +88,7 @@ impl DataflowOperator {
     }
 }
 
+#[async_trait]
 impl StatefulOperator for DataflowOperator {
     fn restore(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), TaskError> {
         Ok(self.dataflow.restore(key, value)?)
@@ -101,12 +104,12 @@ impl StatefulOperator for DataflowOperator {
             .event_time_ms(partition.input, partition.partition)
     }
 
-    fn process(
+    async fn process(
         &mut self,
         from: InputPartition,
         records: &Columns,
         now: TimestampMs,
-    ) -> Result<Vec<Output>, Rejection> {
+    ) -> Result<Outcome, Rejection> {
         let InputPartition {
             input: source,
             partition,
@@ -147,7 +150,12 @@ impl StatefulOperator for DataflowOperator {
             )
         });
         let outputs: Result<_, Error> = appended.into_iter().chain(late).collect();
-        outputs.map_err(|error| Rejection::Fatal(self.fatal_error.insert(error).clone().into()))
+        let outputs = outputs
+            .map_err(|error| Rejection::Fatal(self.fatal_error.insert(error).clone().into()))?;
+        Ok(Outcome {
+            outputs,
+            failures: Vec::new(),
+        })
     }
 
     fn flush(&mut self, now: TimestampMs, state: &mut StateSink<'_>) -> Result<Columns, TaskError> {

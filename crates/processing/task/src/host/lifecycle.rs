@@ -231,13 +231,16 @@ impl Host {
                 );
                 return Err(Error::new(ErrorKind::Invalid, message));
             }
-            Work::Stateful(mut plan) => {
+            Work::Stateful(mut plan)
+                if to == ResetTo::Earliest || plan.inputs.iter().any(|input| !input.is_table) =>
+            {
                 plan.inputs
                     .retain(|input| plan.mode == StatefulMode::View || !input.is_table);
                 Some(start::reset(topics, &start::inputs(topics, &plan.input_topics())?, to).await?)
             }
             Work::Source(_) if to == ResetTo::Earliest => None,
-            Work::Source(_) => {
+            Work::OnDemand => Some(Vec::new()),
+            Work::Source(_) | Work::Stateful(_) => {
                 let message = format!(
                     "{:?} is a source: it can only be reset to earliest, which reads everything again",
                     key.name
@@ -256,7 +259,9 @@ impl Host {
             // the reset.
             topics.abort(&key.group()).await?;
             self.inner.forget_state(&entry).await?;
-            topics.commit(&key.group(), &offsets).await?;
+            if !offsets.is_empty() {
+                topics.commit(&key.group(), &offsets).await?;
+            }
             // Offsets in a sink's target have priority, so the reset takes effect with this call.
             kind.release(&current).await
         })
@@ -328,6 +333,7 @@ impl Host {
 
     pub(super) async fn remove(&self, key: &DeploymentKey, is_forced: bool) -> Result<(), Error> {
         let current = self.existing(key)?;
+        self.check_unused(key)?;
         let entry = self.entry(&current)?;
         let mut slot = self.inner.lock_owned(&entry).await?;
         self.inner.stop_locked(&mut slot).await;
@@ -353,6 +359,24 @@ impl Host {
         drop(slot);
         self.inner.reconcile_needed.notify_one();
         deleted
+    }
+
+    /// Refuses the deletion of a function that another deployment calls.
+    fn check_unused(&self, key: &DeploymentKey) -> Result<(), Error> {
+        if key.kind != DeploymentKind::Function {
+            return Ok(());
+        }
+        let mut uses = self.function_uses().into_iter();
+        let Some((user, _)) = uses.find(|(_, function)| function.name == key.name) else {
+            return Ok(());
+        };
+        let message = format!(
+            "function {:?} is used by {} {:?}: change or delete that first",
+            key.name,
+            user.kind.as_str(),
+            user.name
+        );
+        Err(Error::new(ErrorKind::Conflict, message))
     }
 
     /// Runs `change` while the deployment's tasks are stopped, and then restarts them unless the

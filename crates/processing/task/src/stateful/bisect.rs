@@ -1,10 +1,11 @@
 //! Passes a batch to a stateful operator without the records that it rejects, so that every other
 //! record counts once.
 
-use super::Rejection;
-use crate::{Error, ErrorPolicy, Failure, Outcome, Output};
+use super::{InputPartition, Rejection, StatefulOperator};
+use crate::context::Halt;
+use crate::{Error, ErrorPolicy, Failure, Outcome};
 use millstream_record::Columns;
-use millstream_types::ErrorKind;
+use millstream_types::{ErrorKind, TimestampMs};
 use std::borrow::Cow;
 
 /// Result of a batch.
@@ -14,27 +15,49 @@ pub(super) struct BatchResult {
     pub outcome: Outcome,
     /// Index of the record at which the task stops, with an error of kind `Guest` if that record is
     /// the cause. The state contains exactly the records before it.
-    pub stop: Option<(u32, Error)>,
+    pub stop: Option<(u32, Halt)>,
 }
 
-/// Calls `process` with parts of `records`, in order.
-pub(super) fn apply(
+impl BatchResult {
+    /// Adds the outcome of the records at the indexes `part`.
+    fn add(&mut self, mut outcome: Outcome, part: &[u32]) {
+        let outputs = outcome.outputs.iter_mut().flat_map(|one| &mut one.inputs);
+        let failures = outcome.failures.iter_mut().map(|one| &mut one.input);
+        outputs
+            .chain(failures)
+            .for_each(|at| *at = part[*at as usize]);
+        self.outcome.outputs.append(&mut outcome.outputs);
+        self.outcome.failures.append(&mut outcome.failures);
+    }
+
+    fn stopped_at(mut self, at: u32, halt: Halt) -> Self {
+        self.outcome.failures.retain(|failure| failure.input < at);
+        self.stop = Some((at, halt));
+        self
+    }
+}
+
+/// Passes parts of `records` to the operator, in order. Without a partition they are timers.
+pub(super) async fn apply(
+    operator: &mut dyn StatefulOperator,
+    from: Option<InputPartition>,
     records: &Columns,
     policy: ErrorPolicy,
-    mut process: impl FnMut(&Columns) -> Result<Vec<Output>, Rejection>,
+    now: TimestampMs,
 ) -> BatchResult {
     let mut applied = BatchResult::default();
     // A stack with the next part on top.
     let mut parts: Vec<Vec<u32>> = vec![(0..).take(records.len()).collect()];
     while let Some(mut part) = parts.pop() {
         let Some(&first) = part.first() else { continue };
-        let mut failures = match process(&select(records, &part)) {
-            Ok(mut outputs) => {
-                outputs
-                    .iter_mut()
-                    .flat_map(|output| &mut output.inputs)
-                    .for_each(|at| *at = part[*at as usize]);
-                applied.outcome.outputs.append(&mut outputs);
+        let selected = select(records, &part);
+        let processed = match from {
+            Some(from) => operator.process(from, &selected, now).await,
+            None => operator.fire(&selected, now).await,
+        };
+        let mut failures = match processed {
+            Ok(outcome) => {
+                applied.add(outcome, &part);
                 continue;
             }
             Err(Rejection::Batch(_)) if part.len() > 1 => {
@@ -44,16 +67,8 @@ pub(super) fn apply(
             }
             Err(Rejection::Batch(message)) => vec![Failure { input: 0, message }],
             Err(Rejection::Records(failures)) => failures,
-            Err(Rejection::Fatal(error)) => {
-                applied
-                    .outcome
-                    .failures
-                    .retain(|failure| failure.input < first);
-                return BatchResult {
-                    stop: Some((first, error)),
-                    ..applied
-                };
-            }
+            Err(Rejection::Retry(error)) => return applied.stopped_at(first, Halt::Aborted(error)),
+            Err(Rejection::Fatal(error)) => return applied.stopped_at(first, Halt::Failed(error)),
         };
         failures
             .iter_mut()
@@ -61,7 +76,7 @@ pub(super) fn apply(
         failures.sort_by_key(|failure| failure.input);
         if policy == ErrorPolicy::Fail {
             let Failure { input, message } = failures.swap_remove(0);
-            applied.stop = Some((input, Error::new(ErrorKind::Guest, message)));
+            applied.stop = Some((input, Error::new(ErrorKind::Guest, message).into()));
             part.retain(|at| *at < input);
             parts.clear();
         } else {

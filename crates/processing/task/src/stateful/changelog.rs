@@ -12,10 +12,11 @@ use super::tombstones::TombstoneWatch;
 use crate::context::Context;
 use crate::input::Input;
 use crate::{DeploymentKey, Error, Topics};
-use millstream_record::Columns;
+use millstream_record::{Columns, Limits, split};
 use millstream_types::{ErrorKind, Offset, PartitionIndex, TimestampMs, TopicId, TopicPartition};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use std::ops::Range;
 
 pub(super) const HEADER: &[u8] = b"h";
 pub(super) const ENTRY: &[u8] = b"e";
@@ -30,6 +31,8 @@ const CONFIGS: [(&str, &str); 3] = [
     ("max.message.bytes", "33554432"),
 ];
 const READ_BYTES_MAX: usize = 4 << 20;
+/// Number of offsets at the end of the changelog that a search for one entry reads first.
+const SEARCH_OFFSETS: i64 = 200_000;
 /// Size at which a batch of entries is complete.
 const BATCH_BYTES: usize = 512 << 10;
 
@@ -48,8 +51,11 @@ pub(super) struct Checkpoint {
     pub id: u64,
     /// Topic of each input, with the next offset of each partition.
     pub inputs: Vec<(TopicId, Vec<Offset>)>,
-    /// Topic of the first output.
-    pub output: TopicId,
+    /// Indexes of the inputs that are tables.
+    #[serde(default)]
+    pub tables: Vec<usize>,
+    /// Topic of the first output of a view or stream.
+    pub output: Option<TopicId>,
     /// Watch of each partition of each input. Only tables have them.
     #[serde(default)]
     pub tombstones: Vec<Vec<TombstoneWatch>>,
@@ -65,6 +71,71 @@ pub(crate) async fn delete(topics: &dyn Topics, key: &DeploymentKey) -> Result<(
         Some(topic) => topics.delete(&topic).await,
         None => Ok(()),
     }
+}
+
+/// Returns the committed value of one state entry of a deployment. It searches the changelog, so it
+/// works on every node, and also while the deployment is paused or failed.
+///
+/// # Errors
+/// Errors of the log.
+pub async fn committed_state(
+    topics: &dyn Topics,
+    deployment: &DeploymentKey,
+    entry: &[u8],
+) -> Result<Option<Vec<u8>>, Error> {
+    let Some(topic) = topics.topic(&topic_name(deployment)) else {
+        return Ok(None);
+    };
+    let partition = TopicPartition::new(topic.id, PartitionIndex(0));
+    let key = [ENTRY, entry].concat();
+    let bounds = topics.bounds(partition).await?;
+    let mut end = bounds.high_watermark;
+    let mut offsets = SEARCH_OFFSETS;
+    while end > bounds.log_start {
+        let start = Offset(end.0 - offsets).max(bounds.log_start);
+        if let Some(value) = last_value(topics, partition, start..end, &key).await? {
+            return Ok(value);
+        }
+        end = start;
+        // Compaction leaves few records in the older offsets.
+        offsets = offsets.saturating_mul(2);
+    }
+    Ok(None)
+}
+
+/// Returns the value of the last record with this key, which is `Some(None)` for a tombstone.
+async fn last_value(
+    topics: &dyn Topics,
+    partition: TopicPartition,
+    mut range: Range<Offset>,
+    key: &[u8],
+) -> Result<Option<Option<Vec<u8>>>, Error> {
+    let corrupt =
+        |error: millstream_record::Error| Error::new(ErrorKind::Corrupt, error.to_string());
+    let mut last = None;
+    while !range.is_empty() {
+        let from = range.start;
+        let mut records = Columns::default();
+        for bytes in topics.read(partition, from, BATCH_BYTES).await?.batches {
+            for batch in &split(bytes).map_err(corrupt)? {
+                if !batch.is_control() {
+                    records
+                        .append_batch(batch, from, &Limits::default())
+                        .map_err(corrupt)?;
+                }
+                range.start = range.start.max(batch.next_offset());
+            }
+        }
+        if range.start == from {
+            let message = "the state is not readable yet: try again";
+            return Err(Error::new(ErrorKind::Unavailable, message));
+        }
+        if let Some(at) = (0..records.len()).rfind(|at| records.keys.get(*at) == Some(key)) {
+            last = Some(records.values.get(at).map(<[u8]>::to_vec));
+        }
+        tokio::task::yield_now().await;
+    }
+    Ok(last)
 }
 
 /// Creates the changelog if necessary, and returns a reader of all transactions of fenced
@@ -92,11 +163,11 @@ pub(super) async fn open(context: &Context, key: &DeploymentKey) -> Result<Range
 /// Reader of all committed records in a range of offsets.
 pub(super) struct RangeReader {
     pub input: Input,
-    pub range: std::ops::Range<Offset>,
+    pub range: Range<Offset>,
 }
 
 impl RangeReader {
-    pub fn new(topic: String, partition: TopicPartition, range: std::ops::Range<Offset>) -> Self {
+    pub fn new(topic: String, partition: TopicPartition, range: Range<Offset>) -> Self {
         Self {
             input: Input {
                 topic,

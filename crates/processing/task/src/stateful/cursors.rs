@@ -143,10 +143,11 @@ impl Cursor {
     }
 
     /// Takes the next buffered record, and those that follow it with a timestamp up to `time_max`.
-    fn take(&mut self, time_max: i64) -> Option<Batch> {
+    fn take(&mut self, time_max: i64, records_max: usize) -> Option<Batch> {
         let buffer = self.buffer.as_ref()?;
         let all = &buffer.records;
-        let stop = (self.taken + 1..all.len()).find(|at| all.timestamps[*at] > time_max);
+        let stop = (self.taken + 1..all.len())
+            .find(|at| all.timestamps[*at] > time_max || at - self.taken >= records_max);
         if self.taken == 0 && stop.is_none() {
             return self.buffer.take();
         }
@@ -184,8 +185,12 @@ pub(super) fn reset_idle_timers(cursors: &mut [Cursor], timeout: Duration) {
 /// Takes the oldest buffered records and returns them with the index of their cursor. With equal
 /// timestamps a table is first. If `is_exact`, changes of tables and other records never overtake
 /// each other; otherwise tables are always first, so that a window does not close before its rows
-/// have found their partners.
-pub(super) fn take_oldest(cursors: &mut [Cursor], is_exact: bool) -> Option<(usize, Batch)> {
+/// have found their partners. `records_max` does not apply to tables.
+pub(super) fn take_oldest(
+    cursors: &mut [Cursor],
+    is_exact: bool,
+    records_max: Option<usize>,
+) -> Option<(usize, Batch)> {
     let heads = cursors.iter().enumerate().filter_map(|(at, cursor)| {
         Some((
             is_exact || !cursor.is_table,
@@ -203,5 +208,9 @@ pub(super) fn take_oldest(cursors: &mut [Cursor], is_exact: bool) -> Option<(usi
         .filter_map(Cursor::head)
         .min()
         .map(|head| head.saturating_sub(i64::from(is_stream)));
-    Some((at, cursors[at].take(time_max.unwrap_or(i64::MAX))?))
+    let records_max = records_max.filter(|_| is_stream).unwrap_or(usize::MAX);
+    Some((
+        at,
+        cursors[at].take(time_max.unwrap_or(i64::MAX), records_max)?,
+    ))
 }

@@ -15,7 +15,7 @@ pub(super) async fn prepare(
     context: &Context,
     plan: &StatefulPlan,
     checkpoint: Option<&Checkpoint>,
-) -> Result<TopicId, Error> {
+) -> Result<Option<TopicId>, Error> {
     let is_view = plan.mode == StatefulMode::View;
     let mut ids = Vec::new();
     for output in &plan.outputs {
@@ -37,9 +37,7 @@ pub(super) async fn prepare(
             Some(topic) => topic.id,
         });
     }
-    ids.first()
-        .copied()
-        .ok_or_else(|| Error::new(ErrorKind::Invalid, "it has no output topic"))
+    Ok(ids.first().copied())
 }
 
 /// Checks that the topic of a view still has all results, and that every key stays in its
@@ -47,12 +45,12 @@ pub(super) async fn prepare(
 pub(super) async fn check_results(
     context: &Context,
     output: &StatefulOutput,
-    id: TopicId,
+    id: Option<TopicId>,
 ) -> Result<(), Error> {
     let change = match context
         .topics
         .topic(&output.topic)
-        .filter(|topic| topic.id == id)
+        .filter(|topic| Some(topic.id) == id)
     {
         Some(topic) if topic.partitions != output.partitions => "got more partitions",
         Some(topic) => match is_truncated(context, &topic).await? {

@@ -4,13 +4,14 @@
 use super::changelog::Checkpoint;
 use super::store::Store;
 use super::task::StatefulTask;
-use super::{StatefulPlan, halt, outputs};
+use super::{StatefulMode, StatefulPlan, halt, outputs};
 use crate::context::{Backoff, Halt};
 use crate::handle::Job;
 use crate::instruments::TaskMetrics;
+use crate::pattern::Subscription;
 use crate::runner::Runner;
 use crate::transaction::Transaction;
-use crate::{Error, State, TopicView, start};
+use crate::{Error, StartAt, State, TopicView, latest, start};
 use millstream_types::ErrorKind;
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -39,21 +40,41 @@ impl Runner {
                 .commit_interval
                 .unwrap_or(self.context.config.commit_interval),
         });
-        start::check_topics(
-            &plan.input_topics(),
-            job.outputs.iter().chain(&job.dead_letter_topic),
-        )?;
+        if !plan.inputs.is_empty() {
+            start::check_topics(
+                &plan.input_topics(),
+                job.outputs.iter().chain(&job.dead_letter_topic),
+            )?;
+        }
         self.board.update(|head| {
             head.inputs = plan.input_topics();
             head.outputs.clone_from(&job.outputs);
             head.dead_letter_topic.clone_from(&job.dead_letter_topic);
         });
+        self.skip_old_records(&plan).await?;
         let mut store = None;
         let Err(ended) = self.run_attempts(&plan, &job, &mut store).await;
         if let Some(store) = store {
             store.close().await;
         }
         Err(ended)
+    }
+
+    /// Commits the end offsets of the new inputs of a function that starts at the latest records.
+    async fn skip_old_records(&self, plan: &StatefulPlan) -> Result<(), Halt> {
+        let StatefulMode::Function {
+            start_at: StartAt::Latest,
+            ..
+        } = plan.mode
+        else {
+            return Ok(());
+        };
+        let streams = plan.inputs.iter().filter(|input| !input.is_table);
+        let inputs = Subscription::of_names(streams.map(|input| input.topic.clone()).collect());
+        let ports = (self.context.topics.as_ref(), self.positions.as_ref());
+        let clock = &self.context.runtime.clock;
+        self.retry(|| latest::skip_old_records(ports, &self.deployment.key, &inputs, clock.now()))
+            .await
     }
 
     async fn run_attempts(
@@ -116,17 +137,35 @@ impl Runner {
             return Err(Error::new(ErrorKind::NotFound, message).into());
         }
         let inputs = start::inputs(topics, &names).map_err(halt)?;
+        let ids: Vec<_> = inputs.iter().map(|topic| topic.id).collect();
         let store = tokio::select! {
             biased;
             () = self.shutdown.requested() => return Err(Halt::Stopped),
-            store = Store::recover(store, job, plan) => store?,
+            store = Store::recover(store, job, plan, &ids) => store?,
         };
-        if let Some(checkpoint) = &store.committed {
-            check_inputs(checkpoint, &inputs)?;
-        }
-        let output = outputs::prepare(&self.context, plan, store.committed.as_ref())
-            .await
-            .map_err(halt)?;
+        let now = self.context.runtime.clock.now();
+        store.call(move |operator| operator.start(now)).await??;
+        let output = if plan.is_function() {
+            let streams = inputs
+                .iter()
+                .zip(&plan.inputs)
+                .filter(|(_, input)| !input.is_table);
+            let partitions = streams
+                .map(|(topic, _)| topic.partitions)
+                .max()
+                .unwrap_or(1);
+            start::create_topics(topics, &job.outputs, partitions)
+                .await
+                .map_err(halt)?;
+            None
+        } else {
+            if let Some(checkpoint) = &store.committed {
+                check_inputs(checkpoint, &inputs)?;
+            }
+            outputs::prepare(&self.context, plan, store.committed.as_ref())
+                .await
+                .map_err(halt)?
+        };
         start::create_topics(topics, job.dead_letter_topic.as_slice(), job.partitions)
             .await
             .map_err(halt)?;
@@ -139,6 +178,8 @@ impl Runner {
             inputs,
             output,
             cursors: Vec::new(),
+            timers: None,
+            is_dirty: false,
         }
         .run()
         .await

@@ -1,17 +1,18 @@
 //! An operator with the checkpoint of its state: restore, commit, and the return to the last commit
 //! after an error.
 
+use super::bisect::{BatchResult, apply};
 use super::changelog::{self, CHECKPOINT, Changes, Checkpoint, ENTRY, HEADER, Header, RangeReader};
 use super::{InputPartition, StatefulOperator, StatefulPlan, halt};
 use crate::context::{Context, Halt};
 use crate::handle::Job;
 use crate::transaction::Transaction;
-use crate::{CommittedOffset, Error};
+use crate::{CommittedOffset, Error, ErrorPolicy};
 use millstream_record::Columns;
 use millstream_runtime::Compute;
-use millstream_types::{ErrorKind, Offset, TimestampMs, TopicPartition};
-use parking_lot::Mutex;
+use millstream_types::{ErrorKind, Offset, TimestampMs, TopicId, TopicPartition};
 use std::sync::Arc;
+use tokio::sync::Mutex;
 
 /// State of a run. It outlives the run's attempts.
 pub(super) struct Store {
@@ -19,6 +20,8 @@ pub(super) struct Store {
     compute: Compute,
     header: Header,
     changelog: TopicPartition,
+    /// Topic of each input when the operator was created.
+    inputs: Vec<TopicId>,
     /// Checkpoint of the operator's committed state; `None` before the first commit.
     pub committed: Option<Checkpoint>,
     /// Checkpoint of a commit with an unknown result.
@@ -33,9 +36,10 @@ impl Store {
         slot: &'a mut Option<Self>,
         job: &Job,
         plan: &StatefulPlan,
+        inputs: &[TopicId],
     ) -> Result<&'a mut Self, Halt> {
         let is_current = match slot.as_mut() {
-            Some(store) => store.resolve(job).await?,
+            Some(store) => store.inputs == inputs && store.resolve(job).await?,
             None => false,
         };
         let mut store = slot.take().filter(|_| is_current);
@@ -43,7 +47,7 @@ impl Store {
             if let Some(store) = store {
                 return Ok(slot.insert(store));
             }
-            store = Self::restore(job, plan).await?;
+            store = Self::restore(job, plan, inputs).await?;
             if store.is_none() {
                 changelog::delete(job.context.topics.as_ref(), &job.key)
                     .await
@@ -58,19 +62,49 @@ impl Store {
         call: impl FnOnce(&mut dyn StatefulOperator) -> T + Send + 'static,
     ) -> Result<T, Error> {
         let operator = self.operator.clone();
-        self.compute
-            .run(async move { call(operator.lock().as_mut()) })
+        self.compute(async move { call(operator.lock().await.as_mut()) })
             .await
-            .map_err(|lost| {
-                Error::new(
-                    ErrorKind::Internal,
-                    format!("the operator was lost: {lost}; resume to restore its state"),
-                )
-            })
     }
 
-    pub fn event_time(&self, partition: InputPartition) -> Option<i64> {
-        self.operator.lock().event_time(partition)
+    /// Passes records, or timers without a partition, to the operator on a compute thread.
+    pub async fn apply(
+        &self,
+        from: Option<InputPartition>,
+        records: Columns,
+        policy: ErrorPolicy,
+        now: TimestampMs,
+    ) -> Result<(BatchResult, Columns), Error> {
+        let operator = self.operator.clone();
+        self.compute(async move {
+            let mut operator = operator.lock().await;
+            let result = apply(operator.as_mut(), from, &records, policy, now).await;
+            (result, records)
+        })
+        .await
+    }
+
+    async fn compute<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> Result<T, Error> {
+        self.compute.run(work).await.map_err(|lost| {
+            Error::new(
+                ErrorKind::Internal,
+                format!("the operator was lost: {lost}; resume to restore its state"),
+            )
+        })
+    }
+
+    pub async fn event_time(&self, partition: InputPartition) -> Option<i64> {
+        self.operator.lock().await.event_time(partition)
+    }
+
+    pub async fn records_max(&self) -> Option<usize> {
+        self.operator.lock().await.records_max()
+    }
+
+    pub async fn next_timer(&self) -> Option<TimestampMs> {
+        self.operator.lock().await.next_timer()
     }
 
     /// Returns the pending output and the changelog records of the operator.
@@ -151,7 +185,11 @@ impl Store {
     }
 
     /// Reads the whole changelog. Returns `None` if it has the state of an earlier definition.
-    async fn restore(job: &Job, plan: &StatefulPlan) -> Result<Option<Self>, Halt> {
+    async fn restore(
+        job: &Job,
+        plan: &StatefulPlan,
+        inputs: &[TopicId],
+    ) -> Result<Option<Self>, Halt> {
         let reader = changelog::open(&job.context, &job.key)
             .await
             .map_err(halt)?;
@@ -163,6 +201,7 @@ impl Store {
                 definition: plan.definition.clone(),
             },
             changelog: reader.input.partition,
+            inputs: inputs.to_vec(),
             committed: None,
             in_doubt: None,
             checkpoint_search_from: reader.range.end,

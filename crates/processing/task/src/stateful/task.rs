@@ -1,7 +1,7 @@
 //! One attempt of a stateful task: processes the inputs from the last checkpoint, and commits at
 //! intervals.
 
-use super::bisect::{BatchResult, apply};
+use super::bisect::BatchResult;
 use super::changelog::Checkpoint;
 use super::cursors::{Cursor, reset_idle_timers, take_oldest};
 use super::outputs::check_results;
@@ -15,8 +15,10 @@ use crate::pending_commit::InputPosition;
 use crate::runner::Runner;
 use crate::transaction::Transaction;
 use crate::writer::Write;
-use crate::{CommittedOffset, Error, State, TopicView, start};
-use futures::future::{select_all, try_join_all};
+use crate::{CommittedOffset, Error, StartAt, State, TopicView, policy, start};
+use futures::StreamExt;
+use futures::future::try_join_all;
+use futures::stream::FuturesUnordered;
 use millstream_record::Columns;
 use millstream_types::{ErrorKind, Offset, TopicId};
 use std::convert::Infallible;
@@ -40,10 +42,21 @@ pub(super) struct StatefulTask<'a> {
     pub store: &'a mut Store,
     /// Topic of each input of the plan.
     pub inputs: Vec<TopicView>,
-    /// Topic of the first output.
-    pub output: TopicId,
+    /// Topic of the first output of a view or stream.
+    pub output: Option<TopicId>,
     /// Cursors of all partitions. Those of one input are in the order of their partitions.
     pub cursors: Vec<Cursor>,
+    /// Handle for the results of timers, if the operator has any.
+    pub timers: Option<TaskHandle>,
+    /// Set if records or timers were processed since the last commit.
+    pub is_dirty: bool,
+}
+
+/// Record of a batch at which an attempt ends.
+struct Stop {
+    index: u32,
+    offset: Offset,
+    halt: Halt,
 }
 
 impl StatefulTask<'_> {
@@ -51,13 +64,18 @@ impl StatefulTask<'_> {
     pub async fn run(mut self) -> Result<Infallible, Halt> {
         let clock = self.job.context.runtime.clock.clone();
         self.add_partitions().await.map_err(halt)?;
-        // The first commit is due even without input: it shows the deployment as running.
+        if let StatefulMode::Function {
+            has_timers: true, ..
+        } = self.plan.mode
+        {
+            self.timers = Some(self.handle(Input::timers()));
+        }
         let mut committed_at = clock.elapsed();
-        let mut is_dirty = true;
         loop {
             self.fill().await?;
-            let has_moved = self.process_buffers().await?;
-            is_dirty |= has_moved;
+            let mut has_moved = self.process_buffers().await?;
+            has_moved |= self.fire_timers().await?;
+            let is_dirty = self.needs_commit();
             let is_stopping = self.runner.shutdown.is_requested();
             let is_behind = self.cursors.iter().any(Cursor::is_behind);
             let interval = self.job.commit_interval.max(if is_dirty && !is_behind {
@@ -69,8 +87,8 @@ impl StatefulTask<'_> {
             if left.is_zero() || is_stopping {
                 self.add_partitions().await.map_err(halt)?;
                 self.report_idleness().await?;
-                self.commit(is_dirty).await?;
-                (committed_at, is_dirty) = (clock.elapsed(), false);
+                self.commit().await?;
+                committed_at = clock.elapsed();
             } else if !has_moved {
                 self.wait(left).await?;
             }
@@ -78,6 +96,11 @@ impl StatefulTask<'_> {
                 return Err(Halt::Stopped);
             }
         }
+    }
+
+    /// The first commit is due even without input: it shows the deployment as running.
+    fn needs_commit(&self) -> bool {
+        self.is_dirty || self.transaction.commits() == 0
     }
 
     /// Adds a cursor for each partition without one.
@@ -97,32 +120,34 @@ impl StatefulTask<'_> {
                 continue;
             }
             let is_table = self.plan.inputs[input].is_table;
-            let stored = match (&self.store.committed, self.plan.mode) {
-                (Some(checkpoint), _) => checkpoint
-                    .inputs
-                    .get(input)
-                    .map(|one| one.1.clone())
-                    .unwrap_or_default(),
-                (None, StatefulMode::Stream(start_at)) if !is_table => {
+            let (start_at, read_bytes_max) = match self.plan.mode {
+                StatefulMode::View => (None, READ_BYTES_MAX),
+                StatefulMode::Stream(start_at) => (Some(start_at), READ_BYTES_MAX),
+                // The run has committed the offsets of a start at the latest records.
+                StatefulMode::Function {
+                    batch_bytes_max, ..
+                } => (Some(StartAt::Earliest), batch_bytes_max),
+            };
+            let stored = match (self.stored_input(input), start_at) {
+                (Some((checkpoint, at)), _) => checkpoint.inputs[at].1.clone(),
+                (None, Some(start_at)) if !is_table => {
                     start::positions(topics, &self.job.key.group(), &partitions, start_at).await?
                 }
                 (None, _) => Vec::new(),
             };
-            let bytes_max =
-                (BUFFERS_BYTES / partitions.len()).clamp(READ_BYTES_MIN, READ_BYTES_MAX);
+            let share = (BUFFERS_BYTES / partitions.len()).max(READ_BYTES_MIN);
+            let bytes_max = share.min(read_bytes_max);
             for (index, partition) in partitions.into_iter().enumerate().skip(known) {
                 let offset = match stored.get(index) {
                     Some(offset) => *offset,
                     None => topics.bounds(partition).await?.log_start,
                 };
-                let handle = self.handle(
-                    Input {
-                        topic: topic.name.clone(),
-                        partition,
-                        bytes_max,
-                    },
-                    offset,
-                );
+                let handle = self.handle(Input {
+                    topic: topic.name.clone(),
+                    partition,
+                    bytes_max,
+                });
+                handle.progress.update(|task| task.commit(offset));
                 let id = InputPartition {
                     input,
                     partition: partition.partition.0,
@@ -135,8 +160,22 @@ impl StatefulTask<'_> {
         Ok(())
     }
 
+    /// Returns the last checkpoint with the index that an input has in it.
+    fn stored_input(&self, input: usize) -> Option<(&Checkpoint, usize)> {
+        let checkpoint = self.store.committed.as_ref()?;
+        let is_same = |at: &usize| {
+            if !self.plan.is_function() {
+                return *at == input;
+            }
+            checkpoint.inputs[*at].0 == self.inputs[input].id
+                && checkpoint.tables.contains(at) == self.plan.inputs[input].is_table
+        };
+        Some((checkpoint, (0..checkpoint.inputs.len()).find(is_same)?))
+    }
+
     fn stored_watch(&self, id: InputPartition) -> Option<TombstoneWatch> {
-        let of_input = self.store.committed.as_ref()?.tombstones.get(id.input)?;
+        let (checkpoint, at) = self.stored_input(id.input)?;
+        let of_input = checkpoint.tombstones.get(at)?;
         of_input.get(usize::try_from(id.partition).ok()?).copied()
     }
 
@@ -150,10 +189,9 @@ impl StatefulTask<'_> {
             .is_none_or(|stored| watch.has_outdated(&stored, retention))
     }
 
-    fn handle(&self, input: Input, committed: Offset) -> TaskHandle {
+    fn handle(&self, input: Input) -> TaskHandle {
         let progress = self.runner.board.task(&input.name());
         progress.state(State::Running);
-        progress.update(|task| task.commit(committed));
         let shutdown = self.runner.shutdown.clone();
         let transaction = Some(self.transaction.clone());
         TaskHandle {
@@ -206,12 +244,12 @@ impl StatefulTask<'_> {
         let clock = self.job.context.runtime.clock.clone();
         let deadline = clock.elapsed() + TICK;
         let mut has_moved = false;
-        while let Some((at, batch)) = take_oldest(&mut self.cursors, is_exact) {
+        while let Some((at, batch)) =
+            take_oldest(&mut self.cursors, is_exact, self.store.records_max().await)
+        {
             has_moved = true;
-            if let Some(error) = self.process(at, batch).await? {
-                self.commit(true).await?;
-                return Err(Halt::Failed(error));
-            }
+            let stop = self.process(at, batch).await?;
+            self.end_call(stop).await?;
             let cursor = &self.cursors[at];
             let needs_read =
                 cursor.head().is_none() && (cursor.is_behind() || (is_exact && cursor.is_table));
@@ -222,84 +260,140 @@ impl StatefulTask<'_> {
         Ok(has_moved)
     }
 
-    /// Processes a batch and moves its cursor. An error inside `Ok` stops the task, but the work so
+    /// Fires due timers for up to one commit interval. Returns whether there were any.
+    async fn fire_timers(&mut self) -> Result<bool, Halt> {
+        let clock = self.job.context.runtime.clock.clone();
+        let deadline = clock.elapsed() + self.job.commit_interval.min(TICK);
+        let mut has_moved = false;
+        while let Some(handle) = &self.timers {
+            let now = clock.now();
+            let timers = self
+                .store
+                .call(move |operator| operator.due_timers(now))
+                .await?;
+            if timers.is_empty() {
+                handle.progress.update(|task| task.caught_up = true);
+                break;
+            }
+            has_moved = true;
+            let stop = self.apply(handle, None, timers).await?;
+            self.is_dirty |= stop.as_ref().is_none_or(|stop| stop.index > 0);
+            self.end_call(stop.map(|stop| stop.halt)).await?;
+            if clock.elapsed() >= deadline {
+                break;
+            }
+        }
+        Ok(has_moved)
+    }
+
+    /// Commits if the transaction must not stay open after a call of the operator, and then halts
+    /// with `stop`.
+    async fn end_call(&mut self, stop: Option<Halt>) -> Result<(), Halt> {
+        // The search for a record on which a guest loops can outlast a transaction. With a commit
+        // after its first call, every attempt makes progress all the same.
+        let is_first = self.plan.is_function() && self.transaction.commits() == 0;
+        let is_due = match stop {
+            // A commit without progress would reset the backoff.
+            Some(Halt::Aborted(_)) => self.is_dirty,
+            Some(_) => true,
+            None => is_first || self.store.records_max().await.is_some(),
+        };
+        if is_due {
+            self.commit().await?;
+        }
+        stop.map_or(Ok(()), Err)
+    }
+
+    /// Processes a batch and moves its cursor. A halt inside `Ok` ends the attempt, but the work so
     /// far can still be committed.
-    async fn process(&mut self, at: usize, batch: Batch) -> Result<Option<Error>, Halt> {
-        let cursor = &self.cursors[at];
+    async fn process(&mut self, at: usize, batch: Batch) -> Result<Option<Halt>, Halt> {
+        let Cursor { id, handle, .. } = &self.cursors[at];
+        let id = *id;
         let stop = match &batch.damage {
-            Some(damage) => cursor.handle.handle_damage(damage).await?,
+            Some(damage) => {
+                let stop = handle.handle_damage(damage).await?;
+                stop.map(|(offset, error)| (offset, Halt::Failed(error)))
+            }
             None if batch.records.is_empty() => None,
-            None => self.process_records(cursor, batch.records).await?,
+            None => {
+                let stop = self.apply(handle, Some(id), batch.records).await?;
+                stop.map(|stop| (stop.offset, stop.halt))
+            }
         };
         let offset = stop.as_ref().map_or(batch.next, |(offset, _)| *offset);
-        let id = cursor.id;
-        self.cursors[at].event_time = self.store.event_time(id);
-        self.cursors[at].position = InputPosition {
+        let cursor = &mut self.cursors[at];
+        self.is_dirty |= offset != cursor.position.offset;
+        cursor.event_time = self.store.event_time(id).await;
+        cursor.position = InputPosition {
             offset,
             epoch: batch.epoch,
         };
-        Ok(stop.map(|(_, error)| error))
+        Ok(stop.map(|(_, halt)| halt))
     }
 
-    async fn process_records(
+    /// Passes records, or timers without a partition, to the operator and writes the results.
+    async fn apply(
         &self,
-        cursor: &Cursor,
+        handle: &TaskHandle,
+        from: Option<InputPartition>,
         records: Columns,
-    ) -> Result<Option<(Offset, Error)>, Halt> {
+    ) -> Result<Option<Stop>, Halt> {
         let clock = &self.job.context.runtime.clock;
-        let id = cursor.id;
-        let policy = self.job.policy;
-        let now = clock.now();
+        let instruments = &self.job.instruments;
         let started = clock.elapsed();
-        let applying = self.store.call(move |operator| {
-            (
-                apply(&records, policy, |part| operator.process(id, part, now)),
-                records,
-            )
-        });
+        let applying = self
+            .store
+            .apply(from, records, self.job.policy, clock.now());
         let (BatchResult { outcome, stop }, records) = applying.await?;
-        self.job
-            .instruments
+        instruments
             .batch_time
             .observe(clock.elapsed().saturating_sub(started));
-        if let Some((_, error)) = cursor.handle.write_results(&records, outcome).await? {
+        let count = stop.as_ref().map_or(records.len(), |(at, _)| *at as usize);
+        let is_stream = from.is_some_and(|from| !self.plan.inputs[from.input].is_table);
+        if is_stream && self.plan.is_function() && !self.job.outputs.is_empty() {
+            let dropped = policy::dropped(count, &outcome);
+            handle
+                .progress
+                .update(|task| task.counts.records_dropped += dropped);
+        }
+        if let Some((_, error)) = handle.write_results(&records, outcome).await? {
             // The state already contains the record whose output was refused, so it must not be
             // committed.
             return Err(Halt::Failed(error));
         }
-        let count = stop
-            .as_ref()
-            .map_or(records.len() as u64, |(at, _)| u64::from(*at));
-        self.job.instruments.records_in.add(count);
-        cursor
-            .handle
+        instruments.records_in.add(count as u64);
+        handle
             .progress
-            .update(|task| task.counts.records_in += count);
-        let Some((at, mut error)) = stop else {
+            .update(|task| task.counts.records_in += count as u64);
+        let Some((index, mut halt)) = stop else {
             return Ok(None);
         };
-        let offset = Offset(records.offsets[at as usize]);
-        if error.kind == ErrorKind::Guest {
-            self.job.instruments.records_failed.inc();
-            cursor
-                .handle
+        if let Halt::Failed(error) = &mut halt
+            && error.kind == ErrorKind::Guest
+        {
+            instruments.records_failed.inc();
+            handle
                 .progress
                 .update(|task| task.counts.records_failed += 1);
             error.message = format!(
-                "the record at offset {offset} of {} can't be processed: {error}; no later record is processed. Correct {:?}, or set its error policy (on_error) to skip or dead-letter",
-                cursor.handle.input.name(),
+                "{} can't be processed: {error}; no later record is processed. Correct {:?}, or set its error policy (on_error) to skip or dead-letter",
+                handle.input.describe(&records, count),
                 self.job.key.name
             );
         }
-        Ok(Some((offset, error)))
+        Ok(Some(Stop {
+            index,
+            offset: Offset(records.offsets[count]),
+            halt,
+        }))
     }
 
-    /// Flushes the operator, and commits if `is_dirty` or if the flush changed anything.
-    async fn commit(&mut self, is_dirty: bool) -> Result<(), Halt> {
+    /// Flushes the operator, and commits if there is anything to commit.
+    async fn commit(&mut self) -> Result<(), Halt> {
         let runtime = &self.job.context.runtime;
         let (output, changes) = self.store.flush(runtime.clock.now()).await?;
         self.write(&output).await?;
-        let is_dirty = is_dirty
+        let is_dirty = self.needs_commit()
             || self
                 .cursors
                 .iter()
@@ -307,24 +401,7 @@ impl StatefulTask<'_> {
         if !is_dirty && output.is_empty() && changes.batches.is_empty() {
             return Ok(self.store.call(|operator| operator.commit()).await?);
         }
-        let mut inputs: Vec<_> = self
-            .inputs
-            .iter()
-            .map(|topic| (topic.id, Vec::new()))
-            .collect();
-        self.cursors
-            .iter()
-            .for_each(|cursor| inputs[cursor.id.input].1.push(cursor.position.offset));
-        let mut tombstones: Vec<Vec<TombstoneWatch>> = vec![Vec::new(); inputs.len()];
-        self.cursors
-            .iter()
-            .for_each(|cursor| tombstones[cursor.id.input].extend(cursor.tombstones));
-        let checkpoint = Checkpoint {
-            id: runtime.random.next_u64(),
-            inputs,
-            output: self.output,
-            tombstones,
-        };
+        let checkpoint = self.checkpoint();
         // If a topic is read twice, the group offset comes from the non-table cursor in a stream,
         // and from the slower cursor in a view.
         let is_stream = self.plan.mode != StatefulMode::View;
@@ -337,8 +414,10 @@ impl StatefulTask<'_> {
             )
         });
         shown.dedup_by_key(|one| one.handle.input.partition);
+        // A function's table can become an input later, which would start at the group's offset.
         let offsets: Vec<CommittedOffset> = shown
             .iter()
+            .filter(|one| !(one.is_table && self.plan.is_function()))
             .map(|one| one.position.of(one.handle.input.partition))
             .collect();
         let state_bytes = self
@@ -353,16 +432,43 @@ impl StatefulTask<'_> {
         self.runner
             .board
             .update(|head| head.state_bytes = Some(state_bytes as u64));
+        self.is_dirty = false;
         self.runner.board.state(State::Running);
         Ok(())
+    }
+
+    fn checkpoint(&self) -> Checkpoint {
+        let mut inputs: Vec<_> = self
+            .inputs
+            .iter()
+            .map(|topic| (topic.id, Vec::new()))
+            .collect();
+        self.cursors
+            .iter()
+            .for_each(|cursor| inputs[cursor.id.input].1.push(cursor.position.offset));
+        let mut tombstones: Vec<Vec<TombstoneWatch>> = vec![Vec::new(); inputs.len()];
+        self.cursors
+            .iter()
+            .for_each(|cursor| tombstones[cursor.id.input].extend(cursor.tombstones));
+        let tables = (0..inputs.len()).filter(|at| self.plan.inputs[*at].is_table);
+        Checkpoint {
+            id: self.job.context.runtime.random.next_u64(),
+            inputs,
+            tables: tables.collect(),
+            output: self.output,
+            tombstones,
+        }
     }
 
     /// Writes flushed records. The error policy does not apply to them, because no single input
     /// record causes them.
     async fn write(&self, records: &Columns) -> Result<(), Halt> {
-        let topic = &self.job.outputs[0];
+        let Some((topic, Cursor { handle, .. })) =
+            self.job.outputs.first().zip(self.cursors.first())
+        else {
+            return Ok(());
+        };
         let context = &self.job.context;
-        let handle = &self.cursors[0].handle;
         if self.plan.mode == StatefulMode::View {
             check_results(context, &self.plan.outputs[0], self.output)
                 .await
@@ -391,12 +497,16 @@ impl StatefulTask<'_> {
         Ok(())
     }
 
-    /// Waits at most `limit` for input or the stop of the task.
-    async fn wait(&self, limit: Duration) -> Result<(), Halt> {
+    /// Waits at most `limit` for input, a timer or the stop of the task.
+    async fn wait(&self, mut limit: Duration) -> Result<(), Halt> {
         let context = &self.job.context;
-        let mut waits = Vec::new();
+        if let Some(due) = self.store.next_timer().await {
+            let left_ms = due.0.saturating_sub(context.runtime.clock.now().0).max(1);
+            limit = limit.min(Duration::from_millis(left_ms.unsigned_abs()));
+        }
+        let mut waits = FuturesUnordered::new();
         for cursor in &self.cursors {
-            waits.push(Box::pin(async move {
+            waits.push(async move {
                 if cursor.is_behind() {
                     // The last read returned nothing below the end of the partition, so this avoids
                     // a busy loop.
@@ -407,12 +517,12 @@ impl StatefulTask<'_> {
                     .readable(cursor.handle.input.partition, cursor.position.offset)
                     .await;
                 readable.map_err(|error| halt(cursor.handle.input.explain(error)))
-            }));
+            });
         }
         tokio::select! {
             biased;
             () = self.runner.shutdown.requested() => Ok(()),
-            (readable, ..) = select_all(waits) => readable,
+            Some(readable) = waits.next() => readable,
             () = context.runtime.clock.sleep(limit) => Ok(()),
         }
     }

@@ -5,7 +5,7 @@ use async_trait::async_trait;
 use millstream_record::Columns;
 use millstream_task::memory::Operation;
 use millstream_task::{
-    Deployment, DeploymentKey, DeploymentKind, Error, Failure, Host, InputPartition, Kind, Output,
+    Deployment, DeploymentKey, DeploymentKind, Error, Failure, Host, InputPartition, Kind, Outcome,
     Plan, Rejection, ResetTo, State, StateSink, StatefulInput, StatefulMode, StatefulOperator,
     StatefulOutput, StatefulPlan, Topics, Work,
 };
@@ -31,6 +31,7 @@ struct Counter {
     idle: Arc<AtomicU32>,
 }
 
+#[async_trait]
 impl StatefulOperator for Counter {
     fn restore(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), Error> {
         self.counts
@@ -48,12 +49,12 @@ impl StatefulOperator for Counter {
         );
     }
 
-    fn process(
+    async fn process(
         &mut self,
         _: InputPartition,
         records: &Columns,
         _: TimestampMs,
-    ) -> Result<Vec<Output>, Rejection> {
+    ) -> Result<Outcome, Rejection> {
         let values: Vec<String> = records.values.iter().map(text).collect();
         if let Some((input, _)) = (0..).zip(&values).find(|(_, value)| *value == "bad") {
             return Err(Rejection::Records(vec![Failure {
@@ -67,7 +68,7 @@ impl StatefulOperator for Counter {
         values
             .into_iter()
             .for_each(|value| *self.counts.entry(value).or_default() += self.step);
-        Ok(Vec::new())
+        Ok(Outcome::default())
     }
 
     fn flush(&mut self, now: TimestampMs, state: &mut StateSink<'_>) -> Result<Columns, Error> {
