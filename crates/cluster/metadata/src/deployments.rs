@@ -17,8 +17,11 @@ pub const SQL_FUNCTION: &str = "sql-function";
 /// Returns whether the deployments of a kind run on a node. The others are only stored.
 #[must_use]
 pub fn has_tasks(kind: &str) -> bool {
-    ![SAVED_VIEW, SQL_FUNCTION].contains(&kind)
+    ![SAVED_VIEW, SQL_FUNCTION].contains(&kind) && !kind.starts_with(DOCUMENT_PREFIX)
 }
+
+/// Prefix of the kinds that are named settings without tasks, such as connections.
+pub const DOCUMENT_PREFIX: &str = "document:";
 
 /// Request to store a deployment.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -32,7 +35,7 @@ pub struct Delete {
 }
 
 /// Stores a deployment. A new deploy must have the stored generation + 1, or 1 if there is none. A
-/// change of state (pause, resume, restart) must have the stored generation.
+/// change of state (pause, resume, restart) must have the stored generation and the stored `spec`.
 ///
 /// # Errors
 /// [`Error::DeploymentConflict`] after a concurrent deploy, [`Error::InvalidRequest`] for an empty
@@ -59,7 +62,10 @@ pub fn put(image: &Image, record: DeploymentRecord) -> Result<Decision<()>, Erro
     let stored = image.deployment(&record.kind, &record.name);
     let generation = stored.map_or(0, |stored| stored.generation);
     let is_next = record.generation.checked_sub(1) == Some(generation);
-    if !is_next && (stored.is_none() || record.generation != generation) {
+    let is_same = stored.is_some_and(|stored| {
+        record.generation == generation && stored.value["spec"] == record.value["spec"]
+    });
+    if !is_next && !is_same {
         let DeploymentRecord {
             kind,
             name,

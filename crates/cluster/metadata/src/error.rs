@@ -111,7 +111,7 @@ pub enum Error {
     IdsExhausted { what: Cow<'static, str> },
     /// The deployment was changed concurrently.
     #[error(
-        "{kind} {name:?} is at generation {stored}; a change must have generation {stored} or the next, not {given}: read it again and retry"
+        "{kind} {name:?} was changed by another request and is at generation {stored}, so generation {given} was not stored: read it again and retry"
     )]
     DeploymentConflict {
         kind: String,

@@ -12,7 +12,8 @@ pub struct Token {
     /// Name, unique in the cluster.
     pub name: String,
     pub user: String,
-    /// SHA-256 of the secret in lower-case hex. The secret itself is not stored.
+    /// SHA-256 of the secret in lower-case hex. The secret itself is not stored. An access key has
+    /// its id here, which is the hash of no secret.
     pub sha256: String,
     pub created_ms: i64,
     pub expires_ms: Option<i64>,

@@ -79,3 +79,18 @@ fn a_deleted_deployment_starts_over() {
     assert!(image.deployments().is_empty());
     assert!(put(&image, deployment(1, 1)).is_ok());
 }
+
+#[test]
+fn the_second_of_two_concurrent_deploys_is_refused() {
+    let deploy = |spec: i32| DeploymentRecord {
+        value: serde_json::json!({ "spec": spec }),
+        ..deployment(1, 0)
+    };
+    let mut image = Image::default();
+    let first = put(&image, deploy(1));
+    commit(&mut image, first);
+    assert!(matches!(
+        put(&image, deploy(2)),
+        Err(Error::DeploymentConflict { .. })
+    ));
+}
