@@ -28,6 +28,7 @@ impl Footprint {
             DeploymentKind::Stream => Self::of_operator(spec),
             DeploymentKind::Connector => Self::of_connector(spec, connector_types),
             DeploymentKind::Rule => Self::of_rule(spec),
+            DeploymentKind::Schedule => Self::of_schedule(spec),
         };
         footprint.writes.extend(dead_letters(key, spec));
         Self {
@@ -91,6 +92,15 @@ impl Footprint {
             is_contained: !reads.is_empty(),
             reads,
             writes,
+            ..Self::default()
+        }
+    }
+
+    fn of_schedule(spec: &Value) -> Self {
+        let topic = spec["bus"].as_str().map(millstream_bus::Buses::topic);
+        Self {
+            is_contained: topic.is_some(),
+            writes: Vec::from_iter(topic),
             ..Self::default()
         }
     }

@@ -124,11 +124,13 @@ impl System {
             .await
             .into_iter()
             .filter(|status| status.key.kind == kind);
-        statuses.map(|status| self.deployment(status)).collect()
+        statuses
+            .filter_map(|status| self.deployment(status))
+            .collect()
     }
 
     #[expect(clippy::too_many_lines, reason = "a table with one row type per kind")]
-    fn deployment(&self, status: DeploymentStatus) -> Row {
+    fn deployment(&self, status: DeploymentStatus) -> Option<Row> {
         let stored = self.ports.host.deployment(&status.key);
         let author = stored
             .as_ref()
@@ -160,7 +162,8 @@ impl System {
         let tasks = status.tasks.len();
         let lag = status.lag.map(|lag| lag.amount);
         let last_error = status.last_error.map(|error| error.message);
-        match status.key.kind {
+        Some(match status.key.kind {
+            DeploymentKind::Schedule => return None,
             DeploymentKind::Function => FunctionRow {
                 name,
                 generation,
@@ -245,7 +248,7 @@ impl System {
                 }
                 .into()
             }
-        }
+        })
     }
 }
 

@@ -19,6 +19,8 @@ pub enum DeploymentKind {
     Connector,
     /// Event pattern with targets.
     Rule,
+    /// Source of events at fixed times.
+    Schedule,
 }
 
 impl DeploymentKind {
@@ -30,6 +32,7 @@ impl DeploymentKind {
             Self::Stream => "stream",
             Self::Connector => "connector",
             Self::Rule => "rule",
+            Self::Schedule => "schedule",
         }
     }
 }

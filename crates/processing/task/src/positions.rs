@@ -328,6 +328,10 @@ pub(crate) fn transactional_id(key: &DeploymentKey, task: &str) -> String {
 }
 
 fn name(key: &DeploymentKey, task: &str) -> String {
+    // A schedule can have the name of a connector. Names of deployments have no colon.
+    if key.kind == crate::DeploymentKind::Schedule {
+        return format!("schedule:{}/{task}", key.name);
+    }
     format!("{}/{task}", key.name)
 }
 

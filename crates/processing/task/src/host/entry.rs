@@ -217,7 +217,10 @@ impl Inner {
         let key = &entry.key;
         entry.context.topics.abort(&key.group()).await?;
         entry.context.topics.delete_group(&key.group()).await?;
-        if key.kind == crate::DeploymentKind::Connector {
+        if matches!(
+            key.kind,
+            crate::DeploymentKind::Connector | crate::DeploymentKind::Schedule
+        ) {
             entry
                 .positions
                 .forget(key, self.context.runtime.clock.now())
