@@ -225,10 +225,7 @@ fn assert_offload_is_transparent(settings: &[String]) {
     drop(node);
 
     let fresh = Node::start(&settings);
-    assert_eq!(
-        fresh.ok(&["tier", "recover", "history"]),
-        "history: recovered 2 partitions\n"
-    );
+    fresh.ok(&["tier", "restore", "history", "--yes"]);
     assert_read_from_the_store(&fresh, &before);
     assert_eq!(query_results(&fresh), answered);
     // The bucket contains the aborted transaction and its abort marker.

@@ -32,4 +32,4 @@ pub use records::{
 };
 pub use reset::{Reset, ResetOutcome, check_group_empty};
 pub use schemas::{Schemas, SchemasError};
-pub use tier::{TierRow, Tiering};
+pub use tier::{BackupStatus, RestorePlan, RestoreRequest, RestoredTopic, TierRow, Tiering};

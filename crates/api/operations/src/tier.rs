@@ -1,6 +1,7 @@
 //! The port to tiered storage.
 
 use async_trait::async_trait;
+use futures::stream::BoxStream;
 use millstream_task::Error;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -28,6 +29,72 @@ pub struct TierRow {
     pub error: Option<String>,
 }
 
+/// State of the backup of the cluster.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct BackupStatus {
+    /// Value of `tier.backup.enable` on the controller.
+    pub enabled: bool,
+    /// Set if the cluster only reads the object store.
+    pub rehearsal: bool,
+    /// Number of the newest checkpoint of this cluster.
+    pub checkpoint: Option<u64>,
+    /// A restore would lose the changes of this many seconds. Null without a known checkpoint.
+    pub age_seconds: Option<i64>,
+    /// Reason why checkpoints fail.
+    pub error: Option<String>,
+}
+
+/// Options of a restore.
+#[derive(Debug, Clone, Default, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RestoreRequest {
+    /// Only these topics, and the schemas. Empty restores everything.
+    #[serde(default)]
+    pub topics: Vec<String>,
+    /// Topics to leave out.
+    #[serde(default)]
+    pub without: Vec<String>,
+    /// Number of the checkpoint. The default is the newest one that is not damaged.
+    pub checkpoint: Option<u64>,
+    /// Makes the cluster read the object store without ever writing to it.
+    #[serde(default)]
+    pub rehearsal: bool,
+}
+
+/// Content of a restore.
+#[derive(Debug, Clone, Serialize, ToSchema)]
+pub struct RestorePlan {
+    /// Number of the checkpoint, if the store has one.
+    pub checkpoint: Option<u64>,
+    /// Age of the checkpoint. Null if the store has only offloaded segments.
+    pub age_seconds: Option<i64>,
+    /// Set if groups, users and deployments are restored too.
+    pub whole: bool,
+    /// Topics that are still to be restored.
+    pub topics: Vec<RestoredTopic>,
+    /// Number of schema subjects.
+    pub subjects: usize,
+    /// Number of users with a password.
+    pub users: usize,
+    /// Kind and name of each deployment that was running, and comes back paused.
+    pub paused: Vec<String>,
+    /// Damage that does not prevent the restore.
+    pub warnings: Vec<String>,
+}
+
+/// A topic of a restore.
+#[derive(Debug, Clone, Serialize, ToSchema)]
+pub struct RestoredTopic {
+    /// Topic name.
+    pub topic: String,
+    /// Number of partitions.
+    pub partitions: i32,
+    /// Size in the object store in bytes.
+    pub bytes: u64,
+    /// Bytes that each replica downloads before the topic is readable.
+    pub download_bytes: u64,
+}
+
 /// Tiered storage.
 #[async_trait]
 pub trait Tiering: Send + Sync + 'static {
@@ -39,6 +106,16 @@ pub trait Tiering: Send + Sync + 'static {
     /// Gives up the records of a topic that are neither local nor in the object store. Returns the
     /// number of their offsets.
     async fn accept_loss(&self, topic: &str) -> Result<i64, Error>;
-    /// Recreates a topic from the object store and returns its number of partitions.
-    async fn recover(&self, topic: &str) -> Result<i32, Error>;
+    /// State of the backup of the cluster.
+    async fn backup_status(&self) -> BackupStatus;
+    /// Writes a checkpoint now, unless nothing has changed.
+    async fn back_up(&self) -> Result<BackupStatus, Error>;
+    /// Checks and describes a restore without changing anything.
+    async fn plan_restore(&self, request: &RestoreRequest) -> Result<RestorePlan, Error>;
+    /// Restores the metadata. The stream restores the topics, and yields the name or the error of
+    /// each. Another call continues after an interruption.
+    async fn restore(
+        &self,
+        request: &RestoreRequest,
+    ) -> Result<BoxStream<'static, Result<String, Error>>, Error>;
 }

@@ -9,6 +9,7 @@
 //! call is not encoded.
 
 mod appends;
+mod backup;
 mod call;
 mod error;
 mod fencing;
@@ -19,6 +20,7 @@ mod offsets;
 mod producer;
 mod reads;
 mod report;
+mod restore;
 mod router;
 mod segments;
 mod serving;

@@ -1,5 +1,6 @@
 //! Finds the node for a call, and repeats the call while the leader changes.
 
+use crate::backup::Backup;
 use crate::error::{partition_error, unavailable};
 use crate::links::Links;
 use crate::waits::Waits;
@@ -45,6 +46,7 @@ pub(crate) struct Shared {
     deps: Deps,
     pub links: Links,
     pub waits: Waits,
+    pub backup: Backup,
 }
 
 impl Deref for Router {
@@ -63,6 +65,7 @@ impl Router {
             Arc::new(Shared {
                 links: Links::new(client, &deps.runtime.tasks),
                 waits: Waits::default(),
+                backup: Backup::default(),
                 deps,
             }),
             None,

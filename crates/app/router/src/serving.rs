@@ -1,13 +1,17 @@
 //! Answers the calls of other nodes.
 
 use crate::appends::{Append, Empty};
+use crate::backup::{
+    CopyPartition, GetBackupStatus, Pause, Progress, Resume, TakeCuts, WriteCheckpoint,
+};
 use crate::figures::{Followers, Measure, Traffic};
 use crate::groups::{DeleteGroup, DescribeGroup, ListGroups};
 use crate::offsets::{Commit, Committed, DeleteOffsets};
 use crate::reads::{GetBounds, GetCompaction, OffsetForTime, OffsetsAfter, Read};
 use crate::report::Batched;
+use crate::restore::FillReplica;
 use crate::segments::ListSegments;
-use crate::tiering::{AcceptLoss, Offload, Restore, TierStatus};
+use crate::tiering::{AcceptLoss, Offload, TierStatus};
 use crate::topics::{AwaitConfig, CheckLeads};
 use crate::waits::Wait;
 use crate::wire::{self, Request};
@@ -17,7 +21,8 @@ use futures::future::BoxFuture;
 use std::ops::Range;
 use std::time::Duration;
 
-/// Numbers of the router's calls between nodes. Older versions sent audit events with 400.
+/// Numbers of the router's calls between nodes. Older versions sent audit events with 400,
+/// and recovered a partition with 432.
 pub const CALLS: Range<u16> = 401..450;
 /// Longest wait for the metadata that the caller has.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(1);
@@ -52,7 +57,14 @@ impl Router {
             Traffic::API => self.answer::<Traffic>(request),
             Offload::API => self.answer::<Offload>(request),
             AcceptLoss::API => self.answer::<AcceptLoss>(request),
-            Restore::API => self.answer::<Restore>(request),
+            Pause::API => self.answer::<Pause>(request),
+            Resume::API => self.answer::<Resume>(request),
+            TakeCuts::API => self.answer::<TakeCuts>(request),
+            CopyPartition::API => self.answer::<CopyPartition>(request),
+            Progress::API => self.answer::<Progress>(request),
+            GetBackupStatus::API => self.answer::<GetBackupStatus>(request),
+            WriteCheckpoint::API => self.answer::<WriteCheckpoint>(request),
+            FillReplica::API => self.answer::<FillReplica>(request),
             _ => {
                 return Err(format!(
                     "call {api} is unknown; the node may have an older version of Millstream"

@@ -1,22 +1,22 @@
 //! The port `Tiering`: each leader offloads and describes its own partitions.
 
+use crate::backup::{GetBackupStatus, WriteCheckpoint};
 use crate::report::{Probe, partitions_of};
 use crate::{Call, Failure, Router};
 use async_trait::async_trait;
-use millstream_metadata::AUTOMATIC;
-use millstream_metadata::topics::{Create, Layout, Recover};
-use millstream_offload::{PartitionSource, start_at_remote_end};
-use millstream_operations::{TierRow, Tiering};
+use futures::stream::BoxStream;
+use millstream_offload::PartitionSource;
+use millstream_operations::{BackupStatus, RestorePlan, RestoreRequest, TierRow, Tiering};
 use millstream_task::Error;
-use millstream_tier::{Error as TierError, RecoveredPartition};
-use millstream_types::{ErrorKind, Offset, TopicPartition};
+use millstream_tier::Error as TierError;
+use millstream_types::{ErrorKind, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// Longest wait for another node's work on one partition in the object store.
-const STORE_TIMEOUT: Duration = Duration::from_secs(3600);
+pub(crate) const STORE_TIMEOUT: Duration = Duration::from_secs(3600);
 
-fn tier_error(error: TierError) -> Error {
+pub(crate) fn tier_error(error: TierError) -> Error {
     Error::new(error.kind(), error.to_string())
 }
 
@@ -73,6 +73,10 @@ impl Tiering for Router {
             total.bytes += done.bytes;
             total.dropped_bytes += done.dropped_bytes;
         }
+        if self.tier.backup_interval().is_none() {
+            // The records need their schemas. `tier status` shows a failure.
+            let _ = self.at_controller(&WriteCheckpoint).await;
+        }
         Ok((total.segments, total.bytes, total.dropped_bytes))
     }
 
@@ -84,46 +88,28 @@ impl Tiering for Router {
         Ok(offsets)
     }
 
-    async fn recover(&self, topic: &str) -> Result<i32, Error> {
-        let recovered = self.tier.recover(topic).await.map_err(tier_error)?;
-        let partitions = i32::try_from(recovered.partitions.len()).unwrap_or(i32::MAX);
-        let create = Create {
-            name: recovered.name.clone(),
-            id: recovered.id,
-            layout: Layout::Counts {
-                partitions,
-                replication_factor: AUTOMATIC,
-                draw: 0,
-            },
-            configs: recovered
-                .configs
-                .iter()
-                .map(|(name, value)| (name.clone(), Some(value.clone())))
-                .collect(),
-            validate_only: false,
-        };
-        // A leader epoch below the newest one in the manifests would fence the next upload.
-        let leader_epochs = recovered
-            .partitions
-            .iter()
-            .map(|one| (one.partition, one.leader_epoch))
-            .collect();
-        let created = self
-            .quorum
-            .ask(Recover {
-                create,
-                leader_epochs,
-            })
-            .await;
-        created.map_err(|error| Error::new(error.kind(), error.to_string()))?;
-        for state in recovered.partitions {
-            let call = Restore {
-                partition: TopicPartition::new(recovered.id, state.partition),
-                state: Some(state),
-            };
-            self.at_leader(call.partition, &call).await?;
+    async fn backup_status(&self) -> BackupStatus {
+        let status = self.at_controller(&GetBackupStatus).await;
+        status.unwrap_or_else(|_| self.known_backup_status())
+    }
+
+    async fn back_up(&self) -> Result<BackupStatus, Error> {
+        if !self.backup_status().await.enabled {
+            let message = "the backup is off; start all nodes with tier.backup.enable=true and the same tier.url";
+            return Err(Error::new(ErrorKind::Invalid, message));
         }
-        Ok(partitions)
+        self.at_controller(&WriteCheckpoint).await
+    }
+
+    async fn plan_restore(&self, request: &RestoreRequest) -> Result<RestorePlan, Error> {
+        Ok(self.plan(request).await?.summary)
+    }
+
+    async fn restore(
+        &self,
+        request: &RestoreRequest,
+    ) -> Result<BoxStream<'static, Result<String, Error>>, Error> {
+        self.begin_restore(request).await
     }
 }
 
@@ -211,37 +197,5 @@ impl Call for AcceptLoss {
             offsets += lost.end - lost.start;
         }
         Ok(offsets)
-    }
-}
-
-/// Starts the log of a recovered partition at the end of the remote log, unless it has records.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct Restore {
-    partition: TopicPartition,
-    /// Another node reads the state from the object store itself, which also loads the manifest.
-    #[serde(skip)]
-    state: Option<RecoveredPartition>,
-}
-
-impl Call for Restore {
-    const API: u16 = 432;
-    const IS_REPEATABLE: bool = false;
-    const TIMEOUT: Duration = STORE_TIMEOUT;
-    type Answer = ();
-
-    async fn run(&self, node: &Router) -> Result<(), Failure> {
-        let handle = node.led(self.partition)?;
-        let state = match self.state.clone() {
-            Some(state) => Ok(state),
-            None => node.tier.recover_one(handle.topic(), self.partition).await,
-        };
-        let state = state.map_err(tier_error)?;
-        if handle.bounds().log_end > Offset::ZERO {
-            let folder = handle.folder().display();
-            let message = format!("{folder} already has records; it is not changed");
-            return Err(Error::new(ErrorKind::Conflict, message).into());
-        }
-        let restored = start_at_remote_end(&handle, &state).await;
-        Ok(restored.map_err(|error| Error::new(error.kind(), error.to_string()))?)
     }
 }

@@ -315,7 +315,7 @@ impl Topics for Router {
 
 /// Succeeds once the leader has opened the partition.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct CheckLeads(TopicPartition);
+pub(crate) struct CheckLeads(pub(crate) TopicPartition);
 
 impl Call for CheckLeads {
     const API: u16 = 408;

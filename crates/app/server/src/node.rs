@@ -166,6 +166,7 @@ impl Node {
     /// # Errors
     /// The first error. The next start then runs the necessary recovery.
     pub async fn stop(self) -> Result<(), Error> {
+        self.core.deletions.flush().await;
         self.core.leadership().begin_drain().await;
         if is_cluster(&self.core.quorum.image()) {
             // The tasks commit while this node owns them. They move as soon as it is fenced.

@@ -113,6 +113,8 @@ pub struct Settings {
     pub tier_cache_bytes: u64,
     /// Interval of checks for closed segments to upload.
     pub tier_interval: Duration,
+    /// Interval of checkpoints, or `None` without a backup.
+    pub backup_interval: Option<Duration>,
     /// Memory limit of one query.
     pub sql_memory_bytes: usize,
     /// Memory limit of all queries together.
@@ -240,6 +242,7 @@ impl Settings {
             node_options: values.node_options(),
             tier_url,
             tier_store,
+            backup_interval: values.backup_interval()?,
             tier_cache_bytes: values.number("tier.cache.bytes")?,
             tier_interval: Duration::from_millis(values.number("tier.interval.ms")?),
             sql_memory_bytes: values.number("sql.memory.bytes")?,
@@ -278,6 +281,22 @@ impl Values<'_> {
             value: value.to_owned(),
             expected: "a number".into(),
         })
+    }
+
+    fn backup_interval(&self) -> Result<Option<Duration>, SettingsError> {
+        if !self.text("tier.backup.enable").eq_ignore_ascii_case("true") {
+            return Ok(None);
+        }
+        if self.text("tier.url").is_empty() {
+            return Err(SettingsError::Value {
+                name: "tier.url",
+                value: String::new(),
+                expected: "a bucket or a shared folder, because tier.backup.enable is set".into(),
+            });
+        }
+        Ok(Some(Duration::from_millis(
+            self.number("tier.backup.interval.ms")?,
+        )))
     }
 
     fn with_prefix(&self, prefix: &str) -> BTreeMap<String, String> {

@@ -6,7 +6,7 @@
 
 use crate::{
     Decision, Error, Image, access, balancer, brokers, client_metrics, configs, deployments, isr,
-    join, leaders, partitions, producer_ids, quotas, replication, schemas, scram, topics,
+    join, leaders, partitions, producer_ids, quotas, replication, restore, schemas, scram, topics,
 };
 use millstream_types::{BrokerEpoch, ClusterId, TopicPartition};
 use serde::{Deserialize, Serialize};
@@ -98,7 +98,8 @@ commands! {
     Unregister: brokers::Unregister => () = |image, it| brokers::unregister(image, it.broker);
     CreateTopic: topics::Create => topics::Created = topics::create;
     EnsureTopic: topics::Ensure => topics::Created = |image, it| topics::ensure(image, &it.0);
-    RecoverTopic: topics::Recover => topics::Created = topics::recover;
+    BeginRestore: restore::Begin => () = restore::begin;
+    FinishRestore: restore::Finish => () = restore::finish;
     DeleteTopic: topics::Delete => topics::Deleted = |image, it| {
         Ok(topics::delete(image, &it.topic)?.map(|topic| topics::Deleted { id: topic.id, name: topic.name.to_string() }))
     };

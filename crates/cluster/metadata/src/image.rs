@@ -9,6 +9,7 @@ use crate::deployments::has_tasks;
 use crate::owners::Owner;
 use crate::quotas::Entity;
 use crate::record::{BrokerRecord, Listener, LogReport, SchemaReference, SchemaType};
+use crate::restore::Restore;
 use crate::{Error, Map, Pages, features};
 use millstream_sasl::{Credential, Scram};
 use millstream_types::{
@@ -49,6 +50,7 @@ pub struct Image {
     /// Topics by name with '.' replaced by '_'. Such a name must be unique.
     collisions: Map<Arc<str>, TopicId>,
     next_producer_id: ProducerId,
+    restore: Option<Restore>,
     deployments: Map<DeploymentKey, Arc<Deployment>>,
     owners: Map<DeploymentKey, Owner>,
     owner_epoch: u64,
@@ -81,6 +83,7 @@ impl Default for Image {
             names: Map::default(),
             collisions: Map::default(),
             next_producer_id: ProducerId(0),
+            restore: None,
             deployments: Map::default(),
             owners: Map::default(),
             owner_epoch: 0,
@@ -124,6 +127,8 @@ pub struct Topic {
     pub fixed_replication: bool,
     /// Set if a client has assigned the replicas, so that the balancer keeps their order.
     pub manual_assignment: bool,
+    /// Set while the replicas get their records from the object store. They take no role until then.
+    pub is_restoring: bool,
     /// Options that are set for this topic, as text.
     pub overrides: BTreeMap<String, String>,
     /// Effective options. In order of precedence: topic, this broker, all brokers, startup options
@@ -451,6 +456,18 @@ impl Image {
     #[must_use]
     pub fn partition(&self, partition: TopicPartition) -> Option<&Partition> {
         self.topic(partition.topic)?.partition(partition.partition)
+    }
+
+    /// The last restore from the object store, if any.
+    #[must_use]
+    pub const fn restore(&self) -> Option<Restore> {
+        self.restore
+    }
+
+    /// Returns whether the cluster only reads the object store.
+    #[must_use]
+    pub fn is_rehearsal(&self) -> bool {
+        self.restore.is_some_and(|restore| restore.is_rehearsal)
     }
 
     /// First producer id that is not allocated yet.

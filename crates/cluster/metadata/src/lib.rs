@@ -35,6 +35,7 @@ pub mod producer_ids;
 pub mod quotas;
 mod record;
 mod replication;
+pub mod restore;
 pub mod schemas;
 pub mod scram;
 #[cfg(test)]

@@ -108,6 +108,12 @@ pub enum Record {
     /// A client has assigned the replicas of the topic.
     #[serde(rename = "manual-assignment.1")]
     ManualAssignment { topic: TopicId },
+    /// A restore from the object store has begun.
+    #[serde(rename = "restore.1")]
+    Restore(crate::restore::Restore),
+    /// Sets [`crate::Topic::is_restoring`].
+    #[serde(rename = "restoring.1")]
+    Restoring { topic: TopicId, is_restoring: bool },
     /// Sets [`crate::Image::legacy_home`].
     #[serde(rename = "home.1")]
     Home { broker: BrokerId },

@@ -128,7 +128,7 @@ fn assert_refusal_is_harmless(endpoint: &str, words: &[&str]) {
     );
     assert_refused(
         &node,
-        &["tier", "recover", "absent"],
+        &["tier", "restore", "absent"],
         1,
         &[words, &next].concat(),
     );

@@ -23,6 +23,11 @@ impl ProducerIdSource {
         }
     }
 
+    /// Drops the rest of the current block.
+    pub(crate) fn discard(&self) {
+        *self.ids.lock() = ProducerIds::new();
+    }
+
     /// Returns a globally unique producer id.
     pub(crate) async fn next(&self) -> Result<ProducerId, Error> {
         loop {

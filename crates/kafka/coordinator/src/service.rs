@@ -68,6 +68,7 @@ impl Service {
             shares,
             markers,
             remote,
+            endings: Arc::default(),
             producer_ids: ProducerIdSource::new(controller.clone()),
             controller,
             commits: metrics.counter(&catalogue::OFFSET_COMMITS, &[]),
@@ -97,6 +98,8 @@ pub(crate) struct Inner {
     pub(crate) shares: Arc<LedPartitions<millstream_group::share::StateShard>>,
     pub(crate) markers: Markers,
     pub(crate) remote: Arc<Remote>,
+    /// Read-locked while the end of a transaction is decided, and write-locked for a checkpoint.
+    pub(crate) endings: Arc<tokio::sync::RwLock<()>>,
     pub(crate) producer_ids: ProducerIdSource,
     pub(crate) controller: Arc<dyn Controller>,
     /// Number of committed offsets.

@@ -18,6 +18,10 @@ use millstream_types::{LeaderEpoch, PartitionIndex};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::OwnedRwLockWriteGuard;
+
+const SETTLE_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Transactional producer of a request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -235,6 +239,7 @@ impl Handle {
             identity,
             version,
         } = transactional_producer.clone();
+        let _ending = self.inner.endings.read().await;
         let mut request = EndRequest {
             id,
             identity,
@@ -255,6 +260,28 @@ impl Handle {
                 answer => return answer,
             }
         }
+    }
+
+    /// Makes EndTxn wait until the guard is dropped. Returns when every commit in these partitions
+    /// of `__transaction_state` has all its markers, so the caller needs a time limit.
+    pub async fn pause_commits(&self, led: &[PartitionIndex]) -> OwnedRwLockWriteGuard<()> {
+        let guard = self.inner.endings.clone().write_owned().await;
+        let is_settled = |index: &PartitionIndex| {
+            self.inner.transactions.slot(*index).is_some_and(|slot| {
+                let found = slot.query_unless_damaged(|shard, _| shard.is_committing());
+                matches!(found, Ok(None | Some(false)))
+            })
+        };
+        while !led.iter().all(is_settled) {
+            self.inner.runtime.clock.sleep(SETTLE_POLL_INTERVAL).await;
+        }
+        guard
+    }
+
+    /// Takes further producer ids from a new block, because restored records may have the present
+    /// ones.
+    pub fn discard_producer_ids(&self) {
+        self.inner.producer_ids.discard();
     }
 
     /// TxnOffsetCommit. The offsets take effect when the transaction commits. Returns after they

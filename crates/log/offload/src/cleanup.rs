@@ -1,8 +1,5 @@
-//! Deletes the objects of topics that were deleted, or whose remote storage was turned off.
-//!
-//! Every node deletes a deleted topic, because each may have a folder of its own as the store.
-//! Remote storage can be turned on again, so in that case only the leader of a partition deletes
-//! its objects, between two rounds of its own uploads.
+//! Deletes the objects of topics whose remote storage was turned off. It can be turned on again, so
+//! only the leader of a partition deletes its objects, between two rounds of its own uploads.
 
 use crate::Error;
 use millstream_partition::Partitions;
@@ -48,31 +45,16 @@ impl<'a> Cleanup<'a> {
                 self.emptied.retain(|id, _| id.topic != topic.id);
             }
         }
+        self.known.retain(|id, _| image.topic(*id).is_some());
+        self.emptied.retain(|id, _| image.topic(id.topic).is_some());
         for (id, name) in self.known.clone() {
-            let outcome = match image.topic(id) {
-                None => self.delete_topic(id, &name).await,
-                Some(topic) if topic.config.remote_storage_enable => Ok(()),
-                Some(_) => self.empty_led_partitions(id).await,
-            };
-            if let Err(error) = outcome {
+            let is_off = image
+                .topic(id)
+                .is_some_and(|topic| !topic.config.remote_storage_enable);
+            if is_off && let Err(error) = self.empty_led_partitions(id).await {
                 tracing::warn!(topic = %name, %error, "could not delete objects of a topic without remote storage; retrying");
             }
         }
-    }
-
-    async fn delete_topic(&mut self, id: TopicId, name: &str) -> Result<(), Error> {
-        let is_open = self.partitions.all().iter().any(|log| log.id().topic == id);
-        // A recovery from the store creates the topic again with the same id.
-        if is_open
-            || self.quorum.catch_up().await.is_err()
-            || self.quorum.image().topic(id).is_some()
-        {
-            return Ok(());
-        }
-        self.tier.delete_topic(name, id).await?;
-        self.known.remove(&id);
-        self.emptied.retain(|partition, _| partition.topic != id);
-        Ok(())
     }
 
     /// Moves the log start of each led partition to its local log, and deletes its remote segments.

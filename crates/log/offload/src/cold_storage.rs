@@ -2,7 +2,7 @@
 //! to the object store, and reads them from there.
 
 use crate::cleanup::Cleanup;
-use crate::{Error, PartitionSource};
+use crate::{Deletions, Error, PartitionSource};
 use async_trait::async_trait;
 use bytes::Bytes;
 use millstream_metadata::Image;
@@ -11,7 +11,7 @@ use millstream_partition::{
 };
 use millstream_quorum::Handle as Quorum;
 use millstream_runtime::Runtime;
-use millstream_tier::{Error as TierError, RecoveredPartition, Tier};
+use millstream_tier::{Error as TierError, OpenTransaction, RecoveredPartition, Tier};
 use millstream_types::{Offset, TimestampMs, TopicPartition};
 use std::ops::Range;
 use std::sync::Arc;
@@ -81,7 +81,10 @@ impl ColdStorage {
                 .partition(handle.id())
                 .is_some_and(|partition| partition.replicas.len() > 1);
             let known_end = handle.bounds().log_end;
-            if !is_cold || has_others || !is_lost(&handle, known_end) {
+            let is_restoring = image
+                .topic(handle.id().topic)
+                .is_some_and(|topic| topic.is_restoring);
+            if !is_cold || is_restoring || has_others || !is_lost(&handle, known_end) {
                 continue;
             }
             let folder = handle.folder();
@@ -102,17 +105,23 @@ impl ColdStorage {
 
     /// Copies and deletes segments of the partitions that this node leads, periodically until it
     /// stops. Followers drop the local segments that their leader has dropped.
-    pub fn spawn(&self, quorum: &Quorum, partitions: &Partitions) {
+    pub fn spawn(&self, quorum: &Quorum, partitions: &Partitions, deletions: &Deletions) {
         let tasks = &self.runtime.tasks;
-        let rounds = self.clone().run_rounds(quorum.clone(), partitions.clone());
+        let rounds = self
+            .clone()
+            .run_rounds(quorum.clone(), partitions.clone(), deletions.clone());
+        tasks.spawn_until_stopped("deleted topics", deletions.clone().follow_image());
         tasks.spawn_until_stopped("cold storage", rounds);
         let reloads = self.clone().reload_for_new_leaders(partitions.clone());
         tasks.spawn_until_stopped("manifests of new leaders", reloads);
     }
 
-    async fn run_rounds(self, quorum: Quorum, partitions: Partitions) {
+    async fn run_rounds(self, quorum: Quorum, partitions: Partitions, deletions: Deletions) {
         let mut cleanup = Cleanup::new(&self.tier, &quorum, &partitions);
-        loop {
+        while !quorum.image().is_rehearsal() {
+            if let Err(error) = deletions.run(&partitions).await {
+                tracing::warn!(%error, "could not delete the objects of a deleted topic; retrying");
+            }
             self.upload_round(&quorum, &partitions).await;
             cleanup.run().await;
             self.follow_leaders(&quorum, &partitions).await;
@@ -210,10 +219,7 @@ fn is_lost(handle: &PartitionHandle, log_end: Offset) -> bool {
 }
 
 /// Starts an empty local log at the end of the remote log.
-///
-/// # Errors
-/// Errors of the disk.
-pub async fn start_at_remote_end(
+async fn start_at_remote_end(
     handle: &PartitionHandle,
     recovered: &RecoveredPartition,
 ) -> Result<(), millstream_storage::Error> {
@@ -224,12 +230,15 @@ pub async fn start_at_remote_end(
     for (base, content) in &recovered.aborted {
         handle.log().restore_aborted(*base, content.clone()).await?;
     }
-    if let Some(snapshot) = &recovered.producer_snapshot {
-        handle
-            .log()
-            .write_producer_snapshot(recovered.end, snapshot.clone())
-            .await?;
-    }
+    let snapshot = recovered.producer_snapshot.clone();
+    let snapshot = snapshot.unwrap_or_else(|| OpenTransaction::snapshot(&recovered.manifest.open));
+    handle
+        .log()
+        .write_producer_snapshot(recovered.end, snapshot)
+        .await?;
+    handle
+        .abort_open_transactions(recovered.manifest.written)
+        .await?;
     handle.reload().await
 }
 

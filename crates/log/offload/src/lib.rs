@@ -4,9 +4,13 @@
 
 mod cleanup;
 mod cold_storage;
+mod deletions;
 mod error;
+mod restore;
 mod source;
 
-pub use cold_storage::{ColdStorage, start_at_remote_end};
+pub use cold_storage::ColdStorage;
+pub use deletions::Deletions;
 pub use error::Error;
+pub use restore::restore_replica;
 pub use source::PartitionSource;

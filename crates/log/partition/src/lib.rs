@@ -10,6 +10,7 @@
 //! This crate does not depend on the wire protocol or on consumer groups.
 
 mod after_append;
+mod backup;
 mod cold;
 mod config;
 mod error;

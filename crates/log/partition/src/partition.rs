@@ -79,6 +79,8 @@ pub(crate) struct Partition {
     /// Number of damaged ranges of the log that the gauge of the node includes.
     pub(crate) counted_damage: AtomicI64,
     pub(crate) last_write: LastWrite,
+    /// Set once a restore has filled the log. Locked while it does so.
+    pub(crate) is_restored: tokio::sync::Mutex<bool>,
 }
 
 /// Arguments of [`Partition::new`].
@@ -154,6 +156,7 @@ impl Partition {
             has_earlier_records: AtomicBool::new(checkpointed_bytes > 0),
             counted_damage: AtomicI64::new(0),
             last_write: LastWrite::default(),
+            is_restored: tokio::sync::Mutex::new(false),
             tiered_to: AtomicI64::new(Offset::ZERO.0),
             leader_local_start: AtomicI64::new(Offset::ZERO.0),
         }))

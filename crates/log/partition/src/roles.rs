@@ -279,6 +279,7 @@ pub(crate) fn is_local(config: &Config, topic: &Topic, index: PartitionIndex) ->
 fn is_unchanged(before: &Topic, now: &Topic, index: PartitionIndex) -> bool {
     let states = before.partition(index).zip(now.partition(index));
     Arc::ptr_eq(&before.config, &now.config)
+        && before.is_restoring == now.is_restoring
         && states.is_some_and(|(before, now)| std::ptr::eq(before, now))
 }
 
@@ -310,6 +311,7 @@ pub(crate) fn apply_assignment(shared: &Shared, partition: &Arc<Partition>) -> b
     let topic = shared.image.borrow().topic(partition.id.topic).cloned();
     let state = topic
         .as_ref()
+        .filter(|topic| !topic.is_restoring)
         .and_then(|topic| Some((topic, topic.partition(partition.id.partition)?)));
     let Some((topic, state)) = state else {
         return false;

@@ -334,6 +334,21 @@ impl Partitions {
         self.0.moves.set_rate(bytes_per_second);
     }
 
+    /// Lets no compaction begin for `time`, in place of an earlier hold. A compaction could remove
+    /// records of a checkpoint because of newer ones.
+    pub fn hold_compaction(&self, holder: u64, time: Duration) {
+        let until = self.0.runtime.clock.elapsed() + time;
+        *self.0.cleaners.hold.lock() = Some((holder, until));
+    }
+
+    /// Returns whether the hold of `holder` still lasts.
+    #[must_use]
+    pub fn holds_compaction(&self, holder: u64) -> bool {
+        let now = self.0.runtime.clock.elapsed();
+        let hold = *self.0.cleaners.hold.lock();
+        hold.is_some_and(|(current, until)| current == holder && now < until)
+    }
+
     /// Compacts all eligible logs now.
     pub async fn clean_now(&self) {
         cleaner::clean_all(&self.0).await;

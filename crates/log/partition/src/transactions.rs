@@ -104,12 +104,21 @@ fn is_aborted(batch: &Batch, aborted: &[AbortedTxn]) -> bool {
 /// Creates the control batch of a transaction marker.
 #[must_use]
 pub fn marker_batch(marker: &Marker, now: TimestampMs) -> Batch {
+    marker_batch_at(marker, now, Offset::ZERO, LeaderEpoch::NONE)
+}
+
+pub(crate) fn marker_batch_at(
+    marker: &Marker,
+    now: TimestampMs,
+    offset: Offset,
+    epoch: LeaderEpoch,
+) -> Batch {
     let mut builder = BatchBuilder::new(Codec::None)
         .producer(marker.producer, marker.epoch, millstream_txn::NO_SEQUENCE)
         .transactional()
         .control();
     builder.push(now, Some(&marker.key()), Some(&marker.value()), []);
     builder
-        .build(Offset::ZERO, LeaderEpoch::NONE)
+        .build(offset, epoch)
         .expect("one record of ten bytes fits in a batch")
 }

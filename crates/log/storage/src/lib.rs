@@ -54,4 +54,4 @@ pub use producer_snapshot::{
 pub use repair::{ClosedPartition, Repaired};
 pub use segment::Damage;
 pub use tally::RecordCount;
-pub use txn_index::{AbortedTxn, decode as decode_txn_index};
+pub use txn_index::{AbortedTxn, decode as decode_txn_index, encode as encode_txn_index};

@@ -3,6 +3,7 @@
 use millstream_aws::Environment;
 use object_store::azure::MicrosoftAzureBuilder;
 use object_store::gcp::GoogleCloudStorageBuilder;
+use object_store::multipart::MultipartStore;
 use object_store::{BackoffConfig, ObjectStore, RetryConfig};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,12 +17,17 @@ const FURTHER_OPTIONS: &str = "options";
 
 type Problem = Box<dyn std::error::Error>;
 
+/// A store that can also abort an upload by its id.
+pub(crate) trait Bucket: ObjectStore + MultipartStore {}
+
+impl<T: ObjectStore + MultipartStore> Bucket for T {}
+
 /// Opens `bucket` of the store that `scheme` names: `gs`, `az`, or otherwise S3.
 pub(crate) fn open(
     scheme: &str,
     bucket: &str,
     options: &BTreeMap<String, String>,
-) -> Result<Arc<dyn ObjectStore>, Problem> {
+) -> Result<Arc<dyn Bucket>, Problem> {
     let options = flatten(options)?;
     let options = options.iter().map(|(name, value)| (name.as_str(), *value));
     let unknown = |name: &str| format!("{name}: the object store has no such option");

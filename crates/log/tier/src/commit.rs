@@ -52,7 +52,10 @@ impl Shared {
         Ok(partition.set_manifest(self.fetch_highest(partition).await?))
     }
 
-    async fn fetch_highest(&self, partition: &Partition) -> Result<Manifest, Error> {
+    pub(crate) async fn fetch_highest(&self, partition: &Partition) -> Result<Manifest, Error> {
+        if let Some(local) = self.local_manifest(partition.id).await? {
+            return Ok(local);
+        }
         let folder = self.manifests(partition);
         let read = async {
             match self.highest(&folder).await? {

@@ -21,6 +21,10 @@ pub(crate) const MANIFEST_BYTES_MAX: u64 = 256 << 20;
 pub struct Config {
     /// Folder of the local cache.
     pub cache_dir: PathBuf,
+    /// Folder in which a rehearsal keeps its manifests.
+    pub rehearsal_dir: PathBuf,
+    /// Interval of the checkpoints of the whole cluster, or `None` without a backup.
+    pub backup_interval: Option<Duration>,
     /// Maximum size of the local cache; 0 disables it.
     pub cache_bytes_max: u64,
     /// Maximum memory for chunk indexes.
@@ -53,6 +57,8 @@ impl Config {
     #[must_use]
     pub fn new(cache_dir: PathBuf) -> Self {
         Self {
+            rehearsal_dir: cache_dir.with_file_name("rehearsal"),
+            backup_interval: None,
             cache_dir,
             cache_bytes_max: 1 << 30,
             index_bytes_max: 64 << 20,

@@ -35,6 +35,23 @@ pub enum Error {
         last: Offset,
         store: String,
     },
+    /// The manifest of a partition lacks records of a checkpoint.
+    #[error(
+        "the manifest in {folder} lacks the records {first} to {last}; restore it from a copy of the bucket"
+    )]
+    Incomplete {
+        folder: String,
+        first: Offset,
+        last: Offset,
+    },
+    /// Another controller or cluster has used the number of a checkpoint.
+    #[error("another node or cluster has written {object} first; try again")]
+    CheckpointExists { object: String },
+    /// A rehearsal tried to change the store.
+    #[error(
+        "{object} is not changed: this cluster is a rehearsal, which only reads the bucket; to use the bucket, restore it on empty nodes without --rehearsal"
+    )]
+    Rehearsal { object: String },
     /// The store of a follower lacks records that its leader has dropped.
     #[error(
         "{partition}: the leader has moved offset {offset} to its object store, but {store} does not have it, so this node keeps its local copy; give all nodes one tier.url that they all reach"
@@ -123,7 +140,7 @@ pub enum Error {
     Unregistered { partition: TopicPartition },
     /// The store has no topic with this name.
     #[error(
-        "{store} has no manifest of topic {topic:?}; `millstream tier status` lists what this node has copied"
+        "{store} has no manifest of topic {topic:?}; `millstream tier restore` lists what it has"
     )]
     UnknownTopic { topic: String, store: String },
 }
@@ -137,15 +154,18 @@ impl Error {
             Self::Store { .. }
             | Self::Torn { .. }
             | Self::Contended { .. }
+            | Self::CheckpointExists { .. }
             | Self::Disk { .. }
             | Self::Unregistered { .. } => ErrorKind::Unavailable,
             Self::Missing { .. }
             | Self::Lost { .. }
+            | Self::Incomplete { .. }
             | Self::Corrupt { .. }
             | Self::Diverged { .. } => ErrorKind::Corrupt,
-            Self::NewerFormat { .. } | Self::NotShared { .. } | Self::Settings { .. } => {
-                ErrorKind::Invalid
-            }
+            Self::NewerFormat { .. }
+            | Self::NotShared { .. }
+            | Self::Rehearsal { .. }
+            | Self::Settings { .. } => ErrorKind::Invalid,
             Self::Fenced { .. } => ErrorKind::Fenced,
             Self::Source { kind, .. } => *kind,
             Self::UnknownTopic { .. } => ErrorKind::NotFound,

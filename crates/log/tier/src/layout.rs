@@ -30,6 +30,21 @@ impl Kind {
     }
 }
 
+/// Start of the top-level names that are not topics. No topic name has `=`.
+pub const RESERVED: &str = "millstream=";
+/// Folder of a partition's copies for checkpoints.
+pub const BACKUP: &str = "backup";
+
+/// Prefix of the objects that describe the whole cluster.
+pub fn cluster_prefix(prefix: &Path) -> Path {
+    prefix.clone().join(format!("{RESERVED}cluster"))
+}
+
+/// Name of an object of a copy, relative to the partition.
+pub fn backup_object(offset: Offset, unique: Uuid, extension: &str) -> String {
+    format!("{BACKUP}/{:020}-{}.{extension}", offset.0, unique.simple())
+}
+
 /// Prefix of all topics with that name.
 pub fn name_prefix(prefix: &Path, name: &str) -> Path {
     prefix.clone().join(name)

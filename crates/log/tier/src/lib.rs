@@ -7,13 +7,18 @@
 //! <prefix>/<topic>/<topic id>/<partition>/segments/<base>-<unique>.log          the log in Kafka's format
 //!                                                  .index .timeindex .snapshot .epochs   Kafka's files for the segment
 //!                                                  .chunks                       boundaries and checksums for ranged reads
+//! <prefix>/<topic>/<topic id>/<partition>/backup/<offset>-<unique>.json .log    copies for checkpoints
+//! <prefix>/millstream=cluster/checkpoints/00000000000000000007.json            metadata, and the copy of each partition
+//! <prefix>/millstream=cluster/deleted/<topic id>                               marks a deleted topic
 //! ```
 //!
 //! The crate depends on closed segments of `storage`, not on replicas, clients or the quorum.
 //! [`SegmentSource`] connects it to the leader.
 
+mod backup;
 mod bucket;
 mod cache;
+mod checkpoint;
 mod chunks;
 mod commit;
 mod config;
@@ -23,10 +28,12 @@ mod fetch;
 mod layout;
 mod lru;
 mod manifest;
+mod multipart;
 mod offload;
 mod plan;
 mod read;
 mod recover;
+mod restore;
 mod retain;
 mod source;
 mod state;
@@ -35,17 +42,21 @@ mod store;
 mod tier;
 mod times;
 mod topic;
+mod transactions;
 mod upload;
 
+pub use backup::{Cut, Garbage};
+pub use checkpoint::{Checkpoint, Newest, SavedPartition};
 pub use config::Config;
 pub use error::Error;
 pub use manifest::{FORMAT, Manifest, Object, Segment, TopicDescription};
 pub use offload::Offloaded;
 pub use read::TimestampMatch;
-pub use recover::{RecoveredPartition, RecoveredTopic};
+pub use recover::RecoveredPartition;
 pub use retain::MaintenanceOutcome;
 pub use source::{LogSource, SegmentSource};
 pub use state::PartitionStatus;
 pub use stats::Stats;
 pub use store::TierStore;
 pub use tier::Tier;
+pub use transactions::OpenTransaction;

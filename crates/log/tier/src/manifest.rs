@@ -3,8 +3,10 @@
 
 use crate::error::Error;
 use crate::layout::Kind;
+use crate::transactions::OpenTransaction;
 use bytes::Bytes;
 use millstream_record::crc32c;
+use millstream_storage::Epochs;
 use millstream_types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -32,7 +34,7 @@ pub struct Segment {
     pub id: Uuid,
     /// First offset.
     pub base: Offset,
-    /// Offset after the last record.
+    /// Offset after the last record. After a restore, the objects can have later records.
     pub end: Offset,
     /// Largest timestamp, -1 if no record has one.
     pub max_timestamp: TimestampMs,
@@ -91,6 +93,9 @@ pub struct Manifest {
     /// accepted their loss.
     #[serde(default)]
     pub vacant_to: Offset,
+    /// Transactions that are open at the end.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub open: Vec<OpenTransaction>,
 }
 
 impl Manifest {
@@ -108,6 +113,7 @@ impl Manifest {
             epochs: Vec::new(),
             segments: Vec::new(),
             vacant_to: Offset::ZERO,
+            open: Vec::new(),
         }
     }
 
@@ -144,6 +150,16 @@ impl Manifest {
             .rev()
             .find(|(_, start)| *start <= offset)
             .map(|(epoch, _)| *epoch)
+    }
+
+    /// The leader epochs as a log stores them.
+    #[must_use]
+    pub fn leader_epochs(&self) -> Epochs {
+        let mut epochs = Epochs::default();
+        for (epoch, start) in &self.epochs {
+            epochs.assign(*epoch, *start);
+        }
+        epochs
     }
 
     /// First part of `offsets` that is neither in the segments nor known to have no records.
@@ -217,8 +233,8 @@ impl TopicManifest {
     }
 }
 
-fn encode(value: &impl Serialize) -> Bytes {
-    let json = serde_json::to_string_pretty(value).expect("manifests have text keys and no floats");
+pub(crate) fn encode(value: &impl Serialize) -> Bytes {
+    let json = serde_json::to_string_pretty(value).expect("manifests have text keys");
     let fields = json.strip_prefix('{').unwrap_or(&json);
     format!("{CRC_FIELD}{},{fields}", crc32c(&[fields.as_bytes()])).into()
 }
@@ -231,7 +247,10 @@ fn is_changed(content: &[u8]) -> bool {
     split.is_some_and(|(crc, fields)| crc.parse::<u32>().ok() != Some(crc32c(&[fields.as_bytes()])))
 }
 
-fn decode<T: serde::de::DeserializeOwned>(object: &str, content: &[u8]) -> Result<T, Error> {
+pub(crate) fn decode<T: serde::de::DeserializeOwned>(
+    object: &str,
+    content: &[u8],
+) -> Result<T, Error> {
     #[derive(Deserialize)]
     struct Version {
         format: u32,

@@ -7,6 +7,7 @@ use crate::plan;
 use crate::source::SegmentSource;
 use crate::state::Partition;
 use crate::tier::Tier;
+use crate::transactions::TransactionChanges;
 use futures::{StreamExt, TryStreamExt};
 use millstream_types::Offset;
 
@@ -67,12 +68,15 @@ impl Tier {
             for closed in planned {
                 copies.push(shared.upload(partition, source, closed));
             }
-            let uploaded: Vec<Segment> = futures::stream::iter(copies)
+            let uploaded: Vec<(Segment, TransactionChanges)> = futures::stream::iter(copies)
                 .buffered(shared.config.uploads_max.max(1))
                 .try_collect()
                 .await?;
             done.segments += uploaded.len();
-            done.bytes += uploaded.iter().map(Segment::bytes).sum::<u64>();
+            done.bytes += uploaded
+                .iter()
+                .map(|(segment, _)| segment.bytes())
+                .sum::<u64>();
             // The manifest of another writer is checked before anything is added: it may have other
             // records.
             let checked = manifest.write_id;
@@ -95,20 +99,25 @@ impl Tier {
 /// Adds segments to the manifest. Returns `None` if it has all their records already.
 fn with_segments(
     current: &Manifest,
-    uploaded: &[Segment],
+    uploaded: &[(Segment, TransactionChanges)],
     source: &dyn SegmentSource,
 ) -> Option<Manifest> {
     let mut next = plan::started_at(current, source.log_start()).unwrap_or_else(|| current.clone());
-    for segment in uploaded {
+    for (segment, transactions) in uploaded {
         match next.end() {
             Some(end) if segment.end <= end => continue,
             // Replicas roll at different offsets, so a segment of a new leader can contain whole
             // earlier ones.
             Some(_) => next.segments.retain(|earlier| earlier.base < segment.base),
             // Only empty segments precede this one.
-            None => next.log_start = next.log_start.max(segment.base),
+            None => {
+                next.log_start = next.log_start.max(segment.base);
+                // Their markers may have been deleted before an upload.
+                next.open.clear();
+            }
         }
         next.segments.push(segment.clone());
+        next.open = transactions.apply(&next.open);
     }
     let end = next.end()?;
     let mut epochs = source.epochs();

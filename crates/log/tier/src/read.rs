@@ -111,10 +111,11 @@ impl Tier {
                 .0
                 .read_object(&partition, segment, Kind::TxnIndex)
                 .await?;
-            let (entries, is_whole) = decode_txn_index(content);
+            let (mut entries, is_whole) = decode_txn_index(content);
             if !is_whole {
                 return Err(Error::corrupt(&object.name, "its entries are malformed"));
             }
+            entries.retain(|entry| entry.last_offset < segment.end);
             let is_settled = entries.iter().any(|entry| entry.last_stable >= offsets.end);
             found.extend(
                 entries
@@ -169,7 +170,7 @@ impl Tier {
             let run = self.prefetch_range(segment, &index, ordinal, remaining_bytes);
             let chunk = self.0.chunk((partition, segment), &index, run).await?;
             if !out
-                .take(&chunk, from)
+                .take(&chunk, from..segment.end)
                 .map_err(|problem| Error::corrupt(&partition.name, problem))?
             {
                 break;
@@ -299,7 +300,7 @@ impl Tier {
             let found = first_at(chunk, start, time)
                 .map_err(|error| Error::corrupt(&partition.name, error.to_string()))?;
             if found.is_some() {
-                return Ok(found);
+                return Ok(found.filter(|(offset, _)| *offset < segment.end));
             }
         }
         Ok(None)
@@ -357,9 +358,10 @@ struct ReadBuffer {
 }
 
 impl ReadBuffer {
-    /// Adds the batches of a chunk, beginning with the one that contains `from`. Returns false when
+    /// Adds the batches of a chunk that have records in `offsets`. Returns false when
     /// the limit is reached.
-    fn take(&mut self, chunk: &Bytes, from: Offset) -> Result<bool, String> {
+    fn take(&mut self, chunk: &Bytes, offsets: Range<Offset>) -> Result<bool, String> {
+        let from = offsets.start;
         let batches = split(chunk.clone()).map_err(|error| error.to_string())?;
         let skipped: usize = batches
             .iter()
@@ -369,7 +371,8 @@ impl ReadBuffer {
         let mut end = skipped;
         for batch in batches.iter().filter(|batch| batch.next_offset() > from) {
             let has_one = self.bytes > 0;
-            if has_one && self.bytes + batch.size() > self.remaining_bytes {
+            let is_full = has_one && self.bytes + batch.size() > self.remaining_bytes;
+            if is_full || batch.base_offset() >= offsets.end {
                 self.push(chunk.slice(skipped..end));
                 return Ok(false);
             }

@@ -2,40 +2,23 @@
 
 use crate::error::Error;
 use crate::layout::{self, Kind};
-use crate::manifest::{Manifest, TopicManifest};
+use crate::manifest::{Manifest, TopicDescription, TopicManifest};
 use crate::state::Partition;
 use crate::tier::Tier;
 use bytes::Bytes;
 use millstream_storage::Epochs;
-use millstream_types::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
-use std::collections::BTreeMap;
+use millstream_types::{Offset, TopicPartition};
 use std::sync::Arc;
-
-/// Description and logs of a topic in the store.
-#[derive(Debug, Clone)]
-pub struct RecoveredTopic {
-    pub name: String,
-    /// Topic id. The topic must be created with this id, because object names contain it.
-    pub id: TopicId,
-    /// Explicitly set options.
-    pub configs: BTreeMap<String, String>,
-    /// All partitions, in order.
-    pub partitions: Vec<RecoveredPartition>,
-}
 
 /// State of a partition in the store. Create its log with
 /// `storage::Log::restore(log_start, end, &epochs)`; the next record gets the offset `end`.
 #[derive(Debug, Clone)]
 pub struct RecoveredPartition {
-    pub partition: PartitionIndex,
     /// First readable offset.
     pub log_start: Offset,
     /// Offset after the last record in the store.
     pub end: Offset,
     pub epochs: Epochs,
-    /// Minimum leader epoch for the recovered partition, newer than every epoch in the store. With
-    /// a lower one, its first manifest would be fenced.
-    pub leader_epoch: LeaderEpoch,
     /// Producer state at `end` for `Log::write_producer_snapshot(end, ..)`, if the store has it.
     pub producer_snapshot: Option<Bytes>,
     /// Aborted transactions: the `.txnindex` files by base offset, for
@@ -46,12 +29,12 @@ pub struct RecoveredPartition {
 }
 
 impl Tier {
-    /// Reads the newest manifests of a topic. If several topics had this name, the last written one
+    /// Reads the newest manifest of a topic. If several topics had this name, the last written one
     /// wins.
     ///
     /// # Errors
     /// [`Error::UnknownTopic`]; errors of the store; [`Error::Corrupt`] names the object.
-    pub async fn recover(&self, name: &str) -> Result<RecoveredTopic, Error> {
+    pub async fn stored_topic(&self, name: &str) -> Result<TopicDescription, Error> {
         let shared = &self.0;
         let prefix = shared.store.store.prefix();
         let mut newest: Option<TopicManifest> = None;
@@ -79,25 +62,13 @@ impl Tier {
             topic: name.to_owned(),
             store: shared.store.store.name().to_owned(),
         };
-        let topic = newest.ok_or_else(unknown)?.topic;
-        let mut partitions = Vec::new();
-        for number in 0..topic.partitions {
-            let id = TopicPartition::new(topic.id, PartitionIndex(number));
-            let partition = shared.register(&topic.name, id);
-            partitions.push(self.recover_partition(&partition).await?);
-        }
-        Ok(RecoveredTopic {
-            name: topic.name,
-            id: topic.id,
-            configs: topic.configs,
-            partitions,
-        })
+        Ok(newest.ok_or_else(unknown)?.topic)
     }
 
     /// Reads the state of one partition, to restore a lost log of a known topic.
     ///
     /// # Errors
-    /// See [`Tier::recover`].
+    /// Errors of the store; [`Error::Corrupt`] names the object.
     pub async fn recover_one(
         &self,
         topic: &str,
@@ -113,19 +84,7 @@ impl Tier {
             .end()
             .unwrap_or(manifest.log_start)
             .max(manifest.log_start);
-        let last = manifest
-            .segments
-            .last()
-            .filter(|segment| segment.object(Kind::Snapshot).is_some());
-        let producer_snapshot = match last {
-            Some(segment) => Some(
-                self.0
-                    .read_object(partition, segment, Kind::Snapshot)
-                    .await?
-                    .1,
-            ),
-            None => None,
-        };
+        let producer_snapshot = self.0.last_snapshot(partition, &manifest).await?;
         let mut aborted = Vec::new();
         for segment in manifest
             .segments
@@ -140,22 +99,12 @@ impl Tier {
                     .1,
             ));
         }
-        let mut epochs = Epochs::default();
-        for (epoch, start) in &manifest.epochs {
-            epochs.assign(*epoch, *start);
-        }
+        let epochs = manifest.leader_epochs();
         let log_start = manifest.start().unwrap_or(end);
-        let leader_epoch = epochs
-            .latest()
-            .unwrap_or(LeaderEpoch::NONE)
-            .max(manifest.leader_epoch)
-            .next();
         Ok(RecoveredPartition {
-            partition: partition.id.partition,
             log_start,
             end,
             epochs,
-            leader_epoch,
             producer_snapshot,
             aborted,
             manifest,
@@ -176,6 +125,7 @@ impl Tier {
                     .next_back()
                     .map(|name| name.as_ref().to_owned())
             })
+            .filter(|name| !name.starts_with(layout::RESERVED))
             .collect())
     }
 }

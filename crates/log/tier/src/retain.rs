@@ -128,7 +128,7 @@ impl Tier {
     }
 
     /// Like [`Tier::delete_topic`], for the leader of one partition. The topic's own manifests go
-    /// with its first partition.
+    /// with its first partition. Copies for checkpoints stay.
     ///
     /// # Errors
     /// Errors of the store.
@@ -141,7 +141,10 @@ impl Tier {
             folders.push(layout::topic_manifests(prefix, name, id.topic));
         }
         folders.push(layout::manifests(prefix, name, id));
-        folders.push(layout::partition_prefix(prefix, name, id));
+        folders.push(match self.backup_interval() {
+            Some(_) => layout::segments(prefix, name, id),
+            None => layout::partition_prefix(prefix, name, id),
+        });
         self.delete_folders(&folders).await
     }
 
@@ -149,6 +152,7 @@ impl Tier {
         let mut deleted = 0;
         for folder in folders {
             for object in self.0.store.list(folder).await? {
+                self.0.store.abort_noted(&object.location).await?;
                 self.0.store.delete(&object.location).await?;
                 deleted += 1;
             }
@@ -295,9 +299,10 @@ impl Shared {
         let segments = layout::segments(self.store.store.prefix(), &partition.topic, partition.id);
         let mut removed = 0;
         for object in self.store.list(&segments).await? {
-            if object.last_modified.timestamp_millis() <= before
-                && !named.contains(object.location.as_ref())
-            {
+            let is_garbage = object.last_modified.timestamp_millis() <= before
+                && !named.contains(object.location.as_ref());
+            // This node leads and holds the writer lock, so no upload is in progress.
+            if self.store.abort_noted(&object.location).await? || is_garbage {
                 self.store.delete(&object.location).await?;
                 removed += 1;
             }

@@ -3,6 +3,7 @@
 
 use crate::config::{MANIFEST_BYTES_MAX, PART_BYTES, PARTS_IN_FLIGHT};
 use crate::error::Error;
+use crate::multipart::{NotedUpload, note_of, noted_by};
 use crate::stats::Counters;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
@@ -10,14 +11,17 @@ use millstream_aws::without_credentials;
 use millstream_runtime::{Disk, OpenMode};
 use millstream_types::with_causes;
 use object_store::local::LocalFileSystem;
+use object_store::multipart::MultipartStore;
 use object_store::path::Path;
 use object_store::{
-    ObjectMeta, ObjectStore, ObjectStoreExt, PutMode, PutOptions, PutPayload, WriteMultipart,
+    MultipartUpload, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode, PutOptions, PutPayload,
+    WriteMultipart,
 };
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::OnceCell;
 
 /// Attempts to see a conditional write refused. Another node may delete the object in between.
@@ -37,6 +41,8 @@ pub struct TierStore {
     folder: Option<Arc<PathBuf>>,
     /// Set when the store is known to have conditional writes.
     conditional: Arc<OnceCell<()>>,
+    /// The same store, if it is a bucket.
+    multipart: Option<Arc<dyn MultipartStore>>,
 }
 
 /// Prints only the name, because the options contain secrets.
@@ -55,6 +61,7 @@ impl TierStore {
             name: name.into(),
             prefix,
             folder: None,
+            multipart: None,
             conditional: Arc::new(OnceCell::new_with(Some(()))),
         }
     }
@@ -114,8 +121,10 @@ impl TierStore {
             .map_err(|error| settings(url, &error.to_string()))?;
         let prefix = Path::parse(prefix.trim_matches('/'))
             .map_err(|error| settings(url, &error.to_string()))?;
+        let multipart: Arc<dyn MultipartStore> = store.clone();
         Ok(Self {
             conditional: Arc::default(),
+            multipart: Some(multipart),
             ..Self::new(store, &format!("{scheme}://{bucket}"), prefix)
         })
     }
@@ -200,6 +209,8 @@ pub struct CountingStore {
     pub store: TierStore,
     pub counters: Counters,
     pub disk: Arc<dyn Disk>,
+    /// Set in a rehearsal.
+    pub is_read_only: AtomicBool,
 }
 
 /// Result of a create-if-absent write.
@@ -238,8 +249,18 @@ impl CountingStore {
         }
     }
 
+    fn require_writable(&self, object: &Path) -> Result<(), Error> {
+        if self.is_read_only.load(Ordering::Acquire) {
+            return Err(Error::Rehearsal {
+                object: object.to_string(),
+            });
+        }
+        Ok(())
+    }
+
     /// Refuses to write `object` to a store without conditional writes.
     async fn require_conditional_writes(&self, object: &Path) -> Result<(), Error> {
+        self.require_writable(object)?;
         let check = || async {
             match self.store.has_conditional_writes().await {
                 Ok(true) => {
@@ -346,12 +367,25 @@ impl CountingStore {
     /// Starts a multipart upload.
     pub async fn begin(&self, object: &Path) -> Result<Upload<'_>, Error> {
         self.require_conditional_writes(object).await?;
-        let upload = self
-            .store
-            .store
-            .put_multipart(object)
-            .await
-            .map_err(|error| self.failed("write", object, error))?;
+        let failed = |error| self.failed("write", object, error);
+        let upload: Box<dyn MultipartUpload> = match &self.store.multipart {
+            None => self
+                .store
+                .store
+                .put_multipart(object)
+                .await
+                .map_err(failed)?,
+            Some(store) => {
+                let id = store.create_multipart(object).await.map_err(failed)?;
+                let mut upload = NotedUpload::new(store.clone(), object.clone(), id.clone());
+                if let Err(error) = self.put(&note_of(object), id.into()).await {
+                    // An upload without parts costs nothing.
+                    let _ = upload.abort().await;
+                    return Err(error);
+                }
+                Box::new(upload)
+            }
+        };
         let writer = WriteMultipart::new_with_chunk_size(upload, PART_BYTES);
         Ok(Upload {
             counted: self,
@@ -359,6 +393,27 @@ impl CountingStore {
             writer,
             bytes: 0,
         })
+    }
+
+    /// Aborts the multipart upload whose id is in `note`. Returns false for other objects.
+    pub async fn abort_noted(&self, note: &Path) -> Result<bool, Error> {
+        let (Some(store), Some(object)) = (&self.store.multipart, noted_by(note)) else {
+            return Ok(false);
+        };
+        self.require_writable(note)?;
+        let id = match self.get(note).await {
+            // Another node deletes the same topic.
+            Err(Error::Missing { .. }) => return Ok(true),
+            id => String::from_utf8_lossy(&id?).into_owned(),
+        };
+        match store.abort_multipart(&object, &id).await {
+            Ok(()) | Err(object_store::Error::NotFound { .. }) => {}
+            Err(object_store::Error::PermissionDenied { .. }) => {
+                tracing::warn!(%object, "an abandoned upload stays in the store; allow s3:AbortMultipartUpload, or add a lifecycle rule");
+            }
+            Err(error) => return Err(self.failed("abort the upload of", &object, error)),
+        }
+        Ok(true)
     }
 
     async fn check_size(&self, object: &Path, expected: u64) -> Result<(), Error> {
@@ -435,6 +490,7 @@ impl CountingStore {
 
     /// Deletes an object. A missing object is not an error.
     pub async fn delete(&self, object: &Path) -> Result<(), Error> {
+        self.require_writable(object)?;
         self.counters.deleted();
         match self.store.store.delete(object).await {
             Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
@@ -479,6 +535,10 @@ impl Upload<'_> {
         counted
             .counters
             .put(usize::try_from(bytes).unwrap_or(usize::MAX));
+        if counted.store.multipart.is_some() {
+            // The next sweep removes a note that stays.
+            let _ = counted.delete(&note_of(&object)).await;
+        }
         counted.check_size(&object, bytes).await
     }
 

@@ -19,6 +19,7 @@ use millstream_types::{Offset, TopicId, TopicPartition};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use uuid::Uuid;
 
@@ -71,6 +72,7 @@ impl Tier {
             store: CountingStore {
                 store,
                 counters: Counters::new(metrics),
+                is_read_only: false.into(),
                 disk,
             },
             config,
@@ -159,6 +161,12 @@ impl Tier {
     #[must_use]
     pub fn stats(&self) -> Stats {
         self.0.store.counters.stats()
+    }
+
+    /// See [`Config::backup_interval`].
+    #[must_use]
+    pub fn backup_interval(&self) -> Option<Duration> {
+        self.0.config.backup_interval
     }
 
     /// Name of the store in messages.
@@ -256,7 +264,7 @@ mod tests {
         assert_send(tier.maintain(source));
         assert_send(tier.offload(source));
         assert_send(tier.drop_local(source));
-        assert_send(tier.recover("t"));
+        assert_send(tier.stored_topic("t"));
         assert_send(tier.delete_topic("t", id.topic));
     }
 }

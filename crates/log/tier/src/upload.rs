@@ -10,6 +10,7 @@ use crate::state::{Partition, backoff};
 use crate::store::Upload;
 use crate::tier::Shared;
 use crate::times;
+use crate::transactions::TransactionChanges;
 use bytes::{Bytes, BytesMut};
 use millstream_record::{BATCH_HEADER_BYTES, Batch, Crc32c, crc32c, split};
 use millstream_runtime::{DiskFile, OpenMode};
@@ -34,6 +35,7 @@ struct VerifiedLog {
     min_timestamps: Vec<(Offset, TimestampMs)>,
     crc32c: u32,
     records: u64,
+    transactions: TransactionChanges,
 }
 
 impl Shared {
@@ -43,11 +45,21 @@ impl Shared {
         partition: &Partition,
         source: &dyn SegmentSource,
         closed: &ClosedSegment,
-    ) -> Result<Segment, Error> {
+    ) -> Result<(Segment, TransactionChanges), Error> {
         let _permit = self.uploads.acquire().await;
+        self.with_retries(partition, || self.try_upload(partition, source, closed))
+            .await
+    }
+
+    /// Repeats an upload after errors of the store.
+    pub(crate) async fn with_retries<T, F: Future<Output = Result<T, Error>>>(
+        &self,
+        partition: &Partition,
+        attempt: impl Fn() -> F,
+    ) -> Result<T, Error> {
         let mut failures = 0;
         loop {
-            match self.try_upload(partition, source, closed).await {
+            match attempt().await {
                 Err(error @ (Error::Store { .. } | Error::Torn { .. })) => {
                     self.instruments.upload_failed(&partition.topic);
                     failures += 1;
@@ -77,7 +89,7 @@ impl Shared {
         partition: &Partition,
         source: &dyn SegmentSource,
         closed: &ClosedSegment,
-    ) -> Result<Segment, Error> {
+    ) -> Result<(Segment, TransactionChanges), Error> {
         let id = Uuid::from_u128(self.runtime.random.next_u128());
         let sidecars = self.sidecars(source, closed).await?;
         let log_name = segment_object(closed.base, id, Kind::Log);
@@ -102,7 +114,7 @@ impl Shared {
             objects.insert(kind.text().to_owned(), object);
         }
         self.instruments.uploaded(&partition.topic, closed.size);
-        Ok(Segment {
+        let segment = Segment {
             id,
             base: closed.base,
             end: closed.next,
@@ -112,7 +124,8 @@ impl Shared {
             leader_epoch: source.leader_epoch(),
             uploaded: self.runtime.clock.now(),
             objects,
-        })
+        };
+        Ok((segment, verified.transactions))
     }
 
     /// Uploads Kafka's files for the segment.
@@ -190,6 +203,7 @@ impl Shared {
             min_timestamps: Vec::new(),
             crc32c: 0,
             records: 0,
+            transactions: TransactionChanges::default(),
         };
         let mut crc = Crc32c::new();
         let mut position = 0;
@@ -204,6 +218,7 @@ impl Shared {
                 batch
                     .check_crc()
                     .map_err(|error| corrupt(error.to_string()))?;
+                verified.transactions.observe(batch);
                 verified.records += u64::try_from(batch.record_count()).unwrap_or(0);
             }
             let is_within = batches.iter().all(|batch| {

@@ -1,18 +1,25 @@
-//! `/v1/tier`: tiered storage.
+//! `/v1/tier`: tiered storage, backup and restore.
 
 use crate::api::Api;
 use crate::middleware::authorization::Permission;
 use crate::ports::Node;
 use crate::response::{ApiResult, JsonBody};
 use crate::route_doc::RouteDoc;
+use axum::body::Body;
 use axum::extract::State;
+use axum::http::header::CONTENT_TYPE;
+use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
+use futures::StreamExt;
 use millstream_access::{Caller, Right};
-use millstream_operations::TierRow;
+use millstream_operations::{BackupStatus, RestorePlan, RestoreRequest, TierRow};
 use serde::Deserialize;
 use serde_json::{Value, json};
+use std::convert::Infallible;
 use std::sync::Arc;
 use utoipa::ToSchema;
+
+const JSON_LINES: &str = "application/x-ndjson";
 
 pub fn routes() -> Api {
     let row = json!({"topic": "orders", "partition": 0, "log_start": 0, "local_start": 300, "high_watermark": 400,
@@ -21,7 +28,9 @@ pub fn routes() -> Api {
     let offload_doc = RouteDoc::new(
         "Roll the active segments of a topic and copy all closed segments to the object store immediately.",
     );
-    let recover_doc = RouteDoc::new("Recreate a topic from the object store.");
+    let backup = json!({"enabled": true, "rehearsal": false, "checkpoint": 7, "age_seconds": 42, "error": null});
+    let plan = json!({"checkpoint": 7, "age_seconds": 42, "whole": true, "subjects": 1, "users": 2, "paused": ["function clean"],
+        "topics": [{"topic": "orders", "partitions": 3, "bytes": 12300, "download_bytes": 0}], "warnings": []});
     Api::default()
         .get(
             "/v1/tier",
@@ -37,12 +46,32 @@ pub fn routes() -> Api {
                 .request::<Offload>(json!({"topic": "orders", "drop_local": true}))
                 .response_like(copied),
         )
+        .get(
+            "/v1/tier/backup",
+            backup_status,
+            RouteDoc::new("Show the age of the backup.")
+                .needs(Permission::Login)
+                .response::<BackupStatus>(backup.clone()),
+        )
         .post(
-            "/v1/tier/recover",
-            recover,
-            recover_doc
-                .request::<Recover>(json!({"topic": "orders"}))
-                .response_like(json!({"topic": "orders", "partitions": 3})),
+            "/v1/tier/backup",
+            back_up,
+            RouteDoc::new("Write a checkpoint of the cluster immediately.")
+                .response::<BackupStatus>(backup),
+        )
+        .post(
+            "/v1/tier/restore/plan",
+            plan_restore,
+            RouteDoc::new("Check and list what a restore would bring back.")
+                .request::<RestoreRequest>(json!({"rehearsal": true}))
+                .response::<RestorePlan>(plan),
+        )
+        .post(
+            "/v1/tier/restore",
+            restore,
+            RouteDoc::new("Restore from the object store. Each line has a topic or an error.")
+                .request::<RestoreRequest>(json!({"rehearsal": true}))
+                .text_response(JSON_LINES, "{\"topic\":\"orders\"}\n"),
         )
 }
 
@@ -58,13 +87,6 @@ struct Offload {
     /// from then on.
     #[serde(default)]
     accept_loss: bool,
-}
-
-#[derive(Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-struct Recover {
-    /// Topic name.
-    topic: String,
 }
 
 async fn status(
@@ -100,12 +122,39 @@ async fn offload(
     ))
 }
 
-async fn recover(
+async fn backup_status(
     State(node): State<Arc<Node>>,
-    JsonBody(recover): JsonBody<Recover>,
-) -> ApiResult<Json<Value>> {
-    let partitions = node.tier.recover(&recover.topic).await?;
-    Ok(Json(
-        json!({"topic": recover.topic, "partitions": partitions}),
-    ))
+    Extension(caller): Extension<Caller>,
+) -> Json<BackupStatus> {
+    let mut status = node.tier.backup_status().await;
+    // The error can name any topic.
+    if status.error.is_some() && !caller.may(Right::Admin) {
+        status.error = Some("an administrator can see the reason".to_owned());
+    }
+    Json(status)
+}
+
+async fn back_up(State(node): State<Arc<Node>>) -> ApiResult<Json<BackupStatus>> {
+    Ok(Json(node.tier.back_up().await?))
+}
+
+async fn plan_restore(
+    State(node): State<Arc<Node>>,
+    JsonBody(request): JsonBody<RestoreRequest>,
+) -> ApiResult<Json<RestorePlan>> {
+    Ok(Json(node.tier.plan_restore(&request).await?))
+}
+
+async fn restore(
+    State(node): State<Arc<Node>>,
+    JsonBody(request): JsonBody<RestoreRequest>,
+) -> ApiResult<Response> {
+    let lines = node.tier.restore(&request).await?.map(|outcome| {
+        let line = match outcome {
+            Ok(topic) => json!({"topic": topic}),
+            Err(error) => json!({"error": {"kind": error.kind, "message": error.message}}),
+        };
+        Ok::<String, Infallible>(format!("{line}\n"))
+    });
+    Ok(([(CONTENT_TYPE, JSON_LINES)], Body::from_stream(lines)).into_response())
 }

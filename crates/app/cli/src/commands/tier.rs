@@ -1,17 +1,23 @@
 //! `millstream tier`: cold storage.
 
+mod restore;
+
 use crate::args::Node;
 use crate::error::Error;
 use crate::http::{Client, rows};
-use crate::output::{counted, print, print_result};
+use crate::output::{Format, counted, print, print_result};
 use clap::{Args, Subcommand};
 use reqwest::Method;
-use serde_json::json;
+use serde_json::{Value, json};
 
 const OFFLOAD_EXAMPLES: &str = r"Example:
   millstream tier offload orders --drop-local";
+const RESTORE_EXAMPLES: &str = r"Examples:
+  millstream tier restore --rehearsal
+  millstream tier restore --yes
+  millstream tier restore orders payments";
 
-/// Cold storage: status, offload, recover.
+/// Cold storage and backup: status, offload, backup, restore.
 #[derive(Args)]
 pub struct Tier {
     #[command(flatten)]
@@ -22,7 +28,7 @@ pub struct Tier {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Show the local and the remote size of each partition.
+    /// Show the local and the remote size of each partition, and the age of the backup.
     Status {
         /// Only this topic.
         topic: Option<String>,
@@ -40,12 +46,11 @@ enum Verb {
         #[arg(long)]
         accept_loss: bool,
     },
-    /// Create a topic again from the object store, after the loss of its node. Deleting a topic
-    /// also deletes it there.
-    Recover {
-        /// The name that the topic had.
-        topic: String,
-    },
+    /// Write a checkpoint of the cluster now. The nodes need tier.backup.enable=true.
+    Backup,
+    /// List what the object store has, and restore it. Run it again after an interruption.
+    #[command(after_help = RESTORE_EXAMPLES)]
+    Restore(restore::Restore),
 }
 
 /// Runs the command.
@@ -67,7 +72,14 @@ pub async fn run(command: Tier) -> Result<(), Error> {
                 "segments_cold",
                 "error",
             ];
-            print(node.output, &columns, &partitions)
+            if node.output != Format::Table || !partitions.is_empty() {
+                print(node.output, &columns, &partitions)?;
+            }
+            if node.output == Format::Table {
+                let status = client.get("/v1/tier/backup").await?;
+                print_result(node.output, &describe_backup(&status), &status)?;
+            }
+            Ok(())
         }
         Verb::Offload {
             topic,
@@ -88,18 +100,40 @@ pub async fn run(command: Tier) -> Result<(), Error> {
             }
             print_result(node.output, &sentence, &answer)
         }
-        Verb::Recover { topic } => {
-            let answer = client
-                .call(Method::POST, "/v1/tier/recover", &json!({"topic": topic}))
+        Verb::Backup => {
+            let status = client
+                .call(Method::POST, "/v1/tier/backup", &json!({}))
                 .await?;
-            print_result(
-                node.output,
-                &format!(
-                    "{topic}: recovered {}",
-                    counted(&answer["partitions"], "partition")
-                ),
-                &answer,
-            )
+            print_result(node.output, &describe_backup(&status), &status)
         }
+        Verb::Restore(options) => restore::run(&client, node.output, options).await,
+    }
+}
+
+fn describe_backup(status: &Value) -> String {
+    if status["rehearsal"] == true {
+        return "backup: none; this cluster is a rehearsal, which only reads the bucket".to_owned();
+    }
+    let state = match status["age_seconds"].as_u64() {
+        Some(age) => format!(
+            "checkpoint {}; a restore would lose the changes of the last {}",
+            status["checkpoint"],
+            duration(age)
+        ),
+        None if status["enabled"] == true => "no checkpoint of this cluster is known".to_owned(),
+        None => "off; a restore would bring back only offloaded segments and schemas".to_owned(),
+    };
+    match status["error"].as_str() {
+        Some(error) => format!("backup: {state}\ncheckpoints fail: {error}"),
+        None => format!("backup: {state}"),
+    }
+}
+
+/// Formats seconds, rounded up.
+fn duration(seconds: u64) -> String {
+    match seconds {
+        ..120 => counted(seconds, "second"),
+        120..7200 => counted(seconds.div_ceil(60), "minute"),
+        _ => counted(seconds.div_ceil(3600), "hour"),
     }
 }

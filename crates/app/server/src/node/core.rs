@@ -22,7 +22,7 @@ use millstream_coordinator::{
 };
 use millstream_metadata::Listener as Advertised;
 use millstream_metadata::access::{AuditLog, Authorizer};
-use millstream_offload::ColdStorage;
+use millstream_offload::{ColdStorage, Deletions};
 use millstream_partition::{
     CleanerConfig, Config as PartitionConfig, Deps as PartitionDeps, FolderStatus, Folders, Layout,
     Partitions, ScrubConfig, boot_id,
@@ -48,6 +48,7 @@ pub struct Core {
     pub partitions: Partitions,
     pub coordinator: Coordinator,
     pub router: Router,
+    pub deletions: Deletions,
     pub authorizer: Authorizer,
     pub connector_types: Arc<ConnectorTypes>,
     /// Validates bearer tokens, if the node has an identity provider.
@@ -81,7 +82,7 @@ impl Core {
         let tokens = BearerTokens::start(runtime, settings.access.provider.as_ref()).await?;
         let quorum = start_quorum(runtime, settings, listeners, links).await?;
         links.services.read_users_from(quorum.clone());
-        let tier = open_tier(runtime, metrics, settings)?;
+        let tier = open_tier(runtime, metrics, settings, &quorum)?;
         let cold = ColdStorage::new(runtime, tier.clone(), settings.tier_interval);
         cold.load(&quorum.image()).await;
         let layout = Layout {
@@ -103,7 +104,8 @@ impl Core {
         cold.restore_lost(&quorum.image(), &partitions)
             .await
             .map_err(cold_storage_error)?;
-        cold.spawn(&quorum, &partitions);
+        let deletions = Deletions::load(runtime, &tier, &quorum, &settings.data_dir).await;
+        cold.spawn(&quorum, &partitions, &deletions);
         let ports = CoordinatorPorts {
             controller: Arc::new(controller(runtime, settings, &quorum)?),
             participants: Arc::new(partitions.clone()),
@@ -134,10 +136,16 @@ impl Core {
         };
         let router = Router::new(deps, &links.client);
         links.services.serve_router(router.clone());
-        Ok(Self::new(router, settings, tokens).with_audit(runtime, settings, links))
+        router.spawn_backup();
+        Ok(Self::new(router, deletions, settings, tokens).with_audit(runtime, settings, links))
     }
 
-    fn new(router: Router, settings: &Settings, tokens: Option<Arc<dyn Verifier>>) -> Self {
+    fn new(
+        router: Router,
+        deletions: Deletions,
+        settings: &Settings,
+        tokens: Option<Arc<dyn Verifier>>,
+    ) -> Self {
         let authorizer = Authorizer::new(settings.access.policy.clone(), None);
         let schemas = Arc::new(QuorumSchemas(router.quorum.clone()));
         let connector_types = Arc::new(crate::kinds::connectors::types(schemas));
@@ -146,6 +154,7 @@ impl Core {
             partitions: router.partitions.clone(),
             coordinator: router.coordinator.clone(),
             router,
+            deletions,
             authorizer,
             connector_types,
             tokens,
@@ -271,10 +280,16 @@ impl Core {
 
 /// Opens the configured object store. A bucket is checked in the background, because the node must
 /// start while the bucket is down.
-fn open_tier(runtime: &Runtime, metrics: &Metrics, settings: &Settings) -> Result<Tier, Error> {
+fn open_tier(
+    runtime: &Runtime,
+    metrics: &Metrics,
+    settings: &Settings,
+    quorum: &Quorum,
+) -> Result<Tier, Error> {
+    let is_rehearsal = quorum.image().is_rehearsal();
     let store = TierStore::from_url(&settings.tier_url, &settings.tier_store)
         .map_err(cold_storage_error)?;
-    if let Some(check) = check_bucket(settings) {
+    if let Some(check) = check_bucket(settings).filter(|_| !is_rehearsal) {
         runtime.tasks.spawn_until_stopped("bucket check", async move {
             match check.await {
                 Ok(()) => tracing::info!("the bucket of cold storage can be used"),
@@ -284,7 +299,12 @@ fn open_tier(runtime: &Runtime, metrics: &Metrics, settings: &Settings) -> Resul
     }
     let mut config = TierConfig::new(settings.data_dir.join("cold-cache"));
     config.cache_bytes_max = settings.tier_cache_bytes;
-    Ok(Tier::new(runtime.clone(), metrics, store, config))
+    config.backup_interval = settings.backup_interval;
+    let tier = Tier::new(runtime.clone(), metrics, store, config);
+    if is_rehearsal {
+        tier.begin_rehearsal();
+    }
+    Ok(tier)
 }
 
 /// Checks that the node can list, write and delete objects in the bucket of cold storage. Returns

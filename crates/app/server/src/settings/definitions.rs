@@ -157,6 +157,14 @@ const NODE_CONFIGS: &[ConfigDef] = &[
         "Interval in milliseconds at which functions, streams, connectors and rules commit their outputs and progress. A higher value costs less, delays exactly-once outputs and repeats more work after a crash.",
     )
     .min(1),
+    ConfigDef::new("tier.backup.enable", Boolean, "false", "Keeps a backup of the whole cluster in tier.url, for `millstream tier restore`. Set it on all nodes."),
+    ConfigDef::new(
+        "tier.backup.interval.ms",
+        Long,
+        "300000",
+        "Interval in milliseconds of the backup's checkpoints. A longer one needs fewer requests, and a restore loses more.",
+    )
+    .min(100),
     ConfigDef::new(
         "tier.cache.bytes",
         Long,

@@ -89,6 +89,11 @@ impl Image {
             }
             Record::FixedReplication { topic } => self.topic_mut(*topic)?.fixed_replication = true,
             Record::ManualAssignment { topic } => self.topic_mut(*topic)?.manual_assignment = true,
+            Record::Restore(restore) => self.restore = Some(*restore),
+            Record::Restoring {
+                topic,
+                is_restoring,
+            } => self.topic_mut(*topic)?.is_restoring = *is_restoring,
             Record::Home { broker } => self.home = *broker,
             Record::Node { node, directory } => {
                 self.nodes.insert(*node, *directory);
@@ -180,6 +185,7 @@ impl Image {
             partitions,
             fixed_replication: false,
             manual_assignment: false,
+            is_restoring: false,
             overrides,
             config,
         };

@@ -33,6 +33,7 @@ impl Image {
         cluster
             .into_iter()
             .chain(head)
+            .chain(self.restore.map(Record::Restore))
             .chain(self.node_records())
             .chain(self.broker_records())
             .chain(self.client_metrics_records())
@@ -139,6 +140,10 @@ impl Image {
             let manual = topic
                 .manual_assignment
                 .then_some(Record::ManualAssignment { topic: topic.id });
+            let restoring = topic.is_restoring.then_some(Record::Restoring {
+                topic: topic.id,
+                is_restoring: true,
+            });
             let partitions = partition_records(topic)
                 .chain(eligible_records(topic))
                 .chain(adding_records(topic))
@@ -147,6 +152,7 @@ impl Image {
             std::iter::once(head)
                 .chain(fixed)
                 .chain(manual)
+                .chain(restoring)
                 .chain(partitions)
                 .chain(config_records(topic))
         })

@@ -3,6 +3,7 @@
 
 use super::{create, one_broker};
 use crate::quotas::{AlterQuotas, REQUEST_PERCENTAGE};
+use crate::restore::{Begin, Restore};
 use crate::schemas::{self, Registered};
 use crate::scram::{AlterCredentials, Deletion, Upsertion};
 use crate::topics::{Delete, Ensure, Recover, TopicRef};
@@ -132,16 +133,29 @@ fn values_that_json_lacks_are_forwarded_unchanged() {
 fn a_recovered_topic_starts_above_the_epochs_of_its_copy() {
     let image = &mut one_broker();
     let leader_epochs = vec![(PartitionIndex(1), LeaderEpoch(7))];
-    let created = run(
-        image,
-        Recover {
-            create: create("t", 1),
-            leader_epochs,
+    let create = create("t", 1);
+    let id = create.id;
+    let begin = Begin {
+        restore: Restore {
+            checkpoint: None,
+            is_whole: false,
+            is_rehearsal: true,
         },
-    )
-    .unwrap();
+        records: Vec::new(),
+        topics: vec![Recover {
+            create,
+            leader_epochs,
+        }],
+        known: [id].into(),
+    };
+    run(image, begin).unwrap();
+    let mut snapshot = Image::default();
+    snapshot
+        .replay_all(&Vec::from_iter(image.records()))
+        .unwrap();
+    assert!(snapshot.is_rehearsal() && snapshot.topic(id).unwrap().is_restoring);
     let epochs = image
-        .topic(created.id)
+        .topic(id)
         .unwrap()
         .partitions
         .iter()

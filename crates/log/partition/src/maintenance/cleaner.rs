@@ -39,6 +39,8 @@ pub(crate) struct Cleaners {
     busy: Mutex<BTreeSet<TopicPartition>>,
     /// Logs that are excluded from compaction.
     paused: Mutex<BTreeSet<TopicPartition>>,
+    /// Checkpoint for which no compaction may begin, and the time at which that ends by itself.
+    pub(crate) hold: Mutex<Option<(u64, Duration)>>,
     /// Logs whose compaction failed, with the time of the next attempt. `None` means never: their
     /// records are damaged.
     backoffs: Mutex<BTreeMap<TopicPartition, Option<Duration>>>,
@@ -73,6 +75,7 @@ impl Cleaners {
             pace: Pace::new(runtime, tasks.shutdown(), config.io_bytes_per_second),
             busy: Mutex::default(),
             paused: Mutex::default(),
+            hold: Mutex::default(),
             backoffs: Mutex::default(),
             stored: Mutex::default(),
         }
@@ -272,6 +275,11 @@ async fn take_dirtiest(shared: &Arc<Shared>) -> Option<Due> {
         .metrics
         .gauge(&CLEANER_DELAY, &[])
         .set(delay_ms / 1000);
+    // This check follows the reads of the last stable offsets, so these are older than the cuts of
+    // a checkpoint whose hold begins later.
+    if cleaners.hold.lock().is_some_and(|(_, until)| now < until) {
+        return None;
+    }
     due.sort_by(|a, b| b.dirty.ratio().total_cmp(&a.dirty.ratio()));
     // Another worker may have claimed the log meanwhile.
     due.into_iter().find(|due| cleaners.take(due.handle.0.id))

@@ -92,8 +92,12 @@ async fn records_deleted_by_request_are_gone_from_the_store_too() {
     );
     let records = harness.tier.read(id(), Offset(0), 1).await.unwrap();
     assert_eq!(crate::harness::first_offset(records), Some(45));
-    let restored = harness.new_tier("other").recover(TOPIC).await.unwrap();
-    assert_eq!(restored.partitions[0].log_start, Offset(45));
+    let restored = harness
+        .new_tier("other")
+        .recover_one(TOPIC, id())
+        .await
+        .unwrap();
+    assert_eq!(restored.log_start, Offset(45));
 }
 
 #[tokio::test]
@@ -113,7 +117,7 @@ async fn deleting_a_topic_removes_only_its_objects() {
     assert!(harness.objects("one/orders/").await.is_empty());
     assert_eq!(harness.tier.status_of(id()), None);
     assert!(matches!(
-        harness.tier.recover(TOPIC).await,
+        harness.tier.stored_topic(TOPIC).await,
         Err(Error::UnknownTopic { .. })
     ));
 }

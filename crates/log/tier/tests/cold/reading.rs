@@ -192,12 +192,12 @@ async fn a_topic_is_recovered_from_the_bucket() {
 
     let dir = tempfile::tempdir().unwrap();
     let tier = harness.new_tier("other");
-    let topic = tier.recover(crate::harness::TOPIC).await.unwrap();
+    let topic = tier.stored_topic(crate::harness::TOPIC).await.unwrap();
     assert_eq!(
-        (topic.id, &topic.configs, topic.partitions.len()),
+        (topic.id, &topic.configs, topic.partitions),
         (id().topic, &harness.options, 1)
     );
-    let partition = &topic.partitions[0];
+    let partition = tier.recover_one(&topic.name, id()).await.unwrap();
     assert_eq!(
         (partition.log_start, partition.end),
         (Offset(0), Offset(90))
@@ -207,7 +207,7 @@ async fn a_topic_is_recovered_from_the_bucket() {
         Some(&b"producers"[..])
     );
 
-    assert_eq!(partition.leader_epoch, LeaderEpoch(6));
+    assert_eq!(partition.manifest.leader_epoch, LeaderEpoch(5));
     let runtime = Runtime::real();
     let log = open(&runtime, dir.path(), &topic.configs, Recovery::CLEAN).await;
     log.restore(partition.log_start, partition.end, &partition.epochs)
@@ -284,12 +284,9 @@ async fn aborted_transactions_are_recovered_from_the_bucket() {
     );
 
     let dir = tempfile::tempdir().unwrap();
-    let topic = harness
-        .new_tier("other")
-        .recover(crate::harness::TOPIC)
-        .await
-        .unwrap();
-    let partition = &topic.partitions[0];
+    let tier = harness.new_tier("other");
+    let topic = tier.stored_topic(crate::harness::TOPIC).await.unwrap();
+    let partition = tier.recover_one(&topic.name, id()).await.unwrap();
     assert_eq!(
         partition
             .aborted
@@ -328,7 +325,7 @@ async fn aborted_transactions_are_recovered_from_the_bucket() {
 #[tokio::test]
 async fn a_topic_that_was_never_copied_is_not_found() {
     let harness = Harness::new(&[]).await;
-    let error = harness.tier.recover("nothing").await.unwrap_err();
+    let error = harness.tier.stored_topic("nothing").await.unwrap_err();
     assert_eq!(error.kind(), millstream_types::ErrorKind::NotFound);
     assert!(
         error

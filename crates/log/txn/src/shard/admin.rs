@@ -3,6 +3,7 @@
 use super::Shard;
 use crate::Error;
 use crate::request::ListFilter;
+use crate::state::TransactionState;
 use crate::transaction::Transaction;
 use millstream_types::TimestampMs;
 use std::sync::Arc;
@@ -28,6 +29,19 @@ impl Shard {
             .map(|(id, entry)| (id.clone(), &entry.transaction))
             .filter(|(_, transaction)| filter.matches(transaction, now))
             .collect()
+    }
+
+    /// Returns whether a commit is being stored, or some of its partitions may lack their marker.
+    #[must_use]
+    pub fn is_committing(&self) -> bool {
+        let stored = self.entries.values().map(|entry| &entry.transaction);
+        let pending = self
+            .pending_writes
+            .iter()
+            .filter_map(|write| write.next.as_ref());
+        stored
+            .chain(pending)
+            .any(|transaction| transaction.state == TransactionState::PrepareCommit)
     }
 
     /// Number of ids.

@@ -1,0 +1,129 @@
+//! Deletes old checkpoints, and the objects that only they need.
+
+use crate::Router;
+use crate::tiering::tier_error;
+use futures::{StreamExt, TryStreamExt};
+use millstream_task::Error;
+use millstream_tier::{Error as TierError, Object};
+use millstream_types::{ErrorKind, TopicId, TopicPartition};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Intervals between two runs. A checkpoint stays at least this long after it was the newest.
+const INTERVALS_PER_RUN: u64 = 12;
+/// Intervals after which the objects of unchanged partitions are checked too.
+const INTERVALS_PER_FULL_CHECK: u64 = 24 * INTERVALS_PER_RUN;
+/// Time for which the mark of a deleted topic stays, so that all nodes can finish the deletion.
+const MARK_RETENTION_MS: i64 = 7 * 24 * 3_600_000;
+/// Partitions that are swept at the same time.
+const SWEEPS_MAX: usize = 16;
+
+/// Topic name and kept copies of a partition, oldest first.
+type Copies = (String, Vec<Object>);
+
+#[derive(Default)]
+pub(super) struct Expiry {
+    intervals: u64,
+    /// Newest checkpoint at the last run, or before the first one.
+    newest_before: Option<u64>,
+    /// Copies at the last run.
+    swept: BTreeMap<TopicPartition, Copies>,
+}
+
+impl Expiry {
+    /// Counts an interval, and deletes if that is due. No copy may be in progress. Returns the
+    /// partitions whose newest copies are damaged, and `Corrupt` if the newest checkpoint is.
+    pub async fn run(&mut self, node: &Router, newest: u64) -> Result<Vec<TopicPartition>, Error> {
+        // The second newest checkpoint stands in for a damaged one.
+        let oldest = (*self.newest_before.get_or_insert(newest)).min(newest.saturating_sub(1));
+        self.intervals += 1;
+        if !self.intervals.is_multiple_of(INTERVALS_PER_RUN) {
+            return Ok(Vec::new());
+        }
+        if self.intervals.is_multiple_of(INTERVALS_PER_FULL_CHECK) {
+            self.swept.clear();
+        }
+        self.newest_before = Some(newest);
+        let mut kept = delete_checkpoints(node, oldest, newest)
+            .await
+            .map_err(tier_error)?;
+        unmark_topics(node, &kept).await.map_err(tier_error)?;
+        let mut sweeps = Vec::new();
+        for (id, copies) in &kept {
+            if self.swept.get(id) != Some(copies) {
+                sweeps.push(sweep(node, *id, copies));
+            }
+        }
+        let sweeps = futures::stream::iter(sweeps).buffer_unordered(SWEEPS_MAX);
+        let damaged: Vec<Option<TopicPartition>> = sweeps.try_collect().await?;
+        kept.retain(|_, (_, copies)| !copies.is_empty());
+        self.swept = kept;
+        Ok(damaged.into_iter().flatten().collect())
+    }
+}
+
+/// Deletes the checkpoints before `oldest`. Returns all their partitions and those of the others.
+async fn delete_checkpoints(
+    node: &Router,
+    oldest: u64,
+    newest: u64,
+) -> Result<BTreeMap<TopicPartition, Copies>, TierError> {
+    let mut kept: BTreeMap<TopicPartition, Copies> = BTreeMap::new();
+    let numbers = node.tier.checkpoint_numbers().await?;
+    for &number in &numbers {
+        let partitions = match node.tier.checkpoint(number).await {
+            Err(TierError::Corrupt { .. }) if number < newest => continue,
+            checkpoint => checkpoint?.partitions,
+        };
+        for saved in partitions {
+            let (topic, copies) = kept.entry(saved.cut.partition).or_default();
+            *topic = saved.topic;
+            if number >= oldest && copies.last() != Some(&saved.manifest) {
+                copies.push(saved.manifest);
+            }
+        }
+    }
+    for number in numbers {
+        if number < oldest {
+            node.tier.delete_checkpoint(number).await?;
+        }
+    }
+    Ok(kept)
+}
+
+async fn unmark_topics(
+    node: &Router,
+    kept: &BTreeMap<TopicPartition, Copies>,
+) -> Result<(), TierError> {
+    let topics: BTreeSet<TopicId> = kept.keys().map(|id| id.topic).collect();
+    for (topic, time) in node.tier.deleted_topics().await? {
+        if !topics.contains(&topic) && node.runtime.clock.now().0 - time.0 > MARK_RETENTION_MS {
+            node.tier.unmark_deleted(topic).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns the partition if its newest copy is damaged.
+async fn sweep(
+    node: &Router,
+    id: TopicPartition,
+    (topic, copies): &Copies,
+) -> Result<Option<TopicPartition>, Error> {
+    if !copies.is_empty() && node.quorum.image().topic(id.topic).is_none() {
+        return Ok(None);
+    }
+    let garbage = match node.tier.garbage(topic, id, copies).await {
+        Err(error) if error.kind() == ErrorKind::Corrupt => {
+            tracing::warn!(%error, "the backup of a partition is damaged; the next checkpoint copies its local records again");
+            return Ok(Some(id));
+        }
+        garbage => garbage.map_err(tier_error)?,
+    };
+    // The objects were listed before this check, so no newer controller has written them.
+    node.confirm_controller().await?;
+    node.tier
+        .delete_garbage(garbage)
+        .await
+        .map_err(tier_error)?;
+    Ok(None)
+}

@@ -1,0 +1,392 @@
+//! Reads and checks what a restore needs, without changing anything.
+
+use crate::Router;
+use crate::tiering::tier_error;
+use futures::{StreamExt, TryStreamExt};
+use millstream_coordinator::TRANSACTIONS_TOPIC;
+use millstream_metadata::configs::check_topic;
+use millstream_metadata::restore::{Begin, Restore, is_internal};
+use millstream_metadata::topics::{Create, Layout, Recover};
+use millstream_metadata::{AUTOMATIC, Command, Image, Record, Topic};
+use millstream_operations::{RestorePlan, RestoreRequest, RestoredTopic};
+use millstream_task::Error;
+use millstream_tier::{Checkpoint, Error as TierError, Manifest, TopicDescription};
+use millstream_types::{ErrorKind, LeaderEpoch, PartitionIndex, TopicPartition};
+use serde::Deserialize;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Leader epochs that a restore skips, because the old cluster may have used them.
+const LEADER_EPOCH_GAP: i32 = 1000;
+/// Topics, and partitions of each, whose manifests are read at the same time.
+const PARALLEL: usize = 8;
+
+pub(crate) struct Plan {
+    pub summary: RestorePlan,
+    /// `None` if an interrupted restore has created the topics.
+    pub(super) begin: Option<Begin>,
+    /// Checkpoint that makes this cluster the owner of the prefix.
+    pub(super) takeover: Option<Checkpoint>,
+    pub(super) topics: Vec<PlannedTopic>,
+}
+
+pub(super) struct PlannedTopic {
+    pub create: Create,
+    pub manifests: Vec<Manifest>,
+    row: RestoredTopic,
+    warnings: Vec<String>,
+}
+
+/// The chosen checkpoint.
+struct Source {
+    checkpoint: Option<Checkpoint>,
+    records: Vec<Record>,
+    image: Image,
+    /// Next number of a checkpoint, if another cluster owns the prefix.
+    takeover: Option<u64>,
+    warnings: Vec<String>,
+}
+
+impl Source {
+    fn is_whole(&self) -> bool {
+        self.checkpoint.as_ref().is_some_and(|one| one.is_whole)
+    }
+}
+
+impl Router {
+    pub(crate) async fn plan(&self, request: &RestoreRequest) -> Result<Plan, Error> {
+        let image = self.quorum.image();
+        let restoring = image.topics().filter(|topic| topic.is_restoring);
+        let pending: Vec<String> = restoring.map(|topic| topic.name.to_string()).collect();
+        let interrupted = image.restore().filter(|_| !pending.is_empty());
+        check_mode(&image, interrupted, request)?;
+        let number = interrupted.map_or(request.checkpoint, |restore| restore.checkpoint);
+        let source = self.source(&image, number).await?;
+        let restore = interrupted.unwrap_or(Restore {
+            checkpoint: source.checkpoint.as_ref().map(|one| one.number),
+            is_whole: source.is_whole() && request.topics.is_empty(),
+            is_rehearsal: request.rehearsal,
+        });
+        let names = if pending.is_empty() {
+            &request.topics
+        } else {
+            &pending
+        };
+        let mut found = self.stored_topics(&source, names).await?;
+        let known = found.iter().map(|topic| topic.id).collect();
+        if interrupted.is_none() {
+            self.choose(&image, &source, request, &mut found)?;
+        }
+        let mut reads = Vec::new();
+        for topic in found {
+            reads.push(self.plan_topic(&source, topic));
+        }
+        let reads = futures::stream::iter(reads).buffered(PARALLEL);
+        let mut topics: Vec<PlannedTopic> = reads.try_collect().await?;
+        let summary = self.summary(&source, &topics, restore);
+        topics.sort_by_key(|topic| topic.row.download_bytes);
+        // The backup of the other topics must outlast the restore of some.
+        let takes_over = !restore.is_rehearsal && restore.is_whole == source.is_whole();
+        let takeover = source
+            .checkpoint
+            .zip(source.takeover)
+            .filter(|_| takes_over);
+        let begin = Begin {
+            restore,
+            records: source.records,
+            topics: topics.iter().map(recover).collect(),
+            known,
+        };
+        let begin = interrupted.is_none().then_some(begin);
+        if let Some(begin) = &begin {
+            begin.decide(&image).map_err(refused)?;
+        }
+        Ok(Plan {
+            summary,
+            begin,
+            takeover: takeover.map(|(checkpoint, number)| Checkpoint {
+                number,
+                cluster: self.quorum.cluster_id(),
+                ..checkpoint
+            }),
+            topics,
+        })
+    }
+
+    async fn source(&self, own: &Image, number: Option<u64>) -> Result<Source, Error> {
+        let newest = self.tier.newest_checkpoint().await.map_err(tier_error)?;
+        let is_foreign = newest
+            .checkpoint
+            .as_ref()
+            .is_some_and(|one| one.cluster != self.quorum.cluster_id());
+        let mut checkpoint = newest.checkpoint;
+        if let Some(number) = number {
+            let numbers = self.tier.checkpoint_numbers().await.map_err(tier_error)?;
+            if !numbers.contains(&number) {
+                let url = self.tier.checkpoints_url();
+                let message =
+                    format!("{url} has no checkpoint {number}; expected one of {numbers:?}");
+                return Err(Error::new(ErrorKind::NotFound, message));
+            }
+            checkpoint = Some(self.tier.checkpoint(number).await.map_err(tier_error)?);
+        }
+        let records = checkpoint
+            .as_ref()
+            .map(|one| Vec::<Record>::deserialize(&one.records));
+        // The error of the parser could quote a secret.
+        let records = records.transpose().map_err(|_| {
+            refused(
+                "the checkpoint has metadata of a newer version of Millstream; upgrade the nodes",
+            )
+        })?;
+        let records = records.unwrap_or_default();
+        let mut image = Image::default()
+            .on_node(None, own.static_configs().clone())
+            .map_err(refused)?;
+        image.replay_all(&records).map_err(refused)?;
+        let skipped = newest.damaged.iter();
+        Ok(Source {
+            checkpoint,
+            records,
+            image,
+            takeover: is_foreign.then_some(newest.highest + 1),
+            warnings: skipped
+                .map(|error| format!("an older checkpoint is used: {error}"))
+                .collect(),
+        })
+    }
+
+    /// Returns the topics with these names, or all topics without names.
+    async fn stored_topics(
+        &self,
+        source: &Source,
+        names: &[String],
+    ) -> Result<Vec<TopicDescription>, Error> {
+        let deleted = self.tier.deleted_topics().await.map_err(tier_error)?;
+        let mut wanted: BTreeSet<String> = names.iter().cloned().collect();
+        if names.is_empty() && source.is_whole() {
+            wanted.extend(source.image.topics().map(|topic| topic.name.to_string()));
+            wanted.remove(TRANSACTIONS_TOPIC);
+        } else if names.is_empty() {
+            wanted.extend(self.tier.topics().await.map_err(tier_error)?);
+        }
+        let mut found = Vec::new();
+        for name in wanted {
+            let topic = match source.image.topic_named(&name) {
+                Some(topic) => describe(topic),
+                None => match self.tier.stored_topic(&name).await {
+                    Err(TierError::UnknownTopic { .. }) if names.is_empty() => continue,
+                    topic => topic.map_err(tier_error)?,
+                },
+            };
+            if !deleted.contains_key(&topic.id) {
+                found.push(topic);
+            } else if !names.is_empty() {
+                let message =
+                    format!("topic {name:?} was deleted, which also deletes it in the bucket");
+                return Err(Error::new(ErrorKind::NotFound, message));
+            }
+        }
+        Ok(found)
+    }
+
+    /// Removes the topics that the request leaves out or that an earlier restore has brought back.
+    fn choose(
+        &self,
+        image: &Image,
+        source: &Source,
+        request: &RestoreRequest,
+        topics: &mut Vec<TopicDescription>,
+    ) -> Result<(), Error> {
+        let url = self.tier.checkpoints_url();
+        if topics.is_empty() && !source.is_whole() {
+            return Err(refused(format!(
+                "there is no backup in {url}, and no topic beside it; set tier.url to the bucket and prefix of the old cluster"
+            )));
+        }
+        for name in &request.without {
+            let index = topics.iter().position(|topic| topic.name == *name);
+            topics.remove(index.ok_or_else(|| {
+                refused(format!(
+                    "topic {name:?} is not part of the restore, so it can't be left out"
+                ))
+            })?);
+        }
+        if !request.topics.is_empty() {
+            return Ok(());
+        }
+        topics.retain(|topic| image.topic(topic.id).is_none());
+        let is_done = match source.is_whole() {
+            true => source.takeover.is_none() || image.restore().is_some_and(|last| last.is_whole),
+            false => topics.is_empty(),
+        };
+        if is_done {
+            return Err(refused(format!(
+                "this cluster has written or restored {url} itself, so nothing is left to restore; to go back to a checkpoint, restore on empty nodes"
+            )));
+        }
+        Ok(())
+    }
+
+    async fn plan_topic(
+        &self,
+        source: &Source,
+        topic: TopicDescription,
+    ) -> Result<PlannedTopic, Error> {
+        let saved = source.image.topic(topic.id);
+        let checkpoint = saved.and(source.checkpoint.as_ref());
+        let mut reads = Vec::new();
+        for index in 0..topic.partitions {
+            let id = TopicPartition::new(topic.id, PartitionIndex(index));
+            reads.push(self.tier.restorable(&topic.name, id, checkpoint));
+        }
+        let reads = futures::stream::iter(reads).buffered(PARALLEL);
+        let manifests: Result<Vec<Manifest>, TierError> = reads.try_collect().await;
+        let manifests = manifests.map_err(|error| unusable(&topic.name, error))?;
+        let bytes: u64 = manifests.iter().map(Manifest::bytes).sum();
+        let (configs, stays_remote) = options(&source.image, &topic, bytes);
+        let mut warnings = Vec::new();
+        for manifest in &manifests {
+            match self.tier.check_objects(manifest).await {
+                Err(error) if stays_remote && error.kind() == ErrorKind::Corrupt => {
+                    warnings.push(format!(
+                        "some records of {} will be unreadable: {error}",
+                        topic.name
+                    ));
+                }
+                checked => checked.map_err(|error| unusable(&topic.name, error))?,
+            }
+        }
+        let nodes = self.quorum.image().brokers().count();
+        let fixed =
+            saved.filter(|topic| topic.fixed_replication && topic.replication_factor() <= nodes);
+        let factor = fixed.and_then(|topic| i16::try_from(topic.replication_factor()).ok());
+        Ok(PlannedTopic {
+            row: RestoredTopic {
+                topic: topic.name.clone(),
+                partitions: topic.partitions,
+                bytes,
+                download_bytes: if stays_remote { 0 } else { bytes },
+            },
+            create: Create {
+                name: topic.name.clone(),
+                id: topic.id,
+                layout: Layout::Counts {
+                    partitions: topic.partitions,
+                    replication_factor: factor.unwrap_or(AUTOMATIC),
+                    draw: self.runtime.random.next_u64(),
+                },
+                configs: configs
+                    .into_iter()
+                    .map(|(name, value)| (name, Some(value)))
+                    .collect(),
+                validate_only: false,
+            },
+            manifests,
+            warnings,
+        })
+    }
+
+    fn summary(&self, source: &Source, topics: &[PlannedTopic], restore: Restore) -> RestorePlan {
+        let now = self.runtime.clock.now();
+        let whole = source.checkpoint.as_ref().filter(|one| one.is_whole);
+        let users: BTreeSet<&String> = source
+            .image
+            .scram_credentials()
+            .keys()
+            .map(|(user, _)| user)
+            .collect();
+        let deployments = source.image.deployments().iter();
+        let running =
+            deployments.filter(|(_, one)| restore.is_whole && one.value["state"] == "running");
+        let warnings = topics.iter().flat_map(|topic| &topic.warnings);
+        RestorePlan {
+            checkpoint: restore.checkpoint,
+            age_seconds: whole.map(|one| (now.0 - one.time.0).max(0) / 1000),
+            whole: restore.is_whole,
+            topics: topics.iter().map(|topic| topic.row.clone()).collect(),
+            subjects: source.image.subjects().len(),
+            users: if restore.is_whole { users.len() } else { 0 },
+            paused: running
+                .map(|(key, _)| format!("{} {}", key.kind, key.name))
+                .collect(),
+            warnings: source.warnings.iter().chain(warnings).cloned().collect(),
+        }
+    }
+}
+
+fn check_mode(
+    image: &Image,
+    interrupted: Option<Restore>,
+    request: &RestoreRequest,
+) -> Result<(), Error> {
+    if image.is_rehearsal() && !request.rehearsal {
+        return Err(refused(
+            "this cluster is a rehearsal and stays one; add --rehearsal, or restore on empty nodes",
+        ));
+    }
+    let differs = |begun: Restore| {
+        begun.is_rehearsal != request.rehearsal
+            || request.checkpoint.or(begun.checkpoint) != begun.checkpoint
+    };
+    if interrupted.is_some_and(differs) {
+        return Err(refused(
+            "a restore with other options was interrupted; repeat that command, or restore on empty nodes",
+        ));
+    }
+    Ok(())
+}
+
+/// Returns the options of a restored topic, and whether its records stay in the store. They do if
+/// the topic can have remote storage.
+fn options(
+    image: &Image,
+    topic: &TopicDescription,
+    bytes: u64,
+) -> (BTreeMap<String, String>, bool) {
+    let mut remote = topic.configs.clone();
+    remote.insert("remote.storage.enable".to_owned(), "true".to_owned());
+    let was_remote = image
+        .topic(topic.id)
+        .is_none_or(|saved| saved.config.remote_storage_enable);
+    if was_remote || (bytes > 0 && !is_internal(&topic.name) && check_topic(image, &remote).is_ok())
+    {
+        (remote, true)
+    } else {
+        (topic.configs.clone(), false)
+    }
+}
+
+fn describe(topic: &Topic) -> TopicDescription {
+    TopicDescription {
+        name: topic.name.to_string(),
+        id: topic.id,
+        partitions: i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
+        configs: topic.overrides.clone(),
+    }
+}
+
+fn recover(topic: &PlannedTopic) -> Recover {
+    let epochs = topic.manifests.iter().map(|manifest| {
+        let epoch = manifest.leader_epoch.0.saturating_add(LEADER_EPOCH_GAP);
+        (manifest.partition, LeaderEpoch(epoch))
+    });
+    Recover {
+        create: topic.create.clone(),
+        leader_epochs: epochs.collect(),
+    }
+}
+
+fn unusable(topic: &str, error: TierError) -> Error {
+    let mut error = tier_error(error);
+    if error.kind == ErrorKind::Corrupt {
+        error.message = format!(
+            "{}, choose an older --checkpoint, or add `--without {topic}`",
+            error.message
+        );
+    }
+    error
+}
+
+fn refused(reason: impl ToString) -> Error {
+    Error::new(ErrorKind::Invalid, reason.to_string())
+}

@@ -1,0 +1,229 @@
+//! The metadata in a checkpoint, and its restore into another cluster.
+
+use crate::topics::{self, Recover};
+use crate::{Decision, Error, Image, Record, owners};
+use millstream_types::{BrokerEpoch, BrokerId, ProducerId, TopicId};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// Producer ids that a restored cluster skips. Clients and newer records may have ids that were
+/// assigned after the checkpoint.
+pub const PRODUCER_ID_GAP: i64 = 1 << 32;
+/// Schema ids that a restored cluster skips, for the same reason.
+pub const SCHEMA_ID_GAP: i32 = 100_000;
+
+/// The last restore into this cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Restore {
+    /// Number of the checkpoint, or `None` for a bucket without one.
+    pub checkpoint: Option<u64>,
+    /// Set if it included groups, users and deployments.
+    pub is_whole: bool,
+    /// Set if this cluster never writes to the bucket.
+    pub is_rehearsal: bool,
+}
+
+/// Request to restore metadata. The topics have no leaders until their [`Finish`].
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Begin {
+    pub restore: Restore,
+    /// The [`saved_records`] of the checkpoint.
+    pub records: Vec<Record>,
+    pub topics: Vec<Recover>,
+    /// All topics of the bucket. An earlier restore may have created some of them.
+    pub known: BTreeSet<TopicId>,
+}
+
+/// Request to serve a topic whose replicas all have their records.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub struct Finish(pub TopicId);
+
+/// Returns whether the nodes create and maintain the topic themselves.
+#[must_use]
+pub fn is_internal(topic: &str) -> bool {
+    topic.starts_with("__millstream_")
+        || matches!(
+            topic,
+            "__consumer_offsets" | "__transaction_state" | "__share_group_state"
+        )
+}
+
+/// Returns the records for a checkpoint. Without `is_whole` these are only the schemas and the last
+/// ids, which contain no secret.
+#[must_use]
+pub fn saved_records(image: &Image, is_whole: bool) -> Vec<Record> {
+    let mut records: Vec<Record> = image
+        .records()
+        .filter(|record| belongs_to_records(record) || (is_whole && !belongs_to_nodes(record)))
+        .collect();
+    for record in &mut records {
+        if let Record::Counters { broker_epoch, .. } = record {
+            *broker_epoch = BrokerEpoch(0);
+        }
+    }
+    records
+}
+
+pub(crate) fn begin(image: &Image, request: &Begin) -> Result<Decision<()>, Error> {
+    let Restore {
+        is_whole,
+        is_rehearsal,
+        ..
+    } = request.restore;
+    if is_whole || (is_rehearsal && !image.is_rehearsal()) {
+        check_empty(image, &request.known)?;
+    }
+    let mut records = vec![Record::Restore(request.restore)];
+    records.extend(id_gaps(&request.records));
+    for record in &request.records {
+        let is_wanted = belongs_to_records(record) || (is_whole && !belongs_to_topic(record));
+        if is_wanted && !has_schema(image, record)? {
+            records.push(paused(record.clone()));
+        }
+    }
+    let mut next = image.clone();
+    next.replay_all(&records)?;
+    for recover in &request.topics {
+        // Empty nodes create internal topics for their audit log and for clients that reconnect.
+        let name = &recover.create.name;
+        if let Some(topic) = next
+            .topic_id(name)
+            .filter(|_| is_whole && is_internal(name))
+        {
+            let removal = Record::RemoveTopic { topic };
+            next.replay(&removal)?;
+            records.push(removal);
+        }
+        let mut created = topics::recover(&next, recover)?.records;
+        created.push(Record::Restoring {
+            topic: recover.create.id,
+            is_restoring: true,
+        });
+        next.replay_all(&created)?;
+        records.extend(created);
+    }
+    records.extend(owners::replace_fenced(&next));
+    Ok(Decision::new(records, ()))
+}
+
+pub(crate) fn finish(image: &Image, &Finish(id): &Finish) -> Result<Decision<()>, Error> {
+    image.topic(id).ok_or(Error::UnknownTopicId { id })?;
+    let record = Record::Restoring {
+        topic: id,
+        is_restoring: false,
+    };
+    Ok(Decision::new(vec![record], ()))
+}
+
+fn check_empty(image: &Image, known: &BTreeSet<TopicId>) -> Result<(), Error> {
+    let topic = image
+        .topics()
+        .find(|topic| !is_internal(&topic.name) && !known.contains(&topic.id));
+    let found = match (topic, image.deployments().keys().next()) {
+        (Some(topic), _) => format!("topic {:?}", topic.name),
+        (None, Some(key)) => format!("{} {:?}", key.kind, key.name),
+        (None, None) => return Ok(()),
+    };
+    Err(Error::InvalidRequest {
+        reason: format!(
+            "this cluster has the {found}, but a rehearsal and the restore of a whole cluster need empty nodes; delete it, or start nodes with empty data folders"
+        ),
+    })
+}
+
+/// Returns whether the record is a schema version that the cluster has. Refuses a conflicting one.
+fn has_schema(image: &Image, record: &Record) -> Result<bool, Error> {
+    let Record::Schema(saved) = record else {
+        return Ok(false);
+    };
+    let subject = image.subject(&saved.subject);
+    let version = subject.and_then(|subject| subject.versions.get(&saved.version));
+    let schema = image.schema(saved.id);
+    if version.is_some_and(|version| version.id != saved.id)
+        || schema.is_some_and(|schema| schema.text != saved.text)
+    {
+        return Err(Error::InvalidRequest {
+            reason: format!(
+                "the bucket has version {} of subject {:?} with schema id {}, but this cluster has another schema under that version or id; restore on empty nodes",
+                saved.version, saved.subject, saved.id
+            ),
+        });
+    }
+    Ok(version.is_some())
+}
+
+fn id_gaps(saved: &[Record]) -> [Record; 2] {
+    let mut last_schema: i32 = 0;
+    let mut next_producer: i64 = 0;
+    for record in saved {
+        match record {
+            Record::Counters { schema_id, .. } => last_schema = *schema_id,
+            Record::ProducerIdBlock { next, .. } => next_producer = next.0,
+            _ => {}
+        }
+    }
+    [
+        Record::Counters {
+            broker_epoch: BrokerEpoch(0),
+            schema_id: last_schema.saturating_add(SCHEMA_ID_GAP),
+        },
+        Record::ProducerIdBlock {
+            broker: BrokerId::NONE,
+            next: ProducerId(next_producer.saturating_add(PRODUCER_ID_GAP)),
+        },
+    ]
+}
+
+fn paused(mut record: Record) -> Record {
+    if let Record::Deployment(deployment) = &mut record
+        && deployment.value["state"] == "running"
+    {
+        deployment.value["state"] = "paused".into();
+    }
+    record
+}
+
+/// Returns whether the records of any topic depend on this metadata.
+const fn belongs_to_records(record: &Record) -> bool {
+    matches!(
+        record,
+        Record::Counters { .. }
+            | Record::ProducerIdBlock { .. }
+            | Record::Schema(_)
+            | Record::SchemaDeleted { .. }
+    )
+}
+
+const fn belongs_to_topic(record: &Record) -> bool {
+    matches!(
+        record,
+        Record::Topic(_)
+            | Record::Partition(_)
+            | Record::TopicConfig(_)
+            | Record::FixedReplication { .. }
+    )
+}
+
+/// Returns whether a record of a snapshot has no meaning on other nodes.
+const fn belongs_to_nodes(record: &Record) -> bool {
+    match record {
+        Record::BrokerConfig(option) => option.broker.is_some(),
+        Record::Cluster { .. }
+        | Record::Controller { .. }
+        | Record::RegisterBroker(_)
+        | Record::DrainBroker { .. }
+        | Record::Home { .. }
+        | Record::Node { .. }
+        | Record::EligibleLeaders(_)
+        | Record::LogReports { .. }
+        | Record::OfflineReplicas { .. }
+        | Record::AddingReplicas { .. }
+        | Record::ManualAssignment { .. }
+        | Record::Owner { .. }
+        | Record::OwnerEpoch { .. }
+        | Record::Restore(_)
+        | Record::Restoring { .. } => true,
+        _ => false,
+    }
+}

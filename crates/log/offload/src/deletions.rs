@@ -1,0 +1,168 @@
+//! Deletes the objects of deleted topics, also after a restart.
+//!
+//! Every node lists the topics that may have objects in a file, and removes an entry after the
+//! objects. Every node deletes them, because each may have a folder of its own as the store.
+
+use crate::Error;
+use millstream_partition::Partitions;
+use millstream_quorum::Handle as Quorum;
+use millstream_runtime::Runtime;
+use millstream_tier::Tier;
+use millstream_types::TopicId;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Mutex;
+
+/// The cluster id, and then a line with the id and the name of each topic.
+const FILE: &str = "millstream.cold-topics";
+/// Longest wait for the store outside of the periodic rounds.
+const MARK_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Pending deletions of this node. Clones share them.
+#[derive(Clone)]
+pub struct Deletions {
+    tier: Tier,
+    quorum: Quorum,
+    runtime: Runtime,
+    path: PathBuf,
+    state: Arc<Mutex<State>>,
+}
+
+#[derive(Default)]
+struct State {
+    topics: BTreeMap<TopicId, Arc<str>>,
+    /// Set if the file differs from `topics`.
+    is_changed: bool,
+    /// Topics that this process has marked as deleted in the store.
+    marked: BTreeSet<TopicId>,
+}
+
+impl Deletions {
+    /// Reads the list in the data folder. The list of another cluster is ignored.
+    pub async fn load(runtime: &Runtime, tier: &Tier, quorum: &Quorum, data_dir: &Path) -> Self {
+        let path = data_dir.join(FILE);
+        let content = runtime.disk.read(&path).await.unwrap_or_default();
+        let text = String::from_utf8_lossy(&content);
+        let mut state = State::default();
+        let lines = text.strip_prefix(&quorum.cluster_id().to_string());
+        for line in lines.unwrap_or_default().lines() {
+            if let Some((id, name)) = line.split_once(' ')
+                && let Ok(id) = id.parse()
+            {
+                state.topics.insert(id, name.into());
+            }
+        }
+        Self {
+            tier: tier.clone(),
+            quorum: quorum.clone(),
+            runtime: runtime.clone(),
+            path,
+            state: Arc::new(Mutex::new(state)),
+        }
+    }
+
+    /// Updates the file, and tries briefly to mark the deleted topics in the store.
+    pub async fn flush(&self) {
+        let deleted = self.update().await;
+        tokio::select! {
+            biased;
+            // The next round repeats a failed attempt, and reports its error.
+            _ = self.mark(deleted) => {}
+            () = self.runtime.clock.sleep(MARK_TIMEOUT) => {}
+        }
+    }
+
+    pub(crate) async fn follow_image(self) {
+        let mut images = self.quorum.watch();
+        while images.changed().await.is_ok() {
+            self.flush().await;
+        }
+    }
+
+    /// Deletes the objects. Must not run concurrently with the periodic uploads.
+    pub(crate) async fn run(&self, partitions: &Partitions) -> Result<(), Error> {
+        self.mark(self.update().await).await?;
+        let marked = self.state.lock().await.marked.clone();
+        for id in marked {
+            if partitions.all().iter().any(|log| log.id().topic == id) {
+                continue;
+            }
+            let name = self.state.lock().await.topics.get(&id).cloned();
+            if let Some(name) = name.filter(|_| self.quorum.image().topic(id).is_none()) {
+                self.tier.delete_topic(&name, id).await?;
+            }
+            self.forget(id).await;
+        }
+        Ok(())
+    }
+
+    /// Adds new topics to the file. Returns those that are neither in the image nor marked.
+    async fn update(&self) -> Vec<TopicId> {
+        let image = self.quorum.image();
+        if image.is_rehearsal() {
+            self.tier.begin_rehearsal();
+            return Vec::new();
+        }
+        let mut state = self.state.lock().await;
+        let has_backup = self.tier.backup_interval().is_some();
+        for topic in image.topics() {
+            if has_backup || topic.config.remote_storage_enable {
+                let is_new = state.topics.insert(topic.id, topic.name.clone()).is_none();
+                state.is_changed |= is_new;
+            }
+        }
+        if state.is_changed {
+            let mut text = format!("{}\n", self.quorum.cluster_id());
+            text.extend(
+                state
+                    .topics
+                    .iter()
+                    .map(|(id, name)| format!("{id} {name}\n")),
+            );
+            match self
+                .runtime
+                .disk
+                .write_atomic(&self.path, text.into())
+                .await
+            {
+                Ok(()) => state.is_changed = false,
+                Err(error) => {
+                    tracing::warn!(file = %self.path.display(), %error, "could not store the list of topics in the object store; retrying")
+                }
+            }
+        }
+        let mut deleted: Vec<TopicId> = state.topics.keys().copied().collect();
+        deleted.retain(|id| image.topic(*id).is_none() && !state.marked.contains(id));
+        deleted
+    }
+
+    async fn mark(&self, mut deleted: Vec<TopicId>) -> Result<(), Error> {
+        // The image of a starting node can be older than the file.
+        if deleted.is_empty() || self.quorum.catch_up().await.is_err() {
+            return Ok(());
+        }
+        let newest = self.tier.newest_checkpoint().await?.checkpoint;
+        let foreign = newest.filter(|newest| newest.cluster != self.quorum.cluster_id());
+        let foreign = foreign.map(|newest| newest.partitions).unwrap_or_default();
+        deleted.retain(|id| self.quorum.image().topic(*id).is_none());
+        for id in deleted {
+            if foreign.iter().any(|saved| saved.cut.partition.topic == id) {
+                tracing::warn!(topic = %id, "the objects of a deleted topic stay, because they belong to the backup of another cluster");
+                self.forget(id).await;
+            } else {
+                self.tier.mark_deleted(id).await?;
+                self.state.lock().await.marked.insert(id);
+            }
+        }
+        Ok(())
+    }
+
+    async fn forget(&self, id: TopicId) {
+        let mut state = self.state.lock().await;
+        state.topics.remove(&id);
+        state.marked.remove(&id);
+        state.is_changed = true;
+    }
+}

@@ -1,0 +1,170 @@
+//! Checkpoints: numbered objects with the metadata of a cluster and the copies of its partitions.
+//! The cluster that wrote the newest one owns the prefix.
+
+use crate::backup::Cut;
+use crate::error::Error;
+use crate::layout;
+use crate::manifest::{self, Object};
+use crate::store::Created;
+use crate::tier::Tier;
+use bytes::Bytes;
+use millstream_types::{ClusterId, TimestampMs, TopicId};
+use object_store::path::Path;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// State of a cluster at one moment. It can contain secrets.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Checkpoint {
+    /// Format version, see [`crate::FORMAT`].
+    pub format: u32,
+    pub number: u64,
+    pub cluster: ClusterId,
+    pub time: TimestampMs,
+    /// Set if it has the whole cluster. Otherwise it has only the schemas and ids that topics with
+    /// remote storage depend on.
+    pub is_whole: bool,
+    /// Metadata records, which this crate does not interpret.
+    pub records: serde_json::Value,
+    /// Partitions that have ever had a record.
+    pub partitions: Vec<SavedPartition>,
+}
+
+/// Copy of a partition up to a cut.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SavedPartition {
+    pub topic: String,
+    pub cut: Cut,
+    /// Manifest of the copied records. The partition's own manifest has those before them.
+    pub manifest: Object,
+}
+
+/// The newest checkpoint that is not damaged.
+#[derive(Default)]
+pub struct Newest {
+    pub checkpoint: Option<Checkpoint>,
+    /// Highest number in use, or 0.
+    pub highest: u64,
+    /// Errors of the newer checkpoints.
+    pub damaged: Vec<Error>,
+}
+
+impl Tier {
+    /// Location of the checkpoints, for messages.
+    #[must_use]
+    pub fn checkpoints_url(&self) -> String {
+        format!("{}/{}/", self.store_name(), self.checkpoints())
+    }
+
+    /// Numbers of all checkpoints, ascending.
+    ///
+    /// # Errors
+    /// Errors of the store.
+    pub async fn checkpoint_numbers(&self) -> Result<Vec<u64>, Error> {
+        let objects = self.0.store.list(&self.checkpoints()).await?;
+        let mut numbers: Vec<u64> = objects
+            .iter()
+            .filter_map(|object| layout::number_of(&object.location))
+            .collect();
+        numbers.sort_unstable();
+        Ok(numbers)
+    }
+
+    /// Reads a checkpoint.
+    ///
+    /// # Errors
+    /// Errors of the store; [`Error::Corrupt`] and [`Error::NewerFormat`].
+    pub async fn checkpoint(&self, number: u64) -> Result<Checkpoint, Error> {
+        let object = layout::numbered(&self.checkpoints(), number);
+        manifest::decode(object.as_ref(), &self.0.store.get(&object).await?)
+    }
+
+    /// Reads the newest checkpoint that is not damaged.
+    ///
+    /// # Errors
+    /// See [`Tier::checkpoint`]; [`Error::Corrupt`] only if all checkpoints are damaged.
+    pub async fn newest_checkpoint(&self) -> Result<Newest, Error> {
+        let mut newest = Newest::default();
+        for number in self.checkpoint_numbers().await?.into_iter().rev() {
+            newest.highest = newest.highest.max(number);
+            match self.checkpoint(number).await {
+                Err(error @ Error::Corrupt { .. }) => newest.damaged.push(error),
+                checkpoint => {
+                    newest.checkpoint = Some(checkpoint?);
+                    return Ok(newest);
+                }
+            }
+        }
+        newest.damaged.pop().map_or(Ok(newest), Err)
+    }
+
+    /// Writes a checkpoint.
+    ///
+    /// # Errors
+    /// Errors of the store; [`Error::CheckpointExists`].
+    pub async fn publish(&self, checkpoint: &Checkpoint) -> Result<(), Error> {
+        let object = layout::numbered(&self.checkpoints(), checkpoint.number);
+        match self
+            .0
+            .store
+            .create(&object, manifest::encode(checkpoint))
+            .await?
+        {
+            Created::Yes => Ok(()),
+            Created::Exists => Err(Error::CheckpointExists {
+                object: object.to_string(),
+            }),
+        }
+    }
+
+    /// Deletes a checkpoint, but not the copies that it refers to.
+    ///
+    /// # Errors
+    /// Errors of the store.
+    pub async fn delete_checkpoint(&self, number: u64) -> Result<(), Error> {
+        let object = layout::numbered(&self.checkpoints(), number);
+        self.0.store.delete(&object).await
+    }
+
+    /// Marks a topic as deleted, so that no restore brings it back or misses its objects.
+    ///
+    /// # Errors
+    /// Errors of the store.
+    pub async fn mark_deleted(&self, topic: TopicId) -> Result<(), Error> {
+        let object = self.deletions().join(topic.to_string());
+        self.0
+            .store
+            .put(&object, Bytes::from_static(b"deleted"))
+            .await
+    }
+
+    /// Returns the topics that are marked as deleted, with the times of their marks.
+    ///
+    /// # Errors
+    /// Errors of the store.
+    pub async fn deleted_topics(&self) -> Result<BTreeMap<TopicId, TimestampMs>, Error> {
+        let objects = self.0.store.list(&self.deletions()).await?;
+        let marks = objects.iter().filter_map(|object| {
+            let time = TimestampMs(object.last_modified.timestamp_millis());
+            Some((layout::topic_id_of(&object.location)?, time))
+        });
+        Ok(marks.collect())
+    }
+
+    /// Removes the mark of a topic that no checkpoint has any more.
+    ///
+    /// # Errors
+    /// Errors of the store.
+    pub async fn unmark_deleted(&self, topic: TopicId) -> Result<(), Error> {
+        let object = self.deletions().join(topic.to_string());
+        self.0.store.delete(&object).await
+    }
+
+    fn checkpoints(&self) -> Path {
+        layout::cluster_prefix(self.0.store.store.prefix()).join("checkpoints")
+    }
+
+    fn deletions(&self) -> Path {
+        layout::cluster_prefix(self.0.store.store.prefix()).join("deleted")
+    }
+}

@@ -1,0 +1,231 @@
+//! Manifests for the partitions of a restore. In such a manifest, `vacant_to` is the end of the
+//! restored log.
+
+use crate::checkpoint::{Checkpoint, SavedPartition};
+use crate::error::Error;
+use crate::layout::{self, Kind};
+use crate::manifest::{Manifest, Segment};
+use crate::state::Partition;
+use crate::tier::{Shared, Tier};
+use crate::transactions::OpenTransaction;
+use bytes::Bytes;
+use millstream_record::{Batch, split};
+use millstream_types::{LeaderEpoch, Offset, TopicPartition};
+use std::path::PathBuf;
+use std::sync::atomic::Ordering;
+
+impl Tier {
+    /// Describes a partition at a checkpoint, or without one at the end of its remote storage.
+    ///
+    /// # Errors
+    /// Errors of the store; [`Error::Missing`], [`Error::Corrupt`] and [`Error::Incomplete`].
+    pub async fn restorable(
+        &self,
+        topic: &str,
+        id: TopicPartition,
+        checkpoint: Option<&Checkpoint>,
+    ) -> Result<Manifest, Error> {
+        let partition = Partition::new(topic, id);
+        let remote = self.0.fetch_highest(&partition).await?;
+        let Some(checkpoint) = checkpoint else {
+            return self.0.at_remote_end(&partition, remote).await;
+        };
+        let saved = checkpoint
+            .partitions
+            .iter()
+            .find(|one| one.cut.partition == id);
+        let manifest = match saved {
+            Some(saved) => self.0.at_cut(&partition, &remote, saved).await?,
+            None => Manifest::empty(topic, id),
+        };
+        Ok(Manifest {
+            leader_epoch: manifest.leader_epoch.max(remote.leader_epoch),
+            written: checkpoint.time,
+            ..manifest
+        })
+    }
+
+    /// Checks that the store has all objects of a manifest, without reading them.
+    ///
+    /// # Errors
+    /// Errors of the store; [`Error::Missing`] and [`Error::Corrupt`] for the first bad object.
+    pub async fn check_objects(&self, manifest: &Manifest) -> Result<(), Error> {
+        if manifest.segments.is_empty() {
+            return Ok(());
+        }
+        let prefix = self.0.store.store.prefix();
+        let folder = layout::partition_prefix(prefix, &manifest.topic, manifest.id());
+        let listed = self.0.store.list(&folder).await?;
+        let partition = Partition::new(&manifest.topic, manifest.id());
+        self.0.check_objects(&partition, manifest, &listed)
+    }
+
+    /// Makes `manifest` the current one of its partition, which fences the leaders of the old
+    /// cluster.
+    ///
+    /// # Errors
+    /// Errors of the store; [`Error::Fenced`].
+    pub async fn replace_manifest(
+        &self,
+        manifest: &Manifest,
+        epoch: LeaderEpoch,
+    ) -> Result<(), Error> {
+        let partition = Partition::new(&manifest.topic, manifest.id());
+        // A repeated restore must not undo the uploads of this cluster.
+        let change = |now: &Manifest| (now.leader_epoch < epoch).then(|| manifest.clone());
+        self.0.commit(&partition, epoch, change).await.map(drop)
+    }
+
+    /// Lets this node read a restored partition. A rehearsal keeps the manifest on the local disk.
+    ///
+    /// # Errors
+    /// Errors of the disk.
+    pub async fn adopt(&self, manifest: &Manifest) -> Result<(), Error> {
+        if self.0.is_rehearsal() {
+            let disk = &self.0.runtime.disk;
+            let path = self.0.local_manifest_path(manifest.id());
+            let failed = |source| Error::Disk {
+                action: "write",
+                path: path.clone(),
+                source,
+            };
+            disk.create_dir_durable(&self.0.config.rehearsal_dir)
+                .await
+                .map_err(failed)?;
+            disk.write_atomic(&path, manifest.encode())
+                .await
+                .map_err(failed)?;
+        }
+        self.forget(manifest.id());
+        self.register(&manifest.topic, manifest.id());
+        Ok(())
+    }
+
+    /// Downloads and verifies one segment of a copy.
+    ///
+    /// # Errors
+    /// Errors of the store; [`Error::Missing`] and [`Error::Corrupt`].
+    pub async fn download(
+        &self,
+        manifest: &Manifest,
+        segment: &Segment,
+    ) -> Result<Vec<Batch>, Error> {
+        let partition = Partition::new(&manifest.topic, manifest.id());
+        let (object, content) = self.0.read_object(&partition, segment, Kind::Log).await?;
+        split(content).map_err(|error| Error::corrupt(&object.name, error.to_string()))
+    }
+
+    /// Refuses all writes to the store from now on.
+    pub fn begin_rehearsal(&self) {
+        self.0.store.is_read_only.store(true, Ordering::Release);
+    }
+}
+
+impl Shared {
+    pub(crate) fn is_rehearsal(&self) -> bool {
+        self.store.is_read_only.load(Ordering::Acquire)
+    }
+
+    /// Returns the manifest that [`Tier::adopt`] has kept, in a rehearsal.
+    pub(crate) async fn local_manifest(
+        &self,
+        id: TopicPartition,
+    ) -> Result<Option<Manifest>, Error> {
+        if !self.is_rehearsal() {
+            return Ok(None);
+        }
+        let path = self.local_manifest_path(id);
+        match self.runtime.disk.read(&path).await {
+            Ok(content) => Manifest::decode(&path.to_string_lossy(), &content).map(Some),
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+            Err(source) => Err(Error::Disk {
+                action: "read",
+                path,
+                source,
+            }),
+        }
+    }
+
+    /// Returns the producer snapshot of the last segment, if it has one.
+    pub(crate) async fn last_snapshot(
+        &self,
+        partition: &Partition,
+        manifest: &Manifest,
+    ) -> Result<Option<Bytes>, Error> {
+        match manifest.segments.last() {
+            Some(last) if last.object(Kind::Snapshot).is_some() => {
+                let (_, content) = self.read_object(partition, last, Kind::Snapshot).await?;
+                Ok(Some(content))
+            }
+            _ => Ok(None),
+        }
+    }
+
+    fn local_manifest_path(&self, id: TopicPartition) -> PathBuf {
+        let name = format!("{}-{}.json", id.topic, id.partition);
+        self.config.rehearsal_dir.join(name)
+    }
+
+    async fn at_remote_end(
+        &self,
+        partition: &Partition,
+        mut remote: Manifest,
+    ) -> Result<Manifest, Error> {
+        // Manifests of earlier versions do not list the open transactions.
+        if let Some(snapshot) = self.last_snapshot(partition, &remote).await? {
+            remote.open = OpenTransaction::in_snapshot(&partition.name, &snapshot)?;
+        }
+        let end = remote.end().unwrap_or(Offset::ZERO);
+        remote.vacant_to = end.max(remote.log_start).max(remote.vacant_to);
+        Ok(remote)
+    }
+
+    /// Joins the segments of remote storage with those of the copy.
+    async fn at_cut(
+        &self,
+        partition: &Partition,
+        remote: &Manifest,
+        saved: &SavedPartition,
+    ) -> Result<Manifest, Error> {
+        let mut copy = self.copy(partition, &saved.manifest).await?;
+        let log_start = copy.log_start.max(remote.log_start).min(saved.cut.end);
+        let border = copy
+            .segments
+            .first()
+            .map_or(saved.cut.end, |first| first.base);
+        if saved.cut.has_remote_storage && log_start < border {
+            if let Some(lost) = remote.lacks(&(log_start..border)) {
+                return Err(Error::Incomplete {
+                    folder: self.manifests(partition).to_string(),
+                    first: lost.start,
+                    last: lost.end + -1,
+                });
+            }
+            copy.segments = [segments_before(remote, border), copy.segments].concat();
+        }
+        copy.segments.retain(|segment| segment.end > log_start);
+        Ok(Manifest {
+            log_start,
+            leader_epoch: saved.cut.leader_epoch,
+            open: saved.cut.open.clone(),
+            ..copy
+        })
+    }
+}
+
+/// Returns the segments with the records below `end`. The object of the last one can have more.
+fn segments_before(manifest: &Manifest, end: Offset) -> Vec<Segment> {
+    let (whole, rest) = manifest.segments.split_at(manifest.ordinal_of(end));
+    let mut segments = whole.to_vec();
+    if let Some(next) = rest.first().filter(|next| next.base < end)
+        && whole.last().is_none_or(|last| last.end < end)
+    {
+        let mut part = next.clone();
+        part.end = end;
+        part.records = part.records.min((end - part.base).unsigned_abs());
+        part.min_timestamps.retain(|(first, _)| *first < end);
+        part.objects.remove(Kind::Snapshot.text());
+        segments.push(part);
+    }
+    segments
+}
