@@ -173,6 +173,42 @@ impl Buses {
         outcome.await.map_err(stopping)?
     }
 
+    /// Appends events whose ids are new, without a search for duplicates. Returns the outcome of each.
+    pub async fn append_new(
+        topics: &dyn Topics,
+        bus: &str,
+        events: &[CloudEvent],
+        now: TimestampMs,
+    ) -> Vec<Result<(), TaskError>> {
+        let Some(topic) = topics.topic(&Self::topic(bus)) else {
+            let bus = bus.to_owned();
+            return vec![Err(Error::NoBus { bus }.into()); events.len()];
+        };
+        let mut by_partition: BTreeMap<i32, Vec<usize>> = BTreeMap::new();
+        for (place, event) in events.iter().enumerate() {
+            let partition = partition_of(event.key().as_bytes(), topic.partitions);
+            by_partition.entry(partition).or_default().push(place);
+        }
+        let mut outcomes = vec![Ok(()); events.len()];
+        for (partition, places) in by_partition {
+            let partition = TopicPartition::new(topic.id, PartitionIndex(partition));
+            let mut outcome: Result<(), TaskError> = Ok(());
+            for chunk in chunks(events, &places) {
+                // Later events must not overtake those that failed.
+                if outcome.is_ok() {
+                    outcome = topics
+                        .append(partition, &records_of(events, chunk, now))
+                        .await
+                        .map(drop);
+                }
+                for place in chunk {
+                    outcomes[*place] = outcome.clone();
+                }
+            }
+        }
+        outcomes
+    }
+
     fn history(&self, topic: TopicId, leader_epoch: LeaderEpoch) -> Arc<BusHistory> {
         let mut all = self.history.lock();
         if all
@@ -319,7 +355,9 @@ impl PutRequest {
         for (partition, places) in new {
             let partition = TopicPartition::new(topic.id, PartitionIndex(partition));
             for chunk in chunks(events, &places) {
-                self.append(partition, chunk).await?;
+                self.topics
+                    .append(partition, &records_of(events, chunk, *now))
+                    .await?;
                 let mut seen = history.seen.lock();
                 chunk
                     .iter()
@@ -329,20 +367,24 @@ impl PutRequest {
         }
         Ok(accepted)
     }
+}
 
-    async fn append(&self, partition: TopicPartition, places: &[usize]) -> Result<(), TaskError> {
-        let mut records = Columns::default();
-        for place in places {
-            let event = &self.events[*place];
-            records.push(
-                self.now.0,
-                Some(event.key().as_bytes()),
-                Some(&event.to_json()),
-                [("content-type", Some(CONTENT_TYPE))],
-            );
-        }
-        self.topics.append(partition, &records).await.map(|_| ())
+/// Adds the record that stores an event.
+pub(crate) fn push_event(records: &mut Columns, event: &CloudEvent, now: TimestampMs) {
+    records.push(
+        now.0,
+        Some(event.key().as_bytes()),
+        Some(&event.to_json()),
+        [("content-type", Some(CONTENT_TYPE))],
+    );
+}
+
+fn records_of(events: &[CloudEvent], places: &[usize], now: TimestampMs) -> Columns {
+    let mut records = Columns::default();
+    for place in places {
+        push_event(&mut records, &events[*place], now);
     }
+    records
 }
 
 /// Returns the identity of a stored event, or `None` if the record is not an event.

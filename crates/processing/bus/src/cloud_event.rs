@@ -1,6 +1,7 @@
 //! A CloudEvent 1.0 with validated attributes and unchanged data.
 
 use crate::error::{EVENT_PREFIX, Error};
+use crate::receive::EVENT_BYTES_MAX;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -72,6 +73,24 @@ impl CloudEvent {
             attributes,
             json: json.into(),
         })
+    }
+
+    /// Creates an event with JSON data, and checks that a bus can take it. `attributes` is an object.
+    pub(crate) fn with_json(attributes: Value, data: Box<RawValue>) -> Result<Self, Error> {
+        let mut all = BTreeMap::from([("specversion".to_owned(), Value::from(VERSION))]);
+        if let Value::Object(fields) = attributes {
+            all.extend(fields);
+        }
+        let event = Self::new(all, Data::Json(data))?;
+        if event.json.len() > EVENT_BYTES_MAX {
+            return Err(Error::TooLarge {
+                what: "the event".to_owned(),
+                found: event.json.len(),
+                limit: EVENT_BYTES_MAX,
+                unit: "bytes",
+            });
+        }
+        event.check_readable().map(|()| event)
     }
 
     /// Checks that rules can read the event, with the same parser that rules use.
@@ -185,6 +204,12 @@ impl Serialize for Structured<'_> {
         }
         map.end()
     }
+}
+
+/// Formats seconds since 1970 for the attribute `time`.
+pub(crate) fn format_time(seconds: i64) -> Option<String> {
+    let time = chrono::DateTime::from_timestamp(seconds, 0)?;
+    Some(time.to_rfc3339_opts(chrono::SecondsFormat::Secs, true))
 }
 
 /// Parses the value of a field. Returns `None` for null, which means that the attribute is absent.

@@ -44,6 +44,24 @@ pub enum Error {
     },
     #[error("bus {bus:?} does not exist; `millstream bus create {bus}` creates it")]
     NoBus { bus: String },
+    /// An entry of `PutEvents` lacks a field.
+    #[error("{field} is required and must not be empty")]
+    Required { field: &'static str },
+    #[error("Detail is not a JSON object: {problem}")]
+    Detail { problem: String },
+    #[error("the request to the webhook is refused: {problem}")]
+    Signature { problem: String },
+    #[error("the secret of the webhook is invalid: expected {expected}")]
+    Secret { expected: &'static str },
+    /// The spec of a schedule has the wrong format.
+    #[error("schedule {schedule:?}: {problem}")]
+    Schedule { schedule: String, problem: String },
+    #[error(
+        "the schedule expression {expression:?} is invalid ({problem}); expected a form such as \"rate(5 minutes)\", \"0 6 * * MON-FRI\" or \"cron(0 6 ? * MON-FRI *)\""
+    )]
+    Expression { expression: String, problem: String },
+    #[error("the time zone {zone:?} is unknown: expected an IANA name such as Europe/Berlin")]
+    TimeZone { zone: String },
     /// The spec of a rule has the wrong format.
     #[error("rule {rule:?}: {problem}")]
     Spec { rule: String, problem: String },
@@ -96,10 +114,17 @@ impl Error {
     #[must_use]
     pub const fn kind(&self) -> ErrorKind {
         match self {
+            Self::Signature { .. } => ErrorKind::Unauthorized,
             Self::NotAnEvent { .. }
             | Self::Unreadable { .. }
             | Self::NoEvent { .. }
             | Self::Json { .. }
+            | Self::Required { .. }
+            | Self::Detail { .. }
+            | Self::Secret { .. }
+            | Self::Schedule { .. }
+            | Self::Expression { .. }
+            | Self::TimeZone { .. }
             | Self::TooLarge { .. }
             | Self::Spec { .. }
             | Self::Field { .. }

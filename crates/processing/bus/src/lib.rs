@@ -10,8 +10,10 @@
 
 mod buses;
 mod cloud_event;
+mod connection;
 mod delivery;
 mod dispatch;
+pub mod envelope;
 mod error;
 mod operator;
 mod queue;
@@ -20,14 +22,19 @@ mod recent_ids;
 mod retry_queue;
 mod retry_topic;
 mod rules;
+mod schedule;
 mod spec;
 mod transform;
+mod webhook;
 
 pub use buses::{Accepted, Buses, Config};
 pub use cloud_event::CloudEvent;
+pub use connection::{Authorization, Connection, Connections, Destination, Parameters};
 pub use error::Error;
 pub use receive::{EVENT_BYTES_MAX, EVENTS_PER_REQUEST_MAX, receive};
 pub use retry_topic::RETRY_TOPIC;
 pub use rules::{Rules, test};
+pub use schedule::{Schedule, Schedules};
 pub use spec::{DEAD_LETTER_TOPIC, Http, Input, Retry, RuleSpec, Target};
 pub use transform::Transform;
+pub use webhook::{SignatureScheme, Webhook, WebhookRequest};

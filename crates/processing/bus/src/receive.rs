@@ -98,7 +98,7 @@ pub fn receive(headers: &[(String, String)], body: &[u8]) -> Result<Vec<CloudEve
     Ok(events)
 }
 
-fn header<'a>(headers: &'a [(String, String)], name: &str) -> Option<&'a str> {
+pub(crate) fn header<'a>(headers: &'a [(String, String)], name: &str) -> Option<&'a str> {
     headers
         .iter()
         .find(|(known, _)| known.eq_ignore_ascii_case(name))

@@ -51,10 +51,24 @@ impl Host {
         spec: Value,
         author: Option<Author>,
     ) -> Result<Deployment, Error> {
-        lifecycle::check_name(&key)?;
         let current = self.deployment(&key);
-        let spec = self.restore_secrets(key.kind, spec, current.as_ref())?;
-        let next = lifecycle::deploy(current.as_ref(), key, spec);
+        self.deploy_after(current.as_ref(), key, spec, author).await
+    }
+
+    /// Like [`Self::deploy_as`], for a spec that was derived from the deployment `current`.
+    ///
+    /// # Errors
+    /// `Invalid` for an invalid spec, `Conflict` if there was a deploy since `current`.
+    pub async fn deploy_after(
+        &self,
+        current: Option<&Deployment>,
+        key: DeploymentKey,
+        spec: Value,
+        author: Option<Author>,
+    ) -> Result<Deployment, Error> {
+        lifecycle::check_name(&key)?;
+        let spec = self.restore_secrets(key.kind, spec, current)?;
+        let next = lifecycle::deploy(current, key, spec);
         self.put_generation(next, author).await
     }
 
