@@ -244,26 +244,34 @@ impl Access {
 
     /// Stores the hash of a new token and returns its secret.
     pub async fn issue_token(&self, token: NewToken<'_>) -> Result<String, Error> {
+        let secret = format!("{TOKEN_PREFIX}{}", random_text()?);
+        self.store_token(token, digest(&secret)).await?;
+        Ok(secret)
+    }
+
+    pub(crate) async fn store_token(
+        &self,
+        token: NewToken<'_>,
+        sha256: String,
+    ) -> Result<(), Error> {
         let NewToken {
             name,
             user,
             lifetime,
             is_session,
         } = token;
-        let secret = format!("{TOKEN_PREFIX}{}", random_text()?);
         let created_ms = self.now_ms();
         let expires_ms = lifetime
             .map(|time| created_ms.saturating_add(time.as_millis().try_into().unwrap_or(i64::MAX)));
         let token = Token {
             name,
             user: user.to_owned(),
-            sha256: digest(&secret),
+            sha256,
             created_ms,
             expires_ms,
             is_session,
         };
-        self.ask(CreateToken(token)).await?;
-        Ok(secret)
+        self.ask(CreateToken(token)).await
     }
 
     /// Sends a command to the controller.

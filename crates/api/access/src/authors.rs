@@ -3,7 +3,8 @@
 use crate::footprint::Footprint;
 use crate::{Access, Caller, Proof};
 use millstream_metadata::access;
-use millstream_task::{Author, AuthorRights, Deployment, Host};
+use millstream_task::{Author, AuthorRights, Deployment, Error, Host};
+use millstream_types::ErrorKind;
 use std::sync::Arc;
 
 impl Caller {
@@ -21,6 +22,22 @@ impl Caller {
 }
 
 impl Access {
+    /// Returns the caller for a request that is signed with a secret of `author`.
+    ///
+    /// # Errors
+    /// `Unauthorized` if the author was deleted.
+    pub fn on_behalf_of(self: &Arc<Self>, author: &Author) -> Result<Caller, Error> {
+        if author.has_password && !self.has_password(&author.user) {
+            let message = format!(
+                "the author {:?} was deleted: create it again as another user, with --replace",
+                author.user
+            );
+            return Err(Error::new(ErrorKind::Unauthorized, message));
+        }
+        // As with a certificate, the cluster has no credential of the user to check again.
+        Ok(self.caller(&author.user, author.host, Proof::Certificate))
+    }
+
     /// Makes `host` check the authors of its deployments. The returned future repeats the check at
     /// each change of the metadata.
     pub fn watch_authors(self: &Arc<Self>, host: Host) -> impl Future<Output = ()> + Send + use<> {

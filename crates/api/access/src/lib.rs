@@ -2,18 +2,23 @@
 //! Kafka listeners.
 //!
 //! [`Access`] authenticates a client and returns a [`Caller`]. The caller checks each [`Right`]
-//! against the roles and ACLs of the `metadata` crate, and writes to the audit log.
+//! against the roles and ACLs of the `metadata` crate, and writes to the audit log. The credentials of
+//! other systems are stored here too, each as a [`Document`].
 
+mod access_keys;
 mod authenticator;
 mod authors;
 mod caller;
+mod documents;
 mod footprint;
 mod passwords;
 mod quotas;
 mod throttle;
 
+pub use access_keys::{ACCESS_KEY_PREFIX, SIGV4_SCHEME, SignatureError, SignedRequest};
 pub use authenticator::{
     Access, AccessConfig, NewToken, OIDC_SESSION_PREFIX, random_bytes, random_text,
 };
 pub use caller::{Caller, Identity, Proof, Right};
+pub use documents::{Document, DocumentKind};
 pub use quotas::{ByteQuotas, Transfer};
