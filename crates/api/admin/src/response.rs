@@ -1,6 +1,9 @@
-//! Conversion of results to HTTP responses. Only this file maps error kinds to statuses.
+//! Conversion of results to HTTP responses. Only this file maps error kinds to the statuses of
+//! Millstream's own API.
 
+use crate::routes::eventbridge::{self, AwsError};
 use axum::Json;
+use axum::body::{Body, Bytes, to_bytes};
 use axum::extract::rejection::JsonRejection;
 use axum::extract::{FromRequest, Request};
 use axum::http::{StatusCode, Uri};
@@ -54,7 +57,19 @@ pub fn error_response(path: &str, error: Error) -> Response {
     if crate::openapi::is_registry(path) {
         return crate::routes::registry::error_response(error);
     }
+    if path == eventbridge::PATH {
+        return AwsError::from(error).into_response();
+    }
     ApiError(error).into_response()
+}
+
+/// Reads a body of at most `limit` bytes.
+pub async fn read_body(body: Body, limit: usize) -> ApiResult<Bytes> {
+    to_bytes(body, limit).await.map_err(|error| {
+        invalid(format!(
+            "the body can't be read ({error}); the limit is {limit} bytes"
+        ))
+    })
 }
 
 /// Creates an error for an invalid request.

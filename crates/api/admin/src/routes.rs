@@ -1,10 +1,13 @@
 //! The route handlers, one module per resource.
 
-mod buses;
+pub mod buses;
 mod cluster;
+mod connections;
 mod connectors;
 pub mod demo;
 mod deployments;
+mod documents;
+pub mod eventbridge;
 mod functions;
 mod groups;
 pub mod health;
@@ -14,11 +17,13 @@ mod records;
 pub mod registry;
 mod resend;
 mod rules;
+mod schedules;
 pub mod session;
 mod sql;
 mod tier;
 mod topics;
 pub mod traffic;
+mod webhooks;
 
 pub use deployments::DEPLOYMENT_PATHS;
 
@@ -41,6 +46,10 @@ pub fn all() -> Api {
         .merge(sql::routes())
         .merge(buses::routes())
         .merge(rules::routes())
+        .merge(connections::routes())
+        .merge(webhooks::routes())
+        .merge(schedules::routes())
+        .merge(eventbridge::routes())
         .merge(tier::routes())
         .merge(cluster::routes())
         .merge(traffic::routes())

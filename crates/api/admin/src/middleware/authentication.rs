@@ -4,16 +4,19 @@
 
 use crate::middleware::authorization::{Permission, Policies};
 use crate::ports::Node;
-use crate::response::error_response;
+use crate::response::{error_response, read_body};
+use crate::routes::buses::header_texts;
+use crate::routes::eventbridge::{self, AwsError};
 use axum::Extension;
+use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::middleware::Next;
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use millstream_access::{Access, Caller, Identity};
+use millstream_access::{Access, Caller, Identity, SIGV4_SCHEME, SignedRequest};
 use millstream_task::Error;
 use millstream_types::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr};
@@ -50,9 +53,14 @@ pub async fn authenticate_client(
     request: Request,
     next: Next,
 ) -> Response {
-    let (mut parts, body) = request.into_parts();
+    let (mut parts, mut body) = request.into_parts();
     let is_public = matches!(policies.of(&parts).permission, Permission::Public);
-    let caller = match identify(&node.access, &peer, &parts).await {
+    let identified = match check_signature(&node.access, &peer, &parts, &mut body).await {
+        Ok(Some(caller)) => Ok(caller),
+        Ok(None) => identify(&node.access, &peer, &parts).await,
+        Err(error) => return error.into_response(),
+    };
+    let caller = match identified {
         Ok(caller) => caller,
         Err(_) if is_public => node.access.anonymous(peer.address),
         Err(error) => return challenge(parts.uri.path(), error),
@@ -127,6 +135,30 @@ pub fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     lines
         .flat_map(|line| line.split(';'))
         .find_map(|pair| pair.trim().strip_prefix(name)?.strip_prefix('='))
+}
+
+/// Authenticates a signed request to EventBridge's API. Returns `None` for all other requests.
+async fn check_signature(
+    access: &Arc<Access>,
+    peer: &Peer,
+    request: &Parts,
+    body: &mut Body,
+) -> Result<Option<Caller>, AwsError> {
+    let authorization = request.headers.get(header::AUTHORIZATION);
+    let is_signed =
+        authorization.is_some_and(|value| value.as_bytes().starts_with(SIGV4_SCHEME.as_bytes()));
+    if !is_signed || request.uri.path() != eventbridge::PATH || !access.needs_login() {
+        return Ok(None);
+    }
+    let bytes = read_body(std::mem::take(body), eventbridge::BODY_BYTES_MAX).await?;
+    let headers = header_texts(&request.headers)?;
+    let signed = SignedRequest {
+        headers: &headers,
+        body: &bytes,
+    };
+    let caller = access.check_signature(&signed, peer.address)?;
+    *body = Body::from(bytes);
+    Ok(Some(caller))
 }
 
 async fn identify(access: &Arc<Access>, peer: &Peer, request: &Parts) -> Result<Caller, Error> {

@@ -12,6 +12,7 @@ use axum::http::Method;
 use axum::middleware::Next;
 use axum::response::Response;
 use millstream_access::Caller;
+use millstream_bus::Webhook;
 use millstream_task::{DeploymentKey, Error};
 use std::sync::Arc;
 
@@ -103,6 +104,10 @@ fn destination(node: &Node, method: &Method, path: &str) -> Destination {
         None if resource == "buses" && method == Method::POST => {
             Destination::Leader(node.buses.topic(name))
         }
+        None if resource == "webhooks" => match node.access.document::<Webhook>(name) {
+            Ok(webhook) => Destination::Leader(node.buses.topic(&webhook.spec.bus)),
+            Err(_) => Destination::Any,
+        },
         _ => Destination::Any,
     }
 }

@@ -3,16 +3,17 @@
 use crate::api::Api;
 use crate::middleware::authorization::Permission;
 use crate::ports::Node;
-use crate::response::{ApiResult, JsonBody, invalid, not_found};
+use crate::response::{ApiError, ApiResult, JsonBody, invalid, not_found};
 use crate::route_doc::RouteDoc;
 use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::{Extension, Json};
-use millstream_access::{Caller, Right, Transfer};
+use millstream_access::{Caller, DocumentKind, Right, Transfer};
+use millstream_bus::Buses;
 use millstream_operations::NewTopic;
 use millstream_task::DeploymentKind;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -61,6 +62,68 @@ pub fn routes() -> Api {
         )
 }
 
+/// Kind of the documents with the description and the times of a bus, for EventBridge's API.
+#[derive(Serialize, Deserialize)]
+pub struct BusDescription;
+
+impl DocumentKind for BusDescription {
+    const NOUN: &'static str = "bus-description";
+}
+
+/// Checks the caller's right, and creates a bus.
+pub async fn create_bus(
+    node: &Node,
+    caller: &Caller,
+    name: &str,
+    partitions: Option<i32>,
+) -> ApiResult<()> {
+    let topic = new_topic(name, partitions);
+    caller.require(Right::Create(&topic.name))?;
+    node.cluster.create_topic(topic).await?;
+    caller.audit_change("create", &format!("bus:{name}"));
+    Ok(())
+}
+
+/// Checks the caller's right, and deletes a bus with its events.
+pub async fn delete_bus(node: &Node, caller: &Caller, name: &str) -> ApiResult<()> {
+    let topic = Buses::topic(name);
+    caller.require(Right::Delete(&topic))?;
+    require_bus(node, name)?;
+    node.cluster.delete_topic(&topic).await?;
+    caller.audit_change("delete", &format!("bus:{name}"));
+    if let Ok(description) = node.access.document::<BusDescription>(name) {
+        caller.delete_document(&description).await?;
+    }
+    Ok(())
+}
+
+pub fn new_topic(bus: &str, partitions: Option<i32>) -> NewTopic {
+    NewTopic {
+        name: Buses::topic(bus),
+        partitions,
+        configs: BTreeMap::new(),
+    }
+}
+
+/// Checks that a bus exists.
+pub fn require_bus(node: &Node, name: &str) -> ApiResult<()> {
+    let topic = node.topics.topic(&Buses::topic(name));
+    topic.map(drop).ok_or_else(|| missing(name))
+}
+
+/// Returns a random UUID.
+pub fn event_id(node: &Node) -> String {
+    let bytes = node.runtime.random.next_u128().to_be_bytes();
+    uuid::Builder::from_random_bytes(bytes)
+        .into_uuid()
+        .to_string()
+}
+
+/// Returns the headers of a request with events as text, with lower-case names.
+pub fn header_texts(headers: &HeaderMap) -> ApiResult<Vec<(String, String)>> {
+    headers.iter().filter_map(header_text).collect()
+}
+
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct Create {
@@ -88,14 +151,7 @@ async fn create(
     Extension(caller): Extension<Caller>,
     JsonBody(create): JsonBody<Create>,
 ) -> ApiResult<(StatusCode, Json<Value>)> {
-    let topic = NewTopic {
-        name: node.buses.topic(&create.name),
-        partitions: create.partitions,
-        configs: BTreeMap::new(),
-    };
-    caller.require(Right::Create(&topic.name))?;
-    node.cluster.create_topic(topic).await?;
-    caller.audit_change("create", &format!("bus:{}", create.name));
+    create_bus(&node, &caller, &create.name, create.partitions).await?;
     Ok((
         StatusCode::CREATED,
         Json(find_row(&node, &create.name).await?),
@@ -116,10 +172,7 @@ async fn delete(
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
 ) -> ApiResult<StatusCode> {
-    caller.require(Right::Delete(&node.buses.topic(&name)))?;
-    find_row(&node, &name).await?;
-    node.cluster.delete_topic(&node.buses.topic(&name)).await?;
-    caller.audit_change("delete", &format!("bus:{name}"));
+    delete_bus(&node, &caller, &name).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -131,10 +184,7 @@ async fn put(
     body: Bytes,
 ) -> ApiResult<(StatusCode, Json<Value>)> {
     caller.require(Right::Write(&node.buses.topic(&name)))?;
-    let headers = headers
-        .iter()
-        .filter_map(header_text)
-        .collect::<ApiResult<Vec<(String, String)>>>()?;
+    let headers = header_texts(&headers)?;
     let (accepted, duplicates) = node.buses.put(&name, &headers, body).await?;
     Ok((
         StatusCode::ACCEPTED,
@@ -156,11 +206,13 @@ fn header_text((name, value): (&HeaderName, &HeaderValue)) -> Option<ApiResult<(
 
 async fn find_row(node: &Node, name: &str) -> ApiResult<Value> {
     let found = rows(node).await.into_iter().find(|row| row["name"] == name);
-    found.ok_or_else(|| {
-        not_found(format!(
-            "bus {name:?} does not exist; `millstream bus create {name}` creates it"
-        ))
-    })
+    found.ok_or_else(|| missing(name))
+}
+
+fn missing(name: &str) -> ApiError {
+    not_found(format!(
+        "bus {name:?} does not exist; `millstream bus create {name}` creates it"
+    ))
 }
 
 async fn rows(node: &Node) -> Vec<Value> {

@@ -1,5 +1,5 @@
-//! Actions common to functions, streams, connectors and rules, under
-//! `/v1/{functions|streams|connectors|rules}`.
+//! Actions common to functions, streams, connectors, rules and schedules, under
+//! `/v1/{functions|streams|connectors|rules|schedules}`.
 
 mod cycles;
 
@@ -26,11 +26,12 @@ use std::sync::Arc;
 use utoipa::ToSchema;
 
 /// Path segment of each kind, below `/v1`.
-pub const DEPLOYMENT_PATHS: [(&str, DeploymentKind); 4] = [
+pub const DEPLOYMENT_PATHS: [(&str, DeploymentKind); 5] = [
     ("functions", DeploymentKind::Function),
     ("streams", DeploymentKind::Stream),
     ("connectors", DeploymentKind::Connector),
     ("rules", DeploymentKind::Rule),
+    ("schedules", DeploymentKind::Schedule),
 ];
 
 pub fn routes() -> Api {
@@ -334,7 +335,9 @@ async fn rows(node: &Node, caller: &Caller, kind: DeploymentKind) -> Vec<Value> 
     visible
         .iter()
         .zip(&all)
-        .map(|(stored, status)| row(stored, status))
+        .map(|(stored, status)| {
+            super::schedules::extend_row(node, stored, status, row(stored, status))
+        })
         .collect()
 }
 
@@ -509,6 +512,7 @@ pub fn require_stored(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiR
         .map_or(Ok(()), |stored| caller.require_stored(&stored))?)
 }
 
-fn audit(caller: &Caller, action: &str, key: &DeploymentKey) {
+/// Writes a change of a deployment to the audit log.
+pub fn audit(caller: &Caller, action: &str, key: &DeploymentKey) {
     caller.audit_change(action, &format!("{}:{}", key.kind.as_str(), key.name));
 }

@@ -62,6 +62,8 @@ impl Parts {
             metrics: self.metrics.clone(),
         };
         let host = Host::new(ports, config);
+        let schedules = millstream_bus::Schedules::new(runtime.clock.clone(), topics.clone());
+        host.register(Arc::new(schedules));
         let owners = NodeOwners {
             router: self.core.router.clone(),
             calls: calls.clone(),

@@ -9,7 +9,7 @@ use crate::route_doc::RouteDoc;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
-use millstream_access::{Caller, NewToken, Proof, Right};
+use millstream_access::{ACCESS_KEY_PREFIX, Caller, NewToken, Proof, Right};
 use millstream_metadata::access::{DeleteToken, Token};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -19,8 +19,7 @@ use utoipa::ToSchema;
 
 pub fn routes() -> Api {
     let doc = |summary| RouteDoc::new(summary).needs(Permission::Login);
-    let row =
-        json!({"name": "ci", "user": "ann", "created": "2026-01-31T12:00:00Z", "expires": null});
+    let row = json!({"name": "ci", "user": "ann", "created": "2026-01-31T12:00:00Z", "expires": null, "access_key_id": null});
     let create_doc = doc("Create an API token. Only this response contains its secret.")
         .request::<Create>(json!({"name": "ci", "user": "ann", "days": 90}))
         .response_like(json!({"name": "ci", "user": "ann", "token": "mst_..."}));
@@ -47,6 +46,9 @@ struct Create {
     user: Option<String>,
     /// Lifetime in days; by default unlimited.
     days: Option<u16>,
+    /// `true` creates an access key for EventBridge's API: `access_key_id`, with `token` as its secret.
+    #[serde(default)]
+    aws: bool,
 }
 
 fn may_manage(caller: &Caller, token: &Token) -> bool {
@@ -63,7 +65,10 @@ async fn list(
                 .to_rfc3339_opts(chrono::SecondsFormat::Secs, true),
         )
     };
-    let row = |token: &Token| json!({"name": token.name, "user": token.user, "created": time(token.created_ms), "expires": token.expires_ms.and_then(time)});
+    let row = |token: &Token| {
+        json!({"name": token.name, "user": token.user, "created": time(token.created_ms), "expires": token.expires_ms.and_then(time),
+        "access_key_id": token.sha256.starts_with(ACCESS_KEY_PREFIX).then_some(&token.sha256)})
+    };
     Json(
         node.access
             .image()
@@ -107,20 +112,23 @@ async fn create(
     let lifetime = create
         .days
         .map(|days| Duration::from_secs(u64::from(days) * 86_400));
-    let secret = node
-        .access
-        .issue_token(NewToken {
-            name: name.clone(),
-            user,
-            lifetime,
-            is_session: false,
-        })
-        .await?;
+    let token = NewToken {
+        name: name.clone(),
+        user,
+        lifetime,
+        is_session: false,
+    };
+    let mut answer = json!({"name": name, "user": user});
+    if create.aws {
+        let (id, secret) = node.access.issue_access_key(token).await?;
+        answer["access_key_id"] = json!(id);
+        answer["token"] = json!(secret);
+    } else {
+        let secret = node.access.issue_token(token).await?;
+        answer["token"] = json!(secret);
+    }
     caller.audit_change(&format!("create token {name}"), &format!("user:{user}"));
-    Ok((
-        StatusCode::CREATED,
-        Json(json!({"name": name, "user": user, "token": secret})),
-    ))
+    Ok((StatusCode::CREATED, Json(answer)))
 }
 
 async fn delete(

@@ -1,0 +1,104 @@
+//! `/v1/connections` and `/v1/destinations`: credentials and endpoints that rules share.
+
+use super::documents::{self, Resource};
+use crate::api::Api;
+use crate::ports::Node;
+use crate::response::{ApiResult, invalid};
+use axum::http::{HeaderName, HeaderValue};
+use millstream_bus::{Authorization, Connection, Destination, Parameters};
+use millstream_task::secret::mask_field;
+use serde_json::{Value, json};
+
+const METHODS: [&str; 7] = ["POST", "PUT", "PATCH", "GET", "DELETE", "HEAD", "OPTIONS"];
+
+pub fn routes() -> Api {
+    let connection =
+        json!({"authorization": {"api_key": {"header": "x-api-key", "value": "4f9c2e"}}});
+    let destination = json!({"url": "https://example.com/invoices", "method": "POST"});
+    documents::routes::<Connection>(connection).merge(documents::routes::<Destination>(destination))
+}
+
+impl Resource for Connection {
+    fn validate(&self, _: &Node) -> ApiResult<()> {
+        check_parameters(&self.parameters)?;
+        match &self.authorization {
+            Authorization::Basic { username, .. } if username.contains(':') => Err(invalid(
+                "the user name has a colon, which basic authentication does not allow",
+            )),
+            Authorization::Basic { .. } => Ok(()),
+            Authorization::ApiKey { header, value } => check_header(header, value),
+            Authorization::Oauth {
+                token_url,
+                method,
+                parameters,
+                ..
+            } => {
+                check_parameters(parameters)?;
+                check_endpoint(method.as_deref().unwrap_or("POST"), token_url)
+            }
+        }
+    }
+
+    fn row(&self) -> Value {
+        let (kind, identity, url) = match &self.authorization {
+            Authorization::Basic { username, .. } => ("basic", username, None),
+            Authorization::ApiKey { header, .. } => ("api_key", header, None),
+            Authorization::Oauth {
+                client_id,
+                token_url,
+                ..
+            } => ("oauth", client_id, Some(token_url)),
+        };
+        json!({"type": kind, "identity": identity, "token_url": mask_field("url", &json!(url))})
+    }
+}
+
+impl Resource for Destination {
+    fn validate(&self, node: &Node) -> ApiResult<()> {
+        if let Some(name) = &self.connection {
+            node.access.document::<Connection>(name)?;
+        }
+        if self.rate_per_second == Some(0) {
+            return Err(invalid(
+                "the rate is 0: expected at least 1 request per second, or no limit",
+            ));
+        }
+        check_endpoint(&self.method, &self.url)
+    }
+
+    fn row(&self) -> Value {
+        mask_field("destination", &json!(self))
+    }
+}
+
+/// The message does not show the URL, which may contain a secret.
+fn check_endpoint(method: &str, url: &str) -> ApiResult<()> {
+    if !METHODS.contains(&method) {
+        return Err(invalid(format!(
+            "the method is invalid: expected one of {}",
+            METHODS.join(", ")
+        )));
+    }
+    match reqwest::Url::parse(url) {
+        Ok(url) if matches!(url.scheme(), "http" | "https") => Ok(()),
+        _ => Err(invalid(
+            "the URL is invalid: expected an address such as https://example.com/events",
+        )),
+    }
+}
+
+fn check_parameters(parameters: &Parameters) -> ApiResult<()> {
+    parameters
+        .headers
+        .iter()
+        .try_for_each(|(name, value)| check_header(name, value))
+}
+
+fn check_header(name: &str, value: &str) -> ApiResult<()> {
+    if HeaderName::try_from(name).is_ok() && HeaderValue::try_from(value).is_ok() {
+        return Ok(());
+    }
+    Err(invalid(format!(
+        "the header {name:?} has a name or a value that HTTP does not allow"
+    )))
+}

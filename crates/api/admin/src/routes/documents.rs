@@ -1,0 +1,168 @@
+//! Routes common to connections, destinations and webhooks: list, create and delete.
+
+use crate::api::Api;
+use crate::middleware::authorization::Permission;
+use crate::ports::Node;
+use crate::response::{ApiResult, JsonBody, invalid};
+use crate::route_doc::RouteDoc;
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use axum::{Extension, Json};
+use millstream_access::{Caller, Document, DocumentKind, Right};
+use millstream_task::{Error, secret};
+use millstream_types::ErrorKind;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use std::sync::Arc;
+use utoipa::ToSchema;
+
+/// Limit of EventBridge's names.
+const NAME_BYTES_MAX: usize = 64;
+
+/// A kind of documents that users manage.
+pub trait Resource: DocumentKind {
+    /// Returns the topic whose writers may see and change it. Without one, administrators do.
+    fn topic(&self) -> Option<String> {
+        None
+    }
+
+    /// Validates a spec whose references to secrets are resolved.
+    fn validate(&self, node: &Node) -> ApiResult<()>;
+
+    /// Returns the fields of its list entry, without secrets.
+    fn row(&self) -> Value;
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct Create {
+    /// Name, unique within the kind.
+    name: String,
+    /// Settings. A secret can be `${env:MILLSTREAM_SECRET_NAME}`.
+    spec: Value,
+    /// `true` replaces the settings if the name exists.
+    #[serde(default)]
+    replace: bool,
+}
+
+/// Routes of one kind, described with the example `spec`.
+pub fn routes<T: Resource>(spec: Value) -> Api {
+    let noun = T::NOUN;
+    let path = format!("/v1/{noun}s");
+    let doc = |summary: String| RouteDoc::new(summary).needs(Permission::Login);
+    let example = T::deserialize(&spec)
+        .ok()
+        .map(|spec| row(&Document::new("billing", spec)));
+    let list_doc =
+        doc(format!("List the {noun}s, without their secrets.")).response_like(json!([example]));
+    let create_doc = doc(format!("Create or replace a {noun}."))
+        .request::<Create>(json!({"name": "billing", "spec": spec}))
+        .status(201)
+        .response_like(json!(example));
+    Api::default()
+        .get(path.as_str(), list::<T>, list_doc)
+        .post(path.as_str(), create::<T>, create_doc)
+        .delete(
+            format!("{path}/{{name}}"),
+            delete::<T>,
+            doc(format!("Delete a {noun}.")).status(204),
+        )
+}
+
+/// Checks the caller's right and the spec, and stores the document.
+pub async fn store<T: Resource>(
+    node: &Node,
+    caller: &Caller,
+    document: &mut Document<T>,
+) -> ApiResult<()> {
+    require(caller, &document.spec)?;
+    if secret::has_reference(&json!(document.spec).to_string()) {
+        caller.require(Right::Admin)?;
+    }
+    check_name(T::NOUN, &document.name)?;
+    resolved(node, &document.spec)?.validate(node)?;
+    Ok(caller.store_document(document).await?)
+}
+
+/// Returns a spec with the value of each `${env:...}`.
+pub fn resolved<T: Resource>(node: &Node, spec: &T) -> ApiResult<T> {
+    parse(&secret::resolve(&json!(spec), &[], &node.connectors.environment)?.0)
+}
+
+/// Checks a name by EventBridge's rules.
+pub fn check_name(noun: &str, name: &str) -> ApiResult<()> {
+    let fits = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+    if name.len() <= NAME_BYTES_MAX && name.bytes().all(fits) && !matches!(name, "" | "." | "..") {
+        return Ok(());
+    }
+    Err(invalid(format!(
+        "{name:?} is not a valid name of a {noun}: expected 1 to {NAME_BYTES_MAX} letters, digits, '.', '_' or '-'"
+    )))
+}
+
+async fn list<T: Resource>(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+) -> Json<Vec<Value>> {
+    let mut all = node.access.documents::<T>();
+    all.retain(|one| caller.may(right(one.spec.topic().as_deref())));
+    Json(all.iter().map(row).collect())
+}
+
+async fn create<T: Resource>(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    JsonBody(create): JsonBody<Create>,
+) -> ApiResult<(StatusCode, Json<Value>)> {
+    let spec: T = parse(&create.spec)?;
+    let mut document = match node.access.document::<T>(&create.name) {
+        Err(_) => Document::new(&create.name, spec),
+        Ok(mut stored) => {
+            require(&caller, &stored.spec)?;
+            if !create.replace {
+                let message = format!(
+                    "{} {:?} already exists: choose another name, or change it with --replace (\"replace\": true)",
+                    T::NOUN,
+                    create.name
+                );
+                return Err(Error::new(ErrorKind::Conflict, message).into());
+            }
+            stored.spec = spec;
+            stored.labels = Value::Null;
+            stored
+        }
+    };
+    store(&node, &caller, &mut document).await?;
+    Ok((StatusCode::CREATED, Json(row(&document))))
+}
+
+async fn delete<T: Resource>(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+) -> ApiResult<StatusCode> {
+    let document = node.access.document::<T>(&name)?;
+    require(&caller, &document.spec)?;
+    caller.delete_document(&document).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+fn parse<T: Resource>(spec: &Value) -> ApiResult<T> {
+    T::deserialize(spec)
+        .map_err(|error| invalid(format!("the spec of the {} is invalid: {error}", T::NOUN)))
+}
+
+fn right(topic: Option<&str>) -> Right<'_> {
+    topic.map_or(Right::Admin, Right::Write)
+}
+
+fn require(caller: &Caller, spec: &impl Resource) -> Result<(), Error> {
+    caller.require(right(spec.topic().as_deref()))
+}
+
+fn row<T: Resource>(document: &Document<T>) -> Value {
+    let mut row = document.spec.row();
+    row["name"] = json!(document.name);
+    row["author"] = json!(document.author.as_ref().map(|author| &author.user));
+    row
+}

@@ -1,0 +1,124 @@
+//! Errors with EventBridge's names and statuses.
+
+use super::CONTENT_TYPE;
+use crate::response::ApiError;
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use millstream_access::SignatureError;
+use millstream_task::Error;
+use millstream_types::ErrorKind;
+use serde_json::json;
+
+const CONFLICT: &str = "ConcurrentModificationException";
+const UNKNOWN_OPERATION: &str = "UnknownOperationException";
+const VALIDATION: &str = "ValidationException";
+
+/// An error as AWS's SDKs read it.
+#[derive(Debug)]
+pub struct AwsError {
+    status: StatusCode,
+    pub code: &'static str,
+    pub message: String,
+}
+
+impl AwsError {
+    pub(super) fn new(code: &'static str, message: impl Into<String>) -> Self {
+        Self {
+            status: StatusCode::BAD_REQUEST,
+            code,
+            message: message.into(),
+        }
+    }
+
+    pub(super) fn invalid(message: impl Into<String>) -> Self {
+        Self::new(VALIDATION, message)
+    }
+
+    pub(super) fn exists(noun: &str, name: &str) -> Self {
+        Self::new(
+            "ResourceAlreadyExistsException",
+            format!("{noun} {name:?} already exists"),
+        )
+    }
+
+    pub(super) fn unknown_operation(operation: &str) -> Self {
+        let message = format!(
+            "Millstream does not support the operation {operation}; it has those that put events, test patterns, and manage buses, rules, targets, connections and API destinations"
+        );
+        Self::new(UNKNOWN_OPERATION, message)
+    }
+
+    pub(super) fn unknown_service(target: &str) -> Self {
+        let message = format!(
+            "the header X-Amz-Target is {target:?}: expected an operation of EventBridge, such as AWSEvents.PutEvents"
+        );
+        Self {
+            status: StatusCode::NOT_FOUND,
+            ..Self::new(UNKNOWN_OPERATION, message)
+        }
+    }
+
+    pub(super) fn is_conflict(&self) -> bool {
+        self.code == CONFLICT
+    }
+}
+
+impl From<Error> for AwsError {
+    fn from(error: Error) -> Self {
+        let (status, code) = match error.kind {
+            ErrorKind::Invalid | ErrorKind::Guest => (StatusCode::BAD_REQUEST, VALIDATION),
+            ErrorKind::Unauthorized => (StatusCode::FORBIDDEN, "AccessDeniedException"),
+            ErrorKind::NotFound => (StatusCode::BAD_REQUEST, "ResourceNotFoundException"),
+            ErrorKind::Conflict | ErrorKind::Fenced => (StatusCode::BAD_REQUEST, CONFLICT),
+            ErrorKind::Throttled => (StatusCode::BAD_REQUEST, "ThrottlingException"),
+            ErrorKind::NotLeader
+            | ErrorKind::Exhausted
+            | ErrorKind::Unavailable
+            | ErrorKind::Timeout
+            | ErrorKind::Corrupt
+            | ErrorKind::Internal => (StatusCode::INTERNAL_SERVER_ERROR, "InternalException"),
+        };
+        Self {
+            status,
+            code,
+            message: error.message,
+        }
+    }
+}
+
+impl From<ApiError> for AwsError {
+    fn from(error: ApiError) -> Self {
+        error.0.into()
+    }
+}
+
+impl From<serde_json::Error> for AwsError {
+    fn from(error: serde_json::Error) -> Self {
+        Self::invalid(format!("a parameter is invalid or not supported: {error}"))
+    }
+}
+
+impl From<SignatureError> for AwsError {
+    fn from(error: SignatureError) -> Self {
+        let code = match error {
+            SignatureError::Incomplete => "IncompleteSignatureException",
+            SignatureError::UnknownKey => "UnrecognizedClientException",
+            SignatureError::Expired { .. } | SignatureError::Mismatch => {
+                "InvalidSignatureException"
+            }
+        };
+        Self::new(code, error.to_string())
+    }
+}
+
+impl IntoResponse for AwsError {
+    fn into_response(self) -> Response {
+        let body = json!({"__type": self.code, "message": self.message});
+        (
+            self.status,
+            [(header::CONTENT_TYPE, CONTENT_TYPE)],
+            body.to_string(),
+        )
+            .into_response()
+    }
+}

@@ -1,0 +1,303 @@
+//! Operations on rules. A rule is the deployment `BUS.NAME`, whose labels keep EventBridge's fields.
+//! An enabled rule with a `ScheduleExpression` also has a schedule of that name, and matches its
+//! events.
+
+use super::arn::{self, bus_name};
+use super::events::parse_pattern;
+use super::paging::Listing;
+use super::{Answer, AwsError, Call, items};
+use crate::response::not_found;
+use crate::routes::deployments::audit;
+use crate::routes::documents::check_name;
+use millstream_bus::envelope::ACCOUNT;
+use millstream_task::{Deployment, DeploymentKey, DeploymentKind};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
+
+/// Longest name of a bus that fits into the name of a deployment with that of any rule.
+const PLAIN_BUS_BYTES_MAX: usize = 35;
+/// Source of scheduled events.
+const SCHEDULE_SOURCE: &str = "aws.events";
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase", deny_unknown_fields)]
+struct PutRule {
+    name: String,
+    event_bus_name: Option<String>,
+    event_pattern: Option<String>,
+    schedule_expression: Option<String>,
+    state: Option<RuleState>,
+    description: Option<String>,
+    role_arn: Option<String>,
+    #[serde(rename = "Tags")]
+    _tags: Option<IgnoredAny>,
+}
+
+#[derive(Deserialize, PartialEq)]
+#[serde(rename_all = "UPPERCASE")]
+enum RuleState {
+    Enabled,
+    Disabled,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct RuleName {
+    #[serde(alias = "Rule")]
+    name: String,
+    event_bus_name: Option<String>,
+}
+
+impl Call {
+    pub(super) async fn put_rule(&self) -> Answer {
+        let input: PutRule = self.input()?;
+        check_name("rule", &input.name)?;
+        let bus = self.visible_bus(input.event_bus_name.as_deref())?;
+        let key = key(bus, &input.name);
+        let arn = arn::of_rule(bus, &input.name);
+        let stored = self.node.host.deployment(&key);
+        if stored
+            .as_ref()
+            .is_some_and(|one| name_on(bus, one) != Some(input.name.as_str()))
+        {
+            return Err(taken(&key));
+        }
+        let text = input.event_pattern.filter(|text| !text.is_empty());
+        let schedule = input.schedule_expression.filter(|text| !text.is_empty());
+        let scheduled = schedule
+            .is_some()
+            .then(|| json!({"source": [SCHEDULE_SOURCE], "resources": [arn]}));
+        let spec = json!({
+            "input": {"bus": bus}, "envelope": "eventbridge", "from": "latest",
+            "pattern": pattern(text.as_deref(), scheduled)?,
+            "disabled": input.state == Some(RuleState::Disabled),
+            "targets": stored.as_ref().map(|one| items(&one.spec["targets"])).unwrap_or_default(),
+            "labels": {"name": input.name, "arn": arn, "pattern": text, "schedule": schedule,
+                "description": input.description, "role": input.role_arn},
+        });
+        self.store_rule(key, stored.as_ref(), spec).await?;
+        Ok(json!({"RuleArn": arn}))
+    }
+
+    pub(super) fn describe_rule(&self) -> Answer {
+        let mut row = row(&self.named_rule()?);
+        row["CreatedBy"] = json!(ACCOUNT);
+        Ok(row)
+    }
+
+    pub(super) fn list_rules(&self) -> Answer {
+        self.page_of_rules("Rules", |_| true, row)
+    }
+
+    pub(super) async fn set_rule_disabled(&self, is_disabled: bool) -> Answer {
+        let rule = self.named_rule()?;
+        let mut spec = rule.spec.clone();
+        spec["disabled"] = json!(is_disabled);
+        self.store_rule(rule.key.clone(), Some(&rule), spec).await?;
+        Ok(json!({}))
+    }
+
+    pub(super) async fn delete_rule(&self) -> Answer {
+        let input: RuleName = self.input()?;
+        self.visible_bus(input.event_bus_name.as_deref())?;
+        let Some(rule) = self.stored_rule(&input) else {
+            return Ok(json!({}));
+        };
+        self.caller.require_stored(&rule)?;
+        if !items(&rule.spec["targets"]).is_empty() {
+            return Err(AwsError::invalid(format!(
+                "rule {:?} can't be deleted since it has targets: call RemoveTargets first",
+                input.name
+            )));
+        }
+        if let Some(schedule) = self.schedule_of(&rule.key, &rule.spec) {
+            self.delete_deployment(&schedule).await?;
+        }
+        self.delete_deployment(&rule).await?;
+        Ok(json!({}))
+    }
+
+    /// Returns the rule that the request names, if the caller may see it.
+    pub(super) fn named_rule(&self) -> Answer<Deployment> {
+        let input: RuleName = self.input()?;
+        let bus = self.visible_bus(input.event_bus_name.as_deref())?;
+        let rule = self
+            .stored_rule(&input)
+            .filter(|rule| self.caller.may_see(rule));
+        rule.ok_or_else(|| {
+            not_found(format!(
+                "rule {:?} does not exist on event bus {bus:?}",
+                input.name
+            ))
+            .into()
+        })
+    }
+
+    pub(super) fn page_of_rules(
+        &self,
+        field: &str,
+        is_wanted: impl Fn(&Deployment) -> bool,
+        row: fn(&Deployment) -> Value,
+    ) -> Answer {
+        let listing: Listing = self.input()?;
+        let bus = self.visible_bus(listing.event_bus_name.as_deref())?;
+        let watch = self.node.host.watch();
+        let all = watch.borrow();
+        let rules = all.iter().filter_map(|one| Some((name_on(bus, one)?, one)));
+        let shown =
+            |rule: &Deployment| (is_wanted(rule) && self.caller.may_see(rule)).then(|| row(rule));
+        listing.page(field, rules, shown)
+    }
+
+    /// Deploys `spec` as the successor of `stored`, unless another request has changed that.
+    pub(super) async fn replace_deployment(
+        &self,
+        key: DeploymentKey,
+        stored: Option<&Deployment>,
+        spec: Value,
+    ) -> Answer<()> {
+        stored.map_or(Ok(()), |stored| self.caller.require_stored(stored))?;
+        self.caller.require_deployment(&key, &spec)?;
+        if stored.is_none_or(|stored| stored.spec != spec) {
+            let author = self.caller.author();
+            let deployed = self
+                .node
+                .host
+                .deploy_after(stored, key, spec, author)
+                .await?;
+            audit(&self.caller, "deploy", &deployed.key);
+        }
+        Ok(())
+    }
+
+    /// Stores a rule, and creates, changes or deletes its schedule. All checks come first.
+    async fn store_rule(
+        &self,
+        key: DeploymentKey,
+        stored: Option<&Deployment>,
+        spec: Value,
+    ) -> Answer<()> {
+        let host = &self.node.host;
+        self.caller.require_deployment(&key, &spec)?;
+        self.create_if_default(spec["input"]["bus"].as_str().unwrap_or_default())
+            .await?;
+        let schedule_key = schedule_key(&key);
+        let current = self.schedule_of(&key, &spec);
+        current
+            .iter()
+            .try_for_each(|one| self.caller.require_stored(one))?;
+        let wanted = schedule_spec(&spec);
+        if let Some(wanted) = &wanted {
+            if current.is_none() && host.deployment(&schedule_key).is_some() {
+                return Err(taken(&schedule_key));
+            }
+            self.caller.require_deployment(&schedule_key, wanted)?;
+            // A schedule whose last time has passed is invalid, but its rule can still be changed.
+            if current.as_ref().is_none_or(|one| one.spec != *wanted) {
+                host.validate(&schedule_key, wanted.clone()).await?;
+            }
+        }
+        let wanted = wanted.filter(|_| spec["disabled"] != true);
+        self.replace_deployment(key, stored, spec).await?;
+        match (wanted, current) {
+            (Some(wanted), current) => {
+                self.replace_deployment(schedule_key, current.as_ref(), wanted)
+                    .await
+            }
+            (None, Some(current)) => self.delete_deployment(&current).await,
+            (None, None) => Ok(()),
+        }
+    }
+
+    fn stored_rule(&self, input: &RuleName) -> Option<Deployment> {
+        let bus = bus_name(input.event_bus_name.as_deref());
+        let stored = self.node.host.deployment(&key(bus, &input.name));
+        stored.filter(|one| name_on(bus, one) == Some(input.name.as_str()))
+    }
+
+    fn schedule_of(&self, rule: &DeploymentKey, spec: &Value) -> Option<Deployment> {
+        let stored = self.node.host.deployment(&schedule_key(rule));
+        stored.filter(|one| one.spec["subject"] == spec["labels"]["arn"])
+    }
+
+    async fn delete_deployment(&self, stored: &Deployment) -> Answer<()> {
+        self.caller.require_stored(stored)?;
+        self.node.host.delete(&stored.key).await?;
+        audit(&self.caller, "delete", &stored.key);
+        Ok(())
+    }
+}
+
+/// Returns the deployment of a rule. The first dot ends the bus, so a name of a bus that has a dot
+/// or is too long is shortened and gets a hash.
+fn key(bus: &str, rule: &str) -> DeploymentKey {
+    let name = if bus.contains('.') || bus.len() > PLAIN_BUS_BYTES_MAX {
+        let hash = hex::encode(&Sha256::digest(bus)[..6]);
+        format!("{:.22}-{hash}.{rule}", bus.replace('.', "-"))
+    } else {
+        format!("{bus}.{rule}")
+    };
+    DeploymentKey {
+        kind: DeploymentKind::Rule,
+        name,
+    }
+}
+
+fn schedule_key(rule: &DeploymentKey) -> DeploymentKey {
+    DeploymentKey {
+        kind: DeploymentKind::Schedule,
+        name: rule.name.clone(),
+    }
+}
+
+fn schedule_spec(rule: &Value) -> Option<Value> {
+    let labels = &rule["labels"];
+    let expression = labels["schedule"].as_str()?;
+    Some(
+        json!({"bus": rule["input"]["bus"], "expression": expression, "source": SCHEDULE_SOURCE, "subject": labels["arn"]}),
+    )
+}
+
+/// Returns EventBridge's name of a deployment, if this API has created it as a rule of `bus`.
+fn name_on<'a>(bus: &str, stored: &'a Deployment) -> Option<&'a str> {
+    let name = stored.spec["labels"]["name"].as_str()?;
+    (stored.spec["input"]["bus"] == bus && stored.key == key(bus, name)).then_some(name)
+}
+
+fn pattern(text: Option<&str>, scheduled: Option<Value>) -> Answer {
+    let Some(text) = text else {
+        return scheduled.ok_or_else(|| {
+            AwsError::invalid("a rule needs an EventPattern or a ScheduleExpression")
+        });
+    };
+    parse_pattern(text)?;
+    let given: Value = serde_json::from_str(text)?;
+    Ok(match scheduled {
+        Some(scheduled) => json!({"$or": [given, scheduled]}),
+        None => given,
+    })
+}
+
+fn taken(key: &DeploymentKey) -> AwsError {
+    AwsError::invalid(format!(
+        "the {} {:?} exists and was not created by PutRule: delete it, or choose another name",
+        key.kind.as_str(),
+        key.name
+    ))
+}
+
+fn row(rule: &Deployment) -> Value {
+    let labels = &rule.spec["labels"];
+    let state = if rule.spec["disabled"] == true {
+        "DISABLED"
+    } else {
+        "ENABLED"
+    };
+    json!({
+        "Name": labels["name"], "Arn": labels["arn"], "EventBusName": rule.spec["input"]["bus"],
+        "EventPattern": labels["pattern"], "ScheduleExpression": labels["schedule"], "State": state,
+        "Description": labels["description"], "RoleArn": labels["role"],
+    })
+}

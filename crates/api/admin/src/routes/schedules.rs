@@ -1,0 +1,57 @@
+//! Creation of schedules. Their other routes are those of all deployments.
+
+use super::deployments::{Deploy, deploy, deploy_doc};
+use crate::api::Api;
+use crate::ports::Node;
+use crate::response::{ApiResult, JsonBody};
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::{Extension, Json};
+use millstream_access::Caller;
+use millstream_bus::Schedule;
+use millstream_task::{Deployment, DeploymentKind, DeploymentState, DeploymentStatus};
+use serde_json::{Value, json};
+use std::sync::Arc;
+
+pub fn routes() -> Api {
+    let spec = json!({"bus": "shop", "expression": "0 6 * * MON-FRI", "time_zone": "Europe/Berlin", "type": "report.due", "data": {}});
+    let created = json!({"name": "report", "generation": 1, "next": null, "warnings": []});
+    Api::default().post(
+        "/v1/schedules",
+        create,
+        deploy_doc("schedule", "report", spec).response_like(created),
+    )
+}
+
+/// Adds the spec and the next time to the list entry of a schedule.
+pub fn extend_row(
+    node: &Node,
+    stored: &Deployment,
+    status: &DeploymentStatus,
+    mut row: Value,
+) -> Value {
+    if stored.key.kind == DeploymentKind::Schedule {
+        let schedule = Schedule::parse(&stored.key.name, &stored.spec).ok();
+        let running = schedule.filter(|_| stored.state == DeploymentState::Running);
+        let position = status.tasks.first().and_then(|task| task.position.as_ref());
+        row["next"] =
+            json!(running.and_then(|one| one.next_time(position, node.runtime.clock.now())));
+        row["spec"] = stored.spec.clone();
+    }
+    row
+}
+
+async fn create(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    body: JsonBody<Deploy>,
+) -> ApiResult<(StatusCode, Json<Value>)> {
+    let schedule = Schedule::parse(&body.0.name, &body.0.spec);
+    let (status, Json(mut answer)) = deploy(&node, &caller, DeploymentKind::Schedule, body).await?;
+    if let Ok(schedule) = schedule {
+        let now = node.runtime.clock.now();
+        answer["next"] = json!(schedule.next_time(None, now));
+        answer["warnings"] = json!(schedule.warnings(now));
+    }
+    Ok((status, Json(answer)))
+}
