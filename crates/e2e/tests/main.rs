@@ -18,6 +18,7 @@ mod databases;
 mod demo;
 mod differential;
 mod event_ruler;
+mod eventbridge;
 mod kafka_cli;
 mod kafka_format;
 mod kcat;

@@ -7,6 +7,7 @@ mod brokers;
 mod command_line;
 mod databases;
 mod deployments;
+mod events;
 mod machine;
 mod produce_consume;
 mod records;
@@ -60,6 +61,8 @@ fn every_command_and_option_is_run() {
                 deployments::connectors(shell);
                 deployments::streams(shell);
                 deployments::events(shell);
+                events::schedules(shell);
+                events::webhooks_and_connections(shell);
                 deployments::failures(shell);
             });
             machine::logs(&line, &second);

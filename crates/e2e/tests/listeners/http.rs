@@ -214,6 +214,7 @@ fn every_route_needs_a_login_and_a_permission() {
 fn all_routes_refuse_unauthorized_users(node: &Node) {
     let [root, reader, one] = ["root", "reader", "one"].map(|name| Curl::user(node, name));
     let public = [
+        "/",
         "/healthz",
         "/readyz",
         "/v1/session",

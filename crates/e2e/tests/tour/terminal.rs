@@ -69,6 +69,15 @@ impl Terminal {
         let script = tools.join("kafka-console-consumer");
         std::fs::write(&script, consumer).unwrap();
         std::fs::set_permissions(&script, std::fs::Permissions::from_mode(0o755)).unwrap();
+        // Through a link, Python would not find the packages of its environment.
+        let python = clients_folder().join("python/bin/python");
+        let script = tools.join("python");
+        std::fs::write(
+            &script,
+            format!("#!/bin/sh\nexec '{}' \"$@\"\n", python.display()),
+        )
+        .unwrap();
+        std::fs::set_permissions(&script, std::fs::Permissions::from_mode(0o755)).unwrap();
         let path = format!("{}:{}", tools.display(), std::env::var("PATH").unwrap());
         let ports = PORTS.lock().unwrap_or_else(PoisonError::into_inner);
         let network = Network::with_free(&[9092, 9080, 5432, 5433, 9000]);

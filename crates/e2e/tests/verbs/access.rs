@@ -89,6 +89,11 @@ const STEPS: &[(&str, &str, &str)] = &[
         "",
         "deleted",
     ),
+    (
+        "token create sdk --user ann --aws",
+        "",
+        "AWS_ACCESS_KEY_ID=MSAK",
+    ),
     ("token create ci --user ann --days 1", "", "mst_"),
     (
         "profile login URL --name ann --user ann --ca-file @/node.pem",

@@ -30,6 +30,9 @@ enum Verb {
         /// The lifetime in days [default: unlimited].
         #[arg(long)]
         days: Option<u16>,
+        /// Create an access key for AWS's SDKs, which is valid only for EventBridge's API.
+        #[arg(long)]
+        aws: bool,
     },
     /// List your tokens. Administrators see all.
     List,
@@ -45,19 +48,29 @@ pub async fn run(command: Token) -> Result<(), Error> {
     let output = command.node.output;
     let client = Client::new(&command.node.http);
     match command.verb {
-        Verb::Create { name, user, days } => {
+        Verb::Create {
+            name,
+            user,
+            days,
+            aws,
+        } => {
             let token = client
                 .call(
                     Method::POST,
                     "/v1/tokens",
-                    &json!({"name": name, "user": user, "days": days}),
+                    &json!({"name": name, "user": user, "days": days, "aws": aws}),
                 )
                 .await?;
-            print_result(output, token["token"].as_str().unwrap_or_default(), &token)
+            let secret = token["token"].as_str().unwrap_or_default();
+            let text = match token["access_key_id"].as_str() {
+                Some(id) => format!("AWS_ACCESS_KEY_ID={id}\nAWS_SECRET_ACCESS_KEY={secret}"),
+                None => secret.to_owned(),
+            };
+            print_result(output, &text, &token)
         }
         Verb::List => print(
             output,
-            &["name", "user", "created", "expires"],
+            &["name", "user", "created", "expires", "access_key_id"],
             &rows(client.get("/v1/tokens").await?),
         ),
         Verb::Delete { name } => {

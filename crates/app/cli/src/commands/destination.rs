@@ -1,0 +1,68 @@
+//! `millstream destination`: HTTP endpoints that rules share.
+
+use crate::args::Node;
+use crate::commands::documents::{self, NewName};
+use crate::error::Error;
+use crate::output::print_result;
+use clap::{Args, Subcommand};
+use serde_json::json;
+
+const PATH: &str = "/v1/destinations";
+const COLUMNS: &[&str] = &["name", "method", "url", "connection", "rate_per_second"];
+const CREATE_EXAMPLES: &str = r"Examples:
+  millstream destination create invoices https://example.com/invoices --connection billing --rate 10";
+
+/// HTTP endpoints that rules share: create, list, delete.
+#[derive(Args)]
+pub struct Destination {
+    #[command(flatten)]
+    node: Node,
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Subcommand)]
+enum Verb {
+    /// Create a destination.
+    #[command(after_help = CREATE_EXAMPLES)]
+    Create(Create),
+    #[command(flatten)]
+    Shared(documents::Verb),
+}
+
+#[derive(Args)]
+struct Create {
+    #[command(flatten)]
+    new: NewName,
+    /// The URL. Each * in its path stands for a path value of the rule's target.
+    url: String,
+    /// The HTTP method.
+    #[arg(long, default_value = "POST")]
+    method: String,
+    /// The connection with the credentials.
+    #[arg(long)]
+    connection: Option<String>,
+    /// The maximum number of requests per second [default: unlimited].
+    #[arg(long)]
+    rate: Option<u32>,
+}
+
+/// Runs the command.
+pub async fn run(command: Destination) -> Result<(), Error> {
+    let node = &command.node;
+    match command.verb {
+        Verb::Create(options) => create(node, options).await,
+        Verb::Shared(verb) => documents::run(node, PATH, COLUMNS, verb).await,
+    }
+}
+
+async fn create(node: &Node, options: Create) -> Result<(), Error> {
+    let spec = json!({"url": options.url, "method": options.method.to_uppercase(),
+        "connection": options.connection, "rate_per_second": options.rate});
+    let answer = options.new.create(node, PATH, spec).await?;
+    print_result(
+        node.output,
+        &format!("{}: created", options.new.name),
+        &answer,
+    )
+}

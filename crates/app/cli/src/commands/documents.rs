@@ -1,0 +1,52 @@
+//! The subcommands and options that connections, destinations and webhooks share.
+
+use crate::args::Node;
+use crate::error::Error;
+use crate::http::{Client, rows, segment};
+use crate::output::{print, print_result};
+use clap::{Args, Subcommand};
+use reqwest::Method;
+use serde_json::{Value, json};
+
+#[derive(Subcommand)]
+pub enum Verb {
+    /// List all, without their secrets.
+    List,
+    /// Delete one.
+    Delete {
+        /// The name, as `list` shows it.
+        name: String,
+    },
+}
+
+/// The name in a `create` command.
+#[derive(Args)]
+pub struct NewName {
+    /// The name.
+    pub name: String,
+    /// Replace the settings if the name exists.
+    #[arg(long)]
+    replace: bool,
+}
+
+impl NewName {
+    /// Posts a spec to `path`, and returns the response.
+    pub async fn create(&self, node: &Node, path: &str, spec: Value) -> Result<Value, Error> {
+        let body = json!({"name": self.name, "spec": spec, "replace": self.replace});
+        Client::new(&node.http)
+            .call(Method::POST, path, &body)
+            .await
+    }
+}
+
+/// Runs a shared subcommand on the resources at `path`.
+pub async fn run(node: &Node, path: &str, columns: &[&str], verb: Verb) -> Result<(), Error> {
+    let client = Client::new(&node.http);
+    match verb {
+        Verb::List => print(node.output, columns, &rows(client.get(path).await?)),
+        Verb::Delete { name } => {
+            let answer = client.delete(&format!("{path}/{}", segment(&name))).await?;
+            print_result(node.output, &format!("{name}: deleted"), &answer)
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! `millstream schedule`: events at fixed times.
+
+use crate::args::Node;
+use crate::commands::deployments::{self, NameArgument};
+use crate::commands::documents::{self, NewName};
+use crate::error::Error;
+use crate::output::print_result;
+use clap::{Args, Subcommand};
+use serde_json::json;
+
+const PATH: &str = "/v1/schedules";
+const COLUMNS: &[&str] = &[
+    "name",
+    "state",
+    "spec/expression",
+    "spec/time_zone",
+    "spec/bus",
+    "next",
+    "error",
+];
+const CREATE_EXAMPLES: &str = r"Examples:
+  millstream schedule create tick 'rate(5 minutes)' --bus shop
+  millstream schedule create report '0 6 * * MON-FRI' --time-zone Europe/Berlin --bus shop";
+
+/// Schedules, which put an event on a bus at fixed times: create and operate.
+#[derive(Args)]
+pub struct Schedule {
+    #[command(flatten)]
+    node: Node,
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Subcommand)]
+enum Verb {
+    /// Create a schedule.
+    #[command(after_help = CREATE_EXAMPLES)]
+    Create(Create),
+    #[command(flatten)]
+    Shared(documents::Verb),
+    /// Show the settings, the last firing and the last error.
+    Describe(NameArgument),
+    /// Stop firing.
+    Pause(NameArgument),
+    /// Continue after a pause.
+    Resume(NameArgument),
+    /// Become the author, whose rights it needs to run. For administrators.
+    TakeOver(NameArgument),
+}
+
+#[derive(Args)]
+struct Create {
+    #[command(flatten)]
+    new: NewName,
+    /// `rate(5 minutes)`, the five fields of a crontab, or EventBridge's `cron(0 6 ? * 2-6 *)`.
+    expression: String,
+    /// The bus that gets the events.
+    #[arg(long)]
+    bus: String,
+    /// The time zone of a cron expression, such as Europe/Berlin.
+    #[arg(long, default_value = "UTC")]
+    time_zone: String,
+    /// The type of the events [default: Scheduled Event].
+    #[arg(long = "type", value_name = "TYPE")]
+    kind: Option<String>,
+    /// The data of the events.
+    #[arg(long, value_name = "JSON", default_value = "{}")]
+    data: String,
+}
+
+/// Runs the command.
+pub async fn run(command: Schedule) -> Result<(), Error> {
+    let node = &command.node;
+    match command.verb {
+        Verb::Create(options) => create(node, options).await,
+        Verb::Shared(verb) => documents::run(node, PATH, COLUMNS, verb).await,
+        Verb::Describe(name) => operate(node, deployments::Verb::Describe(name)).await,
+        Verb::Pause(name) => operate(node, deployments::Verb::Pause(name)).await,
+        Verb::Resume(name) => operate(node, deployments::Verb::Resume(name)).await,
+        Verb::TakeOver(name) => operate(node, deployments::Verb::TakeOver(name)).await,
+    }
+}
+
+async fn create(node: &Node, options: Create) -> Result<(), Error> {
+    let data: serde_json::Value = serde_json::from_str(&options.data)
+        .map_err(|error| Error::Usage(format!("--data is not JSON: {error}")))?;
+    let spec = json!({"bus": options.bus, "expression": options.expression,
+        "time_zone": options.time_zone, "type": options.kind, "data": data});
+    let answer = options.new.create(node, PATH, spec).await?;
+    for warning in answer["warnings"].as_array().into_iter().flatten() {
+        eprintln!("warning: {}", warning.as_str().unwrap_or_default());
+    }
+    let next = answer["next"]
+        .as_str()
+        .map(|time| format!("; it fires next at {time}"));
+    let sentence = format!("{}: created{}", options.new.name, next.unwrap_or_default());
+    print_result(node.output, &sentence, &answer)
+}
+
+async fn operate(node: &Node, verb: deployments::Verb) -> Result<(), Error> {
+    deployments::run(node, "schedules", verb).await
+}

@@ -1,0 +1,66 @@
+//! `millstream webhook`: addresses at which other services post JSON to a bus.
+
+use crate::args::Node;
+use crate::commands::documents::{self, NewName};
+use crate::error::Error;
+use crate::output::print_result;
+use clap::{Args, Subcommand};
+use serde_json::json;
+
+const PATH: &str = "/v1/webhooks";
+const COLUMNS: &[&str] = &["name", "bus", "signature", "author"];
+const CREATE_EXAMPLES: &str = r"Examples:
+  millstream webhook create payments --bus shop --signature stripe < secret.txt";
+
+/// Incoming webhooks, which turn signed JSON into events: create, list, delete.
+#[derive(Args)]
+pub struct Webhook {
+    #[command(flatten)]
+    node: Node,
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Subcommand)]
+enum Verb {
+    /// Create a webhook. The signing secret is read from standard input.
+    #[command(after_help = CREATE_EXAMPLES)]
+    Create(Create),
+    #[command(flatten)]
+    Shared(documents::Verb),
+}
+
+#[derive(Args)]
+struct Create {
+    #[command(flatten)]
+    new: NewName,
+    /// The bus that gets the events.
+    #[arg(long)]
+    bus: String,
+    /// The sender's format of signatures. With `none`, senders log in like other clients.
+    #[arg(long, default_value = "standard", value_parser = ["standard", "github", "stripe", "none"])]
+    signature: String,
+}
+
+/// Runs the command.
+pub async fn run(command: Webhook) -> Result<(), Error> {
+    let node = &command.node;
+    match command.verb {
+        Verb::Create(options) => create(node, options).await,
+        Verb::Shared(verb) => documents::run(node, PATH, COLUMNS, verb).await,
+    }
+}
+
+async fn create(node: &Node, options: Create) -> Result<(), Error> {
+    let mut spec = json!({"bus": options.bus, "signature": options.signature});
+    if options.signature != "none" {
+        spec["secret"] = json!(crate::prompt::secret("signing secret")?);
+    }
+    let answer = options.new.create(node, PATH, spec).await?;
+    let name = options.new.name;
+    print_result(
+        node.output,
+        &format!("{name}: created; post JSON to {PATH}/{name}/events"),
+        &answer,
+    )
+}
