@@ -17,6 +17,7 @@
 mod array_consistency;
 mod budget;
 mod error;
+mod explain;
 mod json;
 mod matcher;
 mod number;
@@ -27,6 +28,7 @@ mod text;
 mod wildcard;
 
 pub use error::Error;
+pub use explain::explain;
 pub use json::{Event, distinct};
 pub use matcher::Matcher;
 pub use pattern::{ALTERNATIVES_MAX, DEPTH_MAX, EVENT_BYTES_MAX, PATTERN_BYTES_MAX, Pattern};

@@ -1,25 +1,26 @@
-//! Matches an event against many patterns at once: every test is indexed by its field and value,
-//! and the event's values are looked up.
+//! Matches an event against many patterns at once.
 //!
-//! A pattern is a list of alternatives, each a conjunction of conditions on fields. An alternative
-//! is a candidate if the event's values satisfy all conditions that need a value. If values come
-//! from different elements of arrays, the candidates' patterns are evaluated individually.
+//! A pattern is a list of alternatives, each a conjunction of conditions on fields. Only the most
+//! selective condition of an alternative is indexed, so a value that thousands of patterns share
+//! costs nothing. The event's values find the candidates, whose other conditions are then tested.
 
 mod index;
 
-use crate::budget::Budget;
+use crate::array_consistency::Leaf;
+use crate::budget::{Budget, Cost, ENTRY_STEPS};
 use crate::error::Error;
 use crate::json::Event;
 use crate::path_tree::PathTree;
-use crate::pattern::{Alternative, Pattern};
+use crate::pattern::Pattern;
 use crate::test::Test;
 use index::Index;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::HashMap;
+use std::sync::Arc;
 
 /// Index over many patterns. The rule number of a pattern is its index in the original list.
 #[derive(Debug, Default)]
 pub struct Matcher {
-    patterns: Vec<Pattern>,
+    patterns: Vec<Arc<Pattern>>,
     alternatives: Vec<Conjunction>,
     /// Alternatives whose fields may all be absent. No lookup by value finds them.
     free: Vec<usize>,
@@ -32,61 +33,76 @@ pub struct Matcher {
 #[derive(Debug)]
 struct Conjunction {
     rule: usize,
-    /// Conditions `0..needed` need a value.
-    needed: usize,
-    /// Fields of the other conditions, which an absent field satisfies too.
-    optional: Vec<usize>,
+    /// Number of the alternative in its pattern.
+    number: usize,
+    /// Field of the matcher and cost of each of its conditions.
+    fields: Vec<(usize, Cost)>,
 }
 
-/// A condition: the index of its alternative, and its number within the alternative.
-type Condition = (usize, usize);
+/// An indexed condition, by the number of its alternative.
+type Condition = usize;
 
-/// Conditions that an event satisfies.
-#[derive(Default)]
-struct Hits {
-    satisfied: BTreeSet<Condition>,
-    present: BTreeSet<usize>,
-    is_from_arrays: bool,
+/// Result of the lookup of an event.
+struct Hits<'a> {
+    /// Alternatives that may match, in order.
+    candidates: Vec<usize>,
+    /// Values of the event, sorted by field.
+    leaves: Vec<(usize, Leaf<'a>)>,
 }
 
 impl Matcher {
     /// Compiles patterns.
     #[must_use]
     pub fn new(patterns: Vec<Pattern>) -> Self {
+        Self::sharing(patterns.into_iter().map(Arc::new).collect())
+    }
+
+    /// Compiles patterns that have other users too.
+    #[must_use]
+    pub fn sharing(patterns: Vec<Arc<Pattern>>) -> Self {
         let mut matcher = Self::default();
+        let mut uses: HashMap<(usize, String), usize> = HashMap::new();
         for (rule, pattern) in patterns.iter().enumerate() {
-            pattern
-                .alternatives
-                .iter()
-                .for_each(|alternative| matcher.add(rule, pattern, alternative));
+            for (number, alternative) in pattern.alternatives.iter().enumerate() {
+                let mut fields = Vec::with_capacity(alternative.fields.len());
+                for (field, tests) in &alternative.fields {
+                    let field = matcher.steps.field(pattern.path(*field));
+                    for test in tests {
+                        *uses.entry((field, index::entry(test).0)).or_default() += 1;
+                    }
+                    fields.push((field, tests.iter().map(Cost::of).sum()));
+                }
+                matcher.alternatives.push(Conjunction {
+                    rule,
+                    number,
+                    fields,
+                });
+            }
+        }
+        matcher
+            .indexes
+            .resize_with(matcher.steps.len(), Index::default);
+        let hits = |field: usize, test: &Test| {
+            let (entry, width) = index::entry(test);
+            uses[&(field, entry)] * width
+        };
+        for (at, conjunction) in matcher.alternatives.iter().enumerate() {
+            let needed = conjunction
+                .conditions(&patterns)
+                .filter(|(_, _, tests)| !tests.contains(&Test::Absent));
+            let best = needed.min_by_key(|(field, _, tests)| {
+                tests.iter().map(|test| hits(*field, test)).sum::<usize>()
+            });
+            match best {
+                Some((field, _, tests)) => tests
+                    .iter()
+                    .for_each(|test| matcher.indexes[field].add(at, test)),
+                None => matcher.free.push(at),
+            }
         }
         matcher.indexes.iter_mut().for_each(Index::seal);
         matcher.patterns = patterns;
         matcher
-    }
-
-    fn add(&mut self, rule: usize, pattern: &Pattern, alternative: &Alternative) {
-        let (optional, needed): (Vec<_>, Vec<_>) = alternative
-            .fields
-            .iter()
-            .partition(|(_, tests)| tests.contains(&Test::Absent));
-        let mut fields = Vec::with_capacity(alternative.fields.len());
-        for (number, (field, tests)) in needed.iter().chain(&optional).enumerate() {
-            let field = self.steps.field(pattern.path(*field));
-            self.indexes.resize_with(self.steps.len(), Index::default);
-            tests
-                .iter()
-                .for_each(|test| self.indexes[field].add((self.alternatives.len(), number), test));
-            fields.push(field);
-        }
-        if needed.is_empty() {
-            self.free.push(self.alternatives.len());
-        }
-        self.alternatives.push(Conjunction {
-            rule,
-            needed: needed.len(),
-            optional: fields.split_off(needed.len()),
-        });
     }
 
     /// Returns the matching rules in order.
@@ -108,54 +124,52 @@ impl Matcher {
             return Ok(Vec::new());
         };
         budget.check()?;
-        let mut counts: BTreeMap<usize, usize> = self
-            .free
-            .iter()
-            .map(|alternative| (*alternative, 0))
-            .collect();
-        for (alternative, number) in &hits.satisfied {
-            if *number < self.alternatives[*alternative].needed {
-                *counts.entry(*alternative).or_default() += 1;
-            }
-        }
-        let candidates = counts
-            .into_iter()
-            .filter(|(alternative, count)| self.alternatives[*alternative].needed == *count);
-        let mut rules = BTreeSet::new();
-        let mut evaluated = BTreeSet::new();
-        for (alternative, _) in candidates {
-            let conjunction = &self.alternatives[alternative];
-            let is_match = if hits.is_from_arrays {
-                evaluated.insert(conjunction.rule)
-                    && self.patterns[conjunction.rule].matches_within(event, &budget)?
-            } else {
-                let mut optional = conjunction.optional.iter().zip(conjunction.needed..);
-                optional.all(|(field, number)| {
-                    !hits.present.contains(field) || hits.satisfied.contains(&(alternative, number))
-                })
+        let has_arrays = hits.leaves.iter().any(|(_, leaf)| !leaf.within.is_empty());
+        let mut rules = Vec::new();
+        let mut decided = None;
+        for conjunction in hits.candidates.iter().map(|at| &self.alternatives[*at]) {
+            let rule = conjunction.rule;
+            let holds = |(field, cost, tests): (usize, Cost, &[Test])| {
+                let values = hits.values(field);
+                let is_accepted = |(_, leaf): &(usize, Leaf<'_>)| {
+                    budget.take(cost.steps_for(leaf.value))
+                        && tests.iter().any(|test| test.accepts(leaf.value))
+                };
+                values.iter().any(is_accepted)
+                    || (values.is_empty() || has_arrays) && tests.contains(&Test::Absent)
             };
-            if is_match {
-                rules.insert(conjunction.rule);
+            if decided != Some(rule) && conjunction.conditions(&self.patterns).all(holds) {
+                decided = Some(rule);
+                // Values of one array must also come from the same element.
+                if !has_arrays || self.patterns[rule].matches_within(event, &budget)? {
+                    rules.push(rule);
+                }
             }
+            budget.check()?;
         }
-        Ok(rules.into_iter().collect())
+        Ok(rules)
     }
 
-    /// Returns the conditions that the event's values satisfy, or `None` if the event is not an
-    /// object.
-    fn look_up(&self, event: &Event, budget: &Budget) -> Option<Hits> {
-        let mut hits = Hits::default();
+    /// Looks up the event's values. Returns `None` if the event is not an object.
+    fn look_up<'a>(&self, event: &'a Event, budget: &Budget) -> Option<Hits<'a>> {
+        let mut candidates = self.free.clone();
+        let mut leaves = Vec::new();
         let is_object = self.steps.visit(event, &mut |field, leaf| {
-            if !budget.take(self.indexes[field].cost.steps_for(leaf.value)) {
+            let index = &self.indexes[field];
+            if !budget.take(index.cost.steps_for(leaf.value) + leaf.steps()) {
                 return;
             }
-            hits.present.insert(field);
-            hits.is_from_arrays |= !leaf.within.is_empty();
-            self.indexes[field].look_up(leaf.value, &mut |condition| {
-                hits.satisfied.insert(condition);
+            index.look_up(leaf.value, &mut |alternative| {
+                if budget.take(ENTRY_STEPS) {
+                    candidates.push(alternative);
+                }
             });
+            leaves.push((field, leaf));
         });
-        is_object.then_some(hits)
+        candidates.sort_unstable();
+        candidates.dedup();
+        leaves.sort_by_key(|(field, _)| *field);
+        is_object.then_some(Hits { candidates, leaves })
     }
 
     /// Returns the number of patterns.
@@ -167,6 +181,26 @@ impl Matcher {
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.patterns.is_empty()
+    }
+}
+
+impl Conjunction {
+    fn conditions<'a>(
+        &'a self,
+        patterns: &'a [Arc<Pattern>],
+    ) -> impl Iterator<Item = (usize, Cost, &'a [Test])> {
+        let tests = &patterns[self.rule].alternatives[self.number].fields;
+        self.fields
+            .iter()
+            .zip(tests)
+            .map(|((field, cost), (_, tests))| (*field, *cost, tests.as_slice()))
+    }
+}
+
+impl<'a> Hits<'a> {
+    fn values(&self, field: usize) -> &[(usize, Leaf<'a>)] {
+        let from = |field| self.leaves.partition_point(|(known, _)| *known < field);
+        &self.leaves[from(field)..from(field + 1)]
     }
 }
 

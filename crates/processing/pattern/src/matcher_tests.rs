@@ -98,11 +98,13 @@ proptest! {
 fn an_event_finds_its_rule_among_many() {
     let patterns = (0..20_000).map(|number| {
         let pattern =
-            json!({"type": [format!("order.{number}")], "total": [{"numeric": [">", number, "<=", number + 10]}]});
+            json!({"source": ["shop"], "type": [format!("order.{number}")], "total": [{"numeric": [">", number, "<=", number + 10]}]});
         Pattern::from_value(&pattern).unwrap()
     });
     let matcher = Matcher::new(patterns.collect());
-    let event = |kind: &str, total: i32| json!({"type": kind, "total": total}).to_string();
+    let event = |kind: &str, total: i32| {
+        json!({"source": "shop", "type": kind, "total": total}).to_string()
+    };
     assert_eq!(
         matcher.matches(event("order.700", 705).as_bytes()).unwrap(),
         [700]
@@ -111,14 +113,10 @@ fn an_event_finds_its_rule_among_many() {
         matcher.matches(event("order.700", 700).as_bytes()).unwrap(),
         [] as [usize; 0]
     );
-    // Only possible matches are evaluated: ten ranges and one text, not twenty thousand.
-    let hits = matcher
-        .look_up(
-            &parsed(&json!({"type": "order.700", "total": 705})),
-            &Budget::for_matching(),
-        )
-        .unwrap();
-    assert_eq!(hits.satisfied.len(), 11);
+    // The value that all patterns share finds none of them.
+    let event = parsed(&json!({"source": "shop", "type": "order.700", "total": 705}));
+    let hits = matcher.look_up(&event, &Budget::for_matching()).unwrap();
+    assert_eq!(hits.candidates, [700]);
 }
 
 #[test]

@@ -21,6 +21,9 @@ pub const ALTERNATIVES_MAX: usize = 1_000;
 /// recursive.
 const PATH_NAMES_MAX: usize = 128;
 
+/// Work of all tests for one short value, above which a pattern is costly.
+const COSTLY_STEPS: usize = 2_000;
+
 /// Keyword for alternatives.
 const OR: &str = "$or";
 /// Names that Event Ruler reserves for tests, which cannot be field names within `$or`.
@@ -156,6 +159,14 @@ impl Pattern {
             }
         }
         Ok(false)
+    }
+
+    /// Returns whether the pattern has so many tests that it would slow down a shared matcher.
+    #[must_use]
+    pub fn is_costly(&self) -> bool {
+        let fields = self.alternatives.iter().flat_map(|one| &one.fields);
+        let cost: Cost = fields.flat_map(|(_, tests)| tests).map(Cost::of).sum();
+        cost.steps > COSTLY_STEPS
     }
 
     /// Returns the path of a field by its number.

@@ -15,7 +15,7 @@ use std::net::IpAddr;
 
 #[derive(Debug, Default)]
 pub struct Index {
-    /// Total cost of all tests, which is the worst case for a lookup.
+    /// Total cost of all tests but exact values, which is the worst case for a lookup.
     pub cost: Cost,
     exact: BTreeMap<Scalar, Vec<Condition>>,
     addresses: BTreeMap<IpAddr, Vec<Condition>>,
@@ -82,6 +82,25 @@ impl<T> Affixes<T> {
     }
 }
 
+/// Returns the name of a test's entry in an index, and an estimate of how many values find it.
+pub fn entry(test: &Test) -> (String, usize) {
+    match test {
+        Test::Equals(_) | Test::Address(_) => (format!("{test:?}"), 1),
+        Test::Text(Text::Wildcard(wildcard)) => (wildcard.prefix().to_owned(), 4),
+        Test::Text(_) => (format!("{test:?}"), 4),
+        Test::InRange(Range {
+            low: Some(_),
+            high: Some(_),
+        }) => (format!("{test:?}"), 16),
+        Test::InRange(_)
+        | Test::InCidr(_)
+        | Test::NotAny(_)
+        | Test::NotText(_)
+        | Test::Exists
+        | Test::Absent => (String::new(), 64),
+    }
+}
+
 fn front(text: &str, len: usize) -> Option<&str> {
     text.get(..len)
 }
@@ -93,7 +112,9 @@ fn back(text: &str, len: usize) -> Option<&str> {
 impl Index {
     /// Adds a test of a condition.
     pub fn add(&mut self, condition: Condition, test: &Test) {
-        self.cost = self.cost + Cost::of(test);
+        if !matches!(test, Test::Equals(_)) {
+            self.cost = self.cost + Cost::of(test);
+        }
         match test {
             Test::Equals(scalar) => self
                 .exact
