@@ -196,7 +196,7 @@ pub struct DeploymentKey {
 }
 
 /// A deployment. Its kind defines the content.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Deployment {
     /// Number of deploys under this name, starting at 1.
     pub generation: u32,

@@ -94,6 +94,35 @@ impl<'a, K, V> IntoIterator for &'a Map<K, V> {
 }
 
 impl<K: Ord, V> Map<K, V> {
+    /// Returns the keys whose entries differ between two maps, in order. It skips the subtrees that
+    /// they share, so its cost depends on the number of changes since one was cloned from the other.
+    #[must_use]
+    pub fn changed_keys<'a>(&'a self, other: &'a Self) -> Vec<&'a K>
+    where
+        V: PartialEq,
+    {
+        let mut keys = Vec::new();
+        Self::missing_in(&self.root, other, &mut keys);
+        Self::missing_in(&other.root, self, &mut keys);
+        keys.sort_unstable();
+        keys.dedup();
+        keys
+    }
+
+    fn missing_in<'a>(link: &'a Link<K, V>, other: &Self, keys: &mut Vec<&'a K>)
+    where
+        V: PartialEq,
+    {
+        let Some(node) = link else { return };
+        match other.get(&node.key) {
+            Some(value) if std::ptr::eq(value, &node.value) => return,
+            Some(value) if *value == node.value => {}
+            _ => keys.push(&node.key),
+        }
+        Self::missing_in(&node.left, other, keys);
+        Self::missing_in(&node.right, other, keys);
+    }
+
     #[must_use]
     pub fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
     where

@@ -2,6 +2,9 @@
 //!
 //! The controller replaces owners that are fenced. For balance, an owner first stops the tasks and
 //! then sends [`Release`], so that no record is processed twice.
+//!
+//! Rules with the same input get the same node, which reads that input once for all of them. They
+//! count as one deployment, and do not move for balance.
 
 use crate::deployments::has_tasks;
 use crate::{Decision, DeploymentKey, Image, Record, balancer};
@@ -71,7 +74,7 @@ pub fn next_release(
         let owner = image.owner(key).filter(|owner| owner.node == node)?;
         let moves = match placement.preferred(value) {
             Some(preferred) => preferred != node,
-            None => has_surplus && is_movable(key),
+            None => has_surplus && shared_input(key, value).is_none() && is_movable(key),
         };
         moves.then(|| {
             Release(Ownership {
@@ -96,6 +99,21 @@ pub(crate) fn assign(image: &Image, key: &DeploymentKey, value: &Value) -> Optio
     if !image.is_spread() || !has_tasks(&key.kind) {
         return None;
     }
+    // The search for one sibling avoids a pass over thousands of rules.
+    let sibling = shared_input(key, value).and_then(|input| {
+        let siblings =
+            with_tasks(image).filter(|(key, value)| shared_input(key, value) == Some(input));
+        siblings
+            .filter_map(|(key, _)| image.owner(key))
+            .find(|owner| image.takes_work(owner.node))
+    });
+    if let Some(Owner { node, .. }) = sibling {
+        let epoch = image.owner_epoch() + 1;
+        return Some(Record::Owner {
+            key: key.clone(),
+            owner: Owner { node, epoch },
+        });
+    }
     Placement::of(image).assign(key, value)
 }
 
@@ -115,8 +133,18 @@ fn with_tasks(image: &Image) -> impl Iterator<Item = (&DeploymentKey, &Value)> {
         .map(|(key, stored)| (key, &stored.value))
 }
 
+/// Returns the name of the bus or topic that a rule reads.
+fn shared_input<'a>(key: &DeploymentKey, deployment: &'a Value) -> Option<&'a str> {
+    let input = deployment["spec"]["input"]
+        .as_object()
+        .filter(|_| key.kind == "rule")?;
+    input.values().next()?.as_str()
+}
+
 /// State of a series of assignments.
 struct Placement {
+    /// Node of the rules of each input.
+    readers: BTreeMap<String, BrokerId>,
     /// Number of deployments of each node that takes work.
     counts: BTreeMap<BrokerId, usize>,
     last_epoch: u64,
@@ -126,10 +154,19 @@ impl Placement {
     fn of(image: &Image) -> Self {
         let nodes = image.brokers().filter(|broker| image.takes_work(broker.id));
         let mut counts: BTreeMap<_, usize> = nodes.map(|broker| (broker.id, 0)).collect();
-        for owner in with_tasks(image).filter_map(|(key, _)| image.owner(key)) {
-            counts.entry(owner.node).and_modify(|count| *count += 1);
+        let mut readers: BTreeMap<String, BrokerId> = BTreeMap::new();
+        for (key, value) in with_tasks(image) {
+            let input = shared_input(key, value);
+            if input.is_none_or(|input| !readers.contains_key(input))
+                && let Some(owner) = image.owner(key)
+                && let Some(count) = counts.get_mut(&owner.node)
+            {
+                *count += 1;
+                readers.extend(input.map(|input| (input.to_owned(), owner.node)));
+            }
         }
         Self {
+            readers,
             counts,
             last_epoch: image.owner_epoch(),
         }
@@ -143,8 +180,14 @@ impl Placement {
 
     fn assign(&mut self, key: &DeploymentKey, deployment: &Value) -> Option<Record> {
         let (least_loaded, _) = self.counts.iter().min_by_key(|(_, count)| **count)?;
-        let node = self.preferred(deployment).unwrap_or(*least_loaded);
-        *self.counts.entry(node).or_default() += 1;
+        let input = shared_input(key, deployment);
+        let reader = input.and_then(|input| self.readers.get(input).copied());
+        let node = reader
+            .or(self.preferred(deployment))
+            .unwrap_or(*least_loaded);
+        *self.counts.entry(node).or_default() += usize::from(reader.is_none());
+        self.readers
+            .extend(input.map(|input| (input.to_owned(), node)));
         self.last_epoch += 1;
         Some(Record::Owner {
             key: key.clone(),
