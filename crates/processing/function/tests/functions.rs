@@ -657,6 +657,7 @@ async fn a_dry_run_has_an_outcome_per_record_and_writes_nothing() {
         author: None,
         pause_reason: None,
         preferred_node: None,
+        spans: Vec::new(),
     };
     let mut records = Columns::default();
     for value in [event(1, "700.5"), "not JSON".to_owned(), event(2, "1.5")] {

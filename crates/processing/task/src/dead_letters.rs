@@ -10,8 +10,9 @@ use millstream_types::ErrorKind;
 /// Header with the reason why a record became a dead letter.
 pub(crate) const ERROR: &str = "millstream.error";
 /// Headers with the reason and origin of a dead letter. They are never omitted.
-const CAUSE_HEADERS: [&str; 7] = [
+pub(crate) const CAUSE_HEADERS: [&str; 8] = [
     ERROR,
+    crate::TARGET_HEADER,
     "millstream.deployment",
     "millstream.generation",
     "millstream.source.topic",

@@ -1,6 +1,6 @@
 //! Stored deployments and the port to their store.
 
-use crate::Error;
+use crate::{Error, Span};
 use async_trait::async_trait;
 use millstream_types::BrokerId;
 use serde::{Deserialize, Serialize};
@@ -92,6 +92,9 @@ pub struct Deployment {
     /// only while that node is down. The controller reads this field by its name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub preferred_node: Option<BrokerId>,
+    /// Offsets that its lanes read, if it has lanes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub spans: Vec<Span>,
 }
 
 /// The user who last deployed, rolled back or took over a deployment.

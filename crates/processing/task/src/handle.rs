@@ -215,7 +215,7 @@ impl TaskHandle {
         )
     }
 
-    fn origin(&self) -> Origin {
+    pub fn origin(&self) -> Origin {
         Origin {
             topic: self.input.topic.clone(),
             partition: self.input.partition.partition.0,
@@ -272,7 +272,7 @@ impl TaskHandle {
 
     /// Counts and logs failed records after which the task continues, and writes their dead
     /// letters.
-    async fn skip_failures(&self, input: &Columns, decision: &Decision) -> Result<(), Halt> {
+    pub async fn skip_failures(&self, input: &Columns, decision: &Decision) -> Result<(), Halt> {
         if decision.failed > 0 {
             self.job.instruments.records_failed.add(decision.failed);
             self.progress
@@ -317,6 +317,6 @@ impl TaskHandle {
     }
 }
 
-fn rejected(topic: &str, reason: &str) -> String {
+pub(crate) fn rejected(topic: &str, reason: &str) -> String {
     format!("topic {topic:?} rejected its output: {reason}")
 }

@@ -15,7 +15,7 @@ use crate::positions::Positions;
 use crate::status::StatusBoard;
 use crate::{
     Config, Deployment, DeploymentKey, DeploymentKind, DeploymentStatus, DeploymentStore,
-    FunctionReference, Kind, LoggedError, Owners, State, Topics, instruments,
+    FunctionReference, Kind, LoggedError, Owners, State, Topics, fan_out, instruments,
 };
 use entry::Entry;
 use futures::StreamExt;
@@ -25,12 +25,18 @@ use millstream_telemetry::Metrics;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::Notify;
 
 /// Interval at which the gauges are updated from the status.
 const GAUGES_INTERVAL: Duration = Duration::from_secs(1);
+/// Extension of that interval for each deployment with gauges.
+const GAUGES_PAUSE: Duration = Duration::from_millis(1);
+/// Pause after a comparison of all deployments with the store, for each of them. Without it, a
+/// series of deploys would take quadratic time.
+const COMPARISON_PAUSE: Duration = Duration::from_micros(50);
 /// Time allowed for stopping all deployments, in addition to the time for stopping a single
 /// deployment.
 const STOP_SLACK: Duration = Duration::from_secs(5);
@@ -56,6 +62,7 @@ pub struct Host {
 struct Inner {
     context: Arc<Context>,
     positions: Arc<Positions>,
+    fan_out: Arc<fan_out::Shared>,
     store: Arc<dyn DeploymentStore>,
     kinds: Mutex<BTreeMap<DeploymentKind, Arc<dyn Kind>>>,
     entries: Mutex<BTreeMap<DeploymentKey, Arc<Entry>>>,
@@ -85,6 +92,7 @@ impl Host {
             metrics,
         });
         let inner = Inner {
+            fan_out: Arc::new(fan_out::Shared::new(context.clone())),
             context,
             positions,
             store,
@@ -155,29 +163,23 @@ impl Host {
     /// Returns a stored deployment.
     #[must_use]
     pub fn deployment(&self, key: &DeploymentKey) -> Option<Deployment> {
-        self.inner
-            .store
-            .watch()
-            .borrow()
-            .iter()
-            .find(|stored| stored.key == *key)
-            .cloned()
+        self.inner.stored(key)
     }
 
     /// Returns the status of every deployment that this node owns, sorted by key.
     #[must_use]
     pub fn status(&self) -> Vec<DeploymentStatus> {
-        self.deployments()
+        self.keys()
             .iter()
-            .filter_map(|deployment| self.status_of(deployment))
+            .filter_map(|key| self.deployment_status(key))
             .collect()
     }
 
     /// Returns the status of a deployment if this node owns it.
     #[must_use]
     pub fn deployment_status(&self, key: &DeploymentKey) -> Option<DeploymentStatus> {
-        self.deployment(key)
-            .and_then(|deployment| self.status_of(&deployment))
+        self.inner
+            .with_stored(key, |deployment| self.status_of(deployment))?
     }
 
     /// Returns the last errors of a deployment, oldest first. They are held in memory and survive
@@ -190,6 +192,14 @@ impl Host {
             .get(key)
             .map(|entry| entry.errors.all())
             .unwrap_or_default()
+    }
+
+    fn keys(&self) -> Vec<DeploymentKey> {
+        self.watch()
+            .borrow()
+            .iter()
+            .map(|one| one.key.clone())
+            .collect()
     }
 
     fn status_of(&self, deployment: &Deployment) -> Option<DeploymentStatus> {
@@ -218,15 +228,14 @@ impl Host {
         let mut busy = BTreeSet::new();
         let mut due = BTreeSet::new();
         let mut has_changed = true;
+        let clock = &self.inner.context.runtime.clock;
+        let mut next_comparison = Duration::ZERO;
         loop {
-            if std::mem::take(&mut has_changed) {
-                let wanted: Vec<_> = stored
-                    .borrow_and_update()
-                    .iter()
-                    .map(|one| one.key.clone())
-                    .collect();
-                due.extend(wanted);
-                due.extend(self.inner.entries.lock().keys().cloned());
+            if has_changed && clock.elapsed() >= next_comparison {
+                has_changed = false;
+                let all = stored.borrow_and_update();
+                due.extend(self.unsettled(&all));
+                next_comparison = clock.elapsed() + times(COMPARISON_PAUSE, all.len());
             }
             due.retain(|key: &DeploymentKey| {
                 let is_free = busy.insert(key.clone());
@@ -246,6 +255,7 @@ impl Host {
                     Err(_) => break,
                 },
                 () = self.inner.reconcile_needed.notified() => has_changed = true,
+                () = clock.sleep(next_comparison.saturating_sub(clock.elapsed())), if has_changed => {}
             }
         }
         while steps.next().await.is_some() {}
@@ -258,11 +268,45 @@ impl Host {
         .await;
     }
 
+    /// Returns the deployments that may have to start, stop or be removed.
+    fn unsettled(&self, all: &[Deployment]) -> Vec<DeploymentKey> {
+        let is_member = self.inner.check_membership().is_ok();
+        let changed = all
+            .iter()
+            .filter(|one| !is_member || !self.inner.is_settled(one));
+        let mut keys: Vec<_> = changed.map(|one| one.key.clone()).collect();
+        let is_gone = |key: &&DeploymentKey| all.binary_search_by(|one| one.key.cmp(key)).is_err();
+        keys.extend(self.inner.entries.lock().keys().filter(is_gone).cloned());
+        keys
+    }
+
+    /// Returns the status of the deployments with gauges.
+    fn gauged(&self) -> Vec<DeploymentStatus> {
+        let has_gauges = |entry: &&Arc<Entry>| {
+            let is_active = entry.board().is_active();
+            entry.has_gauges.fetch_or(is_active, Ordering::Relaxed) || is_active
+        };
+        let entries: Vec<_> = self
+            .inner
+            .entries
+            .lock()
+            .values()
+            .filter(has_gauges)
+            .cloned()
+            .collect();
+        entries
+            .iter()
+            .filter_map(|entry| self.deployment_status(&entry.key))
+            .collect()
+    }
+
     async fn update_gauges(&self) -> Infallible {
         let context = &self.inner.context;
+        let mut interval = GAUGES_INTERVAL;
         loop {
-            context.runtime.clock.sleep(GAUGES_INTERVAL).await;
-            let mut own = self.status();
+            context.runtime.clock.sleep(interval).await;
+            let mut own = self.gauged();
+            interval = GAUGES_INTERVAL + times(GAUGES_PAUSE, own.len());
             self.count_lags(&mut own).await;
             for status in own {
                 let entry = self.inner.entries.lock().get(&status.key).cloned();
@@ -279,11 +323,15 @@ impl Host {
     async fn reconcile(&self, key: DeploymentKey) -> DeploymentKey {
         let known = self.inner.entries.lock().get(&key).cloned();
         if let Some(entry) = known {
-            self.inner.remove_if_gone(&entry).await;
+            Box::pin(self.inner.remove_if_gone(&entry)).await;
         }
         if let Some(Ok(entry)) = self.inner.stored(&key).map(|stored| self.entry(&stored)) {
-            self.inner.reconcile(&entry).await;
+            Box::pin(self.inner.reconcile(&entry)).await;
         }
         key
     }
+}
+
+fn times(duration: Duration, count: usize) -> Duration {
+    duration.saturating_mul(u32::try_from(count).unwrap_or(u32::MAX))
 }

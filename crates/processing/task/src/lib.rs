@@ -13,6 +13,7 @@ mod dead_letters;
 mod deployment;
 mod error;
 mod error_log;
+mod fan_out;
 mod functions;
 mod handle;
 mod host;
@@ -52,6 +53,7 @@ pub use deployment::{
 };
 pub use error::Error;
 pub use error_log::LoggedError;
+pub use fan_out::{FanOutPlan, Filter, Lane, ORIGIN_HEADERS, Selector, Span, TARGET_HEADER};
 pub use functions::{FunctionReference, FunctionRunner, FunctionUse, OpenFunction, Origin};
 pub use host::{AuthorRights, Host, Ports};
 pub use millstream_record::{Failure, Outcome, Output};

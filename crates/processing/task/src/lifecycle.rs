@@ -40,6 +40,7 @@ pub(crate) fn deploy(current: Option<&Deployment>, key: DeploymentKey, spec: Val
             author: None,
             pause_reason: None,
             preferred_node: None,
+            spans: Vec::new(),
         };
     };
     let mut next = current.clone();

@@ -2,8 +2,8 @@
 //! implement it.
 
 use crate::{
-    Deployment, DeploymentKey, DeploymentKind, Error, FunctionReference, Report, SourcePlan,
-    StatefulPlan,
+    Deployment, DeploymentKey, DeploymentKind, Error, FanOutPlan, FunctionReference, Report,
+    SourcePlan, Span, StatefulPlan,
 };
 use async_trait::async_trait;
 use millstream_record::{Columns, Failure, Outcome};
@@ -147,8 +147,8 @@ pub trait Operator: Send {
     }
 
     /// Returns the records of earlier batches that the operator has given up on, with the errors.
-    /// The `input` of a failure is an index into these records. The task applies the error policy
-    /// to them before it commits. They remain unsettled until [`Self::clear_abandoned`].
+    /// The `input` of a failure is an index into these records. Only a lane asks for them, and
+    /// writes their dead letters. They remain unsettled until [`Self::clear_abandoned`].
     fn abandoned(&self) -> (Columns, Vec<Failure>) {
         (Columns::default(), Vec::new())
     }
@@ -215,6 +215,11 @@ pub trait Kind: Send + Sync + 'static {
 
     /// Validates a spec before it is stored, as far as possible without running it.
     async fn validate(&self, deployment: &Deployment) -> Result<(), Error>;
+
+    /// Returns the spans to store with the generation `next`, which has those of the previous one.
+    async fn spans(&self, next: &Deployment) -> Result<Vec<Span>, Error> {
+        Ok(next.spans.clone())
+    }
 
     /// Names a resource that only one deployment of this kind can have, such as "port 8090".
     fn claim(&self, deployment: &Deployment) -> Option<String> {
@@ -287,4 +292,6 @@ pub enum Work {
     Stateful(StatefulPlan),
     /// The deployment has no task, because other deployments and requests call it.
     OnDemand,
+    /// The tasks share the reading of their input with other deployments.
+    FanOut(FanOutPlan),
 }

@@ -16,7 +16,7 @@ pub const SOURCE_POSITIONS_TOPIC: &str = "__millstream_source_positions";
 
 /// Options of the topic. A node reads all of it before a source starts, and each commit
 /// adds a record and a marker, so compaction must remove them early.
-const CONFIGS: [(&str, &str); 3] = [
+pub(crate) const CONFIGS: [(&str, &str); 3] = [
     ("cleanup.policy", "compact"),
     ("segment.bytes", "16777216"),
     ("delete.retention.ms", "3600000"),

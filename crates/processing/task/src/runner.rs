@@ -3,6 +3,7 @@
 //! the others.
 
 use crate::context::{Backoff, Context, Halt};
+use crate::fan_out::Lanes;
 use crate::handle::{Job, TaskHandle};
 use crate::input::Input;
 use crate::instruments::{self, TaskMetrics};
@@ -38,6 +39,7 @@ const TRANSACTION_TIMEOUT_MAX: Duration = Duration::from_secs(320);
 pub(crate) struct Runner {
     pub context: Arc<Context>,
     pub positions: Arc<Positions>,
+    pub lanes: Arc<Lanes>,
     pub kind: Arc<dyn Kind>,
     pub deployment: Deployment,
     pub board: Arc<StatusBoard>,
@@ -80,7 +82,7 @@ impl TaskGroup {
 
 impl Runner {
     /// Runs until the deployment is stopped, finishes or fails. The board shows the final state.
-    pub async fn run(self) {
+    pub async fn run(mut self) {
         match self.work().await {
             Ok(()) => self.board.state(State::Finished),
             Err(Halt::Stopped) => {}
@@ -92,15 +94,23 @@ impl Runner {
         }
     }
 
-    async fn work(&self) -> Result<(), Halt> {
-        match self.retry(|| self.kind.work(&self.deployment)).await? {
+    /// The futures are boxed, so that a run has the size of its own kind of work.
+    async fn work(&mut self) -> Result<(), Halt> {
+        let work = self.retry(|| self.kind.work(&self.deployment)).await?;
+        match work {
+            Work::FanOut(plan) => {
+                // There can be thousands of these runs, and the plan has all that they need.
+                self.deployment.spec.take();
+                self.deployment.history.clear();
+                Box::pin(self.run_fan_out(plan)).await
+            }
             Work::Operator(mut plan) => {
                 // An input that is named twice would get two tasks for each partition.
                 let mut named = std::collections::BTreeSet::new();
                 plan.inputs.retain(|input| named.insert(input.clone()));
-                self.run_operator(plan).await
+                Box::pin(self.run_operator(plan)).await
             }
-            Work::Stateful(plan) => self.run_stateful(plan).await,
+            Work::Stateful(plan) => Box::pin(self.run_stateful(plan)).await,
             Work::OnDemand => {
                 self.board.state(State::Running);
                 self.shutdown.requested().await;
@@ -108,8 +118,8 @@ impl Runner {
             }
             Work::Source(plan) => {
                 let running_tasks = TaskGroup::new();
-                let ended = self.run_source(plan, &running_tasks).await;
-                self.stop_tasks(&running_tasks).await;
+                let ended = Box::pin(self.run_source(plan, &running_tasks)).await;
+                Box::pin(self.stop_tasks(&running_tasks)).await;
                 ended
             }
         }

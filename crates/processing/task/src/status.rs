@@ -1,12 +1,13 @@
 //! Status of deployments and their tasks.
 
 use crate::error_log::ErrorLog;
-use crate::{Deployment, DeploymentKey, Error, Lag, RecordCount, SourceProgress};
+use crate::{Deployment, DeploymentKey, DeploymentKind, Error, Lag, RecordCount, SourceProgress};
 use millstream_types::{BrokerId, ErrorKind, Offset, TimestampMs};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::Notify;
 
 /// State of a deployment or a task.
@@ -107,7 +108,8 @@ impl Counts {
 /// Status of one task.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct TaskStatus {
-    /// Name of the task: its input partition ("flights-0"), or a name that the source chooses.
+    /// Name of the task: its input partition ("flights-0"), or a name that the source chooses. With
+    /// several lanes, the name of the lane and a slash come first.
     pub task: String,
     /// Current state.
     pub state: State,
@@ -137,9 +139,19 @@ pub struct TaskStatus {
     /// End offset of the input when the task first read it.
     #[serde(skip)]
     pub(crate) backlog_end: Option<Offset>,
+    /// Offset at which the task ends, if it does.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limit: Option<Offset>,
 }
 
 impl TaskStatus {
+    /// Returns the name of the input partition.
+    pub(crate) fn partition(&self) -> &str {
+        self.task
+            .split_once('/')
+            .map_or(self.task.as_str(), |(_, partition)| partition)
+    }
+
     /// Records a committed offset.
     pub(crate) fn commit(&mut self, offset: Offset) {
         self.committed = Some(offset);
@@ -236,9 +248,13 @@ impl DeploymentStatus {
     }
 }
 
+/// Updates the status of a task that advances without running, and returns an error that blocks it.
+type Refresh = Box<dyn Fn(&mut TaskStatus) -> Option<LastError> + Send>;
+
 /// Status of one task as the task updates it. Its lock is held only briefly.
 pub(crate) struct Progress {
     status: Mutex<TaskStatus>,
+    refresh: Mutex<Option<Refresh>>,
     errors: Arc<ErrorLog>,
 }
 
@@ -258,9 +274,11 @@ impl Progress {
             deferred: 0,
             caught_up: false,
             backlog_end: None,
+            limit: None,
         };
         Self {
             status: Mutex::new(status),
+            refresh: Mutex::default(),
             errors,
         }
     }
@@ -320,8 +338,23 @@ impl Progress {
         self.errors.push(error, at);
     }
 
+    pub fn refresh_with(&self, refresh: Refresh) {
+        *self.refresh.lock() = Some(refresh);
+    }
+
     pub fn status(&self) -> TaskStatus {
-        self.status.lock().clone()
+        let mut known = self.status.lock();
+        let blocked = self
+            .refresh
+            .lock()
+            .as_ref()
+            .and_then(|refresh| refresh(&mut known));
+        let mut status = known.clone();
+        if blocked.is_some() && status.state == State::Running {
+            status.state = State::Retrying;
+            status.error = blocked;
+        }
+        status
     }
 }
 
@@ -332,6 +365,8 @@ pub(crate) struct StatusBoard {
     errors: Arc<ErrorLog>,
     /// Asks the run to restart its failed tasks.
     pub restart_failed: Notify,
+    /// Unset while a rule has had neither a record nor an error. It has no metrics until then.
+    is_active: AtomicBool,
 }
 
 impl StatusBoard {
@@ -359,7 +394,16 @@ impl StatusBoard {
             tasks: Mutex::default(),
             errors,
             restart_failed: Notify::new(),
+            is_active: AtomicBool::new(deployment.key.kind != DeploymentKind::Rule),
         }
+    }
+
+    pub fn set_active(&self) {
+        self.is_active.store(true, Ordering::Relaxed);
+    }
+
+    pub fn is_active(&self) -> bool {
+        self.is_active.load(Ordering::Relaxed)
     }
 
     pub fn update<T>(&self, change: impl FnOnce(&mut DeploymentStatus) -> T) -> T {
@@ -377,6 +421,7 @@ impl StatusBoard {
     /// Enters `state` because of an error.
     pub fn error(&self, state: State, error: &Error, at: TimestampMs) {
         let error = self.errors.push(error, at);
+        self.set_active();
         self.update(|head| {
             head.state = state;
             head.error = Some(error);
@@ -391,6 +436,7 @@ impl StatusBoard {
 
     /// Shows the run as paused. Its counters remain visible.
     pub fn pause(&self, generation: u32) {
+        self.set_active();
         self.state(State::Paused);
         self.update(|head| head.generation = generation);
         self.tasks
@@ -431,7 +477,7 @@ impl StatusBoard {
         }
         status.last_error = self.errors.last();
         status.caught_up = matches!(status.state, State::Running | State::Finished)
-            && !status.tasks.is_empty()
+            && (status.caught_up || !status.tasks.is_empty())
             && status.tasks.iter().all(|task| task.caught_up);
         if status.state == State::Running {
             status.state =

@@ -399,9 +399,7 @@ impl Task {
                     if self.operator.has_advanced() {
                         backoff.reset();
                     }
-                    // Given-up records and earlier progress must not wait for the end of this
-                    // batch, which may take hours.
-                    self.handle_abandoned().await?;
+                    // Earlier progress must not wait for the end of this batch, which may take hours.
                     self.commit().await?;
                     self.handle.retry(error.into(), &mut backoff).await?;
                 }
@@ -427,36 +425,12 @@ impl Task {
         }
     }
 
-    /// Applies the error policy to the records that the operator has given up.
-    async fn handle_abandoned(&mut self) -> Result<(), Halt> {
-        let (records, failures) = self.operator.abandoned();
-        if records.is_empty() {
-            return Ok(());
-        }
-        let stop = self
-            .handle
-            .write_results(
-                &records,
-                Outcome {
-                    outputs: Vec::new(),
-                    failures,
-                },
-            )
-            .await?;
-        if let Some((_, error)) = stop {
-            return Err(Halt::Failed(error));
-        }
-        self.operator.clear_abandoned(records.len());
-        Ok(())
-    }
-
     /// Commits the task's progress unless a transaction does. After a retriable error, the next
     /// commit tries again.
     async fn commit(&mut self) -> Result<(), Halt> {
         if self.handle.transaction.is_some() {
             return Ok(());
         }
-        self.handle_abandoned().await?;
         let settled = self
             .operator
             .committable_offset(self.position)
@@ -508,11 +482,9 @@ impl Task {
     }
 
     fn show_progress(&self) {
-        let deferred = self.operator.deferred(self.committed);
-        self.handle.progress.update(|task| {
-            task.deferred = deferred;
-            task.commit(self.committed);
-        });
+        self.handle
+            .progress
+            .update(|task| task.commit(self.committed));
     }
 
     async fn commit_final(&mut self) {
@@ -568,7 +540,7 @@ fn part(batch: &Batch, range: &Range<usize>) -> Batch {
     }
 }
 
-fn slice(records: &Columns, range: &Range<usize>) -> Columns {
+pub(crate) fn slice(records: &Columns, range: &Range<usize>) -> Columns {
     let mut part = Columns::default();
     range.clone().for_each(|at| part.push_from(records, at));
     part

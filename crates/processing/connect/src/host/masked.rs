@@ -63,16 +63,6 @@ impl Operator for MaskedOperator {
         self.inner.has_advanced()
     }
 
-    fn abandoned(&self) -> (Columns, Vec<Failure>) {
-        let (records, mut failures) = self.inner.abandoned();
-        self.failures(&mut failures);
-        (records, failures)
-    }
-
-    fn clear_abandoned(&mut self, count: usize) {
-        self.inner.clear_abandoned(count);
-    }
-
     async fn tick(&mut self) -> Result<(), OperatorError> {
         self.inner.tick().await.map_err(|error| self.error(error))
     }

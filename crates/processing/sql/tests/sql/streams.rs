@@ -23,6 +23,7 @@ pub fn deployment(spec: &StreamSpec) -> Deployment {
         author: None,
         pause_reason: None,
         preferred_node: None,
+        spans: Vec::new(),
     }
 }
 

@@ -22,8 +22,7 @@ impl Host {
 
     /// Checks the authors of the running deployments again, after permissions may have changed.
     pub fn check_authors(&self) {
-        let is_revoked = |one: &Deployment| self.inner.pause_reason(one).is_some();
-        if self.deployments().iter().any(is_revoked) {
+        if self.watch().borrow().iter().any(|one| one.author.is_some()) {
             self.inner.reconcile_needed.notify_one();
         }
     }

@@ -30,24 +30,22 @@ impl Host {
 
     /// Returns the status of every deployment from its owner, sorted by key.
     pub async fn cluster_status(&self) -> Vec<DeploymentStatus> {
-        self.ask_owners(self.deployments(), false).await
+        self.ask_owners(self.keys(), false).await
     }
 
     /// Returns the status of a deployment from its owner.
     pub async fn cluster_status_of(&self, key: &DeploymentKey) -> Option<DeploymentStatus> {
-        self.ask_owners(vec![self.deployment(key)?], false)
-            .await
-            .pop()
+        self.ask_owners(vec![key.clone()], false).await.pop()
     }
 
     /// Returns [`Self::cluster_status`] with lags that are counted now, for display.
     pub async fn counted_status(&self) -> Vec<DeploymentStatus> {
-        self.counted_status_of(self.deployments()).await
+        self.counted_status_of(self.keys()).await
     }
 
-    /// Like [`Self::counted_status`] for some deployments: one status for each, sorted by key.
-    pub async fn counted_status_of(&self, deployments: Vec<Deployment>) -> Vec<DeploymentStatus> {
-        self.ask_owners(deployments, true).await
+    /// Like [`Self::counted_status`] for those of some deployments that exist.
+    pub async fn counted_status_of(&self, keys: Vec<DeploymentKey>) -> Vec<DeploymentStatus> {
+        self.ask_owners(keys, true).await
     }
 
     /// Answers the request of another host.
@@ -110,13 +108,15 @@ impl Host {
 
     async fn ask_owners(
         &self,
-        deployments: Vec<Deployment>,
+        keys: Vec<DeploymentKey>,
         counts_lag: bool,
     ) -> Vec<DeploymentStatus> {
-        let mut by_node: BTreeMap<BrokerId, Vec<Deployment>> = BTreeMap::new();
-        for deployment in deployments {
-            let node = self.inner.node_of(&deployment.key);
-            by_node.entry(node).or_default().push(deployment);
+        let mut by_node: BTreeMap<BrokerId, Vec<DeploymentKey>> = BTreeMap::new();
+        for key in keys {
+            by_node
+                .entry(self.inner.node_of(&key))
+                .or_default()
+                .push(key);
         }
         let calls = by_node
             .into_iter()
@@ -130,10 +130,10 @@ impl Host {
     async fn ask_owner(
         &self,
         node: BrokerId,
-        owned: Vec<Deployment>,
+        owned: Vec<DeploymentKey>,
         counts_lag: bool,
     ) -> Vec<DeploymentStatus> {
-        let keys = owned.iter().map(|one| one.key.clone()).collect();
+        let keys = owned.clone();
         let answer = self
             .ask(node, OwnerRequest::Status { keys, counts_lag })
             .await;
@@ -151,11 +151,13 @@ impl Host {
             }
             board.status()
         };
-        let status = |one: &Deployment| DeploymentStatus {
-            node,
-            ..known.remove(&one.key).unwrap_or_else(|| unknown(one))
+        let status = |key: &DeploymentKey| {
+            let status = known
+                .remove(key)
+                .or_else(|| self.inner.with_stored(key, unknown))?;
+            Some(DeploymentStatus { node, ..status })
         };
-        owned.iter().map(status).collect()
+        owned.iter().filter_map(status).collect()
     }
 }
 

@@ -3,6 +3,7 @@
 use super::{Inner, cluster};
 use crate::context::Context;
 use crate::error_log::ErrorLog;
+use crate::fan_out::Lanes;
 use crate::positions::Positions;
 use crate::runner::Runner;
 use crate::source_gauges::SourceGauges;
@@ -13,6 +14,7 @@ use millstream_runtime::Tasks;
 use millstream_types::ErrorKind;
 use parking_lot::Mutex;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 use tokio::sync::MutexGuard;
 
@@ -26,11 +28,14 @@ pub(super) struct Entry {
     pub owner: Owner,
     pub context: Arc<Context>,
     pub positions: Arc<Positions>,
+    pub lanes: Arc<Lanes>,
     pub slot: tokio::sync::Mutex<Option<Run>>,
     board: Mutex<Arc<StatusBoard>>,
     /// Survives runs, so that errors are still available after a restart.
     pub errors: Arc<ErrorLog>,
     pub source_gauges: Mutex<SourceGauges>,
+    /// Set once the deployment has gauges, which must then stay current.
+    pub has_gauges: AtomicBool,
 }
 
 /// A running generation of the deployment.
@@ -40,12 +45,26 @@ pub(super) struct Run {
     tasks: Tasks,
 }
 
+impl Run {
+    const fn is_of(&self, deployment: &Deployment) -> bool {
+        self.generation == deployment.generation && self.restarts == deployment.restarts
+    }
+}
+
 impl Entry {
     pub fn new(host: &Inner, deployment: &Deployment, owner: Owner) -> Self {
         let mut context = Context::clone(&host.context);
         if let Some(owners) = host.owners.get() {
             context.topics = owners.topics(&deployment.key, owner);
         }
+        let context = Arc::new(context);
+        let lanes = Arc::new(Lanes {
+            shared: host.fan_out.clone(),
+            context: context.clone(),
+            key: deployment.key.clone(),
+            owner,
+            owners: host.owners.get().cloned(),
+        });
         let errors = Arc::new(ErrorLog::default());
         let board = Arc::new(StatusBoard::new(
             deployment,
@@ -56,7 +75,9 @@ impl Entry {
             key: deployment.key.clone(),
             owner,
             positions: Arc::new(host.positions.with_topics(context.topics.clone())),
-            context: Arc::new(context),
+            context,
+            lanes,
+            has_gauges: AtomicBool::new(false),
             slot: tokio::sync::Mutex::new(None),
             board: Mutex::new(board),
             source_gauges: Mutex::default(),
@@ -77,12 +98,34 @@ impl Entry {
 
 impl Inner {
     pub(super) fn stored(&self, key: &DeploymentKey) -> Option<Deployment> {
-        self.store
-            .watch()
-            .borrow()
-            .iter()
-            .find(|stored| stored.key == *key)
-            .cloned()
+        self.with_stored(key, Deployment::clone)
+    }
+
+    /// Reads a stored deployment without a copy. The store cannot change during `read`.
+    pub(super) fn with_stored<T>(
+        &self,
+        key: &DeploymentKey,
+        read: impl FnOnce(&Deployment) -> T,
+    ) -> Option<T> {
+        let stored = self.store.watch();
+        let all = stored.borrow();
+        let at = all.binary_search_by(|one| one.key.cmp(key)).ok()?;
+        Some(read(&all[at]))
+    }
+
+    /// Returns whether a deployment certainly needs no step: it runs as stored, or on another node.
+    pub(super) fn is_settled(&self, deployment: &Deployment) -> bool {
+        let owner = self.ownership(&deployment.key);
+        let Some(entry) = self.entries.lock().get(&deployment.key).cloned() else {
+            return owner.is_none();
+        };
+        let runs = entry
+            .slot
+            .try_lock()
+            .is_ok_and(|slot| slot.as_ref().is_some_and(|run| run.is_of(deployment)));
+        runs && owner == Some(entry.owner)
+            && deployment.state == DeploymentState::Running
+            && self.require_author(deployment).is_ok()
     }
 
     /// Starts, stops or restarts a deployment to match the store.
@@ -98,9 +141,7 @@ impl Inner {
         let Some(deployment) = self.stored(&entry.key) else {
             return;
         };
-        let runs = slot.as_ref().is_some_and(|run| {
-            run.generation == deployment.generation && run.restarts == deployment.restarts
-        });
+        let runs = slot.as_ref().is_some_and(|run| run.is_of(&deployment));
         match (deployment.state, self.check_membership()) {
             (DeploymentState::Running, Err(error)) => {
                 if slot.is_some() {
@@ -164,12 +205,13 @@ impl Inner {
         let runner = Runner {
             context: entry.context.clone(),
             positions: entry.positions.clone(),
+            lanes: entry.lanes.clone(),
             kind,
             deployment,
             board,
             shutdown: tasks.shutdown(),
         };
-        tasks.spawn("deployment", runner.run());
+        tasks.spawn("deployment", Box::pin(runner.run()));
         Some(run)
     }
 
@@ -225,6 +267,9 @@ impl Inner {
                 .positions
                 .forget(key, self.context.runtime.clock.now())
                 .await?;
+        }
+        if key.kind == crate::DeploymentKind::Rule {
+            entry.lanes.forget_except(&[]).await?;
         }
         // After the positions, because it would wait for an open transaction of the source.
         let ports = (entry.context.topics.as_ref(), entry.positions.as_ref());

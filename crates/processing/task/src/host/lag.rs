@@ -2,19 +2,26 @@
 //! long ago if it is paused, failed or retrying.
 
 use super::Host;
-use crate::{DeploymentKey, DeploymentStatus, Lag, RecordCount, State, TaskStatus};
+use crate::{
+    DeploymentKey, DeploymentKind, DeploymentStatus, Lag, RecordCount, State, TaskStatus, Work,
+};
 use millstream_types::{Offset, PartitionIndex, TopicPartition};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Time after which the remaining lags stay estimates, for example during a failover.
 const COUNT_TIME_MAX: Duration = Duration::from_secs(3);
 
+/// Counts by partition and offsets, which the rules of a bus have in common.
+type Counted = BTreeMap<(String, Option<Offset>, Option<Offset>), Option<RecordCount>>;
+
 impl Host {
     /// Replaces the lags by ones that are counted now.
     pub(super) async fn count_lags(&self, all: &mut [DeploymentStatus]) {
         let counted = async {
+            let mut counted = Counted::new();
             for status in all {
-                self.count_lag(status).await;
+                self.count_lag(status, &mut counted).await;
             }
         };
         tokio::select! {
@@ -24,7 +31,7 @@ impl Host {
         }
     }
 
-    async fn count_lag(&self, status: &mut DeploymentStatus) {
+    async fn count_lag(&self, status: &mut DeploymentStatus, counted: &mut Counted) {
         if status.tasks.is_empty() && matches!(status.state, State::Paused | State::Failed) {
             let count = self.lag_of_group(&status.key).await;
             status.lag = count.map(|count| Lag::of_records(count.records));
@@ -32,7 +39,13 @@ impl Host {
             return;
         }
         for task in &mut status.tasks {
-            if let Some(count) = self.lag_of_task(task).await {
+            let range = (task.partition().to_owned(), task.committed, task.limit);
+            let count = match counted.get(&range) {
+                Some(count) => *count,
+                None => self.lag_of_task(task).await,
+            };
+            counted.insert(range, count);
+            if let Some(count) = count {
                 task.set_lag(count);
             }
         }
@@ -42,14 +55,26 @@ impl Host {
     /// Returns `None` for a source, and if the input can't be counted now.
     async fn lag_of_task(&self, task: &TaskStatus) -> Option<RecordCount> {
         let committed = task.committed?;
-        let (topic, index) = task.task.rsplit_once('-')?;
+        let (topic, index) = task.partition().rsplit_once('-')?;
         let topic = self.inner.context.topics.topic(topic)?;
         let partition = TopicPartition::new(topic.id, PartitionIndex(index.parse().ok()?));
-        self.records_from(partition, committed).await
+        let end = task.limit.unwrap_or(Offset(i64::MAX));
+        self.inner
+            .context
+            .topics
+            .count(partition, committed..end)
+            .await
+            .ok()
     }
 
     /// Counts from the committed offsets, for a deployment that has not run since the node started.
     async fn lag_of_group(&self, key: &DeploymentKey) -> Option<RecordCount> {
+        let deployment = self.deployment(key)?;
+        if key.kind == DeploymentKind::Rule
+            && let Ok(Work::FanOut(plan)) = self.kind(key.kind).ok()?.work(&deployment).await
+        {
+            return self.entry(&deployment).ok()?.lanes.lag(&plan).await.ok();
+        }
         let topics = &self.inner.context.topics;
         let all = topics.topics();
         let partitions: Vec<_> = all.iter().flat_map(|one| one.topic_partitions()).collect();

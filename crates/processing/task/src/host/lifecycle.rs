@@ -7,11 +7,16 @@ use super::{Host, cluster};
 use crate::pattern::Subscription;
 use crate::{
     Author, Deployment, DeploymentKey, DeploymentKind, DeploymentState, Error, Kind, OwnerRequest,
-    ResetTo, State, StatefulMode, TopicView, Work, lifecycle, secret, start,
+    ResetTo, Span, State, StatefulMode, TopicView, Work, lifecycle, secret, start,
 };
 use millstream_types::ErrorKind;
 use serde_json::Value;
 use std::sync::Arc;
+use std::time::Duration;
+
+/// Longest wait of a deploy for the lanes of the previous generation to stop.
+const REPLACEMENT_WAIT_MAX: Duration = Duration::from_secs(1);
+const REPLACEMENT_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 impl Host {
     /// Returns a spec with `***` in place of each secret.
@@ -142,6 +147,29 @@ impl Host {
         self.put(lifecycle::restart(&self.existing(key)?)).await
     }
 
+    /// Stores other spans for the lanes of a deployment, and restarts its tasks.
+    ///
+    /// # Errors
+    /// `Conflict` if `current` is outdated, or an error of the store.
+    pub async fn set_spans(&self, current: &Deployment, spans: Vec<Span>) -> Result<(), Error> {
+        let entry = self.entry(current)?;
+        let _slot = self.inner.lock_owned(&entry).await?;
+        if self.existing(&current.key)? != *current {
+            let message = format!("{:?} was changed meanwhile: try again", current.key.name);
+            return Err(Error::new(ErrorKind::Conflict, message));
+        }
+        self.put(Deployment {
+            spans,
+            ..lifecycle::restart(current)
+        })
+        .await?;
+        if current.state == DeploymentState::Running {
+            // Until its next run starts, the deployment must not appear to have caught up.
+            entry.board().state(State::Starting);
+        }
+        Ok(())
+    }
+
     /// Restarts the tasks that have failed, while the others keep running, and returns their names.
     /// A deployment that has failed as a whole is restarted as a whole.
     ///
@@ -183,7 +211,12 @@ impl Host {
         let entry = self.entry(&current)?;
         let topics = entry.context.topics.as_ref();
         let invalid = |why: String| Error::new(ErrorKind::Invalid, format!("{:?} {why}", key.name));
-        let Work::Operator(plan) = self.kind(key.kind)?.work(&current).await? else {
+        let work = self.kind(key.kind)?.work(&current).await?;
+        if let Work::FanOut(plan) = &work {
+            let reset = entry.lanes.reset(plan, Some((topic, index)), to);
+            return self.restart_after(&current, reset).await;
+        }
+        let Work::Operator(plan) = work else {
             let why = "has state or is a source, so one partition can't be moved: set its error policy (on_error) to skip or dead-letter, or reset all of it";
             return Err(invalid(why.to_owned()));
         };
@@ -253,6 +286,13 @@ impl Host {
                 Some(start::reset(topics, &start::inputs(topics, &plan.input_topics())?, to).await?)
             }
             Work::Source(_) if to == ResetTo::Earliest => None,
+            Work::FanOut(plan) => {
+                let reset = async {
+                    entry.lanes.reset(&plan, None, Some(to)).await?;
+                    self.inner.forget_state(&entry).await
+                };
+                return self.restart_after(&current, reset).await;
+            }
             Work::OnDemand => Some(Vec::new()),
             Work::Source(_) | Work::Stateful(_) => {
                 let message = format!(
@@ -483,7 +523,31 @@ impl Host {
             .preferred_node
             .or(here)
             .filter(|_| self.is_local(&next));
-        self.put(lifecycle::with_author(next, author)).await
+        let had_lanes = !next.spans.is_empty();
+        next.spans = self.kind(next.key.kind)?.spans(&next).await?;
+        let stored = self.put(lifecycle::with_author(next, author)).await?;
+        if had_lanes {
+            self.replaced(&stored).await;
+        }
+        Ok(stored)
+    }
+
+    /// Waits briefly until the previous generation has stopped, so that its filters do not decide
+    /// about records that are written after the deploy.
+    async fn replaced(&self, stored: &Deployment) {
+        let clock = &self.inner.context.runtime.clock;
+        let replaced = async {
+            while let Some(status) = self.cluster_status_of(&stored.key).await
+                && status.generation < stored.generation
+            {
+                clock.sleep(REPLACEMENT_POLL_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = replaced => {}
+            () = clock.sleep(REPLACEMENT_WAIT_MAX) => {}
+        }
     }
 
     async fn put(&self, deployment: Deployment) -> Result<Deployment, Error> {

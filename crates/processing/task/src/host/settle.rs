@@ -75,9 +75,14 @@ impl Host {
                 return;
             };
             let is_done = |(task, end): &(String, Offset)| {
-                now.tasks
+                let mut readers = now
+                    .tasks
                     .iter()
-                    .any(|known| known.task == *task && known.committed >= Some(*end))
+                    .filter(|known| known.partition() == task)
+                    .peekable();
+
+                readers.peek().is_some()
+                    && readers.all(|known| known.committed >= Some(known.limit.unwrap_or(*end)))
             };
             if ends.iter().all(is_done) {
                 return;

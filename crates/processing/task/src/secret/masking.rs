@@ -13,6 +13,9 @@ use serde_json::{Map, Value};
 const ENCODED: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>');
 /// Fields of a spec that may contain secrets. Patterns, queries and topic names are never masked.
 const SECRET_SECTIONS: [&str; 2] = ["settings", "target"];
+/// Field with the targets of a rule, and their fields that may contain secrets.
+const TARGETS: &str = "targets";
+const TARGET_SECTIONS: [&str; 2] = ["http", "destination"];
 /// Field with HTTP request headers. Any header may be a secret.
 const HEADERS: &str = "headers";
 /// Headers that are never secret.
@@ -43,6 +46,8 @@ pub fn mask_spec(spec: &Value, declared: &[&str]) -> Value {
     let field = |(name, value): (&String, &Value)| {
         let shown = if SECRET_SECTIONS.contains(&name.as_str()) {
             mask_value(name, value, Parent::Spec(declared))
+        } else if name == TARGETS {
+            mask_targets(value.clone())
         } else {
             value.clone()
         };
@@ -55,6 +60,17 @@ pub fn mask_spec(spec: &Value, declared: &[&str]) -> Value {
 #[must_use]
 pub fn mask_field(name: &str, value: &Value) -> Value {
     mask_value(name, value, Parent::Other(&[]))
+}
+
+fn mask_targets(mut targets: Value) -> Value {
+    for target in targets.as_array_mut().into_iter().flatten() {
+        for name in TARGET_SECTIONS {
+            if let Some(section) = target.get_mut(name) {
+                *section = mask_field(name, section);
+            }
+        }
+    }
+    targets
 }
 
 fn mask_value(name: &str, value: &Value, parent: Parent) -> Value {
@@ -205,6 +221,8 @@ pub fn restore(spec: Value, stored: Option<&Value>, declared: &[&str]) -> Result
         let stored = stored.and_then(|stored| stored.get(&name));
         let value = if SECRET_SECTIONS.contains(&name.as_str()) {
             restore_value(&name, value, stored, Parent::Spec(declared))?
+        } else if name == TARGETS {
+            restore_targets(value, stored)?
         } else {
             value
         };
@@ -215,6 +233,30 @@ pub fn restore(spec: Value, stored: Option<&Value>, declared: &[&str]) -> Result
         .map(field)
         .collect::<Result<Map<_, _>, _>>()
         .map(Value::Object)
+}
+
+/// Restores the secrets of each target from the stored target with its id.
+fn restore_targets(mut targets: Value, stored: Option<&Value>) -> Result<Value, Error> {
+    for target in targets.as_array_mut().into_iter().flatten() {
+        let mut known = stored.and_then(Value::as_array).into_iter().flatten();
+        let known = known.find(|known| known["id"] == target["id"]);
+        for name in TARGET_SECTIONS {
+            let Some(section) = target.get_mut(name) else {
+                continue;
+            };
+            // The name of a destination stands for its address.
+            let known = known
+                .map(|known| &known[name])
+                .filter(|known| known["name"] == section["name"]);
+            *section = restore_value(
+                &format!("{TARGETS}.{name}"),
+                section.take(),
+                known,
+                Parent::Other(&[]),
+            )?;
+        }
+    }
+    Ok(targets)
 }
 
 fn restore_value(

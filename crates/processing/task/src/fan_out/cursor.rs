@@ -1,0 +1,495 @@
+//! One lane in one partition: takes its records from the feed, applies the operator, and stores
+//! its offset. Futures are boxed while they run, because most cursors sleep.
+
+use super::feed::{Feed, RunningFeed};
+use super::members::Selection;
+use super::outlet::Outlet;
+use super::run::RunningLane;
+use super::{NO_END, ORIGIN_HEADERS, TARGET_HEADER, store};
+use crate::context::{Backoff, Halt};
+use crate::dead_letters::CAUSE_HEADERS;
+use crate::handle::TaskHandle;
+use crate::input::Input;
+use crate::pending_commit::{ErrorScope, error_scope};
+use crate::status::Progress;
+use crate::transaction::Transaction;
+use crate::{Error, Failure, Operator, Outcome, State, TaskStatus, policy, start};
+use futures::FutureExt;
+use millstream_record::Columns;
+use millstream_types::{ErrorKind, Offset, TopicPartition};
+use std::convert::Infallible;
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Notify;
+
+/// Maximum number of log bytes per read.
+const READ_BYTES_MAX: usize = 1 << 20;
+/// Interval at which an idle operator is asked for the records that it has given up.
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
+
+pub(super) struct Cursor {
+    pub lane: Arc<RunningLane>,
+    pub partition: TopicPartition,
+    /// Key in the store.
+    pub key: String,
+    progress: Arc<Progress>,
+    running: Arc<RunningFeed>,
+    wake: Arc<Notify>,
+}
+
+/// Selected records, each with the reason if the filter could not read it.
+struct Taken {
+    records: Columns,
+    failures: Vec<Option<Arc<str>>>,
+}
+
+/// An operator that delivers records itself, with its progress.
+struct Sink {
+    operator: Box<dyn Operator>,
+    /// Offset after the last record that the operator has accepted.
+    processed: Offset,
+    stored: Offset,
+    /// Set while the operator has not accepted all taken records.
+    has_taken: bool,
+}
+
+impl Cursor {
+    /// Runs a cursor until its deployment stops. After an error it starts at its stored offset.
+    pub async fn supervise(
+        lane: &Arc<RunningLane>,
+        partition: TopicPartition,
+        progress: Arc<Progress>,
+    ) {
+        let context = &lane.lanes.context;
+        let mut backoff = Backoff::default();
+        loop {
+            let joined = tokio::select! {
+                biased;
+                () = lane.shutdown.requested() => return,
+                joined = async {
+                    let _turn = lane.lanes.shared.starts.acquire().await;
+                    Box::pin(Self::join(lane, partition, &progress)).await
+                } => joined,
+            };
+            let halt = match joined {
+                Ok(cursor) => cursor.run(&mut backoff).await,
+                Err(error) => Halt::Failed(error),
+            };
+            let (Halt::Failed(error) | Halt::Aborted(error)) = halt else {
+                return;
+            };
+            lane.board.set_active();
+            if error_scope(error.kind) == ErrorScope::Attempt {
+                progress.error(State::Retrying, &error, context.runtime.clock.now());
+                lane.job().instruments.restarts.inc();
+                let _ = backoff.wait(context, &lane.shutdown).await;
+                continue;
+            }
+            tracing::warn!(name = %lane.lanes.key.name, lane = %lane.plan.name, %error, "a task failed");
+            progress.error(State::Failed, &error, context.runtime.clock.now());
+            tokio::select! {
+                biased;
+                () = lane.shutdown.requested() => return,
+                () = lane.restart_failed.notified() => progress.state(State::Starting),
+            }
+        }
+    }
+
+    pub fn handle(&self, transaction: Option<&Arc<Transaction>>) -> TaskHandle {
+        TaskHandle {
+            job: self.lane.job().clone(),
+            input: self.feed().input.clone(),
+            progress: self.progress.clone(),
+            shutdown: self.lane.shutdown.clone(),
+            transaction: transaction.cloned(),
+        }
+    }
+
+    pub async fn write_dead_letters(
+        &self,
+        transaction: Option<&Arc<Transaction>>,
+        input: &Columns,
+        failures: Vec<Failure>,
+    ) -> Result<(), Halt> {
+        if failures.is_empty() {
+            return Ok(());
+        }
+        let handle = self.handle(transaction);
+        let outcome = Outcome {
+            outputs: Vec::new(),
+            failures,
+        };
+        let mut decision = policy::decide(input, outcome, handle.job.policy, &handle.origin());
+        let letters = std::mem::take(&mut decision.dead_letters);
+        let target = (TARGET_HEADER, Some(self.lane.plan.target.as_bytes()));
+        for at in 0..letters.len() {
+            let mut headers: Vec<_> = letters.headers.get(at).collect();
+            if self.lane.plan.reads_dead_letters {
+                // The record has its first origin, which replaces its place among the dead letters.
+                let is_origin =
+                    |header: &(&str, Option<&[u8]>)| header.0.starts_with(ORIGIN_HEADERS);
+                let origins: Vec<_> = headers.iter().copied().filter(is_origin).collect();
+                headers.retain(|header| !is_origin(header));
+                headers.extend(origins.rchunks(3).nth(1).unwrap_or_default());
+            }
+            push_with(
+                &mut decision.dead_letters,
+                (&letters, at),
+                headers.into_iter().chain([target]),
+            );
+        }
+        Box::pin(handle.skip_failures(input, &decision)).await
+    }
+
+    async fn join(
+        lane: &Arc<RunningLane>,
+        partition: TopicPartition,
+        progress: &Arc<Progress>,
+    ) -> Result<Arc<Self>, Error> {
+        let RunningLane {
+            plan, lanes, topic, ..
+        } = &**lane;
+        let topics = lanes.context.topics.as_ref();
+        let mut written = Vec::from_iter(plan.output.clone());
+        written.push(plan.dead_letter_topic.clone());
+        start::create_topics(topics, &written, topic.partitions).await?;
+        let position = lanes.position(plan, topic, partition).await?;
+        let input = Input {
+            topic: topic.name.clone(),
+            partition,
+            bytes_max: READ_BYTES_MAX,
+        };
+        let bounds = topics
+            .bounds(partition)
+            .await
+            .map_err(|error| input.explain(error))?;
+        let offsets = position.unwrap_or(bounds.log_start)..plan.end(partition);
+        progress.update(|task| {
+            task.limit = Some(offsets.end).filter(|end| *end != NO_END);
+            task.observe_end(bounds.high_watermark.min(offsets.end));
+            task.commit(offsets.start);
+        });
+        if !offsets.is_empty() {
+            input.check(offsets.start, bounds)?;
+        }
+        let shared = &lanes.shared;
+        let ports = (shared.context.clone(), shared.store.clone());
+        let start = || Feed::start(ports, lane.filters.clone(), input, bounds.high_watermark);
+        let running = shared.feeds.get(partition, start);
+        let key = lanes.cursor(plan, partition);
+        let wake = running
+            .feed
+            .members
+            .lock()
+            .join(lane.id, key.clone(), offsets);
+        running.feed.behind.notify_one();
+        Ok(Arc::new(Self {
+            lane: lane.clone(),
+            partition,
+            key,
+            progress: progress.clone(),
+            running,
+            wake,
+        }))
+    }
+
+    fn feed(&self) -> &Feed {
+        &self.running.feed
+    }
+
+    /// Works until the stop or an error, and leaves the feed.
+    async fn run(self: Arc<Self>, backoff: &mut Backoff) -> Halt {
+        let context = &self.lane.lanes.context;
+        let this = Arc::downgrade(&self);
+        self.progress.state(State::Running);
+        self.progress
+            .refresh_with(Box::new(move |task| this.upgrade()?.show(task)));
+        let overdue = async {
+            self.lane.shutdown.requested().await;
+            // Later records are for the next generation, which may have another filter.
+            self.feed().members.lock().close(self.lane.id);
+            context.runtime.clock.sleep(context.config.stop_grace).await;
+        };
+        let halt = tokio::select! {
+            biased;
+            ended = AssertUnwindSafe(self.work(backoff)).catch_unwind() => match ended {
+                Ok(ended) => ended.err().unwrap_or(Halt::Stopped),
+                Err(_) => Halt::Failed(Error::new(
+                    ErrorKind::Internal,
+                    "the task panicked; this is a bug in Millstream: report it with the log, then resume",
+                )),
+            },
+            () = overdue => Halt::Stopped,
+        };
+        self.progress.update(|task| drop(self.show(task)));
+        Box::pin(self.feed().leave(self.lane.id, context)).await;
+        halt
+    }
+
+    /// Updates the status from the feed, and returns the error of a read that the cursor waits for.
+    fn show(&self, task: &mut TaskStatus) -> Option<crate::LastError> {
+        let lane = &self.lane;
+        let mut members = self.feed().members.lock();
+        let position = members.position(lane.id)?;
+        task.observe_end(
+            members
+                .head
+                .max(position)
+                .min(lane.plan.end(self.partition)),
+        );
+        task.commit(position);
+        let (passed, selected) = members.take_counts(lane.id);
+        if lane.counts_input {
+            task.counts.records_in += passed;
+            task.counts.records_dropped += passed.saturating_sub(selected);
+            lane.count_input(passed);
+        }
+        self.feed().errors[usize::from(members.is_detached(lane.id))]
+            .lock()
+            .clone()
+    }
+
+    async fn work(self: &Arc<Self>, backoff: &mut Backoff) -> Result<Infallible, Halt> {
+        let plan = &self.lane.plan;
+        let Some(outlet) = &self.lane.outlet else {
+            // An earlier operator of this run may have stored work, too.
+            if !plan.backlog.contains(&self.partition) && !self.lane.board.is_active() {
+                self.sleep().await?;
+            }
+            return Box::pin(self.deliver()).await;
+        };
+        loop {
+            self.sleep().await?;
+            while Box::pin(self.write(outlet)).await? {
+                backoff.reset();
+            }
+        }
+    }
+
+    /// Waits for selected records.
+    async fn sleep(&self) -> Result<(), Halt> {
+        tokio::select! {
+            biased;
+            () = self.lane.shutdown.requested() => Err(Halt::Stopped),
+            () = self.wake.notified() => Ok(()),
+        }
+    }
+
+    /// Takes records from the queue, and returns whether more are waiting.
+    fn take(&self) -> Result<(Vec<Selection>, bool), Halt> {
+        if self.lane.shutdown.is_requested() {
+            return Err(Halt::Stopped);
+        }
+        let mut members = self.feed().members.lock();
+        let (taken, has_more) = members.take(self.lane.id)?;
+        let is_detached = members.is_detached(self.lane.id);
+        if is_detached {
+            self.feed().behind.notify_one();
+        }
+        Ok((taken, has_more || is_detached))
+    }
+
+    /// Commits the results of the next records. Returns false if there are none.
+    async fn write(self: &Arc<Self>, outlet: &Outlet) -> Result<bool, Halt> {
+        let (selections, has_more) = self.take()?;
+        if selections.is_empty() {
+            return Ok(false);
+        }
+        let _memory = outlet
+            .reserve(selections.iter().map(Selection::share).sum())
+            .await;
+        let mut operator = (self.lane.plan.operator)(self.partition);
+        let taken = self.copy(selections);
+        let len = taken.records.len();
+        let part_len = operator.begin_batch(&taken.records).max(1);
+        for start in (0..len).step_by(part_len) {
+            let end = len.min(start.saturating_add(part_len));
+            let part = taken.part(start..end);
+            let outcome = self.process(operator.as_mut(), &part).await?;
+            if has_more || end < len {
+                outlet.hurry.notify_one();
+            }
+            outlet.commit(self, part.records, outcome).await?;
+            let unfinished = taken.records.offsets.get(end).copied().map(Offset);
+            self.feed().members.lock().finish(self.lane.id, unfinished);
+        }
+        Ok(true)
+    }
+
+    /// Runs an operator that delivers the records itself.
+    async fn deliver(&self) -> Result<Infallible, Halt> {
+        let position = self
+            .feed()
+            .members
+            .lock()
+            .position(self.lane.id)
+            .unwrap_or_default();
+        let mut sink = Sink {
+            operator: (self.lane.plan.operator)(self.partition),
+            processed: position,
+            stored: position,
+            has_taken: false,
+        };
+        sink.operator.report_to(self.handle(None).report());
+        let Err(halt) = self.feed_sink(&mut sink).await;
+        sink.operator.close().await.map_err(Error::from)?;
+        self.settle(&mut sink).await?;
+        Err(halt)
+    }
+
+    async fn feed_sink(&self, sink: &mut Sink) -> Result<Infallible, Halt> {
+        let context = &self.lane.lanes.context;
+        let clock = &context.runtime.clock;
+        let mut next_settle = Duration::ZERO;
+        loop {
+            let taken = self.copy(self.take()?.0);
+            if let Some(last) = taken.records.offsets.last() {
+                sink.has_taken = true;
+                let outcome = loop {
+                    match self.process(sink.operator.as_mut(), &taken).await {
+                        Ok(outcome) => break outcome,
+                        // The operator has no room, which can last for hours.
+                        Err(error) => {
+                            self.handle(None)
+                                .retry(error, &mut Backoff::default())
+                                .await?
+                        }
+                    }
+                    self.settle(sink).await?;
+                };
+                self.write_dead_letters(None, &taken.records, outcome.failures)
+                    .await?;
+                sink.processed = Offset(last + 1);
+                sink.has_taken = false;
+            } else {
+                let is_busy = sink.stored < sink.processed;
+                let wait = if is_busy {
+                    context.config.commit_interval
+                } else {
+                    IDLE_INTERVAL
+                };
+                tokio::select! {
+                    biased;
+                    woken = self.sleep() => woken?,
+                    () = clock.sleep(wait) => {}
+                }
+            }
+            if clock.elapsed() >= next_settle {
+                self.settle(sink).await?;
+                next_settle = clock.elapsed() + context.config.commit_interval;
+            }
+        }
+    }
+
+    /// Writes the dead letters of a sink, and stores the offset before which it has finished.
+    async fn settle(&self, sink: &mut Sink) -> Result<(), Halt> {
+        let lanes = &self.lane.lanes;
+        let (records, failures) = sink.operator.abandoned();
+        self.write_dead_letters(None, &records, failures).await?;
+        sink.operator.clear_abandoned(records.len());
+        let finished = sink.operator.committable_offset(sink.processed);
+        let deferred = sink.operator.deferred(finished);
+        self.progress.update(|task| task.deferred = deferred);
+        if finished > sink.stored {
+            let done = vec![store::done(&self.key, finished)];
+            lanes.shared.store.write(&lanes.context, done).await?;
+            sink.stored = finished;
+        }
+        let mut members = self.feed().members.lock();
+        let is_open = finished < sink.processed || sink.has_taken;
+        // The position never moves back over records that the lane has not selected.
+        let unfinished = members.position(self.lane.id).max(Some(finished));
+        members.finish(self.lane.id, unfinished.filter(|_| is_open));
+        drop(members);
+        if !is_open {
+            self.progress.recovered();
+        }
+        Ok(())
+    }
+
+    /// Applies the operator to the records that the filter could read, and fails the others.
+    async fn process(&self, operator: &mut dyn Operator, taken: &Taken) -> Result<Outcome, Error> {
+        let mut readable = Columns::default();
+        let mut places = Vec::new();
+        let mut unreadable = Vec::new();
+        for (failure, input) in taken.failures.iter().zip(0u32..) {
+            if let Some(reason) = failure {
+                let message = reason.to_string();
+                unreadable.push(Failure { input, message });
+            } else {
+                readable.push_from(&taken.records, input as usize);
+                places.push(input);
+            }
+        }
+        let job = self.lane.job();
+        let clock = &job.context.runtime.clock;
+        let began = clock.elapsed();
+        let mut outcome = operator.process(&readable).await?;
+        job.instruments
+            .batch_time
+            .observe(clock.elapsed().saturating_sub(began));
+        policy::check(readable.len(), 1, &outcome)?;
+        let outputs = outcome
+            .outputs
+            .iter_mut()
+            .flat_map(|output| &mut output.inputs);
+        for input in outputs.chain(
+            outcome
+                .failures
+                .iter_mut()
+                .map(|failure| &mut failure.input),
+        ) {
+            *input = places[*input as usize];
+        }
+        outcome.failures.extend(unreadable);
+        Ok(outcome)
+    }
+
+    fn copy(&self, selections: Vec<Selection>) -> Taken {
+        let mut records = Columns::default();
+        let mut failures = Vec::new();
+        let is_cause = |name: &str| {
+            self.lane.plan.reads_dead_letters
+                && CAUSE_HEADERS.contains(&name)
+                && !name.starts_with(ORIGIN_HEADERS)
+        };
+        for selection in selections {
+            for (at, failure) in selection.picks {
+                let headers = selection
+                    .records
+                    .headers
+                    .get(at)
+                    .filter(|(name, _)| !is_cause(name));
+                push_with(&mut records, (&selection.records, at), headers);
+                failures.push(failure);
+            }
+        }
+        Taken { records, failures }
+    }
+}
+
+impl Taken {
+    fn part(&self, range: std::ops::Range<usize>) -> Self {
+        Self {
+            records: crate::task::slice(&self.records, &range),
+            failures: self.failures[range].to_vec(),
+        }
+    }
+}
+
+/// Copies a record with its offset and with other headers.
+fn push_with<'a>(
+    records: &mut Columns,
+    (from, at): (&'a Columns, usize),
+    headers: impl Iterator<Item = (&'a str, Option<&'a [u8]>)>,
+) {
+    records.push(
+        from.timestamps[at],
+        from.keys.get(at),
+        from.values.get(at),
+        headers,
+    );
+    records.offsets.pop();
+    records.offsets.push(from.offsets[at]);
+}

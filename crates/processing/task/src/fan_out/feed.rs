@@ -1,0 +1,349 @@
+//! Reads one partition for all its cursors on this node. One loop follows the end of the log,
+//! another reads for the cursors that are behind, and a third stores the checkpoint.
+
+use super::members::{LaneId, Members, Pick, Scan};
+use super::store::{self, Store};
+use super::{Filter, Lane, Selector};
+use crate::context::Context;
+use crate::input::{Batch, Input};
+use crate::{Error, LastError};
+use millstream_runtime::{Clock, Tasks};
+use millstream_types::{ErrorKind, Offset};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use tokio::sync::{Notify, RwLock, watch};
+
+/// Interval of checkpoints. After a crash, the records of two intervals are selected again.
+const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(5);
+/// Delay after a failed read.
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+/// Time after which the selection lets other work use its compute thread.
+const TIME_SLICE: Duration = Duration::from_millis(5);
+/// Number of picks at which a batch ends early, if many lanes select the same records.
+const PICKS_MAX: usize = 200_000;
+
+/// The filters of all lanes that read a topic on this node.
+pub(super) struct Filters {
+    build: fn(&[Filter]) -> Box<dyn Selector>,
+    registry: Mutex<Registry>,
+    compiled: tokio::sync::Mutex<Option<Arc<Compiled>>>,
+    /// Number of partitions of the topic.
+    pub partitions: watch::Sender<i32>,
+}
+
+#[derive(Default)]
+struct Registry {
+    /// Filter of each lane, with the ports of its owner.
+    lanes: BTreeMap<LaneId, (Filter, Arc<Context>)>,
+    next_id: LaneId,
+}
+
+struct Compiled {
+    selector: Box<dyn Selector>,
+    lanes: Vec<LaneId>,
+    unknown_from: LaneId,
+}
+
+impl Filters {
+    pub fn new(lane: &Lane) -> Self {
+        Self {
+            build: lane.selector,
+            registry: Mutex::default(),
+            compiled: tokio::sync::Mutex::default(),
+            partitions: watch::Sender::new(0),
+        }
+    }
+
+    pub fn add(&self, filter: Filter, context: Arc<Context>) -> LaneId {
+        let mut registry = self.registry.lock();
+        let id = registry.next_id;
+        registry.next_id += 1;
+        registry.lanes.insert(id, (filter, context));
+        id
+    }
+
+    pub fn remove(&self, id: LaneId) {
+        self.registry.lock().lanes.remove(&id);
+    }
+
+    /// Returns the selector, which is built again at the first batch after a change of the lanes.
+    async fn compiled(&self) -> Arc<Compiled> {
+        let mut compiled = self.compiled.lock().await;
+        let registry = self.registry.lock();
+        let unknown_from = registry.next_id;
+        if let Some(known) = &*compiled
+            && known.unknown_from == unknown_from
+            && known.lanes.len() <= 2 * registry.lanes.len()
+        {
+            return known.clone();
+        }
+        let all = registry.lanes.iter();
+        let (lanes, filters): (Vec<_>, Vec<_>) =
+            all.map(|(id, lane)| (*id, lane.0.clone())).unzip();
+        drop(registry);
+        let new = Compiled {
+            selector: (self.build)(&filters),
+            lanes,
+            unknown_from,
+        };
+        compiled.insert(Arc::new(new)).clone()
+    }
+
+    async fn scan(&self, from: Offset, batch: Batch, clock: &dyn Clock) -> Scan {
+        let compiled = self.compiled().await;
+        let mut records = batch.records;
+        let mut end = batch.next;
+        let mut picks: BTreeMap<LaneId, Vec<Pick>> = BTreeMap::new();
+        let mut count = 0;
+        let mut since = clock.elapsed();
+        for at in 0..records.len() {
+            if count >= PICKS_MAX {
+                end = Offset(records.offsets[at]);
+                break;
+            }
+            for (filter, failure) in compiled.selector.select(&records, at) {
+                picks
+                    .entry(compiled.lanes[filter])
+                    .or_default()
+                    .push((at, failure));
+                count += 1;
+            }
+            if clock.elapsed().saturating_sub(since) >= TIME_SLICE {
+                tokio::task::yield_now().await;
+                since = clock.elapsed();
+            }
+        }
+        if let Some(damage) = batch.damage {
+            records.push(clock.now().0, None, None, []);
+            records.offsets = vec![damage.offsets.start.0];
+            let failure: Vec<Pick> = vec![(0, Some(Arc::from(damage.message)))];
+            picks.extend(compiled.lanes.iter().map(|id| (*id, failure.clone())));
+        }
+        Scan {
+            offsets: from..end,
+            records: Arc::new(records),
+            picks,
+            unknown_from: compiled.unknown_from,
+        }
+    }
+}
+
+/// Owner of a feed's loops, which stop on drop.
+pub(super) struct RunningFeed {
+    pub feed: Arc<Feed>,
+    tasks: Tasks,
+}
+
+impl Drop for RunningFeed {
+    fn drop(&mut self) {
+        self.tasks.stop();
+    }
+}
+
+pub(super) struct Feed {
+    context: Arc<Context>,
+    store: Arc<Store>,
+    filters: Arc<Filters>,
+    pub input: Arc<Input>,
+    pub members: Mutex<Members>,
+    /// Notified when a detached member may need a read.
+    pub behind: Notify,
+    /// Error of the read that is being retried, at the head and behind it.
+    pub errors: [Mutex<Option<LastError>>; 2],
+    /// A checkpoint holds it exclusively, and a leaving member shared.
+    checkpointing: RwLock<()>,
+    /// Set if a stored mark may name the session wrongly, so that its checkpoint must not move.
+    needs_session: AtomicBool,
+}
+
+impl Feed {
+    pub fn start(
+        (context, store): (Arc<Context>, Arc<Store>),
+        filters: Arc<Filters>,
+        input: Input,
+        head: Offset,
+    ) -> RunningFeed {
+        let tasks = context.runtime.tasks.child();
+        let feed = Arc::new(Self {
+            context,
+            store,
+            filters,
+            input: Arc::new(input),
+            members: Mutex::default(),
+            behind: Notify::new(),
+            errors: Default::default(),
+            checkpointing: RwLock::new(()),
+            needs_session: AtomicBool::new(true),
+        });
+        feed.members.lock().head = head;
+        let this = feed.clone();
+        tasks.spawn_until_stopped("feed", async move {
+            tokio::join!(
+                this.follow(),
+                this.catch_up(),
+                this.checkpoints(),
+                this.topology()
+            );
+        });
+        RunningFeed { feed, tasks }
+    }
+
+    /// Removes a member and stores its position.
+    pub async fn leave(&self, id: LaneId, context: &Context) {
+        let _shared = self.checkpointing.read().await;
+        let mark = self.members.lock().leave(id);
+        let stored = tokio::select! {
+            biased;
+            stored = self.store.write(context, Vec::from_iter(mark)) => stored.is_ok(),
+            () = context.runtime.clock.sleep(CHECKPOINT_INTERVAL) => false,
+        };
+        if !stored {
+            self.needs_session.store(true, Ordering::SeqCst);
+        }
+    }
+
+    async fn follow(&self) {
+        let Context {
+            topics, runtime, ..
+        } = &*self.context;
+        let partition = self.input.partition;
+        loop {
+            let head = self.members.lock().head;
+            // The read reports a lasting error.
+            let _ = topics.readable(partition, head).await;
+            match self.read(head, &self.errors[0]).await {
+                Ok(scan) => self.members.lock().advance(scan),
+                Err(error) => {
+                    let bounds = topics.bounds(partition).await;
+                    {
+                        let mut members = self.members.lock();
+                        members.fail(head, &error);
+                        members.head = bounds.map_or(head, |bounds| bounds.high_watermark);
+                    }
+                    runtime.clock.sleep(RETRY_DELAY).await;
+                }
+            }
+            self.behind.notify_one();
+        }
+    }
+
+    async fn catch_up(&self) {
+        loop {
+            let next = self.members.lock().next_behind();
+            let Some(from) = next else {
+                self.behind.notified().await;
+                continue;
+            };
+            match self.read(from, &self.errors[1]).await {
+                Ok(scan) => self.members.lock().serve_detached(scan),
+                Err(error) => self.members.lock().fail(from, &error),
+            }
+        }
+    }
+
+    /// Reads and selects one batch. After a retriable error the result is empty, so that members
+    /// at other offsets get their turn.
+    async fn read(&self, from: Offset, shown: &Mutex<Option<LastError>>) -> Result<Scan, Error> {
+        let clock = &self.context.runtime.clock;
+        let (scan, error) = match self.scan(from).await {
+            Ok(scan) => (scan, None),
+            Err(Error { kind, message, .. }) if kind.is_retriable() => {
+                let at = clock.now();
+                (None, Some(LastError { at, kind, message }))
+            }
+            Err(error) => return Err(error),
+        };
+        *shown.lock() = error;
+        if let Some(scan) = scan {
+            return Ok(scan);
+        }
+        clock.sleep(RETRY_DELAY).await;
+        if self
+            .context
+            .topics
+            .bounds(self.input.partition)
+            .await
+            .is_ok_and(|bounds| bounds.high_watermark == from)
+        {
+            // No read follows that would clear the error.
+            *shown.lock() = None;
+        }
+        Ok(Scan {
+            offsets: from..from,
+            records: Arc::default(),
+            picks: BTreeMap::new(),
+            unknown_from: LaneId::MAX,
+        })
+    }
+
+    async fn scan(&self, from: Offset) -> Result<Option<Scan>, Error> {
+        let batch = self.input.read(&self.context, from).await?;
+        if batch.next == from {
+            return Ok(None);
+        }
+        let runtime = &self.context.runtime;
+        let filters = self.filters.clone();
+        let clock = runtime.clock.clone();
+        let scan = async move { Some(filters.scan(from, batch, clock.as_ref()).await) };
+        let scan = runtime.compute.run(scan).await;
+        scan.map_err(|lost| Error::new(ErrorKind::Unavailable, lost.to_string()))
+    }
+
+    async fn checkpoints(&self) {
+        let runtime = &self.context.runtime;
+        let mut session = 0;
+        let mut stored = Offset(0);
+        loop {
+            // Members that keep up have passed this offset after the interval.
+            let offset = self.members.lock().head.max(stored);
+            runtime.clock.sleep(CHECKPOINT_INTERVAL).await;
+            let _alone = self.checkpointing.write().await;
+            // The write needs an owner epoch, so that a node that was replaced stores nothing.
+            let owner = self
+                .filters
+                .registry
+                .lock()
+                .lanes
+                .values()
+                .next_back()
+                .cloned();
+            let Some((_, context)) = owner else { continue };
+            if self.needs_session.swap(false, Ordering::SeqCst) {
+                session = runtime.random.next_u64();
+            }
+            let mut changes = self.members.lock().marks(session, offset);
+            if std::mem::replace(&mut stored, offset) != offset {
+                changes.push(store::checkpoint(session, offset));
+            }
+            if let Err(error) = self.store.write(&context, changes).await {
+                tracing::debug!(%error, "a feed could not store its checkpoint");
+                self.needs_session.store(true, Ordering::SeqCst);
+            }
+        }
+    }
+
+    /// Announces new partitions. The feed of the first partition does so for all.
+    async fn topology(&self) {
+        if self.input.partition.partition.0 != 0 {
+            return;
+        }
+        let context = &self.context;
+        loop {
+            context
+                .runtime
+                .clock
+                .sleep(context.config.topology_interval)
+                .await;
+            let topic = context.topics.topic(&self.input.topic);
+            if let Some(topic) = topic.filter(|topic| topic.id == self.input.partition.topic) {
+                let update = |known: &mut i32| {
+                    std::mem::replace(known, topic.partitions) != topic.partitions
+                };
+                self.filters.partitions.send_if_modified(update);
+            }
+        }
+    }
+}

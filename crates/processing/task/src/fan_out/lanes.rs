@@ -1,0 +1,210 @@
+//! The stored progress of a deployment's lanes, and the parts that all lanes of a node share.
+
+use super::feed::{Filters, RunningFeed};
+use super::outlet::Outlet;
+use super::store::{self, Change, Store};
+use super::{FanOutPlan, Lane, NO_END};
+use crate::context::Context;
+use crate::{DeploymentKey, Error, Owner, Owners, RecordCount, ResetTo, TopicView, start};
+use millstream_types::{ErrorKind, Offset, TopicId, TopicPartition};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use tokio::sync::Semaphore;
+
+/// Maximum number of cursors that start at the same time.
+const STARTS_MAX: usize = 256;
+
+/// Values by key, each of which lives as long as it has a user.
+pub(super) struct Pool<K, V>(Mutex<BTreeMap<K, Weak<V>>>);
+
+impl<K: Ord, V> Pool<K, V> {
+    const fn new() -> Self {
+        Self(Mutex::new(BTreeMap::new()))
+    }
+
+    pub fn get(&self, key: K, new: impl FnOnce() -> V) -> Arc<V> {
+        let mut all = self.0.lock();
+        if let Some(known) = all.get(&key).and_then(Weak::upgrade) {
+            return known;
+        }
+        all.retain(|_, value| value.strong_count() > 0);
+        let value = Arc::new(new());
+        all.insert(key, Arc::downgrade(&value));
+        value
+    }
+}
+
+/// Parts that all lanes of a node share.
+pub(crate) struct Shared {
+    /// Ports without an owner, for reads.
+    pub(super) context: Arc<Context>,
+    pub(super) store: Arc<Store>,
+    pub(super) filters: Pool<TopicId, Filters>,
+    pub(super) feeds: Pool<TopicPartition, RunningFeed>,
+    pub(super) outlets: Pool<String, Outlet>,
+    pub(super) starts: Semaphore,
+}
+
+impl Shared {
+    pub fn new(context: Arc<Context>) -> Self {
+        Self {
+            context,
+            store: Arc::default(),
+            filters: Pool::new(),
+            feeds: Pool::new(),
+            outlets: Pool::new(),
+            starts: Semaphore::new(STARTS_MAX),
+        }
+    }
+}
+
+/// Access of a deployment's owner to the progress of its lanes.
+pub(crate) struct Lanes {
+    pub shared: Arc<Shared>,
+    /// Ports whose writes carry the owner epoch.
+    pub context: Arc<Context>,
+    pub key: DeploymentKey,
+    pub owner: Owner,
+    pub owners: Option<Arc<dyn Owners>>,
+}
+
+impl Lanes {
+    /// Deletes the progress of all lanes except `kept`.
+    pub async fn forget_except(&self, kept: &[String]) -> Result<(), Error> {
+        if !store::exists(&self.context) {
+            return Ok(());
+        }
+        let store = &self.shared.store;
+        let prefix = format!("{}/", self.key.name);
+        let table = store.load(&self.context, self.owner.epoch).await?;
+        let mut changes = Vec::new();
+        for key in table.keys(&prefix) {
+            if !kept.iter().any(|lane| key.split('/').nth(1) == Some(lane)) {
+                changes.push((key.clone(), None));
+            }
+        }
+        drop(table);
+        store.write(&self.context, changes).await
+    }
+
+    /// Moves the stopped lanes to a position, or without one past the next record, in all
+    /// partitions or in one. Lanes with an end move to it.
+    pub async fn reset(
+        &self,
+        plan: &FanOutPlan,
+        only: Option<(&str, i32)>,
+        to: Option<ResetTo>,
+    ) -> Result<(), Error> {
+        let topics = self.context.topics.as_ref();
+        let mut changes: Vec<Change> = Vec::new();
+        for lane in &plan.lanes {
+            let topic = self.input(lane)?;
+            for partition in topic.topic_partitions() {
+                if only.is_some_and(|only| only != (lane.input.as_str(), partition.partition.0)) {
+                    continue;
+                }
+                let input = (lane.input.as_str(), partition);
+                // This also waits for the lane's last transaction.
+                let position = self.position(lane, &topic, partition).await?;
+                let offset = match to {
+                    _ if lane.end(partition) != NO_END => lane.end(partition),
+                    Some(to) => start::resolve(topics, input, to).await?,
+                    None => start::after_next_record(topics, input, position).await?,
+                };
+                let cursor = self.cursor(lane, partition);
+                changes.extend([
+                    store::done(&cursor, offset),
+                    store::mark(&cursor, offset, None),
+                ]);
+            }
+        }
+        if let (Some((topic, index)), true) = (only, changes.is_empty()) {
+            let message = format!(
+                "{:?} does not read partition {index} of {topic:?}: its input is {:?}",
+                self.key.name, plan.input
+            );
+            return Err(Error::new(ErrorKind::Invalid, message));
+        }
+        self.shared.store.write(&self.context, changes).await
+    }
+
+    /// Counts the records after the stored offsets.
+    pub async fn lag(&self, plan: &FanOutPlan) -> Result<RecordCount, Error> {
+        let mut total = RecordCount::default();
+        for lane in &plan.lanes {
+            let topic = self.input(lane)?;
+            for partition in topic.topic_partitions() {
+                let position = self.position(lane, &topic, partition).await?;
+                let offsets = position.unwrap_or(Offset(0))..lane.end(partition);
+                total += self.context.topics.count(partition, offsets).await?;
+            }
+        }
+        Ok(total)
+    }
+
+    /// Returns whether this node still owns the deployment.
+    pub(super) fn is_owned(&self) -> bool {
+        let owners = self.owners.as_ref();
+        owners.is_none_or(|owners| owners.owner(&self.key) == Some(self.owner))
+    }
+
+    pub(super) fn input(&self, lane: &Lane) -> Result<TopicView, Error> {
+        let names = std::slice::from_ref(&lane.input);
+        Ok(start::inputs(self.context.topics.as_ref(), names)?.remove(0))
+    }
+
+    /// Returns the key of a cursor in the store.
+    pub(super) fn cursor(&self, lane: &Lane, partition: TopicPartition) -> String {
+        format!("{}/{}/{partition}", self.key.name, lane.name)
+    }
+
+    /// Returns the offset at which a cursor continues, or `None` for the start of the log.
+    pub(super) async fn position(
+        &self,
+        lane: &Lane,
+        topic: &TopicView,
+        partition: TopicPartition,
+    ) -> Result<Option<Offset>, Error> {
+        if lane.span.is_none() {
+            self.adopt_group(lane, topic).await?;
+        }
+        let table = self
+            .shared
+            .store
+            .load(&self.context, self.owner.epoch)
+            .await?;
+        let stored = table.offset(&self.cursor(lane, partition));
+        let span = lane.span.as_ref();
+        let start = span.and_then(|span| span.offset(&span.start, partition));
+        // Only a lane without an end can be reset to an offset before its start.
+        Ok(if lane.end(partition) == NO_END {
+            stored.or(start)
+        } else {
+            stored.max(start)
+        })
+    }
+
+    /// Moves the offsets that an earlier version has committed to a consumer group into the store.
+    async fn adopt_group(&self, lane: &Lane, topic: &TopicView) -> Result<(), Error> {
+        let topics = &self.context.topics;
+        let store = &self.shared.store;
+        let group = self.key.group();
+        let partitions: Vec<_> = topic.topic_partitions().collect();
+        topics.abort(&group).await?;
+        let committed = topics.committed(&group, &partitions).await?;
+        if committed.iter().all(Option::is_none) {
+            return Ok(());
+        }
+        let table = store.load(&self.context, self.owner.epoch).await?;
+        let mut changes = Vec::new();
+        for (partition, committed) in partitions.into_iter().zip(committed) {
+            let cursor = self.cursor(lane, partition);
+            let newer = committed.filter(|_| committed > table.offset(&cursor));
+            changes.extend(newer.map(|offset| store::mark(&cursor, offset, None)));
+        }
+        drop(table);
+        store.write(&self.context, changes).await?;
+        topics.delete_group(&group).await
+    }
+}
