@@ -13,6 +13,7 @@ mod reboot;
 mod recovery;
 mod rolling_restart;
 mod router;
+mod rules;
 mod workload;
 
 use crate::crash::driver::{Driver, Sent};

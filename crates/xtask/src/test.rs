@@ -150,6 +150,10 @@ const LONG: &[Check] = &[
         "MILLSTREAM_FAULT_ROUNDS=30 cargo test --workspace --test e2e cluster::faults::",
     ),
     Check(
+        "all-rules",
+        "MILLSTREAM_RULE_KILLS=30 cargo test --workspace --test e2e cluster::rules::",
+    ),
+    Check(
         "all-paused-owners",
         "MILLSTREAM_OWNER_PAUSE_S=30 cargo test --workspace --test e2e cluster::owners::",
     ),

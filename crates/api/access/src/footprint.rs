@@ -2,7 +2,7 @@
 //! needs an administrator.
 
 use crate::Right;
-use millstream_bus::{RuleSpec, Target};
+use millstream_bus::RuleSpec;
 use millstream_connect::{ConnectorTypes, Resources};
 use millstream_task::{DeploymentKey, DeploymentKind, ErrorPolicy, secret};
 use serde::Deserialize;
@@ -123,21 +123,23 @@ impl Footprint {
         let Ok(rule) = RuleSpec::deserialize(spec) else {
             return Self::default();
         };
-        let reads = vec![rule.input.topic()];
-        let dead_letters = rule.dead_letter_topic().to_owned();
-        match rule.target {
-            Target::Topic(topic) => Self {
-                reads,
-                writes: vec![topic, dead_letters],
-                is_contained: true,
-                ..Self::default()
-            },
-            Target::Http(_) => Self {
-                reads,
-                writes: vec![dead_letters],
-                ..Self::default()
-            },
+        let mut footprint = Self {
+            reads: vec![rule.input.topic()],
+            is_contained: true,
+            ..Self::default()
+        };
+        for target in rule.all_targets() {
+            // A function can have secrets and access to the network.
+            footprint.is_contained &= target.function.is_none();
+            for receiver in target.receivers() {
+                footprint.is_contained &= receiver.topic().is_some();
+                footprint.writes.extend(receiver.topic());
+            }
+            footprint
+                .writes
+                .push(rule.dead_letter_topic(&target).to_owned());
         }
+        footprint
     }
 }
 
@@ -252,6 +254,19 @@ mod tests {
                 Rule,
                 rule(json!({"http": {"url": "http://a"}})),
                 vec![Admin, Read("bus.b"), Write("d")],
+            ),
+            (
+                Rule,
+                json!({"input": {"bus": "b"}, "pattern": {}, "dead_letter_topic": "d", "targets": [
+                    {"id": "1", "bus": "c", "dead_letter_topic": "e"}, {"id": "2", "topic": "t", "function": "f"}]}),
+                vec![
+                    Admin,
+                    Read("bus.b"),
+                    Write("bus.c"),
+                    Write("e"),
+                    Write("t"),
+                    Write("d"),
+                ],
             ),
             (Connector, generator(json!({})), vec![Write("b")]),
             (

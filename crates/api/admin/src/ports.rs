@@ -46,6 +46,8 @@ pub struct Node {
     pub connectors: Arc<ConnectorHost>,
     /// Event buses and rule tests.
     pub buses: Arc<dyn Buses>,
+    /// Traces of events and repeated deliveries.
+    pub rules: millstream_bus::Rules,
     /// Tiered storage.
     pub tier: Arc<dyn Tiering>,
     /// Wasm components; `None` in a build without functions.

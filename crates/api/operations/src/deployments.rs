@@ -19,12 +19,6 @@ pub trait Buses: Send + Sync + 'static {
     fn topic(&self, bus: &str) -> String;
     /// Name of the bus that a topic stores, if any.
     fn bus_of(&self, topic: &str) -> Option<String>;
-    /// Returns the rules that match an event.
-    fn test(
-        &self,
-        event: &serde_json::Value,
-        rules: &[(String, serde_json::Value)],
-    ) -> Result<Vec<bool>, Error>;
 }
 
 /// Wasm components of functions.

@@ -227,10 +227,10 @@ impl System {
             DeploymentKind::Rule => {
                 let bus = text("/input/bus");
                 let pattern = spec.get("pattern").map(Value::to_string);
-                let targets = spec
-                    .get("target")
+                let several = spec["targets"].as_array().into_iter().flatten();
+                let targets = several
+                    .chain(spec.get("target"))
                     .map(Value::to_string)
-                    .into_iter()
                     .collect();
                 RuleRow {
                     name,

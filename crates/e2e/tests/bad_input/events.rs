@@ -273,8 +273,8 @@ fn invalid_sources_and_targets_are_refused(node: &Node) {
     );
     create(
         &["--bus", "shop", "--pattern", r#"{"a":[1]}"#],
-        1,
-        &["missing field `target`", "millstream rule create --help"],
+        2,
+        &["the rule has no target", "--to-topic"],
     );
     create(
         &["--bus", "shop", to[0], to[1]],

@@ -401,7 +401,49 @@ pub fn events(shell: &Shell<'_>) {
     repeat_partition(shell, ["rule", "large"], "bus.shop:0");
     repeat_partition(shell, ["rule", "large"], "bus.shop:1");
     assert_eq!(shell.lines_of("large-orders", 3).len(), 3);
+    trace_and_repeat(shell, &small);
     replace_and_delete_rule(shell, &first);
+}
+
+fn trace_and_repeat(shell: &Shell<'_>, small: &str) {
+    let ok = |line: &str| shell.ok(&line.split(' ').collect::<Vec<_>>());
+    let tested = shell.ok(&[
+        "rule",
+        "test",
+        small,
+        "--pattern",
+        r#"{"type": ["refund"]}"#,
+    ]);
+    assert!(
+        tested.contains(r#"type: expected ["refund"], found "order""#),
+        "{tested}"
+    );
+    assert!(ok("rule trace 1 --bus shop").contains("delivered"));
+    assert!(ok("rule trace 2 --bus shop --rule large").contains("found 5"));
+    for (line, count) in [
+        ("rule replay large --event 1 --target default", 4),
+        (
+            "rule replay large --from 2020-01-01T00:00:00Z --to 2999-01-01T00:00:00Z",
+            5,
+        ),
+        ("rule redeliver large --target default", 5),
+    ] {
+        ok(line);
+        shell.wait_until_caught_up("rule", "large", "running");
+        assert_eq!(shell.lines_of("large-orders", count).len(), count);
+    }
+    ok("bus create copy");
+    let create = r#"rule create copy --bus shop --pattern {"id":["2"]} --from earliest"#;
+    let unknown = format!("{create} --to-destination none");
+    assert!(
+        shell
+            .fails(&unknown.split(' ').collect::<Vec<_>>())
+            .contains("does not exist")
+    );
+    ok(&format!("{create} --to-bus copy"));
+    assert_eq!(shell.lines_of("bus.copy", 1).len(), 1);
+    ok("rule delete copy");
+    ok("bus delete copy");
 }
 
 fn replace_and_delete_rule(shell: &Shell<'_>, first: &Value) {

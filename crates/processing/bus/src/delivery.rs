@@ -1,12 +1,26 @@
 //! Delivery of one event to an HTTP endpoint.
 
-use crate::spec::{Http, Retry};
+mod endpoint;
+mod sender;
+
+pub use endpoint::Endpoint;
+pub use sender::Sender;
+
+use crate::attempts::{self, FailedAttempt};
+use crate::connection::Authorization;
+use crate::route::Route;
+use crate::rule::{Content, Identity};
+use crate::spec::{self, Envelope, Input, Retry, Target};
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use bytes::Bytes;
-use millstream_runtime::Runtime;
-use millstream_task::secret::{Secrets, drop_partial_word};
-use millstream_types::ErrorKind;
-use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER};
-use reqwest::{Client, Response, StatusCode, redirect};
+use millstream_record::Columns;
+use millstream_runtime::{Runtime, Shutdown};
+use millstream_task::secret::drop_partial_word;
+use millstream_types::TopicPartition;
+use reqwest::header::{AUTHORIZATION, RETRY_AFTER};
+use reqwest::{Request, Response};
+use ring::digest;
+use std::sync::Arc;
 use std::time::Duration;
 
 const BACKOFF_MIN: Duration = Duration::from_millis(200);
@@ -17,16 +31,43 @@ const SHOWN_CHARACTERS_MAX: usize = 200;
 /// Number of bytes to read from a response body, so that the connection can be reused.
 const READ_BYTES_MAX: usize = 64 << 10;
 
-/// Client for one endpoint.
-#[derive(Clone)]
+/// Statuses below 500 that are retried: those of EventBridge, and the timeouts 408 and 425.
+const RETRIED_STATUSES: [u16; 6] = [401, 407, 408, 409, 425, 429];
+/// Longest time that a delivery waits for the record of a failed attempt.
+const RECORD_TIME_MAX: Duration = Duration::from_secs(5);
+
+/// Client for the events of one partition and one target.
 pub struct Delivery {
-    client: Client,
     pub runtime: Runtime,
-    http: Http,
-    headers: HeaderMap,
-    secrets: Secrets,
-    content_type: &'static str,
-    pub retry: Retry,
+    route: Arc<Route>,
+    partition: TopicPartition,
+    retry: Retry,
+}
+
+/// A failed attempt.
+struct Fault {
+    reason: String,
+    status: Option<u16>,
+    is_final: bool,
+    retry_after: Option<Duration>,
+}
+
+impl Fault {
+    fn temporary(reason: impl ToString) -> Self {
+        Self {
+            reason: reason.to_string(),
+            status: None,
+            is_final: false,
+            retry_after: None,
+        }
+    }
+
+    fn permanent(reason: String) -> Self {
+        Self {
+            is_final: true,
+            ..Self::temporary(reason)
+        }
+    }
 }
 
 /// Result of one attempt. Messages name the endpoint and contain no secrets.
@@ -40,48 +81,21 @@ pub enum Attempt {
 }
 
 impl Delivery {
-    /// Creates a client for `http`, whose spec must be validated and whose variables must be
-    /// resolved.
-    pub fn new(
-        runtime: Runtime,
-        (http, secrets): (Http, Secrets),
-        content_type: &'static str,
-        retry: Retry,
-    ) -> Result<Self, millstream_task::Error> {
-        let timeout = Duration::from_millis(http.timeout_ms);
-        // Following a redirect of a POST would drop the event or send it to an endpoint that nobody
-        // configured.
-        let client = Client::builder()
-            .timeout(timeout)
-            .redirect(redirect::Policy::none())
-            .build();
-        let client = client.map_err(|error| {
-            millstream_task::Error::new(
-                ErrorKind::Internal,
-                format!("no HTTP client can be made: {error}"),
-            )
-        })?;
-        let pair = |(name, value): (&String, &String)| {
-            Some((
-                name.parse::<HeaderName>().ok()?,
-                HeaderValue::from_str(value).ok()?,
-            ))
-        };
-        let headers = http.headers.iter().filter_map(pair).collect();
-        Ok(Self {
-            client,
-            runtime,
-            http,
-            headers,
-            secrets,
-            content_type,
-            retry,
-        })
+    pub fn new(route: Arc<Route>, partition: TopicPartition) -> Self {
+        Self {
+            runtime: route.services.ports.runtime.clone(),
+            retry: route.target().retry,
+            route,
+            partition,
+        }
     }
 
     /// Maximum number of concurrent requests.
-    pub const fn parallel(&self) -> usize {
-        self.http.parallel
+    pub fn parallel(&self) -> usize {
+        match &self.route.target().to {
+            Target::Http(http) => http.parallel,
+            _ => spec::parallel(),
+        }
     }
 
     /// Returns the delay before the next attempt for an event of this age, or `None` if the event
@@ -92,37 +106,165 @@ impl Delivery {
         age: Duration,
         asked: Option<Duration>,
     ) -> Option<Duration> {
-        let wait = asked.unwrap_or_else(|| delay(attempts, self.runtime.random.next_u64()));
+        let wait = delay(attempts, self.runtime.random.next_u64()).max(asked.unwrap_or_default());
         let is_over = attempts >= self.retry.attempts
             || age + wait > Duration::from_secs(self.retry.max_age_seconds);
         (!is_over).then_some(wait)
     }
 
-    /// Posts one event. Cancel safe, but the endpoint may have accepted the event by then.
-    pub async fn attempt(&self, body: Bytes) -> Attempt {
-        let url = &self.http.url;
-        let request = self
-            .client
-            .post(url)
-            .header(CONTENT_TYPE, self.content_type)
-            .headers(self.headers.clone())
-            .body(body);
-        let outcome = match request.send().await {
-            Ok(response) => describe_response(url, response).await,
-            Err(error) => Attempt::Retriable(
-                format!(
-                    "{url} can't be reached: {}",
-                    root_cause(&error.without_url())
-                ),
-                None,
-            ),
+    /// Sends one event. Returns `None` if the rule stops while the event waits for the rate limit.
+    /// Cancel safe, but the endpoint may have accepted the event by then.
+    pub async fn attempt(&self, record: &Columns, shutdown: &Shutdown) -> Option<Attempt> {
+        let fault = match self.send(record, shutdown).await {
+            Ok(is_sent) => return is_sent.then_some(Attempt::Delivered),
+            Err(fault) => fault,
         };
-        match outcome {
-            Attempt::Delivered => Attempt::Delivered,
-            Attempt::Rejected(reason) => Attempt::Rejected(self.secrets.mask_in(&reason)),
-            Attempt::Retriable(reason, after) => {
-                Attempt::Retriable(self.secrets.mask_in(&reason), after)
+        tokio::select! {
+            () = self.record_failure(record, &fault) => {}
+            () = self.runtime.clock.sleep(RECORD_TIME_MAX) => {}
+        }
+        Some(if fault.is_final {
+            Attempt::Rejected(fault.reason)
+        } else {
+            Attempt::Retriable(fault.reason, fault.retry_after)
+        })
+    }
+
+    async fn send(&self, record: &Columns, shutdown: &Shutdown) -> Result<bool, Fault> {
+        let Route { services, rule, .. } = &*self.route;
+        let contents = self.route.contents(record, self.partition.partition).await;
+        let (output, mut failures) = contents.map_err(Fault::temporary)?;
+        if let Some(failure) = failures.pop() {
+            return Err(Fault::permanent(failure.message));
+        }
+        // A function has dropped the event.
+        if output.records.is_empty() {
+            return Ok(true);
+        }
+        let body = Bytes::copy_from_slice(output.records.values.get(0).unwrap_or_default());
+        let endpoint = Endpoint::look_up(&services.ports, &self.route.target().to);
+        let endpoint = endpoint.and_then(|endpoint| endpoint.resolve(&services.ports, &rule.name));
+        let (endpoint, secrets) = endpoint.map_err(Fault::temporary)?;
+        let sent = async {
+            let client = services.sender.client().map_err(Fault::temporary)?;
+            let event = rule.envelope.wrap(record.values.get(0).unwrap_or_default());
+            let request = endpoint.request(&client, &event, body, self.content_type());
+            let mut request = request.map_err(Fault::permanent)?;
+            let token = self
+                .authorize(&endpoint, &mut request)
+                .await
+                .map_err(Fault::temporary)?;
+            tokio::select! {
+                biased;
+                () = self.pace(&endpoint) => {}
+                () = shutdown.requested() => return Ok(false),
             }
+            let seconds = self.runtime.clock.now().0 / 1000;
+            endpoint
+                .sign(&mut request, || self.message_id(record), seconds)
+                .map_err(Fault::permanent)?;
+            let sent = exchange(&client, request, &endpoint.http.url, seconds).await;
+            if let (
+                Err(Fault {
+                    status: Some(401 | 407),
+                    ..
+                }),
+                Some(token),
+                Some(connection),
+            ) = (&sent, token, &endpoint.http.connection)
+            {
+                services.sender.revoke(connection, &token).await;
+            }
+            sent.map(|()| true)
+        };
+        sent.await.map_err(|fault: Fault| Fault {
+            reason: secrets.mask_in(&fault.reason),
+            ..fault
+        })
+    }
+
+    /// Adds the OAuth token of the endpoint's connection to a request, and returns it.
+    async fn authorize(
+        &self,
+        endpoint: &Endpoint,
+        request: &mut Request,
+    ) -> Result<Option<String>, String> {
+        let authorization = endpoint.credentials.as_ref().map(|one| &one.authorization);
+        let (Some(name), Some(oauth @ Authorization::Oauth { .. })) =
+            (&endpoint.http.connection, authorization)
+        else {
+            return Ok(None);
+        };
+        let token = self
+            .route
+            .services
+            .sender
+            .token(name, oauth, self.runtime.clock.as_ref())
+            .await?;
+        endpoint::set_header(request, "authorization", &format!("Bearer {token}"))?;
+        Ok(Some(token))
+    }
+
+    async fn pace(&self, endpoint: &Endpoint) {
+        let Some(rate) = endpoint.http.rate_per_second else {
+            return;
+        };
+        let limit = match &endpoint.call {
+            Some(call) => call.name.clone(),
+            None => self.target_name(),
+        };
+        self.route
+            .services
+            .sender
+            .pace(&limit, rate, self.runtime.clock.as_ref())
+            .await;
+    }
+
+    fn target_name(&self) -> String {
+        format!("{}/{}", self.route.rule.name, self.route.target().id)
+    }
+
+    fn content_type(&self) -> &'static str {
+        let rule = &self.route.rule;
+        match (&rule.input, rule.envelope, &self.route.target().content) {
+            (Input::Bus(_), Envelope::CloudEvents, Content::Event) => {
+                "application/cloudevents+json"
+            }
+            _ => "application/json",
+        }
+    }
+
+    /// Returns an id that all attempts for an event and a target have in common.
+    fn message_id(&self, record: &Columns) -> String {
+        let mut hash = digest::Context::new(&digest::SHA256);
+        hash.update(self.target_name().as_bytes());
+        hash.update(record.values.get(0).unwrap_or_default());
+        if let Input::Topic(_) = self.route.rule.input {
+            hash.update(format!("{}@{}", self.partition, record.offsets[0]).as_bytes());
+        }
+        format!(
+            "msg_{}",
+            BASE64_URL_SAFE_NO_PAD.encode(&hash.finish().as_ref()[..18])
+        )
+    }
+
+    async fn record_failure(&self, record: &Columns, fault: &Fault) {
+        let Route { services, rule, .. } = &*self.route;
+        let Input::Bus(bus) = &rule.input else { return };
+        let now = self.runtime.clock.now();
+        let attempt = FailedAttempt {
+            time: attempts::format_time(now.0),
+            rule: rule.name.clone(),
+            target: self.route.target().id.clone(),
+            status: fault.status,
+            error: fault.reason.clone(),
+        };
+        let key = attempts::key(bus, &Identity::of(record.values.get(0)).id);
+        if let Err(error) = attempt
+            .store(services.ports.topics.as_ref(), &key, now)
+            .await
+        {
+            tracing::warn!(%error, "a failed attempt of a rule could not be stored for traces");
         }
     }
 }
@@ -140,48 +282,59 @@ fn delay(attempts: u32, draw: u64) -> Duration {
     whole * 3 / 4 + Duration::from_millis(draw % (quarter_ms + 1))
 }
 
-async fn describe_response(url: &str, response: Response) -> Attempt {
+/// Sends a request. `now` is in seconds since the Unix epoch.
+async fn exchange(
+    client: &reqwest::Client,
+    request: Request,
+    url: &str,
+    now: i64,
+) -> Result<(), Fault> {
+    let authorization = request.headers().get(AUTHORIZATION).cloned();
+    let response = client.execute(request).await.map_err(|error| {
+        Fault::temporary(format!(
+            "{url} can't be reached: {}",
+            root_cause(&error.without_url())
+        ))
+    })?;
     let status = response.status();
-    let is_later = status.is_server_error()
-        || matches!(
-            status,
-            StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_MANY_REQUESTS | StatusCode::TOO_EARLY
-        );
-    let seconds = response
-        .headers()
-        .get(RETRY_AFTER)
-        .and_then(|value| value.to_str().ok()?.parse().ok());
-    let body = body_excerpt(response).await;
-    let said = if body.is_empty() {
-        String::new()
-    } else {
-        format!(": {body}")
-    };
-    let reason = format!("{url} responded with {status}{said}");
-    match (status.is_success(), is_later) {
-        (true, _) => Attempt::Delivered,
-        (false, false) => Attempt::Rejected(reason),
-        (false, true) => Attempt::Retriable(
-            reason,
-            seconds.map(|seconds| Duration::from_secs(seconds).min(BACKOFF_MAX)),
-        ),
+    let seconds: Option<i64> = response.headers().get(RETRY_AFTER).and_then(|value| {
+        let text = value.to_str().ok()?;
+        let date = chrono::DateTime::parse_from_rfc2822(text).ok();
+        date.map(|date| (date.timestamp() - now).max(0))
+            .or_else(|| text.parse().ok())
+    });
+    let body = body_start(response).await;
+    if status.is_success() {
+        return Ok(());
     }
+    let mut body = shown(&body);
+    // An endpoint may quote the credentials that it has refused.
+    if let Some((_, credentials)) = authorization
+        .as_ref()
+        .and_then(|value| value.to_str().ok()?.split_once(' '))
+    {
+        body = body.replace(credentials, "***");
+    }
+    let colon = if body.is_empty() { "" } else { ": " };
+    let is_retried = status.is_server_error() || RETRIED_STATUSES.contains(&status.as_u16());
+    Err(Fault {
+        reason: format!("{url} responded with {status}{colon}{body}"),
+        status: Some(status.as_u16()),
+        // As in EventBridge, a negative delay ends the retries.
+        is_final: !is_retried || seconds.is_some_and(i64::is_negative),
+        retry_after: seconds
+            .map(|seconds| Duration::from_secs(seconds.unsigned_abs()).min(BACKOFF_MAX)),
+    })
 }
 
-/// Returns the start of a response body as one line.
-async fn body_excerpt(mut response: Response) -> String {
+async fn body_start(mut response: Response) -> Vec<u8> {
     let mut start = Vec::new();
-    let mut read = 0;
-    while let Ok(Some(chunk)) = response.chunk().await {
-        read += chunk.len();
-        if start.len() < SHOWN_CHARACTERS_MAX * 4 {
-            start.extend_from_slice(&chunk);
-        }
-        if read > READ_BYTES_MAX {
-            break;
-        }
+    while start.len() <= READ_BYTES_MAX
+        && let Ok(Some(chunk)) = response.chunk().await
+    {
+        start.extend_from_slice(&chunk);
     }
-    shown(&start)
+    start
 }
 
 fn shown(start: &[u8]) -> String {

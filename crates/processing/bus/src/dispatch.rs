@@ -10,7 +10,6 @@ use crate::delivery::{Attempt, Delivery};
 use crate::queue::{DeliveryQueue, Event};
 use crate::retry_queue::RetryQueue;
 use crate::retry_topic::{RetryTopic, RulePartition};
-use crate::spec::ValidatedRule;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
@@ -40,8 +39,7 @@ pub struct Dispatcher {
 }
 
 /// Destination of the events of one partition.
-pub struct Route {
-    pub rule: Arc<ValidatedRule>,
+pub struct Receiver {
     pub delivery: Delivery,
     pub topic: Arc<RetryTopic>,
     /// Owner of the events in the retry topic.
@@ -54,7 +52,7 @@ struct Shared {
     changed: Notify,
     /// Notified when there may be room for another event.
     freed: Notify,
-    route: Route,
+    receiver: Receiver,
     requests: Semaphore,
     shutdown: Shutdown,
     /// Status of the task, which shows failed attempts.
@@ -74,14 +72,14 @@ struct State {
 }
 
 impl Dispatcher {
-    pub fn start(route: Route) -> Self {
-        let tasks = route.delivery.runtime.tasks.child();
+    pub fn start(receiver: Receiver) -> Self {
+        let tasks = receiver.delivery.runtime.tasks.child();
         let shared = Arc::new(Shared {
             state: Mutex::default(),
             changed: Notify::new(),
             freed: Notify::new(),
-            requests: Semaphore::new(route.delivery.parallel()),
-            route,
+            requests: Semaphore::new(receiver.delivery.parallel()),
+            receiver,
             shutdown: tasks.shutdown(),
             report: OnceLock::new(),
         });
@@ -92,11 +90,6 @@ impl Dispatcher {
     /// Sets the status that shows failed attempts. Only the first call has an effect.
     pub fn report_to(&self, report: Report) {
         self.shared.report.get_or_init(|| report);
-    }
-
-    /// Returns the current time, for [`Event::received`].
-    pub fn now(&self) -> TimestampMs {
-        self.shared.route.delivery.runtime.clock.now()
     }
 
     /// Queues the events of a batch. An event whose subject has earlier events in the retry topic
@@ -136,7 +129,7 @@ impl Dispatcher {
     /// A retriable error if the queue stays full for a while, so that the task can report that and
     /// do other work.
     pub async fn wait_for_capacity(&self) -> Result<(), OperatorError> {
-        let clock = &self.shared.route.delivery.runtime.clock;
+        let clock = &self.shared.receiver.delivery.runtime.clock;
         let room = async {
             loop {
                 let freed = self.shared.freed.notified();
@@ -181,8 +174,8 @@ impl Dispatcher {
         }
         // The deliveries may have stopped already, so the removal runs in a separate task.
         let shared = self.shared.clone();
-        self.shared.route.delivery.runtime.tasks.spawn("forget-retries", async move {
-            if let Err(error) = shared.route.topic.remove(&shared.route.owner, &offsets).await {
+        self.shared.receiver.delivery.runtime.tasks.spawn("forget-retries", async move {
+            if let Err(error) = shared.receiver.topic.remove(&shared.receiver.owner, &offsets).await {
                 tracing::warn!(%error, "events that a rule gave up could not be removed from its retries; they become dead letters again after a restart");
             }
         });
@@ -239,7 +232,7 @@ impl Shared {
             () = self.load() => {}
         }
         let mut in_flight: FuturesUnordered<BoxFuture<'_, ()>> = FuturesUnordered::new();
-        let clock = self.route.delivery.runtime.clock.clone();
+        let clock = self.receiver.delivery.runtime.clock.clone();
         loop {
             let next = self.start_all(&mut in_flight, clock.elapsed());
             let due = async {
@@ -268,7 +261,7 @@ impl Shared {
         in_flight: &mut FuturesUnordered<BoxFuture<'a, ()>>,
         now: Duration,
     ) -> Option<Duration> {
-        let parallel = self.route.delivery.parallel();
+        let parallel = self.receiver.delivery.parallel();
         let mut state = self.state.lock();
         while let Some(event) = state.queue.start(parallel, now) {
             in_flight.push(self.deliver(event).boxed());
@@ -294,14 +287,14 @@ impl Shared {
         let mut attempts = 0;
         let abandoned = loop {
             attempts += 1;
-            let (reason, asked) = match self.attempt(event.body.clone()).await {
+            let (reason, asked) = match self.attempt(&event.record).await {
                 Some(Attempt::Delivered) => break None,
                 Some(Attempt::Rejected(reason)) => break Some(reason),
                 Some(Attempt::Retriable(reason, asked)) => (reason, asked),
                 None => return,
             };
             let Some(wait) =
-                self.route
+                self.receiver
                     .delivery
                     .retry_in(attempts, self.age(event.received), asked)
             else {
@@ -316,7 +309,7 @@ impl Shared {
             tokio::select! {
                 biased;
                 () = self.shutdown.requested() => return,
-                () = self.route.delivery.runtime.clock.sleep(wait) => {}
+                () = self.receiver.delivery.runtime.clock.sleep(wait) => {}
             }
         };
         if abandoned.is_none() {
@@ -334,27 +327,27 @@ impl Shared {
 
     /// Retries all events at once if the endpoint was unavailable before this delivery.
     fn wake(&self, state: &mut State) {
-        if state.queue.is_down(self.route.delivery.parallel()) {
+        if state.queue.is_down(self.receiver.delivery.parallel()) {
             state
                 .retries
-                .wake(self.route.delivery.runtime.clock.elapsed());
+                .wake(self.receiver.delivery.runtime.clock.elapsed());
         }
     }
 
     /// Waits for a free request slot and makes one attempt. Returns `None` if the rule stops first.
-    async fn attempt(&self, body: Bytes) -> Option<Attempt> {
+    async fn attempt(&self, record: &Columns) -> Option<Attempt> {
         tokio::select! {
             biased;
             () = self.shutdown.requested() => None,
             permit = self.requests.acquire() => {
                 let _permit = permit.ok()?;
-                Some(self.route.delivery.attempt(body).await)
+                Box::pin(self.receiver.delivery.attempt(record, &self.shutdown)).await
             }
         }
     }
 
     fn age(&self, received: TimestampMs) -> Duration {
-        let now = self.route.delivery.runtime.clock.now();
+        let now = self.receiver.delivery.runtime.clock.now();
         Duration::from_millis(u64::try_from(now.0 - received.0).unwrap_or_default())
     }
 

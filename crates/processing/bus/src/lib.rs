@@ -3,11 +3,12 @@
 //!
 //! ```text
 //! HTTP -> cloud_event (validation) -> Buses: drop duplicates by (source, id) -> topic "bus.<name>", structured JSON
-//! topic "bus.<name>" or any JSON topic -> rule: pattern -> transform -> topic | HTTP with retries -> dead-letter topic
+//! topic "bus.<name>" or any JSON topic -> selector: all patterns at once -> route: content -> topic | bus | HTTP with retries -> dead-letter topic
 //! ```
 //! A rule is a deployment of the task runtime, which manages its progress, error policy, dead
 //! letters and lifecycle. This crate accesses the log only through [`millstream_task::Topics`].
 
+mod attempts;
 mod buses;
 mod cloud_event;
 mod connection;
@@ -21,8 +22,11 @@ mod receive;
 mod recent_ids;
 mod retry_queue;
 mod retry_topic;
+mod route;
+mod rule;
 mod rules;
 mod schedule;
+mod selector;
 mod spec;
 mod transform;
 mod webhook;
@@ -33,8 +37,10 @@ pub use connection::{Authorization, Connection, Connections, Destination, Parame
 pub use error::Error;
 pub use receive::{EVENT_BYTES_MAX, EVENTS_PER_REQUEST_MAX, receive};
 pub use retry_topic::RETRY_TOPIC;
-pub use rules::{Rules, test};
+pub use rules::{Repeat, RulePorts, Rules, test};
 pub use schedule::{Schedule, Schedules};
-pub use spec::{DEAD_LETTER_TOPIC, Http, Input, Retry, RuleSpec, Target};
+pub use spec::{
+    DEAD_LETTER_TOPIC, DestinationCall, Envelope, Http, Input, Retry, RuleSpec, Target, TargetSpec,
+};
 pub use transform::Transform;
 pub use webhook::{SignatureScheme, Webhook, WebhookRequest};

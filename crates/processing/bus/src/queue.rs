@@ -33,7 +33,6 @@ pub struct Event {
     pub offset: i64,
     /// Events with the same subject stay in order. Events without one have no order.
     pub subject: Option<Bytes>,
-    pub body: Bytes,
     /// Record with the event.
     pub record: Columns,
     /// Time at which the rule received the event.
@@ -53,7 +52,7 @@ pub struct AbandonedEvent {
 
 impl Event {
     fn bytes(&self) -> usize {
-        self.body.len() + self.record.payload_bytes()
+        self.record.payload_bytes()
     }
 }
 

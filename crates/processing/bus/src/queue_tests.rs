@@ -13,7 +13,6 @@ fn event(offset: i64, subject: &str) -> Event {
     Event {
         offset,
         subject,
-        body: Bytes::from_static(b"body"),
         record,
         received: TimestampMs(0),
     }

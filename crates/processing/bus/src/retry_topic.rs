@@ -6,12 +6,14 @@
 //! key "<rule>/<topic id>-<partition>/<offset>"            the event's record; deleted once it is delivered or given up
 //! key "<rule>/<topic id>-<partition>/<offset>/attempts"   number of attempts, in decimal
 //! ```
+//! Unless the lane is `default`, its name and a slash follow those of the rule.
 
 use crate::queue::Event;
+use crate::spec::DEFAULT_TARGET;
 use millstream_record::{Batch, Columns, Limits, split};
 use millstream_runtime::Runtime;
-use millstream_task::{Error, Fetched, TopicView, Topics};
-use millstream_types::{ErrorKind, Offset, TimestampMs, TopicPartition};
+use millstream_task::{Error, Fetched, Topics};
+use millstream_types::{ErrorKind, Offset, PartitionIndex, TimestampMs, TopicPartition};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::Mutex;
@@ -63,13 +65,23 @@ struct Index {
     events: BTreeMap<String, BTreeMap<i64, StoredEvent>>,
 }
 
-/// One input partition of a rule.
-#[derive(Debug, Clone)]
+/// One input partition of a lane of a rule.
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RulePartition(String);
 
 impl RulePartition {
-    pub fn new(rule: &str, partition: TopicPartition) -> Self {
-        Self(format!("{rule}/{partition}"))
+    pub fn new(rule: &str, lane: &str, partition: TopicPartition) -> Self {
+        if lane == DEFAULT_TARGET {
+            return Self(format!("{rule}/{partition}"));
+        }
+        Self(format!("{rule}/{lane}/{partition}"))
+    }
+
+    pub fn lane(&self) -> &str {
+        match self.0.split('/').collect::<Vec<_>>()[..] {
+            [_, lane, _] => lane,
+            _ => DEFAULT_TARGET,
+        }
     }
 }
 
@@ -94,23 +106,23 @@ impl RetryTopic {
             .collect())
     }
 
-    /// Returns the number of stored events of a rule that belong to none of these owners.
-    pub async fn count_outside(
-        &self,
-        rule: &str,
-        owners: &[RulePartition],
-    ) -> Result<usize, Error> {
+    /// Returns the input offsets of a rule's stored events, by owner.
+    pub async fn waiting(&self, rule: &str) -> Result<Vec<(RulePartition, Vec<i64>)>, Error> {
         let mut index = self.index.lock().await;
         self.catch_up(&mut index).await?;
         let prefix = format!("{rule}/");
-        let is_outside =
-            |owner: &str| owner.starts_with(&prefix) && owners.iter().all(|one| one.0 != owner);
-        Ok(index
+        let owned = index
             .events
-            .iter()
-            .filter(|(owner, _)| is_outside(owner))
-            .map(|(_, events)| events.len())
-            .sum())
+            .range(prefix.clone()..)
+            .take_while(|(owner, _)| owner.starts_with(&prefix));
+        Ok(owned
+            .map(|(owner, events)| {
+                (
+                    RulePartition(owner.clone()),
+                    events.keys().copied().collect(),
+                )
+            })
+            .collect())
     }
 
     /// Stores events. Storing an event again replaces it.
@@ -205,16 +217,7 @@ impl RetryTopic {
     /// Returns the record of a stored event as it is in the input partition, or `None` if the topic
     /// has lost it.
     pub async fn read(&self, stored: &StoredEvent) -> Result<Option<Columns>, Error> {
-        let fetched = self
-            .topics
-            .read(self.partition().await?, stored.at, 1)
-            .await?;
-        let mut records = Columns::default();
-        for batch in batches(fetched)? {
-            records
-                .append_batch(&batch, stored.at, &Limits::default())
-                .map_err(unreadable)?;
-        }
+        let records = read_from(self.topics.as_ref(), self.partition().await?, stored.at).await?;
         let Some(at) = records
             .offsets
             .iter()
@@ -248,21 +251,6 @@ impl RetryTopic {
         .await
     }
 
-    /// Deletes all stored events of a rule.
-    pub async fn forget(&self, rule: &str) -> Result<(), Error> {
-        let mut index = self.index.lock().await;
-        self.catch_up(&mut index).await?;
-        let prefix = format!("{rule}/");
-        let owned = index
-            .events
-            .iter()
-            .filter(|(owner, _)| owner.starts_with(&prefix));
-        let keys = owned.flat_map(|(owner, events)| {
-            events.keys().map(move |offset| format!("{owner}/{offset}"))
-        });
-        self.delete(keys.collect()).await
-    }
-
     async fn delete(&self, keys: Vec<String>) -> Result<(), Error> {
         for keys in keys.chunks(APPEND_RECORDS) {
             let mut records = Columns::default();
@@ -278,37 +266,13 @@ impl RetryTopic {
         Ok(())
     }
 
-    /// Returns the only partition of the topic, which is created if necessary.
     async fn partition(&self) -> Result<TopicPartition, Error> {
-        let topic = match self.topics.topic(RETRY_TOPIC) {
-            Some(topic) => topic,
-            None => self.create().await?,
-        };
-        let none = || {
-            Error::new(
-                ErrorKind::Internal,
-                format!("{RETRY_TOPIC} has no partition"),
-            )
-        };
-        topic.topic_partitions().next().ok_or_else(none)
-    }
-
-    async fn create(&self) -> Result<TopicView, Error> {
         // Events may come from topics with larger records than the default limit.
         let configs = [
-            ("cleanup.policy", "compact".to_owned()),
-            ("max.message.bytes", i32::MAX.to_string()),
+            ("cleanup.policy", "compact"),
+            ("max.message.bytes", "2147483647"),
         ];
-        let configs = configs
-            .into_iter()
-            .map(|(name, value)| (name.to_owned(), value))
-            .collect();
-        match self.topics.create(RETRY_TOPIC, 1, &configs).await {
-            Err(error) if error.kind == ErrorKind::Conflict => {
-                self.topics.topic(RETRY_TOPIC).ok_or(error)
-            }
-            created => created,
-        }
+        only_partition(self.topics.as_ref(), RETRY_TOPIC, &configs).await
     }
 
     /// Reads the new records of the topic into the index. Does nothing while the topic does not
@@ -412,6 +376,47 @@ impl Index {
             self.events.remove(owner);
         }
     }
+}
+
+/// Returns the only partition of an internal topic, which is created if necessary.
+pub async fn only_partition(
+    topics: &dyn Topics,
+    name: &str,
+    configs: &[(&str, &str)],
+) -> Result<TopicPartition, Error> {
+    let topic = match topics.topic(name) {
+        Some(topic) => topic,
+        None => {
+            let configs = configs
+                .iter()
+                .map(|&(name, value)| (name.to_owned(), value.to_owned()))
+                .collect();
+            match topics.create(name, 1, &configs).await {
+                Err(error) if error.kind == ErrorKind::Conflict => {
+                    topics.topic(name).ok_or(error)?
+                }
+                created => created?,
+            }
+        }
+    };
+    Ok(TopicPartition::new(topic.id, PartitionIndex(0)))
+}
+
+/// Returns the records from an offset to the end of its batch.
+pub async fn read_from(
+    topics: &dyn Topics,
+    partition: TopicPartition,
+    from: Offset,
+) -> Result<Columns, Error> {
+    let mut records = Columns::default();
+    for batch in batches(topics.read(partition, from, 1).await?)? {
+        if !batch.is_control() {
+            records
+                .append_batch(&batch, from, &Limits::default())
+                .map_err(unreadable)?;
+        }
+    }
+    Ok(records)
 }
 
 fn batches(fetched: Fetched) -> Result<Vec<Batch>, Error> {

@@ -1,67 +1,163 @@
-//! Rules as a kind of deployment, and tests of events against rules.
+//! Rules as a kind of deployment.
+//!
+//! Each target is a lane with the target's id as its name. A replay and a redelivery are further
+//! lanes of the target, `<id>:replay-<number>` and `<id>:redelivery`, whose spans have an end.
 
-use crate::delivery::Delivery;
-use crate::dispatch::{Dispatcher, Route};
+mod repeat;
+mod trace;
+
+pub use repeat::Repeat;
+
+use crate::connection::Connections;
+use crate::delivery::{Delivery, Endpoint, Sender};
+use crate::dispatch::{Dispatcher, Receiver};
 use crate::error::Error;
-use crate::operator::RuleOperator;
+use crate::operator::{HttpOperator, TopicOperator};
 use crate::retry_topic::{RetryTopic, RulePartition};
-use crate::spec::{Http, Input, RuleSpec, Target, ValidatedRule};
+use crate::route::{Route, Source, reference};
+use crate::rule::{Content, Rule};
+use crate::selector;
+use crate::spec::{Input, RuleSpec, Target};
 use async_trait::async_trait;
-use millstream_pattern::{Event, Matcher};
 use millstream_runtime::Runtime;
-use millstream_task::secret::{self, Environment, Secrets};
+use millstream_task::secret::Environment;
 use millstream_task::{
-    Deployment, DeploymentKey, DeploymentKind, Error as TaskError, ErrorPolicy, Guarantee, Kind,
-    Operator, Plan, TopicView, Topics,
+    Deployment, DeploymentKey, DeploymentKind, Error as TaskError, FanOutPlan, FunctionReference,
+    FunctionRunner, FunctionUse, Kind, Lane, Operator, Plan, Span, StartAt, TopicView, Topics,
+    Work,
 };
+use millstream_types::{ErrorKind, TopicPartition};
+use serde::Deserialize;
 use serde_json::Value;
 use std::sync::Arc;
 
-/// Bytes of log per batch.
-const BATCH_BYTES: usize = 1 << 20;
-/// Content type of HTTP deliveries.
-const CLOUD_EVENT: &str = "application/cloudevents+json";
-const JSON: &str = "application/json";
+/// Suffix of the lane that reads a target's dead letters.
+const REDELIVERY: &str = ":redelivery";
+/// Name of the span that starts at the last change of the pattern. No lane reads it.
+const PATTERN_SPAN: &str = ":pattern";
 
-/// Kind of deployment whose operator matches an event pattern.
-pub struct Rules {
-    runtime: Runtime,
-    topics: Arc<dyn Topics>,
-    retries: Arc<RetryTopic>,
-    environment: Environment,
+/// Ports of rules.
+pub struct RulePorts {
+    pub runtime: Runtime,
+    pub topics: Arc<dyn Topics>,
+    /// Source of the secrets that targets and connections refer to.
+    pub environment: Environment,
+    pub connections: Arc<dyn Connections>,
+    pub functions: Arc<dyn FunctionRunner>,
 }
+
+/// Parts that all rules of a node share.
+pub(crate) struct Services {
+    pub ports: RulePorts,
+    pub retries: Arc<RetryTopic>,
+    pub sender: Sender,
+}
+
+/// Kind of deployment that sends the events which match a pattern to targets.
+#[derive(Clone)]
+pub struct Rules(Arc<Services>);
 
 impl Rules {
-    /// Creates the kind. Secrets in targets are resolved from `environment`.
     #[must_use]
-    pub fn new(runtime: Runtime, topics: Arc<dyn Topics>, environment: Environment) -> Self {
-        let retries = Arc::new(RetryTopic::new(runtime.clone(), topics.clone()));
-        Self {
-            runtime,
-            topics,
-            retries,
-            environment,
+    pub fn new(ports: RulePorts) -> Self {
+        Self(Arc::new(Services {
+            retries: Arc::new(RetryTopic::new(ports.runtime.clone(), ports.topics.clone())),
+            sender: Sender::default(),
+            ports,
+        }))
+    }
+
+    /// Returns the lanes of a rule. `waiting` has the owners of its events in the retry topic.
+    fn lanes(
+        &self,
+        rule: &Arc<Rule>,
+        spans: &[Span],
+        waiting: &[(RulePartition, Vec<i64>)],
+    ) -> Vec<Lane> {
+        let mut lanes = Vec::with_capacity(rule.targets.len());
+        for (number, target) in rule.targets.iter().enumerate() {
+            let repeats = spans
+                .iter()
+                .filter(|span| span.end.is_some() && target_of(span) == target.id);
+            for name in std::iter::once(&target.id).chain(repeats.map(|span| &span.lane)) {
+                let (source, input) = match &name[target.id.len()..] {
+                    "" => (Source::Input, rule.input.topic()),
+                    REDELIVERY => (Source::DeadLetters, target.dead_letter_topic.clone()),
+                    _ => (Source::Replay, rule.input.topic()),
+                };
+                let topic = self.0.ports.topics.topic(&input);
+                if topic.is_none() && source != Source::Input {
+                    continue;
+                }
+                let route = Arc::new(Route::new(self.0.clone(), rule.clone(), number, source));
+                let output = target.to.topic();
+                let has_backlog = |partition: &TopicPartition| {
+                    let owner = RulePartition::new(&rule.name, name, *partition);
+                    output.is_none() && waiting.iter().any(|(known, _)| *known == owner)
+                };
+                let lane = name.clone();
+                lanes.push(Lane {
+                    name: name.clone(),
+                    target: target.id.clone(),
+                    input,
+                    reads_dead_letters: source == Source::DeadLetters,
+                    span: spans.iter().find(|span| span.lane == *name).cloned(),
+                    filter: route.clone(),
+                    selector: selector::build,
+                    backlog: topic
+                        .iter()
+                        .flat_map(TopicView::topic_partitions)
+                        .filter(has_backlog)
+                        .collect(),
+                    output,
+                    dead_letter_topic: target.dead_letter_topic.clone(),
+                    operator: Box::new(move |partition| operator(route.clone(), &lane, partition)),
+                });
+            }
         }
+        lanes
     }
 
-    /// Resolves the secrets of an endpoint.
-    fn resolved(&self, rule: &str, http: &Http) -> Result<(Http, Secrets), TaskError> {
-        let named = serde_json::to_value(http).map_err(|error| unreadable(rule, &error))?;
-        let (resolved, secrets) = secret::resolve(&named, &[], &self.environment)?;
-        let http: Http =
-            serde_json::from_value(resolved).map_err(|error| unreadable(rule, &error))?;
-        http.check(rule)
-            .map_err(|error| TaskError::new(error.kind(), secrets.mask_in(&error.to_string())))?;
-        Ok((http, secrets))
+    /// Checks that the buses, connections, destinations and functions of a rule exist.
+    async fn check_references(&self, rule: &Rule) -> Result<(), TaskError> {
+        let ports = &self.0.ports;
+        if let Input::Bus(bus) = &rule.input {
+            self.bus(bus)?;
+        }
+        for target in &rule.targets {
+            match &target.to {
+                Target::Topic(_) => {}
+                Target::Bus(bus) => drop(self.bus(bus)?),
+                to => drop(Endpoint::look_up(ports, to)?),
+            }
+            if let Content::Function(name) = &target.content {
+                ports
+                    .functions
+                    .open(&reference(name), FunctionUse::Rule)
+                    .await?;
+            }
+        }
+        Ok(())
     }
-}
 
-fn unreadable(rule: &str, error: &serde_json::Error) -> TaskError {
-    Error::Spec {
-        rule: rule.to_owned(),
-        problem: error.to_string(),
+    fn bus(&self, bus: &str) -> Result<TopicView, Error> {
+        let topic = self.0.ports.topics.topic(&crate::Buses::topic(bus));
+        topic.ok_or_else(|| Error::NoBus {
+            bus: bus.to_owned(),
+        })
     }
-    .into()
+
+    /// Returns the span of a lane that starts with the next event.
+    async fn span_from_now(&self, rule: &Rule, lane: &str) -> Result<Span, TaskError> {
+        let topics = self.0.ports.topics.as_ref();
+        let mut span = match topics.topic(&rule.input.topic()) {
+            Some(topic) => Span::of(topics, &topic).await?,
+            None => Span::default(),
+        };
+        span.start = span.end.take().unwrap_or_default();
+        span.lane = lane.to_owned();
+        Ok(span)
+    }
 }
 
 #[async_trait]
@@ -71,108 +167,148 @@ impl Kind for Rules {
     }
 
     async fn validate(&self, deployment: &Deployment) -> Result<(), TaskError> {
-        let checked = RuleSpec::of(deployment)?;
-        let rule = &deployment.key.name;
-        let input = self.topics.topic(&checked.spec.input.topic());
-        if let (Input::Bus(bus), None) = (&checked.spec.input, &input) {
-            return Err(Error::NoBus { bus: bus.clone() }.into());
-        }
-        // The progress of the rule is past its stored events, and only an HTTP target of their
-        // partition retries them.
-        let retried = input.filter(|_| matches!(checked.spec.target, Target::Http(_)));
-        let partitions = retried.iter().flat_map(TopicView::topic_partitions);
-        let owners: Vec<RulePartition> = partitions
-            .map(|partition| RulePartition::new(rule, partition))
-            .collect();
-        match self.retries.count_outside(rule, &owners).await? {
-            0 => Ok(()),
-            events => Err(Error::Undelivered {
-                rule: rule.clone(),
-                events,
+        let rule = Arc::new(Rule::parse(&deployment.key.name, &deployment.spec)?);
+        self.check_references(&rule).await?;
+        // A lane is past its stored events, and only an HTTP target of their partition retries them.
+        let waiting = self.0.retries.waiting(&rule.name).await?;
+        let mut events = 0;
+        for lane in self.lanes(&rule, &deployment.spans, &waiting) {
+            for (owner, offsets) in waiting
+                .iter()
+                .filter(|(owner, _)| owner.lane() == lane.name)
+            {
+                let retries = |partition: &TopicPartition| {
+                    RulePartition::new(&rule.name, &lane.name, *partition) == *owner
+                };
+                if !lane.backlog.iter().any(retries) {
+                    events += offsets.len();
+                }
             }
-            .into()),
         }
+        if events > 0 {
+            let rule = rule.name.clone();
+            return Err(Error::Undelivered { rule, events }.into());
+        }
+        Ok(())
     }
 
-    async fn plan(&self, deployment: &Deployment) -> Result<Plan, TaskError> {
-        let checked = Arc::new(RuleSpec::of(deployment)?);
-        let spec = &checked.spec;
-        let (outputs, delivery) = match &spec.target {
-            Target::Topic(topic) => (vec![topic.clone()], None),
-            Target::Http(http) => {
-                let http = self.resolved(&deployment.key.name, http)?;
-                let delivery = Delivery::new(
-                    self.runtime.clone(),
-                    http,
-                    content_type(&checked),
-                    spec.retry,
-                )?;
-                (Vec::new(), Some(delivery))
-            }
-        };
-        // An HTTP delivery cannot be rolled back.
-        let guarantee = if outputs.is_empty() {
-            Guarantee::AtLeastOnce
-        } else {
-            Guarantee::ExactlyOnce
-        };
-        let rule = checked.clone();
-        let retries = self.retries.clone();
-        let name = deployment.key.name.clone();
-        let runtime = self.runtime.clone();
-        Ok(Plan {
-            inputs: vec![spec.input.topic()],
-            outputs,
-            policy: ErrorPolicy::DeadLetter,
-            dead_letter_topic: Some(spec.dead_letter_topic().to_owned()),
-            guarantee,
-            commit_interval: None,
-            start_at: spec.from,
-            batch_bytes_max: BATCH_BYTES,
-            operator: Box::new(move |partition| {
-                let route = delivery.clone().map(|delivery| Route {
-                    rule: rule.clone(),
-                    delivery,
-                    topic: retries.clone(),
-                    owner: RulePartition::new(&name, partition),
+    async fn spans(&self, next: &Deployment) -> Result<Vec<Span>, TaskError> {
+        let rule = Rule::parse(&next.key.name, &next.spec)?;
+        let previous = next
+            .history
+            .last()
+            .and_then(|(_, spec)| RuleSpec::deserialize(spec).ok());
+        let previous = previous.filter(|previous| previous.input.topic() == rule.input.topic());
+        let known = previous
+            .as_ref()
+            .map(RuleSpec::all_targets)
+            .unwrap_or_default();
+        let mut spans = Vec::new();
+        for target in &rule.targets {
+            let is_new_to_topic = previous.is_none() && target.to.topic().is_some();
+            if known.iter().any(|known| known.id == target.id) {
+                spans.extend(
+                    next.spans
+                        .iter()
+                        .filter(|span| target_of(span) == target.id)
+                        .cloned(),
+                );
+            } else if rule
+                .from
+                .map_or(is_new_to_topic, |from| from == StartAt::Earliest)
+            {
+                spans.push(Span {
+                    lane: target.id.clone(),
+                    ..Span::default()
                 });
-                let operator = RuleOperator {
-                    runtime: runtime.clone(),
-                    rule: rule.clone(),
-                    dispatch: route.map(Dispatcher::start),
-                };
-                Ok(Box::new(operator) as Box<dyn Operator>)
-            }),
-        })
+            } else {
+                spans.push(self.span_from_now(&rule, &target.id).await?);
+            }
+        }
+        let has_changed = previous.is_some_and(|previous| {
+            Some(&previous.pattern) != next.spec["pattern"].as_object()
+                || (previous.envelope, previous.disabled) != (rule.envelope, rule.is_disabled)
+        });
+        if has_changed {
+            spans.push(self.span_from_now(&rule, PATTERN_SPAN).await?);
+        } else {
+            spans.extend(
+                next.spans
+                    .iter()
+                    .find(|span| span.lane == PATTERN_SPAN)
+                    .cloned(),
+            );
+        }
+        Ok(spans)
+    }
+
+    fn functions(&self, deployment: &Deployment) -> Vec<FunctionReference> {
+        let targets = deployment.spec["targets"].as_array().into_iter().flatten();
+        targets
+            .filter_map(|target| target["function"].as_str())
+            .map(reference)
+            .collect()
+    }
+
+    async fn plan(&self, _: &Deployment) -> Result<Plan, TaskError> {
+        Err(TaskError::new(
+            ErrorKind::Internal,
+            "a rule has lanes instead of one plan",
+        ))
+    }
+
+    async fn work(&self, deployment: &Deployment) -> Result<Work, TaskError> {
+        let rule = Arc::new(Rule::parse(&deployment.key.name, &deployment.spec)?);
+        for target in &rule.targets {
+            // A missing variable of the node stops the rule before events use up their attempts.
+            if let Target::Http(http) = &target.to {
+                Endpoint::of(http.clone()).resolve(&self.0.ports, &rule.name)?;
+            }
+        }
+        let waiting = self.0.retries.waiting(&rule.name).await?;
+        let lanes = self.lanes(&rule, &deployment.spans, &waiting);
+        for (owner, offsets) in &waiting {
+            if lanes.iter().all(|lane| lane.name != owner.lane()) {
+                self.0.retries.remove(owner, offsets).await?;
+            }
+        }
+        let input = rule.input.topic();
+        Ok(Work::FanOut(FanOutPlan { input, lanes }))
     }
 
     async fn forget(&self, key: &DeploymentKey) -> Result<(), TaskError> {
-        self.retries.forget(&key.name).await
+        for (owner, offsets) in self.0.retries.waiting(&key.name).await? {
+            self.0.retries.remove(&owner, &offsets).await?;
+        }
+        Ok(())
     }
 }
 
-/// Without a transform the body is the event itself.
-fn content_type(checked: &ValidatedRule) -> &'static str {
-    match (&checked.spec.input, &checked.transform) {
-        (Input::Bus(_), None) => CLOUD_EVENT,
-        _ => JSON,
-    }
-}
-
-/// Returns for each rule, given by name and stored spec, whether it matches an event.
+/// Returns the reasons why an event does not match a rule. There are none if it matches.
 ///
 /// # Errors
 /// [`Error::Spec`] and [`Error::Field`] for an invalid spec; [`Error::Unreadable`].
-pub fn test(event: &Value, rules: &[(String, Value)]) -> Result<Vec<bool>, Error> {
-    let mut patterns = Vec::with_capacity(rules.len());
-    for (name, spec) in rules {
-        patterns.push(RuleSpec::checked(name, spec)?.pattern);
+pub fn test(name: &str, spec: &Value, event: &[u8]) -> Result<Vec<String>, Error> {
+    let rule = Rule::parse(name, spec)?;
+    let reasons = millstream_pattern::explain(&spec["pattern"], &rule.envelope.wrap(event));
+    let mut reasons = reasons.map_err(Error::unreadable)?;
+    reasons.extend(rule.is_disabled.then(|| "the rule is disabled".to_owned()));
+    Ok(reasons)
+}
+
+fn target_of(span: &Span) -> &str {
+    span.lane.split(':').next().unwrap_or_default()
+}
+
+fn operator(route: Arc<Route>, lane: &str, partition: TopicPartition) -> Box<dyn Operator> {
+    if route.target().to.topic().is_some() {
+        let partition = partition.partition;
+        return Box::new(TopicOperator { route, partition });
     }
-    let event = Event::parse(event.to_string().as_bytes()).map_err(Error::unreadable)?;
-    let matched = Matcher::new(patterns)
-        .matches_event(&event)
-        .map_err(Error::unreadable)?;
-    Ok((0..rules.len())
-        .map(|rule| matched.binary_search(&rule).is_ok())
-        .collect())
+    let dispatcher = Dispatcher::start(Receiver {
+        delivery: Delivery::new(route.clone(), partition),
+        topic: route.services.retries.clone(),
+        owner: RulePartition::new(&route.rule.name, lane, partition),
+    });
+    Box::new(HttpOperator { route, dispatcher })
 }

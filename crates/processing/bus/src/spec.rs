@@ -1,11 +1,11 @@
 //! Spec of a rule, stored as JSON in the metadata log.
 
 use crate::buses::Buses;
+use crate::connection::Destination;
 use crate::error::Error;
-use crate::transform::{Compiled, Transform};
-use bytes::Bytes;
-use millstream_pattern::Pattern;
-use millstream_task::{Deployment, StartAt, secret};
+use crate::transform::Transform;
+use base64::prelude::{BASE64_STANDARD, Engine};
+use millstream_task::{StartAt, secret};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -14,8 +14,9 @@ use std::collections::BTreeMap;
 /// Topic for the dead letters of all rules without their own dead-letter topic.
 pub const DEAD_LETTER_TOPIC: &str = "rules.dead-letters";
 
-const ATTEMPTS_MAX: u32 = 1_000;
-const SECONDS_MAX: u64 = 7 * 86_400;
+/// Id of the target in the field `target`.
+pub(crate) const DEFAULT_TARGET: &str = "default";
+const METHODS: [&str; 7] = ["POST", "PUT", "PATCH", "DELETE", "GET", "HEAD", "OPTIONS"];
 const TIMEOUT_MS_MAX: u64 = 600_000;
 
 /// Spec of a rule.
@@ -27,9 +28,18 @@ pub struct RuleSpec {
     /// Event pattern in EventBridge's syntax. It is applied to the CloudEvent of a bus or to the
     /// JSON value of a topic's record.
     pub pattern: Map<String, Value>,
-    /// Destination of matching events.
-    pub target: Target,
-    /// Content to send instead of the event.
+    /// Form in which the pattern and the targets see an event.
+    #[serde(default)]
+    pub envelope: Envelope,
+    /// Set to skip all events. A paused rule keeps them instead.
+    #[serde(default)]
+    pub disabled: bool,
+    /// Receivers of matching events.
+    #[serde(default)]
+    pub targets: Vec<TargetSpec>,
+    /// Short form of one target, whose id is `default`.
+    pub target: Option<Target>,
+    /// Content that `target` gets instead of the event.
     #[serde(default)]
     pub transform: Option<Transform>,
     /// Retries of failed HTTP deliveries.
@@ -39,9 +49,68 @@ pub struct RuleSpec {
     /// Without it, such events go to the topic `rules.dead-letters`.
     #[serde(default)]
     pub dead_letter_topic: Option<String>,
-    /// Start position of a new rule.
+    /// Start position of a new target. By default, the topics and buses of a new rule get all stored
+    /// events, and other targets only new ones.
+    pub from: Option<StartAt>,
+    /// Free data about the rule. `name` and `arn` fill EventBridge's variables in templates.
     #[serde(default)]
-    pub from: StartAt,
+    pub labels: Map<String, Value>,
+}
+
+/// Form of an event.
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
+#[serde(rename_all = "lowercase")]
+pub enum Envelope {
+    /// The event as it is stored.
+    #[default]
+    CloudEvents,
+    /// EventBridge's envelope, with `detail-type` and `detail`.
+    EventBridge,
+}
+
+/// A target: one of `topic`, `bus`, `http` and `destination`, with at most one of `input`,
+/// `input_path`, `transform` and `function`.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct TargetSpec {
+    /// Name within the rule. The target's progress belongs to it.
+    pub id: String,
+    pub topic: Option<String>,
+    pub bus: Option<String>,
+    pub http: Option<Http>,
+    pub destination: Option<DestinationCall>,
+    /// JSON text to send instead of the event.
+    pub input: Option<String>,
+    /// Path of the part of the event to send.
+    pub input_path: Option<String>,
+    /// Template to send, with values of the event.
+    pub transform: Option<Transform>,
+    /// Deployed function whose result for the event is sent.
+    pub function: Option<String>,
+    /// Replaces the retries of the rule.
+    pub retry: Option<Retry>,
+    /// Replaces the dead-letter topic of the rule.
+    pub dead_letter_topic: Option<String>,
+    /// Free data about the target.
+    #[serde(default)]
+    pub labels: Map<String, Value>,
+}
+
+/// Use of an API destination. A value such as `$.data.id` is taken from the event.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct DestinationCall {
+    /// Name of the destination.
+    pub name: String,
+    #[serde(default)]
+    pub headers: BTreeMap<String, String>,
+    #[serde(default)]
+    pub query: BTreeMap<String, String>,
+    /// Value for each `*` in the path of the destination's URL.
+    #[serde(default)]
+    pub path_values: Vec<String>,
 }
 
 /// Input of a rule.
@@ -54,14 +123,18 @@ pub enum Input {
     Topic(String),
 }
 
-/// Destination of matching events.
+/// Receiver of matching events.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Target {
     /// A topic, such as the input of a function. It is created if it does not exist.
     Topic(String),
-    /// An HTTP endpoint, which receives each event in a POST request.
+    /// An HTTP endpoint, which receives each event in a request.
     Http(Http),
+    /// Another bus, unless the event has come from there.
+    Bus(String),
+    /// An API destination.
+    Destination(DestinationCall),
 }
 
 /// An HTTP endpoint.
@@ -71,6 +144,15 @@ pub struct Http {
     /// URL of the endpoint. `${env:MILLSTREAM_SECRET_NAME}` in the URL and in headers refers to an
     /// environment variable of the node.
     pub url: String,
+    /// HTTP method; POST by default.
+    #[serde(default = "method")]
+    pub method: String,
+    /// Name of the connection that authorizes the requests.
+    pub connection: Option<String>,
+    /// Maximum number of requests per second.
+    pub rate_per_second: Option<u32>,
+    /// Secret for signatures by the Standard Webhooks specification: `whsec_` and base64.
+    pub signing_secret: Option<String>,
     /// Headers of every request. Their values are shown as `***`.
     #[serde(default)]
     pub headers: BTreeMap<String, String>,
@@ -108,31 +190,12 @@ const fn timeout_ms() -> u64 {
     10_000
 }
 
-const fn parallel() -> usize {
+fn method() -> String {
+    "POST".to_owned()
+}
+
+pub(crate) const fn parallel() -> usize {
     8
-}
-
-/// Validated spec.
-#[derive(Debug, Clone)]
-pub struct ValidatedRule {
-    pub spec: RuleSpec,
-    pub pattern: Pattern,
-    pub transform: Option<Compiled>,
-}
-
-impl ValidatedRule {
-    /// Returns the body of an HTTP request or of an output record for a matching event.
-    ///
-    /// # Errors
-    /// The reason why the transform cannot read the event.
-    pub fn body(&self, event: &[u8]) -> Result<Bytes, String> {
-        let Some(transform) = &self.transform else {
-            return Ok(Bytes::copy_from_slice(event));
-        };
-        let parsed = serde_json::from_slice(event)
-            .map_err(|error| format!("the event is not JSON: {error}"))?;
-        transform.render(parsed).map(Bytes::from)
-    }
 }
 
 impl Input {
@@ -146,108 +209,105 @@ impl Input {
     }
 }
 
-impl RuleSpec {
-    /// Parses and validates the spec of a deployment, except for checks that need the log.
-    pub(crate) fn of(deployment: &Deployment) -> Result<ValidatedRule, Error> {
-        Self::checked(&deployment.key.name, &deployment.spec)
-    }
-
-    /// Parses and validates a spec.
-    pub(crate) fn checked(rule: &str, spec: &Value) -> Result<ValidatedRule, Error> {
-        let in_spec = |problem: String| Error::Spec {
-            rule: rule.to_owned(),
-            problem,
-        };
-        let spec: Self = serde_json::from_value(spec.clone()).map_err(|error| {
-            in_spec(format!(
-                "{error}; `millstream rule create --help` lists the options of a rule"
-            ))
-        })?;
-        let pattern = Pattern::from_value(&Value::Object(spec.pattern.clone()))
-            .map_err(|error| in_spec(error.to_string()))?;
-        let field = |(field, expected, found)| Error::Field {
-            rule: rule.to_owned(),
-            field,
-            expected,
-            found,
-        };
-        let transform = spec
-            .transform
-            .as_ref()
-            .map(Transform::compile)
-            .transpose()
-            .map_err(field)?;
-        spec.check(rule)?;
-        Ok(ValidatedRule {
-            spec,
-            pattern,
-            transform,
-        })
-    }
-
-    /// Returns the topic for events that could not be delivered or read.
-    pub fn dead_letter_topic(&self) -> &str {
-        self.dead_letter_topic
-            .as_deref()
-            .unwrap_or(DEAD_LETTER_TOPIC)
-    }
-
-    fn check(&self, rule: &str) -> Result<(), Error> {
-        let field = |field: &str, expected: &str, found: String| {
-            invalid_field(rule, field, expected, found)
-        };
-        let input = self.input.topic();
-        let target = match &self.target {
-            Target::Topic(topic) => Some(topic),
-            Target::Http(http) => {
-                http.check(rule)?;
-                None
-            }
-        };
-        let written = target.map(|topic| (topic, "target")).into_iter();
-        let dead_letters = self.dead_letter_topic().to_owned();
-        let written = written.chain(std::iter::once((&dead_letters, "dead_letter_topic")));
-        for (topic, name) in std::iter::once((&input, "input")).chain(written.clone()) {
-            if !is_valid_topic_name(topic) {
-                return Err(field(
-                    name,
-                    "a name of 1 to 249 letters, digits, '.', '_' and '-'",
-                    format!("{topic:?}"),
-                ));
-            }
+impl Target {
+    /// Returns the topic to write, or `None` for an HTTP target.
+    #[must_use]
+    pub fn topic(&self) -> Option<String> {
+        match self {
+            Self::Topic(topic) => Some(topic.clone()),
+            Self::Bus(bus) => Some(Buses::topic(bus)),
+            Self::Http(_) | Self::Destination(_) => None,
         }
-        if let Some((topic, role)) = written.into_iter().find(|(topic, _)| **topic == input) {
-            return Err(Error::Loop {
-                rule: rule.to_owned(),
-                topic: topic.clone(),
-                role,
-            });
-        }
-        let ranges = [
-            (
-                "retry.attempts",
-                u64::from(self.retry.attempts),
-                u64::from(ATTEMPTS_MAX),
-            ),
-            (
-                "retry.max_age_seconds",
-                self.retry.max_age_seconds,
-                SECONDS_MAX,
-            ),
+    }
+}
+
+impl TargetSpec {
+    /// Returns the receivers that the target names. A valid target has exactly one.
+    #[must_use]
+    pub fn receivers(&self) -> Vec<Target> {
+        let all = [
+            self.topic.clone().map(Target::Topic),
+            self.bus.clone().map(Target::Bus),
+            self.http.clone().map(Target::Http),
+            self.destination.clone().map(Target::Destination),
         ];
-        match ranges
-            .into_iter()
-            .find(|(_, found, most)| !(1..=*most).contains(found))
-        {
-            Some((name, found, most)) => {
-                Err(field(name, &format!("1 to {most}"), found.to_string()))
-            }
-            None => Ok(()),
+        all.into_iter().flatten().collect()
+    }
+}
+
+impl RuleSpec {
+    /// Returns `target` and `targets` in one form.
+    #[must_use]
+    pub fn all_targets(&self) -> Vec<TargetSpec> {
+        let mut short = TargetSpec {
+            id: DEFAULT_TARGET.to_owned(),
+            transform: self.transform.clone(),
+            ..TargetSpec::default()
+        };
+        match self.target.clone() {
+            None => return self.targets.clone(),
+            Some(Target::Topic(topic)) => short.topic = Some(topic),
+            Some(Target::Bus(bus)) => short.bus = Some(bus),
+            Some(Target::Http(http)) => short.http = Some(http),
+            Some(Target::Destination(call)) => short.destination = Some(call),
+        }
+        std::iter::once(short).chain(self.targets.clone()).collect()
+    }
+
+    /// Returns the topic for the events that a target could not deliver or read.
+    #[must_use]
+    pub fn dead_letter_topic<'a>(&'a self, target: &'a TargetSpec) -> &'a str {
+        let named = target
+            .dead_letter_topic
+            .as_deref()
+            .or(self.dead_letter_topic.as_deref());
+        named.unwrap_or(DEAD_LETTER_TOPIC)
+    }
+}
+
+impl From<Destination> for Http {
+    fn from(destination: Destination) -> Self {
+        Self {
+            url: destination.url,
+            method: destination.method,
+            connection: destination.connection,
+            rate_per_second: destination.rate_per_second,
+            signing_secret: None,
+            headers: BTreeMap::new(),
+            timeout_ms: timeout_ms(),
+            parallel: parallel(),
         }
     }
 }
 
 impl Http {
+    pub(crate) fn signing_key(&self) -> Option<Vec<u8>> {
+        let secret = self.signing_secret.as_deref()?;
+        let key = BASE64_STANDARD
+            .decode(secret.strip_prefix("whsec_").unwrap_or(secret))
+            .ok()?;
+        (24..=64).contains(&key.len()).then_some(key)
+    }
+
+    pub(crate) fn check_headers(
+        rule: &str,
+        headers: &BTreeMap<String, String>,
+    ) -> Result<(), Error> {
+        for (name, value) in headers {
+            let is_name = reqwest::header::HeaderName::from_bytes(name.as_bytes()).is_ok();
+            if !is_name || reqwest::header::HeaderValue::from_str(value).is_err() {
+                // Do not show the value, because it may be a secret.
+                return Err(invalid_field(
+                    rule,
+                    "target.http.headers",
+                    "names and values that HTTP allows",
+                    format!("the header {name:?}"),
+                ));
+            }
+        }
+        Ok(())
+    }
+
     pub(crate) fn check(&self, rule: &str) -> Result<(), Error> {
         let field = |field: &str, expected: &str, found: String| {
             invalid_field(rule, field, expected, found)
@@ -262,16 +322,33 @@ impl Http {
                 secret::mask_field("url", &Value::from(self.url.as_str())).to_string(),
             ));
         }
-        for (name, value) in &self.headers {
-            let is_name = reqwest::header::HeaderName::from_bytes(name.as_bytes()).is_ok();
-            if !is_name || reqwest::header::HeaderValue::from_str(value).is_err() {
-                // Do not show the value, because it may be a secret.
-                return Err(field(
-                    "target.http.headers",
-                    "names and values that HTTP allows",
-                    format!("the header {name:?}"),
-                ));
-            }
+        Self::check_headers(rule, &self.headers)?;
+        if !METHODS.contains(&self.method.as_str()) {
+            return Err(field(
+                "target.http.method",
+                &format!("one of {}", METHODS.join(", ")),
+                format!("{:?}", self.method),
+            ));
+        }
+        if self.rate_per_second == Some(0) {
+            return Err(field(
+                "target.http.rate_per_second",
+                "at least 1",
+                "0".to_owned(),
+            ));
+        }
+        if self
+            .signing_secret
+            .as_deref()
+            .is_some_and(|text| !secret::has_reference(text))
+            && self.signing_key().is_none()
+        {
+            let expected = "whsec_ and 24 to 64 bytes in base64, as from `openssl rand -base64 32`";
+            return Err(field(
+                "target.http.signing_secret",
+                expected,
+                "another text".to_owned(),
+            ));
         }
         if !(1..=TIMEOUT_MS_MAX).contains(&self.timeout_ms) {
             return Err(field(
@@ -291,7 +368,7 @@ impl Http {
     }
 }
 
-fn invalid_field(rule: &str, field: &str, expected: &str, found: String) -> Error {
+pub(crate) fn invalid_field(rule: &str, field: &str, expected: &str, found: String) -> Error {
     Error::Field {
         rule: rule.to_owned(),
         field: field.to_owned(),
@@ -300,17 +377,10 @@ fn invalid_field(rule: &str, field: &str, expected: &str, found: String) -> Erro
     }
 }
 
-/// Returns whether Kafka allows a topic name.
-fn is_valid_topic_name(topic: &str) -> bool {
-    let characters = topic
-        .bytes()
-        .all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
-    characters && (1..=249).contains(&topic.len()) && topic != "." && topic != ".."
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::rule::Rule;
     use serde_json::json;
 
     fn refusal(change: Value) -> String {
@@ -318,7 +388,7 @@ mod tests {
         for (name, value) in change.as_object().unwrap() {
             spec[name] = value.clone();
         }
-        RuleSpec::checked("late", &spec).unwrap_err().to_string()
+        Rule::parse("late", &spec).unwrap_err().to_string()
     }
 
     #[test]
@@ -328,10 +398,37 @@ mod tests {
             json!({"http": {"url": "http://127.0.0.1:1/x"}}),
         ] {
             let spec = json!({"input": {"bus": "shop"}, "pattern": {"type": ["order"]}, "target": target, "dead_letter_topic": "dead"});
-            let checked = RuleSpec::checked("r", &spec).unwrap();
+            let checked = Rule::parse("r", &spec).unwrap();
             assert_eq!(
-                (checked.spec.input.topic().as_str(), checked.spec.retry),
+                (checked.input.topic().as_str(), checked.targets[0].retry),
                 ("bus.shop", Retry::default())
+            );
+        }
+    }
+
+    #[test]
+    fn a_wrong_target_is_named() {
+        for (target, words) in [
+            (json!({"id": "default", "topic": "t"}), "a different id"),
+            (json!({"id": "a"}), "target \"a\": target: expected one of"),
+            (json!({"id": "a", "bus": "b"}), "only the unchanged events"),
+            (
+                json!({"id": "a", "topic": "t", "input": "{"}),
+                "expected JSON text",
+            ),
+            (
+                json!({"id": "a", "topic": "t", "input": "1", "function": "f"}),
+                "at most one of",
+            ),
+            (
+                json!({"id": "a", "http": {"url": "http://x", "signing_secret": "hush"}}),
+                "base64",
+            ),
+        ] {
+            let message = refusal(json!({"targets": [target]}));
+            assert!(
+                message.contains(words) && !message.contains("hush"),
+                "{message}"
             );
         }
     }
@@ -348,7 +445,7 @@ mod tests {
         );
         assert!(
             refusal(json!({"target": {"queue": "x"}}))
-                .contains("unknown variant `queue`, expected `topic` or `http`")
+                .contains("unknown variant `queue`, expected one of `topic`, `http`")
         );
         assert_eq!(
             refusal(json!({"target": {"topic": "flights"}})),

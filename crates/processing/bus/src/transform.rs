@@ -6,26 +6,49 @@
 //! ```
 //! A string that consists only of `<name>` becomes the value with its type, or null if the event
 //! has none. Within a longer string the value becomes text.
+//!
+//! A template can also be JSON text in a string, as in EventBridge: `"{\"minutes\": <minutes>}"`.
+//! There a placeholder becomes a value outside of quotes, and text within them.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use serde_json::value::RawValue;
-use std::collections::BTreeMap;
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum size of a template with the values that are filled in.
 const RESULT_BYTES_MAX: usize = 4 << 20;
 /// Maximum number of steps of all paths together. Each step reads a part of the event.
 const STEPS_MAX: usize = 500;
 
+/// Prefix of the variables that EventBridge defines, and their names after it.
+const AWS: &str = "aws.events.";
+const AWS_NAMES: [&str; 5] = [
+    "rule-arn",
+    "rule-name",
+    "event.ingestion-time",
+    "event",
+    "event.json",
+];
+
+/// Values of EventBridge's variables.
+#[derive(Default)]
+pub(crate) struct Variables<'a> {
+    pub rule_name: &'a str,
+    pub rule_arn: &'a str,
+    pub time_ms: i64,
+}
+
 /// Transform in the spec of a rule.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Transform {
-    /// Names and the paths of their values in the event: `$`, `$.field.field`, `$.list[0]`.
+    /// Names and the paths of their values in the event: `$`, `$.field.field`, `$.list[0]`,
+    /// `$.list[*].field`.
     #[serde(default)]
     pub paths: BTreeMap<String, String>,
-    /// Any JSON, with `<name>` in its strings.
+    /// Any JSON, with `<name>` in its strings, or a string with an `InputTemplate` of EventBridge.
     pub template: Value,
 }
 
@@ -35,6 +58,8 @@ pub(crate) struct Compiled {
     paths: BTreeMap<String, Vec<Step>>,
     template: Value,
     template_bytes: usize,
+    /// Set if the template is a string with JSON text.
+    is_text: bool,
     /// Name of each placeholder in the template.
     placeholders: Vec<String>,
 }
@@ -43,6 +68,7 @@ pub(crate) struct Compiled {
 enum Step {
     Field(String),
     Element(usize),
+    Elements,
 }
 
 impl Transform {
@@ -73,7 +99,14 @@ impl Transform {
         visit(&self.template, &mut |text| {
             placeholders.extend(pieces(text).filter_map(|(_, name)| name.map(str::to_owned)))
         });
-        match placeholders.iter().find(|name| !paths.contains_key(*name)) {
+        let is_reserved = |name: &str| {
+            name.strip_prefix(AWS)
+                .is_some_and(|name| AWS_NAMES.contains(&name))
+        };
+        match placeholders
+            .iter()
+            .find(|name| !paths.contains_key(*name) && !is_reserved(name))
+        {
             Some(name) => {
                 let names: Vec<&str> = paths.keys().map(String::as_str).collect();
                 Err((
@@ -86,8 +119,25 @@ impl Transform {
                 paths,
                 template: self.template.clone(),
                 template_bytes: self.template.to_string().len(),
+                is_text: self.is_text()?,
                 placeholders,
             }),
+        }
+    }
+
+    /// Returns whether the template is JSON text. Any other string stands for itself.
+    fn is_text(&self) -> Result<bool, (String, String, String)> {
+        let text = self.template.as_str().unwrap_or_default().trim_start();
+        let sample = fill_text(text, &BTreeMap::new());
+        // EventBridge also takes several lines, each with a string.
+        let mut values = serde_json::Deserializer::from_str(&sample).into_iter::<Value>();
+        match values.find_map(Result::err) {
+            Some(error) if text.starts_with('{') => Err((
+                "transform.template".to_owned(),
+                "JSON text with <name> in place of values".to_owned(),
+                format!("an error: {error}"),
+            )),
+            error => Ok(error.is_none() && text.starts_with(['{', '[', '"'])),
         }
     }
 }
@@ -100,12 +150,18 @@ impl Compiled {
 
     /// Fills the template with values of the event. They are copied as text, because parsing would
     /// round numbers.
-    pub fn render(&self, event: &RawValue) -> Result<String, String> {
-        let found = self
-            .paths
-            .iter()
-            .filter_map(|(name, steps)| Some((name.as_str(), follow(event, steps)?.get())));
-        let values: BTreeMap<&str, &str> = found.collect();
+    pub fn render(&self, event: &RawValue, variables: &Variables<'_>) -> Result<String, String> {
+        let names: BTreeSet<&str> = self.placeholders.iter().map(String::as_str).collect();
+        let value = |name: &str| match self.paths.get(name) {
+            Some(steps) => follow(event, steps),
+            None => variables.json(name, event).map(Cow::Owned),
+        };
+        let found: Vec<_> = names
+            .into_iter()
+            .filter_map(|name| Some((name, value(name)?)))
+            .collect();
+        let values: BTreeMap<&str, &str> =
+            found.iter().map(|(name, json)| (*name, &**json)).collect();
         let filled = self
             .placeholders
             .iter()
@@ -115,8 +171,63 @@ impl Compiled {
                 "the result of the transform has more than {RESULT_BYTES_MAX} bytes: use fewer or smaller values in its template"
             ));
         }
-        Ok(fill(&self.template, &values))
+        Ok(match &self.template {
+            Value::String(text) if self.is_text => fill_text(text, &values),
+            template => fill(template, &values),
+        })
     }
+}
+
+impl Variables<'_> {
+    fn json(&self, name: &str, event: &RawValue) -> Option<String> {
+        let quoted = |text: &str| Some(Value::from(text).to_string());
+        match name.strip_prefix(AWS)? {
+            "rule-arn" => quoted(self.rule_arn),
+            "rule-name" => quoted(self.rule_name),
+            "event.ingestion-time" => quoted(&crate::attempts::format_time(self.time_ms)),
+            "event" => {
+                let mut fields: BTreeMap<String, &RawValue> =
+                    serde_json::from_str(event.get()).ok()?;
+                fields.remove("detail");
+                serde_json::to_string(&fields).ok()
+            }
+            _ => Some(event.get().to_owned()),
+        }
+    }
+}
+
+/// Returns the value of an event at a path as text, which is empty without a value. Returns `None`
+/// if `path` is not a path.
+pub(crate) fn text_at(event: &[u8], path: &str) -> Option<String> {
+    let steps = steps(path)?;
+    let json = follow(serde_json::from_slice(event).ok()?, &steps).unwrap_or_default();
+    Some(serde_json::from_str(&json).unwrap_or_else(|_| one_line(&json)))
+}
+
+/// Fills a template in EventBridge's syntax. Unlike there, a quote in a value cannot end a string.
+fn fill_text(template: &str, values: &BTreeMap<&str, &str>) -> String {
+    let mut filled = String::new();
+    let mut is_quoted = false;
+    for (literal, name) in pieces(template) {
+        filled.push_str(literal);
+        let mut is_escaped = false;
+        for byte in literal.bytes() {
+            is_quoted ^= byte == b'"' && !is_escaped;
+            is_escaped = byte == b'\\' && !is_escaped;
+        }
+        match (name.map(|name| values.get(name).copied()), is_quoted) {
+            (None, _) | (Some(None), true) => {}
+            (Some(json), false) => filled.push_str(&one_line(json.unwrap_or("null"))),
+            (Some(Some(json)), true) => {
+                // EventBridge removes the quotes of an object or array within a string.
+                let text =
+                    serde_json::from_str(json).unwrap_or_else(|_| one_line(json).replace('"', ""));
+                let quoted = Value::String(text).to_string();
+                filled.push_str(&quoted[1..quoted.len() - 1]);
+            }
+        }
+    }
+    filled
 }
 
 /// Returns the JSON text of a template, given the JSON text of each name.
@@ -188,7 +299,11 @@ fn pieces(text: &str) -> impl Iterator<Item = (&str, Option<&str>)> {
             let after = &rest[open + 1..];
             let len = after
                 .bytes()
-                .take_while(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-'))
+                .take_while(|byte| {
+                    byte.is_ascii_alphanumeric()
+                        || matches!(byte, b'_' | b'-')
+                        || *byte == b'.' && after.starts_with(AWS)
+                })
                 .count();
             if len > 0 && after.as_bytes().get(len) == Some(&b'>') {
                 let piece = (&rest[..open], Some(&after[..len]));
@@ -225,22 +340,35 @@ fn steps(path: &str) -> Option<Vec<Step>> {
         }
         steps.push(Step::Field(field.to_owned()));
         for element in elements.split('[').filter(|_| !elements.is_empty()) {
-            steps.push(Step::Element(element.strip_suffix(']')?.parse().ok()?));
+            steps.push(match element.strip_suffix(']')? {
+                "*" => Step::Elements,
+                index => Step::Element(index.parse().ok()?),
+            });
         }
     }
     Some(steps)
 }
 
-fn follow<'a>(event: &'a RawValue, steps: &[Step]) -> Option<&'a RawValue> {
-    steps.iter().try_fold(event, |value, step| match step {
+/// Returns the JSON text at a path.
+fn follow<'a>(value: &'a RawValue, steps: &[Step]) -> Option<Cow<'a, str>> {
+    let Some((step, rest)) = steps.split_first() else {
+        return Some(value.get().into());
+    };
+    let elements = || serde_json::from_str::<Vec<&'a RawValue>>(value.get()).ok();
+    let next = match step {
         Step::Field(name) => serde_json::from_str::<BTreeMap<String, &RawValue>>(value.get())
             .ok()?
-            .remove(name),
-        Step::Element(at) => serde_json::from_str::<Vec<&RawValue>>(value.get())
-            .ok()?
-            .get(*at)
-            .copied(),
-    })
+            .remove(name)?,
+        Step::Element(at) => *elements()?.get(*at)?,
+        Step::Elements => {
+            let found: Vec<_> = elements()?
+                .into_iter()
+                .filter_map(|one| follow(one, rest))
+                .collect();
+            return Some(format!("[{}]", found.join(",")).into());
+        }
+    };
+    follow(next, rest)
 }
 
 #[cfg(test)]
@@ -254,7 +382,36 @@ mod tests {
 
     fn render(transform: &Compiled, event: &Value) -> Value {
         let event = RawValue::from_string(format!("{event:#}")).unwrap();
-        serde_json::from_str(&transform.render(&event).unwrap()).unwrap()
+        serde_json::from_str(&transform.render(&event, &Variables::default()).unwrap()).unwrap()
+    }
+
+    #[test]
+    fn a_string_is_a_template_of_eventbridge() {
+        let event = json!({"id": "a\"b", "detail": {"n": 5, "items": [{"k": "x"}, {"k": "y"}]}});
+        let paths =
+            json!({"n": "$.detail.n", "id": "$.id", "ks": "$.detail.items[*].k", "no": "$.no"});
+        for (template, expected) in [
+            (
+                r#"{"n": <n>, "id": <id>, "no": <no>}"#,
+                json!({"n": 5, "id": "a\"b", "no": null}),
+            ),
+            (
+                r#"["<n>", "\"<id><no>", <ks>, "<ks>"]"#,
+                json!(["5", "\"a\"b", ["x", "y"], "[x,y]"]),
+            ),
+            (r#""n is <n>""#, json!("n is 5")),
+            ("[late] <n>", json!("[late] 5")),
+            (
+                "[<aws.events.event>, <aws.events.event.json>]",
+                json!([{"id": "a\"b"}, event]),
+            ),
+        ] {
+            let compiled = transform(paths.clone(), json!(template)).compile().unwrap();
+            assert_eq!(render(&compiled, &event), expected);
+        }
+        for wrong in [r#"{"n": <n>"#, r#"{"n": <m>}"#, "<aws.events.other>"] {
+            assert!(transform(paths.clone(), json!(wrong)).compile().is_err());
+        }
     }
 
     #[test]
@@ -265,7 +422,7 @@ mod tests {
             .compile()
             .unwrap();
         assert_eq!(
-            compiled.render(&event).unwrap(),
+            compiled.render(&event, &Variables::default()).unwrap(),
             r#"[1234567890123456789012.50,"n=1234567890123456789012.50"]"#
         );
     }

@@ -9,3 +9,5 @@ mod harness;
 mod put;
 #[path = "bus/rules.rs"]
 mod rules;
+#[path = "bus/targets.rs"]
+mod targets;

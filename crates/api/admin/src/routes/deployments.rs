@@ -329,16 +329,26 @@ fn parse<T: serde::de::DeserializeOwned>(body: &[u8]) -> ApiResult<T> {
 
 /// List entries of the deployments of one kind that the caller may see.
 async fn rows(node: &Node, caller: &Caller, kind: DeploymentKind) -> Vec<Value> {
-    let mut visible = node.host.deployments();
-    visible.retain(|one| one.key.kind == kind && caller.may_see(one));
-    let all = node.host.counted_status_of(visible.clone()).await;
-    visible
+    let is_visible = |one: &&Deployment| one.key.kind == kind && caller.may_see(one);
+    let keys = node
+        .host
+        .watch()
+        .borrow()
         .iter()
-        .zip(&all)
-        .map(|(stored, status)| {
-            super::schedules::extend_row(node, stored, status, row(stored, status))
-        })
-        .collect()
+        .filter(is_visible)
+        .map(|one| one.key.clone())
+        .collect();
+    let all = node.host.counted_status_of(keys).await.into_iter();
+    all.filter_map(|status| {
+        let stored = node.host.deployment(&status.key)?;
+        Some(super::schedules::extend_row(
+            node,
+            &stored,
+            &status,
+            row(&stored, &status),
+        ))
+    })
+    .collect()
 }
 
 fn author(stored: &Deployment) -> Option<&str> {
@@ -372,7 +382,7 @@ async fn describe(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResul
         .filter(|stored| caller.may_see(stored));
     let (status, stored) = node
         .host
-        .counted_status_of(Vec::from_iter(stored.clone()))
+        .counted_status_of(Vec::from_iter(stored.as_ref().map(|_| key.clone())))
         .await
         .pop()
         .zip(stored)
@@ -382,7 +392,7 @@ async fn describe(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResul
     described["last_error"] = json!(status.last_error.as_ref().map(
         |last| json!({"time": format_time(last.at), "kind": last.kind, "message": last.message})
     ));
-    described["group"] = json!(key.group());
+    described["group"] = json!((key.kind != DeploymentKind::Rule).then(|| key.group()));
     described["may_change"] = json!(caller.may_change(&stored));
     let is_new_author = caller.author().map(|new| new.user).as_deref() != author(&stored);
     described["may_take_over"] =
@@ -402,6 +412,12 @@ async fn describe(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResul
 /// Looks for a cycle through this deployment, among those that the caller may see.
 async fn cycle_warning(node: &Node, caller: &Caller, status: &DeploymentStatus) -> Option<String> {
     let mut all = node.host.cluster_status().await;
+    // Rules do not forward an event to a bus that it has passed.
+    let is_bus = |topic: &String| node.buses.bus_of(topic).is_some();
+    let forwards = |one: &DeploymentStatus| {
+        one.key.kind == DeploymentKind::Rule && one.inputs.iter().chain(&one.outputs).all(is_bus)
+    };
+    all.retain(|one| !(forwards(status) && forwards(one)));
     all.retain(|one| {
         node.host
             .deployment(&one.key)

@@ -286,20 +286,26 @@ async fn growing_lags(node: &Node, caller: &Caller) -> Vec<GrowingLag> {
         let growing = history.series.growing();
         growing.map(|(one, lag)| (one.clone(), lag)).collect()
     };
-    let deployments = node.host.deployments();
+    let groups: Vec<_> = node
+        .host
+        .watch()
+        .borrow()
+        .iter()
+        .map(|one| one.key.group())
+        .collect();
     let mut lags = Vec::new();
     for (subject, lag) in growing {
         let (kind, name, is_shown) = match subject {
             Subject::Topic(_) => continue,
             Subject::Group(name) => {
                 let is_shown = caller.may(Right::DescribeGroup(&name))
-                    && deployments.iter().all(|one| one.key.group() != name)
+                    && !groups.contains(&name)
                     && matches!(sees_topics_of(node, caller, &name).await, Ok(true));
                 ("group", name, is_shown)
             }
             Subject::Deployment(key) => {
-                let stored = deployments.iter().find(|one| one.key == key);
-                let is_shown = stored.is_some_and(|one| caller.may_see(one));
+                let stored = node.host.deployment(&key);
+                let is_shown = stored.is_some_and(|one| caller.may_see(&one));
                 (key.kind.as_str(), key.name, is_shown)
             }
         };

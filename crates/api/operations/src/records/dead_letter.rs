@@ -45,6 +45,11 @@ impl std::fmt::Display for Origin {
 }
 
 impl DeadLetter {
+    /// Returns the rule that has written the dead letter, if a rule has.
+    pub fn rule(&self) -> Option<&str> {
+        self.by.strip_prefix("rule/")
+    }
+
     /// Parses the headers of record `at` of `topic`. Returns `None` if it is not a dead letter.
     pub fn of(topic: &str, records: &Columns, at: usize) -> Option<Self> {
         let headers: Vec<Header<'_>> = records.headers.get(at).collect();

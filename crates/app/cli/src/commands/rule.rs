@@ -5,8 +5,8 @@ use crate::commands::backlog::{Deployed, Wait};
 use crate::commands::connector::read_object;
 use crate::commands::deployments;
 use crate::error::Error;
-use crate::http::{Client, rows};
-use crate::output::{print, print_result};
+use crate::http::{Client, rows, segment};
+use crate::output::{Format, print, print_result};
 use clap::{Args, Subcommand};
 use reqwest::Method;
 use serde_json::{Deserializer, Map, Value, json};
@@ -27,20 +27,59 @@ pub struct Rule {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Create a rule, which forwards the events that match a pattern to a topic or an HTTP
-    /// endpoint.
+    /// Create a rule, which forwards the events that match a pattern to topics, buses and HTTP
+    /// endpoints.
     #[command(after_help = CREATE_EXAMPLES)]
-    Create(Create),
-    /// Show which rules match an event.
+    Create(Box<Create>),
+    /// Show which rules match an event, and for each field why the others do not.
     Test {
         /// A file with the event in JSON.
         event: PathBuf,
         /// Only this rule.
         #[arg(long)]
         rule: Option<String>,
+        /// A pattern to test instead of the rules.
+        #[arg(long, conflicts_with = "rule")]
+        pattern: Option<String>,
+    },
+    /// Show what has become of an event: its rules, their targets and the failed attempts.
+    Trace {
+        /// The event's id.
+        id: String,
+        /// The bus with the event.
+        #[arg(long)]
+        bus: String,
+        /// Only this rule, even if it does not match.
+        #[arg(long)]
+        rule: Option<String>,
+    },
+    /// Send the dead letters of a rule again, each to its own target.
+    Redeliver(Repeat),
+    /// Send the events of a time span, or one event, to the targets of one rule again.
+    Replay {
+        #[command(flatten)]
+        repeat: Repeat,
+        /// The start of the span, such as 2026-01-31T12:00:00Z.
+        #[arg(long, value_name = "TIME", required_unless_present = "event")]
+        from: Option<String>,
+        /// The end of the span; now by default.
+        #[arg(long, value_name = "TIME")]
+        to: Option<String>,
+        /// The id of one event, instead of a span.
+        #[arg(long, value_name = "ID", conflicts_with_all = ["from", "to"])]
+        event: Option<String>,
     },
     #[command(flatten)]
     Shared(deployments::Verb),
+}
+
+#[derive(Args)]
+struct Repeat {
+    /// The rule's name.
+    name: String,
+    /// Only the target with this id.
+    #[arg(long, value_name = "ID")]
+    target: Option<String>,
 }
 
 #[derive(Args)]
@@ -57,15 +96,26 @@ struct Create {
     #[arg(long)]
     pattern: Option<String>,
     /// The target topic.
-    #[arg(long, conflicts_with = "to_url")]
+    #[arg(long, group = "to")]
     to_topic: Option<String>,
     /// The target HTTP endpoint, which receives each event in a POST request.
-    #[arg(long)]
+    #[arg(long, group = "to")]
     to_url: Option<String>,
+    /// The target bus.
+    #[arg(long, group = "to")]
+    to_bus: Option<String>,
+    /// The target API destination.
+    #[arg(long, group = "to")]
+    to_destination: Option<String>,
+    /// The first event for a new target. By default topics and buses get all stored events, and HTTP
+    /// endpoints only new ones.
+    #[arg(long, value_parser = ["earliest", "latest"])]
+    from: Option<String>,
     /// The topic for events that could not be delivered.
     #[arg(long)]
     dead_letter_topic: Option<String>,
-    /// A JSON or TOML file with the whole rule. Options override the file.
+    /// A JSON or TOML file with the whole rule, which can have several targets, transformers and
+    /// signatures. Options override the file.
     #[arg(long, short)]
     file: Option<PathBuf>,
     /// Replace the settings of an existing rule. It keeps its progress.
@@ -99,23 +149,111 @@ pub async fn run(command: Rule) -> Result<(), Error> {
             };
             create.wait.run(&client, &deployed).await
         }
-        Verb::Test { event, rule } => {
+        Verb::Test {
+            event,
+            rule,
+            pattern,
+        } => {
             let text = std::fs::read_to_string(&event)
                 .map_err(|error| Error::file("read", &event, &error))?;
             let event: Value = serde_json::from_str(&text).map_err(|error| {
                 Error::Usage(format!("{} is not JSON: {error}", event.display()))
             })?;
-            let matched = client
-                .call(
-                    Method::POST,
-                    "/v1/rules/test",
-                    &json!({"event": event, "rule": rule}),
-                )
-                .await?;
-            print(node.output, &["rule", "matches", "target"], &rows(matched))
+            let pattern = pattern.as_deref().map(parse_pattern).transpose()?;
+            let spec =
+                pattern.map(|pattern| json!({"input": {"topic": "any"}, "pattern": pattern}));
+            let body = json!({"event": event, "rule": rule, "spec": spec});
+            print_test(
+                node.output,
+                rows(client.call(Method::POST, "/v1/rules/test", &body).await?),
+            )
+        }
+        Verb::Trace { id, bus, rule } => {
+            let query = rule
+                .map(|rule| format!("?rule={}", segment(&rule)))
+                .unwrap_or_default();
+            let path = format!("/v1/buses/{}/events/{}{query}", segment(&bus), segment(&id));
+            print_trace(node.output, &id, &client.get(&path).await?)
+        }
+        Verb::Redeliver(repeat) => {
+            repeat
+                .run(&client, node.output, "redeliver", json!({}))
+                .await
+        }
+        Verb::Replay {
+            repeat,
+            from,
+            to,
+            event,
+        } => {
+            let body = json!({"from": from, "to": to, "event": event});
+            repeat.run(&client, node.output, "replay", body).await
         }
         Verb::Shared(verb) => deployments::run(node, "rules", verb).await,
     }
+}
+
+impl Repeat {
+    async fn run(
+        self,
+        client: &Client,
+        format: Format,
+        verb: &str,
+        mut body: Value,
+    ) -> Result<(), Error> {
+        let name = &self.name;
+        body["target"] = json!(self.target);
+        let path = format!("/v1/rules/{}/{verb}", segment(name));
+        let answer = client.call(Method::POST, &path, &body).await?;
+        let sentence =
+            format!("{name}: sending again; `millstream rule list` shows the rest as lag");
+        print_result(format, &sentence, &answer)
+    }
+}
+
+/// Prints one row for each reason, except in JSON.
+fn print_test(format: Format, tested: Vec<Value>) -> Result<(), Error> {
+    let mut lines = Vec::new();
+    for rule in tested {
+        let reasons = rows(rule["reasons"].clone());
+        if reasons.is_empty() || matches!(format, Format::Json) {
+            lines.push(rule);
+            continue;
+        }
+        let line =
+            |reason: Value| json!({"rule": rule["rule"], "matches": false, "reason": reason});
+        lines.extend(reasons.into_iter().map(line));
+    }
+    print(format, &["rule", "matches", "reason"], &lines)
+}
+
+fn print_trace(format: Format, id: &str, traced: &Value) -> Result<(), Error> {
+    let deliveries = rows(traced["deliveries"].clone());
+    if deliveries.is_empty() || matches!(format, Format::Json) {
+        let sentence = format!("{id}: accepted, but no rule matches it; --rule NAME says why");
+        return print_result(format, &sentence, traced);
+    }
+    print(format, &["rule", "target", "state", "detail"], &deliveries)?;
+    let attempts: Vec<_> = deliveries
+        .iter()
+        .flat_map(|one| rows(one["attempts"].clone()))
+        .collect();
+    if attempts.is_empty() || matches!(format, Format::Csv) {
+        return Ok(());
+    }
+    print_result(format, "\nFailed attempts:", traced)?;
+    print(
+        format,
+        &["time", "rule", "target", "status", "error"],
+        &attempts,
+    )
+}
+
+fn parse_pattern(text: &str) -> Result<Value, Error> {
+    let mut reader = Deserializer::from_str(text);
+    millstream_pattern::distinct(&mut reader)
+        .and_then(|pattern| reader.end().map(|()| pattern))
+        .map_err(|error| Error::Usage(format!("--pattern can't be read: {error}")))
 }
 
 fn spec(create: &Create) -> Result<Map<String, Value>, Error> {
@@ -130,11 +268,7 @@ fn spec(create: &Create) -> Result<Map<String, Value>, Error> {
         spec.insert("input".into(), json!({"topic": topic}));
     }
     if let Some(pattern) = &create.pattern {
-        let mut reader = Deserializer::from_str(pattern);
-        let pattern = millstream_pattern::distinct(&mut reader)
-            .and_then(|pattern| reader.end().map(|()| pattern))
-            .map_err(|error| Error::Usage(format!("--pattern can't be read: {error}")))?;
-        spec.insert("pattern".into(), pattern);
+        spec.insert("pattern".into(), parse_pattern(pattern)?);
     }
     if let Some(topic) = &create.to_topic {
         spec.insert("target".into(), json!({"topic": topic}));
@@ -144,6 +278,19 @@ fn spec(create: &Create) -> Result<Map<String, Value>, Error> {
     }
     if let Some(topic) = &create.dead_letter_topic {
         spec.insert("dead_letter_topic".into(), json!(topic));
+    }
+    if let Some(bus) = &create.to_bus {
+        spec.insert("target".into(), json!({"bus": bus}));
+    }
+    if let Some(name) = &create.to_destination {
+        spec.insert("target".into(), json!({"destination": {"name": name}}));
+    }
+    if let Some(from) = &create.from {
+        spec.insert("from".into(), json!(from));
+    }
+    if !spec.contains_key("target") && !spec.contains_key("targets") {
+        let message = "the rule has no target: add --to-topic, --to-bus, --to-url or --to-destination, or list targets in a --file";
+        return Err(Error::Usage(message.to_owned()));
     }
     Ok(spec)
 }

@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 use millstream_metadata::deployments::{Delete, Put, has_tasks};
-use millstream_metadata::{DeploymentRecord, Image};
+use millstream_metadata::{DeploymentKey as StoredKey, DeploymentRecord, Image};
 use millstream_quorum::{Error as QuorumError, Handle as Quorum};
 use millstream_runtime::Tasks;
 use millstream_task::{Deployment, DeploymentKey, DeploymentStore, Error};
@@ -42,28 +42,45 @@ impl QuorumDeployments {
     pub fn refresh(&self) {
         let mut known = self.image.lock();
         let image = self.quorum.image();
-        if !Arc::ptr_eq(&known, &image) && known.deployments() != image.deployments() {
-            self.current.send_replace(stored_deployments(&image));
+        let changed = known.deployments().changed_keys(image.deployments());
+        if !changed.is_empty() {
+            self.current.send_modify(|all| {
+                for key in changed {
+                    if let Some(old) = stored_deployment(&known, key)
+                        && let Ok(at) = all.binary_search_by(|one| one.key.cmp(&old.key))
+                    {
+                        all.remove(at);
+                    }
+                    if let Some(new) = stored_deployment(&image, key) {
+                        let at = all.partition_point(|one| one.key < new.key);
+                        all.insert(at, new);
+                    }
+                }
+            });
         }
         *known = image;
     }
 }
 
 fn stored_deployments(image: &Image) -> Vec<Deployment> {
-    let mut found: Vec<Deployment> = image
-        .deployments()
-        .iter()
-        .filter(|(key, _)| has_tasks(&key.kind))
-        .filter_map(|(key, stored)| match serde_json::from_value(stored.value.clone()) {
-            Ok(deployment) => Some(deployment),
-            Err(error) => {
-                tracing::error!(kind = key.kind, name = key.name, %error, "a stored deployment can't be read and does not run; deploy it again");
-                None
-            }
-        })
+    let keys = image.deployments().keys();
+    let mut found: Vec<_> = keys
+        .filter_map(|key| stored_deployment(image, key))
         .collect();
     found.sort_by(|a, b| a.key.cmp(&b.key));
     found
+}
+
+fn stored_deployment(image: &Image, key: &StoredKey) -> Option<Deployment> {
+    let stored = image
+        .deployments()
+        .get(key)
+        .filter(|_| has_tasks(&key.kind))?;
+    let deployment = serde_json::from_value(stored.value.clone());
+    if let Err(error) = &deployment {
+        tracing::error!(kind = key.kind, name = key.name, %error, "a stored deployment can't be read and does not run; deploy it again");
+    }
+    deployment.ok()
 }
 
 fn quorum_error(error: &QuorumError) -> Error {

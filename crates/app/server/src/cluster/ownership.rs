@@ -67,9 +67,23 @@ impl NodeOwners {
     async fn replace_fenced(&self) {
         let quorum = &self.router.quorum;
         let mut images = quorum.watch();
+        let clock = &self.router.runtime.clock;
+        let mut known = Vec::new();
+        let mut next_check = Duration::ZERO;
         loop {
             let image = images.borrow_and_update().clone();
-            if quorum.controller() == Some(self.node())
+            // A check reads all deployments, so a series of deploys must not repeat it each time.
+            let alive: Vec<_> = image
+                .brokers()
+                .map(|node| (node.id, image.is_alive(node.id)))
+                .collect();
+            let is_due =
+                std::mem::replace(&mut known, alive) != known || clock.elapsed() >= next_check;
+            if is_due {
+                next_check = clock.elapsed() + CHECK_INTERVAL;
+            }
+            if is_due
+                && quorum.controller() == Some(self.node())
                 && !owners::replace_fenced(&image).is_empty()
             {
                 let replace = |image: &Image| Ok(Decision::new(owners::replace_fenced(image), ()));

@@ -2,28 +2,15 @@
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use millstream_bus::{Buses, Config, Rules};
+use millstream_bus::{Buses, Config};
 use millstream_operations::Buses as Port;
 use millstream_runtime::Runtime;
-use millstream_task::secret::Environment;
-use millstream_task::{Error, Host, Topics};
+use millstream_task::{Error, Topics};
 use millstream_telemetry::{Metrics, catalogue};
-use serde_json::Value;
 use std::sync::Arc;
 
-/// Registers rules with the host and returns the event buses for the API. Secrets in rules are
-/// resolved from `environment`.
-pub fn start(
-    runtime: &Runtime,
-    metrics: &Metrics,
-    topics: Arc<dyn Topics>,
-    (host, environment): (&Host, Environment),
-) -> Arc<dyn Port> {
-    host.register(Arc::new(Rules::new(
-        runtime.clone(),
-        topics.clone(),
-        environment,
-    )));
+/// Returns the event buses for the API.
+pub fn start(runtime: &Runtime, metrics: &Metrics, topics: Arc<dyn Topics>) -> Arc<dyn Port> {
     Arc::new(NodeBuses {
         buses: Buses::new(runtime.clone(), topics, Config::default()),
         metrics: metrics.clone(),
@@ -61,9 +48,5 @@ impl Port for NodeBuses {
 
     fn bus_of(&self, topic: &str) -> Option<String> {
         Buses::bus_of(topic).map(str::to_owned)
-    }
-
-    fn test(&self, event: &Value, rules: &[(String, Value)]) -> Result<Vec<bool>, Error> {
-        Ok(millstream_bus::test(event, rules)?)
     }
 }

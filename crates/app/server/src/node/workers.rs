@@ -13,6 +13,7 @@ use crate::kinds;
 use crate::{Error, Settings};
 use millstream_access::Access;
 use millstream_admin::{Node as Api, Oidc, Traffic, TrafficSources};
+use millstream_bus::{RulePorts, Rules};
 use millstream_connect::{AllowedFolders, ConnectorHost, Environment};
 use millstream_runtime::{Runtime, Tasks};
 use millstream_task::{Config as TaskConfig, FunctionRunner, Host, Ports, Topics};
@@ -151,6 +152,19 @@ impl Parts {
         kinds::functions::start(runtime, &self.settings, ports, self.environment.clone())
     }
 
+    /// Registers rules with the host.
+    fn rules(&self, runtime: &Runtime, host: &Host, functions: Arc<dyn FunctionRunner>) -> Rules {
+        let rules = Rules::new(RulePorts {
+            runtime: runtime.clone(),
+            topics: Arc::new(self.core.router.clone()),
+            environment: self.environment.clone(),
+            connections: self.access.clone(),
+            functions,
+        });
+        host.register(Arc::new(rules.clone()));
+        rules
+    }
+
     fn traffic(&self, runtime: &Runtime, cluster: Arc<QuorumCluster>, host: &Host) -> Arc<Traffic> {
         let sources = TrafficSources {
             cluster,
@@ -196,12 +210,7 @@ pub fn start(runtime: &Runtime, parts: &Parts, links: &Links) -> Result<Workers,
     let engine = kinds::no_functions::NoFunctions;
     let functions = engine.runner(calls.deployments.as_ref());
     let (host, connectors) = parts.host(runtime, topics.clone(), &calls, &functions);
-    let buses = kinds::buses::start(
-        runtime,
-        metrics,
-        topics.clone(),
-        (&host, parts.environment.clone()),
-    );
+    let buses = kinds::buses::start(runtime, metrics, topics.clone());
     let queries = runtime.tasks.child();
     let cluster = Arc::new(QuorumCluster::new(
         log.clone(),
@@ -226,6 +235,7 @@ pub fn start(runtime: &Runtime, parts: &Parts, links: &Links) -> Result<Workers,
         connector_types: core.connector_types.clone(),
         connectors,
         buses,
+        rules: parts.rules(runtime, &host, functions.clone()),
         tier: Arc::new(log),
         components: engine.register(runtime, &host),
         sql: None,

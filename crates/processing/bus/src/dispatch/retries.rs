@@ -16,12 +16,12 @@ impl Shared {
     /// once.
     pub(super) async fn load(&self) {
         let events = loop {
-            match self.route.topic.load(&self.route.owner).await {
+            match self.receiver.topic.load(&self.receiver.owner).await {
                 Ok(events) => break events,
                 Err(error) => self.topic_failed(&error).await,
             }
         };
-        let now = self.route.delivery.runtime.clock.elapsed();
+        let now = self.receiver.delivery.runtime.clock.elapsed();
         {
             let mut state = self.state.lock();
             events
@@ -36,7 +36,7 @@ impl Shared {
         self.report_failure(format!(
             "the rule's retries can't be read or stored: {error}"
         ));
-        self.route
+        self.receiver
             .delivery
             .runtime
             .clock
@@ -46,9 +46,13 @@ impl Shared {
 
     /// Stores events whose subject has an earlier event in the retry topic.
     pub(super) async fn store(&self, events: &[(Event, u32)]) -> Result<(), OperatorError> {
-        let stored = self.route.topic.store(&self.route.owner, events).await;
+        let stored = self
+            .receiver
+            .topic
+            .store(&self.receiver.owner, events)
+            .await;
         let stored = stored.map_err(|error| OperatorError::new(error.kind, error.message))?;
-        let now = self.route.delivery.runtime.clock.elapsed();
+        let now = self.receiver.delivery.runtime.clock.elapsed();
         let mut state = self.state.lock();
         stored
             .into_iter()
@@ -70,7 +74,11 @@ impl Shared {
                 .collect();
             let stored = loop {
                 let store = async {
-                    let stored = self.route.topic.store(&self.route.owner, &entries).await;
+                    let stored = self
+                        .receiver
+                        .topic
+                        .store(&self.receiver.owner, &entries)
+                        .await;
                     if let Err(error) = &stored {
                         self.topic_failed(error).await;
                     }
@@ -82,7 +90,7 @@ impl Shared {
                     stored = store => if let Some(stored) = stored { break stored },
                 }
             };
-            let due = self.route.delivery.runtime.clock.elapsed() + wait;
+            let due = self.receiver.delivery.runtime.clock.elapsed() + wait;
             let mut state = self.state.lock();
             stored
                 .into_iter()
@@ -97,8 +105,8 @@ impl Shared {
 
     /// Makes the next attempt of a stored event.
     pub(super) async fn redeliver(&self, mut event: StoredEvent) {
-        let clock = &self.route.delivery.runtime.clock;
-        let record = match self.route.topic.read(&event).await {
+        let clock = &self.receiver.delivery.runtime.clock;
+        let record = match self.receiver.topic.read(&event).await {
             Ok(Some(record)) => record,
             Ok(None) => {
                 return self.abandon(
@@ -119,23 +127,15 @@ impl Shared {
                 return self.abandon(&event, placeholder_record(&event), error.to_string());
             }
         };
-        let body = match self
-            .route
-            .rule
-            .body(record.values.get(0).unwrap_or_default())
-        {
-            Ok(body) => body,
-            Err(reason) => return self.abandon(&event, record, reason),
-        };
         event.attempts += 1;
-        let (reason, asked) = match self.attempt(body).await {
+        let (reason, asked) = match self.attempt(&record).await {
             Some(Attempt::Delivered) => return self.delivered(&event).await,
             Some(Attempt::Rejected(reason)) => return self.abandon(&event, record, reason),
             Some(Attempt::Retriable(reason, asked)) => (reason, asked),
             None => return,
         };
         let Some(wait) =
-            self.route
+            self.receiver
                 .delivery
                 .retry_in(event.attempts, self.age(event.received), asked)
         else {
@@ -143,9 +143,9 @@ impl Shared {
         };
         self.report_failure(reason);
         if let Err(error) = self
-            .route
+            .receiver
             .topic
-            .count(&self.route.owner, event.offset, event.attempts)
+            .count(&self.receiver.owner, event.offset, event.attempts)
             .await
         {
             tracing::warn!(%error, "an attempt of a rule could not be counted; a restart forgets it");
@@ -159,9 +159,9 @@ impl Shared {
     async fn delivered(&self, event: &StoredEvent) {
         self.report_delivery();
         if let Err(error) = self
-            .route
+            .receiver
             .topic
-            .remove(&self.route.owner, &[event.offset])
+            .remove(&self.receiver.owner, &[event.offset])
             .await
         {
             tracing::warn!(%error, "a delivered event could not be removed from the retries of its rule; it is sent again after a restart");
@@ -172,7 +172,7 @@ impl Shared {
             state.queue.recovered();
             state
                 .retries
-                .finish(event, self.route.delivery.runtime.clock.elapsed());
+                .finish(event, self.receiver.delivery.runtime.clock.elapsed());
         }
         self.on_finished(true);
     }
@@ -187,7 +187,7 @@ impl Shared {
             });
             state
                 .retries
-                .finish(event, self.route.delivery.runtime.clock.elapsed());
+                .finish(event, self.receiver.delivery.runtime.clock.elapsed());
         }
         self.on_finished(true);
     }

@@ -105,11 +105,20 @@ async fn serve(mut stream: TcpStream, shared: Shared) {
         } else {
             shared.script.lock().pop_front().unwrap_or(200)
         };
+        let count = shared.requests.lock().len();
+        let text = if head.contains("/token ") {
+            format!(r#"{{"access_token": "token-{count}"}}"#)
+        } else {
+            "what\n it is".to_owned()
+        };
         shared.requests.lock().push(Request { head, body, status });
         if status == 0 {
             return;
         }
-        let answer = format!("HTTP/1.1 {status} X\r\ncontent-length: 11\r\n\r\nwhat\n it is");
+        let answer = format!(
+            "HTTP/1.1 {status} X\r\ncontent-length: {}\r\n\r\n{text}",
+            text.len()
+        );
         stream.write_all(answer.as_bytes()).await.unwrap();
     }
 }

@@ -1,15 +1,19 @@
 //! A task host with rules over in-memory topics.
 
 use bytes::Bytes;
-use millstream_bus::{Accepted, Buses, Config, Rules};
+use millstream_bus::{
+    Accepted, Buses, Config, Connection, Connections, Destination, RulePorts, Rules,
+};
 use millstream_record::Columns;
 use millstream_runtime::Runtime;
 use millstream_task::memory::{MemoryDeployments, MemoryTopics};
 use millstream_task::{
-    Config as TaskConfig, DeploymentKey, DeploymentKind, Error, Host, Ports, Topics,
+    Config as TaskConfig, DeploymentKey, DeploymentKind, Error, FunctionReference, FunctionRunner,
+    FunctionUse, Host, OpenFunction, Ports, Topics,
 };
 use millstream_telemetry::Metrics;
-use millstream_types::{PartitionIndex, TopicPartition};
+use millstream_types::{ErrorKind, PartitionIndex, TopicPartition};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,6 +24,38 @@ pub struct Harness {
     pub topics: Arc<MemoryTopics>,
     pub host: Host,
     pub buses: Buses,
+    pub rules: Rules,
+    pub store: Arc<MemoryDeployments>,
+    pub named: Arc<Named>,
+}
+
+/// Connections and destinations as JSON, and no functions.
+#[derive(Default)]
+pub struct Named(pub Mutex<Value>);
+
+impl Connections for Named {
+    fn connection(&self, name: &str) -> Option<Connection> {
+        serde_json::from_value(self.0.lock()[name].clone()).ok()
+    }
+
+    fn destination(&self, name: &str) -> Option<Destination> {
+        serde_json::from_value(self.0.lock()[name].clone()).ok()
+    }
+}
+
+#[async_trait::async_trait]
+impl FunctionRunner for Named {
+    fn component(&self, name: &str) -> Result<String, Error> {
+        Err(Error::new(ErrorKind::NotFound, name))
+    }
+
+    async fn open(
+        &self,
+        function: &FunctionReference,
+        _: FunctionUse,
+    ) -> Result<Arc<dyn OpenFunction>, Error> {
+        Err(Error::new(ErrorKind::NotFound, &function.name))
+    }
 }
 
 impl Harness {
@@ -30,10 +66,11 @@ impl Harness {
             .create("bus.shop", 2, &BTreeMap::new())
             .await
             .unwrap();
+        let store = Arc::new(MemoryDeployments::new());
         let ports = Ports {
             runtime: runtime.clone(),
             topics: topics.clone(),
-            store: Arc::new(MemoryDeployments::new()),
+            store: store.clone(),
             metrics: Metrics::new(),
         };
         let host = Host::new(
@@ -43,11 +80,15 @@ impl Harness {
                 ..TaskConfig::default()
             },
         );
-        host.register(Arc::new(Rules::new(
-            runtime.clone(),
-            topics.clone(),
-            Arc::new(environment),
-        )));
+        let named = Arc::new(Named::default());
+        let rules = Rules::new(RulePorts {
+            runtime: runtime.clone(),
+            topics: topics.clone(),
+            environment: Arc::new(environment),
+            connections: named.clone(),
+            functions: named.clone(),
+        });
+        host.register(Arc::new(rules.clone()));
         host.start();
         let buses = Self::buses(&runtime, &topics);
         Self {
@@ -55,6 +96,9 @@ impl Harness {
             topics,
             host,
             buses,
+            rules,
+            store,
+            named,
         }
     }
 
@@ -63,9 +107,13 @@ impl Harness {
     }
 
     pub async fn rule(&self, spec: Value) -> Result<DeploymentKey, Error> {
+        self.named_rule("r", spec).await
+    }
+
+    pub async fn named_rule(&self, name: &str, spec: Value) -> Result<DeploymentKey, Error> {
         let key = DeploymentKey {
             kind: DeploymentKind::Rule,
-            name: "r".into(),
+            name: name.into(),
         };
         self.host.deploy(key.clone(), spec).await.map(|_| key)
     }

@@ -96,17 +96,7 @@ async fn a_failing_endpoint_is_retried_until_it_accepts() {
         last.head
     );
     // The progress is committed, and nothing failed.
-    let committed = || {
-        (0..2)
-            .filter_map(|partition| {
-                harness
-                    .topics
-                    .committed_offset("millstream-rule-r", "bus.shop", partition)
-            })
-            .map(|offset| offset.0)
-            .sum::<i64>()
-    };
-    until("the progress", || committed() == 2).await;
+    until("the progress", || committed(&harness) == 2).await;
     assert_eq!(endpoint.requests().len(), 4);
 }
 
@@ -127,6 +117,7 @@ async fn undeliverable_and_unreadable_events_become_dead_letters() {
             "pattern": {"n": [{"exists": true}]},
             "target": {"http": {"url": endpoint.url, "parallel": 1}},
             "retry": {"attempts": 2},
+            "from": "earliest",
             "dead_letter_topic": "dead",
         }))
         .await
@@ -194,12 +185,14 @@ fn taken(endpoint: &Endpoint, subject: &str) -> Vec<String> {
 }
 
 fn committed(harness: &Harness) -> i64 {
-    let offset = |partition| {
-        harness
-            .topics
-            .committed_offset("millstream-rule-r", "bus.shop", partition)
-    };
-    (0..2).filter_map(offset).map(|offset| offset.0).sum()
+    let all = harness
+        .host
+        .status()
+        .into_iter()
+        .flat_map(|rule| rule.tasks);
+    all.filter_map(|task| task.committed)
+        .map(|offset| offset.0)
+        .sum()
 }
 
 #[tokio::test]
@@ -456,20 +449,7 @@ async fn a_rule_from_latest_sees_only_new_events() {
     let harness = Harness::new().await;
     harness.produce("t", &[r#"{"n": 1}"#]).await;
     let spec = json!({"input": {"topic": "t"}, "pattern": {"n": [{"exists": true}]}, "target": {"topic": "out"}, "from": "latest"});
-    let key = harness.rule(spec).await.unwrap();
-    until("it runs", || {
-        harness.host.deployment_status(&key).is_some_and(|status| {
-            status.state == millstream_task::State::Running && !status.tasks.is_empty()
-        })
-    })
-    .await;
-    until("its start is committed", || {
-        harness
-            .topics
-            .committed_offset("millstream-rule-r", "t", 0)
-            .is_some()
-    })
-    .await;
+    harness.rule(spec).await.unwrap();
     harness.produce("t", &[r#"{"n": 2}"#]).await;
     until("the new one", || harness.values("out") == [json!({"n": 2})]).await;
 }
@@ -495,23 +475,15 @@ async fn a_rule_on_a_missing_bus_is_refused() {
 
 #[test]
 fn a_dry_run_lists_the_matching_rules() {
-    let rule = |name: &str, pattern: Value| {
-        (
-            name.to_owned(),
-            json!({"input": {"bus": "b"}, "pattern": pattern, "target": {"topic": "t"}}),
-        )
+    let event = event("1", json!({"n": 1.0})).to_string();
+    let matches = |pattern: Value| {
+        let spec = json!({"input": {"bus": "b"}, "pattern": pattern});
+        test("r", &spec, event.as_bytes()).unwrap().is_empty()
     };
-    let rules = [
-        rule("a", json!({"type": ["order.made"]})),
-        rule("b", json!({"type": ["other"]})),
-        rule("c", json!({"data": {"n": [1]}})),
-    ];
-    assert_eq!(
-        test(&event("1", json!({"n": 1.0})), &rules).unwrap(),
-        [true, false, true]
-    );
+    assert!(matches(json!({"type": ["order.made"], "data": {"n": [1]}})));
+    assert!(!matches(json!({"type": ["other"]})));
     assert!(
-        test(&json!({}), &[("x".to_owned(), json!({}))])
+        test("x", &json!({}), b"{}")
             .unwrap_err()
             .to_string()
             .starts_with("rule \"x\": missing field")

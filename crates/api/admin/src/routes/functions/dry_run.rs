@@ -94,6 +94,7 @@ async fn test(
         author: None,
         pause_reason: None,
         preferred_node: None,
+        spans: Vec::new(),
     };
     let functions = components(&node)?;
     let run = tokio::select! {

@@ -83,6 +83,11 @@ impl<'a> Planner<'a> {
             content.key = letter.own_key(records.keys.get(at)).map(<[u8]>::to_vec);
             let origin = letter.origin.as_ref();
             home = origin.map(|origin| (origin.topic.as_str(), origin.partition));
+            if let (Some(rule), None, None) = (letter.rule(), &request.to, &request.edit) {
+                return Err(Refusal::NeedsTarget(format!(
+                    "at its origin the event would reach all rules again; `millstream rule redeliver {rule}` sends it to the failed target only"
+                )));
+            }
             match request.to {
                 None => name = &self.confirm(letter, &content).await?.topic,
                 Some(_) if letter.is_whole => {}

@@ -202,13 +202,10 @@ impl DemoRun {
             self.count("departures-rejected").await?
         );
         report.step("Through the function", &detail);
-        for follower in [
-            "stream-long_delays",
-            "stream-late_airlines",
-            "rule-very-late",
-        ] {
+        for follower in ["stream-long_delays", "stream-late_airlines"] {
             self.wait_until_committed(follower).await?;
         }
+        self.wait_until_idle("rules").await?;
         self.wait_until_idle("connectors").await?;
         let detail = format!(
             "{} long delays, {} alerts, Parquet files of cancelled flights: {}",

@@ -1,0 +1,280 @@
+//! The way of events to one target of a rule. The task runtime runs it as a lane.
+
+use crate::retry_topic::read_from;
+use crate::rule::{Content, Rule, RuleTarget};
+use crate::rules::Services;
+use crate::selector::header;
+use crate::spec::Envelope;
+use millstream_record::Columns;
+use millstream_task::{
+    Failure, FunctionReference, FunctionUse, ORIGIN_HEADERS, OpenFunction, OperatorError, Origin,
+    Outcome, Output,
+};
+use millstream_types::{ErrorKind, Offset, PartitionIndex};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::OnceCell;
+
+/// Time after which a route lets other work use its compute thread.
+const TIME_SLICE: Duration = Duration::from_millis(5);
+
+/// Origin of the events of a route.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Source {
+    Input,
+    /// A span of the input, once more.
+    Replay,
+    /// The dead letters of the target.
+    DeadLetters,
+}
+
+pub struct Route {
+    pub services: Arc<Services>,
+    pub rule: Arc<Rule>,
+    pub source: Source,
+    /// Set if the selector has not applied the pattern.
+    pub matches_itself: bool,
+    target: usize,
+    function: OnceCell<Arc<dyn OpenFunction>>,
+}
+
+impl Route {
+    pub fn new(services: Arc<Services>, rule: Arc<Rule>, target: usize, source: Source) -> Self {
+        Self {
+            matches_itself: source == Source::DeadLetters || rule.pattern.is_costly(),
+            services,
+            rule,
+            source,
+            target,
+            function: OnceCell::new(),
+        }
+    }
+
+    pub fn target(&self) -> &RuleTarget {
+        &self.rule.targets[self.target]
+    }
+
+    /// Returns whether a selected record matches. The error says why it cannot be read.
+    pub fn accepts(&self, records: &Columns, at: usize) -> Result<bool, String> {
+        Ok(!self.matches_itself
+            || self
+                .rule
+                .matches(records.values.get(at).unwrap_or_default())?)
+    }
+
+    /// Applies `work` to each record on a compute thread.
+    pub async fn compute<T: Send + 'static>(
+        self: &Arc<Self>,
+        records: &Columns,
+        work: fn(&Self, &Columns, usize) -> T,
+    ) -> Result<Vec<T>, OperatorError> {
+        let this = self.clone();
+        let records = records.clone();
+        let results = self.services.ports.runtime.compute.run(async move {
+            let clock = &this.services.ports.runtime.clock;
+            let mut results = Vec::with_capacity(records.len());
+            let mut since = clock.elapsed();
+            for at in 0..records.len() {
+                results.push(work(&this, &records, at));
+                if clock.elapsed().saturating_sub(since) >= TIME_SLICE {
+                    tokio::task::yield_now().await;
+                    since = clock.elapsed();
+                }
+            }
+            results
+        });
+        results
+            .await
+            .map_err(|lost| OperatorError::new(ErrorKind::Unavailable, lost.to_string()))
+    }
+
+    /// Returns the content for each matching event, and the events for which there is none.
+    pub async fn contents(
+        self: &Arc<Self>,
+        input: &Columns,
+        partition: PartitionIndex,
+    ) -> Result<(Output, Vec<Failure>), OperatorError> {
+        let content = |this: &Self, input: &Columns, at: usize| {
+            let stored = input.values.get(at).unwrap_or_default();
+            let content = || {
+                this.rule
+                    .content(this.target(), stored, input.timestamps[at])
+            };
+            this.accepts(input, at)?.then(content).transpose()
+        };
+        let is_copy = matches!(self.target().content, Content::Event)
+            && self.rule.envelope == Envelope::CloudEvents;
+        let contents: Vec<_> = if is_copy && !self.matches_itself {
+            (0..input.len())
+                .map(|at| content(self, input, at))
+                .collect()
+        } else {
+            self.compute(input, content).await?
+        };
+        let is_genuine = self.check_origins(input).await?;
+        let mut output = Output::default();
+        let mut failures = Vec::new();
+        for ((at, content), place) in contents.into_iter().enumerate().zip(0u32..) {
+            match content {
+                Ok(None) => {}
+                Ok(Some(_)) if !is_genuine[at] => {
+                    let message = "the input of the rule does not have this event at the origin that its dead letter names".to_owned();
+                    failures.push(Failure {
+                        input: place,
+                        message,
+                    });
+                }
+                Ok(Some(value)) => {
+                    let headers = input.headers.get(at).filter(|(name, _)| {
+                        self.source != Source::DeadLetters || !name.starts_with(ORIGIN_HEADERS)
+                    });
+                    output.records.push(
+                        input.timestamps[at],
+                        input.keys.get(at),
+                        Some(&value),
+                        headers,
+                    );
+                    output.inputs.push(place);
+                }
+                Err(message) => failures.push(Failure {
+                    input: place,
+                    message,
+                }),
+            }
+        }
+        if let Content::Function(name) = &self.target().content {
+            output.records.offsets = output
+                .inputs
+                .iter()
+                .map(|at| input.offsets[*at as usize])
+                .collect();
+            output = self.call(name, partition, &output, &mut failures).await?;
+        }
+        Ok((output, failures))
+    }
+
+    /// Returns for each record whether it is from the rule's input. Without this check, a writer of
+    /// the dead-letter topic could choose what a redelivery sends.
+    async fn check_origins(&self, input: &Columns) -> Result<Vec<bool>, OperatorError> {
+        if self.source != Source::DeadLetters {
+            return Ok(vec![true; input.len()]);
+        }
+        let topics = self.services.ports.topics.as_ref();
+        let topic = topics.topic(&self.rule.input.topic());
+        let origin = |at: usize| {
+            let index = header(input, at, "millstream.source.partition")?
+                .parse()
+                .ok()?;
+            let offset = header(input, at, "millstream.source.offset")?
+                .parse()
+                .ok()?;
+            Some((
+                topic.as_ref()?.topic_partitions().nth(index)?,
+                Offset(offset),
+            ))
+        };
+        let mut all = vec![false; input.len()];
+        for (at, is_genuine) in all.iter_mut().enumerate() {
+            let Some((partition, offset)) = origin(at) else {
+                continue;
+            };
+            match read_from(topics, partition, offset).await {
+                Ok(found) => {
+                    *is_genuine = !found.is_empty() && found.values.get(0) == input.values.get(at)
+                }
+                Err(error) if error.kind.is_retriable() => return Err(error.into()),
+                Err(_) => {}
+            }
+        }
+        Ok(all)
+    }
+
+    /// Calls the function. After a trap, bisection finds the events that cause it.
+    async fn call(
+        &self,
+        name: &str,
+        partition: PartitionIndex,
+        events: &Output,
+        failures: &mut Vec<Failure>,
+    ) -> Result<Output, OperatorError> {
+        let reference = reference(name);
+        let open = || {
+            self.services
+                .ports
+                .functions
+                .open(&reference, FunctionUse::Rule)
+        };
+        let function = self.function.get_or_try_init(open).await?;
+        let topic = self.rule.input.topic();
+        let origin = Origin {
+            topic: &topic,
+            partition,
+        };
+        let mut results = Output::default();
+        let mut waiting =
+            Vec::from_iter(Some(0..events.inputs.len()).filter(|all| !all.is_empty()));
+        while let Some(range) = waiting.pop() {
+            let mut part = Columns::default();
+            range
+                .clone()
+                .for_each(|at| part.push_from(&events.records, at));
+            match function.call(origin, &part).await {
+                Ok(outcome) => collect(
+                    name,
+                    outcome,
+                    &events.inputs[range],
+                    (&mut results, &mut *failures),
+                ),
+                Err(error) if error.kind != ErrorKind::Guest => return Err(error),
+                Err(error) if range.len() == 1 => failures.push(Failure {
+                    input: events.inputs[range.start],
+                    message: error.message,
+                }),
+                Err(_) => {
+                    let middle = range.start.midpoint(range.end);
+                    waiting.extend([middle..range.end, range.start..middle]);
+                }
+            }
+        }
+        Ok(results)
+    }
+}
+
+/// Names a function as it is deployed at the time of each call.
+pub fn reference(name: &str) -> FunctionReference {
+    FunctionReference {
+        name: name.to_owned(),
+        component: None,
+    }
+}
+
+/// Adds the outcome of a function for the events at `places`.
+fn collect(
+    function: &str,
+    mut outcome: Outcome,
+    places: &[u32],
+    (results, failures): (&mut Output, &mut Vec<Failure>),
+) {
+    let output = outcome.outputs.pop().unwrap_or_default();
+    let mut at = 0;
+    for same in output.inputs.chunk_by(|a, b| a == b) {
+        if let ([_], Some(place)) = (same, places.get(same[0] as usize)) {
+            results.records.push_from(&output.records, at);
+            results.inputs.push(*place);
+        } else {
+            let message = format!(
+                "function {function:?} returned {} records for one event; a rule takes at most one",
+                same.len()
+            );
+            outcome.failures.push(Failure {
+                input: same[0],
+                message,
+            });
+        }
+        at += same.len();
+    }
+    failures.extend(outcome.failures.into_iter().filter_map(|failure| {
+        let input = *places.get(failure.input as usize)?;
+        Some(Failure { input, ..failure })
+    }));
+}
