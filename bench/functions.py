@@ -1,28 +1,30 @@
 #!/usr/bin/env python3
-"""Measures functions against Kafka Streams: the same filter over the same events, engine by engine, on one machine.
+"""Measures functions against Kafka Streams: the same work over the same events, engine by engine, on one machine.
 
-    functions.py all       load both sides, run every engine in turn, compare the outputs, print and save the table (about 5 minutes)
+    functions.py all       load both sides, run every case and engine in turn, compare the outputs, print and save the table (half an hour)
+    functions.py quick     the same with one round of 1 M events (about 4 minutes, once the guests are built)
     functions.py table     print the table of the last run again
 
-The filter is that of peers/streams: 6.5 M JSON events of 105 bytes, of which 3,249,978 pass with five fields. CPU time covers
-the application and its broker for Kafka Streams, and the whole node for Millstream. The first 1.5 M records are not measured.
+The input is that of peers/streams: 6.5 M JSON events of 105 bytes. CPU time covers the application and its broker for Kafka Streams,
+and the whole node for Millstream. The first 1.5 M records are not measured.
 
-Options: --rounds N (2): each round runs every engine once; --records N and --warm N for a shorter run; --engines a,b of streams, rust, js;
---guarantee exactly-once (the default, as for functions) or at-least-once, for both sides; --write puts the table of that guarantee
-into functions.md.
+Options: --cases a,b of filter, count, avro, lookup, sql (skipped by a binary without SQL), produce, http; --engines a,b of streams, rust,
+rust-1.0.0, js, go, python; --rounds N (2); --records N and --warm N; --guarantee exactly-once (the default, as for functions) or
+at-least-once, for both sides; --write puts the table of that guarantee into functions.md.
 
 Environment: MILLSTREAM_BINARY (built with --release --no-default-features --features functions), BENCH_DIR and
 PEERS_LIBS as for broker.py. Needs Java 17 or later. Nothing else should run meanwhile.
 """
 import argparse
+import asyncio
 import json
-import os
 import pathlib
 import re
 import shutil
 import statistics
 import subprocess
 import sys
+import threading
 import time
 import urllib.error
 import urllib.request
@@ -31,10 +33,17 @@ import broker
 
 INPUT, PARTITIONS, SEED = "small", 4, 1
 FUNCTIONS = pathlib.Path(__file__).resolve().parent.parent / "functions"
-COMPONENTS = {"rust": "filter/filter.wasm", "js": "filter-js/filter-js.wasm"}
+USERS = 10_000
+# For each comparison: its title, the spec of the conformance guest, and the engines with their goals as a share of Kafka Streams' CPU.
+COMPARISONS = {
+    "filter": ("JSON filter", {"settings": {"mode": "filter"}}, {"rust-1.0.0": 0.13, "rust": None, "js": 1.5, "go": 1.5, "python": 2.5}),
+    "count": ("count by key and minute", {"settings": {"mode": "window"}, "state": {}}, {"rust": 0.2, "js": 1.2}),
+    "avro": ("Avro filter", {"settings": {"mode": "filter"}, "inputs": ["avro"], "values": "decoded"}, {"rust": 0.5}),
+    "lookup": ("lookup in 10,000 keys", {"settings": {"mode": "lookup"}, "tables": ["users"]}, {"rust": 0.3}),
+}
 # Values of processing.guarantee in Kafka Streams.
 STREAMS_GUARANTEES = {"at-least-once": "at_least_once", "exactly-once": "exactly_once_v2"}
-NAMES = {"streams": "Kafka Streams", "rust": "Rust function", "js": "JavaScript function"}
+NAMES = {"streams": "Kafka Streams", "rust-1.0.0": "Rust, own scanner (1.0.0)", "rust": "Rust", "js": "JavaScript", "go": "Go", "python": "Python"}
 RUN_LIMIT_S = 420
 LOOK_S = 0.05
 # Markers around each guarantee's table in functions.md.
@@ -65,11 +74,13 @@ class Java:
             sys.exit(f"functions.py: {' '.join(map(str, words))}: {done.stdout}{done.stderr}")
         return done.stdout
 
-    def load(self, bootstrap, records):
-        self.run("Events", "produce", "SMALL", records, SEED, bootstrap, INPUT, PARTITIONS)
+    def load(self, side, shape, records, topic):
+        say(f"loading {records} records into {topic} of {side.label}")
+        self.run("Events", "produce", shape, records, SEED, side.bootstrap, topic, PARTITIONS)
 
-    def digest(self, bootstrap, topic):
-        records, in_bytes, in_meaning = self.run(pathlib.Path(__file__).with_name("Digest.java"), bootstrap, topic).split()
+    def digest(self, bootstrap, topic, case):
+        mode = ["counts"] if case == "count" else []
+        records, in_bytes, in_meaning = self.run(pathlib.Path(__file__).with_name("Digest.java"), bootstrap, topic, *mode).split()
         return {"records": int(records), "bytes": in_bytes, "meaning": in_meaning}
 
 
@@ -103,10 +114,27 @@ class Node(broker.Millstream):
             sys.exit(f"functions.py: {method} {path}: {error.code} {error.read().decode()}")
         return json.loads(text) if text else None
 
+    def sql(self, query):
+        request = urllib.request.Request(f"http://{self.http}/v1/sql", json.dumps({"query": query}).encode(), {"content-type": "application/json"})
+        with urllib.request.urlopen(request, timeout=300) as answer:
+            return [json.loads(line) for line in answer]
 
-def run_streams(java, kafka, topic, args):
+    def register(self, topic, schema):
+        return self.call("POST", f"/subjects/{topic}-value/versions", {"schema": schema})["id"]
+
+    def deploy(self, name, engine, spec):
+        component = FUNCTIONS / {"rust": "conformance/conformance.wasm", "rust-1.0.0": "filter/filter.wasm"}.get(
+            engine, f"conformance-{engine}/conformance-{engine}.wasm")
+        if not component.exists():
+            subprocess.run([self.binary, "function", "build", component.parent], check=True, stdout=sys.stderr)
+        uploaded = self.call("PUT", "/v1/components", component.read_bytes())
+        self.call("POST", "/v1/functions", {"name": name, "spec": {"component": uploaded["hash"], **spec}})
+
+
+def run_streams(java, kafka, case, topic, args):
     state = broker.DIR / f"{topic}-state"
-    out = java.run("Transform", "filter", STREAMS_GUARANTEES[args.guarantee], kafka.bootstrap, kafka.pid(), INPUT, args.records, args.warm, topic, 1, state, heap="-Xmx2g")
+    source, records = "avro" if case == "avro" else INPUT, args.records + (USERS if case == "lookup" else 0)
+    out = java.run("Transform", case, STREAMS_GUARANTEES[args.guarantee], kafka.bootstrap, kafka.pid(), source, records, args.warm, topic, 1, state, heap="-Xmx2g")
     shutil.rmtree(state, ignore_errors=True)
     whole = next(line for line in out.splitlines() if line.startswith("whole"))
     figure = lambda name: float(re.search(rf"{name} ([\d.]+)", whole)[1])
@@ -114,60 +142,129 @@ def run_streams(java, kafka, topic, args):
             "records_s": figure("rec/s"), "rss_mib": figure("peak_rss_mib")}
 
 
-def run_function(node, name, component, topic, args):
+def run_function(node, name, engine, spec, records, warm):
+    """Runs a function until it has committed all of its input. Its output topic has its name."""
     pid = node.pid()
     # Retention is disabled because the events have old timestamps.
-    node.call("POST", "/v1/topics", {"name": topic, "partitions": PARTITIONS, "configs": {"retention.ms": "-1"}})
-    begin = broker.cpu_s(pid)
-    uploaded = node.call("PUT", "/v1/components", component.read_bytes())
-    node.call("POST", "/v1/functions", {"name": name, "spec": {"component": uploaded["hash"], "inputs": [INPUT], "outputs": [topic],
-                                                                  "processing_guarantee": args.guarantee}})
-    marks = {}
+    node.call("POST", "/v1/topics", {"name": name, "partitions": PARTITIONS, "configs": {"retention.ms": "-1"}})
+    node.deploy(name, engine, {"inputs": [INPUT], "outputs": [name], **spec})
+    marks = []
     deadline = time.monotonic() + RUN_LIMIT_S
-    while "end" not in marks:
+    while True:
         status = node.call("GET", f"/v1/functions/{name}")
-        read, now = status["records_in"], (time.monotonic(), broker.cpu_s(pid))
+        read = status["records_in"]
         if status["state"] == "failed" or time.monotonic() > deadline:
             sys.exit(f"functions.py: {name} read {read} records and did not end: {json.dumps(status)}")
-        if read >= args.warm:
-            marks.setdefault("warm", (read, *now))
-        if read >= args.records:
-            marks["end"] = (read, *now)
+        if not marks or read > marks[-1][0]:
+            marks.append((read, time.monotonic(), broker.cpu_s(pid)))
+        if read >= records and status["lag"] == 0:
+            break
         time.sleep(LOOK_S)
-    (from_read, from_s, from_cpu), (to_read, to_s, to_cpu) = marks["warm"], marks["end"]
+    if len(marks) < 2:
+        sys.exit(f"functions.py: {name} ended too soon to be measured; raise --records")
+    from_read, from_s, from_cpu = next((mark for mark in marks[:-1] if mark[0] >= warm), marks[-2])
+    to_read, to_s, to_cpu = marks[-1]
     rss = broker.rss_mib(pid)
     node.call("DELETE", f"/v1/functions/{name}")
-    return {"us": (to_cpu - from_cpu) * 1e6 / (to_read - from_read), "records_s": (to_read - from_read) / (to_s - from_s), "rss_mib": rss,
-            "us_with_start": (to_cpu - begin) * 1e6 / to_read}
+    return {"us": (to_cpu - from_cpu) * 1e6 / (to_read - from_read), "records_s": (to_read - from_read) / (to_s - from_s), "rss_mib": rss}
+
+
+def compare(java, kafka, node, case, args):
+    """Yields the figures of each run of a case."""
+    _, spec, goals = COMPARISONS[case]
+    for side in (kafka, node) if "streams" in args.engines else (node,):
+        if case == "avro":
+            java.load(side, "AVRO", args.records, "avro")
+        if case == "lookup":
+            java.load(side, "USERS", USERS, "users")
+    for number in range(args.rounds):
+        for engine in (engine for engine in ("streams", *goals) if engine in args.engines):
+            topic = f"{case}-{engine}-{number}".replace(".", "")
+            if engine == "streams":
+                side, figures = kafka, run_streams(java, kafka, case, topic, args)
+            else:
+                if case == "avro":
+                    ids = [node.register(*pair) for pair in zip(("avro", topic), java.run("AvroEvents").splitlines())]
+                    assert ids == [1, 2], f"AvroEvents.java expects other schema ids than {ids}"
+                side, figures = node, run_function(node, topic, engine, {**spec, "processing_guarantee": args.guarantee}, args.records, args.warm)
+            if number == 0:
+                figures["digest"] = java.digest(side.bootstrap, topic, case)
+            say(f"{topic}: {json.dumps(figures)}")
+            yield {"case": case, "engine": engine, **figures}
+
+
+def run_sql(java, node, args):
+    try:
+        node.sql("SELECT 1")
+    except urllib.error.HTTPError:
+        return "not measured: this binary has no SQL"
+    node.deploy("shout", "rust", {"settings": {"mode": "upper"}})
+    node.sql("CREATE FUNCTION shout(word text) RETURNS text AS 'shout'")
+    seconds, answers, pid = {"upper": [], "shout": []}, [], node.pid()
+    for name in list(seconds) * 4:
+        before = broker.cpu_s(pid)
+        answers.append(node.sql(f"SELECT count(*) AS n FROM {INPUT} WHERE {name}(kind) = 'VIEW'"))
+        seconds[name].append(broker.cpu_s(pid) - before)
+    assert all(answer == answers[0] and answer[0]["n"] > 0 for answer in answers), answers
+    built_in, guest = (statistics.median(runs[1:]) * 1e6 / args.records for runs in seconds.values())
+    return f"{guest - built_in:+.2f} us a row, on {built_in:.2f}"
+
+
+def run_produce(java, node, args):
+    node.deploy("check", "rust", {"settings": {"mode": "upper"}})
+    node.deploy("mask", "rust", {"settings": {"mode": "mask", "field": "user"}})
+    topics = {"unchecked": {}, "checked": {"produce.function": "check"}, "masked": {"produce.function": "mask"}}
+    for topic, configs in topics.items():
+        node.call("POST", "/v1/topics", {"name": topic, "partitions": 1, "configs": configs})
+    out = java.run("Batches", node.bootstrap, node.pid(), min(args.records // 300, 10_000), *topics)
+    (base_us, base_ms), *checked = ([float(word) for word in line.split()] for line in out.splitlines())
+    parts = [f"{title} {us - base_us:+.2f} us, {ms - base_ms:+.2f} ms" for title, (us, ms) in zip(("rewriting text", "masking JSON"), checked)]
+    return f"{'; '.join(parts)}; on {base_us:.2f} us, {base_ms:.2f} ms"
+
+
+async def answer_after_20_ms(reader, writer):
+    try:
+        while head := await reader.readuntil(b"\r\n\r\n"):
+            body = await reader.readexactly(int(re.search(rb"content-length: (\d+)", head)[1]))
+            await asyncio.sleep(0.02)
+            writer.write(b"HTTP/1.1 200 OK\r\ncontent-length: %d\r\n\r\n%s" % (len(body), body))
+    except (asyncio.IncompleteReadError, ConnectionError):
+        writer.close()
+
+
+def run_http(java, node, args):
+    loop, port, records = asyncio.new_event_loop(), broker.free_port(), min(args.records // 10, 20_000)
+    loop.run_until_complete(asyncio.start_server(answer_after_20_ms, "127.0.0.1", port))
+    threading.Thread(target=loop.run_forever, daemon=True).start()
+    java.load(node, "SMALL", records, "requests")
+    origin = f"http://127.0.0.1:{port}"
+    spec = {"inputs": ["requests"], "http": [origin], "settings": {"mode": "http", "url": origin}}
+    # Without a warm-up, because the requests of an unfinished call would count for the time after it.
+    figures = run_function(node, "responses", "rust", spec, records, 0)
+    return f"{figures['records_s']:,.0f} records a second, {figures['us']:.0f} us each"
+
+
+# The cases without a peer: title, goal and measurement.
+USES = {
+    "sql": ("SQL function over the built-in `upper`", "+0.2 us a row", run_sql),
+    "produce": ("check on produce, batches of 100", "+1 us a record, +1 ms at p99", run_produce),
+    "http": ("HTTP with 20 ms latency", "2,500 records a second", run_http),
+}
 
 
 def run(args):
     kafka, node = broker.Kafka("functions-kafka"), Node()
     kafka.wipe()
     kafka = broker.Kafka("functions-kafka")
-    runs, digests = [], {}
+    compared = [case for case in COMPARISONS if case in args.cases]
     try:
         java = Java(kafka)
-        kafka.start()
-        node.start()
-        for side in (kafka, node):
-            say(f"loading {args.records} events into {side.label}")
-            java.load(side.bootstrap, args.records)
-        for number in range(args.rounds):
-            for engine in args.engines:
-                topic = f"passed-{engine}-{number}"
-                say(f"round {number + 1}: {NAMES[engine]}")
-                if engine == "streams":
-                    side, figures = kafka, run_streams(java, kafka, topic, args)
-                else:
-                    side, figures = node, run_function(node, f"filter-{engine}-{number}", FUNCTIONS / COMPONENTS[engine], topic, args)
-                say(json.dumps(figures))
-                runs.append({"engine": engine, **figures})
-                if number == 0:
-                    digests[engine] = java.digest(side.bootstrap, topic)
-                    say(json.dumps(digests[engine]))
-        return {"records": args.records, "warm": args.warm, "runs": runs, "digests": digests, "component_bytes": {
-            engine: (FUNCTIONS / path).stat().st_size for engine, path in COMPONENTS.items()}}
+        for side in (kafka, node) if compared and "streams" in args.engines else (node,):
+            side.start()
+            java.load(side, "SMALL", args.records, INPUT)
+        runs = [run for case in compared for run in compare(java, kafka, node, case, args)]
+        uses = {case: measure(java, node, args) for case, (_, _, measure) in USES.items() if case in args.cases}
+        return {"records": args.records, "warm": args.warm, "rounds": args.rounds, "runs": runs, "uses": uses}
     finally:
         node.wipe()
         kafka.wipe()
@@ -179,40 +276,41 @@ def spread(values, digits=2):
 
 
 def table(report):
-    engines = list(dict.fromkeys(run["engine"] for run in report["runs"]))
-    of = lambda engine, name: [run[name] for run in report["runs"] if run["engine"] == engine]
-    lines = ["| engine | CPU, us/record | of Kafka Streams | records/s | records out | same records |", "|---|---|---|---|---|---|"]
-    streams, truth = of("streams", "us"), report["digests"].get("streams")
-    for engine in engines:
-        found, us = report["digests"][engine], of(engine, "us")
+    of = lambda case, engine, name: [run[name] for run in report["runs"] if (run["case"], run["engine"]) == (case, engine) and name in run]
+    lines = ["| case | engine | CPU, us/record | of Kafka Streams | goal | records/s | results | same results |", "|---" * 8 + "|"]
+    for case, engine in dict.fromkeys((run["case"], run["engine"]) for run in report["runs"]):
+        title, _, goals = COMPARISONS[case]
+        streams, truth = of(case, "streams", "us"), of(case, "streams", "digest")
+        us, [found] = of(case, engine, "us"), of(case, engine, "digest")
         # Ratios compare runs of the same round, because the machine's speed varies from minute to minute.
         ratio = spread([one / base for one, base in zip(us, streams)]) if streams else "-"
-        same = "-" if not truth else "yes, byte for byte" if found == truth else \
-            "yes, numbers printed otherwise" if found["meaning"] == truth["meaning"] else "NO"
-        rate = f"{statistics.median(of(engine, 'records_s')) / 1e3:.0f} k"
-        lines.append(f"| {NAMES[engine]} | {spread(us)} | {ratio} | {rate} | {found['records']:,} | {same} |")
-    if streams:
-        app, share = statistics.median(of("streams", "app_us")), statistics.median(of("streams", "broker_us"))
-        lines += ["", f"Kafka Streams: the application {app:.2f}, its broker {share:.2f}. {report['records']:,} events, {report['warm']:,} of them warm-up; "
-                      f"{len(streams)} runs of each engine, in turn."]
-    started = [f"{NAMES[engine]} {statistics.median(of(engine, 'us_with_start')):.2f}" for engine in engines if engine != "streams"]
-    if started:
-        lines.append(f"With upload, compilation and warm-up, over all records: {', '.join(started)} us/record.")
+        same = "-" if not truth else "yes" if found == truth[0] else "yes, printed otherwise" if found["meaning"] == truth[0]["meaning"] else "NO"
+        rate = f"{statistics.median(of(case, engine, 'records_s')) / 1e3:.0f} k"
+        lines.append(f"| {title} | {NAMES[engine]} | {spread(us)} | {ratio} | {goals.get(engine) or '-'} | {rate} | {found['records']:,} | {same} |")
+    lines += ["", f"{report['records']:,} events, {report['warm']:,} of them warm-up; runs of each engine: {report['rounds']}."]
+    if report["uses"]:
+        lines += ["", "| case, in Rust | measured | goal |", "|---|---|---|"]
+        lines += [f"| {USES[case][0]} | {measured} | {USES[case][1]} |" for case, measured in report["uses"].items()]
     return "\n".join(lines)
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("what", choices=("all", "table"))
+    parser.add_argument("what", choices=("all", "quick", "table"))
     parser.add_argument("--rounds", type=int, default=2)
     parser.add_argument("--records", type=int, default=6_500_000)
     parser.add_argument("--warm", type=int, default=1_500_000)
+    parser.add_argument("--cases", type=lambda text: text.split(","), default=[*COMPARISONS, *USES])
     parser.add_argument("--engines", type=lambda text: text.split(","), default=list(NAMES))
     parser.add_argument("--guarantee", choices=list(STREAMS_GUARANTEES), default="exactly-once")
     parser.add_argument("--write", action="store_true")
+    if parser.parse_args().what == "quick":
+        parser.set_defaults(rounds=1, records=1_000_000, warm=500_000)
     args = parser.parse_args()
+    if unknown := {*args.cases} - {*COMPARISONS, *USES} or {*args.engines} - {*NAMES}:
+        parser.error(f"unknown case or engine: {', '.join(unknown)}")
     kept = broker.DIR / f"functions-{args.guarantee}.json"
-    if args.what == "all":
+    if args.what != "table":
         report = run(args)
         kept.write_text(json.dumps(report, indent=1))
     text = table(json.loads(kept.read_text()))
