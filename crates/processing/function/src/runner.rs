@@ -21,8 +21,6 @@ use tokio::sync::watch;
 
 /// Interval at which an open function frees instances, and time for which a failure is remembered.
 const TICK: Duration = Duration::from_secs(1);
-/// Number of ticks for which a function without users stays open, for the next query.
-const UNUSED_TICKS_MAX: u32 = 60;
 /// Interval at which a blocked thread checks for its cancellation.
 const CANCEL_CHECK: Duration = Duration::from_millis(10);
 
@@ -79,27 +77,26 @@ impl Runner {
     /// Waits for a caller. It is opened in a task of its own, so a user that gives up loses nothing.
     async fn caller(
         &self,
-        deployment: &Deployment,
+        function: &str,
+        spec: &Value,
         used_for: FunctionUse,
     ) -> Result<Arc<Caller>, Error> {
-        let spec = FunctionSpec::of(deployment, self.ports.engine.limits())?;
-        let key = Key {
-            function: deployment.key.name.clone(),
-            spec: deployment.spec.clone(),
+        let mut opening = self.start(Key {
+            function: function.to_owned(),
+            spec: spec.clone(),
             used_for,
-        };
-        let mut opening = self.start(key, spec);
+        });
         let opened = opening.wait_for(Option::is_some).await;
         let opened = opened.ok().and_then(|opened| (*opened).clone());
         opened.unwrap_or_else(|| Err(Error::new(ErrorKind::Unavailable, "the node is stopping")))
     }
 
-    fn start(&self, key: Key, spec: FunctionSpec) -> watch::Receiver<Opening> {
+    fn start(&self, key: Key) -> watch::Receiver<Opening> {
         let mut callers = self.callers.lock();
         let opening = callers.entry(key).or_insert_with_key(|key| {
             let (opened, opening) = watch::channel(None);
             let _io = self.io.enter();
-            let work = self.clone().keep_open(key.clone(), spec, opened);
+            let work = self.clone().keep_open(key.clone(), opened);
             self.ports
                 .engine
                 .runtime()
@@ -110,12 +107,12 @@ impl Runner {
         opening.clone()
     }
 
-    async fn keep_open(self, key: Key, spec: FunctionSpec, opened: watch::Sender<Opening>) {
+    /// Opens a caller, and keeps it while it has users or its spec is the deployed one.
+    async fn keep_open(self, key: Key, opened: watch::Sender<Opening>) {
         let clock = &self.ports.engine.runtime().clock;
-        let result = self.prepare(&key, &spec).await;
+        let result = self.prepare(&key).await;
         opened.send_replace(Some(result.clone()));
-        let mut unused_ticks = 0;
-        while unused_ticks < UNUSED_TICKS_MAX {
+        loop {
             clock.sleep(TICK).await;
             let Ok(caller) = &result else {
                 break;
@@ -123,13 +120,19 @@ impl Runner {
             caller.tick();
             // This task and the channel have one reference each.
             let is_used = Arc::strong_count(caller) > 2;
-            unused_ticks = if is_used { 0 } else { unused_ticks + 1 };
+            let is_deployed = self.with_deployment(&key.function, |found| found.spec == key.spec);
+            if !is_used && is_deployed != Ok(true) {
+                break;
+            }
         }
         self.callers.lock().remove(&key);
     }
 
-    async fn prepare(&self, key: &Key, spec: &FunctionSpec) -> Result<Arc<Caller>, Error> {
-        let caller = Caller::open(&self.ports, &key.function, spec, Some(key.used_for)).await?;
+    async fn prepare(&self, key: &Key) -> Result<Arc<Caller>, Error> {
+        let mut deployment = self.with_deployment(&key.function, Deployment::clone)?;
+        deployment.spec = key.spec.clone();
+        let spec = FunctionSpec::of(&deployment, self.ports.engine.limits())?;
+        let caller = Caller::open(&self.ports, &key.function, &spec, Some(key.used_for)).await?;
         caller.prepare().await?;
         Ok(Arc::new(caller))
     }
@@ -151,16 +154,16 @@ impl FunctionRunner for Runner {
         function: &FunctionReference,
         used_for: FunctionUse,
     ) -> Result<Arc<dyn OpenFunction>, Error> {
-        let mut deployment = self.with_deployment(&function.name, Deployment::clone)?;
-        if let Some(component) = &function.component {
-            deployment.spec = pinned_spec(&deployment, component);
-        }
-        let caller = self.caller(&deployment, used_for).await?;
+        let spec = self.with_deployment(&function.name, |found| match &function.component {
+            Some(component) => pinned_spec(found, component),
+            None => found.spec.clone(),
+        })?;
+        let caller = self.caller(&function.name, &spec, used_for).await?;
         Ok(Arc::new(Opened {
             runner: self.clone(),
             function: function.clone(),
             used_for,
-            current: Mutex::new((deployment.spec, caller)),
+            current: Mutex::new((spec, caller)),
         }))
     }
 }
@@ -186,7 +189,7 @@ struct Opened {
 
 enum Generation {
     Open(Arc<Caller>),
-    New(Box<Deployment>),
+    New(Value),
 }
 
 impl Opened {
@@ -200,7 +203,7 @@ impl Opened {
             if found.spec == *spec {
                 Generation::Open(caller.clone())
             } else {
-                Generation::New(Box::new(found.clone()))
+                Generation::New(found.spec.clone())
             }
         })
     }
@@ -213,9 +216,12 @@ impl Opened {
     ) -> Result<Outcome, OperatorError> {
         let caller = match self.generation()? {
             Generation::Open(caller) => caller,
-            Generation::New(deployment) => {
-                let caller = self.runner.caller(&deployment, self.used_for).await?;
-                *self.current.lock() = (deployment.spec, caller.clone());
+            Generation::New(spec) => {
+                let caller = self
+                    .runner
+                    .caller(&self.function.name, &spec, self.used_for)
+                    .await?;
+                *self.current.lock() = (spec, caller.clone());
                 caller
             }
         };

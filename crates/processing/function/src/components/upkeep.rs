@@ -60,7 +60,9 @@ fn in_use(host: &Host) -> BTreeSet<ComponentHash> {
         .iter()
         .filter(|one| one.key.kind == DeploymentKind::Function);
     let current = functions.filter_map(|one| one.spec["component"].as_str()?.parse().ok());
-    current.collect()
+    let uses = host.function_uses().into_iter();
+    let pinned = uses.filter_map(|(_, function)| function.component?.parse().ok());
+    current.chain(pinned).collect()
 }
 
 /// Returns whether another attempt is of no use. Users of the component report its errors.
