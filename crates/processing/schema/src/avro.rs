@@ -8,12 +8,16 @@ mod nodes;
 mod number_literals;
 mod plan;
 mod read_json;
+mod resolve_json;
 mod shapes;
 mod text;
 mod write_json;
 
 pub(crate) use nodes::{Logical, Node, Nodes, Record};
 pub(crate) use plan::Plan;
+pub(crate) use read_json::{as_f64, shown, to_f32};
+pub(crate) use resolve_json::Resolution;
+pub(crate) use shapes::nullable_branch;
 
 use crate::schema::with_large_stack;
 use crate::shape::FieldShape;
@@ -77,7 +81,7 @@ impl Parsed {
     }
 
     /// Decodes a value to JSON text.
-    pub(crate) fn to_json(&self, payload: &[u8]) -> Result<String, String> {
+    pub(crate) fn to_json(&self, payload: &[u8]) -> Result<Vec<u8>, String> {
         write_json::whole(&self.nodes, payload).map_err(|mismatch| mismatch.message())
     }
 

@@ -2,6 +2,7 @@
 
 mod avro;
 mod json;
+mod protobuf;
 
 use crate::schema::{Body, Schema};
 use crate::{Error, SchemaType};
@@ -122,6 +123,7 @@ fn read(writer: &Schema, reader: &Schema) -> Vec<String> {
     match (&writer.body, &reader.body) {
         (Body::Avro(writer), Body::Avro(reader)) => avro::conflicts(&writer.nodes, &reader.nodes),
         (Body::Json(writer), Body::Json(reader)) => json::conflicts(writer, reader),
+        (Body::Protobuf(writer), Body::Protobuf(reader)) => protobuf::conflicts(writer, reader),
         _ => vec![other_type(writer.schema_type(), reader.schema_type())],
     }
 }

@@ -1,4 +1,4 @@
-//! Decimal numbers in JSON and Avro.
+//! Decimal numbers in JSON, Avro and Protobuf.
 
 /// Keyword of a JSON Schema with the precision and scale of a number, such as `[10, 2]`. Other
 /// tools ignore it.
@@ -27,4 +27,21 @@ pub(crate) fn shortest(value: i128) -> Vec<u8> {
         .take_while(|at| bytes[*at] == sign && (bytes[*at + 1] ^ sign) & 0x80 == 0)
         .count();
     bytes[spare..].to_vec()
+}
+
+/// Returns the digits of a decimal, or `None` if it has more than 128 bits.
+pub(crate) fn digits(bytes: &[u8], scale: usize) -> Option<String> {
+    let first = *bytes.first()?;
+    let sign = if first & 0x80 == 0 { 0 } else { -1 };
+    let unscaled = bytes.iter().try_fold(sign, |value: i128, byte| {
+        Some(value.checked_mul(256)? | i128::from(*byte))
+    })?;
+    let digits = format!("{:0>width$}", unscaled.unsigned_abs(), width = scale + 1);
+    let (whole, fraction) = digits.split_at(digits.len() - scale);
+    let minus = if unscaled < 0 { "-" } else { "" };
+    Some(if fraction.is_empty() {
+        format!("{minus}{whole}")
+    } else {
+        format!("{minus}{whole}.{fraction}")
+    })
 }

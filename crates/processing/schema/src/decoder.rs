@@ -1,13 +1,13 @@
 //! Decodes record values into Arrow columns. Decodes only the selected columns, and reports invalid
 //! rows separately.
 
-use crate::avro;
 use crate::column::Column;
 use crate::json::decode::{Plan as JsonPlan, Value as JsonValue};
 use crate::json::scan::Cursor;
 use crate::mismatch::{DecodeResult, Mismatch};
 use crate::schema::{Body, Schema};
 use crate::{Error, SchemaLookup, SchemaType, TableSchema, wire};
+use crate::{avro, protobuf};
 use arrow::array::{RecordBatch, RecordBatchOptions};
 use arrow::datatypes::{FieldRef, Schema as ArrowSchema, SchemaRef};
 use millstream_record::BinaryColumn;
@@ -50,6 +50,8 @@ pub struct Decoder {
     arrow: SchemaRef,
     columns: Vec<Column>,
     reader: Reader,
+    /// Converts Protobuf to JSON for the reader.
+    protobuf: Option<protobuf::Rows>,
 }
 
 enum Reader {
@@ -89,9 +91,19 @@ impl Decoder {
         let columns = columns
             .map(|(index, field)| Column::new(&field.shape, projection.contains(&index)))
             .collect();
+        let protobuf = match &table.schema.body {
+            Body::Protobuf(own) => {
+                Some(protobuf::Rows::new(own.clone(), table.id(), lookup.clone()))
+            }
+            Body::Json(_) | Body::Avro(_) => None,
+        };
         let reader = match &table.schema.body {
-            Body::Json(_) if table.is_record() => Reader::JsonRecord(JsonPlan::new(table.fields())),
-            Body::Json(_) => Reader::JsonValue(JsonValue::new(&table.fields()[0].shape)),
+            Body::Json(_) | Body::Protobuf(_) if table.is_record() => {
+                Reader::JsonRecord(JsonPlan::new(table.fields()))
+            }
+            Body::Json(_) | Body::Protobuf(_) => {
+                Reader::JsonValue(JsonValue::new(&table.fields()[0].shape))
+            }
             Body::Avro(own) => Reader::Avro(Writers {
                 lookup,
                 own: Arc::new(avro::Plan::new(
@@ -108,6 +120,7 @@ impl Decoder {
             arrow: Arc::new(ArrowSchema::new(wanted)),
             columns,
             reader,
+            protobuf,
             table,
         }
     }
@@ -170,6 +183,12 @@ impl Decoder {
             self.columns.iter_mut().for_each(Column::push_null);
             return Ok(());
         };
+        let json = self
+            .protobuf
+            .as_mut()
+            .map(|rows| rows.json(value))
+            .transpose()?;
+        let value = json.as_deref().unwrap_or(value);
         match &mut self.reader {
             Reader::JsonRecord(plan) => {
                 json_row(value, |cursor| plan.read(cursor, &mut self.columns, row, 0))

@@ -1,6 +1,7 @@
 //! Errors of schemas and values.
 
-use crate::SchemaType;
+use crate::mismatch::Mismatch;
+use crate::{Level, SchemaType};
 use millstream_types::ErrorKind;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -13,11 +14,8 @@ pub enum Error {
         schema_type: SchemaType,
         reason: String,
     },
-    /// This version does not support the schema type.
-    #[error("schemas of type {schema_type} are not supported yet; use AVRO or JSON")]
-    Unsupported { schema_type: SchemaType },
     /// Unknown name of a schema type.
-    #[error("{word:?} is not a schema type; use AVRO or JSON")]
+    #[error("{word:?} is not a schema type; use AVRO, JSON or PROTOBUF")]
     UnknownType { word: String },
     /// Unknown name of a compatibility level.
     #[error(
@@ -55,6 +53,38 @@ pub enum Error {
         /// Position and reason.
         reason: String,
     },
+    /// The prefix of a value names no schema.
+    #[error(
+        "the value names schema {id}, which the registry does not have; use this cluster's registry in the producer, or copy the other one with `millstream schema import`"
+    )]
+    UnknownId { id: i32 },
+    /// The prefix of a value names a schema of another subject.
+    #[error(
+        "the value names schema {id}, which is no version of the subject {subject:?}; register it there"
+    )]
+    ForeignId { id: i32, subject: String },
+    /// A binary value does not name its schema.
+    #[error(
+        "the value does not begin with a schema id of the subject {subject:?}; write it with a serializer for the schema registry"
+    )]
+    NoPrefix { subject: String },
+    /// There is no schema to check a value against.
+    #[error(
+        "the subject {subject:?} has no schema; add one with `millstream schema register {subject} FILE`"
+    )]
+    EmptySubject { subject: String },
+    /// A schema cannot become the next version of a subject.
+    #[error(
+        "the schema is not compatible with the subject {subject:?} at level {level}: {conflicts}; change the schema, or write to another topic"
+    )]
+    Incompatible {
+        subject: String,
+        level: Level,
+        conflicts: String,
+    },
+    /// The registry refused a change, or is not available.
+    #[error("{message}")]
+    Registry { kind: ErrorKind, message: String },
     /// Arrow rejected the columns, which indicates a bug.
     #[error("columns could not be built: {reason}; this is a bug in Millstream")]
     Columns {
@@ -69,14 +99,27 @@ impl Error {
     pub const fn kind(&self) -> ErrorKind {
         match self {
             Self::InvalidSchema { .. }
-            | Self::Unsupported { .. }
+            | Self::UnknownId { .. }
+            | Self::ForeignId { .. }
+            | Self::NoPrefix { .. }
+            | Self::EmptySubject { .. }
+            | Self::Incompatible { .. }
             | Self::UnknownType { .. }
             | Self::UnknownLevel { .. }
             | Self::UnresolvedReference { .. }
             | Self::ReferencesTooDeep { .. }
             | Self::TooLarge { .. }
             | Self::Mismatch { .. } => ErrorKind::Invalid,
+            Self::Registry { kind, .. } => *kind,
             Self::Columns { .. } => ErrorKind::Internal,
+        }
+    }
+}
+
+impl From<Box<Mismatch>> for Error {
+    fn from(mismatch: Box<Mismatch>) -> Self {
+        Self::Mismatch {
+            reason: mismatch.message(),
         }
     }
 }

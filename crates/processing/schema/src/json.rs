@@ -6,6 +6,7 @@ pub(crate) mod metered;
 mod recursion;
 pub(crate) mod scan;
 mod shapes;
+pub(crate) mod write;
 
 pub(crate) use shapes::type_of;
 

@@ -1,10 +1,12 @@
-//! Converts values of a schema to JSON text and back, for the command line and the HTTP API.
+//! Converts values of a schema to JSON text and back, for functions, sinks and the HTTP API.
 
+use crate::avro::Resolution;
 use crate::schema::{Body, Schema};
-use crate::{Error, Validator};
+use crate::{Error, Validator, wire};
 use std::borrow::Cow;
 
-/// Converter for the values of one schema. Values have no registry prefix.
+/// Converter for the values of one schema. A payload is the part of a value after the registry's
+/// prefix. For Protobuf it begins with the message indexes.
 pub struct JsonForm {
     schema: Schema,
     validator: Validator,
@@ -30,7 +32,7 @@ impl JsonForm {
     /// Decodes a value to JSON text. Values of a JSON Schema are returned unchanged and unchecked.
     ///
     /// # Errors
-    /// `Mismatch` if `payload` is not exactly one value of the Avro schema.
+    /// `Mismatch` if `payload` is not exactly one value of the schema.
     pub fn decode<'a>(&self, payload: &'a [u8]) -> Result<Cow<'a, [u8]>, Error> {
         match &self.schema.body {
             Body::Json(_) => Ok(Cow::Borrowed(payload)),
@@ -38,9 +40,98 @@ impl JsonForm {
                 let text = parsed
                     .to_json(payload)
                     .map_err(|reason| Error::Mismatch { reason })?;
-                Ok(Cow::Owned(text.into_bytes()))
+                Ok(Cow::Owned(text))
+            }
+            Body::Protobuf(parsed) => {
+                let (message, bytes) = parsed.split(payload)?;
+                Ok(Cow::Owned(parsed.to_json(message, bytes)?))
             }
         }
+    }
+
+    /// Decodes a value that was written without a prefix.
+    ///
+    /// # Errors
+    /// The errors of [`Self::decode`].
+    pub fn decode_bare<'a>(&self, value: &'a [u8]) -> Result<Cow<'a, [u8]>, Error> {
+        match &self.schema.body {
+            Body::Protobuf(parsed) => Ok(Cow::Owned(parsed.to_json(parsed.first()?, value)?)),
+            Body::Json(_) | Body::Avro(_) => self.decode(value),
+        }
+    }
+
+    /// Decodes a payload to the JSON form of another version: it has the fields of `reader`, with
+    /// defaults for those that this schema lacks. JSON, and a value of a type or message that
+    /// `reader` does not describe, keep their own form.
+    ///
+    /// # Errors
+    /// `Mismatch` if the payload is invalid or `reader` cannot read it.
+    pub fn decode_for<'a>(&self, reader: &Self, payload: &'a [u8]) -> Result<Cow<'a, [u8]>, Error> {
+        match (&self.schema.body, &reader.schema.body) {
+            (Body::Avro(writer), Body::Avro(reader)) => {
+                let resolution = Resolution {
+                    writer: &writer.nodes,
+                    reader: &reader.nodes,
+                };
+                Ok(Cow::Owned(resolution.json(payload)?))
+            }
+            (Body::Protobuf(writer), Body::Protobuf(reader)) => {
+                let (written, bytes) = writer.split(payload)?;
+                Ok(Cow::Owned(match reader.named(&written.name) {
+                    Some(read) => reader.to_json(read, bytes)?,
+                    None => writer.to_json(written, bytes)?,
+                }))
+            }
+            _ => self.decode(payload),
+        }
+    }
+
+    /// Encodes JSON that was derived from the result of [`Self::decode_for`] as a payload of
+    /// `reader`. Returns `None` if the payload kept its own form.
+    ///
+    /// # Errors
+    /// The errors of [`Self::encode`].
+    pub fn encode_for(
+        &self,
+        reader: &Self,
+        payload: &[u8],
+        json: &[u8],
+    ) -> Result<Option<Vec<u8>>, Error> {
+        match (&self.schema.body, &reader.schema.body) {
+            (Body::Avro(_), Body::Avro(_)) => Ok(Some(reader.encode(json)?.into_owned())),
+            (Body::Protobuf(writer), Body::Protobuf(reader)) => {
+                let read = reader.named(&writer.split(payload)?.0.name);
+                let encoded = read.map(|read| reader.encode_json(read, read.indexes.clone(), json));
+                Ok(encoded.transpose()?)
+            }
+            _ => Ok(None),
+        }
+    }
+
+    /// Encodes JSON text as a whole value with the prefix and message of a `stored` one.
+    ///
+    /// # Errors
+    /// The errors of [`Self::encode`].
+    pub fn rewrite(&self, stored: wire::Framed<'_>, json: &[u8]) -> Result<Vec<u8>, Error> {
+        let mut value = Vec::from_iter(stored.id.into_iter().flat_map(wire::prefix));
+        let Body::Protobuf(parsed) = &self.schema.body else {
+            value.extend_from_slice(&self.encode(json)?);
+            return Ok(value);
+        };
+        if stored.id.is_none() {
+            return Ok(parsed.encode_json(parsed.first()?, value, json)?);
+        }
+        let (message, _) = parsed.split(stored.payload)?;
+        value.extend_from_slice(&message.indexes);
+        Ok(parsed.encode_json(message, value, json)?)
+    }
+
+    /// Checks a payload against all rules of the schema.
+    ///
+    /// # Errors
+    /// `Mismatch`, with the field and the reason.
+    pub fn check(&self, payload: &[u8]) -> Result<(), Error> {
+        self.validator.check_payload(payload)
     }
 
     /// Encodes JSON text. For a JSON Schema the result is the text itself, after validation.
@@ -49,6 +140,14 @@ impl JsonForm {
     /// `Mismatch`, with the field and the reason.
     pub fn encode<'a>(&self, json: &'a [u8]) -> Result<Cow<'a, [u8]>, Error> {
         match &self.schema.body {
+            Body::Protobuf(parsed) => {
+                let first = parsed.first()?;
+                Ok(Cow::Owned(parsed.encode_json(
+                    first,
+                    first.indexes.clone(),
+                    json,
+                )?))
+            }
             Body::Json(_) => self.validator.check(json).map(|()| Cow::Borrowed(json)),
             Body::Avro(parsed) => parsed
                 .encode_json(json)

@@ -1,4 +1,5 @@
-//! Avro and JSON Schema: parsing, compatibility checks, and conversion between records and Arrow.
+//! Avro, JSON Schema and Protobuf: parsing, compatibility checks, and conversion of records to and
+//! from Arrow and JSON.
 //!
 //! A registered schema defines the columns of a topic ([`TableSchema`]). A [`Decoder`] converts
 //! record values to columns, and an [`Encoder`] converts columns to values. This crate does no I/O:
@@ -6,6 +7,7 @@
 
 mod avro;
 mod avro_encoder;
+mod cache;
 mod column;
 mod compat;
 mod decimal;
@@ -17,15 +19,19 @@ mod json;
 mod json_form;
 mod memory;
 mod mismatch;
+mod protobuf;
 mod registered;
+mod registry;
 mod schema;
 mod shape;
 mod table;
 mod text;
+mod typegen;
 mod validator;
 pub mod wire;
 
 pub use avro_encoder::{avro_schema, encode_avro};
+pub use cache::{SchemaCache, SubjectCheck};
 pub use compat::{Compatibility, Level};
 pub use decoder::{BATCH_BYTES_MAX, BadRow, Decoded, Decoder};
 pub use derive::json_schema;
@@ -34,7 +40,9 @@ pub use error::Error;
 pub use json_form::JsonForm;
 pub use memory::MemorySchemas;
 pub use registered::{Reference, Registered, SchemaLookup, SchemaType, key_subject, value_subject};
+pub use registry::Registry;
 pub use schema::{REFERENCES_DEEP_MAX, SCHEMA_BYTES_MAX, Schema};
 pub use shape::{FieldShape, JSON_TEXT, Shape, UTC};
 pub use table::TableSchema;
+pub use typegen::{Language, generate_types};
 pub use validator::Validator;

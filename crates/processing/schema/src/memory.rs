@@ -32,7 +32,8 @@ impl MemorySchemas {
         text: &str,
         references: &[Reference],
     ) -> Result<Registered, Error> {
-        let fingerprint = Schema::parse(schema_type, text, references, self)?.fingerprint();
+        let schema = Schema::parse(schema_type, text, references, self)?;
+        let fingerprint = schema.fingerprint();
         let mut held = self.0.write().unwrap_or_else(PoisonError::into_inner);
         let next = i32::try_from(held.ids.len())
             .unwrap_or(i32::MAX)
@@ -48,7 +49,7 @@ impl MemorySchemas {
             version,
             subject: subject.to_owned(),
             schema_type,
-            text: text.to_owned(),
+            text: schema.text().to_owned(),
             references: references.to_vec(),
         };
         versions.push(registered.clone());
@@ -78,6 +79,11 @@ impl MemorySchemas {
 impl SchemaLookup for MemorySchemas {
     fn latest(&self, subject: &str) -> Option<Registered> {
         self.find(|held| held.subjects.get(subject)?.last().cloned())
+    }
+
+    fn version_ids(&self, subject: &str) -> Vec<(i32, i32)> {
+        let versions = self.versions(subject).into_iter();
+        versions.map(|one| (one.version, one.id)).collect()
     }
 
     fn by_id(&self, id: i32) -> Option<Registered> {

@@ -15,7 +15,7 @@ pub enum SchemaType {
     /// JSON Schema.
     #[serde(rename = "JSON")]
     Json,
-    /// Protocol Buffers. Not supported yet; the name is reserved.
+    /// Protocol Buffers.
     #[serde(rename = "PROTOBUF")]
     Protobuf,
 }
@@ -56,7 +56,8 @@ impl FromStr for SchemaType {
 /// Reference to another registered schema.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Reference {
-    /// Name in the schema's text: a full name in Avro, a `$ref` in JSON Schema.
+    /// Name in the schema's text: a full name in Avro, a `$ref` in JSON Schema, an import in
+    /// Protobuf.
     pub name: String,
     pub subject: String,
     pub version: i32,
@@ -78,6 +79,14 @@ pub struct Registered {
     pub references: Vec<Reference>,
 }
 
+impl Registered {
+    pub(crate) fn has_same_content(&self, other: &Self) -> bool {
+        self.schema_type == other.schema_type
+            && self.text == other.text
+            && self.references == other.references
+    }
+}
+
 /// Interface to the registry in the metadata log. Lookups are served from memory. Soft-deleted
 /// schemas can still be found by id.
 pub trait SchemaLookup: Send + Sync + 'static {
@@ -89,6 +98,9 @@ pub trait SchemaLookup: Send + Sync + 'static {
 
     /// Returns a version of a subject, for resolving a reference.
     fn by_version(&self, subject: &str, version: i32) -> Option<Registered>;
+
+    /// Returns number and schema id of each version of a subject that is not deleted, oldest first.
+    fn version_ids(&self, subject: &str) -> Vec<(i32, i32)>;
 }
 
 /// Returns the subject for the values of a topic.

@@ -1,7 +1,7 @@
 //! Validated schema with its references, canonical form and fingerprint.
 
 use crate::text::Json;
-use crate::{Error, Reference, Registered, SchemaLookup, SchemaType, avro, json};
+use crate::{Error, Reference, Registered, SchemaLookup, SchemaType, avro, json, protobuf};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -28,10 +28,11 @@ pub struct Schema {
 pub(crate) enum Body {
     Avro(avro::Parsed),
     Json(json::Parsed),
+    Protobuf(protobuf::Parsed),
 }
 
 impl Schema {
-    /// Parses and validates a schema.
+    /// Parses and validates a schema. One of Protobuf can also be a descriptor in base64.
     ///
     /// # Errors
     /// Fails if the text is too large or not a valid schema of its type, or if a reference cannot
@@ -48,26 +49,35 @@ impl Schema {
                 limit: SCHEMA_BYTES_MAX,
             });
         }
-        // A Protobuf schema is not JSON, so a parse error would hide that the type is unsupported.
-        if schema_type == SchemaType::Protobuf {
-            return Err(Error::Unsupported { schema_type });
-        }
         let mut used = BTreeMap::new();
         resolve(references, lookup, &mut used, 0)?;
-        let tree = Json::parse(text).map_err(|reason| Error::InvalidSchema {
-            schema_type,
-            reason,
-        })?;
-        let body = match schema_type {
-            SchemaType::Avro => Body::Avro(avro::Parsed::new(text, &used)?),
-            SchemaType::Json => Body::Json(json::Parsed::new(tree.clone(), &used)?),
-            SchemaType::Protobuf => return Err(Error::Unsupported { schema_type }),
+        let tree = || {
+            Json::parse(text).map_err(|reason| Error::InvalidSchema {
+                schema_type,
+                reason,
+            })
         };
-        let canonical = canonical(schema_type, tree, references);
+        let mut canonical = String::new();
+        let (body, text) = match schema_type {
+            SchemaType::Avro => {
+                bare_types(tree()?).write_sorted(&mut canonical);
+                (Body::Avro(avro::Parsed::new(text, &used)?), text.to_owned())
+            }
+            SchemaType::Json => {
+                let tree = tree()?;
+                tree.write_sorted(&mut canonical);
+                (Body::Json(json::Parsed::new(tree, &used)?), text.to_owned())
+            }
+            SchemaType::Protobuf => {
+                let (parsed, text) = protobuf::Parsed::new(text, &used)?;
+                canonical = parsed.canonical.clone();
+                (Body::Protobuf(parsed), text)
+            }
+        };
         Ok(Self {
             schema_type,
-            text: text.to_owned(),
-            canonical,
+            text,
+            canonical: with_references(canonical, references),
             body,
         })
     }
@@ -90,7 +100,16 @@ impl Schema {
         self.schema_type
     }
 
-    /// Returns the original text.
+    /// Returns the descriptor of a Protobuf schema in base64.
+    #[must_use]
+    pub fn serialized(&self) -> Option<String> {
+        match &self.body {
+            Body::Protobuf(parsed) => Some(parsed.serialized()),
+            Body::Avro(_) | Body::Json(_) => None,
+        }
+    }
+
+    /// Returns the original text, or the `.proto` text of a descriptor.
     #[must_use]
     pub fn text(&self) -> &str {
         &self.text
@@ -167,14 +186,7 @@ fn resolve(
     Ok(())
 }
 
-fn canonical(schema_type: SchemaType, tree: Json, references: &[Reference]) -> String {
-    let tree = if schema_type == SchemaType::Avro {
-        bare_types(tree)
-    } else {
-        tree
-    };
-    let mut text = String::new();
-    tree.write_sorted(&mut text);
+fn with_references(mut text: String, references: &[Reference]) -> String {
     let mut sorted = references.to_vec();
     sorted.sort();
     for Reference {
@@ -279,19 +291,6 @@ mod tests {
                 "{error}"
             );
         }
-    }
-
-    #[test]
-    fn a_protobuf_schema_is_refused_for_its_type() {
-        let text = r#"syntax = "proto3"; message Order { int32 id = 1; }"#;
-        let refused = Schema::parse(SchemaType::Protobuf, text, &[], &MemorySchemas::new())
-            .expect_err("unsupported");
-        assert_eq!(
-            refused,
-            Error::Unsupported {
-                schema_type: SchemaType::Protobuf
-            }
-        );
     }
 
     #[test]

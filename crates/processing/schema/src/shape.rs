@@ -1,4 +1,4 @@
-//! Column types that both JSON Schema and Avro are converted to.
+//! Column types that all types of schemas are converted to.
 
 use arrow::datatypes::{DataType, Field, FieldRef, Fields, TimeUnit};
 use std::collections::HashMap;

@@ -28,6 +28,7 @@ impl TableSchema {
         let (mut fields, is_record) = match &schema.body {
             Body::Json(parsed) => parsed.fields(),
             Body::Avro(parsed) => parsed.fields(),
+            Body::Protobuf(parsed) => parsed.fields(),
         };
         if !is_record {
             fields

@@ -21,6 +21,7 @@ enum Check {
         depth_max: usize,
     },
     Avro(crate::avro::Parsed),
+    Protobuf(crate::protobuf::Parsed),
 }
 
 impl Validator {
@@ -35,6 +36,7 @@ impl Validator {
                 depth_max: parsed.value_depth_max,
             },
             Body::Avro(parsed) => Check::Avro(parsed.clone()),
+            Body::Protobuf(parsed) => Check::Protobuf(parsed.clone()),
         }))
     }
 
@@ -43,6 +45,19 @@ impl Validator {
     /// # Errors
     /// `Mismatch` with position and reason.
     pub fn check(&self, value: &[u8]) -> Result<(), Error> {
+        let framed = wire::split(value);
+        match (&self.0, framed.id) {
+            (Check::Protobuf(parsed), None) => Ok(parsed.check(parsed.first()?, value)?),
+            // An Avro value without a prefix can begin with a zero byte.
+            (Check::Avro(_), Some(_)) => self
+                .check_payload(framed.payload)
+                .or_else(|_| self.check_payload(value)),
+            _ => self.check_payload(framed.payload),
+        }
+    }
+
+    /// Validates the bytes that follow the registry's prefix.
+    pub(crate) fn check_payload(&self, value: &[u8]) -> Result<(), Error> {
         let mismatch = |reason: String| Error::Mismatch { reason };
         match &self.0 {
             Check::Json {
@@ -50,7 +65,7 @@ impl Validator {
                 depth_max,
             } => {
                 let bytes = value.len();
-                let value = serde_json::from_slice(wire::split(value).payload)
+                let value = serde_json::from_slice(value)
                     .map_err(|error| mismatch(format!("not JSON: {error}")))?;
                 if *depth_max < json::scan::DEPTH_MAX && depth(&value) > *depth_max {
                     return Err(mismatch(format!(
@@ -59,12 +74,10 @@ impl Validator {
                 }
                 check_json(validator, &value, bytes).map_err(mismatch)
             }
-            Check::Avro(parsed) => {
-                let framed = wire::split(value);
-                if framed.id.is_some() && parsed.check(framed.payload).is_ok() {
-                    return Ok(());
-                }
-                parsed.check(value).map_err(mismatch)
+            Check::Avro(parsed) => parsed.check(value).map_err(mismatch),
+            Check::Protobuf(parsed) => {
+                let (message, bytes) = parsed.split(value)?;
+                Ok(parsed.check(message, bytes)?)
             }
         }
     }

@@ -112,7 +112,9 @@ fn fits_scalar(node: &Node, value: &Value) -> bool {
         (Node::Bytes(Logical::None), Value::Array(bytes)) => bytes
             .iter()
             .all(|byte| byte.as_u64().is_some_and(|byte| byte < 256)),
-        (Node::Enum(one), Value::String(symbol)) => one.has_default || one.symbols.contains(symbol),
+        (Node::Enum(one), Value::String(symbol)) => {
+            one.default.is_some() || one.symbols.contains(symbol)
+        }
         _ => false,
     }
 }

@@ -68,13 +68,15 @@ impl Node {
 pub(crate) struct Record {
     pub(crate) names: Names,
     pub(crate) fields: Vec<RecordField>,
+    /// Indexes of the fields by name and by alias.
+    pub(crate) by_name: HashMap<String, usize>,
 }
 
 #[derive(Debug, Clone)]
 pub(crate) struct Enum {
     pub(crate) names: Names,
     pub(crate) symbols: Vec<String>,
-    pub(crate) has_default: bool,
+    pub(crate) default: Option<String>,
 }
 
 /// Name and aliases of a type, without namespaces. Avro uses them to match a writer's type with a
@@ -247,7 +249,7 @@ impl Builder {
             Schema::Enum(schema) => Node::Enum(Enum {
                 names: Names::of(&schema.name, schema.aliases.as_ref()),
                 symbols: schema.symbols.clone(),
-                has_default: schema.default.is_some(),
+                default: schema.default.clone(),
             }),
             Schema::Fixed(schema) => Node::Fixed(schema.size, Logical::None),
             Schema::Duration(schema) => Node::Fixed(schema.size, Logical::None),
@@ -286,7 +288,15 @@ impl Builder {
                 node: self.add(&field.schema)?,
             });
         }
+        let mut by_name = HashMap::new();
+        for (index, field) in fields.iter().enumerate() {
+            by_name.insert(field.name.clone(), index);
+            for alias in &field.aliases {
+                by_name.entry(alias.clone()).or_insert(index);
+            }
+        }
         Ok(Record {
+            by_name,
             names: Names::of(&record.name, record.aliases.as_ref()),
             fields,
         })

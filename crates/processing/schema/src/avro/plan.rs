@@ -263,7 +263,7 @@ impl Resolver<'_> {
 
 /// Returns whether Avro's promotion rules allow reading the writer's primitive type as the
 /// reader's.
-fn promotes(written: &Node, read: &Node) -> bool {
+pub(super) fn promotes(written: &Node, read: &Node) -> bool {
     match (written, read) {
         (Node::Int(a), Node::Int(b))
         | (Node::Long(a), Node::Long(b))

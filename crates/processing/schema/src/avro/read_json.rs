@@ -27,10 +27,24 @@ pub(super) fn encode(nodes: &Nodes, json: &[u8]) -> DecodeResult<Vec<u8>> {
         json,
         number_literals,
         is_default: false,
-        out: Vec::new(),
+        out: Vec::with_capacity(json.len()),
         visits: VISITS_MAX,
     };
     writer.put(nodes.root, &value, 0)?;
+    Ok(writer.out)
+}
+
+/// Encodes the default of a field whose type is `node`.
+pub(super) fn encode_default(nodes: &Nodes, node: usize, value: &Value) -> DecodeResult<Vec<u8>> {
+    let mut writer = Writer {
+        nodes,
+        json: &[],
+        number_literals: OnceCell::new(),
+        is_default: true,
+        out: Vec::new(),
+        visits: VISITS_MAX,
+    };
+    writer.put(node, value, 0)?;
     Ok(writer.out)
 }
 
@@ -352,7 +366,7 @@ fn type_mismatch(node: &Node, value: &Value) -> Box<Mismatch> {
 }
 
 /// Formats a value for an error message and truncates long values.
-fn shown(value: &Value) -> String {
+pub(crate) fn shown(value: &Value) -> String {
     const CHARACTERS_MAX: usize = 60;
     let text = value.to_string();
     match text.char_indices().nth(CHARACTERS_MAX) {
@@ -390,7 +404,7 @@ fn as_integer(value: &Value, logical: Logical) -> Option<i64> {
     }
 }
 
-fn as_f64(value: &Value) -> Option<f64> {
+pub(crate) fn as_f64(value: &Value) -> Option<f64> {
     match value.as_str() {
         None => value.as_f64(),
         Some("NaN") => Some(f64::NAN),
@@ -401,7 +415,7 @@ fn as_f64(value: &Value) -> Option<f64> {
 }
 
 /// Rounds a number to 32 bits. Returns `None` if it is too large for them.
-fn to_f32(number: f64) -> Option<f32> {
+pub(crate) fn to_f32(number: f64) -> Option<f32> {
     Some(number as f32).filter(|rounded| rounded.is_finite() == number.is_finite())
 }
 

@@ -28,7 +28,7 @@ pub(super) fn fields(nodes: &Nodes) -> (Vec<FieldShape>, bool) {
 }
 
 /// Returns the only branch of a union besides null, if there is exactly one.
-pub(super) fn nullable_branch(nodes: &Nodes, branches: &[usize]) -> Option<usize> {
+pub(crate) fn nullable_branch(nodes: &Nodes, branches: &[usize]) -> Option<usize> {
     let mut others = branches
         .iter()
         .filter(|branch| !matches!(nodes.get(**branch), Node::Null));

@@ -20,12 +20,12 @@ pub(super) fn push(
         column.pushed();
         return Ok(());
     }
-    let mut json = String::new();
+    let mut json = Vec::new();
     write_json::write(nodes, node, datum, depth, &mut json)?;
-    if json == "null" {
+    if json == b"null" {
         column.push_null();
     } else {
-        push_bytes(json.as_bytes(), column);
+        push_bytes(&json, column);
         column.pushed();
     }
     Ok(())

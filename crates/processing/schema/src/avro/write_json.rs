@@ -6,13 +6,9 @@
 use super::datum::Datum;
 use super::nodes::{Logical, Node, Nodes};
 use super::text::{characters, uuid};
+use crate::decimal;
+use crate::json::write::{TEXT_BYTES_MAX, close, float, scalar};
 use crate::mismatch::{DecodeResult, Mismatch};
-use serde_json::Value;
-use std::fmt::Write as _;
-
-/// Maximum size of the text. A single byte can stand for a long symbol or for the names of a whole
-/// record.
-const TEXT_BYTES_MAX: usize = 64 << 20;
 
 /// Appends the value at `datum` to `out`.
 pub(super) fn write(
@@ -20,146 +16,121 @@ pub(super) fn write(
     index: usize,
     datum: &mut Datum<'_>,
     depth: usize,
-    out: &mut String,
+    out: &mut Vec<u8>,
 ) -> DecodeResult {
     datum.visit(depth)?;
-    if out.len() > TEXT_BYTES_MAX {
-        return Err(Mismatch::new(format!(
-            "it has more than {TEXT_BYTES_MAX} bytes as JSON"
-        )));
-    }
+    check_size(out)?;
     match nodes.get(index) {
-        Node::Null => out.push_str("null"),
-        Node::Boolean => number(out, datum.boolean()?),
-        Node::Int(_) => number(out, datum.int()?),
-        Node::Long(_) => number(out, datum.long()?),
-        Node::Float => {
-            let value = datum.float()?;
-            float(out, value.is_finite(), f64::from(value), value);
-        }
-        Node::Double => {
-            let value = datum.double()?;
-            float(out, value.is_finite(), value, value);
-        }
-        Node::String => text(out, datum.string()?),
-        Node::Fixed(size, Logical::Uuid) => text(out, &uuid(datum.take(*size)?)),
+        Node::Null => out.extend_from_slice(b"null"),
+        Node::Boolean => scalar(out, datum.boolean()?),
+        Node::Int(_) => scalar(out, datum.int()?),
+        Node::Long(_) => scalar(out, datum.long()?),
+        Node::Float => float(out, datum.float()?),
+        Node::Double => float(out, datum.double()?),
+        Node::String => scalar(out, datum.string()?),
+        Node::Fixed(size, Logical::Uuid) => scalar(out, uuid(datum.take(*size)?)),
         Node::Bytes(logical) => bytes(out, datum.bytes()?, *logical),
         Node::Fixed(size, logical) => bytes(out, datum.take(*size)?, *logical),
-        Node::Enum(one) => text(out, &one.symbols[datum.index(one.symbols.len(), "symbol")?]),
+        Node::Enum(one) => scalar(out, &one.symbols[datum.index(one.symbols.len(), "symbol")?]),
         Node::Union(branches) => {
             let branch = branches[datum.index(branches.len(), "branch")?];
-            if matches!(nodes.get(branch), Node::Null) || !nodes.is_ambiguous(branches) {
-                return write(nodes, branch, datum, depth + 1, out);
-            }
-            out.push('{');
-            text(out, nodes.get(branch).branch_name());
-            out.push(':');
-            write(nodes, branch, datum, depth + 1, out)?;
-            out.push('}');
-        }
-        Node::Array(item) => {
-            let mut between = Separator::begin(out, '[');
-            datum.blocks(|datum| write(nodes, *item, datum, depth + 1, between.next(out)))?;
-            out.push(']');
-        }
-        Node::Map(value) => {
-            let mut between = Separator::begin(out, '{');
-            datum.blocks(|datum| {
-                text(between.next(out), datum.string()?);
-                out.push(':');
-                write(nodes, *value, datum, depth + 1, out)
+            in_union(nodes, branches, branch, out, |out| {
+                write(nodes, branch, datum, depth + 1, out)
             })?;
-            out.push('}');
         }
+        Node::Array(item) => array(datum, out, |datum, out| {
+            write(nodes, *item, datum, depth + 1, out)
+        })?,
+        Node::Map(value) => map(datum, out, |datum, out| {
+            write(nodes, *value, datum, depth + 1, out)
+        })?,
         Node::Record(record) => {
-            let mut between = Separator::begin(out, '{');
+            out.push(b'{');
             for field in &record.fields {
-                text(between.next(out), &field.name);
-                out.push(':');
-                write(nodes, field.node, datum, depth + 1, out)
-                    .map_err(|mismatch| mismatch.within(&field.name))?;
+                member(&field.name, out, |out| {
+                    write(nodes, field.node, datum, depth + 1, out)
+                })?;
             }
-            out.push('}');
+            close(out, b'}');
         }
     }
     Ok(())
 }
 
-/// State for the commas between the members of an array or object.
-struct Separator(bool);
-
-impl Separator {
-    fn begin(out: &mut String, open: char) -> Self {
-        out.push(open);
-        Self(false)
-    }
-
-    fn next<'a>(&mut self, out: &'a mut String) -> &'a mut String {
-        if std::mem::replace(&mut self.0, true) {
-            out.push(',');
-        }
-        out
-    }
-}
-
-fn number(out: &mut String, value: impl std::fmt::Display) {
-    // Writing to a string does not fail.
-    let _ = write!(out, "{value}");
-}
-
-/// JSON has no numbers for infinity and NaN, so they become text. `shown` is the value in its
-/// original width, which has fewer digits.
-fn float(out: &mut String, is_finite: bool, value: f64, shown: impl serde::Serialize) {
-    match serde_json::to_string(&shown) {
-        Ok(digits) if is_finite => out.push_str(&digits),
-        _ => text(
-            out,
-            if value.is_nan() {
-                "NaN"
-            } else if value > 0.0 {
-                "Infinity"
-            } else {
-                "-Infinity"
-            },
-        ),
-    }
-}
-
-fn text(out: &mut String, value: &str) {
-    number(out, Value::from(value));
-}
-
-fn bytes(out: &mut String, bytes: &[u8], logical: Logical) {
-    let digits = if let Logical::Decimal(_, scale) = logical {
-        decimal(bytes, scale)
-    } else {
-        None
-    };
-    text(out, &digits.unwrap_or_else(|| characters(bytes)));
-}
-
-/// Returns the digits of a decimal, or `None` if it has more than 128 bits.
-fn decimal(bytes: &[u8], scale: usize) -> Option<String> {
-    let first = *bytes.first()?;
-    let sign = if first & 0x80 == 0 { 0 } else { -1 };
-    let unscaled = bytes.iter().try_fold(sign, |value: i128, byte| {
-        Some(value.checked_mul(256)? | i128::from(*byte))
-    })?;
-    let digits = format!("{:0>width$}", unscaled.unsigned_abs(), width = scale + 1);
-    let (whole, fraction) = digits.split_at(digits.len() - scale);
-    let minus = if unscaled < 0 { "-" } else { "" };
-    Some(if fraction.is_empty() {
-        format!("{minus}{whole}")
-    } else {
-        format!("{minus}{whole}.{fraction}")
-    })
-}
-
 /// Returns `payload` as text after checking that it is exactly one value.
-pub(super) fn whole(nodes: &Nodes, payload: &[u8]) -> Result<String, Box<Mismatch>> {
+pub(super) fn whole(nodes: &Nodes, payload: &[u8]) -> DecodeResult<Vec<u8>> {
     let mut datum = Datum::new(payload);
-    let mut out = String::with_capacity(2 * payload.len());
+    let mut out = Vec::with_capacity(128 + 2 * payload.len());
     write(nodes, nodes.root, &mut datum, 0, &mut out)?;
     datum.end()?;
     Ok(out)
+}
+
+pub(super) fn check_size(out: &[u8]) -> DecodeResult {
+    if out.len() > TEXT_BYTES_MAX {
+        return Err(Mismatch::new(format!(
+            "it has more than {TEXT_BYTES_MAX} bytes as JSON"
+        )));
+    }
+    Ok(())
+}
+
+/// Writes the value of a branch, with the name of the branch if the union needs it.
+pub(super) fn in_union(
+    nodes: &Nodes,
+    branches: &[usize],
+    branch: usize,
+    out: &mut Vec<u8>,
+    value: impl FnOnce(&mut Vec<u8>) -> DecodeResult,
+) -> DecodeResult {
+    if matches!(nodes.get(branch), Node::Null) || !nodes.is_ambiguous(branches) {
+        return value(out);
+    }
+    out.push(b'{');
+    member(nodes.get(branch).branch_name(), out, value)?;
+    close(out, b'}');
+    Ok(())
+}
+
+pub(super) fn array<'a>(
+    datum: &mut Datum<'a>,
+    out: &mut Vec<u8>,
+    mut item: impl FnMut(&mut Datum<'a>, &mut Vec<u8>) -> DecodeResult,
+) -> DecodeResult {
+    out.push(b'[');
+    datum.blocks(|datum| item(datum, out).map(|()| out.push(b',')))?;
+    close(out, b']');
+    Ok(())
+}
+
+pub(super) fn map<'a>(
+    datum: &mut Datum<'a>,
+    out: &mut Vec<u8>,
+    mut value: impl FnMut(&mut Datum<'a>, &mut Vec<u8>) -> DecodeResult,
+) -> DecodeResult {
+    out.push(b'{');
+    datum.blocks(|datum| member(datum.string()?, out, |out| value(datum, out)))?;
+    close(out, b'}');
+    Ok(())
+}
+
+/// Writes a member of an object, and a comma.
+pub(super) fn member(
+    name: &str,
+    out: &mut Vec<u8>,
+    value: impl FnOnce(&mut Vec<u8>) -> DecodeResult,
+) -> DecodeResult {
+    scalar(out, name);
+    out.push(b':');
+    value(out).map_err(|mismatch| mismatch.within(name))?;
+    out.push(b',');
+    Ok(())
+}
+
+fn bytes(out: &mut Vec<u8>, bytes: &[u8], logical: Logical) {
+    let digits = match logical {
+        Logical::Decimal(_, scale) => decimal::digits(bytes, scale),
+        _ => None,
+    };
+    scalar(out, digits.unwrap_or_else(|| characters(bytes)));
 }

@@ -114,7 +114,7 @@ impl<'a> Check<'a> {
                     .iter()
                     .filter(|symbol| !read.symbols.contains(symbol))
                     .collect();
-                if !lost.is_empty() && !read.has_default {
+                if !lost.is_empty() && read.default.is_none() {
                     self.add_conflict(format!(
                         "the reader's enum lacks the symbols {lost:?} and has no default"
                     ));

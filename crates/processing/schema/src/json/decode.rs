@@ -322,18 +322,18 @@ fn scalar(
                 cursor.at = start;
                 return Err(type_mismatch("an integer of 64 bits", cursor));
             };
-            if let Store::I64(values) = &mut column.store {
-                values.push(value);
+            match &mut column.store {
+                Store::I64(values) => values.push(value),
+                // Only decoded Protobuf has such columns, so the value fits.
+                Store::I32(values) => values.push(value as i32),
+                _ => {}
             }
             column.pushed();
             Ok(())
         }
-        (Shape::Float64, b'-' | b'0'..=b'9') => {
+        (Shape::Float64 | Shape::Float32, b'-' | b'0'..=b'9') => {
             let number = cursor.number()?;
-            if let Store::F64(values) = &mut column.store {
-                values.push(number.float());
-            }
-            column.pushed();
+            push_float(|| number.float(), column);
             Ok(())
         }
         (Shape::Decimal(precision, scale), b'-' | b'0'..=b'9') => {
@@ -343,7 +343,7 @@ fn scalar(
             let text = cursor.string()?;
             push_text(&text, column)
         }
-        (Shape::Float64, b'"') => non_finite(cursor, column),
+        (Shape::Float64 | Shape::Float32, b'"') => non_finite(cursor, column),
         (Shape::Binary, b'"') => binary(cursor, column),
         (Shape::Date | Shape::Timestamp(..), b'"') => temporal(shape, cursor, column),
         _ => Err(type_mismatch(shape.type_name(), cursor)),
@@ -378,11 +378,17 @@ fn non_finite(cursor: &mut Cursor<'_>, column: &mut Column) -> DecodeResult {
             return Err(type_mismatch(Shape::Float64.type_name(), cursor));
         }
     };
-    if let Store::F64(values) = &mut column.store {
-        values.push(value);
+    push_float(|| value, column);
+    Ok(())
+}
+
+fn push_float(value: impl FnOnce() -> f64, column: &mut Column) {
+    match &mut column.store {
+        Store::F64(values) => values.push(value()),
+        Store::F32(values) => values.push(value() as f32),
+        _ => {}
     }
     column.pushed();
-    Ok(())
 }
 
 fn binary(cursor: &mut Cursor<'_>, column: &mut Column) -> DecodeResult {
