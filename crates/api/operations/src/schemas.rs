@@ -1,7 +1,7 @@
 //! The port to the storage of the schema registry.
 
 use async_trait::async_trait;
-use millstream_metadata::schemas::{Register, Registered};
+use millstream_metadata::schemas::{Import, Register, Registered, SetMode};
 use millstream_metadata::{Error as MetadataError, Image};
 use millstream_task::Error;
 use std::sync::Arc;
@@ -20,6 +20,9 @@ pub trait Schemas: Send + Sync + 'static {
     /// Current state of the registry.
     fn image(&self) -> Arc<Image>;
     async fn register(&self, request: Register) -> Result<Registered, SchemasError>;
+    /// Stores a version with the id that it has in another registry.
+    async fn import(&self, request: Import) -> Result<Registered, SchemasError>;
+    async fn set_mode(&self, request: SetMode) -> Result<(), SchemasError>;
     /// Deletes a version, by default the latest, and returns its number.
     async fn delete_version(
         &self,

@@ -138,6 +138,8 @@ commands! {
     ReleaseDeployment: crate::owners::Release => () = |image, it| Ok(crate::owners::release(image, it));
     DeleteDeployment: deployments::Delete => () = |image, it| deployments::delete(image, &it.kind, &it.name);
     RegisterSchema: schemas::Register => schemas::Registered = schemas::register;
+    ImportSchema: schemas::Import => schemas::Registered = schemas::import;
+    SetSchemaMode: schemas::SetMode => () = schemas::set_mode;
     DeleteSchemaVersion: schemas::DeleteVersion => i32 = |image, it| {
         schemas::delete_version(image, &it.subject, it.version, it.permanent)
     };

@@ -157,6 +157,9 @@ pub enum Error {
     /// The registry's 42203.
     #[error("invalid compatibility level {level:?}: expected one of {expected}")]
     InvalidCompatibility { level: String, expected: String },
+    /// The registry's 42205.
+    #[error("{reason}")]
+    SchemaNotPermitted { reason: String },
     /// The registry's 42206.
     #[error("version {version} of {subject:?} is referenced by {by}; delete that first")]
     SchemaReferenced {
@@ -201,6 +204,7 @@ impl Error {
             | Self::UnknownScram { .. }
             | Self::CredentialTwice { .. }
             | Self::InvalidSchema { .. }
+            | Self::SchemaNotPermitted { .. }
             | Self::InvalidCompatibility { .. } => ErrorKind::Invalid,
             Self::UnknownTopic { .. }
             | Self::UnknownTopicId { .. }

@@ -10,6 +10,7 @@ use crate::owners::Owner;
 use crate::quotas::Entity;
 use crate::record::{BrokerRecord, Listener, LogReport, SchemaReference, SchemaType};
 use crate::restore::Restore;
+use crate::schemas::Mode;
 use crate::{Error, Map, Pages, features};
 use millstream_sasl::{Credential, Scram};
 use millstream_types::{
@@ -58,6 +59,8 @@ pub struct Image {
     schemas: Map<i32, Arc<Schema>>,
     schema_ids: Map<Arc<Schema>, i32>,
     schema_id: i32,
+    /// Modes by subject; `None` has the global mode.
+    schema_modes: Map<Option<String>, Mode>,
     compatibility: Option<String>,
     subject_compatibility: Map<Arc<str>, String>,
 }
@@ -91,6 +94,7 @@ impl Default for Image {
             schemas: Map::default(),
             schema_ids: Map::default(),
             schema_id: 0,
+            schema_modes: Map::default(),
             compatibility: None,
             subject_compatibility: Map::default(),
         }
@@ -525,7 +529,7 @@ impl Image {
         self.schemas.get(&id)
     }
 
-    /// Id of a schema with this content.
+    /// Lowest id of a schema with this content. Only an import makes several.
     #[must_use]
     pub fn schema_id_of(&self, schema: &Schema) -> Option<i32> {
         self.schema_ids.get(schema).copied()
@@ -535,6 +539,12 @@ impl Image {
     #[must_use]
     pub const fn last_schema_id(&self) -> i32 {
         self.schema_id
+    }
+
+    /// Mode of a subject, or the global mode, if it is set.
+    #[must_use]
+    pub fn schema_mode(&self, subject: Option<&str>) -> Option<Mode> {
+        self.schema_modes.get(&subject.map(str::to_owned)).copied()
     }
 
     /// Global compatibility level, if it is set.

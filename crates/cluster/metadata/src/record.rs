@@ -190,6 +190,13 @@ pub enum Record {
     /// A schema version of a subject.
     #[serde(rename = "schema.1")]
     Schema(SchemaRecord),
+    /// Sets or unsets a mode of the schema registry.
+    #[serde(rename = "schema-mode.1")]
+    SchemaMode {
+        /// Subject, or `None` for the global mode.
+        subject: Option<String>,
+        mode: Option<crate::schemas::Mode>,
+    },
     /// Sets or unsets a compatibility level.
     #[serde(rename = "schema-compatibility.1")]
     SchemaCompatibility {

@@ -4,6 +4,11 @@
 //! checked against. If another version was registered meanwhile, the registration fails, so no
 //! version skips the check.
 
+mod import;
+
+pub use self::import::{Import, Mode, SetMode, import, mode, set_mode};
+
+use self::import::check_mode;
 use crate::record::{SchemaRecord, SchemaReference};
 use crate::{Decision, Error, Image, Record, Schema, Subject};
 use serde::{Deserialize, Serialize};
@@ -101,13 +106,15 @@ pub struct Registered {
 /// [`Error::InvalidSchema`], [`Error::SubjectChanged`], or [`Error::UnknownSchemaVersion`] for an
 /// unknown reference.
 pub fn register(image: &Image, request: &Register) -> Result<Decision<Registered>, Error> {
-    check_content(image, request)?;
+    check_content(image, &request.subject, &request.schema, false)?;
     let subject = image.subject(&request.subject);
     let known = image.schema_id_of(&request.schema);
     let live = subject.and_then(|subject| {
-        subject
-            .live()
-            .find(|(_, version)| Some(version.id) == known)
+        subject.live().find(|(_, version)| {
+            image
+                .schema(version.id)
+                .is_some_and(|one| **one == request.schema)
+        })
     });
     if let Some((version, state)) = live {
         return Ok(Decision::unchanged(Registered {
@@ -115,6 +122,7 @@ pub fn register(image: &Image, request: &Register) -> Result<Decision<Registered
             version,
         }));
     }
+    check_mode(image, &request.subject, &[Mode::ReadWrite])?;
     let latest = subject
         .and_then(|subject| subject.latest())
         .map(|(version, _)| version);
@@ -136,22 +144,10 @@ pub fn register(image: &Image, request: &Register) -> Result<Decision<Registered
             })
     };
     let id = known.map_or_else(next_id, Ok)?;
-    // Soft-deleted versions keep their numbers.
-    let newest = subject
-        .and_then(|subject| subject.versions.keys().next_back().copied())
-        .unwrap_or(0);
-    let version = newest.checked_add(1).ok_or(Error::IdsExhausted {
-        what: "schema versions".into(),
-    })?;
-    let record = Record::Schema(SchemaRecord {
-        subject: request.subject.clone(),
-        version,
-        id,
-        schema_type: request.schema.schema_type,
-        text: request.schema.text.clone(),
-        references: request.schema.references.clone(),
-    });
-    Ok(Decision::new(vec![record], Registered { id, version }))
+    let version = next_version(image, &request.subject)?;
+    let registered = Registered { id, version };
+    let record = version_record(&request.subject, &request.schema, registered);
+    Ok(Decision::new(vec![record], registered))
 }
 
 /// Deletes a version and returns its number. Without `version`, deletes the latest.
@@ -166,6 +162,7 @@ pub fn delete_version(
     permanent: bool,
 ) -> Result<Decision<i32>, Error> {
     let stored = find(image, subject)?;
+    check_mode(image, subject, &[Mode::ReadWrite, Mode::Import])?;
     let latest = || {
         stored
             .latest()
@@ -217,6 +214,7 @@ pub fn delete_subject(
     permanent: bool,
 ) -> Result<Decision<Vec<i32>>, Error> {
     let stored = find(image, subject)?;
+    check_mode(image, subject, &[Mode::ReadWrite, Mode::Import])?;
     let name = || subject.to_owned();
     let numbers: Vec<i32> = match permanent {
         true if stored.latest().is_some() => {
@@ -297,6 +295,28 @@ fn compatibility(subject: Option<&str>, level: Option<&str>) -> Record {
     }
 }
 
+/// Returns the number of a subject's next version. Soft-deleted versions keep their numbers.
+fn next_version(image: &Image, subject: &str) -> Result<i32, Error> {
+    let newest = image
+        .subject(subject)
+        .and_then(|subject| subject.versions.keys().next_back().copied())
+        .unwrap_or(0);
+    newest.checked_add(1).ok_or(Error::IdsExhausted {
+        what: "schema versions".into(),
+    })
+}
+
+fn version_record(subject: &str, schema: &Schema, registered: Registered) -> Record {
+    Record::Schema(SchemaRecord {
+        subject: subject.to_owned(),
+        version: registered.version,
+        id: registered.id,
+        schema_type: schema.schema_type,
+        text: schema.text.clone(),
+        references: schema.references.clone(),
+    })
+}
+
 fn deleted(subject: &str, version: i32, permanent: bool) -> Record {
     Record::SchemaDeleted {
         subject: subject.to_owned(),
@@ -314,30 +334,36 @@ fn find<'a>(image: &'a Image, subject: &str) -> Result<&'a Subject, Error> {
         })
 }
 
-fn check_content(image: &Image, request: &Register) -> Result<(), Error> {
+/// Checks a new version. An imported one may reference soft-deleted versions.
+fn check_content(
+    image: &Image,
+    subject: &str,
+    schema: &Schema,
+    is_import: bool,
+) -> Result<(), Error> {
     let refuse = |reason: String| {
         Err(Error::InvalidSchema {
-            subject: request.subject.clone(),
+            subject: subject.to_owned(),
             reason,
         })
     };
-    if request.subject.is_empty() {
+    if subject.is_empty() {
         return refuse("the subject's name is empty".into());
     }
-    if request.schema.text.len() > TEXT_LEN_MAX {
+    if schema.text.len() > TEXT_LEN_MAX {
         return refuse(format!(
             "it has {} bytes; at most {TEXT_LEN_MAX} are allowed",
-            request.schema.text.len()
+            schema.text.len()
         ));
     }
     for SchemaReference {
         subject, version, ..
-    } in &request.schema.references
+    } in &schema.references
     {
         let live = image
             .subject(subject)
             .and_then(|stored| stored.versions.get(version))
-            .is_some_and(|state| !state.deleted);
+            .is_some_and(|state| is_import || !state.deleted);
         if !live {
             return Err(Error::UnknownSchemaVersion {
                 subject: subject.clone(),

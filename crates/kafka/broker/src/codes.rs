@@ -141,6 +141,7 @@ impl From<millstream_metadata::Error> for Failure {
             | E::InvalidSchema { .. }
             | E::InvalidCompatibility { .. }
             | E::SchemaReferenced { .. }
+            | E::SchemaNotPermitted { .. }
             | E::SubjectChanged { .. }
             | E::NewerRecord { .. }
             | E::CorruptRecord { .. }

@@ -84,7 +84,7 @@ fn consume_doc() -> RouteDoc {
     .query("show_start", "`true` adds a first line with the start offset of each partition: {\"start\": {\"topic_id\": \"...\", \"offsets\": {\"0\": 41}, \"since\": null}}.")
     .query(
         "decode",
-        "`text` decodes keys and values by their schemas and returns them as strings, Avro as JSON text. `json` returns objects and arrays as JSON instead of strings.",
+        "`text` decodes keys and values by their schemas and returns them as strings, Avro and Protobuf as JSON text. `json` returns objects and arrays as JSON instead of strings.",
     )
 }
 

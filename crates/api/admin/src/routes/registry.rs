@@ -1,6 +1,7 @@
 //! REST API of the schema registry, at the paths that serializers expect.
 
 mod config;
+mod modes;
 mod response;
 mod schemas;
 mod subjects;
@@ -9,7 +10,7 @@ use crate::api::Api;
 use crate::middleware::authorization::Permission;
 use axum::response::{IntoResponse, Response};
 use millstream_access::{Caller, Right};
-use millstream_metadata::Image;
+use millstream_metadata::{Image, SchemaType};
 use millstream_operations::SchemasError;
 use millstream_task::Error;
 use serde_json::Value;
@@ -26,6 +27,7 @@ pub fn routes() -> Api {
         .merge(subjects::routes())
         .merge(schemas::routes())
         .merge(config::routes())
+        .merge(modes::routes())
 }
 
 /// Converts an error to the registry's error format.
@@ -51,6 +53,30 @@ fn may_describe(caller: &Caller, subject: &str) -> bool {
     caller.may(Right::Describe(topic_of(subject)))
 }
 
+/// Returns whether a schema defines a record or message of this full name.
+fn defines(image: &Image, id: i32, name: &str) -> bool {
+    match image.schema(id) {
+        Some(schema) if schema.schema_type == SchemaType::Protobuf => {
+            let is_separator = |one: char| one.is_whitespace() || "{};".contains(one);
+            let words = Vec::from_iter(
+                schema
+                    .text
+                    .split(is_separator)
+                    .filter(|word| !word.is_empty()),
+            );
+            let declares =
+                |keyword: &str, name: &str| words.windows(2).any(|pair| pair == [keyword, name]);
+            match name.rsplit_once('.') {
+                Some((package, message)) => {
+                    declares("package", package) && declares("message", message)
+                }
+                None => declares("message", name),
+            }
+        }
+        _ => record_name(image, id).as_deref() == Some(name),
+    }
+}
+
 /// Returns the full name of an Avro record, or the title of a JSON schema.
 fn record_name(image: &Image, id: i32) -> Option<String> {
     let schema: Value = serde_json::from_str(&image.schema(id)?.text).ok()?;
@@ -73,7 +99,7 @@ fn of_record_subjects<'a>(image: &'a Image, caller: &Caller) -> BTreeMap<(&'a st
             && caller.may(Right::Describe(topic))
         {
             for (number, version) in &subject.versions {
-                if record_name(image, version.id).as_deref() == Some(record) {
+                if defines(image, version.id, record) {
                     ids.insert((name, *number), version.id);
                 }
             }

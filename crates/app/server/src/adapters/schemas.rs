@@ -4,15 +4,18 @@
 use async_trait::async_trait;
 use millstream_connect::{OperatorError, Registration, SchemaRegistry, Subject};
 use millstream_metadata::schemas::{
-    COMPATIBILITY_DEFAULT, DeleteCompatibility, DeleteSubject, DeleteVersion, Register,
-    Registered as RegisteredVersion, SetCompatibility,
+    COMPATIBILITY_DEFAULT, DeleteCompatibility, DeleteSubject, DeleteVersion, Import, Register,
+    Registered as RegisteredVersion, SetCompatibility, SetMode,
 };
 use millstream_metadata::{
-    Command, Error as MetadataError, Image, Schema as StoredSchema, SchemaType as StoredType,
+    Command, Error as MetadataError, Image, Schema as StoredSchema, SchemaReference,
+    SchemaType as StoredType,
 };
 use millstream_operations::{Schemas, SchemasError};
 use millstream_quorum::{Error as QuorumError, Handle as Quorum};
-use millstream_schema::{Reference, Registered, SchemaLookup, SchemaType};
+use millstream_schema::{
+    Error as SchemaError, Level, Reference, Registered, Registry, Schema, SchemaLookup, SchemaType,
+};
 use millstream_task::Error;
 use millstream_types::ErrorKind;
 use std::sync::Arc;
@@ -53,6 +56,7 @@ impl SchemaLookup for QuorumSchemas {
 
     fn by_id(&self, id: i32) -> Option<Registered> {
         let image = self.0.image();
+        image.schema(id)?;
         let find = |(name, stored): (&Arc<str>, &Arc<millstream_metadata::Subject>)| {
             let version = stored
                 .versions
@@ -62,6 +66,15 @@ impl SchemaLookup for QuorumSchemas {
             registered(&image, name, version, id)
         };
         image.subjects().iter().find_map(find)
+    }
+
+    fn version_ids(&self, subject: &str) -> Vec<(i32, i32)> {
+        let image = self.0.image();
+        let live = image
+            .subject(subject)
+            .into_iter()
+            .flat_map(|stored| stored.live());
+        live.map(|(version, state)| (version, state.id)).collect()
     }
 
     fn by_version(&self, subject: &str, version: i32) -> Option<Registered> {
@@ -98,15 +111,7 @@ impl SchemaRegistry for QuorumSchemas {
             }
             Registration::Add => {}
         }
-        let schema = StoredSchema {
-            schema_type: match schema_type {
-                SchemaType::Avro => StoredType::Avro,
-                SchemaType::Json => StoredType::Json,
-                SchemaType::Protobuf => StoredType::Protobuf,
-            },
-            text: text.to_owned(),
-            references: Vec::new(),
-        };
+        let schema = stored(schema_type, text, &[]);
         let request = Register {
             subject: name.to_owned(),
             schema,
@@ -116,16 +121,75 @@ impl SchemaRegistry for QuorumSchemas {
     }
 }
 
-fn subject<'a>(image: &Image, name: &'a str) -> Subject<'a> {
+#[async_trait]
+impl Registry for QuorumSchemas {
+    fn level(&self, subject: &str) -> Level {
+        level(&self.0.image(), subject)
+    }
+
+    async fn catch_up(&self) -> Result<(), SchemaError> {
+        self.0
+            .catch_up()
+            .await
+            .map_err(|reason| SchemaError::Registry {
+                kind: ErrorKind::Unavailable,
+                message: format!("the schema registry is not available: {reason}"),
+            })
+    }
+
+    async fn append(
+        &self,
+        subject: &str,
+        schema: &Schema,
+        references: &[Reference],
+        latest: Option<i32>,
+    ) -> Result<i32, SchemaError> {
+        let request = Register {
+            subject: subject.to_owned(),
+            schema: stored(schema.schema_type(), schema.text(), references),
+            checked_against: Some(latest),
+        };
+        let registered = self.ask(request).await.map_err(|error| {
+            let error = registration_error(subject, error);
+            SchemaError::Registry {
+                kind: error.kind,
+                message: error.message,
+            }
+        })?;
+        Ok(registered.id)
+    }
+}
+
+fn stored(schema_type: SchemaType, text: &str, references: &[Reference]) -> StoredSchema {
+    StoredSchema {
+        schema_type: match schema_type {
+            SchemaType::Avro => StoredType::Avro,
+            SchemaType::Json => StoredType::Json,
+            SchemaType::Protobuf => StoredType::Protobuf,
+        },
+        text: text.to_owned(),
+        references: Vec::from_iter(references.iter().map(|one| SchemaReference {
+            name: one.name.clone(),
+            subject: one.subject.clone(),
+            version: one.version,
+        })),
+    }
+}
+
+fn level(image: &Image, subject: &str) -> Level {
     let level = image
-        .subject_compatibility(name)
+        .subject_compatibility(subject)
         .or_else(|| image.compatibility())
         .unwrap_or(COMPATIBILITY_DEFAULT);
+    level.parse().unwrap_or_default()
+}
+
+fn subject<'a>(image: &Image, name: &'a str) -> Subject<'a> {
     let stored = image.subject(name);
     let live = stored.iter().flat_map(|stored| stored.live());
     Subject {
         name,
-        level: level.parse().unwrap_or_default(),
+        level: level(image, name),
         versions: live
             .filter_map(|(version, state)| registered(image, name, version, state.id))
             .collect(),
@@ -152,6 +216,14 @@ impl Schemas for QuorumSchemas {
     }
 
     async fn register(&self, request: Register) -> Result<RegisteredVersion, SchemasError> {
+        self.ask(request).await
+    }
+
+    async fn import(&self, request: Import) -> Result<RegisteredVersion, SchemasError> {
+        self.ask(request).await
+    }
+
+    async fn set_mode(&self, request: SetMode) -> Result<(), SchemasError> {
         self.ask(request).await
     }
 

@@ -125,6 +125,7 @@ impl Image {
             Record::OwnerEpoch { epoch } => self.owner_epoch = *epoch,
             Record::RemoveDeployment { kind, name } => self.remove_deployment(kind, name)?,
             Record::Schema(record) => self.add_schema(record)?,
+            Record::SchemaMode { subject, mode } => self.set_schema_mode(subject.clone(), *mode),
             Record::SchemaCompatibility { subject, level } => {
                 self.set_compatibility(subject.as_deref(), level.as_deref())
             }
@@ -414,7 +415,10 @@ impl Image {
             None => Arc::new(content),
         };
         self.schemas.insert(record.id, schema.clone());
-        self.schema_ids.insert(schema, record.id);
+        let lowest = self
+            .schema_id_of(&schema)
+            .map_or(record.id, |id| id.min(record.id));
+        self.schema_ids.insert(schema, lowest);
         self.schema_id = self.schema_id.max(record.id);
         let mut subject = self
             .subjects
@@ -431,6 +435,14 @@ impl Image {
         self.subjects
             .insert(record.subject.as_str().into(), subject);
         Ok(())
+    }
+
+    fn set_schema_mode(&mut self, subject: Option<String>, mode: Option<crate::schemas::Mode>) {
+        if let Some(mode) = mode {
+            self.schema_modes.insert(subject, mode);
+        } else {
+            self.schema_modes.remove(&subject);
+        }
     }
 
     fn set_compatibility(&mut self, subject: Option<&str>, level: Option<&str>) {
@@ -466,6 +478,10 @@ impl Image {
             .any(|version| version.id == id);
         if !used && let Some(schema) = self.schemas.remove(&id) {
             self.schema_ids.remove(&schema);
+            let equal = self.schemas.iter().filter(|(_, other)| **other == schema);
+            if let Some(lowest) = equal.map(|(id, _)| *id).min() {
+                self.schema_ids.insert(schema, lowest);
+            }
         }
         Ok(())
     }

@@ -210,7 +210,14 @@ impl Image {
                 subject,
                 level: Some(level.clone()),
             });
-        versions.chain(levels)
+        let modes = self
+            .schema_modes
+            .iter()
+            .map(|(subject, mode)| Record::SchemaMode {
+                subject: subject.clone(),
+                mode: Some(*mode),
+            });
+        versions.chain(levels).chain(modes)
     }
 }
 

@@ -1,4 +1,4 @@
-//! `/config` and `/mode`: compatibility levels and modes.
+//! `/config`: compatibility levels.
 
 use super::response::{RegistryError, RegistryJson, RegistryResult};
 use super::{CONFIGURE, DESCRIBE};
@@ -31,11 +31,6 @@ pub fn routes() -> Api {
             "defaultToGlobal",
             "`true` returns the global level if the subject has none of its own.",
         );
-    let mode_doc = |summary: &str| {
-        RouteDoc::new(summary)
-            .needs(Permission::Login)
-            .registry_response(json!({"mode": "READWRITE"}))
-    };
     Api::default()
         .get("/config", get_global, RouteDoc::new("Get the global compatibility level.").needs(Permission::Login).registry_response(level()))
         .put("/config", set_global, set("Set the global compatibility level."))
@@ -52,8 +47,6 @@ pub fn routes() -> Api {
             unset("Remove the compatibility level of a subject, so that the global level applies. Returns the previous level.")
                 .needs(CONFIGURE),
         )
-        .get("/mode", mode, mode_doc("Get the global mode, which is always READWRITE."))
-        .get("/mode/{subject}", subject_mode, mode_doc("Get the mode of a subject, which is always READWRITE."))
 }
 
 #[derive(Deserialize)]
@@ -131,13 +124,4 @@ async fn delete_for_subject(
     Ok(RegistryJson(json!(
         node.schemas.delete_compatibility(Some(&subject)).await?
     )))
-}
-
-/// Returns the only supported mode, which allows reads and writes.
-async fn mode() -> RegistryJson<Value> {
-    RegistryJson(json!({"mode": "READWRITE"}))
-}
-
-async fn subject_mode(Path(_subject): Path<String>) -> RegistryJson<Value> {
-    mode().await
 }

@@ -97,6 +97,7 @@ fn code(error: &MetadataError) -> u32 {
         MetadataError::NoSubjectCompatibility { .. } => 40408,
         MetadataError::InvalidSchema { .. } => 42201,
         MetadataError::InvalidCompatibility { .. } => 42203,
+        MetadataError::SchemaNotPermitted { .. } => 42205,
         MetadataError::SchemaReferenced { .. } => 42206,
         other => u32::from(status(other.kind()).as_u16()),
     }

@@ -1,34 +1,88 @@
-//! `/schemas`: schemas by id.
+//! `/schemas`: all schemas, and schemas by id.
 
 use super::response::{RegistryError, RegistryJson, RegistryResult};
+use super::subjects::version_json;
 use super::{may_describe, referenced};
 use crate::api::Api;
 use crate::middleware::authorization::Permission;
 use crate::ports::Node;
+use crate::query::Query;
 use crate::route_doc::RouteDoc;
 use axum::Extension;
 use axum::extract::{Path, State};
 use millstream_access::{Caller, Right};
 use millstream_metadata::{Error as MetadataError, Image, Schema, SchemaType};
+use serde::Deserialize;
 use serde_json::{Value, json};
 use std::sync::Arc;
+
+/// Maximum number of versions in one response, as in Confluent's registry.
+const LISTED_MAX: usize = 1_000;
+
+/// The form in which a client wants a schema.
+#[derive(Deserialize, Default)]
+pub struct Format {
+    #[serde(default)]
+    format: String,
+}
+
+impl Format {
+    pub const DOC: &'static str =
+        "`serialized` returns a Protobuf schema as its descriptor in base64.";
+
+    /// Returns the text of a schema.
+    pub fn text(&self, node: &Node, id: i32, content: &Schema) -> Result<String, RegistryError> {
+        if content.schema_type != SchemaType::Protobuf || self.format != "serialized" {
+            return Ok(content.text.clone());
+        }
+        let registered = node
+            .lookup
+            .by_id(id)
+            .ok_or(MetadataError::UnknownSchema { id })?;
+        let schema = millstream_schema::Schema::of(&registered, &*node.lookup)
+            .map_err(|error| RegistryError::invalid_schema(&error))?;
+        Ok(schema.serialized().unwrap_or(registered.text))
+    }
+}
+
+#[derive(Deserialize, Default)]
+#[serde(default, rename_all = "camelCase")]
+struct Selection {
+    subject_prefix: String,
+    deleted: bool,
+    latest_only: bool,
+    offset: usize,
+    limit: i64,
+}
 
 pub fn routes() -> Api {
     let schema = "{\"type\":\"object\"}";
     let versions_doc =
         RouteDoc::new("List the subjects and versions that use a schema.").needs(Permission::Login);
+    let list_doc = RouteDoc::new("List the versions of all subjects with their schemas.")
+        .needs(Permission::Login)
+        .query("subjectPrefix", "List only subjects with this prefix.")
+        .query("deleted", "`true` includes soft-deleted versions.")
+        .query("latestOnly", "`true` lists only the latest versions.")
+        .query("offset", "Number of versions to skip.")
+        .query("limit", "Number of versions to list, at most 1,000.")
+        .registry_response(
+            json!([{"subject": "orders-value", "version": 1, "id": 1, "schema": schema}]),
+        );
     Api::default()
+        .get("/schemas", list, list_doc)
         .get(
             "/schemas/types",
             types,
             RouteDoc::new("List the supported schema types.")
                 .needs(Permission::Login)
-                .registry_response(json!(["JSON", "AVRO"])),
+                .registry_response(json!(["JSON", "PROTOBUF", "AVRO"])),
         )
         .get(
             "/schemas/ids/{id}",
             by_id,
             RouteDoc::new("Get a schema by id.")
+                .query("format", Format::DOC)
                 .needs(Permission::Login)
                 .registry_response(json!({"schema": schema})),
         )
@@ -36,6 +90,7 @@ pub fn routes() -> Api {
             "/schemas/ids/{id}/schema",
             text,
             RouteDoc::new("Get the text of a schema by id.")
+                .query("format", Format::DOC)
                 .needs(Permission::Login)
                 .text_response("text/plain; charset=utf-8", schema),
         )
@@ -86,18 +141,51 @@ fn visible_schema<'a>(
         .ok_or_else(|| MetadataError::UnknownSchema { id }.into())
 }
 
-async fn types() -> RegistryJson<[&'static str; 2]> {
-    RegistryJson(["JSON", "AVRO"])
+async fn list(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Query(selection): Query<Selection>,
+) -> RegistryResult<Vec<Value>> {
+    let image = node.schemas.image();
+    let mut selected: Vec<(&str, i32, i32)> = Vec::new();
+    for (name, subject) in image.subjects() {
+        let name: &str = name;
+        if name.starts_with(&selection.subject_prefix) && may_describe(&caller, name) {
+            let all = subject.versions.iter();
+            let mut shown = all
+                .filter(|(_, state)| selection.deleted || !state.deleted)
+                .map(|(number, state)| (name, *number, state.id));
+            match selection.latest_only {
+                true => selected.extend(shown.next_back()),
+                false => selected.extend(shown),
+            }
+        }
+    }
+    let limit = usize::try_from(selection.limit)
+        .ok()
+        .filter(|limit| (1..LISTED_MAX).contains(limit));
+    let page = selected
+        .into_iter()
+        .skip(selection.offset)
+        .take(limit.unwrap_or(LISTED_MAX));
+    page.map(|(name, number, id)| version_json(&node, &Format::default(), name, number, id))
+        .collect::<Result<_, _>>()
+        .map(RegistryJson)
+}
+
+async fn types() -> RegistryJson<[&'static str; 3]> {
+    RegistryJson(["JSON", "PROTOBUF", "AVRO"])
 }
 
 async fn by_id(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
     Path(id): Path<i32>,
+    Query(format): Query<Format>,
 ) -> RegistryResult<Value> {
     let image = node.schemas.image();
     let content = visible_schema(&image, &caller, id)?;
-    let mut json = json!({"schema": content.text});
+    let mut json = json!({"schema": format.text(&node, id, content)?});
     add_type(&mut json, content);
     Ok(RegistryJson(json))
 }
@@ -106,9 +194,10 @@ async fn text(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
     Path(id): Path<i32>,
+    Query(format): Query<Format>,
 ) -> Result<String, RegistryError> {
     let image = node.schemas.image();
-    Ok(visible_schema(&image, &caller, id)?.text.clone())
+    format.text(&node, id, visible_schema(&image, &caller, id)?)
 }
 
 /// Finds the subjects and versions that use a schema id.

@@ -1,6 +1,7 @@
 //! `/subjects` and `/compatibility`: versioned schemas by subject.
 
 use super::response::{RegistryError, RegistryJson, RegistryResult};
+use super::schemas::Format;
 use super::{DELETE, DESCRIBE, WRITE, may_describe, referenced, require_version};
 use crate::api::Api;
 use crate::middleware::authorization::Permission;
@@ -10,8 +11,8 @@ use crate::route_doc::RouteDoc;
 use axum::Extension;
 use axum::body::Bytes;
 use axum::extract::{Path, State};
-use millstream_access::Caller;
-use millstream_metadata::schemas::{COMPATIBILITY_DEFAULT, Register};
+use millstream_access::{Caller, Right};
+use millstream_metadata::schemas::{COMPATIBILITY_DEFAULT, Import, Register};
 use millstream_metadata::{
     Error as MetadataError, Image, Schema as StoredSchema, SchemaReference, SchemaVersion, Subject,
 };
@@ -118,12 +119,14 @@ fn version_routes() -> Api {
             "/subjects/{subject}/versions",
             register,
             with_schema_body(RouteDoc::new("Register a schema.").needs(WRITE))
+                .query("force", "`true` imports `id` and `version` in every mode.")
                 .registry_response(json!({"id": 1})),
         )
         .get(
             "/subjects/{subject}/versions/{version}",
             show,
             with_deleted(RouteDoc::new("Get a version of a subject.").needs(Permission::Login))
+                .query("format", Format::DOC)
                 .registry_response(version_example()),
         )
         .delete(
@@ -138,6 +141,7 @@ fn version_routes() -> Api {
             "/subjects/{subject}/versions/{version}/schema",
             text,
             RouteDoc::new("Get the schema text of a version.")
+                .query("format", Format::DOC)
                 .needs(Permission::Login)
                 .text_response("text/plain; charset=utf-8", SCHEMA),
         )
@@ -161,6 +165,8 @@ struct Flags {
     permanent: bool,
     #[serde(default)]
     verbose: bool,
+    #[serde(default)]
+    force: bool,
     #[serde(default, rename = "subjectPrefix")]
     prefix: String,
 }
@@ -175,21 +181,21 @@ struct SchemaRequest {
     references: Option<Vec<ReferenceRequest>>,
     /// Id that an import asks for. Clients send -1 or 0 for none.
     #[serde(default)]
-    id: Option<i64>,
+    id: Option<i32>,
+    /// Version that an import asks for.
+    #[serde(default)]
+    version: Option<i32>,
+    /// Set to import a soft-deleted version.
+    #[serde(default)]
+    deleted: Option<bool>,
     #[serde(default, rename = "ruleSet")]
     rule_set: Value,
 }
 
 impl SchemaRequest {
-    /// Refuses what can't be stored and must not be dropped: records with an imported id would be
-    /// decoded with another schema, and fields that a rule encrypts would be written as plain text.
+    /// Refuses what can't be stored and must not be dropped: fields that a rule encrypts would be
+    /// written as plain text.
     fn check_storable(&self) -> Result<(), RegistryError> {
-        if let Some(id) = self.id.filter(|id| *id > 0) {
-            let message = format!(
-                "the schema can't get the id {id}, because the registry assigns ids: register it without one"
-            );
-            return Err(RegistryError::new(42205, message));
-        }
         let mut lists = self
             .rule_set
             .as_object()
@@ -308,11 +314,19 @@ fn parse_version(text: &str) -> Result<i32, RegistryError> {
 }
 
 /// Response for one version. Like the registry, it omits the schema type `AVRO`.
-fn version_json(image: &Image, name: &str, version: i32, id: i32) -> Result<Value, RegistryError> {
+pub fn version_json(
+    node: &Node,
+    format: &Format,
+    name: &str,
+    version: i32,
+    id: i32,
+) -> Result<Value, RegistryError> {
+    let image = node.schemas.image();
     let content = image
         .schema(id)
         .ok_or(MetadataError::UnknownSchema { id })?;
-    let mut json = json!({"subject": name, "version": version, "id": id, "schema": content.text});
+    let text = format.text(node, id, content)?;
+    let mut json = json!({"subject": name, "version": version, "id": id, "schema": text});
     super::schemas::add_type(&mut json, content);
     Ok(json)
 }
@@ -355,6 +369,7 @@ async fn versions(
 
 async fn show(
     State(node): State<Arc<Node>>,
+    Query(format): Query<Format>,
     Extension(caller): Extension<Caller>,
     Path((name, version_text)): Path<(String, String)>,
     Query(flags): Query<Flags>,
@@ -368,11 +383,14 @@ async fn show(
         found.as_ref().ok().map(|found| found.0),
     )?;
     let (number, state) = found?;
-    Ok(RegistryJson(version_json(&image, &name, number, state.id)?))
+    Ok(RegistryJson(version_json(
+        &node, &format, &name, number, state.id,
+    )?))
 }
 
 async fn text(
     State(node): State<Arc<Node>>,
+    Query(format): Query<Format>,
     Extension(caller): Extension<Caller>,
     Path((name, version_text)): Path<(String, String)>,
 ) -> Result<String, RegistryError> {
@@ -388,7 +406,7 @@ async fn text(
     let content = image
         .schema(state.id)
         .ok_or(MetadataError::UnknownSchema { id: state.id })?;
-    Ok(content.text.clone())
+    format.text(&node, state.id, content)
 }
 
 async fn referenced_by(
@@ -422,17 +440,20 @@ fn find_equivalent(node: &Node, image: &Image, name: &str, schema: &Schema) -> O
     let stored = image.subject(name)?;
     stored
         .live()
-        .find(|(_, state)| {
-            let registered = node.lookup.by_id(state.id);
-            registered
-                .and_then(|registered| Schema::of(&registered, &*node.lookup).ok())
-                .is_some_and(|other| other.fingerprint() == schema.fingerprint())
-        })
+        .find(|(_, state)| is_equivalent(node, state.id, schema))
         .map(|(number, state)| (number, state.id))
+}
+
+fn is_equivalent(node: &Node, id: i32, schema: &Schema) -> bool {
+    let registered = node.lookup.by_id(id);
+    registered
+        .and_then(|registered| Schema::of(&registered, &*node.lookup).ok())
+        .is_some_and(|other| other.fingerprint() == schema.fingerprint())
 }
 
 async fn find(
     State(node): State<Arc<Node>>,
+    Query(format): Query<Format>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
     body: Bytes,
@@ -450,7 +471,9 @@ async fn find(
     let (number, id) = found.ok_or_else(|| {
         RegistryError::new(40403, format!("schema not found in subject {name:?}"))
     })?;
-    Ok(RegistryJson(version_json(&image, &name, number, id)?))
+    Ok(RegistryJson(version_json(
+        &node, &format, &name, number, id,
+    )?))
 }
 
 fn level(image: &Image, name: &str) -> Level {
@@ -475,6 +498,7 @@ fn live_schemas(node: &Node, image: &Image, name: &str) -> Vec<Schema> {
 
 async fn register(
     State(node): State<Arc<Node>>,
+    Query(flags): Query<Flags>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
     body: Bytes,
@@ -483,6 +507,24 @@ async fn register(
     let body: SchemaRequest = serde_json::from_slice(&body)
         .map_err(|error| RegistryError::new(42201, error.to_string()))?;
     body.check_storable()?;
+    if let Some(id) = body.id.filter(|id| *id > 0) {
+        // Ids are shared by all subjects.
+        caller.require(Right::Admin).map_err(SchemasError::Other)?;
+        let known = node.schemas.image().schema(id).cloned();
+        let request = Import {
+            subject: name,
+            schema: match known.filter(|_| is_equivalent(&node, id, &schema)) {
+                Some(known) => StoredSchema::clone(&known),
+                None => to_stored(&schema, &body),
+            },
+            id,
+            version: body.version.filter(|version| *version > 0),
+            deleted: body.deleted == Some(true),
+            force: flags.force,
+        };
+        node.schemas.import(request).await?;
+        return Ok(RegistryJson(json!({"id": id})));
+    }
     for _ in 0..REGISTER_ATTEMPTS_MAX {
         let image = node.schemas.image();
         if let Some((_, id)) = find_equivalent(&node, &image, &name, &schema) {
@@ -620,7 +662,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn explicit_id_and_rules_are_refused() {
+    fn rules_are_refused() {
         let is_storable = |mut request: Value| {
             request["schema"] = json!("{}");
             serde_json::from_value::<SchemaRequest>(request)
@@ -631,7 +673,6 @@ mod tests {
         assert!(is_storable(
             json!({"id": -1, "ruleSet": {"domainRules": [], "migrationRules": null}})
         ));
-        assert!(!is_storable(json!({"id": 100})));
         assert!(!is_storable(
             json!({"ruleSet": {"domainRules": [{"type": "ENCRYPT"}]}})
         ));
