@@ -1,4 +1,4 @@
-//! Finds the schema of each key and value, converts Avro to JSON, and unwraps envelopes.
+//! Finds the schema of each key and value, converts them to JSON, and unwraps envelopes.
 
 use super::members::{is_json, members};
 use super::{Changes, Entry, KEY, RecordSchema};
@@ -184,14 +184,18 @@ impl Subject {
             Some(schema) => (Some(schema?), framed.payload),
             None => (self.latest.clone().transpose()?, bytes),
         };
-        let text = match schema.as_ref().and_then(|schema| schema.avro.as_ref()) {
-            Some(avro) => avro.decode(payload).map_err(|error| error.to_string())?,
+        let text = match schema.as_ref().and_then(|schema| schema.binary.as_ref()) {
+            Some(form) => match payload.len() == bytes.len() {
+                true => form.decode_bare(bytes),
+                false => form.decode(payload),
+            }
+            .map_err(|error| error.to_string())?,
             None => Cow::Borrowed(framed.payload),
         };
         if std::str::from_utf8(&text).is_err() {
             return Err(match framed.id {
-                Some(id) => format!("it is not JSON, and the registry has no Avro schema {id}"),
-                None => "it is not JSON, and the topic has no Avro schema".to_owned(),
+                Some(id) => format!("it is not JSON, and the registry has no binary schema {id}"),
+                None => "it is not JSON, and the topic has no Avro or Protobuf schema".to_owned(),
             });
         }
         let mut part = Part::new(text, schema);

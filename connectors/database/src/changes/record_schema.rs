@@ -1,4 +1,4 @@
-//! Fields of keys and values, from JSON Schema, Avro, and Kafka Connect's schemas.
+//! Fields of keys and values, from JSON Schema, Avro, Protobuf, and Kafka Connect's schemas.
 
 use super::encoding::Encoding;
 use super::inference::{FIELDS_MAX, NAME_BYTES_MAX};
@@ -79,7 +79,8 @@ pub(crate) struct RecordSchema {
     pub(super) is_object: bool,
     /// Set if the fields are those of the rows in Debezium's envelope.
     pub(super) is_envelope: bool,
-    pub(super) avro: Option<JsonForm>,
+    /// Set for Avro and Protobuf.
+    pub(super) binary: Option<JsonForm>,
     by_name: HashMap<String, usize>,
 }
 
@@ -126,8 +127,8 @@ impl RecordSchema {
             }
             schema.push(field);
         }
-        if is_avro {
-            schema.avro = Some(JsonForm::new(Schema::of(registered, registry)?)?);
+        if registered.schema_type != SchemaType::Json {
+            schema.binary = Some(JsonForm::new(Schema::of(registered, registry)?)?);
         }
         Ok(schema)
     }

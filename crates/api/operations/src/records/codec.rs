@@ -23,7 +23,7 @@ pub enum Decode {
     /// Keys and values are returned as stored.
     #[default]
     None,
-    /// Values are decoded and returned as strings, Avro as JSON text.
+    /// Values are decoded and returned as strings, Avro and Protobuf as JSON text.
     Text,
     /// Like `Text`, but objects and arrays are returned as JSON instead of strings.
     Json,
@@ -33,7 +33,7 @@ pub enum Decode {
 pub struct Decoder {
     decode: Decode,
     lookup: Arc<dyn SchemaLookup>,
-    /// Avro schema of the topic, for values without the registry's prefix.
+    /// Binary schema of the topic, for values without the registry's prefix.
     topic_schema: Option<Arc<JsonForm>>,
     /// Schemas by id; `None` if the id is unknown.
     cache: HashMap<i32, Option<Arc<JsonForm>>>,
@@ -42,8 +42,7 @@ pub struct Decoder {
 /// A stored key or value with the schema that decodes it.
 pub(super) struct StoredForm<'a> {
     pub schema: Arc<JsonForm>,
-    /// The registry's prefix, or nothing.
-    pub prefix: &'a [u8],
+    pub framed: wire::Framed<'a>,
     pub json: Cow<'a, [u8]>,
 }
 
@@ -51,7 +50,7 @@ impl Decoder {
     pub fn new(topic: &str, decode: Decode, lookup: Arc<dyn SchemaLookup>) -> Self {
         let latest = lookup
             .latest(&value_subject(topic))
-            .filter(|found| found.schema_type == SchemaType::Avro);
+            .filter(|found| found.schema_type != SchemaType::Json);
         let topic_schema =
             latest.and_then(|found| json_form(&Schema::of(&found, lookup.as_ref()).ok()?));
         Self {
@@ -127,18 +126,26 @@ impl Decoder {
         bytes: &'a [u8],
         topic_schema: Option<Arc<JsonForm>>,
     ) -> Option<StoredForm<'a>> {
-        let decode = |schema: Arc<JsonForm>, payload: &'a [u8]| {
+        let decode = |schema: Arc<JsonForm>, framed: wire::Framed<'a>| {
+            let json = match framed.id {
+                Some(_) => schema.decode(framed.payload),
+                None => schema.decode_bare(framed.payload),
+            };
             Some(StoredForm {
-                json: schema.decode(payload).ok()?,
-                prefix: &bytes[..bytes.len() - payload.len()],
+                json: json.ok()?,
+                framed,
                 schema,
             })
         };
         let framed = wire::split(bytes);
+        let bare = wire::Framed {
+            id: None,
+            payload: bytes,
+        };
         let writer_schema = framed.id.and_then(|id| self.by_id(id));
         writer_schema
-            .and_then(|schema| decode(schema, framed.payload))
-            .or_else(|| decode(topic_schema?, bytes))
+            .and_then(|schema| decode(schema, framed))
+            .or_else(|| decode(topic_schema?, bare))
     }
 
     fn by_id(&mut self, id: i32) -> Option<Arc<JsonForm>> {
@@ -171,7 +178,7 @@ pub enum Encode {
 pub struct Encoder {
     encode: Encode,
     form: JsonForm,
-    /// Prefix of each value: the schema's id, which Avro consumers need.
+    /// Prefix of each value: the schema's id, which Avro and Protobuf consumers need.
     prefix: Vec<u8>,
     lookup: Arc<dyn SchemaLookup>,
 }
@@ -199,10 +206,10 @@ impl Encoder {
                 )
             })?;
         let prefix = match latest.schema_type {
-            SchemaType::Avro => wire::prefix(latest.id).to_vec(),
+            SchemaType::Avro | SchemaType::Protobuf => wire::prefix(latest.id).to_vec(),
             // Every consumer can read JSON without a prefix, but only consumers with a registry
             // client can read it with one.
-            SchemaType::Json | SchemaType::Protobuf => Vec::new(),
+            SchemaType::Json => Vec::new(),
         };
         Ok(Some(Self {
             encode,

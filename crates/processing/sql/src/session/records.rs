@@ -7,6 +7,8 @@ use crate::topic::layout::{HEADERS, KEY, Layout, OFFSET, PARTITION, Part, Rows, 
 use arrow::array::{Array, ArrayRef, AsArray, BinaryArray, RecordBatch, StringArray};
 use arrow::compute::{CastOptions, cast_with_options};
 use arrow::datatypes::{DataType, FieldRef, Schema, TimestampMillisecondType};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use millstream_record::Columns;
 use millstream_schema::{
     Encoder, FieldShape, JSON_TEXT, JsonForm, SchemaLookup, SchemaType, json_schema, value_subject,
@@ -61,8 +63,8 @@ pub struct RecordWriter {
     /// Index in the layout for each column of the rows.
     targets: Vec<usize>,
     form: Option<JsonForm>,
-    /// Id of the schema, if it is Avro.
-    avro_id: Option<i32>,
+    /// Id of the schema, if it is Avro or Protobuf.
+    binary_id: Option<i32>,
 }
 
 /// The columns of one batch by their place in a record.
@@ -110,14 +112,14 @@ impl RecordWriter {
             topic: insert.topic.clone(),
             reason: error.to_string(),
         })?;
-        let avro_id = latest
-            .filter(|latest| latest.schema_type == SchemaType::Avro)
+        let binary_id = latest
+            .filter(|latest| latest.schema_type != SchemaType::Json)
             .map(|latest| latest.id);
         Ok(Self {
             layout,
             targets,
             form,
-            avro_id,
+            binary_id,
         })
     }
 
@@ -224,10 +226,10 @@ impl RecordWriter {
                 .map_err(|error| format!("it is not JSON: {error}"));
         }
         if takes_json || column.data_type().is_nested() {
-            // The encoder writes bytes as hexadecimal digits, which Avro would take for the bytes
-            // themselves.
+            // The encoder writes bytes as hexadecimal digits, which Avro and Protobuf would take
+            // for other bytes.
             let nested = Schema::new(vec![source.clone()]);
-            if self.avro_id.is_some()
+            if self.binary_id.is_some()
                 && nested
                     .flattened_fields()
                     .iter()
@@ -237,7 +239,7 @@ impl RecordWriter {
             }
             return json(source, column);
         }
-        if column.data_type().is_binary() && self.avro_id.is_none() {
+        if column.data_type().is_binary() && self.binary_id.is_none() {
             return json(source, column);
         }
         let from = column.data_type();
@@ -250,11 +252,15 @@ impl RecordWriter {
         }
         let column = cast(column, target.data_type())?;
         match column.data_type() {
-            // Avro's JSON form has one character per byte.
             bytes if bytes.is_binary() => {
+                let schema_type = self.form.as_ref().map(|form| form.schema().schema_type());
                 let text = |bytes: &[u8]| {
-                    Value::from(bytes.iter().copied().map(char::from).collect::<String>())
-                        .to_string()
+                    let text: String = match schema_type {
+                        Some(SchemaType::Protobuf) => STANDARD.encode(bytes),
+                        // Avro's JSON form has one character per byte.
+                        _ => bytes.iter().copied().map(char::from).collect(),
+                    };
+                    Value::from(text).to_string()
                 };
                 Ok(cast(&column, &DataType::Binary)?
                     .as_binary::<i32>()
@@ -263,7 +269,7 @@ impl RecordWriter {
                     .collect())
             }
             // A JSON number would be read as a float.
-            DataType::Decimal128(..) if self.avro_id.is_some() => {
+            DataType::Decimal128(..) if self.binary_id.is_some() => {
                 json(target, &cast(&column, &DataType::Utf8)?)
             }
             _ => json(target, &column),
@@ -280,7 +286,7 @@ impl RecordWriter {
         };
         // An optional field of a JSON Schema is null in a row when it is absent in the record.
         let present = fields.iter().filter(|(field, texts)| {
-            texts.is_valid(row) || field.nullable || self.avro_id.is_some()
+            texts.is_valid(row) || field.nullable || self.binary_id.is_some()
         });
         let members = present.map(|(field, texts)| {
             format!(
@@ -295,7 +301,7 @@ impl RecordWriter {
         });
         let object = format!("{{{}}}", members.collect::<Vec<_>>().join(","));
         let mut value = self
-            .avro_id
+            .binary_id
             .map_or_else(Vec::new, |id| wire::prefix(id).to_vec());
         value.extend_from_slice(&form.encode(object.as_bytes())?);
         Ok(Some(value))

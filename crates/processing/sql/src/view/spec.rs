@@ -141,6 +141,10 @@ impl SchemaLookup for PinnedSchemas {
         self.registry.by_id(id)
     }
 
+    fn version_ids(&self, subject: &str) -> Vec<(i32, i32)> {
+        self.registry.version_ids(subject)
+    }
+
     fn by_version(&self, subject: &str, version: i32) -> Option<Registered> {
         self.registry.by_version(subject, version)
     }

@@ -139,9 +139,9 @@ fn replace(
     }
     // A person who replaces an Avro string rarely types its quotes.
     let quoted = serde_json::Value::from(typed.as_ref()).to_string();
-    let encoded = form.schema.encode(&text).or_else(|error| {
-        let as_string = form.schema.encode(quoted.as_bytes());
+    let encoded = form.schema.rewrite(form.framed, &text).or_else(|error| {
+        let as_string = form.schema.rewrite(form.framed, quoted.as_bytes());
         as_string.map_err(|_| error.to_string())
     })?;
-    Ok(Some([form.prefix, encoded.as_ref()].concat()))
+    Ok(Some(encoded))
 }
