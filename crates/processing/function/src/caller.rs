@@ -1,13 +1,14 @@
 //! Calls one function for one use. Tasks, SQL, connectors, rules and checks on produce all use it.
 
 use crate::pool::{Mode, NO_TOPIC, Pool};
+use crate::values::Codec;
 use crate::{Error, FunctionSpec, HttpClient, Input, Ports};
 use millstream_record::Columns;
 use millstream_runtime::Clock;
 use millstream_schema::{Schema, Validator, value_subject};
 use millstream_task::secret::{self, Secrets};
 use millstream_task::{FunctionUse, OperatorError};
-use millstream_types::{PartitionIndex, TopicPartition};
+use millstream_types::{ErrorKind, PartitionIndex, TopicPartition};
 use millstream_wasm::{Call, Context, Http, InstanceConfig, Processed, Version};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,6 +29,8 @@ pub struct Caller {
     secrets: Secrets,
     /// Schemas for `check_input_schema`, by topic.
     validators: BTreeMap<String, Validator>,
+    /// Set for a function with decoded values.
+    pub(crate) codec: Option<Codec>,
     /// Set for a function with HTTP.
     records_max: Option<AtomicUsize>,
     clock: Arc<dyn Clock>,
@@ -83,6 +86,7 @@ impl Caller {
             pool: Pool::new(ports, compiled, config, secrets.clone()),
             secrets,
             validators,
+            codec: Codec::open(&ports.schemas, function, spec, used_for)?,
             records_max,
             clock: runtime.clock.clone(),
         })
@@ -121,6 +125,11 @@ impl Caller {
         topic: &str,
         records: &'a Columns,
     ) -> Result<Input<'a>, OperatorError> {
+        if let Some(codec) = &self.codec {
+            return codec
+                .decode(topic, records, self.validators.get(topic))
+                .await;
+        }
         let Some(validator) = self.validators.get(topic) else {
             return Ok(Input::raw(records));
         };
@@ -157,6 +166,18 @@ impl Caller {
             self.clock.elapsed().saturating_sub(started),
         );
         let mut processed = result.map_err(|error| self.masked(&error))?;
+        if let Some(codec) = &self.codec
+            && let Some(message) = codec
+                .encode(call.topic, input, &mut processed.outcome)
+                .await?
+            && !processed.states.is_empty()
+        {
+            // The states contain the changes of the failed record.
+            return Err(OperatorError::new(
+                ErrorKind::Guest,
+                self.secrets.mask_in(&message),
+            ));
+        }
         input.restore(&mut processed.outcome);
         for failure in &mut processed.outcome.failures {
             failure.message = self.secrets.mask_in(&failure.message);

@@ -19,6 +19,7 @@ mod ports;
 pub mod project;
 mod runner;
 mod spec;
+mod values;
 
 pub use caller::Caller;
 pub use components::{

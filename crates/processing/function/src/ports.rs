@@ -1,7 +1,7 @@
 //! Dependencies of functions.
 
 use crate::{ComponentStore, Error, Logs};
-use millstream_schema::SchemaLookup;
+use millstream_schema::Registry;
 use millstream_task::Topics;
 use millstream_task::secret::Environment;
 use millstream_telemetry::Metrics;
@@ -17,8 +17,8 @@ pub struct Ports {
     pub components: Arc<dyn ComponentStore>,
     /// Port to the log.
     pub topics: Arc<dyn Topics>,
-    /// Registered schemas, for functions with schema checks.
-    pub schemas: Arc<dyn SchemaLookup>,
+    /// The schema registry, for checked and decoded values.
+    pub schemas: Arc<dyn Registry>,
     /// Log lines of functions.
     pub logs: Logs,
     /// Registry for resource usage metrics of guests.

@@ -68,6 +68,12 @@ pub struct FunctionSpec {
     /// Schemas of the values of output topics, by topic. They need decoded values.
     #[serde(default)]
     pub output_schemas: BTreeMap<String, OutputSchema>,
+    /// Give the other outputs the schemas of the inputs, instead of their topic's latest schema.
+    #[serde(default)]
+    pub same_schema: bool,
+    /// Ids of the topics' latest schemas at the deploy, by topic. The node sets them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub schema_ids: BTreeMap<String, i32>,
 }
 
 /// Form of the values that a function gets and returns.

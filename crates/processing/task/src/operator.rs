@@ -213,6 +213,12 @@ pub trait Kind: Send + Sync + 'static {
     /// Returns the kind that this implements.
     fn kind(&self) -> DeploymentKind;
 
+    /// Adds the facts that a deploy fixes to its spec, such as the ids of schemas.
+    async fn complete(&self, spec: &mut serde_json::Value) -> Result<(), Error> {
+        let _ = spec;
+        Ok(())
+    }
+
     /// Validates a spec before it is stored, as far as possible without running it.
     async fn validate(&self, deployment: &Deployment) -> Result<(), Error>;
 

@@ -72,7 +72,8 @@ impl Host {
         author: Option<Author>,
     ) -> Result<Deployment, Error> {
         lifecycle::check_name(&key)?;
-        let spec = self.restore_secrets(key.kind, spec, current)?;
+        let mut spec = self.restore_secrets(key.kind, spec, current)?;
+        self.kind(key.kind)?.complete(&mut spec).await?;
         let next = lifecycle::deploy(current, key, spec);
         self.put_generation(next, author).await
     }

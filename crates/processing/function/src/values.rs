@@ -1,0 +1,201 @@
+//! Decoded values: the guest reads and writes JSON, and the node converts it from and to the schemas
+//! of the topics.
+
+mod batch;
+mod outputs;
+
+use crate::{Error, FunctionSpec, Input, Values};
+use batch::Batch;
+use millstream_record::{BinaryColumn, Columns, Failure, Outcome, Output};
+use millstream_schema::{
+    Error as SchemaError, JsonForm, Registry, SchemaCache, Validator, value_subject, wire,
+};
+use millstream_task::{FunctionUse, OperatorError};
+use millstream_types::ErrorKind;
+use outputs::{Encoding, Target};
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Maximum size of the JSON of one batch.
+const DECODED_BYTES_MAX: usize = 256 << 20;
+
+/// Returns the ids of the latest schemas of a function's topics, for [`FunctionSpec::schema_ids`].
+pub(crate) fn latest_ids(registry: &dyn Registry, spec: &FunctionSpec) -> BTreeMap<String, i32> {
+    let undeclared = spec
+        .outputs
+        .iter()
+        .filter(|topic| !spec.same_schema && !spec.output_schemas.contains_key(*topic));
+    let topics = spec.inputs.iter().chain(&spec.tables).chain(undeclared);
+    topics
+        .filter(|_| spec.values == Values::Decoded)
+        .filter_map(|topic| Some((topic.clone(), registry.latest(&value_subject(topic))?.id)))
+        .collect()
+}
+
+/// A registered schema.
+#[derive(Clone)]
+struct Version {
+    id: i32,
+    form: Arc<JsonForm>,
+}
+
+impl Version {
+    fn encode(&self, json: &[u8]) -> Result<Vec<u8>, SchemaError> {
+        Ok(self.with_prefix(&self.form.encode(json)?))
+    }
+
+    fn with_prefix(&self, payload: &[u8]) -> Vec<u8> {
+        [wire::prefix(self.id).as_slice(), payload].concat()
+    }
+}
+
+/// Converts the values of one function in one use.
+pub(crate) struct Codec {
+    function: String,
+    registry: Arc<dyn Registry>,
+    cache: SchemaCache,
+    inputs: Vec<String>,
+    /// Schemas of the deploy, by topic.
+    deployed: BTreeMap<String, Version>,
+    outputs: Vec<Target>,
+    /// Set for a dry run: outputs are checked but stay JSON, and no schema is registered.
+    pub(crate) is_preview: bool,
+}
+
+impl Codec {
+    /// Returns `None` for a function with raw values.
+    pub(crate) fn open(
+        registry: &Arc<dyn Registry>,
+        function: &str,
+        spec: &FunctionSpec,
+        used_for: Option<FunctionUse>,
+    ) -> Result<Option<Self>, Error> {
+        outputs::check_spec(function, spec)?;
+        if spec.values == Values::Raw {
+            return Ok(None);
+        }
+        let mut codec = Self {
+            function: function.to_owned(),
+            registry: registry.clone(),
+            cache: SchemaCache::new(registry.clone()),
+            inputs: Vec::new(),
+            deployed: BTreeMap::new(),
+            outputs: Vec::new(),
+            is_preview: false,
+        };
+        match used_for {
+            None => codec.open_task(spec)?,
+            Some(FunctionUse::Connector | FunctionUse::Produce) => {
+                codec.outputs.push(Target::Fixed(Encoding::OfInput));
+            }
+            Some(FunctionUse::Rule | FunctionUse::Sql) => {
+                codec.outputs.push(Target::Fixed(Encoding::Json));
+            }
+        }
+        Ok(Some(codec))
+    }
+
+    /// Converts values to JSON. One that cannot be decoded fails its record.
+    pub(crate) async fn decode<'a>(
+        &self,
+        topic: &str,
+        records: &'a Columns,
+        validator: Option<&Validator>,
+    ) -> Result<Input<'a>, OperatorError> {
+        let mut batch = Batch::new(self, topic);
+        let lacks_schema = records
+            .values
+            .iter()
+            .flatten()
+            .any(|value| batch.lacks_schema(value));
+        if lacks_schema {
+            // A record can reach this node before the registration of its schema.
+            let caught_up = self.registry.catch_up().await;
+            caught_up.map_err(|error| self.failure(&error))?;
+            batch = Batch::new(self, topic);
+        }
+        let mut bytes = 0;
+        let input = Input::convert(records, |value, to| {
+            if bytes <= DECODED_BYTES_MAX {
+                let checked = validator.map_or(Ok(()), |validator| validator.check(value));
+                checked.map_err(|error| error.to_string())?;
+                to.extend_from_slice(&batch.decode(value)?);
+                bytes += to.len();
+            }
+            Ok(())
+        });
+        if bytes > DECODED_BYTES_MAX {
+            let message = format!(
+                "function {}: a batch has more than {DECODED_BYTES_MAX} bytes as JSON; use smaller batches",
+                self.function
+            );
+            return Err(OperatorError::new(ErrorKind::Guest, message));
+        }
+        Ok(input)
+    }
+
+    /// Encodes the guest's outputs. A record with an output that does not fit loses all its outputs
+    /// and fails. Returns the message of the first such record.
+    pub(crate) async fn encode(
+        &self,
+        topic: &str,
+        input: &Input<'_>,
+        outcome: &mut Outcome,
+    ) -> Result<Option<String>, OperatorError> {
+        let mut batch = Batch::new(self, topic);
+        let mut failed = BTreeMap::new();
+        for output in &mut outcome.outputs {
+            let encoding = self.encoding(&self.outputs[output.topic]).await;
+            let encoding = encoding.map_err(|error| self.failure(&error))?;
+            let texts = &output.records.values;
+            let mut values = BinaryColumn::with_capacity(texts.len(), texts.data().len());
+            for (json, index) in texts.iter().zip(&output.inputs) {
+                let encoded = json.map(|json| batch.encode(&encoding, input.values(*index), json));
+                let value: Option<Cow<'_, [u8]>> = encoded.transpose().unwrap_or_else(|error| {
+                    failed.entry(*index).or_insert_with(|| {
+                        format!("its output can't be encoded: {error}; correct the function or the schema")
+                    });
+                    None
+                });
+                values.push(value.as_deref());
+            }
+            if !self.is_preview {
+                output.records.values = values;
+            }
+        }
+        let first = failed.values().next().cloned();
+        if first.is_some() {
+            fail(outcome, failed);
+        }
+        Ok(first)
+    }
+
+    fn failure(&self, error: &SchemaError) -> OperatorError {
+        OperatorError::new(error.kind(), format!("function {}: {error}", self.function))
+    }
+}
+
+/// Replaces the outputs of some input records by failures.
+fn fail(outcome: &mut Outcome, failed: BTreeMap<u32, String>) {
+    for output in &mut outcome.outputs {
+        let mut kept = Output {
+            topic: output.topic,
+            records: Columns::default(),
+            inputs: Vec::new(),
+        };
+        for (at, input) in output.inputs.iter().enumerate() {
+            if !failed.contains_key(input) {
+                kept.records.push_from(&output.records, at);
+                kept.inputs.push(*input);
+            }
+        }
+        *output = kept;
+    }
+    outcome.outputs.retain(|output| !output.inputs.is_empty());
+    let failures = failed
+        .into_iter()
+        .map(|(input, message)| Failure { input, message });
+    outcome.failures.extend(failures);
+    outcome.failures.sort_by_key(|failure| failure.input);
+}

@@ -1,0 +1,132 @@
+//! Converts the values of one call. It looks up each schema once.
+
+use super::outputs::Encoding;
+use super::{Codec, Version};
+use millstream_schema::wire::{self, Framed};
+use millstream_schema::{Error, JsonForm, SchemaType, value_subject};
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The schema that wrote a value, or `None` in a topic without one.
+type Writer = Option<Arc<JsonForm>>;
+
+pub(super) struct Batch<'a> {
+    codec: &'a Codec,
+    topic: &'a str,
+    /// Schema of the topic at the deploy, which the guest expects.
+    reader: Option<&'a Version>,
+    /// Schemas by the id in the prefix.
+    writers: BTreeMap<Option<i32>, Result<Writer, Error>>,
+}
+
+impl<'a> Batch<'a> {
+    pub(super) fn new(codec: &'a Codec, topic: &'a str) -> Self {
+        Self {
+            codec,
+            topic,
+            reader: codec.deployed.get(topic),
+            writers: BTreeMap::new(),
+        }
+    }
+
+    /// Returns whether a value names a schema that this node does not know.
+    pub(super) fn lacks_schema(&mut self, value: &[u8]) -> bool {
+        matches!(
+            self.lookup(wire::split(value).id),
+            Err(Error::UnknownId { .. })
+        )
+    }
+
+    pub(super) fn decode<'v>(&mut self, value: &'v [u8]) -> Result<Cow<'v, [u8]>, String> {
+        let (Some(writer), framed) = self.writer(value).map_err(|error| error.to_string())? else {
+            return Ok(Cow::Borrowed(value));
+        };
+        match (framed.id, self.reader) {
+            (Some(id), Some(reader)) if id != reader.id => {
+                writer.decode_for(&reader.form, framed.payload).map_err(|error| {
+                    format!(
+                        "it has schema {id}, and can't be read with schema {} of the deploy: {error}; after a change of the schema, deploy the function again",
+                        reader.id
+                    )
+                })
+            }
+            (Some(_), _) => writer.decode(framed.payload).map_err(|error| error.to_string()),
+            (None, _) => writer.decode_bare(value).map_err(|error| error.to_string()),
+        }
+    }
+
+    /// Encodes an output. `input` is the value of its record as stored and as JSON.
+    pub(super) fn encode<'v>(
+        &mut self,
+        encoding: &Encoding,
+        input: Option<(&'v [u8], &[u8])>,
+        json: &'v [u8],
+    ) -> Result<Cow<'v, [u8]>, Error> {
+        let kept = input.and_then(|(stored, decoded)| (decoded == json).then_some(stored));
+        match (encoding, kept) {
+            (Encoding::Json, _) => Ok(Cow::Borrowed(json)),
+            (Encoding::Schema(version), _) => version.encode(json).map(Cow::Owned),
+            (Encoding::OfInput, Some(stored)) => Ok(Cow::Borrowed(stored)),
+            (Encoding::OfInput, None) => self
+                .rewrite(input.map(|(stored, _)| stored), json)
+                .map(Cow::Owned),
+        }
+    }
+
+    /// Encodes JSON with the schema in whose form the guest got the `stored` value.
+    fn rewrite(&mut self, stored: Option<&[u8]>, json: &[u8]) -> Result<Vec<u8>, Error> {
+        let Some(stored) = stored else {
+            // A timer or a tombstone has no schema of its own.
+            let Codec {
+                inputs, deployed, ..
+            } = self.codec;
+            let version = self.reader.or_else(|| deployed.get(inputs.first()?));
+            return version.map_or_else(|| Ok(json.to_vec()), |version| version.encode(json));
+        };
+        let (Some(writer), framed) = self.writer(stored)? else {
+            return Ok(json.to_vec());
+        };
+        if let (Some(reader), Some(_)) = (self.reader, framed.id)
+            && let Some(payload) = writer.encode_for(&reader.form, framed.payload, json)?
+        {
+            return Ok(reader.with_prefix(&payload));
+        }
+        writer.rewrite(framed, json)
+    }
+
+    fn writer<'v>(&mut self, value: &'v [u8]) -> Result<(Writer, Framed<'v>), Error> {
+        let framed = wire::split(value);
+        let error = match self.lookup(framed.id) {
+            Ok(writer) => return Ok((writer.clone(), framed)),
+            Err(error) => error.clone(),
+        };
+        // An Avro value without a prefix can begin with a zero byte too.
+        match self.lookup(None) {
+            Ok(Some(form))
+                if form.schema().schema_type() == SchemaType::Avro && form.check(value).is_ok() =>
+            {
+                Ok((
+                    Some(form.clone()),
+                    Framed {
+                        id: None,
+                        payload: value,
+                    },
+                ))
+            }
+            _ => Err(error),
+        }
+    }
+
+    fn lookup(&mut self, id: Option<i32>) -> &Result<Writer, Error> {
+        self.writers
+            .entry(id)
+            .or_insert_with(|| match (id, self.reader) {
+                (_, Some(reader)) if id.is_none_or(|id| id == reader.id) => {
+                    Ok(Some(reader.form.clone()))
+                }
+                (Some(id), _) => self.codec.cache.by_id(id).map(Some),
+                (None, _) => self.codec.cache.latest(&value_subject(self.topic)),
+            })
+    }
+}
