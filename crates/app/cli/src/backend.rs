@@ -250,6 +250,10 @@ impl SchemaLookup for NoRegistry {
         None
     }
 
+    fn version_ids(&self, _: &str) -> Vec<(i32, i32)> {
+        Vec::new()
+    }
+
     fn by_version(&self, _: &str, _: i32) -> Option<Registered> {
         None
     }

@@ -1,5 +1,12 @@
 //! `millstream schema`: the schema registry.
 
+mod functions;
+mod import;
+
+pub use functions::ValueArgs;
+#[cfg(feature = "functions")]
+pub use functions::latest_of_topic;
+
 use crate::args::Node;
 use crate::error::Error;
 use crate::http::{Client, rows, segment};
@@ -12,7 +19,7 @@ use std::path::{Path, PathBuf};
 const REGISTER_EXAMPLES: &str = r"Example:
   millstream schema register orders-value orders.avsc";
 
-/// Schemas: register, list, show, check, delete.
+/// Schemas: register, list, show, check, delete, import.
 ///
 /// The schema of a topic's values has the subject `<topic>-value`.
 #[derive(Args)]
@@ -27,6 +34,15 @@ pub struct Schema {
 enum Kind {
     Json,
     Avro,
+    Protobuf,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+#[value(rename_all = "UPPER")]
+enum Mode {
+    ReadWrite,
+    ReadOnly,
+    Import,
 }
 
 #[derive(Subcommand)]
@@ -57,6 +73,20 @@ enum Verb {
         #[arg(long)]
         permanent: bool,
     },
+    /// Copy another registry with its ids, versions, references and compatibility levels.
+    ///
+    /// The command can be repeated, and works in every mode. It logs in to the other registry with
+    /// MILLSTREAM_FROM_USER and MILLSTREAM_FROM_PASSWORD, or with MILLSTREAM_FROM_TOKEN.
+    Import(import::Import),
+    /// Show or set the mode of the registry.
+    Mode {
+        /// The new mode. READONLY refuses changes, and IMPORT takes only schemas with their ids.
+        #[arg(value_enum, ignore_case = true)]
+        mode: Option<Mode>,
+        /// Only this subject.
+        #[arg(long)]
+        subject: Option<String>,
+    },
 }
 
 #[derive(Args)]
@@ -65,9 +95,32 @@ struct SchemaFile {
     subject: String,
     /// The file with the schema.
     file: PathBuf,
-    /// The type of the schema [default: avro for files that end in .avsc, json for others].
+    /// The type of the schema [default: avro for files that end in .avsc, protobuf for .proto,
+    /// json for others].
     #[arg(long = "type", short = 't', value_enum)]
     kind: Option<Kind>,
+    /// A registered schema that the file uses. NAME is its import, `$ref` or full name in the file.
+    /// Can be repeated.
+    #[arg(long, value_name = "NAME=SUBJECT:VERSION", value_parser = parse_reference)]
+    reference: Vec<Value>,
+}
+
+impl SchemaFile {
+    fn request(&self) -> Result<Value, Error> {
+        let mut request = body(&self.file, self.kind)?;
+        request["references"] = json!(self.reference);
+        Ok(request)
+    }
+}
+
+fn parse_reference(text: &str) -> Result<Value, String> {
+    let parse = || {
+        let (name, target) = text.split_once('=')?;
+        let (subject, version) = target.rsplit_once(':')?;
+        let version: i32 = version.parse().ok()?;
+        Some(json!({"name": name, "subject": subject, "version": version}))
+    };
+    parse().ok_or_else(|| "expected NAME=SUBJECT:VERSION, such as money.proto=money:1".to_owned())
 }
 
 /// Runs the command.
@@ -77,15 +130,15 @@ pub async fn run(command: Schema) -> Result<(), Error> {
     match command.verb {
         Verb::Register(schema) => {
             let path = format!("/subjects/{}/versions", segment(&schema.subject));
-            let answer = client
-                .call(Method::POST, &path, &body(&schema.file, schema.kind)?)
-                .await?;
+            let answer = client.call(Method::POST, &path, &schema.request()?).await?;
             print_result(
                 node.output,
                 &format!("{}: registered under id {}", schema.subject, answer["id"]),
                 &answer,
             )
         }
+        Verb::Import(import) => import::run(import, &client, node.output).await,
+        Verb::Mode { mode, subject } => show_or_set_mode(node, &client, mode, subject).await,
         Verb::List => list(node, &client).await,
         Verb::Show { subject, version } => {
             let found = client
@@ -125,14 +178,35 @@ pub async fn run(command: Schema) -> Result<(), Error> {
     }
 }
 
+async fn show_or_set_mode(
+    node: &Node,
+    client: &Client,
+    mode: Option<Mode>,
+    subject: Option<String>,
+) -> Result<(), Error> {
+    let subject = subject.map_or(String::new(), |name| format!("/{}", segment(&name)));
+    let answer = match mode {
+        Some(mode) => {
+            let body = json!({"mode": format!("{mode:?}")});
+            client
+                .call(Method::PUT, &format!("/mode{subject}?force=true"), &body)
+                .await?
+        }
+        None => client.get(&format!("/mode{subject}")).await?,
+    };
+    print_result(
+        node.output,
+        answer["mode"].as_str().unwrap_or_default(),
+        &answer,
+    )
+}
+
 async fn check(node: &Node, client: &Client, schema: &SchemaFile) -> Result<(), Error> {
     let path = format!(
         "/compatibility/subjects/{}/versions/latest?verbose=true",
         segment(&schema.subject)
     );
-    let answer = client
-        .call(Method::POST, &path, &body(&schema.file, schema.kind)?)
-        .await?;
+    let answer = client.call(Method::POST, &path, &schema.request()?).await?;
     let compatible = answer["is_compatible"] == json!(true);
     if compatible {
         return print_result(
@@ -173,21 +247,23 @@ async fn list(node: &Node, client: &Client) -> Result<(), Error> {
 
 fn body(file: &Path, kind: Option<Kind>) -> Result<Value, Error> {
     let text = std::fs::read_to_string(file).map_err(|error| Error::file("read", file, &error))?;
-    let is_avro = file
-        .extension()
-        .is_some_and(|extension| extension == "avsc");
+    let kind = kind.or(match file.extension().and_then(|ending| ending.to_str()) {
+        Some("avsc") => Some(Kind::Avro),
+        Some("proto") => Some(Kind::Protobuf),
+        _ => None,
+    });
     if kind.is_none()
-        && !is_avro
         && serde_json::from_str::<Value>(&text).is_ok_and(|schema| schema["type"] == "record")
     {
         let name = file.display();
         return Err(Error::Usage(format!(
-            "{name} looks like an Avro schema: add --type avro, or --type json if it is a JSON Schema"
+            "{name} looks like an Avro schema: name it .avsc or add --type avro, or --type json if it is a JSON Schema"
         )));
     }
-    let kind = match kind.unwrap_or(if is_avro { Kind::Avro } else { Kind::Json }) {
+    let kind = match kind.unwrap_or(Kind::Json) {
         Kind::Json => "JSON",
         Kind::Avro => "AVRO",
+        Kind::Protobuf => "PROTOBUF",
     };
     Ok(json!({"schema": text, "schemaType": kind}))
 }

@@ -42,7 +42,7 @@ Examples:
 
 /// Print committed records, one per line. Partitions are merged by time.
 ///
-/// Keys and values are decoded with their registered schemas, Avro as JSON. With `-o json` each
+/// Keys and values are decoded with their registered schemas to JSON. With `-o json` each
 /// line is a complete record that `topic produce --json` accepts without loss; bytes that are not
 /// text have the form `{"base64": "..."}`.
 #[derive(Args)]
@@ -99,7 +99,7 @@ pub struct Consume {
     /// Print the stored bytes of keys and values, without decoding them.
     #[arg(long, conflicts_with = "decode")]
     raw: bool,
-    /// With `-o json`: print JSON and Avro values as JSON instead of strings, so that
+    /// With `-o json`: print decoded values as JSON instead of strings, so that
     /// `jq .value.amount` works.
     #[arg(long)]
     decode: bool,

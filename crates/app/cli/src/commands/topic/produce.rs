@@ -43,8 +43,8 @@ the exit code is 1."#;
 /// Append records: lines of standard input, or whole files.
 ///
 /// If a schema is registered under `<topic>-value`, the command reads values as JSON, checks them
-/// against the newest version, and stores them in the format of the schema: Avro after the schema's
-/// id. All replicas in sync acknowledge each record (acks=all).
+/// against the newest version, and stores them in the format of the schema: Avro or Protobuf after
+/// the schema's id. All replicas in sync acknowledge each record (acks=all).
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Produce {
