@@ -11,4 +11,5 @@ pub mod log_tables;
 pub mod nodes;
 pub mod quotas;
 pub mod readiness;
+pub mod record_check;
 pub mod schemas;
