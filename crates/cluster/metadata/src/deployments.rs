@@ -1,5 +1,5 @@
-//! Storage of deployments. This module only checks generations. The content belongs to the kind of
-//! deployment.
+//! Storage of deployments. This module only checks generations and references to functions. The
+//! content belongs to the kind of deployment.
 
 use crate::record::DeploymentRecord;
 use crate::{Decision, DeploymentKey, Error, Image, Record, functions, owners};
@@ -53,6 +53,9 @@ pub fn put(image: &Image, record: DeploymentRecord) -> Result<Decision<()>, Erro
             record.kind, record.name
         );
         return Err(Error::InvalidRequest { reason });
+    }
+    if record.kind == functions::KIND {
+        functions::check_generation(image, &record)?;
     }
     if record.kind == SQL_FUNCTION {
         let function = record.value["function"].as_str().unwrap_or_default();

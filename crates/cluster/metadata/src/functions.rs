@@ -2,7 +2,7 @@
 //! so that a concurrent deletion cannot leave a topic without its check.
 
 use crate::deployments::SQL_FUNCTION;
-use crate::{Error, Image};
+use crate::{DeploymentRecord, Error, Image};
 use millstream_types::{PRODUCE_FUNCTION, TopicConfig};
 
 /// Kind of the deployments that are functions.
@@ -36,11 +36,28 @@ pub(crate) fn check_unused(image: &Image, function: &str) -> Result<(), Error> {
     Err(Error::InvalidRequest { reason })
 }
 
+/// Checks that topics and SQL can call a function.
 pub(crate) fn check_deployed(image: &Image, function: &str) -> Result<(), String> {
-    image.deployment(KIND, function).map(drop).ok_or_else(|| {
+    let stored = image.deployment(KIND, function).ok_or_else(|| {
         format!(
             "function {function:?} is not deployed; `millstream function list` shows the functions"
         )
+    })?;
+    if needs_more_than_records(&stored.value) {
+        return Err(format!(
+            "function {function:?} has state, tables or HTTP; deploy it under another name without them"
+        ));
+    }
+    Ok(())
+}
+
+/// Checks that the uses of a function can call its new generation.
+pub(crate) fn check_generation(image: &Image, record: &DeploymentRecord) -> Result<(), Error> {
+    if !needs_more_than_records(&record.value) {
+        return Ok(());
+    }
+    check_unused(image, &record.name).map_err(|error| Error::InvalidRequest {
+        reason: format!("it can't get state, tables or HTTP: {error}"),
     })
 }
 
@@ -57,4 +74,11 @@ pub(crate) fn check_topic(image: &Image, name: &str, config: &TopicConfig) -> Re
     };
     check_deployed(image, function)
         .map_err(|reason| refused(format!("{PRODUCE_FUNCTION}: {reason}")))
+}
+
+fn needs_more_than_records(deployment: &serde_json::Value) -> bool {
+    let spec = &deployment["spec"];
+    let has = |list: &str| spec[list].get(0).is_some();
+    let is_source = has("outputs") && !has("inputs");
+    !spec["state"].is_null() || is_source || has("tables") || has("http")
 }
