@@ -10,6 +10,7 @@ use async_trait::async_trait;
 use millstream_partition::{CheckError, CheckTarget, RecordCheck, validation_rules};
 use millstream_quorum::Handle as Quorum;
 use millstream_record::{Batch, Columns};
+use millstream_router::Router;
 use millstream_runtime::{Compute, Runtime};
 use millstream_schema::SchemaCache;
 use millstream_task::{FunctionReference, FunctionRunner, FunctionUse};
@@ -34,16 +35,18 @@ pub struct NodeCheck {
 }
 
 impl NodeCheck {
-    pub fn new(runtime: &Runtime, quorum: &Quorum, functions: Arc<dyn FunctionRunner>) -> Self {
-        Self {
-            runtime: runtime.clone(),
+    /// Makes the partitions of `node` use the check.
+    pub fn connect(node: &Router, functions: Arc<dyn FunctionRunner>) {
+        let quorum = &node.quorum;
+        node.partitions.set_record_check(Arc::new(Self {
+            runtime: node.runtime.clone(),
             quorum: quorum.clone(),
             schemas: Arc::new(SchemaCache::new(Arc::new(QuorumSchemas(quorum.clone())))),
             functions,
             threads: OnceLock::new(),
             calls_max: std::thread::available_parallelism().map_or(1, usize::from),
             shares: Mutex::default(),
-        }
+        }));
     }
 
     /// Runs `work` on a thread. Dropping the future interrupts its guest.
@@ -56,7 +59,10 @@ impl NodeCheck {
         let share = self.share(name.clone());
         let mut function = None;
         if let Some(name) = name {
-            let reference = FunctionReference { name, component: None };
+            let reference = FunctionReference {
+                name,
+                component: None,
+            };
             let opened = self.functions.open(&reference, FunctionUse::Produce).await;
             function = Some(opened.map_err(|error| verdicts::call_error(error.into()))?);
         }
@@ -64,7 +70,9 @@ impl NodeCheck {
         let rules = validation_rules(&target.config, self.runtime.clock.now());
         let schemas = self.schemas.clone();
         let (answer, answered) = oneshot::channel();
-        let threads = self.threads.get_or_init(|| self.runtime.compute.dedicated("check", 1, || {}));
+        let threads = self
+            .threads
+            .get_or_init(|| self.runtime.compute.dedicated("check", 1, || {}));
         threads.handle().spawn_blocking(move || {
             let result = work(&Checker {
                 target: &target,
@@ -94,10 +102,15 @@ impl RecordCheck for NodeCheck {
     async fn check(&self, target: CheckTarget, batch: Batch) -> Result<Batch, CheckError> {
         let image = self.quorum.image();
         let copy = batch.clone();
-        let checked = self.run(target.clone(), move |checker| checker.check(copy)).await;
+        let checked = self
+            .run(target.clone(), move |checker| checker.check(copy))
+            .await;
         // The producer may have registered its schema through another node a moment ago.
         if matches!(checked, Err(CheckError::Rejected(_))) && image.is_spread() {
-            self.quorum.catch_up().await.map_err(CheckError::Unavailable)?;
+            self.quorum
+                .catch_up()
+                .await
+                .map_err(CheckError::Unavailable)?;
             if !Arc::ptr_eq(&image, &self.quorum.image()) {
                 return self.run(target, move |checker| checker.check(batch)).await;
             }
@@ -105,8 +118,13 @@ impl RecordCheck for NodeCheck {
         checked
     }
 
-    async fn refusals(&self, target: CheckTarget, records: &Columns) -> Result<Vec<(usize, String)>, CheckError> {
+    async fn refusals(
+        &self,
+        target: CheckTarget,
+        records: &Columns,
+    ) -> Result<Vec<(usize, String)>, CheckError> {
         let records = records.clone();
-        self.run(target, move |checker| checker.refusals(&records)).await
+        self.run(target, move |checker| checker.refusals(&records))
+            .await
     }
 }

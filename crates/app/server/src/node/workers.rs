@@ -7,6 +7,7 @@ use crate::adapters::deployments::QuorumDeployments;
 use crate::adapters::gauges::NodeGauges;
 #[cfg(feature = "sql")]
 use crate::adapters::log_tables::RouterLogTables;
+use crate::adapters::record_check::NodeCheck;
 use crate::adapters::schemas::QuorumSchemas;
 use crate::cluster::{Forwarder, Links, NodeOwners, WorkerCalls, WorkerService};
 use crate::kinds;
@@ -209,6 +210,7 @@ pub fn start(runtime: &Runtime, parts: &Parts, links: &Links) -> Result<Workers,
     #[cfg(not(feature = "functions"))]
     let engine = kinds::no_functions::NoFunctions;
     let functions = engine.runner(calls.deployments.as_ref());
+    NodeCheck::connect(&log, functions.clone());
     let (host, connectors) = parts.host(runtime, topics.clone(), &calls, &functions);
     let buses = kinds::buses::start(runtime, metrics, topics.clone());
     let queries = runtime.tasks.child();

@@ -2,7 +2,9 @@
 //! against the schemas again.
 
 use millstream_partition::{CheckError, CheckTarget};
-use millstream_record::{Batch, BatchBuilder, Columns, Error, InvalidRecord, Outcome, ValidationRules};
+use millstream_record::{
+    Batch, BatchBuilder, Columns, Error, InvalidRecord, Outcome, ValidationRules,
+};
 use millstream_schema::{SchemaCache, key_subject, value_subject};
 use millstream_task::{OpenFunction, OperatorError, Origin};
 use millstream_types::{ErrorKind, LeaderEpoch, Offset};
@@ -48,7 +50,11 @@ impl Checker<'_> {
             return Ok(batch);
         }
         refuse(self.validate_results(&results, REJECTED_MAX)?)?;
-        let mut builder = BatchBuilder::new(batch.codec()).producer(batch.producer_id(), batch.producer_epoch(), batch.base_sequence());
+        let mut builder = BatchBuilder::new(batch.codec()).producer(
+            batch.producer_id(),
+            batch.producer_epoch(),
+            batch.base_sequence(),
+        );
         if batch.is_transactional() {
             builder = builder.transactional();
         }
@@ -79,15 +85,23 @@ impl Checker<'_> {
     /// Finds up to `limit` records that do not fit the schemas. Null fits every schema.
     fn validate(&self, records: &Columns, limit: usize) -> Result<Rejections, CheckError> {
         let CheckTarget { topic, config, .. } = self.target;
-        let keys = config.validates_keys.then(|| ("key", key_subject(topic), &records.keys));
-        let values = config.validates_values.then(|| ("value", value_subject(topic), &records.values));
+        let keys = config
+            .validates_keys
+            .then(|| ("key", key_subject(topic), &records.keys));
+        let values = config
+            .validates_values
+            .then(|| ("value", value_subject(topic), &records.values));
         let mut rejected = Rejections::new();
         for (part, subject, column) in keys.into_iter().chain(values) {
             let mut check = self.schemas.check(&subject);
             for (at, bytes) in column.iter().enumerate() {
                 self.check_not_cancelled()?;
-                if rejected.len() < limit && let Some(Err(error)) = bytes.map(|bytes| check.value(bytes)) {
-                    rejected.entry(at).or_insert_with(|| format!("produce.schema.validation rejected its {part}: {error}"));
+                if rejected.len() < limit
+                    && let Some(Err(error)) = bytes.map(|bytes| check.value(bytes))
+                {
+                    rejected.entry(at).or_insert_with(|| {
+                        format!("produce.schema.validation rejected its {part}: {error}")
+                    });
                 }
             }
         }
@@ -104,10 +118,18 @@ impl Checker<'_> {
 
     /// Calls the function. After a trap or an exceeded limit each record gets a call of its own,
     /// up to the first rejected one if the check `stops` there.
-    fn call(&self, function: &dyn OpenFunction, records: &Columns, stops: bool) -> Result<Verdicts, CheckError> {
+    fn call(
+        &self,
+        function: &dyn OpenFunction,
+        records: &Columns,
+        stops: bool,
+    ) -> Result<Verdicts, CheckError> {
         let mut verdicts = Verdicts::default();
         let mut call_len = records.len();
-        let origin = Origin { topic: &self.target.topic, partition: self.target.partition };
+        let origin = Origin {
+            topic: &self.target.topic,
+            partition: self.target.partition,
+        };
         while verdicts.records.len() < records.len() && (!stops || verdicts.rejected.is_empty()) {
             let mut single = Columns::default();
             let input = if call_len == records.len() {
@@ -128,7 +150,12 @@ impl Checker<'_> {
             let limit = self.rules.limits.decompressed_bytes_max;
             if bytes > limit {
                 let option = "max.message.bytes";
-                return Err(Error::TooLarge { bytes, limit, option }.into());
+                return Err(Error::TooLarge {
+                    bytes,
+                    limit,
+                    option,
+                }
+                .into());
             }
         }
         Ok(verdicts)
@@ -150,10 +177,19 @@ impl Checker<'_> {
                     "returned {count} records for it, expected 1; to drop or split records, put the function between two topics"
                 )));
             } else if output.records.keys.get(next) != key {
-                verdicts.reject(self.blame("changed its key, which has chosen its partition; keep the key"));
+                verdicts.reject(
+                    self.blame("changed its key, which has chosen its partition; keep the key"),
+                );
             } else {
-                let Columns { values, headers, .. } = &output.records;
-                verdicts.records.push(input.timestamps[at], key, values.get(next), headers.get(next));
+                let Columns {
+                    values, headers, ..
+                } = &output.records;
+                verdicts.records.push(
+                    input.timestamps[at],
+                    key,
+                    values.get(next),
+                    headers.get(next),
+                );
             }
             next += count;
         }
@@ -190,6 +226,15 @@ fn refuse(rejected: Rejections) -> Result<(), Error> {
     if rejected.is_empty() {
         return Ok(());
     }
-    let invalid = |(index, reason): (usize, String)| InvalidRecord::Rejected { index, reason: format!("{reason:.REASON_CHARS_MAX$}") };
-    Err(Error::Records(rejected.into_iter().take(REJECTED_MAX).map(invalid).collect()))
+    let invalid = |(index, reason): (usize, String)| InvalidRecord::Rejected {
+        index,
+        reason: format!("{reason:.REASON_CHARS_MAX$}"),
+    };
+    Err(Error::Records(
+        rejected
+            .into_iter()
+            .take(REJECTED_MAX)
+            .map(invalid)
+            .collect(),
+    ))
 }
