@@ -9,7 +9,7 @@ mod events;
 mod folders;
 mod frames;
 mod guests;
-mod harness;
+pub mod harness;
 mod hostile;
 mod offsets;
 mod settings;

@@ -3,7 +3,7 @@
 
 mod addresses;
 mod authors;
-mod http;
+pub mod http;
 mod isolation;
 mod permissions;
 

@@ -19,6 +19,7 @@ mod demo;
 mod differential;
 mod event_ruler;
 mod eventbridge;
+mod function_uses;
 mod kafka_cli;
 mod kafka_format;
 mod kcat;

@@ -3,5 +3,5 @@
 mod bad_input;
 mod kills;
 mod results;
-mod shop;
+pub mod shop;
 mod streams;

@@ -207,6 +207,7 @@ fn starts_at_latest(shell: &Shell<'_>, component: &str) {
 }
 
 pub fn connectors(shell: &Shell<'_>) {
+    shell.ok(&["function", "deploy", "keep", crate::function_uses::GUEST]);
     connector_types(shell);
 
     let path = format!(
@@ -229,6 +230,8 @@ pub fn connectors(shell: &Shell<'_>) {
         "dead-letter",
         "--dead-letter-topic",
         "broken",
+        "--transform",
+        "keep",
         "--file",
         &whole,
         "--set",
@@ -274,6 +277,7 @@ pub fn connectors(shell: &Shell<'_>) {
     replaces_only_on_request(shell, &other);
     roll_back(shell, "connector", "people", &first);
     assert_deletes(shell, "connector", "people");
+    assert_deletes(shell, "function", "keep");
 }
 
 fn assert_people_are_read(shell: &Shell<'_>) {

@@ -2,6 +2,7 @@
 
 mod cold_reads;
 mod group_commit;
+mod record_check;
 mod restarts;
 
 use crate::node;
