@@ -101,6 +101,8 @@ export default function ConnectorForm({ name: edited, spec, close }: { name?: st
   const [name, setName] = useState(edited ?? '')
   const [own, setOwn] = useState<string[]>((spec?.topics as string[]) ?? [])
   const [settings, setSettings] = useState<Record<string, unknown>>((spec?.settings as Record<string, unknown>) ?? {})
+  const functions = useApi<{ name: string }[]>('/v1/functions', 0)
+  const [transform, setTransform] = useState<string | null>((spec?.transform as string) ?? null)
   const { user } = useSession()
   const [all, setAll] = useState(false)
   const [verdict, setVerdict] = useState<Verdict>()
@@ -117,7 +119,7 @@ export default function ConnectorForm({ name: edited, spec, close }: { name?: st
   // A source with tables names its topics itself.
   const hasTables = chosen?.direction === 'source' && fields.some((one) => one.field === 'tables')
   // Fields that this form does not show, such as the error policy, stay as they are.
-  const body = { ...spec, name: name || type, type, topics: hasTables ? undefined : own, settings, replace: Boolean(edited) }
+  const body = { ...spec, name: name || type, type, topics: hasTables ? undefined : own, settings, transform: transform ?? undefined, replace: Boolean(edited) }
   /** `action` returns its effect on the form, which is dropped if the settings have changed or another action has started since. */
   const run = (what: NonNullable<typeof busy>, title: string, action: () => Promise<() => void>) => {
     const id = ++lastRun.current
@@ -177,6 +179,7 @@ export default function ConnectorForm({ name: edited, spec, close }: { name?: st
                 {tables && <TableChoice tables={tables} chosen={picked} change={(next) => change('tables', next.length > 0 ? next : undefined)} />}
               </>
             )}
+            {user.is_admin && Boolean(functions.data?.length) && <Select clearable searchable label="Transform" description="A function that changes, drops or splits each record." value={transform} onChange={setTransform} data={functions.data?.map((one) => one.name)} />}
             {others.length > basic.length && <Anchor component="button" type="button" size="sm" onClick={() => setAll(!all)}>{all ? 'Only the settings in use' : `All ${fields.length} settings`}</Anchor>}
             {error && <Problem {...error} />}
             {verdict && <Findings verdict={verdict} />}
