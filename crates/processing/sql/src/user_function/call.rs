@@ -12,7 +12,7 @@ use datafusion::logical_expr::{
 };
 use millstream_record::Columns;
 use millstream_sql_dialect::{QueryBudget, unbounded};
-use millstream_task::{OpenFunction, Origin, Outcome};
+use millstream_task::{OpenFunction, OperatorError, Origin, Outcome};
 use millstream_types::{ErrorKind, PartitionIndex};
 use std::fmt;
 use std::hash::{Hash, Hasher};
@@ -135,14 +135,7 @@ impl GuestCall {
                 None => Ok(Ok(outcome)),
             },
             Err(error) if error.kind == ErrorKind::Guest => Ok(Err(error.message)),
-            Err(error) => {
-                let kind = match error.kind.is_retriable() {
-                    true => ErrorKind::Unavailable,
-                    false => error.kind,
-                };
-                let message = error.message;
-                Err(Error::Service { kind, message }.into())
-            }
+            Err(OperatorError { kind, message }) => Err(Error::Service { kind, message }.into()),
         }
     }
 

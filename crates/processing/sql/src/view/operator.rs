@@ -187,6 +187,7 @@ impl StatefulOperator for DataflowOperator {
 fn rejection(error: Error) -> Rejection {
     match error {
         Error::Invalid { reason } => Rejection::Batch(reason),
+        Error::Service { kind, .. } if kind.is_retriable() => Rejection::Retry(error.into()),
         other => Rejection::Fatal(other.into()),
     }
 }
