@@ -6,13 +6,14 @@ import {
 } from '@mantine/core'
 import { useDisclosure, useHotkeys } from '@mantine/hooks'
 import {
-  IconArrowsSplit2, IconBinaryTree2, IconBraces, IconDatabaseSearch, IconFunction, IconGauge, IconMoon, IconPlugConnected,
+  IconArrowsSplit2, IconBinaryTree2, IconBolt, IconBraces, IconDatabaseSearch, IconFunction, IconGauge, IconMoon, IconPlugConnected,
   IconSearch, IconServer2, IconShieldLock, IconStack2, IconSun, IconUsersGroup, IconWaveSine,
 } from '@tabler/icons-react'
 import { Suspense, lazy, useEffect, type ComponentType } from 'react'
 import { KINDS, useApi, type Kind } from './api'
 import { Boundary, Problem } from './components'
 import Access from './pages/access'
+import Buses from './pages/buses'
 import Cluster from './pages/cluster'
 import Deployments from './pages/deployments'
 import Groups from './pages/groups'
@@ -39,6 +40,7 @@ const PAGES: { path: string; label: string; icon: ComponentType<{ size?: number;
   { path: 'functions', label: 'Functions', icon: IconFunction, section: 'Processing' },
   { path: 'streams', label: 'Streams', icon: IconWaveSine },
   { path: 'connectors', label: 'Connectors', icon: IconPlugConnected },
+  { path: 'buses', label: 'Event buses', icon: IconBolt },
   { path: 'rules', label: 'Event rules', icon: IconArrowsSplit2 },
   { path: 'access', label: 'Access', icon: IconShieldLock, section: 'Administration' },
   { path: 'cluster', label: 'Cluster', icon: IconServer2 },
@@ -51,6 +53,7 @@ function Page() {
   if (page === 'flow') return <Flow />
   if (page === 'topics') return name ? <Topic key={name} name={name} /> : <Topics />
   if (page === 'groups') return <Groups name={name} />
+  if (page === 'buses') return <Buses />
   if (page === 'sql') return <Sql />
   if ((KINDS as readonly string[]).includes(page)) return <Deployments key={page} kind={page as Kind} name={name} />
   if (page === 'schemas') return <Schemas name={name} />

@@ -1,45 +1,15 @@
 // Users, ACLs, API tokens and quotas. Users who are not administrators see only their own rights and tokens.
 
-import { Alert, Badge, Button, Code, NativeSelect, PasswordInput, Stack, Tabs, Text, TextInput } from '@mantine/core'
+import { Alert, Badge, Button, Checkbox, Code, NativeSelect, PasswordInput, Stack, Tabs, Text, TextInput } from '@mantine/core'
 import { modals } from '@mantine/modals'
 import { IconPlus } from '@tabler/icons-react'
-import type { FormEvent, ReactNode } from 'react'
-import { mutate } from 'swr'
 import { send, useApi, type Topic } from '../api'
-import { Card, DataTable, Empty, Heading, Problem, attempt, confirm, type Column } from '../components'
+import { Card, DataTable, Empty, Heading, Problem, type Column } from '../components'
 import { text } from '../format'
+import { List, Remove, ask } from '../lists'
 import { link, useQuery } from '../route'
 import { useRights, useSession } from '../session'
 import { ROLES, UserForm, acl, type Acl } from './user-form'
-
-type Values = Record<string, string>
-
-const refresh = () => mutate(() => true)
-
-/** Opens a dialog with named inputs. It stays open if the action fails. */
-function ask(title: string, inputs: ReactNode, action: (values: Values) => Promise<unknown>) {
-  const submit = (event: FormEvent<HTMLFormElement>) => {
-    event.preventDefault()
-    const values = Object.fromEntries(new FormData(event.currentTarget)) as Values
-    void attempt('save it', () => action(values).then(() => modals.close(id)).then(refresh))
-  }
-  const id = modals.open({ title, children: <form onSubmit={submit}><Stack>{inputs}<Button type="submit">Save</Button></Stack></form> })
-}
-
-function Remove({ what, effect, action }: { what: string; effect: string; action: () => Promise<unknown> }) {
-  const open = () => confirm({ title: `Delete ${what}?`, label: 'Delete', children: effect, action: () => attempt(`delete ${what}`, () => action().then(refresh)) })
-  return <Button size="compact-xs" variant="subtle" color="red" aria-label={`Delete ${what}`} onClick={open}>Delete</Button>
-}
-
-function List<T>({ path, noun, about, add, columns }: { path: string; noun: string; about: string; add?: () => void; columns: Column<T>[] }) {
-  const { data, error } = useApi<T[]>(path)
-  if (error && !data) return <Problem title={`The ${noun}s cannot be loaded`} error={error} />
-  return (
-    <Card p={0} title={<Text span size="sm" c="dimmed">{about}</Text>} right={add && <Button size="xs" leftSection={<IconPlus size={15} />} onClick={add}>New {noun}</Button>}>
-      <DataTable rows={data} id={text} filter={(row) => text(Object.values(row as object))} columns={columns} empty={<Empty title={`No ${noun}s yet`} />} />
-    </Card>
-  )
-}
 
 type User = { name: string; role: string | null; has_password: boolean; in_options: boolean }
 
@@ -149,7 +119,7 @@ function OwnRights() {
   )
 }
 
-type Token = { name: string; user: string; created: string; expires: string | null }
+type Token = { name: string; user: string; created: string; expires: string | null; access_key_id: string | null }
 
 function Tokens() {
   const { user } = useSession()
@@ -158,14 +128,16 @@ function Tokens() {
       <TextInput name="name" label="Name" required data-autofocus />
       {user.is_admin && <TextInput name="user" label="User" required defaultValue={user.name} />}
       <TextInput name="days" type="number" min={1} label="Days" description="Empty for a token that does not expire." defaultValue={90} />
+      <Checkbox name="aws" label="Access key for EventBridge's API" />
     </>
-  ), async ({ days, ...rest }) => {
-    const { token } = await send<{ token: string }>('POST', '/v1/tokens', { ...rest, days: days ? Number(days) : null })
-    modals.open({ title: 'Copy the token now', children: <><Code block style={{ userSelect: 'all' }}>{token}</Code><Text size="sm" c="dimmed" mt="sm">It is not shown again. Use it in MILLSTREAM_TOKEN, or as a bearer token.</Text></> })
+  ), async ({ days, aws, ...rest }) => {
+    const { token, access_key_id: id } = await send<{ token: string; access_key_id?: string }>('POST', '/v1/tokens', { ...rest, aws: Boolean(aws), days: days ? Number(days) : null })
+    modals.open({ title: 'Copy the token now', children: <><Code block style={{ userSelect: 'all' }}>{id ? `AWS_ACCESS_KEY_ID=${id}\nAWS_SECRET_ACCESS_KEY=${token}` : token}</Code><Text size="sm" c="dimmed" mt="sm">It is not shown again. {!id && 'Use it in MILLSTREAM_TOKEN, or as a bearer token.'}</Text></> })
   })
   return <List<Token> path="/v1/tokens" noun="token" about="A token gives a program the rights of its user over HTTP." add={user.has_password || user.is_admin ? add : undefined} columns={[
     { title: 'Name', cell: (one) => <b>{one.name}</b>, by: (one) => one.name },
     { title: 'User', cell: (one) => one.user, by: (one) => one.user },
+    { title: 'Access key', cell: (one) => one.access_key_id, optional: true },
     { title: 'Created', cell: (one) => one.created.slice(0, 10), by: (one) => one.created, optional: true },
     { title: 'Expires', cell: (one) => one.expires?.slice(0, 10) ?? 'never' },
     { title: '', right: true, cell: (one) => <Remove what={one.name} effect="Programs that use this token are refused at once." action={() => send('DELETE', `/v1/tokens/${encodeURIComponent(one.name)}`)} /> },

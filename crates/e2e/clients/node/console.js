@@ -132,6 +132,24 @@ async function main() {
     await page.getByRole('button', { name: 'Create rule' }).click()
     await see('large-orders')
   })
+  await job('set up an event bus', async () => {
+    await open('buses')
+    for (const [tab, noun, fields, shown] of [
+      ['Buses', 'bus', {}, 'office'],
+      ['Webhooks', 'webhook', { secret: 'whsec_aHVzaA==' }, '/v1/webhooks/office/events'],
+      ['Connections', 'connection', { identity: 'x-key', secret: 'hush' }, 'x-key'],
+      ['Destinations', 'destination', { url: 'http://localhost:9' }, 'POST http://localhost:9'],
+      ['Schedules', 'schedule', { expression: '0 6 1 1 *' }, '-01-01T05:00:00Z'],
+    ]) {
+      await page.getByRole('tab', { name: tab }).click()
+      await click(`New ${noun}`)
+      for (const [name, value] of Object.entries({ name: 'office', ...fields })) await page.locator(`form [name=${name}]`).fill(value)
+      await click('Save')
+      await row(shown).waitFor()
+    }
+    await click('Pause office')
+    await row('paused').waitFor()
+  })
   await job('move the offsets of a group', async () => {
     const post = (path, body) => fetch(base + path, { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify(body) })
     await post('v1/groups/billing/reset', { to: 'latest', topics: ['orders'], create: true })

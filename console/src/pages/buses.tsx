@@ -1,0 +1,181 @@
+// Event buses with their sources of events, and the connections and destinations that rules call.
+
+import { Button, Code, NativeSelect, PasswordInput, Tabs, Text, TextInput } from '@mantine/core'
+import { notifications } from '@mantine/notifications'
+import { useState } from 'react'
+import { ApiError, send, url, useApi } from '../api'
+import { Heading, State, attempt, type Column } from '../components'
+import { count } from '../format'
+import { parse } from '../json'
+import { List, Remove, ask, refresh } from '../lists'
+import { link, useQuery } from '../route'
+import { useSession } from '../session'
+
+type Named = { name: string }
+
+const at = (kind: string, name: string) => `/v1/${kind}/${encodeURIComponent(name)}`
+const NAME: Column<Named> = { title: 'Name', cell: (one) => <b>{one.name}</b>, by: (one) => one.name }
+const BusLink = ({ name }: { name: string }) => <a className="name-link" href={link(['topics', `bus.${name}`])}>{name}</a>
+const NameInput = ({ of }: { of?: Named }) => <TextInput name="name" label="Name" required defaultValue={of?.name} readOnly={Boolean(of)} data-autofocus />
+const SecretInput = ({ label }: { label: string }) => <PasswordInput name="secret" label={label} required autoComplete="new-password" description="It is never shown again. ${env:MILLSTREAM_SECRET_NAME} reads it from the node's environment." />
+
+function actions<T extends Named>(kind: string, effect: string, edit: (one: T) => void): Column<T> {
+  return { title: '', right: true, cell: (one) => (
+    <>
+      <Button size="compact-xs" variant="subtle" aria-label={`Replace ${one.name}`} onClick={() => edit(one)}>Replace</Button>
+      <Remove what={one.name} effect={effect} action={() => send('DELETE', at(kind, one.name))} />
+    </>
+  ) }
+}
+
+/** Chooses one of the names that `path` lists. */
+function Choice({ path, name, label, value, optional }: { path: string; name: string; label: string; value?: string | null; optional?: boolean }) {
+  const names = useApi<Named[]>(path).data?.map((one) => one.name)
+  return names && <NativeSelect name={name} label={label} required={!optional} data={optional ? ['', ...names] : names} defaultValue={value ?? undefined} />
+}
+
+type Bus = Named & { events: number; events_estimated: boolean; rules: number }
+
+const BusList = () => <List<Bus> path="/v1/buses" noun="bus" plural="buses" about="A bus keeps its events in a topic." add={() => ask('New bus', <NameInput />, (bus) => send('POST', '/v1/buses', bus))} columns={[
+  { ...NAME, cell: (one) => <BusLink name={one.name} /> },
+  { title: 'Events', right: true, cell: (one) => count(one.events, one.events_estimated), by: (one) => one.events },
+  { title: 'Rules', right: true, cell: (one) => count(one.rules), by: (one) => one.rules },
+  { title: '', right: true, cell: (one) => <Remove what={one.name} typed={one.name} effect="All events of the bus are deleted." action={() => send('DELETE', at('buses', one.name))} /> },
+]} />
+
+type Schedule = Named & { state: string; next: string | null; error: string | null; spec: { bus: string; expression: string; time_zone?: string; type?: string; data?: unknown } }
+
+function parseData(text: string): unknown {
+  try {
+    return parse(text)
+  } catch (error) {
+    throw new ApiError('invalid', `The data is not JSON: ${(error as Error).message}`, 400)
+  }
+}
+
+const editSchedule = (old?: Schedule) => ask(old ? `Replace ${old.name}` : 'New schedule', (
+  <>
+    <NameInput of={old} />
+    <Choice path="/v1/buses" name="bus" label="Bus" value={old?.spec.bus} />
+    <TextInput name="expression" label="When" required defaultValue={old?.spec.expression} description="rate(5 minutes), 0 6 * * MON-FRI, or cron(0 6 ? * 2-6 *)" />
+    <TextInput name="time_zone" label="Time zone" required defaultValue={old ? (old.spec.time_zone ?? 'UTC') : Intl.DateTimeFormat().resolvedOptions().timeZone} />
+    <TextInput name="type" label="Type of the events" required defaultValue={old?.spec.type ?? 'Scheduled Event'} />
+    <TextInput name="data" label="Data" required defaultValue={JSON.stringify(old?.spec.data ?? {})} />
+  </>
+), async ({ name, data, ...spec }) => {
+  const { warnings } = await send<{ warnings: string[] }>('POST', '/v1/schedules', { name, spec: { ...old?.spec, ...spec, data: parseData(data!) }, replace: Boolean(old) })
+  warnings.forEach((message) => notifications.show({ color: 'orange', message, autoClose: 15_000 }))
+})
+
+function Switch({ schedule: { name, state } }: { schedule: Schedule }) {
+  const label = ['paused', 'failed'].includes(state) ? 'Resume' : 'Pause'
+  const verb = label.toLowerCase()
+  return <Button size="compact-xs" variant="subtle" aria-label={`${label} ${name}`} onClick={() => attempt(`${verb} ${name}`, () => send('POST', `${at('schedules', name)}/${verb}`, {}).then(refresh))}>{label}</Button>
+}
+
+const Schedules = () => <List<Schedule> path="/v1/schedules" noun="schedule" about="A schedule puts an event on a bus at fixed times." add={() => editSchedule()} columns={[
+  NAME,
+  { title: 'State', cell: (one) => <><State state={one.state} /> <Switch schedule={one} /></>, by: (one) => one.state },
+  { title: 'When', cell: ({ spec }) => <><Code>{spec.expression}</Code> {spec.time_zone}</> },
+  { title: 'Bus', cell: (one) => <BusLink name={one.spec.bus} />, optional: true },
+  { title: 'Next', cell: (one) => (one.error ? <Text size="sm" c="red" title={one.error}>{one.error}</Text> : one.next), by: (one) => one.next ?? '' },
+  actions<Schedule>('schedules', 'It stops firing. Its events remain.', editSchedule),
+]} />
+
+type Webhook = Named & { bus: string; signature: string }
+
+const SIGNATURES: Record<string, string> = { standard: 'Standard Webhooks', github: 'GitHub', stripe: 'Stripe', none: 'None: senders log in' }
+const options = (labels: Record<string, string>) => Object.entries(labels).map(([value, label]) => ({ value, label }))
+
+function WebhookInputs({ old }: { old?: Webhook }) {
+  const [signature, setSignature] = useState(old?.signature ?? 'standard')
+  return (
+    <>
+      <NameInput of={old} />
+      <Choice path="/v1/buses" name="bus" label="Bus" value={old?.bus} />
+      <NativeSelect name="signature" label="Signature" data={options(SIGNATURES)} value={signature} onChange={(event) => setSignature(event.currentTarget.value)} />
+      {signature !== 'none' && <SecretInput label="Signing secret" />}
+    </>
+  )
+}
+
+const editWebhook = (old?: Webhook) => ask(old ? `Replace ${old.name}` : 'New webhook', <WebhookInputs old={old} />, ({ name, ...spec }) => send('POST', '/v1/webhooks', { name, spec, replace: Boolean(old) }))
+
+const Webhooks = () => <List<Webhook> path="/v1/webhooks" noun="webhook" about="A webhook turns the signed JSON of another service into events." add={() => editWebhook()} columns={[
+  NAME,
+  { title: 'Address', cell: (one) => <Code style={{ userSelect: 'all' }}>{url(`${at('webhooks', one.name)}/events`)}</Code> },
+  { title: 'Signature', cell: (one) => SIGNATURES[one.signature], optional: true },
+  { title: 'Bus', cell: (one) => <BusLink name={one.bus} /> },
+  actions<Webhook>('webhooks', 'Its requests are refused at once.', editWebhook),
+]} />
+
+const TYPES = { api_key: 'API key', basic: 'Basic', oauth: 'OAuth client credentials' }
+const LABELS = { api_key: ['Header', 'Key'], basic: ['User', 'Password'], oauth: ['Client id', 'Client secret'] } as const
+
+type Connection = Named & { type: keyof typeof TYPES; identity: string }
+
+function ConnectionInputs({ old }: { old?: Connection }) {
+  const [type, setType] = useState(old?.type ?? 'api_key')
+  return (
+    <>
+      <NameInput of={old} />
+      <NativeSelect name="type" label="Type" data={options(TYPES)} value={type} onChange={(event) => setType(event.currentTarget.value as Connection['type'])} />
+      <TextInput name="identity" label={LABELS[type][0]} required defaultValue={old?.identity} />
+      <SecretInput label={LABELS[type][1]} />
+      {type === 'oauth' && <><TextInput name="token_url" label="Token endpoint" required /><TextInput name="scope" label="Scope" /></>}
+    </>
+  )
+}
+
+const editConnection = (old?: Connection) => ask(old ? `Replace ${old.name}` : 'New connection', <ConnectionInputs old={old} />, ({ name, type, identity, secret, token_url, scope }) => {
+  const credentials = {
+    api_key: { header: identity, value: secret },
+    basic: { username: identity, password: secret },
+    oauth: { token_url, client_id: identity, client_secret: secret, parameters: { body: scope ? { scope } : {} } },
+  }[type as Connection['type']]
+  return send('POST', '/v1/connections', { name, spec: { authorization: { [type!]: credentials } }, replace: Boolean(old) })
+})
+
+const Connections = () => <List<Connection> path="/v1/connections" noun="connection" about="A connection has the credentials for the HTTP targets of rules." add={() => editConnection()} columns={[
+  NAME,
+  { title: 'Type', cell: (one) => TYPES[one.type] },
+  { title: 'User, header or client', cell: (one) => one.identity },
+  actions<Connection>('connections', 'Deliveries that use it fail.', editConnection),
+]} />
+
+type Destination = Named & { url: string; method: string; connection: string | null; rate_per_second: number | null }
+
+const editDestination = (old?: Destination) => ask(old ? `Replace ${old.name}` : 'New destination', (
+  <>
+    <NameInput of={old} />
+    <TextInput name="url" label="URL" required placeholder={old?.url ?? 'https://example.com/events'} />
+    <NativeSelect name="method" label="Method" data={['POST', 'PUT', 'PATCH', 'GET', 'DELETE', 'HEAD', 'OPTIONS']} defaultValue={old?.method} />
+    <Choice path="/v1/connections" name="connection" label="Connection" value={old?.connection} optional />
+    <TextInput name="rate" type="number" min={1} label="Requests per second" description="Empty for no limit." defaultValue={old?.rate_per_second ?? ''} />
+  </>
+), ({ name, connection, rate, ...spec }) => send('POST', '/v1/destinations', { name, spec: { ...spec, connection: connection || null, rate_per_second: rate ? Number(rate) : null }, replace: Boolean(old) }))
+
+const Destinations = () => <List<Destination> path="/v1/destinations" noun="destination" about="A destination is an HTTP endpoint that rules share." add={() => editDestination()} columns={[
+  NAME,
+  { title: 'Request', cell: (one) => <Code>{one.method} {one.url}</Code> },
+  { title: 'Connection', cell: (one) => one.connection },
+  { title: 'Requests per second', right: true, cell: (one) => one.rate_per_second ?? 'no limit', optional: true },
+  actions<Destination>('destinations', 'Deliveries to it fail.', editDestination),
+]} />
+
+const TABS = [['buses', 'Buses', BusList], ['schedules', 'Schedules', Schedules], ['webhooks', 'Webhooks', Webhooks]] as const
+const ADMIN_TABS = [['connections', 'Connections', Connections], ['destinations', 'Destinations', Destinations]] as const
+
+export default function Buses() {
+  const [tab, setTab] = useQuery('tab', 'buses')
+  const tabs = [...TABS, ...(useSession().user.is_admin ? ADMIN_TABS : [])]
+  return (
+    <>
+      <Heading title="Event buses" about={<>Buses take CloudEvents, and the events of AWS's SDKs with the EventBridge endpoint <Code>{url('')}</Code>.</>} />
+      <Tabs value={tab} onChange={(value) => setTab(value ?? 'buses')} keepMounted={false}>
+        <Tabs.List mb="sm">{tabs.map(([value, label]) => <Tabs.Tab key={value} value={value}>{label}</Tabs.Tab>)}</Tabs.List>
+        {tabs.map(([value, , Panel]) => <Tabs.Panel key={value} value={value}><Panel /></Tabs.Panel>)}
+      </Tabs>
+    </>
+  )
+}
