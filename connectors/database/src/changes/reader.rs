@@ -187,7 +187,7 @@ impl Subject {
         let text = match schema.as_ref().and_then(|schema| schema.binary.as_ref()) {
             Some(form) => match payload.len() == bytes.len() {
                 true => form.decode_bare(bytes),
-                false => form.decode(payload),
+                false => form.decode_row(payload),
             }
             .map_err(|error| error.to_string())?,
             None => Cow::Borrowed(framed.payload),

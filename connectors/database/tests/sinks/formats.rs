@@ -1,7 +1,36 @@
-//! Avro, new versions of schemas, and Debezium's envelopes.
+//! Avro, Protobuf, new versions of schemas, and Debezium's envelopes.
 
 use crate::rig::{Rig, assert_has, either};
+use millstream_schema::SchemaType;
 use serde_json::json;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn protobuf_keeps_its_types() {
+    let rig = Rig::new();
+    rig.compacted("t").await;
+    let key = rig.encoder(
+        "t-key",
+        SchemaType::Protobuf,
+        "syntax = 'proto3'; message K { int32 id = 1; }",
+    );
+    let value = rig.encoder(
+        "t-value",
+        SchemaType::Protobuf,
+        "syntax = 'proto3'; import 'google/protobuf/timestamp.proto';
+         message V { uint64 n = 1; bytes raw = 2; google.protobuf.Timestamp seen = 3; }",
+    );
+    let row = r#"{"n":18446744073709551615,"raw":"AP8=","seen":"2024-06-15T12:00:00Z"}"#;
+    rig.produce("t", &[(key("{}"), value(row))]).await;
+    rig.deploy(json!({}), json!({})).await;
+    rig.settle("t").await;
+    let raw = either("upper(encode(raw, 'hex'))", "hex(raw)");
+    assert_eq!(
+        rig.sql(&format!(
+            "SELECT id, n, {raw}, extract(month FROM seen) FROM t"
+        )),
+        "0|18446744073709551615|00FF|6"
+    );
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn avro_keeps_its_types_across_versions() {

@@ -113,10 +113,18 @@ impl Rig {
 
     /// Registers an Avro schema, and returns a function that encodes JSON with it.
     pub fn avro(&self, subject: &str, schema: &str) -> impl Fn(&str) -> Vec<u8> + use<> {
+        self.encoder(subject, SchemaType::Avro, schema)
+    }
+
+    /// As [`Self::avro`], for any type of schema.
+    pub fn encoder(
+        &self,
+        subject: &str,
+        schema_type: SchemaType,
+        schema: &str,
+    ) -> impl Fn(&str) -> Vec<u8> + use<> {
         let schemas = self.node.schemas.as_ref();
-        let registered = schemas
-            .register(subject, SchemaType::Avro, schema, &[])
-            .unwrap();
+        let registered = schemas.register(subject, schema_type, schema, &[]).unwrap();
         let form = JsonForm::new(Schema::of(&registered, schemas).unwrap()).unwrap();
         move |json| {
             [

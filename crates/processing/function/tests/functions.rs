@@ -2,6 +2,7 @@
 
 mod calls;
 mod requests;
+mod values;
 
 use bytes::Bytes;
 use millstream_function::{ComponentStore, Functions, Logs, Ports, TopicComponents};

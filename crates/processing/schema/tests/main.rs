@@ -3,4 +3,6 @@
 #![cfg(test)]
 
 mod avro_columns;
+mod decoded;
 mod json_columns;
+mod protobuf;

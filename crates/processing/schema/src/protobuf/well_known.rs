@@ -44,7 +44,12 @@ pub(super) fn decimal_text(bytes: &[u8]) -> Option<String> {
     };
     let zeros = "0".repeat(usize::try_from(-scale).unwrap_or(0));
     let digits = decimal::digits(unscaled, usize::try_from(scale).unwrap_or(0))?;
-    Some(format!("{digits}{zeros}"))
+    let text = if digits == "0" {
+        digits
+    } else {
+        format!("{digits}{zeros}")
+    };
+    (scale >= 0 || text.parse::<i128>().is_ok()).then_some(text)
 }
 
 pub(super) fn put_decimal(text: &str, out: &mut Vec<u8>) -> Option<()> {
