@@ -28,6 +28,7 @@ mod migration;
 mod numbers;
 mod operations;
 mod postgres;
+mod schema_import;
 mod serializers;
 mod share_groups;
 mod suites;

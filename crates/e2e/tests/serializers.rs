@@ -1,9 +1,9 @@
-//! The Avro and JSON Schema serializers of confluent-kafka with Millstream's schema registry, and
-//! SQL over their records.
+//! The serializers of confluent-kafka with Millstream's schema registry, and SQL and functions over
+//! their records.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use millstream_e2e::{Node, run_script};
+use millstream_e2e::{Cluster, Node, binary, run_script};
 use serde_json::{Value, json};
 
 /// Schema versions of one kind: a first one, a compatible and an incompatible successor.
@@ -355,4 +355,28 @@ fn avro_round_trips_through_the_registry_and_is_a_table() {
 #[test]
 fn json_schema_round_trips_through_the_registry_and_is_a_table() {
     round_trips(&json_schema());
+}
+
+#[test]
+fn all_formats_pass_through_functions_across_schema_changes() {
+    let cluster = Cluster::start(3, &[]);
+    let guest = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../../functions/conformance/conformance.wasm"
+    );
+    let folder = tempfile::tempdir().unwrap();
+    let passed = run_script(
+        "through_function.py",
+        &[
+            &cluster.bootstrap(),
+            &format!("http://{}", cluster.nodes[1].http),
+            binary().to_str().unwrap(),
+            &cluster.nodes[2].http,
+            guest,
+            folder.path().to_str().unwrap(),
+        ],
+        &[],
+    );
+    let expected = ["avro", "json_schema", "protobuf", "tables"];
+    assert_eq!(passed, expected.map(|name| json!({"passed": name})));
 }

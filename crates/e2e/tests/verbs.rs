@@ -12,6 +12,7 @@ mod machine;
 mod produce_consume;
 mod records;
 mod repairs;
+mod schemas;
 mod shell;
 
 use command_line::CommandLine;
@@ -69,6 +70,7 @@ fn every_command_and_option_is_run() {
         });
         scope.spawn(|| {
             repairs::all(&line);
+            with_node(&line, &of("schemas"), &[], schemas::all);
             with_node(&line, &of("databases"), &[], databases::source);
         });
         access::users(&line, &of("access"));

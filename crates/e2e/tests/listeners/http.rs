@@ -575,6 +575,22 @@ fn connectors_stay_below_their_folders() {
 }
 
 #[test]
+fn only_administrators_import_schemas() {
+    let node = Node::start(&[USERS]);
+    Curl::user(&node, "root").create_user("one", "none");
+    node.ok(&["acl", "create", "one", "--operation", "all", "--topic", "t"]);
+    let one = Curl::user(&node, "one");
+    for (status, id) in [(403, 9), (200, 0)] {
+        let body = json!({"schema": "\"int\"", "id": id});
+        one.expect(
+            status,
+            &format!("POST /subjects/t/versions?force=true {body}"),
+        );
+    }
+    one.expect(403, r#"PUT /mode/t {"mode":"READONLY"}"#);
+}
+
+#[test]
 fn a_reader_gets_the_versions_that_its_schemas_reference() {
     let node = Node::start(&[USERS]);
     let root = Curl::user(&node, "root");
@@ -619,6 +635,7 @@ fn a_reader_gets_the_versions_that_its_schemas_reference() {
     ] {
         one.expect(status, &format!("GET {path}"));
     }
+    assert_eq!(one.json(200, "GET /schemas").as_array().unwrap().len(), 1);
     for (status, subject, schema) in [
         (200, "city", json!({"type": "string"})),
         (403, "city", json!({"type": "string", "title": "later"})),
