@@ -21,6 +21,7 @@ export interface Version {
 const EXAMPLES: Record<string, string> = {
   JSON: '{"type":"object","properties":{"user":{"type":"string"},"amount":{"type":"number"}}}',
   AVRO: '{"type":"record","name":"Order","fields":[{"name":"user","type":"string"},{"name":"amount","type":"double"}]}',
+  PROTOBUF: 'syntax = "proto3";\n\nmessage Order {\n  string user = 1;\n  double amount = 2;\n}',
 }
 /** Unchanged lines that are shown before and after a change. */
 const CONTEXT = 4
@@ -70,7 +71,7 @@ export function SchemaForm({ latest, close }: { latest?: Version; close: () => v
       <Stack gap="sm">
         <Group grow align="flex-end">
           {!latest && <Autocomplete required data-autofocus limit={50} label="Subject" description="TOPIC-value or TOPIC-key" data={topics.filter((one) => !one.internal).flatMap(({ name }) => [`${name}-value`, `${name}-key`])} value={subject} onChange={edit(setSubject)} />}
-          <NativeSelect label="Format" data={[{ value: 'JSON', label: 'JSON Schema' }, { value: 'AVRO', label: 'Avro' }]} value={type} onChange={(event) => edit(setType)(event.currentTarget.value)} />
+          <NativeSelect label="Format" data={[{ value: 'JSON', label: 'JSON Schema' }, { value: 'AVRO', label: 'Avro' }, { value: 'PROTOBUF', label: 'Protobuf' }]} value={type} onChange={(event) => edit(setType)(event.currentTarget.value)} />
         </Group>
         <Textarea required label="Schema" autosize minRows={8} maxRows={14} spellCheck={false} classNames={{ input: 'code-input' }} placeholder={pretty(EXAMPLES[type])} value={schema} onChange={(event) => edit(setSchema)(event.currentTarget.value)} />
         {verdict?.is_compatible && <Alert color="teal" p="xs">{verdict.isFirst ? 'The subject is new, so there is no version to compare with.' : 'The schema is compatible with the subject.'}</Alert>}
