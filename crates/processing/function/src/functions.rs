@@ -110,7 +110,11 @@ impl Functions {
             ..self.0.clone()
         };
         let caller = Caller::open(&ports, function, &spec, None).await?;
-        Ok(caller.prepare().await?)
+        caller.prepare().await?;
+        if let Some(codec) = &caller.codec {
+            codec.register_outputs().await?;
+        }
+        Ok(())
     }
 }
 
@@ -118,6 +122,21 @@ impl Functions {
 impl Kind for Functions {
     fn kind(&self) -> DeploymentKind {
         DeploymentKind::Function
+    }
+
+    async fn complete(&self, spec: &mut serde_json::Value) -> Result<(), millstream_task::Error> {
+        // `validate` reports a malformed spec.
+        let parsed = serde_json::from_value::<FunctionSpec>(spec.clone()).ok();
+        if let Some(parsed) =
+            parsed.filter(|one| one.values == crate::Values::Decoded && spec.is_object())
+        {
+            let caught_up = self.0.schemas.catch_up().await;
+            caught_up
+                .map_err(|error| millstream_task::Error::new(error.kind(), error.to_string()))?;
+            let ids = crate::values::latest_ids(self.0.schemas.as_ref(), &parsed);
+            spec["schema_ids"] = serde_json::json!(ids);
+        }
+        Ok(())
     }
 
     async fn validate(&self, deployment: &Deployment) -> Result<(), millstream_task::Error> {

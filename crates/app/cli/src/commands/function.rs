@@ -121,6 +121,8 @@ struct Deploy {
     #[arg(long)]
     from_latest: bool,
     #[command(flatten)]
+    values: super::schema::ValueArgs,
+    #[command(flatten)]
     wait: Wait,
 }
 
@@ -179,6 +181,7 @@ async fn deploy(node: &Node, deploy: Deploy) -> Result<(), Error> {
     for (name, limit) in limits.into_iter().filter(|(_, limit)| limit.is_some()) {
         spec["limits"][name] = json!(limit);
     }
+    deploy.values.add_to(&mut spec)?;
     let answer = client
         .call(
             Method::POST,
