@@ -70,3 +70,10 @@ groups:
         annotations:
           summary: "{{ $value | humanize1024 }}B of {{ $labels.topic }} wait for the object store"
           description: "`millstream tier status` shows the error."
+      - alert: MillstreamBackupBehind
+        expr: millstream_tier_backup_age_seconds > 900 or millstream_tier_backup_age_seconds < 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The backup is missing or older than 15 minutes"
+          description: "`millstream tier status` shows the error."
