@@ -1,8 +1,9 @@
-//! A real S3 server (moto) in its own process.
+//! A real S3 server (moto or MinIO) in its own process.
 
-use crate::client::clients_folder;
+use crate::client::{clients_folder, run_script};
 use crate::wait::eventually;
-use std::net::TcpListener;
+use std::net::{TcpListener, TcpStream};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
@@ -37,6 +38,31 @@ impl Moto {
             made.ok().filter(|answer| answer.status().is_success())
         });
         Self { process, address }
+    }
+
+    /// Starts MinIO from `bin` in the folder `installed`, with its objects in `data`.
+    #[must_use]
+    pub fn minio(installed: &Path, data: &Path) -> Self {
+        let free = TcpListener::bind("127.0.0.1:0").expect("there is a free port");
+        let address = free.local_addr().expect("it is bound").to_string();
+        drop(free);
+        let process = Command::new(installed.join("bin/minio"))
+            .args(["server", "--address", &address])
+            .arg(data)
+            .env("MINIO_ROOT_USER", "test")
+            .env("MINIO_ROOT_PASSWORD", "not-to-be-logged")
+            .env("MINIO_BROWSER", "off")
+            .env("MINIO_UPDATE", "off")
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn()
+            .expect("MinIO can be started");
+        let server = Self { process, address };
+        eventually("MinIO listens", Duration::from_secs(60), || {
+            TcpStream::connect(&server.address).ok()
+        });
+        let _ = run_script("backup.py", &["create_bucket", &server.address], &[]);
+        server
     }
 
     /// Returns the settings of a node that uses the bucket for cold storage. `address` is that of

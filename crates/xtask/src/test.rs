@@ -12,7 +12,8 @@ struct Check(&'static str, &'static str);
 
 /// Database servers from conda-forge, which are installed for the checks that name them, as in
 /// `MILLSTREAM_TEST_MYSQL={mysql}`.
-const SERVERS: [(&str, &[&str]); 2] = [
+const SERVERS: [(&str, &[&str]); 3] = [
+    ("minio", &["minio-server=2025.01.20.14.49.07"]),
     ("mysql", &["mysql-server=8.4", "mysql-client=8.4"]),
     ("postgres", &["postgresql=18"]),
 ];
@@ -80,6 +81,11 @@ const LONG: &[Check] = &[
         "all-postgres-cdc",
         "MILLSTREAM_CDC_ROUNDS=100 MILLSTREAM_TEST_POSTGRES={postgres} MILLSTREAM_TEST_DEBEZIUM={debezium} \
          cargo test --workspace --test postgres source:: -- --include-ignored",
+    ),
+    Check(
+        "all-backup",
+        "MILLSTREAM_BACKUP_ROUNDS=30 MILLSTREAM_TEST_MINIO={minio} \
+         cargo test --workspace --test e2e backup:: -- --include-ignored --nocapture",
     ),
     Check(
         "all-dataflow",

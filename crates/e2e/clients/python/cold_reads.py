@@ -38,6 +38,9 @@ def proxy(upstream, mode):
             while time.monotonic() < arrived + delay:
                 time.sleep(0.02)
             waiting.remove(self)
+            if mode == "no-completion" and self.command == "POST" and "uploadId=" in self.path:
+                print(json.dumps({"held": self.path}), flush=True)
+                return self.rfile.read()
             if mode == "unconditional":
                 del self.headers["if-none-match"]
             if mode == "bucket-in-host":

@@ -380,42 +380,59 @@ fn prompt(shell: &Shell<'_>) {
 /// A topic that one node has offloaded is restored by another node that only has the store.
 pub fn cold(line: &CommandLine, folder: &Path) {
     let store = format!("tier.url={}", folder.join("bucket").display());
-    with_node(line, folder, &[&store], |shell| {
-        shell.ok(&[
-            "topic",
-            "create",
-            "kept",
-            "--config",
-            "remote.storage.enable=true",
-        ]);
-        shell.ok_with_input(&["topic", "produce", "kept"], "one\ntwo\n");
-        assert!(
-            shell
-                .ok(&["tier", "offload", "kept", "--drop-local"])
-                .contains("segments copied")
-        );
-        assert!(
-            shell
-                .ok(&["tier", "offload", "kept", "--accept-loss"])
-                .contains("0 offsets given up")
-        );
-        let status = shell.rows(&["tier", "status", "kept"]);
-        assert!(
-            status[0]["bytes_cold"]
-                .as_u64()
-                .is_some_and(|bytes| bytes > 0),
-            "{status:?}"
-        );
-        assert_eq!(shell.lines_of("kept", 2), ["one", "two"]);
-    });
+    let checkpoint = std::cell::RefCell::new(String::new());
+    with_node(
+        line,
+        folder,
+        &[&store, "tier.backup.enable=true"],
+        |shell| {
+            shell.ok(&[
+                "topic",
+                "create",
+                "kept",
+                "--config",
+                "remote.storage.enable=true",
+            ]);
+            shell.ok_with_input(&["topic", "produce", "kept"], "one\ntwo\n");
+            assert!(
+                shell
+                    .ok(&["tier", "offload", "kept", "--drop-local"])
+                    .contains("segments copied")
+            );
+            assert!(
+                shell
+                    .ok(&["tier", "offload", "kept", "--accept-loss"])
+                    .contains("0 offsets given up")
+            );
+            checkpoint.replace(shell.rows(&["tier", "backup"])[0]["checkpoint"].to_string());
+            let status = shell.rows(&["tier", "status", "kept"]);
+            assert!(
+                status[0]["bytes_cold"]
+                    .as_u64()
+                    .is_some_and(|bytes| bytes > 0),
+                "{status:?}"
+            );
+            assert_eq!(shell.lines_of("kept", 2), ["one", "two"]);
+        },
+    );
     let fresh = folder.join("fresh");
     std::fs::create_dir(&fresh).unwrap();
     with_node(line, &fresh, &[&store], |shell| {
         assert!(shell.rows(&["topic", "list"]).is_empty());
-        assert_eq!(
-            shell.ok(&["tier", "recover", "kept"]),
-            "kept: recovered 1 partition\n"
-        );
+        let rehearse = ["tier", "restore", "--rehearsal"];
+        shell.ok(&[&rehearse[..], &["--without", "kept"]].concat());
+        assert!(shell.rows(&["topic", "list"]).is_empty());
+        let restored = shell.ok(&[
+            &rehearse[..],
+            &[
+                "kept",
+                "--yes",
+                "--checkpoint",
+                checkpoint.borrow().as_str(),
+            ],
+        ]
+        .concat());
+        assert!(restored.ends_with("restored 1 topic\n"), "{restored}");
         assert_eq!(shell.lines_of("kept", 2), ["one", "two"]);
     });
 }

@@ -1,6 +1,8 @@
 //! Cold storage over a real log: uploaded data is read back unchanged despite failures.
 #![cfg(test)]
 
+#[path = "cold/backup.rs"]
+mod backup;
 #[path = "cold/coverage.rs"]
 mod coverage;
 #[path = "cold/deleting.rs"]

@@ -18,6 +18,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+/// Positions of rules, which must not be ahead of their retries in another internal topic.
+const RULE_OFFSETS_TOPIC: &str = "__millstream_rule_offsets";
 /// Longest wait for the commits that have begun.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time after which commits continue without a call of the controller.
@@ -41,7 +43,7 @@ impl Router {
                         pause.coordinated.push(id.partition);
                         continue;
                     }
-                    OFFSETS_TOPIC | SHARE_STATE_TOPIC => 0,
+                    OFFSETS_TOPIC | SHARE_STATE_TOPIC | RULE_OFFSETS_TOPIC => 0,
                     name if is_internal(name) => 1,
                     _ => 2,
                 };

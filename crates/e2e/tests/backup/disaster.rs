@@ -1,0 +1,67 @@
+//! Three busy nodes lose all their disks. Each restored cluster is the victim of the next round.
+//!
+//! `MILLSTREAM_BACKUP_ROUNDS` sets the number of rounds, and `MILLSTREAM_TEST_MINIO` names a folder
+//! with `bin/minio`, which then replaces moto.
+
+use super::{BACKUP, ok, script};
+use millstream_e2e::{Cluster, Moto};
+
+#[test]
+fn one_command_brings_back_three_nodes() {
+    let rounds: u32 =
+        std::env::var("MILLSTREAM_BACKUP_ROUNDS").map_or(1, |text| text.parse().unwrap());
+    let objects = tempfile::tempdir().unwrap();
+    let server = match std::env::var("MILLSTREAM_TEST_MINIO") {
+        Ok(folder) => Moto::minio(folder.as_ref(), objects.path()),
+        Err(_) => Moto::start(),
+    };
+    let data =
+        std::fs::canonicalize(concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples")).unwrap();
+    let mut owned = Moto::settings(&server.address);
+    owned.push(format!("connector.folders={}", data.display()));
+    let mut settings = vec![
+        BACKUP,
+        "tier.backup.interval.ms=1000",
+        "tier.interval.ms=500",
+        "log.cleaner.backoff.ms=100",
+        "offsets.topic.num.partitions=3",
+        "transaction.state.log.num.partitions=3",
+        "sasl.users=root:root-password",
+        "super.users=User:root;User:ANONYMOUS",
+    ];
+    settings.extend(owned.iter().map(String::as_str));
+    let run = |cluster: &Cluster, step: &str, more: &[String]| {
+        let bootstrap = cluster.bootstrap();
+        let mut args = vec![step, bootstrap.as_str(), cluster.nodes[2].http.as_str()];
+        args.extend(more.iter().map(String::as_str));
+        script(&args)
+    };
+    let mut cluster = Cluster::start(3, &settings);
+    run(&cluster, "deploy", &[]);
+    ok(
+        &cluster.nodes[0],
+        "acl create ann --operation read --group books",
+    );
+    let acls = ok(&cluster.nodes[0], "acl list");
+    let mut first = 0;
+    for round in 1..=rounds {
+        let mut args = vec![first.to_string()];
+        args.extend(cluster.nodes.iter().map(|node| node.pid().to_string()));
+        let killed = run(&cluster, "write_and_kill", &args);
+        cluster = Cluster::start(3, &settings);
+        ok(&cluster.nodes[1], "tier restore --yes");
+        let restored = run(&cluster, "verify", &[]).as_u64().unwrap();
+        assert!(
+            Some(restored) >= killed["promised"].as_u64(),
+            "{restored}: {killed}"
+        );
+        assert_eq!(ok(&cluster.nodes[0], "acl list"), acls);
+        cluster.until_in_sync(3);
+        let lost = killed["ages"][(restored - first) as usize].as_f64();
+        println!(
+            "round {round}: {restored} transactions; {:.1} s lost",
+            lost.unwrap_or(0.0)
+        );
+        first = restored;
+    }
+}
