@@ -15,6 +15,32 @@ interface Tier {
   error: string | null
 }
 
+interface BackupStatus {
+  enabled: boolean
+  rehearsal: boolean
+  age_seconds: number | null
+  error: string | null
+}
+
+function describeBackup({ enabled, rehearsal, age_seconds: age }: BackupStatus): string {
+  if (rehearsal) return 'This cluster is a rehearsal. It only reads the bucket.'
+  if (!enabled) return 'Off. With tier.backup.enable=true, the object store holds the whole cluster.'
+  if (age === null) return 'No checkpoint of this cluster is known.'
+  const time = age < 120 ? many(age, 'second') : age < 7200 ? many(Math.ceil(age / 60), 'minute') : many(Math.ceil(age / 3600), 'hour')
+  return `A restore would lose the changes of the last ${time}.`
+}
+
+function Backup() {
+  const status = useApi<BackupStatus>('/v1/tier/backup', 5000).data
+  if (!status) return null
+  return (
+    <Card title="Backup">
+      <Text size="sm">{describeBackup(status)}</Text>
+      {status.error && !status.rehearsal && <Text size="sm" c="red" style={{ overflowWrap: 'anywhere' }}>Checkpoints fail: {status.error}</Text>}
+    </Card>
+  )
+}
+
 function ColdStorage() {
   const partitions = useApi<Tier[]>('/v1/tier', 10_000).data ?? []
   const topics = new Map<string, Tier>()
@@ -55,6 +81,7 @@ export default function Cluster() {
             { title: 'Safe to stop', cell: (one) => <Text size="sm" c="dimmed">{one.safe_to_stop ? 'Yes' : 'No'}, {one.at_risk || 'other nodes take over'}</Text>, optional: true, width: '34%' },
           ]} />
         </Card>
+        <Backup />
         <ColdStorage />
         {user.sees_cluster && (
           <Card title="Disks">
