@@ -298,7 +298,14 @@ impl Router {
         let deployments = source.image.deployments().iter();
         let running =
             deployments.filter(|(_, one)| restore.is_whole && one.value["state"] == "running");
-        let warnings = topics.iter().flat_map(|topic| &topic.warnings);
+        let mut warnings = source.warnings.clone();
+        warnings.extend(topics.iter().flat_map(|topic| topic.warnings.clone()));
+        if restore.is_whole && !restore.is_rehearsal && self.tier.backup_interval().is_none() {
+            warnings.push(
+                "this node lacks tier.backup.enable=true, so the backup ends with this restore"
+                    .to_owned(),
+            );
+        }
         RestorePlan {
             checkpoint: restore.checkpoint,
             age_seconds: whole.map(|one| (now.0 - one.time.0).max(0) / 1000),
@@ -309,7 +316,7 @@ impl Router {
             paused: running
                 .map(|(key, _)| format!("{} {}", key.kind, key.name))
                 .collect(),
-            warnings: source.warnings.iter().chain(warnings).cloned().collect(),
+            warnings,
         }
     }
 }
