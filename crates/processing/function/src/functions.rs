@@ -1,13 +1,15 @@
 //! Functions as a kind of task deployment.
 
 use crate::operator::FunctionOperator;
-use crate::{Caller, Error, FunctionSpec, LogLine, Ports};
+use crate::stateful::{self, StatefulFunction};
+use crate::{Caller, Error, FunctionSpec, KeyState, LogLine, Ports};
 use async_trait::async_trait;
 use millstream_record::{Columns, Failure, Outcome};
-use millstream_task::{Deployment, DeploymentKind, Kind, Operator, Plan, secret};
+use millstream_task::{
+    Deployment, DeploymentKey, DeploymentKind, InputPartition, Kind, Operator, Plan, Rejection,
+    StatefulOperator, Work, secret,
+};
 use millstream_telemetry::Metrics;
-use millstream_types::ErrorKind;
-use millstream_wasm::Call;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -40,7 +42,7 @@ impl Functions {
 
     /// Runs a function that is not deployed over records of `topic`, and writes nothing. Each
     /// record is a batch of its own. Returns the log and one outcome per record, in order, until a
-    /// limit of the dry run is reached.
+    /// limit of the dry run is reached. State and tables start empty, and no timer fires.
     ///
     /// # Errors
     /// As for a deployment: the spec, the component or the settings are refused.
@@ -61,12 +63,15 @@ impl Functions {
             metrics: Metrics::new(),
             ..self.0.clone()
         };
-        let caller = Caller::open(&ports, function, &spec, None).await?;
+        let caller = Arc::new(Caller::open(&ports, function, &spec, None).await?);
         caller.prepare().await?;
-        let call = Call {
-            topic,
-            ..Call::default()
+        spec.inputs = vec![topic.to_owned()];
+        let mut operator = StatefulFunction::new(&ports, draft, spec, caller.clone());
+        let from = InputPartition {
+            input: 0,
+            partition: 0,
         };
+        let now = ports.engine.runtime().clock.now();
         let failed = |message| Outcome {
             outputs: Vec::new(),
             failures: vec![Failure { input: 0, message }],
@@ -79,10 +84,11 @@ impl Functions {
         {
             let mut input = Columns::default();
             input.push_from(records, outcomes.len());
-            let outcome = match caller.process(&input, &call).await {
-                Ok(processed) => processed.outcome,
-                Err(error) if error.kind == ErrorKind::Guest => failed(error.message),
-                Err(error) => return Err(error.into()),
+            let outcome = match operator.process(from, &input, now).await {
+                Ok(outcome) => outcome,
+                Err(Rejection::Records(mut failures)) => failed(failures.remove(0).message),
+                Err(Rejection::Batch(message)) => failed(message),
+                Err(Rejection::Retry(error) | Rejection::Fatal(error)) => return Err(error.into()),
             };
             bytes += outcome
                 .outputs
@@ -92,6 +98,24 @@ impl Functions {
             outcomes.push(outcome);
         }
         Ok((outcomes, logs.lines(function)))
+    }
+
+    /// Returns the committed state of one key, with the expiry that applies to it.
+    ///
+    /// # Errors
+    /// An error of the log.
+    pub async fn state(
+        &self,
+        function: &Deployment,
+        key: &[u8],
+    ) -> Result<Option<KeyState>, Error> {
+        let spec = FunctionSpec::of(function, self.0.engine.limits())?;
+        let ttl_ms = spec.state.and_then(|state| state.ttl_ms);
+        let state = stateful::read(self.0.topics.as_ref(), &function.key, key).await?;
+        Ok(state.map(|state| KeyState {
+            expiry: state.expires_at(ttl_ms),
+            ..state
+        }))
     }
 
     async fn check(&self, deployment: &Deployment) -> Result<(), Error> {
@@ -145,6 +169,27 @@ impl Kind for Functions {
             millstream_task::Error::new(error.kind(), secrets.mask_in(&error.to_string()))
         };
         self.check(deployment).await.map_err(masked)
+    }
+
+    async fn work(&self, deployment: &Deployment) -> Result<Work, millstream_task::Error> {
+        let spec = FunctionSpec::of(deployment, self.0.engine.limits())?;
+        if !spec.has_task() {
+            return Ok(Work::OnDemand);
+        }
+        if !spec.has_state() && spec.tables.is_empty() {
+            return Ok(Work::Operator(self.plan(deployment).await?));
+        }
+        let caller = Arc::new(Caller::open(&self.0, &deployment.key.name, &spec, None).await?);
+        Ok(Work::Stateful(stateful::plan(
+            &self.0, deployment, spec, caller,
+        )))
+    }
+
+    async fn check_state_unneeded(
+        &self,
+        key: &DeploymentKey,
+    ) -> Result<(), millstream_task::Error> {
+        stateful::check_empty(self.0.topics.as_ref(), key).await
     }
 
     async fn plan(&self, deployment: &Deployment) -> Result<Plan, millstream_task::Error> {

@@ -19,6 +19,7 @@ mod ports;
 pub mod project;
 mod runner;
 mod spec;
+mod stateful;
 mod values;
 
 pub use caller::Caller;
@@ -34,3 +35,4 @@ pub use logs::{LogLine, Logs};
 pub use ports::Ports;
 pub use runner::Runner;
 pub use spec::{FunctionSpec, LimitsSpec, OutputSchema, StateSpec, Time, Values};
+pub use stateful::{KeyState, state_key};

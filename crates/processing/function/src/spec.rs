@@ -225,18 +225,14 @@ impl FunctionSpec {
                     "a topic name: 1 to 249 letters, digits, '.', '_' and '-'",
                 ));
             }
-        }
-        if let Some(topic) = self
-            .inputs
-            .iter()
-            .enumerate()
-            .find_map(|(at, topic)| self.inputs[..at].contains(topic).then_some(topic))
-        {
-            return Err(field(
-                "inputs",
-                format!("\"{topic}\" twice"),
-                "each topic once",
-            ));
+            let repeated = (0..topics.len()).find(|at| topics[..*at].contains(&topics[*at]));
+            if let Some(at) = repeated.filter(|_| name != "outputs") {
+                return Err(field(
+                    name,
+                    format!("\"{}\" twice", topics[at]),
+                    "each topic once",
+                ));
+            }
         }
         if !self.settings.is_object() {
             return Err(field(
@@ -374,7 +370,7 @@ impl FunctionSpec {
         );
         match written
             .into_iter()
-            .find(|(topic, _)| self.inputs.contains(topic))
+            .find(|(topic, _)| self.inputs.contains(topic) || self.tables.contains(topic))
         {
             Some((topic, role)) => Err(Error::Loop {
                 function: function.to_owned(),

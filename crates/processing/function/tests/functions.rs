@@ -2,6 +2,7 @@
 
 mod calls;
 mod requests;
+mod state;
 mod values;
 
 use bytes::Bytes;
@@ -416,9 +417,9 @@ async fn an_invalid_deploy_is_refused_with_a_reason() {
             "unknown field `colour`",
         ),
         (
-            json!({"component": filter, "inputs": [], "outputs": ["b"]}),
+            json!({"component": filter, "inputs": [], "state": {}}),
             ErrorKind::Invalid,
-            "inputs is 0 topics; expected 1 to 64",
+            "only a task has state",
         ),
         (
             json!({"component": filter, "inputs": ["no such/name"], "outputs": ["b"]}),
@@ -427,8 +428,8 @@ async fn an_invalid_deploy_is_refused_with_a_reason() {
         ),
         (
             json!({"component": filter, "inputs": ["a"], "settings": {"salt": "${env:MILLSTREAM_SECRET_A}"}}),
-            ErrorKind::Invalid,
-            "cannot read the node's environment",
+            ErrorKind::NotFound,
+            "MILLSTREAM_SECRET_A",
         ),
         (
             json!({"component": "abc", "inputs": ["a"], "outputs": ["b"]}),

@@ -1,0 +1,148 @@
+//! Functions with keyed state, timers or tables, as stateful tasks.
+//!
+//! | key of a state entry | value |
+//! |---|---|
+//! | `m` | [`Summary`] as JSON |
+//! | `s`, then a key | its [`KeyState`] |
+//! | `t`, then the id of a topic and a key | a row of a table, as a [`KeyState`] |
+
+mod keys;
+mod operator;
+mod store;
+mod tables;
+mod watermark;
+
+pub use keys::state_key;
+pub(crate) use operator::StatefulFunction;
+pub use store::KeyState;
+
+use crate::{Caller, FunctionSpec, Ports, Time};
+use millstream_task::{
+    Deployment, DeploymentKey, Error, StatefulInput, StatefulMode, StatefulOutput, StatefulPlan,
+    Topics, committed_state,
+};
+use millstream_types::ErrorKind;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use watermark::EventTime;
+
+const SUMMARY: &[u8] = b"m";
+const STATE: &[u8] = b"s";
+const TABLE: &[u8] = b"t";
+/// Version of the entries. Neither the component nor the spec is part of it.
+const FINGERPRINT: &str = "function 1";
+/// Time without records after which a partition no longer holds the watermark back.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The part of the state that belongs to no key.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+struct Summary {
+    /// Number of keys with a state.
+    keys: usize,
+    key_by: Option<String>,
+    time: Time,
+    /// Last generation of a polling source that got its first timer.
+    started_generation: Option<u32>,
+    event_time: EventTime,
+}
+
+impl Summary {
+    fn decode(bytes: &[u8]) -> Result<Self, Error> {
+        serde_json::from_slice(bytes).map_err(|_| unreadable())
+    }
+
+    /// Returns the error of a generation that would lose the state or misread it.
+    fn mismatch(&self, function: &str) -> Error {
+        let mut flags = self
+            .key_by
+            .as_ref()
+            .map_or("--state".to_owned(), |field| format!("--key-by {field}"));
+        if self.time == Time::Event {
+            flags += " --event-time";
+        }
+        let message = format!(
+            "function {function} has the state of {} keys from a deploy with `{flags}`, and this generation has other keys, another kind of time or no state. `millstream function rollback {function}` continues with that state, and `millstream function reset {function} --to earliest` deletes it",
+            self.keys
+        );
+        Error::new(ErrorKind::Invalid, message)
+    }
+}
+
+pub(crate) fn plan(
+    ports: &Ports,
+    deployment: &Deployment,
+    spec: FunctionSpec,
+    caller: Arc<Caller>,
+) -> StatefulPlan {
+    let input = |is_table| {
+        move |topic: &String| StatefulInput {
+            topic: topic.clone(),
+            is_table,
+        }
+    };
+    let tables = spec.tables.iter().map(input(true));
+    let inputs = spec.inputs.iter().map(input(false)).chain(tables).collect();
+    let output = |topic: &String| StatefulOutput {
+        topic: topic.clone(),
+        partitions: 1,
+        configs: BTreeMap::new(),
+    };
+    let outputs = spec.outputs.iter().map(output).collect();
+    let ports = ports.clone();
+    let deployment = deployment.clone();
+    StatefulPlan {
+        inputs,
+        outputs,
+        mode: StatefulMode::Function {
+            start_at: spec.from,
+            has_timers: spec.has_state(),
+            batch_bytes_max: usize::try_from(spec.limits.batch_bytes).unwrap_or(1 << 20),
+        },
+        policy: spec.on_error,
+        dead_letter_topic: spec.dead_letter_topic.clone(),
+        commit_interval: spec.commit_interval_ms.map(Duration::from_millis),
+        idle_timeout: IDLE_TIMEOUT,
+        fingerprint: FINGERPRINT.to_owned(),
+        // With a constant definition, the task never discards state by itself.
+        definition: String::new(),
+        operator: Box::new(move || {
+            Ok(Box::new(StatefulFunction::new(
+                &ports,
+                &deployment,
+                spec.clone(),
+                caller.clone(),
+            )))
+        }),
+    }
+}
+
+/// Returns the committed state of one key.
+pub(crate) async fn read(
+    topics: &dyn Topics,
+    function: &DeploymentKey,
+    key: &[u8],
+) -> Result<Option<KeyState>, Error> {
+    let stored = committed_state(topics, function, &[STATE, key].concat()).await?;
+    stored.as_deref().map(KeyState::decode).transpose()
+}
+
+/// Fails if some key has a state, so that a deploy without its options does not delete it.
+pub(crate) async fn check_empty(
+    topics: &dyn Topics,
+    function: &DeploymentKey,
+) -> Result<(), Error> {
+    let stored = committed_state(topics, function, SUMMARY).await?;
+    match stored.as_deref().map(Summary::decode).transpose()? {
+        Some(summary) if summary.keys > 0 => Err(summary.mismatch(&function.name)),
+        _ => Ok(()),
+    }
+}
+
+fn unreadable() -> Error {
+    Error::new(
+        ErrorKind::Corrupt,
+        "the stored state is malformed: reset the function to compute it again",
+    )
+}

@@ -1,0 +1,254 @@
+//! States by key in memory, with their deadlines and the undo log of the open transaction.
+
+use super::unreadable;
+use millstream_task::{Error, StateSink};
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+
+/// Estimated memory of a state in addition to its key and value.
+const OVERHEAD_BYTES: usize = 160;
+
+type Key = Arc<[u8]>;
+
+/// State of one key. Times are milliseconds since the Unix epoch, in the function's kind of time.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct KeyState {
+    /// Value that the function has stored.
+    pub value: Option<Vec<u8>>,
+    /// Time at which the timer is due.
+    pub timer: Option<i64>,
+    /// Expiry that the function has set.
+    pub expiry: Option<i64>,
+    /// Time of the last change.
+    pub changed_at: i64,
+}
+
+impl KeyState {
+    /// Returns the time at which the state is deleted. A state with a timer outlives `ttl_ms`.
+    #[must_use]
+    pub fn expires_at(&self, ttl_ms: Option<u64>) -> Option<i64> {
+        let ttl_ms = ttl_ms.filter(|_| self.timer.is_none());
+        self.expiry
+            .or(ttl_ms.map(|ttl_ms| self.changed_at.saturating_add_unsigned(ttl_ms)))
+    }
+
+    pub(super) fn decode(bytes: &[u8]) -> Result<Self, Error> {
+        let (times, rest) = bytes.split_at_checked(24).ok_or_else(unreadable)?;
+        let (times, _) = times.as_chunks::<8>();
+        let time = |at: usize| i64::from_le_bytes(times[at]);
+        Ok(Self {
+            value: rest.get(1..).map(<[u8]>::to_vec),
+            timer: Some(time(0)).filter(|time| *time >= 0),
+            expiry: Some(time(1)).filter(|time| *time >= 0),
+            changed_at: time(2),
+        })
+    }
+
+    /// Appends timer, expiry and time of change, then a marker and the value if there is one.
+    fn encode(&self, to: &mut Vec<u8>) {
+        for time in [self.timer, self.expiry, Some(self.changed_at)] {
+            to.extend_from_slice(&time.unwrap_or(-1).to_le_bytes());
+        }
+        if let Some(value) = &self.value {
+            to.push(1);
+            to.extend_from_slice(value);
+        }
+    }
+
+    fn exists(&self) -> bool {
+        self.value.is_some() || self.timer.is_some()
+    }
+
+    fn bytes(&self, key: &[u8]) -> usize {
+        usize::from(self.exists())
+            * (OVERHEAD_BYTES + key.len() + self.value.as_ref().map_or(0, Vec::len))
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Store {
+    ttl_ms: Option<u64>,
+    states: HashMap<Key, KeyState>,
+    /// A key is only in the index of its earlier deadline, so a timer fires before a later expiry.
+    timers: BTreeSet<(i64, Key)>,
+    expiries: BTreeSet<(i64, Key)>,
+    /// Committed states of the keys that have changed.
+    undo: HashMap<Key, KeyState>,
+    bytes: usize,
+}
+
+impl Store {
+    pub fn new(ttl_ms: Option<u64>) -> Self {
+        Self {
+            ttl_ms,
+            ..Self::default()
+        }
+    }
+
+    pub fn get(&self, key: &[u8]) -> Option<&KeyState> {
+        self.states.get(key)
+    }
+
+    pub fn keys(&self) -> usize {
+        self.states.len()
+    }
+
+    pub const fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub fn has_changes(&self) -> bool {
+        !self.undo.is_empty()
+    }
+
+    /// Returns the size after these changes, whose keys must be distinct.
+    pub fn bytes_after(&self, changes: &[(impl AsRef<[u8]>, KeyState)]) -> usize {
+        changes.iter().fold(self.bytes, |bytes, (key, new)| {
+            let key = key.as_ref();
+            bytes + new.bytes(key) - self.get(key).map_or(0, |old| old.bytes(key))
+        })
+    }
+
+    /// Replaces a state. One with neither value nor timer is deleted.
+    pub fn set(&mut self, key: &[u8], state: KeyState) {
+        let (key, old) = self.replace(key, state);
+        self.undo.entry(key).or_insert(old);
+    }
+
+    pub fn restore(&mut self, key: &[u8], stored: Option<&[u8]>) -> Result<(), Error> {
+        let state = stored.map(KeyState::decode).transpose()?;
+        self.replace(key, state.unwrap_or_default());
+        Ok(())
+    }
+
+    /// Returns the timers with their keys, earliest first.
+    pub fn timers(&self) -> impl Iterator<Item = (i64, &[u8])> {
+        self.timers.iter().map(|(time, key)| (*time, &**key))
+    }
+
+    /// Deletes the states that have expired at `time`.
+    pub fn expire(&mut self, time: i64) {
+        while let Some((_, key)) = self.expiries.first().filter(|(at, _)| *at <= time).cloned() {
+            self.set(&key, KeyState::default());
+        }
+    }
+
+    /// Passes the states that differ from the last commit to `sink`, with `prefix` before each key.
+    pub fn flush(&self, prefix: &[u8], sink: &mut StateSink<'_>) {
+        let mut entry = prefix.to_vec();
+        for (key, old) in &self.undo {
+            entry.truncate(prefix.len());
+            entry.extend_from_slice(key);
+            match self.get(key) {
+                Some(state) => {
+                    state.encode(&mut entry);
+                    let (key, value) = entry.split_at(prefix.len() + key.len());
+                    sink(key, Some(value));
+                }
+                None if old.exists() => sink(&entry, None),
+                None => {}
+            }
+        }
+    }
+
+    pub fn commit(&mut self) {
+        self.undo = HashMap::with_capacity(self.undo.len());
+    }
+
+    pub fn abort(&mut self) {
+        for (key, old) in std::mem::take(&mut self.undo) {
+            self.replace(&key, old);
+        }
+    }
+
+    /// Returns the shared key and the old state.
+    fn replace(&mut self, key: &[u8], new: KeyState) -> (Key, KeyState) {
+        let (key, old) = self
+            .states
+            .remove_entry(key)
+            .unwrap_or_else(|| (key.into(), KeyState::default()));
+        self.bytes = self.bytes + new.bytes(&key) - old.bytes(&key);
+        if let Some((index, time)) = self.deadline(&old) {
+            index.remove(&(time, key.clone()));
+        }
+        if let Some((index, time)) = self.deadline(&new) {
+            index.insert((time, key.clone()));
+        }
+        if new.exists() {
+            self.states.insert(key.clone(), new);
+        }
+        (key, old)
+    }
+
+    /// Returns the index and the time of a state's earlier deadline.
+    fn deadline(&mut self, state: &KeyState) -> Option<(&mut BTreeSet<(i64, Key)>, i64)> {
+        let expiry = state.expires_at(self.ttl_ms).filter(|_| state.exists());
+        match state.timer {
+            Some(timer) if expiry.is_none_or(|expiry| timer <= expiry) => {
+                Some((&mut self.timers, timer))
+            }
+            _ => Some((&mut self.expiries, expiry?)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn state(timer: Option<i64>, expiry: Option<i64>) -> KeyState {
+        KeyState {
+            value: Some(Vec::new()),
+            timer,
+            expiry,
+            changed_at: 100,
+        }
+    }
+
+    #[test]
+    fn the_earlier_of_timer_and_expiry_applies() {
+        let mut store = Store::new(Some(10));
+        store.set(b"ttl", state(None, None));
+        store.set(b"timer after ttl", state(Some(500), None));
+        store.set(b"timer first", state(Some(120), Some(130)));
+        store.set(b"expiry first", state(Some(140), Some(130)));
+        for (time, keys) in [(109, 4), (110, 3), (129, 3), (999, 2)] {
+            store.expire(time);
+            assert_eq!(store.keys(), keys, "at {time}");
+        }
+        assert!(store.timers().map(|(time, _)| time).eq([120, 500]));
+    }
+
+    #[test]
+    fn an_abort_returns_to_the_flushed_state() {
+        let mut store = Store::new(None);
+        store.set(b"a", state(None, Some(7)));
+        store.set(
+            b"b",
+            KeyState {
+                value: None,
+                ..state(Some(0), None)
+            },
+        );
+        let mut restored = Store::new(None);
+        store.flush(b"s", &mut |key, value| {
+            restored.restore(&key[1..], value).unwrap()
+        });
+        store.commit();
+        store.expire(7);
+        for key in [b"b", b"b", b"c"] {
+            store.set(key, state(Some(9), None));
+        }
+        store.abort();
+        assert_eq!(store.keys(), 2);
+        assert_eq!(
+            (store.states, store.timers, store.expiries, store.bytes),
+            (
+                restored.states,
+                restored.timers,
+                restored.expiries,
+                restored.bytes
+            )
+        );
+    }
+}

@@ -1,0 +1,176 @@
+//! The tables of a function: the latest value of each key of some topics.
+
+use super::keys::table_key;
+use super::store::Store;
+use super::{KeyState, TABLE};
+use millstream_record::{Columns, Failure};
+use millstream_schema::{JsonForm, Schema, SchemaLookup, key_subject, value_subject, wire};
+use millstream_task::{Error, Rejection, StateSink};
+use millstream_types::TopicId;
+use parking_lot::Mutex;
+use std::borrow::Cow;
+use std::collections::hash_map::Entry;
+use std::collections::{HashMap, HashSet};
+
+/// A key with its new value, or without one if it is deleted.
+type Row = (Vec<u8>, KeyState);
+
+/// Tables in the order of the spec. The guest reads them during a call, and the operator changes
+/// them between calls.
+pub(super) struct Tables {
+    /// The rows of each table, with the prefix of their state entries.
+    stores: Vec<(Vec<u8>, Mutex<Store>)>,
+    /// Entries of the tables of earlier generations, which the next commit deletes.
+    obsolete: Mutex<HashSet<Vec<u8>>>,
+}
+
+impl Tables {
+    pub fn new(topics: impl Iterator<Item = TopicId>) -> Self {
+        let table = |id: TopicId| {
+            (
+                [TABLE, id.0.as_bytes().as_slice()].concat(),
+                Mutex::default(),
+            )
+        };
+        Self {
+            stores: topics.map(table).collect(),
+            obsolete: Mutex::default(),
+        }
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.stores
+            .iter()
+            .map(|(_, store)| store.lock().bytes())
+            .sum()
+    }
+
+    pub fn bytes_after(&self, table: usize, rows: &[Row]) -> usize {
+        let total = self.bytes();
+        let store = self.stores[table].1.lock();
+        total - store.bytes() + store.bytes_after(rows)
+    }
+
+    pub fn update(&self, table: usize, rows: Vec<Row>) {
+        let mut store = self.stores[table].1.lock();
+        rows.into_iter().for_each(|(key, row)| store.set(&key, row));
+    }
+
+    pub fn restore(&self, entry: &[u8], value: Option<&[u8]>) -> Result<(), Error> {
+        for (prefix, store) in &self.stores {
+            if let Some(key) = entry.strip_prefix(prefix.as_slice()) {
+                return store.lock().restore(key, value);
+            }
+        }
+        match value {
+            Some(_) => self.obsolete.lock().insert(entry.to_vec()),
+            None => self.obsolete.lock().remove(entry),
+        };
+        Ok(())
+    }
+
+    pub fn flush(&self, sink: &mut StateSink<'_>) {
+        self.obsolete
+            .lock()
+            .iter()
+            .for_each(|entry| sink(entry, None));
+        for (prefix, store) in &self.stores {
+            store.lock().flush(prefix, sink);
+        }
+    }
+
+    pub fn commit(&self) {
+        *self.obsolete.lock() = HashSet::new();
+        self.stores
+            .iter()
+            .for_each(|(_, store)| store.lock().commit());
+    }
+
+    pub fn abort(&self) {
+        self.stores
+            .iter()
+            .for_each(|(_, store)| store.lock().abort());
+    }
+}
+
+impl millstream_wasm::Tables for Tables {
+    fn get(&self, table: usize, key: &[u8], to: &mut Vec<u8>) -> bool {
+        let store = self.stores[table].1.lock();
+        let value = store
+            .get(&table_key(key))
+            .and_then(|row| row.value.as_deref());
+        to.extend_from_slice(value.unwrap_or_default());
+        value.is_some()
+    }
+}
+
+/// Returns the last change of each key. Keys and values with a schema become JSON, and records
+/// without a key are left out.
+pub(super) fn rows(
+    schemas: &dyn SchemaLookup,
+    topic: &str,
+    records: &Columns,
+) -> Result<Vec<Row>, Rejection> {
+    let mut keys = Decoder::new(schemas, &key_subject(topic));
+    let mut values = Decoder::new(schemas, &value_subject(topic));
+    let mut rows = HashMap::new();
+    let mut add = |key: &[u8], value: Option<&[u8]>| -> Result<(), String> {
+        let key = table_key(&keys.decode(key)?).into_owned();
+        let value = value
+            .map(|value| values.decode(value))
+            .transpose()?
+            .map(Cow::into_owned);
+        rows.insert(
+            key,
+            KeyState {
+                value,
+                ..KeyState::default()
+            },
+        );
+        Ok(())
+    };
+    let mut failures = Vec::new();
+    for (input, (key, value)) in (0..).zip(records.keys.iter().zip(records.values.iter())) {
+        if let Some(Err(message)) = key.map(|key| add(key, value)) {
+            failures.push(Failure { input, message });
+        }
+    }
+    if failures.is_empty() {
+        Ok(rows.into_iter().collect())
+    } else {
+        Err(Rejection::Records(failures))
+    }
+}
+
+struct Decoder<'a> {
+    schemas: Option<&'a dyn SchemaLookup>,
+    forms: HashMap<i32, JsonForm>,
+}
+
+impl<'a> Decoder<'a> {
+    fn new(schemas: &'a dyn SchemaLookup, subject: &str) -> Self {
+        Self {
+            schemas: schemas.latest(subject).map(|_| schemas),
+            forms: HashMap::new(),
+        }
+    }
+
+    fn decode<'b>(&mut self, bytes: &'b [u8]) -> Result<Cow<'b, [u8]>, String> {
+        let framed = wire::split(bytes);
+        let Some((schemas, id)) = self.schemas.zip(framed.id) else {
+            return Ok(bytes.into());
+        };
+        let form = match self.forms.entry(id) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(unknown) => {
+                let registered = schemas
+                    .by_id(id)
+                    .ok_or_else(|| format!("its schema {id} is not registered"))?;
+                let form = Schema::of(&registered, schemas).and_then(JsonForm::new);
+                unknown.insert(form.map_err(|error| error.to_string())?)
+            }
+        };
+        form.decode(framed.payload)
+            .map_err(|error| error.to_string())
+    }
+}

@@ -1,0 +1,229 @@
+//! State, timers and tables, with the conformance guest.
+
+use super::{Node, key, until};
+use millstream_record::Columns;
+use millstream_task::memory::Operation;
+use millstream_task::{ResetTo, State, Topics};
+use millstream_types::{ErrorKind, PartitionIndex, TopicPartition};
+use serde_json::{Value, json};
+
+/// The function "f" between the topics "in" and "out".
+struct Function {
+    node: Node,
+    spec: Value,
+}
+
+impl Function {
+    async fn new(mode: &str) -> Self {
+        let node = Node::start();
+        node.topic("in", 1).await;
+        let component = node.upload("conformance/conformance.wasm").await;
+        let spec = json!({"component": component, "inputs": ["in"], "outputs": ["out"], "state": {},
+            "settings": {"mode": mode, "faults": true, "gap_ms": 300}});
+        Self { node, spec }
+    }
+
+    /// Deploys with these fields of the spec replaced, and waits until the old generation has ended.
+    async fn deploy(&self, changes: Value) {
+        let mut spec = self.spec.as_object().unwrap().clone();
+        spec.extend(changes.as_object().unwrap().clone());
+        let host = &self.node.host;
+        let generation = host.deploy(key("f"), spec.into()).await.unwrap().generation;
+        until("the generation has started", || {
+            host.deployment_status(&key("f")).is_some_and(|status| {
+                status.generation == generation && status.state != State::Starting
+            })
+        })
+        .await;
+    }
+
+    /// Appends records with timestamp, key and value. Empty text stands for null.
+    async fn send(&self, topic: &str, all: &[(i64, &str, &str)]) {
+        let mut records = Columns::default();
+        for (time, key, value) in all {
+            let [key, value] =
+                [*key, *value].map(|text| (!text.is_empty()).then_some(text.as_bytes()));
+            records.push(*time, key, value, []);
+        }
+        let topics = &self.node.topics;
+        let partition = TopicPartition::new(topics.topic(topic).unwrap().id, PartitionIndex(0));
+        topics.append(partition, &records).await.unwrap();
+    }
+
+    /// Expects these values of one field in the outputs.
+    async fn expect(&self, field: &str, expected: Value) {
+        let count = expected.as_array().unwrap().len();
+        until(&format!("the outputs are {expected}"), || {
+            self.node.values("out").len() >= count
+        })
+        .await;
+        let of = |text: String| serde_json::from_str::<Value>(&text).unwrap()[field].clone();
+        assert_eq!(
+            Value::from_iter(self.node.values("out").into_iter().map(of)),
+            expected
+        );
+    }
+
+    async fn fails_with(&self, parts: &[&str]) {
+        let status = || self.node.host.deployment_status(&key("f")).unwrap();
+        until("the function fails", || status().state == State::Failed).await;
+        let message = status().error.unwrap().message;
+        assert!(parts.iter().all(|part| message.contains(part)), "{message}");
+    }
+
+    async fn until_state_is_empty(&self) {
+        until("the state is empty", || {
+            self.node
+                .host
+                .deployment_status(&key("f"))
+                .unwrap()
+                .state_bytes
+                == Some(0)
+        })
+        .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn failed_records_and_aborted_transactions_leave_no_trace_in_the_state() {
+    let function = Function::new("count").await;
+    let values = ["a", "!reject", "b", "!trap", "!loop", "!oom", "!big", "c"];
+    function
+        .send("in", &values.map(|value| (1, "k", value)))
+        .await;
+    function
+        .send("in", &[(1, "", "keyless"), (1, "k", "d")])
+        .await;
+    let limits = json!({"cpu_ms": 100});
+    function.deploy(json!({"limits": limits})).await;
+    function
+        .fails_with(&["offset 1 of in-0", "rejected on request", "dead-letter"])
+        .await;
+    function.expect("count", json!([1])).await;
+    function
+        .deploy(json!({"limits": limits, "on_error": "dead-letter", "dead_letter_topic": "dead"}))
+        .await;
+    function.expect("count", json!([1, 2, 3, 4])).await;
+    assert_eq!(
+        function.node.values("dead"),
+        ["!reject", "!trap", "!loop", "!oom", "!big", "keyless"]
+    );
+    function
+        .node
+        .topics
+        .fail_next(Operation::Append, 2, ErrorKind::Fenced);
+    function.send("in", &[(1, "k", "e")]).await;
+    function.expect("count", json!([1, 2, 3, 4, 5])).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_generation_that_cannot_use_the_state_stops_and_keeps_it() {
+    let function = Function::new("count").await;
+    let record = [(1, "k", r#"{"id":1}"#)];
+    function.send("in", &record).await;
+    function.deploy(json!({})).await;
+    function.expect("count", json!([1])).await;
+    for state in [
+        Value::Null,
+        json!({"key_by": "id"}),
+        json!({"time": "event"}),
+    ] {
+        function.deploy(json!({"state": state})).await;
+        function
+            .fails_with(&["`--state`", "rollback f", "reset f"])
+            .await;
+    }
+    function.send("in", &record).await;
+    function
+        .deploy(json!({"settings": {"mode": "sessions"}}))
+        .await;
+    function.fails_with(&["offset 1 of in-0", "state"]).await;
+    function.deploy(json!({})).await;
+    function.expect("count", json!([1, 2])).await;
+    function.deploy(json!({"state": {"key_by": "id"}})).await;
+    function
+        .node
+        .host
+        .reset(&key("f"), ResetTo::Earliest)
+        .await
+        .unwrap();
+    function.expect("key", json!(["k", "k", "1", "1"])).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_limit_stops_a_function_until_its_state_expires() {
+    let mut function = Function::new("count").await;
+    function.spec["limits"] = json!({"state_bytes": 1024});
+    function.deploy(json!({"on_error": "skip"})).await;
+    function.send("in", &[(1, &"a".repeat(500), "x")]).await;
+    function.expect("count", json!([1])).await;
+    function.send("in", &[(1, &"b".repeat(500), "x")]).await;
+    function
+        .fails_with(&["function f", "offset 1 of in-0", "1024", "--state-bytes"])
+        .await;
+    function.deploy(json!({"state": {"ttl_ms": 1}})).await;
+    function.expect("count", json!([1, 1])).await;
+    function.until_state_is_empty().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_timer_fires_without_input_and_not_early() {
+    let function = Function::new("sessions").await;
+    function.deploy(json!({})).await;
+    let clock = &function.node.ports.engine.runtime().clock;
+    let now = clock.now().0;
+    function
+        .send("in", &[(now, "k", "x"), (now, "k", "x")])
+        .await;
+    function.expect("count", json!([2])).await;
+    assert!(clock.now().0 >= now + 300);
+    function.until_state_is_empty().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_error_policy_applies_to_timers() {
+    let function = Function::new("sessions").await;
+    function.send("in", &[(1, "a", "x"), (2, "b", "x")]).await;
+    // Without an output, each timer fails when it writes its session.
+    function.deploy(json!({"outputs": []})).await;
+    function.fails_with(&["the timer of key \"a\""]).await;
+    function
+        .deploy(json!({"outputs": [], "on_error": "dead-letter", "dead_letter_topic": "dead"}))
+        .await;
+    until("both timers are dead letters", || {
+        function.node.values("dead").len() >= 2
+    })
+    .await;
+    function.deploy(json!({})).await;
+    function.send("in", &[(3, "a", "x")]).await;
+    function.expect("count", json!([2])).await;
+    assert_eq!(function.node.topics.records("dead", 0).keys.data(), b"ab");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_record_sees_a_table_as_of_its_timestamp() {
+    let mut function = Function::new("lookup").await;
+    function.spec["state"] = Value::Null;
+    function.node.topic("users", 1).await;
+    let ada = |time| (time, "", r#"{"user":"ada"}"#);
+    function
+        .send(
+            "users",
+            &[(10, "ada", "1"), (20, "ada", ""), (30, "ada", "2")],
+        )
+        .await;
+    function.send("in", &[5, 10, 25, 35].map(ada)).await;
+    function.deploy(json!({"tables": ["users"]})).await;
+    function.expect("found", json!([null, 1, null, 2])).await;
+    function.deploy(json!({"tables": ["users"]})).await;
+    function.send("in", &[ada(40)]).await;
+    function.expect("found", json!([null, 1, null, 2, 2])).await;
+    // A topic that is created again is another table.
+    function.node.topics.delete_topic("users");
+    function.node.topic("users", 1).await;
+    function.deploy(json!({"tables": ["users"]})).await;
+    function.send("in", &[ada(50)]).await;
+    function
+        .expect("found", json!([null, 1, null, 2, 2, null]))
+        .await;
+}
