@@ -4,6 +4,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use millstream_record::{Columns, Outcome};
 use millstream_task::{Deployment, Error};
+use millstream_types::TimestampMs;
 
 #[async_trait]
 pub trait Buses: Send + Sync + 'static {
@@ -28,6 +29,12 @@ pub trait Components: Send + Sync + 'static {
     async fn put(&self, component: Bytes) -> Result<String, Error>;
     /// Last log lines of a function, each with time, level and message.
     fn logs(&self, function: &str) -> Vec<serde_json::Value>;
+    /// Returns the committed state of one key of a function.
+    async fn state(
+        &self,
+        function: &Deployment,
+        key: &[u8],
+    ) -> Result<Option<FunctionState>, Error>;
     /// Runs a function that is not deployed over records of `topic`, and writes nothing.
     async fn dry_run(
         &self,
@@ -44,4 +51,13 @@ pub struct DryRun {
     pub outcomes: Vec<Outcome>,
     /// Log lines, as those of [`Components::logs`].
     pub log: Vec<serde_json::Value>,
+}
+
+/// State of one key of a function.
+pub struct FunctionState {
+    pub value: Option<Vec<u8>>,
+    /// Time at which the key's timer is due.
+    pub timer: Option<TimestampMs>,
+    /// Time at which the state is deleted.
+    pub expiry: Option<TimestampMs>,
 }

@@ -20,7 +20,7 @@ pub use cluster::{
     AlterTopic, BrokerRow, Cluster, ComputedGauges, NewTopic, NodeStatus, PartitionDetail,
     TopicDetail, TopicRow, TopicTotals, UncleanElection,
 };
-pub use deployments::{Buses, Components, DryRun};
+pub use deployments::{Buses, Components, DryRun, FunctionState};
 pub use groups::{GroupDetail, GroupMember, GroupOffset, GroupRow, Groups};
 pub use options::{EffectiveOption, OptionSource};
 pub use position::TopicPosition;

@@ -23,7 +23,11 @@ pub fn uses(image: &Image, function: &str) -> Vec<(&'static str, String)> {
     topics.chain(signatures).collect()
 }
 
-pub(crate) fn check_unused(image: &Image, function: &str) -> Result<(), Error> {
+/// Checks that a function has none of these uses.
+///
+/// # Errors
+/// The first use, with the way to end it.
+pub fn check_unused(image: &Image, function: &str) -> Result<(), Error> {
     let reason = match uses(image, function).first() {
         None => return Ok(()),
         Some((SQL_FUNCTION, name)) => format!(

@@ -10,6 +10,7 @@ use crate::ports::Node;
 use crate::query::Query;
 use crate::response::{ApiResult, JsonBody, not_found};
 use crate::route_doc::RouteDoc;
+use crate::routes::functions::uses;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
@@ -59,6 +60,7 @@ fn routes_of_kind(path: &str, kind: DeploymentKind) -> Api {
                        Query(deletion): Query<Deletion>| async move {
         let key = key(name);
         require_stored(&node, &caller, &key)?;
+        uses::check_deletion(&node, &key)?;
         match &node.sql {
             Some(sql) if kind == DeploymentKind::Stream => {
                 sql.delete_stream(&caller, &key.name).await?
@@ -134,6 +136,9 @@ impl KindDocs {
         described["warning"] = Value::Null;
         described["status"] = json!({});
         described["history"] = json!([]);
+        if self.kind == DeploymentKind::Function.as_str() {
+            described["uses"] = json!([{"kind": "topic", "name": "users", "outdated": false}]);
+        }
         RouteDoc::new(format!(
             "Show a {}: its spec, tasks, progress, last error and earlier generations.",
             self.kind
@@ -256,6 +261,7 @@ async fn run_action(
                 .rfind(|(generation, _)| is_wanted(*generation))
             {
                 caller.require_deployment(&key, spec)?;
+                uses::check_generation(node, caller, &key, spec)?;
             }
             drop(
                 node.host
@@ -399,6 +405,9 @@ async fn describe(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResul
         json!(is_new_author && caller.may(Right::Admin) && caller.may_change(&stored));
     described["warning"] = json!(cycle_warning(node, caller, &status).await);
     described["status"] = json!(status);
+    if key.kind == DeploymentKind::Function {
+        described["uses"] = json!(uses::visible(node, caller, &stored));
+    }
     described["history"] = json!(
         stored
             .history
@@ -436,7 +445,8 @@ fn logs(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResult<Json<Vec
             key.name
         ))
     };
-    node.host
+    let stored = node
+        .host
         .deployment(key)
         .filter(|stored| caller.may_see(stored))
         .ok_or_else(missing)?;
@@ -444,7 +454,11 @@ fn logs(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResult<Json<Vec
         .components
         .as_ref()
         .filter(|_| key.kind == DeploymentKind::Function)
-        .map(|components| components.logs(&key.name));
+        .map(|components| {
+            let mut lines = components.logs(&key.name);
+            uses::retain_readable(node, caller, &stored, &mut lines);
+            lines
+        });
     let mut lines = guest.unwrap_or_default();
     lines.extend(node.host.errors(key).into_iter().map(|LoggedError { since, error }| {
         json!({"time": format_time(error.at), "since": format_time(since), "level": "error", "message": error.message})
@@ -463,7 +477,7 @@ fn logs(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResult<Json<Vec
     Ok(Json(lines))
 }
 
-fn format_time(at: TimestampMs) -> Option<String> {
+pub fn format_time(at: TimestampMs) -> Option<String> {
     chrono::DateTime::from_timestamp_millis(at.0)
         .map(|time| time.to_rfc3339_opts(chrono::SecondsFormat::Millis, true))
 }
@@ -496,6 +510,7 @@ pub async fn deploy(
     };
     require_stored(node, caller, &key)?;
     caller.require_deployment(&key, &deploy.spec)?;
+    uses::check_generation(node, caller, &key, &deploy.spec)?;
     if deploy.replace == Some(false)
         && node
             .host
@@ -514,10 +529,11 @@ pub async fn deploy(
         .deploy_as(key, deploy.spec, caller.author())
         .await?;
     audit(caller, "deploy", &stored.key);
-    Ok((
-        StatusCode::CREATED,
-        Json(json!({"name": stored.key.name, "generation": stored.generation})),
-    ))
+    let mut answer = json!({"name": stored.key.name, "generation": stored.generation});
+    if kind == DeploymentKind::Function {
+        answer["uses"] = json!(uses::visible(node, caller, &stored));
+    }
+    Ok((StatusCode::CREATED, Json(answer)))
 }
 
 /// Checks the rights to change the deployment, if it exists.

@@ -1,6 +1,8 @@
 //! `/v1/components` and the deploy of functions.
 
 mod dry_run;
+mod state;
+pub mod uses;
 
 use crate::api::Api;
 use crate::middleware::authorization::Permission;
@@ -38,9 +40,11 @@ pub fn routes() -> Api {
         .post(
             "/v1/functions",
             create,
-            deploy_doc("function", "discount", spec.clone()),
+            deploy_doc("function", "discount", spec.clone())
+                .response_like(json!({"name": "discount", "generation": 1, "uses": []})),
         )
         .merge(dry_run::routes(&spec))
+        .merge(state::routes())
 }
 
 async fn create(

@@ -6,8 +6,8 @@ use crate::args::Node;
 use crate::commands::backlog::{Deployed, Wait};
 use crate::commands::deployments;
 use crate::error::Error;
-use crate::http::Client;
-use crate::output::print_result;
+use crate::http::{Client, segment};
+use crate::output::{Format, print, print_result};
 use clap::{Args, Subcommand, ValueEnum};
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -16,7 +16,10 @@ use std::path::{Path, PathBuf};
 const DEPLOY_EXAMPLES: &str = r"Examples:
   millstream function new discount --language rust
   millstream function build discount
-  millstream function deploy discount discount/discount.wasm --input orders --to discounted";
+  millstream function deploy discount discount/discount.wasm --input orders --to discounted
+  millstream function deploy unique unique.wasm --input orders --to unique --key-by id
+  millstream function deploy poll poll.wasm --to issues --allow-http https://api.example.com
+  millstream function deploy mask mask.wasm    # for SQL, connectors, rules and checks on produce";
 
 /// Wasm functions: new, build, test, deploy and operate.
 #[derive(Args)]
@@ -76,7 +79,14 @@ enum Verb {
     },
     /// Deploy a component: a new function, or a new generation of an existing one.
     #[command(after_help = DEPLOY_EXAMPLES)]
-    Deploy(Deploy),
+    Deploy(Box<Deploy>),
+    /// Print the committed state of one key: its value, timer and expiry.
+    State {
+        /// The function's name.
+        name: String,
+        /// The key. That of a polling source is `source`.
+        key: String,
+    },
     #[command(flatten)]
     Shared(deployments::Verb),
 }
@@ -87,15 +97,25 @@ struct Deploy {
     name: String,
     /// The component.
     component: PathBuf,
-    /// An input topic. Can be repeated.
-    #[arg(long, short, required = true)]
+    /// An input topic. Can be repeated. Without one, a function with outputs is a polling source,
+    /// and any other only serves SQL, connectors, rules and checks on produce.
+    #[arg(long, short)]
     input: Vec<String>,
-    /// An output topic. Can be repeated: the function addresses its outputs by their position.
-    #[arg(long = "to", short = 't', required = true, value_name = "TOPIC")]
+    /// An output topic. Can be repeated: the function addresses its outputs by name or position.
+    #[arg(long = "to", short = 't', value_name = "TOPIC")]
     outputs: Vec<String>,
-    /// Settings for the function, in JSON.
+    /// Settings for the function, in JSON. Strings may contain `${env:MILLSTREAM_SECRET_NAME}`.
     #[arg(long, default_value = "{}")]
     settings: String,
+    /// A topic or materialized view in which the function may look up keys. Can be repeated.
+    #[arg(long = "table", value_name = "NAME")]
+    tables: Vec<String>,
+    /// An origin to which the function may send requests, such as `https://api.example.com`. Can be
+    /// repeated.
+    #[arg(long, value_name = "ORIGIN")]
+    allow_http: Vec<String>,
+    #[command(flatten)]
+    state: StateOptions,
     /// The policy for records that the function cannot process.
     #[arg(long, value_enum, default_value = "fail")]
     on_error: OnError,
@@ -116,6 +136,9 @@ struct Deploy {
     /// Memory limit in bytes [default: 64 MiB].
     #[arg(long, value_name = "BYTES")]
     memory_bytes: Option<u64>,
+    /// Limit of state and tables together, in bytes [default: 256 MiB].
+    #[arg(long, value_name = "BYTES")]
+    state_bytes: Option<u64>,
     /// Start with the latest records instead of the earliest, if the function has no committed
     /// offsets.
     #[arg(long)]
@@ -124,6 +147,41 @@ struct Deploy {
     values: super::schema::ValueArgs,
     #[command(flatten)]
     wait: Wait,
+}
+
+#[derive(Args)]
+struct StateOptions {
+    /// Keep a state and a timer for each record key.
+    #[arg(long)]
+    state: bool,
+    /// Keep them for each value of this JSON field instead, such as `user.id`. Implies --state.
+    #[arg(long, value_name = "FIELD")]
+    key_by: Option<String>,
+    /// Let timers and expiries follow record timestamps instead of the clock. Implies --state.
+    #[arg(long)]
+    event_time: bool,
+    /// The time by which records may be out of order, for which timers wait [default: 5000].
+    #[arg(long, value_name = "MS", requires = "event_time")]
+    watermark_delay_ms: Option<u64>,
+    /// Delete a state this long after its last change. Implies --state.
+    #[arg(long, value_name = "MS")]
+    state_ttl_ms: Option<u64>,
+}
+
+impl StateOptions {
+    fn spec(&self) -> Option<Value> {
+        let time = if self.event_time {
+            "event"
+        } else {
+            "wall-clock"
+        };
+        let mut spec = json!({"key_by": self.key_by, "time": time, "ttl_ms": self.state_ttl_ms});
+        if let Some(delay) = self.watermark_delay_ms {
+            spec["watermark_delay_ms"] = json!(delay);
+        }
+        (self.state || self.event_time || self.key_by.is_some() || self.state_ttl_ms.is_some())
+            .then_some(spec)
+    }
 }
 
 /// Runs the command.
@@ -137,7 +195,8 @@ pub async fn run(command: Function) -> Result<(), Error> {
             input,
             settings,
         } => project::test(&component, input.as_deref(), &settings).await,
-        Verb::Deploy(deploy) => self::deploy(node, deploy).await,
+        Verb::Deploy(deploy) => self::deploy(node, *deploy).await,
+        Verb::State { name, key } => state(node, &name, &key).await,
         Verb::Shared(verb) => deployments::run(node, "functions", verb).await,
     }
 }
@@ -174,9 +233,20 @@ async fn deploy(node: &Node, deploy: Deploy) -> Result<(), Error> {
         "commit_interval_ms": deploy.commit_interval_ms,
         "from": if deploy.from_latest { "latest" } else { "earliest" },
     });
+    // Nodes of the previous version refuse these fields, so only a function that needs them has them.
+    for (name, value) in [
+        ("state", json!(deploy.state.spec())),
+        ("tables", json!(deploy.tables)),
+        ("http", json!(deploy.allow_http)),
+    ] {
+        if !value.is_null() && value != json!([]) {
+            spec[name] = value;
+        }
+    }
     let limits = [
         ("cpu_ms", deploy.cpu_ms),
         ("memory_bytes", deploy.memory_bytes),
+        ("state_bytes", deploy.state_bytes),
     ];
     for (name, limit) in limits.into_iter().filter(|(_, limit)| limit.is_some()) {
         spec["limits"][name] = json!(limit);
@@ -189,20 +259,37 @@ async fn deploy(node: &Node, deploy: Deploy) -> Result<(), Error> {
             &json!({"name": deploy.name, "spec": spec}),
         )
         .await?;
-    print_result(
-        node.output,
-        &format!(
-            "{}: deployed, generation {}",
-            deploy.name, answer["generation"]
-        ),
-        &answer,
-    )?;
+    print_result(node.output, &deployed_text(&deploy.name, &answer), &answer)?;
     let deployed = Deployed {
         path: "functions",
         name: &deploy.name,
         generation: &answer["generation"],
     };
     deploy.wait.run(&client, &deployed).await
+}
+
+/// Says which uses get the new generation, and which do not.
+fn deployed_text(name: &str, answer: &Value) -> String {
+    let mut text = format!("{name}: deployed, generation {}", answer["generation"]);
+    for one in answer["uses"].as_array().into_iter().flatten() {
+        let [kind, user] = ["kind", "name"].map(|field| one[field].as_str().unwrap_or_default());
+        let effect = if one["outdated"] == true {
+            "keeps an older version until it is created again"
+        } else {
+            "uses this version"
+        };
+        text += &format!("\n  {kind} {user} {effect}");
+    }
+    text
+}
+
+async fn state(node: &Node, name: &str, key: &str) -> Result<(), Error> {
+    let path = format!("/v1/functions/{}/state?key={}", segment(name), segment(key));
+    let mut state = Client::new(&node.http).get(&path).await?;
+    if node.output != Format::Json {
+        state["value"] = json!(state["value"].to_string());
+    }
+    print(node.output, &["key", "value", "timer", "expiry"], &[state])
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, Error> {

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use millstream_function::{
     Functions, LogLine, Logs, Ports, Runner, TopicComponents, compile_ahead, delete_unused,
 };
-use millstream_operations::{Components, DryRun};
+use millstream_operations::{Components, DryRun, FunctionState};
 use millstream_quorum::Handle as Quorum;
 use millstream_record::Columns;
 use millstream_runtime::Runtime;
@@ -17,6 +17,7 @@ use millstream_task::{
     Deployment, DeploymentKind, DeploymentStore, Error as TaskError, FunctionRunner, Host, Topics,
 };
 use millstream_telemetry::Metrics;
+use millstream_types::TimestampMs;
 use millstream_wasm::{Engine, EngineLimits};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -137,6 +138,19 @@ impl Components for NodeComponents {
 
     fn logs(&self, function: &str) -> Vec<Value> {
         self.logs.lines(function).into_iter().map(log_row).collect()
+    }
+
+    async fn state(
+        &self,
+        function: &Deployment,
+        key: &[u8],
+    ) -> Result<Option<FunctionState>, TaskError> {
+        let state = self.functions.state(function, key).await?;
+        Ok(state.map(|state| FunctionState {
+            value: state.value,
+            timer: state.timer.map(TimestampMs),
+            expiry: state.expiry.map(TimestampMs),
+        }))
     }
 
     async fn dry_run(

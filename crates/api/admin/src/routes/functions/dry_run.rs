@@ -33,7 +33,7 @@ pub fn routes(spec: &Value) -> Api {
     let record = json!({"partition": 2, "offset": 41, "key": "ada", "value": "{\"amount\":120}", "headers": [],
         "outputs": [output], "error": null});
     let doc = RouteDoc::new(
-        "Run a function that is not deployed over the newest records of a topic. Returns the outputs or the error of each record, and writes nothing. `untried` counts the records that were left after 5 seconds of CPU time or 16 MiB of outputs.",
+        "Run a function that is not deployed over the newest records of a topic. Returns the outputs or the error of each record, and writes nothing. State and tables start empty, and HTTP requests are refused. `untried` counts the records that were left after 5 seconds of CPU time or 16 MiB of outputs.",
     )
     .needs(Permission::Login)
     .charged(Transfer::Fetch)

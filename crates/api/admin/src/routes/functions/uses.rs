@@ -1,0 +1,119 @@
+//! The places that call a function, and the rights that follow from them.
+
+use crate::ports::Node;
+use crate::response::ApiResult;
+use millstream_access::{Caller, Right};
+use millstream_metadata::functions;
+use millstream_task::{Deployment, DeploymentKey, DeploymentKind, Error};
+use millstream_types::ErrorKind;
+use serde_json::{Value, json};
+
+/// Returns the uses that the caller may see. A stream or view that keeps an older component is
+/// `outdated`.
+pub fn visible(node: &Node, caller: &Caller, function: &Deployment) -> Vec<Value> {
+    let name = &function.key.name;
+    let mut rows = Vec::new();
+    for (kind, name) in functions::uses(&node.access.image(), name) {
+        if kind != "topic" || caller.may(Right::Describe(&name)) {
+            rows.push(json!({"kind": kind, "name": name, "outdated": false}));
+        }
+    }
+    for (user, component) in deployments(node, name) {
+        if caller.may_see(&user) {
+            let outdated = component.is_some_and(|hash| function.spec["component"] != hash);
+            rows.push(json!({"kind": user.key.kind.as_str(), "name": user.key.name, "outdated": outdated}));
+        }
+    }
+    rows.dedup();
+    rows
+}
+
+/// Checks the next generation of a function against its uses. Other kinds of deployment pass.
+pub fn check_generation(
+    node: &Node,
+    caller: &Caller,
+    key: &DeploymentKey,
+    spec: &Value,
+) -> ApiResult<()> {
+    if key.kind != DeploymentKind::Function {
+        return Ok(());
+    }
+    let name = &key.name;
+    require_rights(node, caller, name)?;
+    let has = |field: &str| !spec[field][0].is_null();
+    let is_stateful =
+        !spec["state"].is_null() || has("tables") || (has("outputs") && !has("inputs"));
+    let stored = functions::uses(&node.access.image(), name);
+    let users = deployments(node, name);
+    let forbids_http = !stored.is_empty()
+        || users
+            .iter()
+            .any(|(user, _)| user.key.kind == DeploymentKind::Stream);
+    let reason = if is_stateful && !(stored.is_empty() && users.is_empty()) {
+        "state or tables, which only its own task has"
+    } else if has("http") && forbids_http {
+        "HTTP, which SQL and checks on produce do not allow"
+    } else {
+        return Ok(());
+    };
+    let message = format!(
+        "function {name:?} is in use, so it can't get {reason}: deploy it under another name. `millstream function describe {name}` lists its uses"
+    );
+    Err(Error::new(ErrorKind::Conflict, message).into())
+}
+
+/// Refuses to delete a function that a topic or an SQL function uses. The controller would refuse
+/// too, but only when the function's offsets are gone.
+pub fn check_deletion(node: &Node, key: &DeploymentKey) -> ApiResult<()> {
+    if key.kind != DeploymentKind::Function {
+        return Ok(());
+    }
+    functions::check_unused(&node.access.image(), &key.name)
+        .map_err(|error| Error::new(ErrorKind::Conflict, error.to_string()).into())
+}
+
+/// New code reads and rewrites the records of the topics, connectors and rules that use it.
+fn require_rights(node: &Node, caller: &Caller, name: &str) -> ApiResult<()> {
+    let uses = functions::uses(&node.access.image(), name);
+    let has_topics = uses
+        .iter()
+        .filter(|(kind, _)| *kind == "topic")
+        .all(|(_, topic)| caller.may(Right::Read(topic)) && caller.may(Right::AlterConfigs(topic)));
+    let has_deployments = deployments(node, name)
+        .iter()
+        .all(|(user, pinned)| pinned.is_some() || caller.may_change(user));
+    if has_topics && has_deployments {
+        return Ok(());
+    }
+    let message = format!(
+        "function {name:?} is used by a topic, connector or rule that user {:?} may not change: deploy it under another name, or ask an administrator",
+        caller.name()
+    );
+    Err(Error::new(ErrorKind::Unauthorized, message).into())
+}
+
+/// Removes the log lines that can quote records which the caller may not read.
+pub fn retain_readable(
+    node: &Node,
+    caller: &Caller,
+    function: &Deployment,
+    lines: &mut Vec<Value>,
+) {
+    let name = &function.key.name;
+    let is_shared = !functions::uses(&node.access.image(), name).is_empty()
+        || !deployments(node, name).is_empty()
+        || (function.spec["inputs"][0].is_null() && function.spec["outputs"][0].is_null());
+    let sees_others = !is_shared || caller.may(Right::Admin);
+    lines.retain(|line| match line["topic"].as_str() {
+        Some(topic) if node.topics.topic(topic).is_some() => caller.may(Right::Read(topic)),
+        _ => sees_others,
+    });
+}
+
+/// Returns the deployments that call a function, each with the component that it keeps.
+fn deployments(node: &Node, function: &str) -> Vec<(Deployment, Option<String>)> {
+    let uses = node.host.function_uses().into_iter();
+    uses.filter(|(_, called)| called.name == function)
+        .filter_map(|(key, called)| Some((node.host.deployment(&key)?, called.component)))
+        .collect()
+}
