@@ -243,13 +243,21 @@ export interface Progress {
   tables: { table: string; topic: string; phase: Phase; copied_rows: number; estimated_rows: number | null }[]
 }
 
+/** A place that calls a function. */
+export interface FunctionUse {
+  kind: string
+  name: string
+  outdated: boolean
+}
+
 export interface DeploymentDetail extends Deployment {
   spec: Record<string, unknown>
   history: { generation: number }[]
   last_error: unknown
   may_change: boolean
   may_take_over: boolean
-  status: { progress?: Progress | null; tasks: TaskStatus[]; dead_letter_topic: string | null; dead_letters: number; lag: { amount: number; unit: string } | null }
+  uses?: FunctionUse[]
+  status: { state_bytes?: number; progress?: Progress | null; tasks: TaskStatus[]; dead_letter_topic: string | null; dead_letters: number; lag: { amount: number; unit: string } | null }
 }
 
 export interface Broker {

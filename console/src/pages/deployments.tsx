@@ -16,6 +16,7 @@ import { PositionInput, positionText } from '../time-input'
 import ConnectorForm from './connector-form'
 import { SourceProgress } from './database'
 import { Failure } from './failure'
+import { KeyedState, Uses } from './function-cards'
 import FunctionForm from './function-form'
 import { LastHour } from './last-hour'
 import { Rows } from './rows'
@@ -167,7 +168,10 @@ function Detail({ kind, name }: { kind: Kind; name: string }) {
     title: `Take over ${name}?`, label: 'Take over', action: act('take-over', `You are the author of ${name}.`),
     children: <>It then reads {data.inputs.join(', ') || 'its source'} and writes {data.outputs.join(', ') || 'its target'} with your rights{data.pause_reason && ', and runs again'}. Check who can read what it writes.</>,
   })
-  const mayMove = data.may_change && data.inputs.length > 0 && !data.spec.state
+  const named = (field: string) => (data.spec[field] as unknown[] | undefined)?.length ?? 0
+  const isSource = named('inputs') === 0 && named('outputs') > 0
+  const hasKeys = kind === 'functions' && (isSource || Boolean(data.spec.state))
+  const mayMove = data.may_change && data.inputs.length > 0 && !data.spec.state && named('tables') === 0
   const skip = (partition: string, offset: string) => confirm({
     title: 'Skip this record?', label: 'Skip', action: act('reset', `${name} skips one record.`, { to: 'skip', partition }),
     children: <>{name} goes on without the record at offset {offset} of {partition.replace(':', '-')}. The record stays in its topic.</>,
@@ -220,11 +224,13 @@ function Detail({ kind, name }: { kind: Kind; name: string }) {
           </Stack>
           <Stack miw={0}>
             {!view && sqlCard}
+            {hasKeys ? data.may_change && <KeyedState path={path} size={data.status.state_bytes} first={isSource ? 'source' : ''} /> : data.uses && <Uses uses={data.uses} />}
             <Card title="Specification" p={0}><Block text={JSON.stringify(shown, null, 2)} /></Card>
           </Stack>
         </SimpleGrid>
       </Stack>
       <Modal opened={resetting !== undefined} onClose={() => setResetting(undefined)} size="lg" title={resetting?.only ? `Move ${name} in ${resetting.only.replace(':', '-')}` : 'Process records again'}>
+        {hasKeys && <Text size="sm" c="red" mb="sm">This deletes the state and the timers of all keys.</Text>}
         {resetting && <Reset path={path} name={name} only={resetting.only} close={() => setResetting(undefined)} />}
       </Modal>
       <Modal opened={removing} onClose={() => setRemoving(false)} size="lg" title={`Delete ${name}?`}><Removal kind={kind} name={name} close={() => setRemoving(false)} /></Modal>

@@ -29,6 +29,12 @@ const POLICIES = [
   { value: 'dead-letter', label: 'Write a dead letter' },
 ]
 
+const STATES = [
+  { value: '', label: 'None' },
+  { value: 'wall-clock', label: 'By key, with timers on the clock' },
+  { value: 'event', label: 'By key, with timers in event time' },
+]
+
 const Value = ({ value }: { value: unknown }) => <Text className="mono" lineClamp={3} style={{ overflowWrap: 'anywhere' }}><Coloured text={text(value).slice(0, PREVIEW)} /></Text>
 
 function Results({ trial: { records, untried, log }, outputs }: { trial: Trial; outputs: number }) {
@@ -72,6 +78,7 @@ function Results({ trial: { records, untried, log }, outputs }: { trial: Trial; 
 export default function FunctionForm({ name: edited, spec = {}, close }: { name?: string; spec?: Record<string, unknown>; close: () => void }) {
   const topics = (useApi<Topic[]>('/v1/topics', 0).data ?? []).filter((one) => !one.internal).map((one) => one.name)
   const [file, setFile] = useState<File | null>(null)
+  const stored = spec.state as { time?: string; key_by?: string | null } | null | undefined
   const [form, setForm] = useState({
     name: edited ?? '',
     inputs: (spec.inputs ?? []) as string[],
@@ -80,6 +87,10 @@ export default function FunctionForm({ name: edited, spec = {}, close }: { name?
     policy: String(spec.on_error ?? 'fail'),
     deadLetters: String(spec.dead_letter_topic ?? ''),
     from: String(spec.from ?? 'earliest'),
+    time: stored ? (stored.time ?? 'wall-clock') : '',
+    keyBy: stored?.key_by ?? '',
+    tables: (spec.tables ?? []) as string[],
+    http: (spec.http ?? []) as string[],
   })
   const [trial, setTrial] = useState<Trial>()
   const [error, setError] = useState<{ title: string; error: unknown }>()
@@ -99,10 +110,11 @@ export default function FunctionForm({ name: edited, spec = {}, close }: { name?
     if (!settings) throw new ApiError('invalid', 'The settings are not a JSON object.', 400)
     if (!file && !edited) throw new ApiError('invalid', 'Choose the .wasm file of the function.', 400)
     if (file && !uploads.current.has(file)) uploads.current.set(file, (await send<{ hash: string }>('PUT', '/v1/components', file)).hash)
-    const { name, inputs, outputs, policy, deadLetters, from } = form
+    const { name, inputs, outputs, policy, deadLetters, from, time, keyBy, tables, http } = form
+    const state = time ? { ...stored, time, key_by: keyBy || null } : undefined
     const dead_letter_topic = policy === 'dead-letter' ? deadLetters || `${name}-dead-letters` : null
     // Fields that this form does not show, such as the limits, stay as they are.
-    return { name, spec: { ...spec, component: file ? uploads.current.get(file) : spec.component, inputs, outputs, settings, on_error: policy, dead_letter_topic, from } }
+    return { name, spec: { ...spec, component: file ? uploads.current.get(file) : spec.component, inputs, outputs, settings, on_error: policy, dead_letter_topic, from, state, tables, http } }
   }
   const run = (verb: 'try' | 'deploy', action: () => Promise<void>) => {
     if (!frame.current?.reportValidity()) return
@@ -127,18 +139,23 @@ export default function FunctionForm({ name: edited, spec = {}, close }: { name?
         <SimpleGrid cols={{ base: 1, sm: 2 }} verticalSpacing="sm">
           <FileInput data-autofocus label="Component" withAsterisk={!edited} description="The .wasm file that millstream function build writes." placeholder={edited ? 'Keep the deployed one' : 'Choose a file'} accept=".wasm" leftSection={<IconUpload size={15} />} value={file} onChange={choose} />
           <TextInput label="Name" required disabled={Boolean(edited)} description="The name of the deployment." value={form.name} onChange={(event) => change({ name: event.currentTarget.value })} />
-          <TagsInput label="Reads" withAsterisk required={form.inputs.length === 0} description="The input topics." data={topics} limit={50} value={form.inputs} onChange={(inputs) => change({ inputs })} />
+          <TagsInput label="Reads" description="None for a source, or for use in SQL and elsewhere." data={topics} limit={50} value={form.inputs} onChange={(inputs) => change({ inputs })} />
           <TagsInput label="Writes" description="The output topics in order. Missing ones are created." data={topics} limit={50} value={form.outputs} onChange={(outputs) => change({ outputs })} />
+          <TagsInput label="Looks up keys in" placeholder="Topics or views" data={topics} limit={50} value={form.tables} onChange={(tables) => change({ tables })} />
+          <TagsInput label="Sends requests to" placeholder="https://api.example.com" value={form.http} onChange={(http) => change({ http })} />
+          <NativeSelect label="State" data={STATES} value={form.time} onChange={(event) => change({ time: event.currentTarget.value })} />
+          {form.time && <TextInput label="Field with the key" placeholder="The key of the record" value={form.keyBy} onChange={(event) => change({ keyBy: event.currentTarget.value })} />}
           <NativeSelect label="If a record fails" data={POLICIES} value={form.policy} onChange={(event) => change({ policy: event.currentTarget.value })} />
           {form.policy === 'dead-letter' && <Autocomplete label="Dead-letter topic" placeholder={`${form.name}-dead-letters`} data={topics} limit={50} value={form.deadLetters} onChange={(deadLetters) => change({ deadLetters })} />}
           {!edited && <NativeSelect label="Start at" data={[{ value: 'earliest', label: 'The first record' }, { value: 'latest', label: 'The next new record' }]} value={form.from} onChange={(event) => change({ from: event.currentTarget.value })} />}
         </SimpleGrid>
         <JsonInput label="Settings" autosize minRows={1} maxRows={8} validationError="This is not JSON." value={form.settings} onChange={(settings) => change({ settings })} />
         <Group justify="flex-end">
-          <Button variant="default" leftSection={<IconFlask size={16} />} loading={busy === 'try'} onClick={() => run('try', test)}>Try on the newest records</Button>
+          <Button variant="default" leftSection={<IconFlask size={16} />} disabled={form.inputs.length === 0} loading={busy === 'try'} onClick={() => run('try', test)}>Try on the newest records</Button>
           <Button type="submit" loading={busy === 'deploy'}>Deploy</Button>
         </Group>
         {error && <Problem {...error} />}
+        {trial && (form.time || form.tables.length + form.http.length > 0) && <Text size="sm" c="dimmed">A trial starts with empty state and tables, fires no timers and sends no requests.</Text>}
         {trial && <Results trial={trial} outputs={form.outputs.length} />}
       </Stack>
     </form>
