@@ -20,6 +20,7 @@ mod demo;
 mod differential;
 mod event_ruler;
 mod eventbridge;
+mod function_state;
 mod function_uses;
 mod kafka_cli;
 mod kafka_format;

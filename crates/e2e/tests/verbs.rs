@@ -8,6 +8,7 @@ mod command_line;
 mod databases;
 mod deployments;
 mod events;
+mod function_state;
 mod machine;
 mod produce_consume;
 mod records;
@@ -72,6 +73,10 @@ fn every_command_and_option_is_run() {
             repairs::all(&line);
             with_node(&line, &of("schemas"), &[], schemas::all);
             with_node(&line, &of("databases"), &[], databases::source);
+            with_node(&line, &of("functions"), &[], |shell| {
+                function_state::state_and_tables(shell);
+                function_state::uses(shell);
+            });
         });
         access::users(&line, &of("access"));
         brokers::logins(&line, &of("brokers"));

@@ -112,6 +112,11 @@ const LONG: &[Check] = &[
         "MILLSTREAM_SEEDS=250 cargo test --workspace --test handlers simulation",
     ),
     Check(
+        "all-function-kills",
+        "MILLSTREAM_FUNCTION_KILLS=50 MILLSTREAM_FUNCTION_LANGUAGES=rust,js,python,go \
+         cargo test --workspace --test e2e function_state::",
+    ),
+    Check(
         "all-view-kills",
         "MILLSTREAM_VIEW_KILLS=50 cargo test --workspace --test e2e views::",
     ),

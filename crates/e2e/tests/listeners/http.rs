@@ -150,6 +150,7 @@ fn all_requests(root: &Curl) -> Vec<String> {
         let parts = path.split('/').map(|part| match part {
             "{verb}" => "pause",
             "rights" => "rights?name=open",
+            "state" => "state?key=k",
             "{id}" | "{version}" | "{node}" => "1",
             _ if part.starts_with('{') => "secret",
             _ => part,
