@@ -111,7 +111,7 @@ async fn failed_records_and_aborted_transactions_leave_no_trace_in_the_state() {
     function
         .node
         .topics
-        .fail_next(Operation::Append, 2, ErrorKind::Fenced);
+        .fail_next(Operation::End, 2, ErrorKind::Timeout);
     function.send("in", &[(1, "k", "e")]).await;
     function.expect("count", json!([1, 2, 3, 4, 5])).await;
 }
