@@ -26,7 +26,7 @@ pub(crate) fn latest_ids(registry: &dyn Registry, spec: &FunctionSpec) -> BTreeM
         .outputs
         .iter()
         .filter(|topic| !spec.same_schema && !spec.output_schemas.contains_key(*topic));
-    let topics = spec.inputs.iter().chain(&spec.tables).chain(undeclared);
+    let topics = spec.inputs.iter().chain(undeclared);
     topics
         .filter(|_| spec.values == Values::Decoded)
         .filter_map(|topic| Some((topic.clone(), registry.latest(&value_subject(topic))?.id)))

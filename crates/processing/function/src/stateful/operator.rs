@@ -8,6 +8,7 @@ use super::{KeyState, STATE, SUMMARY, Summary, state_key};
 use crate::{Caller, FunctionSpec, Input, Ports, StateSpec, Time, caller};
 use async_trait::async_trait;
 use millstream_record::{Columns, Failure, Outcome};
+use millstream_schema::SchemaCache;
 use millstream_task::{
     Deployment, Error, ErrorPolicy, InputPartition, OperatorError, Rejection, StateSink,
     StatefulOperator,
@@ -33,6 +34,7 @@ pub(crate) struct StatefulFunction {
     spec: FunctionSpec,
     options: StateSpec,
     ports: Ports,
+    schemas: SchemaCache,
     caller: Arc<Caller>,
     input_ids: Vec<TopicId>,
     store: Store,
@@ -75,6 +77,7 @@ impl StatefulFunction {
             spec,
             options,
             ports: ports.clone(),
+            schemas: SchemaCache::new(ports.schemas.clone()),
             caller,
             input_ids,
             tables,
@@ -249,7 +252,7 @@ impl StatefulFunction {
         records: &Columns,
     ) -> Result<(), Rejection> {
         let topic = &self.spec.tables[table];
-        let rows = tables::rows(self.ports.schemas.as_ref(), topic, records)?;
+        let rows = tables::rows(self.ports.schemas.as_ref(), &self.schemas, topic, records)?;
         let bytes = self.store.bytes() + self.tables.bytes_after(table, &rows);
         self.check_size(bytes, || batch_name(topic, partition, records))?;
         self.tables.update(table, rows);

@@ -4,13 +4,14 @@ use super::keys::table_key;
 use super::store::Store;
 use super::{KeyState, TABLE};
 use millstream_record::{Columns, Failure};
-use millstream_schema::{JsonForm, Schema, SchemaLookup, key_subject, value_subject, wire};
+use millstream_schema::{JsonForm, SchemaCache, SchemaLookup, key_subject, value_subject, wire};
 use millstream_task::{Error, Rejection, StateSink};
 use millstream_types::TopicId;
 use parking_lot::Mutex;
 use std::borrow::Cow;
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 
 /// A key with its new value, or without one if it is deleted.
 type Row = (Vec<u8>, KeyState);
@@ -107,12 +108,17 @@ impl millstream_wasm::Tables for Tables {
 /// Returns the last change of each key. Keys and values with a schema become JSON, and records
 /// without a key are left out.
 pub(super) fn rows(
-    schemas: &dyn SchemaLookup,
+    lookup: &dyn SchemaLookup,
+    schemas: &SchemaCache,
     topic: &str,
     records: &Columns,
 ) -> Result<Vec<Row>, Rejection> {
-    let mut keys = Decoder::new(schemas, &key_subject(topic));
-    let mut values = Decoder::new(schemas, &value_subject(topic));
+    let decoder = |subject: String| Decoder {
+        schemas: lookup.latest(&subject).map(|_| schemas),
+        forms: HashMap::new(),
+    };
+    let mut keys = decoder(key_subject(topic));
+    let mut values = decoder(value_subject(topic));
     let mut rows = HashMap::new();
     let mut add = |key: &[u8], value: Option<&[u8]>| -> Result<(), String> {
         let key = table_key(&keys.decode(key)?).into_owned();
@@ -143,18 +149,12 @@ pub(super) fn rows(
 }
 
 struct Decoder<'a> {
-    schemas: Option<&'a dyn SchemaLookup>,
-    forms: HashMap<i32, JsonForm>,
+    /// `None` without a schema, where a leading zero does not announce an id.
+    schemas: Option<&'a SchemaCache>,
+    forms: HashMap<i32, Arc<JsonForm>>,
 }
 
-impl<'a> Decoder<'a> {
-    fn new(schemas: &'a dyn SchemaLookup, subject: &str) -> Self {
-        Self {
-            schemas: schemas.latest(subject).map(|_| schemas),
-            forms: HashMap::new(),
-        }
-    }
-
+impl Decoder<'_> {
     fn decode<'b>(&mut self, bytes: &'b [u8]) -> Result<Cow<'b, [u8]>, String> {
         let framed = wire::split(bytes);
         let Some((schemas, id)) = self.schemas.zip(framed.id) else {
@@ -163,11 +163,7 @@ impl<'a> Decoder<'a> {
         let form = match self.forms.entry(id) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(unknown) => {
-                let registered = schemas
-                    .by_id(id)
-                    .ok_or_else(|| format!("its schema {id} is not registered"))?;
-                let form = Schema::of(&registered, schemas).and_then(JsonForm::new);
-                unknown.insert(form.map_err(|error| error.to_string())?)
+                unknown.insert(schemas.by_id(id).map_err(|error| error.to_string())?)
             }
         };
         form.decode(framed.payload)
