@@ -1,0 +1,36 @@
+"""Connects `urllib.request` to the host. Its requests block, so they are sent one at a time."""
+
+import http.client
+import io
+import urllib.error
+import urllib.request
+import urllib.response
+
+from . import _http
+
+
+def install():
+    """Replaces the connections of every opener, also of those from `build_opener`."""
+    handler = urllib.request.HTTPHandler
+    handler.http_open = handler.https_open = _open
+    handler.https_request = handler.http_request
+
+
+def _open(_handler, request):
+    # The host frames the request.
+    framing = ("host", "content-length", "transfer-encoding")
+    headers = [pair for pair in request.header_items() if pair[0].lower() not in framing]
+    body = request.data.read() if hasattr(request.data, "read") else request.data
+    packed = _http.request(request.get_method(), request.full_url, headers, body)
+    try:
+        status, pairs, body = _http.checked(_http.send([packed])[0])
+    except _http.HTTPError as error:
+        raise urllib.error.URLError(error) from None
+    message = http.client.HTTPMessage()
+    for name, value in pairs:
+        message[name] = value
+    response = urllib.response.addinfourl(io.BytesIO(body), message, request.full_url, status)
+    response.msg = response.reason = http.client.responses.get(status, "")
+    response.getheader = message.get
+    response.getheaders = message.items
+    return response
