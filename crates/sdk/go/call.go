@@ -1,0 +1,162 @@
+package millstream
+
+import (
+	"errors"
+	"fmt"
+	"runtime"
+	"sync"
+)
+
+// workersMax limits the records in progress, which bounds the memory of their responses.
+const workersMax = 256
+
+// running is the call in progress, or nil.
+var running *call
+
+// call runs the records of one batch. One worker runs them all, unless a handler waits for a
+// response. Then more workers start, so that their requests go to the host together.
+type call struct {
+	batch   *batch
+	records []Record
+
+	sync.Mutex
+	// changed is signaled when a worker queues a request or ends.
+	changed sync.Cond
+	next    int
+	workers int
+	// isBusy marks the states of the records in progress, and queues has their later records.
+	isBusy   []bool
+	queues   [][]int
+	requests []byte
+	replies  []chan response
+}
+
+type response struct{ status, headers, body []byte }
+
+// process runs a packed batch and returns the packed output.
+func process(data []byte) []byte {
+	b := readBatch(data)
+	c := &call{
+		batch:   b,
+		records: make([]Record, b.length),
+		isBusy:  make([]bool, len(b.states)),
+		queues:  make([][]int, len(b.states)),
+	}
+	c.changed.L = c
+	running = c
+	c.run()
+	running = nil
+	return pack(b, c.records)
+}
+
+func (c *call) run() {
+	c.Lock()
+	defer c.Unlock()
+	for c.next < len(c.records) || c.workers > 0 || len(c.replies) > 0 {
+		switch {
+		case c.workers > 0 && len(c.replies) == 0:
+			c.changed.Wait()
+		case c.next < len(c.records) && c.workers < workersMax:
+			c.workers++
+			go c.work()
+			c.yield()
+		case !c.yield():
+			c.exchange()
+		}
+	}
+}
+
+// yield lets the other goroutines run, and reports whether they have queued requests. Waiting for
+// a request of each worker could deadlock, because a handler may wait for a lock of another one.
+func (c *call) yield() bool {
+	before := len(c.replies)
+	c.Unlock()
+	// The scheduler sometimes returns from one Gosched while other goroutines are runnable.
+	runtime.Gosched()
+	runtime.Gosched()
+	c.Lock()
+	return len(c.replies) > before
+}
+
+func (c *call) exchange() {
+	fields := send(c.requests)
+	for _, reply := range c.replies {
+		var r response
+		r.status, fields = cutField(fields)
+		r.headers, fields = cutField(fields)
+		r.body, fields = cutField(fields)
+		reply <- r
+	}
+	c.requests = nil
+	c.replies = nil
+}
+
+// request queues the fields of a request and waits for the response.
+func (c *call) request(fields ...[]byte) response {
+	reply := make(chan response, 1)
+	c.Lock()
+	for _, field := range fields {
+		c.requests = appendField(c.requests, field)
+	}
+	c.replies = append(c.replies, reply)
+	c.changed.Signal()
+	c.Unlock()
+	return <-reply
+}
+
+func (c *call) work() {
+	c.Lock()
+	for c.next < len(c.records) {
+		index := c.next
+		c.next++
+		switch state := c.batch.stateIndex(index); {
+		case state == noState:
+			c.handle(index)
+		case c.isBusy[state]:
+			c.queues[state] = append(c.queues[state], index)
+		default:
+			c.isBusy[state] = true
+			c.handle(index)
+			for i := 0; i < len(c.queues[state]); i++ {
+				c.handle(c.queues[state][i])
+			}
+			c.queues[state] = nil
+			c.isBusy[state] = false
+		}
+	}
+	c.workers--
+	c.changed.Signal()
+	c.Unlock()
+}
+
+// handle runs the handler of a record without the lock.
+func (c *call) handle(index int) {
+	record := &c.records[index]
+	record.batch = c.batch
+	record.index = index
+	c.Unlock()
+	err := record.fail(invoke(record))
+	c.Lock()
+	if err == nil && record.state != nil {
+		c.batch.states[record.state.index] = record.state.stored
+	}
+}
+
+func invoke(record *Record) (err error) {
+	defer func() {
+		if cause := recover(); cause != nil {
+			err = fmt.Errorf("panic: %v", cause)
+		}
+	}()
+	isTimer := len(record.batch.kinds) > 0 && record.batch.kinds[record.index] == 1
+	switch {
+	case isTimer && onTimer == nil:
+		return errors.New("a timer is due, but the function has not called millstream.OnTimer")
+	case isTimer:
+		return onTimer(record, Output{record: record})
+	case onRecord == nil:
+		return errors.New("the function has not called millstream.OnRecord")
+	default:
+		return onRecord(record, Output{record: record})
+	}
+}
