@@ -1,24 +1,29 @@
 /**
- * Input of a function: a packed batch, read in place. `wit/transform-1.0.0/transform.wit` describes the format.
+ * Input of a function: a packed batch, read in place. `wit/transform-2.0.0/transform.wit` describes the format.
  */
-import { withExactIntegers } from "./json.js";
+import { context } from "./context.js";
+import { parse } from "./json.js";
+import { State } from "./state.js";
 import { binary, decode } from "./text.js";
 
-const HEADER = 24;
+const HEADER = 48;
 const KEYS_ASCII = 1;
 const VALUES_ASCII = 2;
 const LONG_DIGITS = 4;
-const SECTIONS = 15;
-const VERSION = 1;
+const STATES_ASCII = 8;
+const EVENT_TIME = 16;
+const SECTIONS = 25;
+const VERSION = 2;
+
+/** State index of a record without state. */
+export const NO_STATE = 0xffffffff;
 
 /** A column of byte strings in the batch. */
 class Column {
   constructor(bytes, view, first, hasNulls, ascii) {
     this.bytes = bytes;
     this.view = view;
-    const ends = section(view, first);
-    // The view is aligned: sections start at multiples of 8, and the host passes each batch in its own buffer.
-    this.ends = new Uint32Array(bytes.buffer, bytes.byteOffset + ends.at, ends.length / 4);
+    this.ends = numbers(Uint32Array, view, first);
     this.nulls = hasNulls ? section(view, first + 1) : { at: 0, length: 0 };
     const data = section(view, first + (hasNulls ? 2 : 1));
     this.data = data.at;
@@ -60,6 +65,12 @@ function section(view, index) {
   return { at: view.getUint32(at, true), length: view.getUint32(at + 4, true) };
 }
 
+/** Returns a section as a typed array. It is aligned: sections start at multiples of 8, and each batch has its own buffer. */
+function numbers(type, view, index) {
+  const { at, length } = section(view, index);
+  return new type(view.buffer, view.byteOffset + at, length / type.BYTES_PER_ELEMENT);
+}
+
 /** Records of one call. */
 export class Batch {
   constructor(bytes) {
@@ -70,8 +81,8 @@ export class Batch {
     }
     this.view = view;
     this.length = view.getUint32(8, true);
-    this.offsets = section(view, 0).at;
-    this.timestamps = section(view, 1).at;
+    this.offsets = numbers(BigInt64Array, view, 0);
+    this.timestamps = numbers(BigInt64Array, view, 1);
     const flags = view.getUint32(16, true);
     this.keys = new Column(bytes, view, 2, true, (flags & KEYS_ASCII) !== 0);
     this.values = new Column(bytes, view, 5, true, (flags & VALUES_ASCII) !== 0);
@@ -79,6 +90,24 @@ export class Batch {
     this.headerEnds = section(view, 8);
     this.headerNames = new Column(bytes, view, 9, false, false);
     this.headerValues = new Column(bytes, view, 11, true, false);
+    this.partition = view.getInt32(24, true);
+    this.watermark = Number(view.getBigInt64(32, true));
+    this.time = Number(view.getBigInt64(40, true));
+    this.isEventTime = (flags & EVENT_TIME) !== 0;
+    this.topic = decode(binary(numbers(Uint8Array, view, 14)));
+    this.source = binary(numbers(Uint8Array, view, 15));
+    this.kinds = section(view, 16).length === 0 ? null : numbers(Uint8Array, view, 16);
+    this.stateIndexes = numbers(Uint32Array, view, 17);
+    this.stateKeys = new Column(bytes, view, 18, false, (flags & STATES_ASCII) !== 0);
+    this.stateValues = new Column(bytes, view, 20, true, (flags & STATES_ASCII) !== 0);
+    this.stateTimers = numbers(BigInt64Array, view, 23);
+    this.stateExpiries = numbers(BigInt64Array, view, 24);
+    /** Latest change of each state, or undefined. */
+    this.changes = Array.from({ length: view.getUint32(20, true) });
+  }
+
+  stateIndex(index) {
+    return this.stateIndexes[index] ?? NO_STATE;
   }
 }
 
@@ -90,11 +119,11 @@ export class Record {
   }
 
   get offset() {
-    return this.batch.view.getBigInt64(this.batch.offsets + this.index * 8, true);
+    return this.batch.offsets[this.index];
   }
 
   get timestamp() {
-    return Number(this.batch.view.getBigInt64(this.batch.timestamps + this.index * 8, true));
+    return Number(this.batch.timestamps[this.index]);
   }
 
   get key() {
@@ -103,6 +132,33 @@ export class Record {
 
   get value() {
     return this.batch.values.get(this.index);
+  }
+
+  get topic() {
+    return this.batch.topic;
+  }
+
+  get partition() {
+    return this.batch.partition;
+  }
+
+  get watermark() {
+    return this.batch.watermark < 0 ? null : this.batch.watermark;
+  }
+
+  get idempotencyKey() {
+    return this.batch.source === "" ? null : `${this.batch.source}-${this.offset}`;
+  }
+
+  get state() {
+    if (this._state === undefined) {
+      const index = this.batch.stateIndex(this.index);
+      if (index === NO_STATE) {
+        throw new Error(context.state ? "the record has no key, so it has no state" : "the function has no state here; deploy it with --state");
+      }
+      this._state = new State(this.batch, this.index, index);
+    }
+    return this._state;
   }
 
   toJSON() {
@@ -122,14 +178,7 @@ export class Record {
   }
 
   json() {
-    const text = this.text();
-    let parsed;
-    try {
-      parsed = JSON.parse(text);
-    } catch (error) {
-      throw new Error(`the value is not JSON: ${error.message}`);
-    }
-    return this.batch.hasLongDigits ? withExactIntegers(text, parsed) : parsed;
+    return parse(this.text(), "the value", this.batch.hasLongDigits);
   }
 
   headers() {

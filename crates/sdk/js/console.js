@@ -1,5 +1,5 @@
 /** `console`, which writes to the function's log. */
-import { log } from "millstream:transform/logger@1.0.0";
+import { log } from "millstream:transform/logger@2.0.0";
 import { format, inspect } from "./inspect.js";
 
 let indent = "";

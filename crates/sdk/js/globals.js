@@ -213,10 +213,10 @@ for (const [type, names] of [
   }
 }
 
-const TIMERS = "a function has no timers; what process does is done when it returns";
-const NETWORK = "a function has no network; bring the data into a topic by a connector, or join it by SQL";
+const TIMERS = "a function can't sleep; set a timer with record.state.setTimerIn(..)";
+const NETWORK = "a function has no sockets; use fetch";
 const NODE = "functions do not run in Node.js; use a package that works in browsers";
-const BROWSER = "functions have the language's own objects, console, TextEncoder, TextDecoder, structuredClone and crypto; an npm package may bring the rest (core-js does)";
+const BROWSER = "functions have the language's own objects, console, fetch, TextEncoder, TextDecoder, structuredClone and crypto; an npm package may bring the rest (core-js does)";
 
 /** Explanations for missing globals of browsers and Node.js. */
 const ABSENT = {
@@ -227,7 +227,6 @@ const ABSENT = {
   clearTimeout: TIMERS,
   clearInterval: TIMERS,
   requestAnimationFrame: TIMERS,
-  fetch: NETWORK,
   XMLHttpRequest: NETWORK,
   WebSocket: NETWORK,
   EventSource: NETWORK,
@@ -245,7 +244,8 @@ const ABSENT = {
   Blob: BROWSER,
   Event: BROWSER,
   EventTarget: BROWSER,
-  Headers: BROWSER,
+  Request: BROWSER,
+  Response: BROWSER,
   WebAssembly: BROWSER,
   document: BROWSER,
   navigator: BROWSER,

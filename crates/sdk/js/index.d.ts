@@ -7,6 +7,15 @@ export type Content = string | Uint8Array | null;
 export interface Record {
   /** Index of the record in the batch. */
   readonly index: number;
+  /** Input topic. Empty for timers and rows of SQL. */
+  readonly topic: string;
+  readonly partition: number;
+  /** Watermark of event time in milliseconds, or null. */
+  readonly watermark: number | null;
+  /** Text that is the same each time this record is processed, for the header `Idempotency-Key`. Null if it is not from a topic. */
+  readonly idempotencyKey: string | null;
+  /** State of the record's key. Throws if the function has no state or the record has no key. */
+  readonly state: State;
   /** Offset in the partition. */
   readonly offset: bigint;
   /** Timestamp in milliseconds since the Unix epoch. */
@@ -20,17 +29,62 @@ export interface Record {
   /** Returns the value as text. Throws if it is null or not UTF-8. */
   text(): string;
   /** Parses the value as JSON. Integers beyond `Number.MAX_SAFE_INTEGER` become bigints. Throws if it is not valid JSON. */
-  json(): any;
+  json<T = any>(): T;
   /** Returns the headers in order. Names may be repeated. */
   headers(): [string, Uint8Array | null][];
 }
 
+/**
+ * State of one key: a JSON value, a timer and an expiry. The changes of a record that fails are undone. A duration counts from the
+ * record's timestamp with event time, and otherwise from the node's clock.
+ */
+export interface State {
+  readonly key: string;
+  /** Time at which the timer is due, or null. */
+  readonly timer: number | null;
+  /** Returns a copy of the value, or undefined if the key has none. */
+  get<T = any>(): T | undefined;
+  set(value: unknown): void;
+  /** Deletes the value, the timer and the expiry. */
+  delete(): void;
+  /** Sets the key's timer, which replaces an earlier one. */
+  setTimer(time: number | Date): void;
+  setTimerIn(milliseconds: number): void;
+  clearTimer(): void;
+  /** Sets the time at which the node deletes the state. */
+  expireAt(time: number | Date): void;
+  expireIn(milliseconds: number): void;
+}
+
+/** A table for lookups. A key that is neither text nor bytes is converted to JSON. */
+export interface Table<T = any> {
+  /** Returns the row parsed as JSON, or undefined. */
+  get(key: unknown): T | undefined;
+  /** Returns the row unparsed, or undefined. */
+  bytes(key: unknown): Uint8Array | undefined;
+}
+
+/** Opens a table. Throws if the deployment does not name it. */
+export function table<T = any>(name: string): Table<T>;
+
+/** Context of an instance. Only a task has inputs, outputs, tables and state. */
+export interface Context {
+  readonly function: string;
+  readonly use: "task" | "connector" | "rule" | "sql" | "produce";
+  readonly inputs: readonly string[];
+  readonly outputs: readonly string[];
+  readonly tables: readonly string[];
+  readonly state: boolean;
+}
+
 /** An output record. Key, value, headers and timestamp are copied from the input if they are omitted. */
 export interface Row {
-  /** Index of the output topic, starting at 0. */
-  topic?: number;
+  /** Name of the output topic, or its index starting at 0. */
+  topic?: string | number;
   key?: Content;
   value?: Content;
+  /** Data to write as JSON, in place of `value`. */
+  json?: unknown;
   headers?: Iterable<[string, Content]>;
   /** Timestamp in milliseconds since the Unix epoch. */
   timestamp?: number | bigint | Date;
@@ -38,31 +92,33 @@ export interface Row {
 
 /** Output of a function for one record. Each call writes one record, in the order of the calls. Without output, the record is dropped. */
 export interface Output {
-  /** Forwards the record unchanged to the output topic with this index (0 by default). */
-  keep(topic?: number): void;
+  /** Forwards the record unchanged to the output topic with this name or index (the first by default). */
+  keep(topic?: string | number): void;
   /** Forwards the record with a new value to the first output topic. */
   value(value: Content): void;
   /** Forwards the record with `value` as JSON to the first output topic. A bigint becomes a JSON number. */
   json(value: unknown): void;
   /** Writes a record. Can be called several times. */
   row(row: Row): void;
-  /** Reports that the record cannot be processed, and why, like an exception. Its previous output is discarded. */
+  /** Reports that the record cannot be processed, and why, like an exception. Its output and its change of state are discarded. */
   fail(message: string): void;
 }
 
 /** Exports of a function's module. */
 export interface FunctionModule {
   /** Receives the settings of the deployment. Throw an error to refuse them. */
-  configure?(settings: any): void | Promise<void>;
+  configure?(settings: any, context: Context): void | Promise<void>;
   /**
    * Processes one record and writes the output to `out`. Throw an error if the record cannot be processed. A return value is
-   * not an output. The function may be async if it only waits for its own promises.
+   * not an output. While an async function waits for `fetch`, the next records start, unless they have the same state.
    */
-  process(record: Record, out: Output): void | Promise<void>;
+  process?(record: Record, out: Output): void | Promise<void>;
+  /** Processes a due timer, which is a record with the key and state, no value, and the timer's time as timestamp. */
+  timer?(timer: Record, out: Output): void | Promise<void>;
 }
 
 /** Writes a line to the function's log. */
 export function log(level: "debug" | "info" | "warn" | "error", message: unknown): void;
 
 /** Creates the exports of the component for the function whose module `load` returns. The build calls it. */
-export function component(load: () => FunctionModule): { configure(settings: string): void; process(batch: Uint8Array): void };
+export function component(load: () => FunctionModule): { configure(settings: string, context: string): void; process(batch: Uint8Array): void };

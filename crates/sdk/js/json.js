@@ -14,7 +14,7 @@ function marker() {
 }
 
 /** Parses valid JSON again, with bigints for the integers that a number cannot hold. `parsed` is the result of `JSON.parse(text)`. */
-export function withExactIntegers(text, parsed) {
+function withExactIntegers(text, parsed) {
   if (!LONG_DIGITS.test(text)) {
     return parsed;
   }
@@ -27,6 +27,20 @@ export function withExactIntegers(text, parsed) {
   return JSON.parse(marked, (_, value) => (typeof value === "string" && value.startsWith(mark) ? BigInt(value.slice(mark.length)) : value));
 }
 
+/** Parses JSON with exact integers. `name` is the subject of the error message. */
+export function parse(text, name, hasLongDigits = true) {
+  let parsed;
+  try {
+    parsed = JSON.parse(text);
+  } catch (error) {
+    throw new Error(`${name} is not JSON: ${error.message}`);
+  }
+  return hasLongDigits ? withExactIntegers(text, parsed) : parsed;
+}
+
+/** Set once `stringify` has written a bigint. Until then, its results need no search for long integers. */
+export let hasWrittenBigint = false;
+
 /** Like `JSON.stringify`, but a bigint becomes a JSON number. */
 export function stringify(value) {
   try {
@@ -35,6 +49,7 @@ export function stringify(value) {
     if (!(error instanceof TypeError)) {
       throw error;
     }
+    hasWrittenBigint = true;
     const mark = marker();
     const [first, ...rest] = JSON.stringify(value, (_, item) => (typeof item === "bigint" ? `${mark}${item}` : item)).split(`"${mark}`);
     return first + rest.map((part) => part.replace('"', "")).join("");

@@ -4,11 +4,12 @@
  * This is the hot path, and every operation takes QuickJS about 100 ns. A row with only a new value is therefore stored as one
  * number and one text, and all other properties only for the rows that have them.
  */
+import { context, indexOf } from "./context.js";
 import { shown } from "./inspect.js";
 import { stringify } from "./json.js";
 import { latin1, utf8 } from "./text.js";
 
-const SECTIONS = 21;
+const SECTIONS = 27;
 const HEADER = 32;
 const KEY = 1;
 const VALUE = 2;
@@ -17,6 +18,7 @@ const TIMESTAMP = 8;
 const VALUE_ONLY = KEY | HEADERS | TIMESTAMP;
 const KEYS_LATIN1 = 1;
 const VALUES_LATIN1 = 2;
+const STATES_LATIN1 = 4;
 
 function isContent(value) {
   return typeof value === "string" || value === null || value instanceof Uint8Array;
@@ -31,15 +33,28 @@ function checked(value) {
 }
 
 function checkedTopic(topic) {
+  if (typeof topic === "string") {
+    return indexOf(context.outputs, topic, "output", "--to");
+  }
   if (!Number.isInteger(topic) || topic < 0 || topic > 0xffff) {
-    throw new TypeError(`the topic is ${JSON.stringify(topic)}; expected the index of an output topic, starting at 0`);
+    throw new TypeError(`the topic is ${JSON.stringify(topic)}; expected the name of an output topic, or its index starting at 0`);
   }
   return topic;
 }
 
 /** Types whose content `JSON.stringify` leaves out or garbles. */
 const WITHOUT_JSON = [Map, Set, Uint8Array, ArrayBuffer];
-const ROW_FIELDS = ["topic", "key", "value", "headers", "timestamp"];
+const ROW_FIELDS = ["topic", "key", "value", "json", "headers", "timestamp"];
+
+/** Returns a value as JSON. `caller` is the subject of the error message. */
+export function checkedJson(value, caller) {
+  const text = value?.constructor !== Object && WITHOUT_JSON.some((type) => value instanceof type) ? undefined : stringify(value);
+  if (text === undefined) {
+    const found = value === undefined ? value : `a ${value[Symbol.toStringTag] ?? typeof value}`;
+    throw new TypeError(`${caller} got ${found}, which has no JSON form; expected plain data`);
+  }
+  return text;
+}
 
 /** Checks the argument of `row`. With a mistyped field, the record would get the input's content in its place. */
 function checkedRow(row) {
@@ -59,7 +74,8 @@ function checkedHeader(header) {
   return [header[0], checked(header[1])];
 }
 
-function checkedTimestamp(timestamp) {
+/** Returns a point in time as milliseconds. */
+export function checkedTimestamp(timestamp) {
   const time = timestamp instanceof Date || typeof timestamp === "bigint" ? Number(timestamp) : timestamp;
   if (!Number.isSafeInteger(time) || time < 0) {
     throw new TypeError(`the timestamp is ${typeof time === "string" ? JSON.stringify(time) : shown(time)}; expected whole milliseconds since 1970`);
@@ -97,37 +113,25 @@ function column(parts, texts) {
 
 const ABSENT = { ends: [], nulls: [], data: [], length: 0, latin1: false };
 
-/** Results of the records in a batch. */
+/** Output of one record. */
 export class Output {
-  constructor() {
-    this.clear(0);
+  constructor(results, input) {
+    this.results = results;
+    this.input = input;
   }
 
-  clear(records) {
-    this.records = records;
-    this.input = 0;
-    this.failed = [];
-    this.messages = [];
-    this.kept = [];
-    this.keptTopics = [];
-    this.routed = false;
-    this.inputs = [];
-    this.values = [];
-    // Rows with more than a new value, by index.
-    this.special = new Map();
-    this.texts = true;
-  }
-
-  /** Forwards the record unchanged to the output topic with this index. */
+  /** Forwards the record unchanged to the output topic with this name or index. */
   keep(topic = 0) {
+    const { results, input } = this;
+    const index = topic === 0 ? 0 : checkedTopic(topic);
     // The packed batch keeps a record once, before its rows, and has one byte for its topic. Anything else needs a row.
-    const hasOutput = this.kept[this.kept.length - 1] === this.input || this.inputs[this.inputs.length - 1] === this.input;
-    if (hasOutput || (topic !== 0 && checkedTopic(topic) > 0xff)) {
-      this.row({ topic });
+    if (input <= results.last || index > 0xff) {
+      this.row({ topic: index });
     } else {
-      this.routed ||= topic !== 0;
-      this.kept.push(this.input);
-      this.keptTopics.push(topic);
+      results.last = input;
+      results.routed ||= index !== 0;
+      results.kept.push(input);
+      results.keptTopics.push(index);
     }
   }
 
@@ -136,25 +140,29 @@ export class Output {
     if (surplus !== undefined) {
       throw new TypeError("out.value and out.json take one argument; out.row({ topic, key, value }) sets the topic or the key");
     }
+    const { results, input } = this;
     if (typeof value !== "string") {
       value = checked(value);
-      this.texts = false;
+      results.texts = false;
     }
-    this.values.push(value);
-    this.inputs.push(this.input);
+    if (input < results.last) {
+      results.isSorted = false;
+    } else {
+      results.last = input;
+    }
+    results.values.push(value);
+    results.inputs.push(input);
   }
 
   /** Forwards the record with `value` as JSON to the first output topic. */
   json(value, surplus) {
-    if (value?.constructor !== Object && WITHOUT_JSON.some((type) => value instanceof type)) {
-      throw new TypeError(`out.json got a ${value[Symbol.toStringTag]}, which has no JSON form; expected plain data`);
-    }
-    this.value(stringify(value), surplus);
+    this.value(checkedJson(value, "out.json"), surplus);
   }
 
   /** Writes a record. Key, value, headers and timestamp are copied from the input if they are omitted. */
   row(fields) {
-    const { topic = 0, key, value, headers, timestamp } = checkedRow(fields);
+    const { topic = 0, key, headers, timestamp } = checkedRow(fields);
+    const value = "json" in fields ? checkedJson(fields.json, "out.row") : fields.value;
     const own = headers === undefined ? undefined : [...headers].map(checkedHeader);
     const time = timestamp === undefined ? undefined : checkedTimestamp(timestamp);
     const row = { topic: checkedTopic(topic), key: key === undefined ? undefined : checked(key), headers: own, timestamp: time, inherits: 0 };
@@ -163,34 +171,63 @@ export class Output {
     row.inherits |= own === undefined ? HEADERS : 0;
     row.inherits |= timestamp === undefined ? TIMESTAMP : 0;
     this.value(value === undefined ? "" : value);
-    this.special.set(this.inputs.length - 1, row);
+    this.results.special.set(this.results.inputs.length - 1, row);
   }
 
-  /** Reports that the record cannot be processed, and why. Its previous output is discarded. */
+  /** Reports that the record cannot be processed, and why. Its output and its change of state are discarded. */
   fail(message) {
-    while (this.inputs.length > 0 && this.inputs[this.inputs.length - 1] === this.input) {
-      this.inputs.pop();
-      this.values.pop();
-      this.special.delete(this.inputs.length);
-    }
-    if (this.kept[this.kept.length - 1] === this.input) {
-      this.kept.pop();
-      this.keptTopics.pop();
-    }
-    if (this.failed[this.failed.length - 1] !== this.input) {
-      this.failed.push(this.input);
-      this.messages.push(String(message));
+    this.results.fail(this.input, String(message));
+  }
+}
+
+/** Results of the records in a batch. */
+export class Results {
+  constructor(records) {
+    this.records = records;
+    /** Messages by input. */
+    this.failures = new Map();
+    this.kept = [];
+    this.keptTopics = [];
+    this.routed = false;
+    this.inputs = [];
+    this.values = [];
+    /** Rows with more than a new value, by index. */
+    this.special = new Map();
+    this.texts = true;
+    /** Highest input that has output. */
+    this.last = -1;
+    this.isSorted = true;
+  }
+
+  fail(input, message) {
+    if (!this.failures.has(input)) {
+      this.failures.set(input, message);
     }
   }
 
-  /** Returns the output as a packed batch. */
-  pack() {
+  /** Removes the output of failed records, and sorts the rows by input. */
+  normalize() {
+    const { failures, inputs, values, special, kept } = this;
+    const order = [...inputs.keys()].filter((at) => !failures.has(inputs[at])).sort((a, b) => inputs[a] - inputs[b] || a - b);
+    this.inputs = order.map((at) => inputs[at]);
+    this.values = order.map((at) => values[at]);
+    this.special = new Map(order.flatMap((at, to) => (special.has(at) ? [[to, special.get(at)]] : [])));
+    this.keptTopics = this.keptTopics.filter((_, at) => !failures.has(kept[at]));
+    this.kept = kept.filter((input) => !failures.has(input));
+  }
+
+  /** Returns the output and the changed states as a packed batch. */
+  pack(states) {
+    if (!this.isSorted || this.failures.size > 0) {
+      this.normalize();
+    }
     const rows = this.special.size === 0 ? [] : this.inputs.map((_, at) => this.special.get(at));
     const headers = rows.flatMap((row) => row?.headers ?? []);
-    const writer = new Writer([this.records, this.inputs.length, headers.length, this.failed.length]);
+    const writer = new Writer([this.records, this.inputs.length, headers.length, this.failures.size, 0, states.length]);
     writer.verdicts(this);
     writer.rows(this, rows);
     writer.headers(rows, headers);
+    writer.states(states);
     return writer.bytes.subarray(0, writer.length);
   }
 }
@@ -203,7 +240,7 @@ class Writer {
     this.length = HEADER + SECTIONS * 8;
     this.at = HEADER;
     this.view.setUint32(0, 0x424f534d, true);
-    this.view.setUint32(4, 1 | (SECTIONS << 16), true);
+    this.view.setUint32(4, 2 | (SECTIONS << 16), true);
     counts.forEach((count, at) => this.view.setUint32(8 + at * 4, count, true));
   }
 
@@ -253,9 +290,10 @@ class Writer {
     if (output.routed) {
       output.kept.forEach((input, at) => (this.bytes[topics + input] = output.keptTopics[at]));
     }
-    this.bitmap(output.failed, output.records);
+    const failed = [...output.failures.keys()].sort((a, b) => a - b);
+    this.bitmap(failed, output.records);
     // Error messages and header names are always UTF-8, never Latin-1.
-    this.column(column(output.messages, false), false);
+    this.column(column(failed.map((input) => output.failures.get(input)), false), false);
   }
 
   rows(output, rows) {
@@ -275,6 +313,16 @@ class Writer {
     const packedValues = column(output.values, output.texts);
     this.column(packedValues);
     this.view.setUint32(24, (packedKeys.latin1 ? KEYS_LATIN1 : 0) | (packedValues.latin1 ? VALUES_LATIN1 : 0), true);
+  }
+
+  states(states) {
+    this.words(states.map((state) => state.index));
+    const texts = states.map((state) => state.text);
+    const values = column(texts, !texts.includes(null));
+    this.column(values);
+    this.bytes[24] |= values.latin1 ? STATES_LATIN1 : 0;
+    this.longs(states.map((state) => BigInt(state.due)));
+    this.longs(states.map((state) => BigInt(state.expiry)));
   }
 
   shorts(numbers) {

@@ -6,6 +6,9 @@
 
 const [PENDING, FULFILLED, REJECTED] = [0, 1, 2];
 
+/** Message for a promise that nothing can settle. */
+export const NEVER_SETTLED = "it waits for something that never comes: a function can wait only for fetch";
+
 let jobs = [];
 /** Rejected promises without a handler. */
 let unhandled = [];
@@ -232,7 +235,7 @@ export function settled(value) {
   );
   runJobs();
   if (outcome === undefined) {
-    throw new Error("it waits for something that never comes: a function has no timers, network or files to wait for");
+    throw new Error(NEVER_SETTLED);
   }
   if ("error" in outcome) {
     throw outcome.error;

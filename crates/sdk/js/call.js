@@ -1,0 +1,175 @@
+/**
+ * Runs the records of one batch. A record that waits for a response does not hold up the next one, so that their requests go to the
+ * host together. Records with the same state run one after the other.
+ */
+import { NO_STATE, Record } from "./batch.js";
+import { requests, send } from "./fetch.js";
+import { hint } from "./globals.js";
+import { shown } from "./inspect.js";
+import { Output, Results } from "./output.js";
+import { NEVER_SETTLED, forgetJobs, hasJobs, runJobs } from "./promise.js";
+
+/** No record starts while this many requests wait, which bounds the memory of their responses. */
+const REQUESTS_MAX = 256;
+
+/** Returns the message of a thrown value. */
+export function messageOf(error) {
+  return error instanceof Error ? `${error.message}${hint(error)}` : shown(error);
+}
+
+/**
+ * Throws an error for a return value of `process`, which would be lost. False and null are allowed, because filters may end with
+ * `condition && out.keep()`.
+ */
+function checkReturned(returned) {
+  if (returned !== undefined && returned !== null && returned !== false) {
+    const kind = typeof returned.next === "function" ? "a generator, which nothing runs" : `a value (${shown(returned).slice(0, 100)}), which goes nowhere`;
+    throw new TypeError(`process returned ${kind}: say what becomes of the record by out.json(..), out.value(..), out.row(..) or out.keep()`);
+  }
+}
+
+function missing(name) {
+  return () => {
+    throw new TypeError(`the function's module does not export ${name}`);
+  };
+}
+
+export class Call {
+  constructor(module, batch) {
+    this.process = module.process ?? missing("process(record, out)");
+    this.timer = module.timer ?? missing("timer(timer, out)");
+    this.batch = batch;
+    this.results = new Results(batch.length);
+    /** Records that wait, each with the number of its promises and requests that are still open. */
+    this.tasks = [];
+    /** For the state of each waiting record, the later records with that state. */
+    this.queues = new Map();
+    /** Requests to send, each with its task. */
+    this.requests = [];
+  }
+
+  /** Processes all records and returns the packed output. */
+  run() {
+    const { batch } = this;
+    for (let index = 0; index < batch.length; index++) {
+      if (this.tasks.length === 0) {
+        this.start(index);
+        continue;
+      }
+      while (this.requests.length >= REQUESTS_MAX) {
+        this.exchange();
+      }
+      const queue = this.queues.get(batch.stateIndex(index));
+      if (queue === undefined) {
+        this.start(index);
+      } else {
+        queue.push(index);
+      }
+    }
+    while (this.tasks.length > 0) {
+      this.exchange();
+    }
+    // The changes refer to the batch. Without this cycle, the engine frees the batch at once.
+    return this.results.pack(batch.changes.splice(0).filter(Boolean));
+  }
+
+  /** Runs a record until it is complete or waits. Returns whether it waits. */
+  start(index) {
+    const { batch, results } = this;
+    const record = new Record(batch, index);
+    let returned;
+    try {
+      returned = (batch.kinds?.[index] === 1 ? this.timer : this.process)(record, new Output(results, index));
+    } catch (error) {
+      results.fail(index, messageOf(error));
+    }
+    if ((returned !== undefined || requests.length > 0 || hasJobs()) && this.suspend(record, returned)) {
+      return true;
+    }
+    if (record._state !== undefined) {
+      this.commit(record);
+    }
+    return false;
+  }
+
+  /** Runs the promise callbacks of a record. Returns whether the record still waits afterwards. */
+  suspend(record, returned) {
+    const task = { record, open: 1 };
+    const fail = (error) => this.results.fail(record.index, messageOf(error));
+    const settle = (check) => (value) => {
+      task.open--;
+      try {
+        check(value);
+      } catch (error) {
+        fail(error);
+      }
+    };
+    if (typeof returned?.then === "function") {
+      Promise.resolve(returned).then(settle(checkReturned), settle(fail));
+    } else {
+      settle(checkReturned)(returned);
+    }
+    this.resume(task);
+    if (task.open === 0) {
+      return false;
+    }
+    this.tasks.push(task);
+    const state = this.batch.stateIndex(record.index);
+    if (state !== NO_STATE && !this.queues.has(state)) {
+      this.queues.set(state, []);
+    }
+    return true;
+  }
+
+  /** Runs the pending callbacks. Their requests and unhandled errors belong to `task`. */
+  resume(task) {
+    try {
+      runJobs();
+    } catch (error) {
+      forgetJobs();
+      this.results.fail(task.record.index, messageOf(error));
+    }
+    for (const request of requests.splice(0)) {
+      task.open++;
+      this.requests.push({ ...request, task });
+    }
+  }
+
+  /** Sends the waiting requests, and continues the records that can. */
+  exchange() {
+    if (this.requests.length > 0) {
+      send(this.requests.splice(0), ({ task }) => {
+        task.open--;
+        this.resume(task);
+      });
+    } else if (this.tasks.every((task) => task.open > 0)) {
+      for (const task of this.tasks) {
+        task.open = 0;
+        this.results.fail(task.record.index, NEVER_SETTLED);
+      }
+    }
+    const complete = this.tasks.filter((task) => task.open === 0);
+    this.tasks = this.tasks.filter((task) => task.open > 0);
+    for (const { record } of complete) {
+      this.commit(record);
+      this.startQueued(this.batch.stateIndex(record.index));
+    }
+  }
+
+  startQueued(state) {
+    const queue = this.queues.get(state) ?? [];
+    while (queue.length > 0) {
+      if (this.start(queue.shift())) {
+        return;
+      }
+    }
+    this.queues.delete(state);
+  }
+
+  /** Makes a record's change of state visible, unless the record has failed. */
+  commit({ _state: state, index }) {
+    if (state?.isChanged && !this.results.failures.has(index)) {
+      this.batch.changes[state.index] = state;
+    }
+  }
+}
