@@ -24,25 +24,10 @@ rust() { # folder, output, target, features
   cp "$CARGO_TARGET_DIR/$3/release/${1//-/_}.wasm" "$here/$1/$2.wasm"
 }
 
-javascript() { # folder
-  echo "== $1"
-  (
-    cd "$here/$1"
-    # No lock file is needed: package.json has exact versions, and so do the dependencies.
-    npm install --no-audit --no-fund --no-package-lock --loglevel=error
-    trap 'rm -f .entry.js .bundle.js' EXIT
-    # The same steps as in crates/processing/function/src/project/javascript.rs.
-    printf 'import { component } from "millstream";\nexport const transform = component(() => require("./src/index.js"));\n' > .entry.js
-    npx esbuild .entry.js --bundle --format=esm --external:'millstream:*' --external:'wasi:*' --supported:async-await=false \
-      --supported:async-generator=false --supported:for-await=false --minify --log-level=warning --outfile=.bundle.js
-    npx componentize-qjs --wit node_modules/millstream/wit -n function --js .bundle.js --sync --minify -o "$1.wasm" > /dev/null
-  )
-}
-
 for name in "${@:-conformance}"; do
   for folder in $name; do
     case $folder in
-      filter-js) javascript filter-js ;;
+      filter-js | conformance-*) echo "$folder: use millstream function build" >&2; exit 1 ;;
       conformance) rust conformance conformance wasm32-unknown-unknown "" ;;
       hostile)
         rust hostile hostile wasm32-unknown-unknown ""

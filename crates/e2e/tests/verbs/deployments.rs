@@ -78,11 +78,19 @@ fn assert_deletes(shell: &Shell<'_>, kind: &str, name: &str) {
     assert!(shell.fails(&[kind, "describe", name]).contains(name));
 }
 
-/// Creates, builds and deploys a function from an empty folder, in both languages.
+/// Creates, builds and deploys a function from an empty folder, in two languages.
 fn scaffold_and_build(shell: &Shell<'_>) {
     for (language, folder) in [("rust", "discount"), ("js", "discount-js")] {
         let folder = shell.path(folder);
-        shell.ok(&["function", "new", &folder, "--language", language]);
+        shell.ok(&[
+            "function",
+            "new",
+            &folder,
+            "--language",
+            language,
+            "--template",
+            "transform",
+        ]);
         assert!(shell.ok(&["function", "build", &folder]).contains("hash"));
         let component = format!("{folder}/{}.wasm", folder.rsplit('/').next().unwrap());
         let by_file = shell.ok(&[
@@ -98,10 +106,13 @@ fn scaffold_and_build(shell: &Shell<'_>) {
             .collect();
         let names: Vec<&Value> = outcomes.iter().map(|one| &one["outcome"]).collect();
         assert_eq!(names, ["dropped", "written", "failed"], "{by_file}");
-        assert_eq!(
-            shell.ok_with_input(&["function", "test", &component], SAMPLES),
-            by_file
-        );
+        let before_timestamps = |text: &str| -> Vec<String> {
+            text.lines()
+                .map(|line| line.split(",\"timestamp\"").take(1).collect())
+                .collect()
+        };
+        let by_pipe = shell.ok_with_input(&["function", "test", &component], SAMPLES);
+        assert_eq!(before_timestamps(&by_pipe), before_timestamps(&by_file));
         let kept = shell.ok_with_input(
             &[
                 "function",
@@ -116,7 +127,56 @@ fn scaffold_and_build(shell: &Shell<'_>) {
     }
 }
 
+/// Runs the options of `function test` and `function new --topic`. `sdks.rs` has the details.
+fn test_and_generate(shell: &Shell<'_>) {
+    let guest = millstream_e2e::guest::conformance("rust")
+        .display()
+        .to_string();
+    let test = |options: &str, input| {
+        let args: Vec<&str> = ["function", "test", guest.as_str()]
+            .into_iter()
+            .chain(options.split(' '))
+            .collect();
+        shell.ok_with_input(&args, input)
+    };
+    let record = r#"{"key":"ada","timestamp":0,"value":{"user":"ada"}}"#;
+    let sessions =
+        r#"--settings {"mode":"sessions"} --json --state --key-by user --event-time --advance-ms"#;
+    assert!(!test(&format!("{sessions} 64999"), record).contains("written"));
+    assert!(test(&format!("{sessions} 65000"), record).contains("written"));
+    let file = shell.path("rows.json");
+    std::fs::write(&file, record).unwrap();
+    let found = test(
+        &format!(r#"--settings {{"mode":"lookup"}} --json --table users={file}"#),
+        record,
+    );
+    assert!(found.contains(r#"found\":{"#), "{found}");
+    let poll = r#"--settings {"mode":"poll","url":"http://b.test"} --source --to items --allow-http http://a.test"#;
+    assert!(test(poll, "").contains("--allow-http http://b.test"));
+
+    std::fs::write(
+        &file,
+        r#"{"type":"object","properties":{"colour":{"type":"string"}}}"#,
+    )
+    .unwrap();
+    shell.ok(&["schema", "register", "paints-value", &file]);
+    shell.ok(&[
+        "function",
+        "new",
+        &shell.path("paints"),
+        "--topic",
+        "paints",
+    ]);
+    assert!(
+        std::fs::read_to_string(shell.path("paints/src/types.rs"))
+            .unwrap()
+            .contains("colour")
+    );
+    shell.ok(&["schema", "delete", "paints-value"]);
+}
+
 pub fn functions(shell: &Shell<'_>) {
+    test_and_generate(shell);
     scaffold_and_build(shell);
     let component = shell.path("discount/discount.wasm");
     shell.ok(&["topic", "create", "payments"]);

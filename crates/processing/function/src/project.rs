@@ -2,11 +2,17 @@
 //! without a node.
 
 mod build;
+mod files;
+mod go;
 mod javascript;
+mod python;
 mod scaffold;
+mod sdk;
 mod toolchain;
 mod trial;
+mod trial_row;
 
 pub use build::{Built, build};
-pub use scaffold::{Language, scaffold};
-pub use trial::{Trial, TrialReport, TrialRow, test};
+pub use scaffold::{Language, Template, scaffold};
+pub use trial::{Trial, TrialReport, test};
+pub use trial_row::TrialRow;

@@ -1,7 +1,8 @@
 //! Tests that create, build and run functions with the toolchains of this machine.
 
 use bytes::Bytes;
-use millstream_function::project::{Language, Trial, TrialRow, build, scaffold, test};
+use millstream_function::project::{Language, Template, Trial, TrialRow, build, scaffold, test};
+use millstream_record::Columns;
 use millstream_runtime::Runtime;
 use std::path::{Path, PathBuf};
 
@@ -11,41 +12,47 @@ fn cache() -> PathBuf {
         .join(".cache/millstream")
 }
 
-fn sample(folder: &Path) -> Vec<Bytes> {
-    std::fs::read_to_string(folder.join("sample.jsonl"))
-        .unwrap()
-        .lines()
-        .map(|line| Bytes::from(line.to_owned()))
-        .collect()
+/// Timestamp of all records.
+const TIME: i64 = 1000;
+
+fn trial<'a>(component: &Path, settings: &str, values: impl IntoIterator<Item = &'a str>) -> Trial {
+    let mut records = Columns::default();
+    for value in values {
+        records.push(TIME, None, Some(value.as_bytes()), []);
+    }
+    Trial {
+        component: Bytes::from(std::fs::read(component).unwrap()),
+        settings: serde_json::from_str(settings).unwrap(),
+        records: Some(records),
+        ..Trial::default()
+    }
 }
 
 async fn from_folder_to_answer(language: Language) {
     let folder = tempfile::tempdir().unwrap();
     let project = folder.path().join("my-function");
-    scaffold(&project, language, "my-function").unwrap();
+    scaffold(&project, language, Template::Transform, "my-function").unwrap();
     let built = build(&project, &cache()).unwrap_or_else(|error| panic!("{error}"));
     assert_eq!(built.path, project.join("my-function.wasm"));
-    let component = Bytes::from(std::fs::read(&built.path).unwrap());
+    let sample = std::fs::read_to_string(project.join("sample.jsonl")).unwrap();
     let trial = |settings: &str| Trial {
-        component: component.clone(),
-        settings: settings.into(),
-        values: sample(&project),
         cache: Some(folder.path().join("code")),
+        ..trial(&built.path, settings, sample.lines())
     };
     let runtime = Runtime::real();
     let report = test(&runtime, trial("{}")).await.unwrap();
-    assert_eq!(report.rows[0], TrialRow::Dropped { input: 0 });
+    assert_eq!(report.rows[0], TrialRow::Dropped { input: Some(0) });
     assert!(
-        matches!(&report.rows[1], TrialRow::Written { input: 1, topic: 0, value: Some(value), .. } if value.contains("\"large\":true")),
+        matches!(&report.rows[1], TrialRow::Written { input: Some(1), topic: 0, value: Some(value), .. } if value.contains("\"large\":true")),
         "{report:?}"
     );
     assert!(
-        matches!(&report.rows[2], TrialRow::Failed { input: 2, message } if message.contains("not JSON")),
+        matches!(&report.rows[2], TrialRow::Failed { input: Some(2), message } if message.contains("not JSON")),
         "{report:?}"
     );
     let report = test(&runtime, trial(r#"{"min": 100}"#)).await.unwrap();
     assert!(
-        matches!(&report.rows[0], TrialRow::Written { input: 0, .. }),
+        matches!(&report.rows[0], TrialRow::Written { input: Some(0), .. }),
         "{report:?}"
     );
     let refused = test(&runtime, trial(r#"{"min": "much"}"#))
@@ -95,38 +102,31 @@ export function process(record: Record, out: Output): void {
 async fn typescript_builds_and_writes_every_kind_of_output() {
     let folder = tempfile::tempdir().unwrap();
     let project = folder.path().join("typed");
-    scaffold(&project, Language::JavaScript, "typed").unwrap();
+    scaffold(&project, Language::JavaScript, Template::Transform, "typed").unwrap();
     std::fs::remove_file(project.join("src/index.js")).unwrap();
     std::fs::write(project.join("src/index.ts"), TYPED).unwrap();
     let built = build(&project, &cache()).unwrap_or_else(|error| panic!("{error}"));
-    let component = Bytes::from(std::fs::read(&built.path).unwrap());
     let exact = r#"{"id":9007199254740993,"a":[-18446744073709551615,0.30000000000000004],"s":"\"9007199254740993"}"#;
-    let values = ["zero \u{e9}", "one", "two", exact]
-        .map(|value| Bytes::from_static(value.as_bytes()))
-        .into();
-    let trial = Trial {
-        component,
-        settings: "{}".into(),
-        values,
-        cache: None,
-    };
+    let trial = trial(&built.path, "{}", ["zero \u{e9}", "one", "two", exact]);
     let report = test(&Runtime::real(), trial).await.unwrap();
     let written = |input, topic, value: Option<&str>| TrialRow::Written {
-        input,
+        input: Some(input),
+        timestamp: TIME,
         topic,
         key: None,
         value: value.map(str::to_owned),
         headers: Vec::new(),
     };
     let routed = TrialRow::Written {
-        input: 0,
+        input: Some(0),
         topic: 2,
+        timestamp: 5,
         key: Some("k\u{eb}".into()),
         value: Some("snow \u{2603} \u{1f600}".into()),
         headers: vec![("h".into(), Some("1".into())), ("h".into(), None)],
     };
     let failed = TrialRow::Failed {
-        input: 2,
+        input: Some(2),
         message: "not th\u{ef}s one".into(),
     };
     let [kept, first, second, third] = [
@@ -151,14 +151,11 @@ async fn typescript_builds_and_writes_every_kind_of_output() {
 async fn a_record_that_traps_fails_alone() {
     let path =
         Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../functions/hostile/hostile.wasm");
-    let trial = Trial {
-        component: std::fs::read(path).unwrap().into(),
-        settings: r#"{"deed": "trap-on-seven"}"#.into(),
-        values: ["one", "two", "seven", "eight"]
-            .map(|value| Bytes::from_static(value.as_bytes()))
-            .into(),
-        cache: None,
-    };
+    let trial = trial(
+        &path,
+        r#"{"deed": "trap-on-seven"}"#,
+        ["one", "two", "seven", "eight"],
+    );
     let report = test(&Runtime::real(), trial).await.unwrap();
     let failed: Vec<bool> = report
         .rows
@@ -167,7 +164,7 @@ async fn a_record_that_traps_fails_alone() {
         .collect();
     assert_eq!(failed, [false, false, true, false], "{report:?}");
     assert!(
-        matches!(&report.rows[2], TrialRow::Failed { input: 2, message } if message.contains("seven")),
+        matches!(&report.rows[2], TrialRow::Failed { input: Some(2), message } if message.contains("seven")),
         "{report:?}"
     );
 }
@@ -176,14 +173,20 @@ async fn a_record_that_traps_fails_alone() {
 fn a_folder_in_use_and_a_bad_name_are_refused() {
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(folder.path().join("precious"), "").unwrap();
-    let taken = scaffold(folder.path(), Language::Rust, "f").unwrap_err();
+    let taken = scaffold(folder.path(), Language::Rust, Template::Transform, "f").unwrap_err();
     assert!(
         taken.to_string().contains("the folder is not empty"),
         "{taken}"
     );
     for name in ["", "My Function", "../x", "1st"] {
         assert!(
-            scaffold(&folder.path().join("new"), Language::Rust, name).is_err(),
+            scaffold(
+                &folder.path().join("new"),
+                Language::Rust,
+                Template::Transform,
+                name
+            )
+            .is_err(),
             "{name}"
         );
     }
@@ -198,7 +201,7 @@ fn a_folder_in_use_and_a_bad_name_are_refused() {
 fn compiler_errors_are_reported() {
     let folder = tempfile::tempdir().unwrap();
     let project = folder.path().join("broken");
-    scaffold(&project, Language::Rust, "broken").unwrap();
+    scaffold(&project, Language::Rust, Template::Transform, "broken").unwrap();
     std::fs::write(project.join("src/lib.rs"), "fn broken( {}").unwrap();
     // The build replaces the SDK of another version.
     std::fs::write(
@@ -267,15 +270,15 @@ const CASES: [(&str, Result<&str, &str>); 29] = [
     ),
     (
         "return new Promise(() => {})",
-        Err("it waits for something that never comes: a function has no timers"),
+        Err("it waits for something that never comes: a function can wait only for fetch"),
     ),
     (
         "Promise.reject(new Error('nobody looks'))",
         Err("nobody looks"),
     ),
     (
-        "fetch('http://localhost')",
-        Err("fetch is not defined: a function has no network"),
+        "new WebSocket('ws://localhost')",
+        Err("WebSocket is not defined: a function has no sockets"),
     ),
     (
         "out.value((1.5).toLocaleString('de'))",
@@ -329,21 +332,17 @@ const CASES: [(&str, Result<&str, &str>); 29] = [
 async fn javascript_features_work_or_fail_with_a_reason() {
     let folder = tempfile::tempdir().unwrap();
     let project = folder.path().join("expected");
-    scaffold(&project, Language::JavaScript, "expected").unwrap();
+    scaffold(
+        &project,
+        Language::JavaScript,
+        Template::Transform,
+        "expected",
+    )
+    .unwrap();
     std::fs::remove_file(project.join("src/index.js")).unwrap();
     std::fs::write(project.join("src/index.ts"), BODIES).unwrap();
     let built = build(&project, &cache()).unwrap_or_else(|error| panic!("{error}"));
-    let component = Bytes::from(std::fs::read(&built.path).unwrap());
-    let values = CASES
-        .iter()
-        .map(|(body, _)| Bytes::from_static(body.as_bytes()))
-        .collect();
-    let trial = Trial {
-        component,
-        settings: "{}".into(),
-        values,
-        cache: None,
-    };
+    let trial = trial(&built.path, "{}", CASES.map(|(body, _)| body));
     let report = test(&Runtime::real(), trial).await.unwrap();
     for ((body, expected), row) in CASES.iter().zip(&report.rows) {
         match (expected, row) {
@@ -371,7 +370,13 @@ async fn javascript_features_work_or_fail_with_a_reason() {
 fn a_missing_package_is_reported_with_a_hint() {
     let folder = tempfile::tempdir().unwrap();
     let project = folder.path().join("lacking");
-    scaffold(&project, Language::JavaScript, "lacking").unwrap();
+    scaffold(
+        &project,
+        Language::JavaScript,
+        Template::Transform,
+        "lacking",
+    )
+    .unwrap();
     std::fs::write(
         project.join("src/index.js"),
         "import dates from \"no-such-dates\";\nexport const process = dates;\n",

@@ -30,15 +30,6 @@ pub struct Function {
     verb: Verb,
 }
 
-/// A language for new functions.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Language {
-    /// Rust.
-    Rust,
-    /// JavaScript or TypeScript.
-    Js,
-}
-
 /// The policy for records that a function cannot process.
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum OnError {
@@ -52,31 +43,8 @@ enum OnError {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Create a folder with a working function as a starting point.
-    New {
-        /// The folder.
-        folder: PathBuf,
-        /// The language.
-        #[arg(long, short, value_enum, default_value = "rust")]
-        language: Language,
-    },
-    /// Build the function in a folder into a Wasm component.
-    Build {
-        /// The folder.
-        #[arg(default_value = ".")]
-        folder: PathBuf,
-    },
-    /// Run a component without a node, on records that are one JSON value per line.
-    Test {
-        /// The component.
-        component: PathBuf,
-        /// The file with the records [default: standard input].
-        #[arg(long, short)]
-        input: Option<PathBuf>,
-        /// Settings for the function, in JSON.
-        #[arg(long, default_value = "{}")]
-        settings: String,
-    },
+    #[command(flatten)]
+    Project(project::Verb),
     /// Deploy a component: a new function, or a new generation of an existing one.
     #[command(after_help = DEPLOY_EXAMPLES)]
     Deploy(Box<Deploy>),
@@ -188,13 +156,7 @@ impl StateOptions {
 pub async fn run(command: Function) -> Result<(), Error> {
     let node = &command.node;
     match command.verb {
-        Verb::New { folder, language } => project::new(&folder, language),
-        Verb::Build { folder } => project::build(&folder),
-        Verb::Test {
-            component,
-            input,
-            settings,
-        } => project::test(&component, input.as_deref(), &settings).await,
+        Verb::Project(verb) => project::run(node, verb).await,
         Verb::Deploy(deploy) => self::deploy(node, *deploy).await,
         Verb::State { name, key } => state(node, &name, &key).await,
         Verb::Shared(verb) => deployments::run(node, "functions", verb).await,

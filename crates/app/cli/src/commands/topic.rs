@@ -2,7 +2,7 @@
 
 mod consume;
 mod produce;
-mod record;
+pub mod record;
 mod resend;
 mod sender;
 mod template;

@@ -1,8 +1,11 @@
 //! Builds a function project to a component.
 
+use super::files::{absolute, invalid, read_built};
+use super::go::go;
 use super::javascript::javascript;
-use super::scaffold::update_rust_sdk;
+use super::python::python;
 use super::toolchain::{self, run};
+use super::{Language, sdk};
 use crate::Error;
 use millstream_wasm::ComponentHash;
 use std::path::{Path, PathBuf};
@@ -20,29 +23,39 @@ pub struct Built {
     pub toolchain: &'static str,
 }
 
-/// Builds the function in `folder`: Rust if it contains a `Cargo.toml`, JavaScript or TypeScript if
-/// it contains a `package.json`. `cache` stores the files that a toolchain creates once.
+/// Builds the function in `folder`, after updating its copy of the SDK. `cache` stores the tools and
+/// files that a toolchain needs once.
 ///
 /// # Errors
 /// A missing tool with instructions for installing it, or the output of the compiler.
 pub fn build(folder: &Path, cache: &Path) -> Result<Built, Error> {
-    if folder.join("Cargo.toml").is_file() {
-        return rust(folder, cache);
+    let markers = [
+        ("Cargo.toml", Language::Rust),
+        ("package.json", Language::JavaScript),
+        ("go.mod", Language::Go),
+        ("app.py", Language::Python),
+    ];
+    let found = markers
+        .into_iter()
+        .find(|(file, _)| folder.join(file).is_file());
+    let Some((_, language)) = found else {
+        return Err(invalid(
+            folder,
+            "the folder has no Cargo.toml, package.json, go.mod or app.py; create a function with `millstream function new`",
+        ));
+    };
+    sdk::update(folder, language)?;
+    match language {
+        Language::Rust => rust(folder, cache),
+        Language::JavaScript => javascript(folder),
+        Language::Python => python(folder, cache),
+        Language::Go => go(folder),
     }
-    if folder.join("package.json").is_file() {
-        return javascript(folder);
-    }
-    let reason = "the folder has neither a Cargo.toml nor a package.json; create a function with `millstream function new`";
-    Err(Error::File {
-        path: folder.to_owned(),
-        reason: reason.into(),
-    })
 }
 
 fn rust(folder: &Path, cache: &Path) -> Result<Built, Error> {
     let toolchain = toolchain::find(cache)?;
     let name = package_name(folder, "Cargo.toml")?;
-    update_rust_sdk(folder)?;
     let target = folder.join("target/millstream");
     let mut command = Command::new(&toolchain.cargo);
     command
@@ -104,18 +117,8 @@ pub(super) fn package_name(folder: &Path, manifest: &str) -> Result<String, Erro
     })
 }
 
-fn absolute(path: &Path) -> Result<PathBuf, Error> {
-    std::path::absolute(path).map_err(|error| Error::File {
-        path: path.to_owned(),
-        reason: error.to_string(),
-    })
-}
-
 pub(super) fn built(path: PathBuf, toolchain: &'static str) -> Result<Built, Error> {
-    let component = std::fs::read(&path).map_err(|error| Error::File {
-        path: path.clone(),
-        reason: format!("the build did not create it: {error}"),
-    })?;
+    let component = read_built(&path)?;
     Ok(Built {
         path,
         bytes: component.len() as u64,

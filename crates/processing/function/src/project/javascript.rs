@@ -2,7 +2,7 @@
 //! and componentize-qjs adds the JavaScript engine.
 
 use super::build::{Built, built, package_name};
-use super::scaffold::update_javascript_sdk;
+use super::files::write;
 use super::toolchain::run;
 use crate::Error;
 use std::path::Path;
@@ -52,7 +52,6 @@ pub(super) fn javascript(folder: &Path) -> Result<Built, Error> {
             reason: "it is missing; expected src/index.js or src/index.ts".into(),
         });
     };
-    update_javascript_sdk(folder)?;
     if !is_installed(folder) {
         run(Command::new("npm").current_dir(folder).args([
             "install",
@@ -67,12 +66,7 @@ pub(super) fn javascript(folder: &Path) -> Result<Built, Error> {
     let entry = format!(
         "import {{ component }} from \"millstream\";\nexport const transform = component(() => require(\"../../{source}\"));\n"
     );
-    let placed =
-        std::fs::create_dir_all(&work).and_then(|()| std::fs::write(work.join("entry.js"), entry));
-    placed.map_err(|error| Error::File {
-        path: work.clone(),
-        reason: error.to_string(),
-    })?;
+    write(&work.join("entry.js"), entry)?;
     let bundle = ["--outfile=node_modules/.millstream/bundle.js"];
     run(Command::new("npx")
         .current_dir(folder)
@@ -110,7 +104,7 @@ fn with_advice(error: Error) -> Error {
     };
     if output.contains("is built into node") {
         output.push_str(
-            "\n\nA function does not run in Node.js and has no files, network or processes: remove this import.",
+            "\n\nA function does not run in Node.js and has no files, sockets or processes: remove this import.",
         );
     } else if output.contains("Could not resolve") {
         output.push_str(

@@ -1,7 +1,9 @@
-//! Creates a function project: working source code, a copy of the SDK, so that only the language's
-//! own tools are downloaded, and sample records.
+//! Creates a function project: working source code, a copy of the SDK, and sample records.
 
+use super::files::write;
+use super::sdk;
 use crate::Error;
+use millstream_schema::{Schema, generate_types};
 use std::path::Path;
 
 /// Programming language of a function.
@@ -10,42 +12,58 @@ pub enum Language {
     Rust,
     /// JavaScript, or TypeScript after renaming `src/index.js` to `src/index.ts`.
     JavaScript,
+    Python,
+    Go,
 }
 
-macro_rules! sdk {
-    ($($path:literal),* $(,)?) => { &[$(($path, include_str!(concat!("../../../../sdk/", $path)))),*] };
+impl Language {
+    /// Returns the name of the file that lists a project's dependencies.
+    pub(super) const fn manifest(self) -> &'static str {
+        match self {
+            Self::Rust => "Cargo.toml",
+            Self::JavaScript => "package.json",
+            Self::Python => "requirements.txt",
+            Self::Go => "go.mod",
+        }
+    }
 }
 
-const RUST_SDK: &[(&str, &str)] = sdk![
-    "rust/Cargo.toml",
-    "rust/src/lib.rs",
-    "rust/src/abi.rs",
-    "rust/src/batch.rs",
-    "rust/src/layout.rs",
-    "rust/src/log.rs",
-    "rust/src/output.rs",
-    "rust/src/context.rs",
-    "rust/src/http.rs",
-    "rust/src/state.rs",
-    "rust/src/table.rs",
-];
-const RUST_WORLD: &[u8] = include_bytes!("../../../../sdk/rust/src/transform-2.0.0.world");
-const JAVASCRIPT_SDK: &[(&str, &str)] = sdk![
-    "js/package.json",
-    "js/index.js",
-    "js/index.d.ts",
-    "js/batch.js",
-    "js/console.js",
-    "js/globals.js",
-    "js/inspect.js",
-    "js/json.js",
-    "js/output.js",
-    "js/promise.js",
-    "js/text.js",
-    "js/wit/function.wit",
-    "js/wit/deps/random.wit",
-];
-const WIT: &str = include_str!("../../../../../wit/transform-1.0.0/transform.wit");
+/// Source code of a new project.
+#[derive(Clone, Copy)]
+pub enum Template<'a> {
+    /// Filters and changes records.
+    Transform,
+    /// Counts by key, with a timer.
+    State,
+    /// Posts records to a URL.
+    Sink,
+    /// Polls a paged API.
+    Source,
+    /// Reads values as types that are generated from this schema.
+    Typed(&'a Schema),
+}
+
+/// Evaluates to the manifest and the source code of a template.
+macro_rules! texts {
+    ($language:literal / $name:literal) => {
+        include_str!(concat!("templates/", $language, "/", $name, ".template"))
+    };
+    ($language:literal, $template:ident) => {
+        (
+            texts!($language / "manifest"),
+            match $template {
+                Template::Transform => texts!($language / "transform"),
+                Template::State => texts!($language / "state"),
+                Template::Sink => texts!($language / "sink"),
+                Template::Source => texts!($language / "source"),
+                Template::Typed(_) => texts!($language / "typed"),
+            },
+        )
+    };
+}
+
+/// Only generated Rust types need `derive`, which doubles the time of the first build.
+const WITH_DERIVE: &str = "[dependencies]\nserde = { version = \"1\", features = [\"derive\"] }";
 
 /// Sample records for a new function.
 const SAMPLE: &str = "{\"id\":1,\"amount\":120.5}\n{\"id\":2,\"amount\":900}\nnot json\n";
@@ -54,7 +72,12 @@ const SAMPLE: &str = "{\"id\":1,\"amount\":120.5}\n{\"id\":2,\"amount\":900}\nno
 ///
 /// # Errors
 /// The folder is not empty, the name is invalid, or a file cannot be written.
-pub fn scaffold(folder: &Path, language: Language, name: &str) -> Result<(), Error> {
+pub fn scaffold(
+    folder: &Path,
+    language: Language,
+    template: Template<'_>,
+    name: &str,
+) -> Result<(), Error> {
     let named = !name.is_empty()
         && name.len() <= 64
         && name
@@ -76,125 +99,39 @@ pub fn scaffold(folder: &Path, language: Language, name: &str) -> Result<(), Err
             reason: "the folder is not empty; choose a new or an empty folder".into(),
         });
     }
-    write(folder, "sample.jsonl", SAMPLE.as_bytes())?;
-    write(folder, ".gitignore", b"target/\nnode_modules/\n")?;
-    match language {
-        Language::Rust => rust(folder, name),
-        Language::JavaScript => javascript(folder, name),
+    let (path, (manifest, source)) = match language {
+        Language::Rust => ("src/lib.rs", texts!("rust", template)),
+        Language::JavaScript => ("src/index.js", texts!("js", template)),
+        Language::Python => ("app.py", texts!("python", template)),
+        Language::Go => ("main.go", texts!("go", template)),
+    };
+    let mut manifest = manifest.replace("NAME", name);
+    match template {
+        Template::Typed(schema) => {
+            manifest = manifest.replace("[dependencies]", WITH_DERIVE);
+            write_types(folder, language, schema)?;
+        }
+        Template::Source => {}
+        _ => write(&folder.join("sample.jsonl"), SAMPLE)?,
     }
-}
-
-fn rust(folder: &Path, name: &str) -> Result<(), Error> {
-    write_rust_sdk(folder)?;
+    write(&folder.join(path), source)?;
+    write(&folder.join(language.manifest()), manifest)?;
     write(
-        folder,
-        "Cargo.toml",
-        include_str!("templates/Cargo.toml.template")
-            .replace("NAME", name)
-            .as_bytes(),
+        &folder.join(".gitignore"),
+        "target/\nnode_modules/\n__pycache__/\n",
     )?;
+    sdk::update(folder, language)
+}
+
+fn write_types(folder: &Path, language: Language, schema: &Schema) -> Result<(), Error> {
+    let (path, language) = match language {
+        Language::Rust => ("src/types.rs", millstream_schema::Language::Rust),
+        Language::JavaScript => ("src/types.ts", millstream_schema::Language::TypeScript),
+        Language::Python => ("event_types.py", millstream_schema::Language::Python),
+        Language::Go => ("types.go", millstream_schema::Language::Go),
+    };
     write(
-        folder,
-        "src/lib.rs",
-        include_str!("templates/lib.rs.template").as_bytes(),
+        &folder.join(path),
+        generate_types(schema, language, "Event"),
     )
-}
-
-fn write_rust_sdk(folder: &Path) -> Result<(), Error> {
-    for (path, content) in RUST_SDK {
-        // In the project, the SDK is a member of the workspace rather than a workspace of its own.
-        let content = if path.ends_with(".toml") {
-            without_workspace(content)
-        } else {
-            (*content).to_owned()
-        };
-        write(
-            folder,
-            &path.replacen("rust/", "sdk/", 1),
-            content.as_bytes(),
-        )?;
-    }
-    write(folder, "sdk/src/transform-2.0.0.world", RUST_WORLD)
-}
-
-/// Updates the SDK copy of a Rust project that another version created. Projects without a copy are
-/// unchanged.
-///
-/// # Errors
-/// A file cannot be written.
-pub(super) fn update_rust_sdk(folder: &Path) -> Result<(), Error> {
-    let manifest = std::fs::read_to_string(folder.join("sdk/Cargo.toml")).unwrap_or_default();
-    let is_ours = manifest.lines().any(|line| line == "name = \"millstream\"");
-    let is_current = RUST_SDK.iter().any(|(path, content)| {
-        *path == "rust/Cargo.toml" && without_workspace(content) == manifest
-    });
-    if is_ours && !is_current {
-        write_rust_sdk(folder)
-    } else {
-        Ok(())
-    }
-}
-
-/// Returns the manifest without its `[workspace]` table and the comment above it.
-fn without_workspace(manifest: &str) -> String {
-    let paragraphs = manifest
-        .split("\n\n")
-        .filter(|paragraph| !paragraph.lines().any(|line| line == "[workspace]"));
-    paragraphs.collect::<Vec<_>>().join("\n\n") + "\n"
-}
-
-fn javascript(folder: &Path, name: &str) -> Result<(), Error> {
-    write_javascript_sdk(folder)?;
-    write(
-        folder,
-        "package.json",
-        include_str!("templates/package.json.template")
-            .replace("NAME", name)
-            .as_bytes(),
-    )?;
-    write(
-        folder,
-        "src/index.js",
-        include_str!("templates/index.js.template").as_bytes(),
-    )
-}
-
-fn write_javascript_sdk(folder: &Path) -> Result<(), Error> {
-    for (path, content) in JAVASCRIPT_SDK {
-        write(folder, &path.replacen("js/", "sdk/", 1), content.as_bytes())?;
-    }
-    write(folder, "sdk/wit/deps/transform.wit", WIT.as_bytes())
-}
-
-/// Updates the SDK copy of a JavaScript project that an earlier version created. Projects without a
-/// copy are unchanged.
-///
-/// # Errors
-/// A file cannot be written.
-pub(super) fn update_javascript_sdk(folder: &Path) -> Result<(), Error> {
-    let manifest = std::fs::read_to_string(folder.join("sdk/package.json")).unwrap_or_default();
-    let is_ours = manifest.contains("\"name\": \"millstream\"");
-    if !is_ours
-        || JAVASCRIPT_SDK
-            .iter()
-            .any(|(path, content)| *path == "js/package.json" && *content == manifest)
-    {
-        return Ok(());
-    }
-    // Earlier versions had the interfaces here, and they must not exist twice. The folder may be
-    // missing.
-    let _ = std::fs::remove_dir_all(folder.join("sdk/wit"));
-    write_javascript_sdk(folder)
-}
-
-fn write(folder: &Path, name: &str, content: &[u8]) -> Result<(), Error> {
-    let path = folder.join(name);
-    let written = path
-        .parent()
-        .map_or(Ok(()), std::fs::create_dir_all)
-        .and_then(|()| std::fs::write(&path, content));
-    written.map_err(|error| Error::File {
-        path,
-        reason: format!("can't be written: {error}"),
-    })
 }

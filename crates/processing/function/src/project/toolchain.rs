@@ -12,6 +12,9 @@ const SYSROOT_SCRIPT: &str = include_str!("../../../../../functions/sysroot.sh")
 const INSTALL_HINT: &str = "Run: rustup target add wasm32-unknown-unknown (or wasm32-wasip2). \
      On Debian without rustup's targets: apt-get install rustc-web cargo-web rust-web-src, and cargo install wasm-component-ld";
 
+pub const PYTHON_HINT: &str =
+    "Install Python 3.9 or later with pip; on Debian: apt-get install python3-pip";
+
 /// A toolchain that builds Rust to Wasm.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Toolchain {
@@ -131,14 +134,16 @@ fn command_output(command: &str, arguments: &[&str]) -> Option<String> {
     Some(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
-/// Runs a command to completion.
+/// Runs a command to completion, and returns its standard output.
 ///
 /// # Errors
 /// [`Error::Tool`] if the command is missing; [`Error::Build`] with its output if it fails.
-pub fn run(command: &mut Command) -> Result<(), Error> {
+pub fn run(command: &mut Command) -> Result<String, Error> {
     let name = command.get_program().to_string_lossy().into_owned();
     let install_hint = match name.as_str() {
         "npm" | "npx" => "Install Node.js 18 or later",
+        "python3" => PYTHON_HINT,
+        "go" => "Install Go 1.24 or later: https://go.dev/doc/install",
         "bash" => "Install bash",
         _ => INSTALL_HINT,
     };
@@ -147,7 +152,7 @@ pub fn run(command: &mut Command) -> Result<(), Error> {
         install_hint,
     })?;
     if output.status.success() {
-        return Ok(());
+        return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
     let shown = command.get_args().take(4).map(|argument| {
         argument

@@ -336,6 +336,7 @@ impl StatefulOperator for StatefulFunction {
             topic,
             partition,
             source: &source,
+            time: Some(now.0),
             ..Call::default()
         };
         let Processed { outcome, states } = self.call(&input, &keys, origin).await?;
@@ -378,6 +379,7 @@ impl StatefulOperator for StatefulFunction {
         let kinds = vec![true; timers.len()];
         let origin = Call {
             timers: &kinds,
+            time: Some(now.0),
             ..Call::default()
         };
         let may_skip = timers.len() == 1 && self.spec.on_error != ErrorPolicy::Fail;

@@ -1,0 +1,201 @@
+//! Runs `function new`, `build` and `test`.
+
+use super::{Language, New, Template, Test, Verb};
+use crate::args::Node;
+use crate::commands::schema::latest_of_topic;
+use crate::commands::topic::record::NewRecord;
+use crate::error::Error;
+use crate::http::Client;
+use millstream_function::{StateSpec, Time, project};
+use millstream_operations::RequestContent;
+use millstream_record::Columns;
+use millstream_runtime::Runtime;
+use serde_json::value::RawValue;
+use std::io::{Read, Write};
+use std::path::{Path, PathBuf};
+
+/// Runs the command.
+pub async fn run(node: &Node, verb: Verb) -> Result<(), Error> {
+    match verb {
+        Verb::New(command) => new(node, command).await,
+        Verb::Build { folder } => build(&folder),
+        Verb::Test(command) => test(command).await,
+    }
+}
+
+async fn new(node: &Node, command: New) -> Result<(), Error> {
+    const HTTP: &str = r#"--allow-http ORIGIN --settings '{"url": "URL"}'"#;
+    let name = folder_name(&command.folder)?;
+    let language = match command.language {
+        Language::Rust => project::Language::Rust,
+        Language::Js => project::Language::JavaScript,
+        Language::Python => project::Language::Python,
+        Language::Go => project::Language::Go,
+    };
+    let schema;
+    let (template, options) = match (&command.topic, command.template) {
+        (Some(topic), _) => {
+            schema = latest_of_topic(&Client::new(&node.http), topic).await?;
+            (
+                project::Template::Typed(&schema),
+                format!("--input {topic} --to TOPIC --decode"),
+            )
+        }
+        (None, Template::Transform) => (
+            project::Template::Transform,
+            "--input TOPIC --to TOPIC".into(),
+        ),
+        (None, Template::State) => (
+            project::Template::State,
+            "--input TOPIC --to TOPIC --state".into(),
+        ),
+        (None, Template::Sink) => (project::Template::Sink, format!("--input TOPIC {HTTP}")),
+        (None, Template::Source) => (project::Template::Source, format!("--to TOPIC {HTTP}")),
+    };
+    project::scaffold(&command.folder, language, template, &name).map_err(local)?;
+    let folder = command.folder.display();
+    println!("{folder}: created; next: millstream function build {folder}");
+    println!("then: millstream function deploy {name} {folder}/{name}.wasm {options}");
+    Ok(())
+}
+
+/// Returns the folder's name, also for the path `.`.
+fn folder_name(folder: &Path) -> Result<String, Error> {
+    let path = std::path::absolute(folder)?;
+    Ok(path
+        .file_name()
+        .and_then(|name| name.to_str())
+        .unwrap_or_default()
+        .to_owned())
+}
+
+fn cache() -> Option<PathBuf> {
+    std::env::home_dir().map(|home| home.join(".cache/millstream"))
+}
+
+fn build(folder: &Path) -> Result<(), Error> {
+    let cache =
+        cache().ok_or_else(|| local("the build needs a home folder for its tools: set HOME"))?;
+    let built = project::build(folder, &cache).map_err(local)?;
+    println!(
+        "{}: {} bytes, built by {}, hash {}",
+        built.path.display(),
+        built.bytes,
+        built.toolchain,
+        built.hash
+    );
+    Ok(())
+}
+
+async fn test(command: Test) -> Result<(), Error> {
+    let runtime = Runtime::real();
+    let now = runtime.clock.now().0;
+    let table = |option: &String| -> Result<(String, Columns), Error> {
+        let malformed = || Error::Usage(format!("--table is {option:?}; expected NAME=FILE"));
+        let (name, file) = option.split_once('=').ok_or_else(malformed)?;
+        Ok((
+            name.to_owned(),
+            read_records(Some(Path::new(file)), true, now)?,
+        ))
+    };
+    let has_state = command.state || command.event_time || command.key_by.is_some();
+    let state = StateSpec {
+        key_by: command.key_by,
+        time: if command.event_time {
+            Time::Event
+        } else {
+            Time::WallClock
+        },
+        ..StateSpec::default()
+    };
+    let trial = project::Trial {
+        component: read(&command.component)?.into(),
+        settings: serde_json::from_str(&command.settings)
+            .map_err(|error| Error::Usage(format!("--settings is not a JSON object: {error}")))?,
+        tables: command.table.iter().map(table).collect::<Result<_, _>>()?,
+        records: (!command.source)
+            .then(|| read_records(command.input.as_deref(), command.json, now))
+            .transpose()?,
+        outputs: command.outputs,
+        state: has_state.then_some(state),
+        http: command.allow_http,
+        advance_ms: command.advance_ms,
+        cache: cache().map(|cache| cache.join("compiled")),
+    };
+    let report = project::test(&runtime, trial).await.map_err(local)?;
+    let mut out = std::io::stdout().lock();
+    for row in &report.rows {
+        writeln!(out, "{}", serde_json::to_string(row).map_err(local)?)?;
+    }
+    for line in &report.log {
+        eprintln!("{}", serde_json::to_string(line).map_err(local)?);
+    }
+    report.stopped.map_or(Ok(()), |error| Err(local(error)))
+}
+
+/// Reads one value or one complete record per line, from a file or from standard input.
+fn read_records(path: Option<&Path>, are_complete: bool, now: i64) -> Result<Columns, Error> {
+    let mut text = Vec::new();
+    match path {
+        Some(path) => text = read(path)?,
+        None => drop(std::io::stdin().read_to_end(&mut text)?),
+    }
+    let name = path.unwrap_or(Path::new("standard input")).display();
+    let mut records = Columns::default();
+    let lines = text.split(|byte| *byte == b'\n').enumerate();
+    for (index, line) in lines.filter(|(_, line)| !line.is_empty()) {
+        if are_complete {
+            push_record(&mut records, line, now)
+                .map_err(|reason| Error::Usage(format!("{name}, line {}: {reason}", index + 1)))?;
+        } else {
+            records.push(now, None, Some(line), []);
+        }
+    }
+    Ok(records)
+}
+
+/// Appends a complete record. Without a timestamp it gets that of the previous one.
+fn push_record(records: &mut Columns, line: &[u8], now: i64) -> Result<(), String> {
+    let bytes = |json: &RawValue| RequestContent::parse(json).map(RequestContent::into_bytes);
+    let record = NewRecord::parse(line)?;
+    let mut headers = Vec::new();
+    for (name, value) in &record.headers.0 {
+        headers.push((name.as_str(), bytes(value)?));
+    }
+    let timestamp = record
+        .timestamp
+        .or(records.timestamps.last().copied())
+        .unwrap_or(now);
+    records.push(
+        timestamp,
+        bytes(record.key.as_deref().unwrap_or(RawValue::NULL))?.as_deref(),
+        bytes(&record.value)?.as_deref(),
+        headers
+            .iter()
+            .map(|(name, value)| (*name, value.as_deref())),
+    );
+    Ok(())
+}
+
+fn read(path: &Path) -> Result<Vec<u8>, Error> {
+    std::fs::read(path).map_err(|error| Error::file("read", path, &error))
+}
+
+fn local(error: impl std::fmt::Display) -> Error {
+    Error::Local(error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_function_in_the_current_folder_has_its_name() {
+        let here = std::env::current_dir().unwrap();
+        assert_eq!(
+            folder_name(Path::new(".")).unwrap(),
+            here.file_name().unwrap().to_str().unwrap()
+        );
+        assert_eq!(folder_name(Path::new("some/shout")).unwrap(), "shout");
+    }
+}

@@ -1,0 +1,117 @@
+//! The sources of the SDKs. Each project has a copy, so that only the language's own tools are
+//! downloaded.
+
+use super::Language;
+use super::files::write;
+use crate::Error;
+use std::path::Path;
+
+/// The interface between node and function.
+pub(super) const WIT: &str = include_str!("../../../../../wit/transform-2.0.0/transform.wit");
+
+/// Paths with their contents.
+type Files = &'static [(&'static str, &'static [u8])];
+
+macro_rules! files {
+    ($folder:literal: $($path:literal,)*) => {
+        &[$(($path, include_bytes!(concat!("../../../../sdk/", $folder, "/", $path)))),*]
+    };
+}
+
+const RUST: Files = files!["rust":
+    "Cargo.toml",
+    "src/abi.rs",
+    "src/batch.rs",
+    "src/context.rs",
+    "src/http.rs",
+    "src/layout.rs",
+    "src/lib.rs",
+    "src/log.rs",
+    "src/output.rs",
+    "src/state.rs",
+    "src/table.rs",
+    "src/transform-2.0.0.world",
+];
+const JAVASCRIPT: Files = files!["js":
+    "batch.js",
+    "call.js",
+    "console.js",
+    "context.js",
+    "fetch.js",
+    "fields.js",
+    "globals.js",
+    "index.d.ts",
+    "index.js",
+    "inspect.js",
+    "json.js",
+    "output.js",
+    "package.json",
+    "promise.js",
+    "state.js",
+    "table.js",
+    "text.js",
+    "wit/deps/random.wit",
+    "wit/function.wit",
+];
+const PYTHON: Files = files!["python/millstream":
+    "__init__.py",
+    "_batch.py",
+    "_component.py",
+    "_host.py",
+    "_http.py",
+    "_json.py",
+    "_loop.py",
+    "_output.py",
+    "_state.py",
+    "_urllib.py",
+];
+const GO: Files = files!["go":
+    "call.go",
+    "go.mod",
+    "host_other.go",
+    "host_wasip1.go",
+    "http.go",
+    "millstream.go",
+    "output.go",
+    "packed.go",
+    "record.go",
+    "state.go",
+];
+
+/// Writes this version's SDK into a project, unless its manifest takes the SDK from another place.
+pub(super) fn update(project: &Path, language: Language) -> Result<(), Error> {
+    let (files, folder, references): (_, _, &[&str]) = match language {
+        Language::Rust => (RUST, "sdk", &["\"sdk\"", "\"./sdk\""]),
+        Language::JavaScript => (JAVASCRIPT, "sdk", &["\"file:sdk\"", "\"file:./sdk\""]),
+        Language::Python => (PYTHON, "millstream", &[]),
+        Language::Go => (GO, "sdk", &["=> ./sdk"]),
+    };
+    let manifest = std::fs::read_to_string(project.join(language.manifest())).unwrap_or_default();
+    let names_copy = |line: &str| {
+        line.contains("millstream") && references.iter().any(|path| line.contains(path))
+    };
+    if !references.is_empty() && !manifest.lines().any(names_copy) {
+        return Ok(());
+    }
+    let folder = project.join(folder);
+    if language == Language::JavaScript {
+        // Earlier versions had other files here, and an interface must not exist twice. The folder
+        // may be missing.
+        let _ = std::fs::remove_dir_all(folder.join("wit"));
+        write(&folder.join("wit/deps/transform.wit"), WIT)?;
+    }
+    files.iter().try_for_each(|&(path, content)| match path {
+        "Cargo.toml" => write(&folder.join(path), without_workspace(content)),
+        _ => write(&folder.join(path), content),
+    })
+}
+
+/// Returns the manifest without its `[workspace]` table and the comment above it, because the copy
+/// is a member of the project's workspace.
+fn without_workspace(manifest: &[u8]) -> String {
+    let manifest = String::from_utf8_lossy(manifest);
+    let paragraphs = manifest
+        .split("\n\n")
+        .filter(|paragraph| !paragraph.lines().any(|line| line == "[workspace]"));
+    paragraphs.collect::<Vec<_>>().join("\n\n")
+}
