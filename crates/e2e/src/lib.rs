@@ -11,6 +11,7 @@
 mod bystander;
 mod client;
 mod cluster;
+pub mod guest;
 mod kafka;
 mod meter;
 mod moto;

@@ -31,6 +31,7 @@ mod numbers;
 mod operations;
 mod postgres;
 mod schema_import;
+mod sdks;
 mod serializers;
 mod share_groups;
 mod suites;

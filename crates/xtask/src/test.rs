@@ -188,6 +188,10 @@ const LONG: &[Check] = &[
         "all-suites",
         "MILLSTREAM_SUITES=all cargo test --workspace --test e2e suites::",
     ),
+    Check(
+        "all-sdks",
+        "cargo test --workspace --test e2e -- --ignored sdks:: tour::",
+    ),
     Check("all-fuzz", "cargo xtask fuzz --seconds 600"),
     Check("all-mutants", "cargo xtask mutants"),
 ];

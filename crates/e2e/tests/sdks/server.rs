@@ -1,0 +1,63 @@
+//! An HTTP server for guests.
+
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::sync::{Arc, Barrier};
+
+/// Starts the server and returns its origin. It answers the body `missing` with 404, and otherwise:
+///
+/// - `/echo` with the body;
+/// - `/three` with the body, but only when three such requests wait;
+/// - `/headers` with the authorization, and whether there is an idempotency key;
+/// - `/items?after=N` with pages of the numbers 1 to 3.
+pub fn start() -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let origin = format!("http://{}", listener.local_addr().unwrap());
+    let three = Arc::new(Barrier::new(3));
+    std::thread::spawn(move || {
+        for stream in listener.incoming().flatten() {
+            let three = three.clone();
+            std::thread::spawn(move || answer(&stream, &three));
+        }
+    });
+    origin
+}
+
+fn answer(mut stream: &TcpStream, three: &Barrier) -> Option<()> {
+    let mut reader = BufReader::new(stream);
+    let lines = reader.by_ref().lines().map_while(Result::ok);
+    let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+    let headers: BTreeMap<&str, &str> = head
+        .iter()
+        .filter_map(|line| line.split_once(": "))
+        .collect();
+    let length: u64 = headers.get("content-length").unwrap_or(&"0").parse().ok()?;
+    let body = std::io::read_to_string(reader.take(length)).ok()?;
+    let status = if body == "missing" {
+        "404 Not Found"
+    } else {
+        "200 OK"
+    };
+    let body = match head.first()?.split(' ').nth(1)? {
+        "/three" => {
+            three.wait();
+            body
+        }
+        "/headers" => json!([
+            headers.get("authorization"),
+            headers.contains_key("idempotency-key")
+        ])
+        .to_string(),
+        "/items?after=0" => json!({"items": [1, 2], "next": 2}).to_string(),
+        "/items?after=2" => json!({"items": [3], "next": 3}).to_string(),
+        "/items?after=3" => json!({"items": [], "next": 3}).to_string(),
+        _ => body,
+    };
+    let response = format!(
+        "HTTP/1.1 {status}\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}",
+        body.len()
+    );
+    stream.write_all(response.as_bytes()).ok()
+}

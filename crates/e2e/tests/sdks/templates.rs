@@ -1,0 +1,88 @@
+//! Each template builds and works in each language.
+
+use super::{server, test};
+use millstream_e2e::Node;
+use serde_json::json;
+
+const SCHEMA: &str = r#"{"type":"record","name":"Order","fields":[{"name":"id","type":"long"},{"name":"note","type":["null","string"]}]}"#;
+
+#[test]
+#[ignore = "builds five components; `cargo xtask test --all` runs it"]
+fn rust_templates_work() {
+    templates("rust");
+}
+
+#[test]
+#[ignore = "builds five components; `cargo xtask test --all` runs it"]
+fn javascript_templates_work() {
+    templates("js");
+}
+
+#[test]
+#[ignore = "builds five components; `cargo xtask test --all` runs it"]
+fn python_templates_work() {
+    templates("python");
+}
+
+#[test]
+#[ignore = "builds five components; `cargo xtask test --all` runs it"]
+fn go_templates_work() {
+    templates("go");
+}
+
+fn templates(language: &str) {
+    let node = Node::start(&[]);
+    let path = |name: &str| node.folder().join(name).display().to_string();
+    let build = |option: &str, value: &str| {
+        let project = path(&format!("{value}/f"));
+        node.ok(&[
+            "function",
+            "new",
+            &project,
+            "--language",
+            language,
+            option,
+            value,
+        ]);
+        node.ok(&["function", "build", &project]);
+        std::path::Path::new(&project).join("f.wasm")
+    };
+    let input = [r#"{"id":1,"amount":5}"#, r#"{"id":1,"amount":50}"#];
+    test(
+        &build("--template", "transform"),
+        &json!({"min": 10}),
+        "",
+        &input,
+    )
+    .are(&["dropped", r#"{"id":1,"amount":50,"large":true}"#]);
+    test(
+        &build("--template", "state"),
+        &json!({}),
+        "--key-by id --advance-ms 10000",
+        &input,
+    )
+    .are(&["dropped", "dropped", r#"{"key":"1","count":2}"#]);
+
+    let origin = server::start();
+    let url = |path: &str| json!({"url": format!("{origin}{path}")});
+    let grant = format!("--allow-http {origin}");
+    test(
+        &build("--template", "sink"),
+        &url("/three"),
+        &grant,
+        &["1", "missing", "3"],
+    )
+    .are(&["dropped", "failed: 404", "dropped"]);
+    test(
+        &build("--template", "source"),
+        &url("/items"),
+        &format!("--source {grant}"),
+        &[],
+    )
+    .are(&["1", "2", "3", "dropped"]);
+
+    std::fs::write(path("order.avsc"), SCHEMA).unwrap();
+    node.ok(&["schema", "register", "orders-value", &path("order.avsc")]);
+    let order = [r#"{"id":9007199254740993,"note":"n"}"#];
+    test(&build("--topic", "orders"), &json!({}), "", &order).are(&order);
+}
