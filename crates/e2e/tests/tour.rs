@@ -14,6 +14,8 @@ use terminal::{SERVE, Terminal};
 const README: &str = "README.md";
 const TUTORIAL: &str = "docs/tutorial.md";
 const GUIDES: &str = "docs/guides";
+/// Start of the paths of the guides for each language of functions.
+const LANGUAGE_GUIDES: &str = "docs/guides/functions-";
 
 /// Commands that these tests do not run, with the reason. A command that no page has any more fails
 /// a test.
@@ -61,8 +63,44 @@ fn tutorial_runs_as_printed() {
 #[test]
 fn guides_run_as_printed() {
     for guide in guides() {
-        run_page(&guide);
+        if !guide.starts_with(LANGUAGE_GUIDES) {
+            run_page(&guide);
+        }
     }
+}
+
+#[test]
+fn rust_example_runs_as_printed() {
+    run_page("examples/mask-personal-data/README.md");
+}
+
+#[test]
+#[ignore = "builds components; `cargo xtask test --all` runs it"]
+fn rust_pages_run_as_printed() {
+    run_page(&format!("{LANGUAGE_GUIDES}rust.md"));
+}
+
+#[test]
+#[ignore = "builds components; `cargo xtask test --all` runs it"]
+fn javascript_pages_run_as_printed() {
+    run_page(&format!("{LANGUAGE_GUIDES}javascript.md"));
+    run_page("examples/enrich-over-http/README.md");
+    run_page("examples/parse-user-agents/README.md");
+}
+
+#[test]
+#[ignore = "builds components; `cargo xtask test --all` runs it"]
+fn python_pages_run_as_printed() {
+    run_page(&format!("{LANGUAGE_GUIDES}python.md"));
+    run_page("examples/silent-devices/README.md");
+    run_page("examples/poll-api/README.md");
+}
+
+#[test]
+#[ignore = "builds components; `cargo xtask test --all` runs it"]
+fn go_pages_run_as_printed() {
+    run_page(&format!("{LANGUAGE_GUIDES}go.md"));
+    run_page("examples/drop-duplicates/README.md");
 }
 
 #[test]

@@ -24,6 +24,9 @@ const MOTO: &str = "moto_server";
 /// Command that runs a database until it is stopped. It prints a line when it is ready.
 const DATABASE: &str = "examples/postgres-to-postgres/database.sh";
 
+/// Command that serves files until it is stopped. It, too, prints a line when it is ready.
+const FILE_SERVER: &str = "python3 -u -m http.server";
+
 /// Start of the queries of a sink's target. Rows arrive there a moment after their change, so these
 /// are the only commands that run again until their output matches.
 const TARGET_QUERY: &str = "psql postgres://app@localhost:5433/reports";
@@ -136,7 +139,7 @@ impl Terminal {
                 drop(process.stdout.take());
                 return self.others.push(process);
             }
-            [command] if command == DATABASE => {
+            [command] if command == DATABASE || command.starts_with(FILE_SERVER) => {
                 let mut process = self.spawn(command);
                 let ready = BufReader::new(process.stdout.take().unwrap())
                     .lines()

@@ -1,0 +1,7 @@
+module function/drop-duplicates
+
+go 1.24
+
+require millstream v0.0.0
+
+replace millstream => ./sdk
