@@ -1,7 +1,7 @@
 //! An authenticated client, and the checks of its rights against the current roles and ACLs.
 
 use crate::authenticator::{Access, expired};
-use crate::footprint::{Footprint, has_grants};
+use crate::footprint::Footprint;
 use crate::passwords;
 use millstream_metadata::access::{self, Operation, Outcome, Permissions, Resource, ResourceType};
 use millstream_runtime::Claimant;
@@ -143,13 +143,6 @@ impl Caller {
                 .into_iter()
                 .all(|right| self.may(right))
         })
-    }
-
-    /// Returns whether the caller may use a function in SQL, a connector or a rule. One with HTTP or
-    /// secrets acts with the rights of an administrator.
-    #[must_use]
-    pub fn may_use(&self, function: &Deployment) -> bool {
-        self.may_see(function) && (!has_grants(&function.spec) || self.may(Right::Admin))
     }
 
     /// Checks the rights to change or delete a stored deployment. The caller must also be allowed

@@ -17,8 +17,6 @@ pub struct Footprint {
     /// Set if the deployment uses nothing but topics: no files, no network and no secrets of the
     /// node.
     is_contained: bool,
-    /// Set for a function without topics and grants, which every user may see and call.
-    is_public: bool,
 }
 
 impl Footprint {
@@ -63,7 +61,7 @@ impl Footprint {
         } else {
             &self.reads
         };
-        if quoted.is_empty() && !self.is_public {
+        if quoted.is_empty() {
             return vec![Right::Admin];
         }
         let described = self.writes.iter().map(|topic| Right::Describe(topic));
@@ -80,8 +78,6 @@ impl Footprint {
         let mut footprint = Self::of_operator(spec);
         footprint.reads.extend(names(spec, &["tables"]));
         footprint.is_contained &= !has_grants(spec);
-        footprint.is_public =
-            !has_grants(spec) && footprint.reads.is_empty() && footprint.writes.is_empty();
         footprint
     }
 
@@ -144,10 +140,8 @@ impl Footprint {
 }
 
 /// Returns whether a function can reach the network or the node's secrets.
-pub fn has_grants(spec: &Value) -> bool {
-    !spec.is_object()
-        || !names(spec, &["http"]).is_empty()
-        || secret::has_reference(&spec["settings"].to_string())
+fn has_grants(spec: &Value) -> bool {
+    !names(spec, &["http"]).is_empty() || secret::has_reference(&spec["settings"].to_string())
 }
 
 /// Collects the topic names in `fields`, each of which is a name or a list of names.
@@ -215,7 +209,6 @@ mod tests {
             assert_eq!(of(&json!({field: value})).to_see(), [right]);
         }
         assert_eq!(of(&json!({})).to_run(|_| true), [Admin]);
-        assert!(of(&json!({})).to_see().is_empty());
     }
 
     #[test]

@@ -101,8 +101,7 @@ pub fn retain_readable(
 ) {
     let name = &function.key.name;
     let is_shared = !functions::uses(&node.access.image(), name).is_empty()
-        || !deployments(node, name).is_empty()
-        || (function.spec["inputs"][0].is_null() && function.spec["outputs"][0].is_null());
+        || !deployments(node, name).is_empty();
     let sees_others = !is_shared || caller.may(Right::Admin);
     lines.retain(|line| match line["topic"].as_str() {
         Some(topic) if node.topics.topic(topic).is_some() => caller.may(Right::Read(topic)),
