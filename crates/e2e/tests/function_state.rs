@@ -29,12 +29,7 @@ fn guests() -> Vec<PathBuf> {
     let languages = std::env::var("MILLSTREAM_FUNCTION_LANGUAGES").unwrap_or("rust".into());
     languages
         .split(',')
-        .map(|_| {
-            PathBuf::from(concat!(
-                env!("CARGO_MANIFEST_DIR"),
-                "/../../functions/conformance/conformance.wasm"
-            ))
-        })
+        .map(millstream_e2e::guest::conformance)
         .collect()
 }
 
