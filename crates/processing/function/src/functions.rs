@@ -2,7 +2,8 @@
 
 use crate::operator::FunctionOperator;
 use crate::stateful::{self, StatefulFunction};
-use crate::{Caller, Error, FunctionSpec, KeyState, LogLine, Ports};
+use crate::values::latest_ids;
+use crate::{Caller, Error, FunctionSpec, KeyState, LogLine, Ports, Values};
 use async_trait::async_trait;
 use millstream_record::{Columns, Failure, Outcome};
 use millstream_task::{
@@ -63,7 +64,12 @@ impl Functions {
             metrics: Metrics::new(),
             ..self.0.clone()
         };
-        let caller = Arc::new(Caller::open(&ports, function, &spec, None).await?);
+        spec.schema_ids = latest_ids(ports.schemas.as_ref(), &spec);
+        let mut caller = Caller::open(&ports, function, &spec, None).await?;
+        if let Some(codec) = &mut caller.codec {
+            codec.is_preview = true;
+        }
+        let caller = Arc::new(caller);
         caller.prepare().await?;
         spec.inputs = vec![topic.to_owned()];
         let mut operator = StatefulFunction::new(&ports, draft, spec, caller.clone());
@@ -151,13 +157,12 @@ impl Kind for Functions {
     async fn complete(&self, spec: &mut serde_json::Value) -> Result<(), millstream_task::Error> {
         // `validate` reports a malformed spec.
         let parsed = serde_json::from_value::<FunctionSpec>(spec.clone()).ok();
-        if let Some(parsed) =
-            parsed.filter(|one| one.values == crate::Values::Decoded && spec.is_object())
+        if let Some(parsed) = parsed.filter(|one| one.values == Values::Decoded && spec.is_object())
         {
             let caught_up = self.0.schemas.catch_up().await;
             caught_up
                 .map_err(|error| millstream_task::Error::new(error.kind(), error.to_string()))?;
-            let ids = crate::values::latest_ids(self.0.schemas.as_ref(), &parsed);
+            let ids = latest_ids(self.0.schemas.as_ref(), &parsed);
             spec["schema_ids"] = serde_json::json!(ids);
         }
         Ok(())
