@@ -11,6 +11,7 @@ import queue
 import sys
 import threading
 import time
+import uuid
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime, timedelta, timezone
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -27,7 +28,13 @@ NEXT_NODE = itertools.cycle(NODES)
 TOPIC = "arn:aws:kafka:eu-west-1:123456789012:topic/"
 PATTERN = json.dumps({"source": ["my shop"], "detail": {"n": [{"numeric": [">", 1]}]}})
 TIMEOUT = 90
-KEY_NAMES = (f"key-{number}" for number in itertools.count())
+# Fields of AWS's service model that moto leaves out.
+NOT_IN_MOTO = {
+    "create_event_bus": ["Description"],
+    "list_event_buses": ["Description", "CreationTime", "LastModifiedTime"],
+    "list_api_destinations": ["InvocationRateLimitPerSecond"],
+    **{f"{verb}_connection": ["LastModifiedTime"] for verb in ("describe", "update", "delete")},
+}
 HTTP = requests.Session()
 HTTP.trust_env = False
 
@@ -45,7 +52,7 @@ def client(key="any", secret="any", url=NODES[0]):
 
 
 def access_key(user="root"):
-    key = native("POST", "tokens", {"name": next(KEY_NAMES), "user": user, "aws": True}).json()
+    key = native("POST", "tokens", {"name": str(uuid.uuid4()), "user": user, "aws": True}).json()
     return key["access_key_id"], key["token"]
 
 
@@ -153,11 +160,11 @@ def story(events, url, check_deliveries):
     return answers
 
 
-def shape(value, field=None):
+def shape(value, ignored=(), field=None):
     if isinstance(value, dict):
-        return {name: shape(inner, name) for name, inner in value.items()}
+        return {name: shape(inner, ignored, name) for name, inner in value.items() if name not in ignored}
     if isinstance(value, list):
-        return [shape(inner) for inner in value]
+        return [shape(inner, ignored) for inner in value]
     return value if field in ("ErrorCode", "FailedEntryCount", "Name", "State") else type(value).__name__
 
 
@@ -179,10 +186,7 @@ def like_moto():
     with mock_aws():
         theirs = story(client(url=None), url, lambda: None)
     for (operation, our), (_, their) in zip(ours, theirs, strict=True):
-        # AWS has this field, and moto's source says that moto lacks it.
-        if operation in ("describe_connection", "update_connection", "delete_connection") and "CreationTime" in our:
-            del our["LastModifiedTime"]
-        assert shape(our) == shape(their), (operation, our, their)
+        assert shape(our, NOT_IN_MOTO.get(operation, ())) == shape(their), (operation, our, their)
 
 
 def bad_input():
