@@ -108,7 +108,7 @@ def deploy(kafka, http):
     cold = {"remote.storage.enable": "true", "segment.ms": "700", "local.retention.ms": "1"}
     compacted = {"cleanup.policy": "compact", "segment.ms": "200", "delete.retention.ms": "0", "min.cleanable.dirty.ratio": "0"}
     topics = [("ledger", 3, cold), ("keys", 1, compacted), ("departures", 3, {}), ("flights", 2, {})]
-    for name, partitions, configs in topics + [(name, 1, {}) for name in ["cancelled", "alerts", "airlines", "counts"]]:
+    for name, partitions, configs in topics + [(name, 1, {}) for name in ["cancelled", "alerts", "airlines", "counts", "long_delays"]]:
         post("/v1/topics", {"name": name, "partitions": partitions, "configs": {"retention.ms": "-1", **configs}})
     for topic in ["flights", "cancelled", "airlines"]:
         post(f"/subjects/{topic}-value/versions", {"schemaType": "JSON", "schema": (FLIGHTS / f"schemas/{topic}.json").read_text()})
@@ -122,6 +122,7 @@ def deploy(kafka, http):
     source = {"path": str(FLIGHTS / "data/airlines.csv.zst"), "key": "carrier"}
     post("/v1/connectors", {"name": "airlines", "type": "file", "topics": ["airlines"], "settings": source})
     post("/v1/streams", {"sql": "CREATE STREAM long_delays AS SELECT carrier, dep_delay FROM flights WHERE dep_delay > 0"})
+    until_equal("the stream has a schema", lambda: ("long_delays-value" in call(http, "GET", "/subjects"), True))
     post("/v1/streams", {"sql": f"CREATE MATERIALIZED VIEW late_airlines AS {VIEW}"})
     rule = {"input": {"topic": "flights"}, "pattern": {"dep_delay": [{"numeric": [">", 3]}]}, "target": {"topic": "alerts"}}
     post("/v1/rules", {"name": "late", "spec": rule})
