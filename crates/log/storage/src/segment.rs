@@ -251,7 +251,7 @@ impl Segment {
         });
     }
 
-    /// Closes a recovered segment that is followed by another one at `next`.
+    /// Closes a segment that is followed by another one at `next`.
     pub fn close_before(&self, next: Offset) {
         self.close();
         self.tail.lock().next = next;

@@ -401,6 +401,20 @@ async fn a_follower_takes_batches_as_they_are() {
 }
 
 #[tokio::test]
+async fn a_read_passes_the_gap_at_which_a_follower_has_rolled() {
+    let (_, _, log) = open(config()).await;
+    for offset in (0..2000).step_by(10) {
+        let parts = batch(1).with_offsets(Offset(offset), LeaderEpoch(0), None);
+        log.append_replicated(&split(parts.concat().into()).unwrap())
+            .await
+            .unwrap();
+    }
+    let base = log.segment_bases(Offset(1))[0];
+    let slice = log.read(base + -9, log.log_end(), 1, true).await.unwrap();
+    assert_eq!(slice.first_offset, base);
+}
+
+#[tokio::test]
 async fn epochs_never_decrease() {
     let (_, _, log) = open(config()).await;
     log.append(&[batch(0)], LeaderEpoch(4)).await.unwrap();

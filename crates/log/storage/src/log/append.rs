@@ -270,7 +270,8 @@ impl Shared {
         let config = self.config.lock().clone();
         segment.preallocate(&config).await?;
         active.release_preallocation(&config).await;
-        active.close();
+        // Batches of a compacted log can leave a gap before `base`, which readers must pass.
+        active.close_before(base);
         {
             let mut state = self.state.lock();
             state.segments.insert(base, segment.clone());

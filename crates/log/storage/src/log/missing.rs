@@ -233,7 +233,6 @@ impl Shared {
         self.store_checkpoint().await?;
         let active = self.active()?;
         self.roll_to(&active, end).await?;
-        active.close_before(end);
         let is_vacant = self.state.lock().is_vacant();
         let has_remote = self.config.lock().remote_storage_enable;
         match is_vacant {
