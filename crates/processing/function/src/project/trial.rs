@@ -143,6 +143,7 @@ fn deployment(trial: &Trial, component: &str) -> Deployment {
             "state": trial.state, "http": trial.http,
         }),
         history: Vec::new(),
+        spans: Default::default(),
         author: None,
         pause_reason: None,
         preferred_node: None,
