@@ -119,8 +119,8 @@ class Node(broker.Millstream):
         with urllib.request.urlopen(request, timeout=300) as answer:
             return [json.loads(line) for line in answer]
 
-    def register(self, topic, schema):
-        return self.call("POST", f"/subjects/{topic}-value/versions", {"schema": schema})["id"]
+    def register(self, topic, schema, kind="AVRO"):
+        return self.call("POST", f"/subjects/{topic}-value/versions", {"schema": schema, "schemaType": kind})["id"]
 
     def deploy(self, name, engine, spec):
         component = FUNCTIONS / {"rust": "conformance/conformance.wasm", "rust-1.0.0": "filter/filter.wasm"}.get(
@@ -198,6 +198,7 @@ def run_sql(java, node, args):
         node.sql("SELECT 1")
     except urllib.error.HTTPError:
         return "not measured: this binary has no SQL"
+    node.register(INPUT, json.dumps({"type": "object", "properties": {"kind": {"type": "string"}}}), "JSON")
     node.deploy("shout", "rust", {"settings": {"mode": "upper"}})
     node.sql("CREATE FUNCTION shout(word text) RETURNS text AS 'shout'")
     seconds, answers, pid = {"upper": [], "shout": []}, [], node.pid()
