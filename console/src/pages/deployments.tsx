@@ -20,6 +20,7 @@ import { KeyedState, Uses } from './function-cards'
 import FunctionForm from './function-form'
 import { LastHour } from './last-hour'
 import { Rows } from './rows'
+import { Deliveries, TraceCard } from './rule-deliveries'
 import RuleForm from './rule-form'
 
 const WORDS: Record<Kind, { title: string; one: string; about: string; empty: React.ReactNode }> = {
@@ -122,7 +123,7 @@ function Tasks({ tasks, move }: { tasks: TaskStatus[]; move?: (partition: string
         { title: 'In', cell: (task) => count(task.records_in), by: (task) => task.records_in, right: true },
         { title: 'Out', cell: (task) => count(task.records_out || null), by: (task) => task.records_out, right: true, optional: true },
         { title: 'Behind', cell: (task) => (task.lag?.amount ? count(task.lag.amount, task.lag_estimated) : '–'), by: (task) => task.lag?.amount ?? 0, right: true },
-        { title: '', right: true, cell: ({ task, state }) => move && /-\d+$/.test(task) && <Button size="compact-xs" variant="subtle" aria-label={`Move the offset of ${task}`} onClick={() => move(task.replace(/-(\d+)$/, ':$1'))}>{state === 'failed' ? 'Skip…' : 'Move'}</Button> },
+        { title: '', right: true, cell: ({ task, state }) => move && /^[^/]*-\d+$/.test(task) && <Button size="compact-xs" variant="subtle" aria-label={`Move the offset of ${task}`} onClick={() => move(task.replace(/-(\d+)$/, ':$1'))}>{state === 'failed' ? 'Skip…' : 'Move'}</Button> },
       ]} />
     </Card>
   )
@@ -216,6 +217,7 @@ function Detail({ kind, name }: { kind: Kind; name: string }) {
           <Figure label="Failed records" value={count(data.records_failed)} colour={data.records_failed > 0 ? 'red' : undefined} note={data.dead_letter_topic ? <>dead letters in <Topics names={[data.dead_letter_topic]} /></> : 'since the last start'} />
           <Figure label="Tasks" value={count(data.tasks)} note={failed.length > 0 ? `${failed.length} failed` : 'none has failed'} />
         </SimpleGrid>
+        {kind === 'rules' && <Deliveries name={name} spec={data.spec} mayChange={data.may_change} />}
         <LastHour path={path} labels={{ records_in: 'In', records_out: 'Out', lag: 'Behind' }} />
         <SimpleGrid cols={{ base: 1, lg: 2 }} style={{ alignItems: 'start' }}>
           <Stack miw={0}>
@@ -268,6 +270,7 @@ export default function Deployments({ kind, name }: { kind: Kind; name?: string 
           { title: 'Error', cell: (one) => <Text size="xs" c="red" lineClamp={2} maw={320}>{errorText(one.error)}</Text>, optional: true },
         ]} />
       </Card>
+      {kind === 'rules' && <Box mt="md"><TraceCard /></Box>}
       <Modal opened={open} onClose={close} closeOnClickOutside={false} size={kind === 'functions' ? 860 : 'lg'} title={`New ${words.one}`}>
         {open && Form && <Form close={close} />}
       </Modal>

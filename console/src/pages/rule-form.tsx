@@ -1,4 +1,4 @@
-// Form for an event rule: where events come from, the pattern, and the target.
+// Form for an event rule: where events come from, the pattern, and the targets.
 
 import { Autocomplete, Button, Group, JsonInput, SegmentedControl, Stack, Text, TextInput } from '@mantine/core'
 import { useState } from 'react'
@@ -9,9 +9,9 @@ import { many, pretty, text } from '../format'
 import { parseObject } from '../json'
 import { address } from '../records'
 import { go, link } from '../route'
-import { useSession } from '../session'
+import { TargetInputs, fromDraft, targetsOf, toDraft } from './rule-targets'
 
-type Place = { topic?: string; bus?: string; http?: { url: string } }
+type Place = { topic?: string; bus?: string }
 
 /** Number of the newest records on which a pattern is tried. */
 const SAMPLE = 20
@@ -19,37 +19,42 @@ const SAMPLE = 20
 const SHOWN_MAX = 5000
 
 /** Tries a pattern on the newest records of a topic. */
-async function trial(topic: string, pattern: object) {
+async function trial(topic: string, pattern: object, envelope: unknown) {
   const values: string[] = []
   await lines(await request('GET', address(topic, {}, { last: String(SAMPLE) })), (more) => values.push(...(more as Record_[]).map(({ value }) => text(value))))
-  const spec = { input: { topic: 'in' }, pattern, target: { topic: 'out' } }
-  const verdicts = await Promise.all(values.map(parseObject).map((event) => event && send<{ matches: boolean }[]>('POST', '/v1/rules/test', { event, spec })))
-  return { tried: values.length, sample: values.findLast((value) => parseObject(value)) ?? values.at(-1), matches: values.filter((_, at) => verdicts[at]?.[0]?.matches) }
+  const spec = { input: { topic: 'in' }, pattern, envelope }
+  const verdicts = await Promise.all(values.map(parseObject).map((event) => event && send<{ matches: boolean; reasons: string[] }[]>('POST', '/v1/rules/test', { event, spec })))
+  return { tried: values.length, reasons: verdicts.findLast(Boolean)?.[0]?.reasons ?? [], sample: values.findLast((value) => parseObject(value)) ?? values.at(-1), matches: values.filter((_, at) => verdicts[at]?.[0]?.matches) }
 }
 
 export default function RuleForm({ name: edited, spec, close }: { name?: string; spec?: Record<string, unknown>; close: () => void }) {
   const topics = useApi<Topic[]>('/v1/topics', 0)
   const buses = useApi<{ name: string }[]>('/v1/buses', 0)
   const input = (spec?.input ?? {}) as Place
-  const target = (spec?.target ?? {}) as Place
   const [name, setName] = useState(edited ?? '')
   const [from, setFrom] = useState(input.bus ? 'bus' : 'topic')
   const [source, setSource] = useState(input.bus ?? input.topic ?? '')
   const [pattern, setPattern] = useState(JSON.stringify(spec?.pattern ?? { amount: [{ numeric: ['>', 100] }] }, null, 2))
-  const [to, setTo] = useState(target.http ? 'url' : 'topic')
-  const [destination, setDestination] = useState(target.http?.url ?? target.topic ?? '')
+  const [targets, setTargets] = useState((spec ? targetsOf(spec) : [{ id: 'default' }]).map(toDraft))
   const names = (topics.data ?? []).filter((one) => !one.internal).map((one) => one.name)
-  const { user } = useSession()
+  const busNames = (buses.data ?? []).map((one) => one.name)
+  const addTarget = () => {
+    // A new target must not take over the id, and so the progress, of a removed one.
+    const used = [...targetsOf(spec ?? {}), ...targets.map((one) => one.rest)].map((one) => one.id)
+    let number = 2
+    while (used.includes(`target-${number}`)) number += 1
+    setTargets([...targets, toDraft({ id: `target-${number}` })])
+  }
   const [result, setResult] = useState<Awaited<ReturnType<typeof trial>>>()
   const parsed = () => {
     const found = parseObject(pattern)
     if (!found) throw new ApiError('invalid', 'The pattern is not a JSON object.', 400)
     return found
   }
-  const test = async () => setResult(await attempt('try the pattern', () => trial(from === 'bus' ? `bus.${source}` : source, parsed())))
+  const test = async () => setResult(await attempt('try the pattern', () => trial(from === 'bus' ? `bus.${source}` : source, parsed(), spec?.envelope)))
   const save = async () => {
     const done = await attempt('save the rule', async () => {
-      const next = { ...spec, input: { [from]: source }, pattern: parsed(), target: to === 'url' ? { http: { ...target.http, url: destination } } : { topic: destination } }
+      const next = { ...spec, input: { [from]: source }, pattern: parsed(), target: undefined, transform: undefined, targets: targets.map(fromDraft) }
       return send('POST', '/v1/rules', { name, spec: next, replace: Boolean(edited) })
     })
     if (!done) return
@@ -63,7 +68,7 @@ export default function RuleForm({ name: edited, spec, close }: { name?: string;
         {!edited && <TextInput required data-autofocus label="Name" value={name} onChange={(event) => setName(event.currentTarget.value)} />}
         <Group align="flex-end" grow preventGrowOverflow={false}>
           <SegmentedControl value={from} onChange={setFrom} data={[{ value: 'topic', label: 'Topic' }, { value: 'bus', label: 'Event bus' }]} />
-          <Autocomplete required limit={50} label="Events come from" value={source} onChange={setSource} data={from === 'topic' ? names : (buses.data ?? []).map((one) => one.name)} />
+          <Autocomplete required limit={50} label="Events come from" value={source} onChange={setSource} data={from === 'topic' ? names : busNames} />
         </Group>
         <JsonInput required data-autofocus={edited ? true : undefined} label="Pattern" description="An event matches if every named field has one of the listed values or conditions." autosize minRows={5} validationError="This is not JSON." value={pattern} onChange={(next) => { setPattern(next); setResult(undefined) }} />
         <Group>
@@ -74,13 +79,12 @@ export default function RuleForm({ name: edited, spec, close }: { name?: string;
           <div>
             <Text size="xs" c="dimmed" mb={4}>A recent record, to take field names from:</Text>
             <Block framed height={180} text={pretty(result.sample).slice(0, SHOWN_MAX)} />
+            {result.reasons.map((reason) => <Text key={reason} size="xs" className="mono" mt={4}>{reason}</Text>)}
           </div>
         )}
         {result?.matches.slice(-3).map((value, at) => <Text key={at} size="xs" className="mono cut">{value.slice(0, 200)}</Text>)}
-        <Group align="flex-end" grow preventGrowOverflow={false}>
-          <SegmentedControl value={to} onChange={setTo} data={[{ value: 'topic', label: 'Topic' }, { value: 'url', label: 'URL', disabled: !user.is_admin }]} />
-          {to === 'topic' ? <Autocomplete required limit={50} label="Matching events go to" value={destination} onChange={setDestination} data={names} /> : <TextInput required type="url" label="Matching events go to" placeholder="https://example.com/hook" value={destination} onChange={(event) => setDestination(event.currentTarget.value)} />}
-        </Group>
+        {targets.map((draft, at) => <TargetInputs key={draft.rest.id} draft={draft} names={{ topic: names, bus: busNames }} change={(next) => setTargets(targets.with(at, next))} remove={targets.length > 1 ? () => setTargets(targets.toSpliced(at, 1)) : undefined} />)}
+        <Group><Button size="xs" variant="default" onClick={addTarget}>Add a target</Button></Group>
         <Text size="xs" c="dimmed">The documentation of event patterns lists all conditions: prefix, suffix, numeric, exists, anything-but and others.</Text>
         <Button type="submit">{edited ? 'Save' : 'Create rule'}</Button>
       </Stack>
