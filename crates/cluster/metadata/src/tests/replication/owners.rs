@@ -112,3 +112,19 @@ fn a_snapshot_keeps_the_epoch_of_a_deleted_deployment() {
     assert_eq!(counts(&restored), [3, 2, 2]);
     assert!(!former.is_current(&restored));
 }
+
+#[test]
+fn the_rules_of_one_input_stay_together() {
+    let mut image = cluster(3);
+    for (name, bus) in ["a", "b", "a", "a", "a", "b"].into_iter().enumerate() {
+        let before = image.clone();
+        let value = json!({"spec": {"input": {"bus": bus}}});
+        let key = deploy(&mut image, "rule", &name.to_string(), value);
+        let changed = before.deployments().changed_keys(image.deployments());
+        assert_eq!(changed, [&key]);
+    }
+    assert_eq!(balance(&mut image, true), 0);
+    assert_eq!(counts(&image), [4, 2, 0]);
+    fail(&mut image, 1);
+    assert_eq!(counts(&image), [0, 2, 4]);
+}
