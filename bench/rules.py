@@ -101,7 +101,7 @@ def measure_node(options):
             node = Node(folder)
             try:
                 until("the node is ready", node.is_ready)
-                node.call("buses", {"name": "shop"})
+                node.call("buses", {"name": "shop", "partitions": 1})
                 began = time.monotonic()
                 node.create_rules(rules)
                 created = time.monotonic() - began

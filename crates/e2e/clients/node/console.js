@@ -152,7 +152,7 @@ async function main() {
   })
   await job('trace and replay an event', async () => {
     const post = (path, body, type = 'json') => fetch(base + path, { method: 'POST', headers: { 'content-type': `application/${type}` }, body: JSON.stringify(body) })
-    await post('v1/buses', { name: 'traced' })
+    await post('v1/buses', { name: 'traced', partitions: 1 })
     await post('v1/buses/traced/events', { specversion: '1.0', id: 'e1', source: '/shop', type: 'order' }, 'cloudevents+json')
     await post('v1/rules', { name: 'traced', spec: { input: { bus: 'traced' }, pattern: { type: ['order'] }, target: { topic: 'first-copy' } } })
     await open('rules/traced')
