@@ -61,6 +61,9 @@ fn routes_of_kind(path: &str, kind: DeploymentKind) -> Api {
         let key = key(name);
         require_stored(&node, &caller, &key)?;
         uses::check_deletion(&node, &key)?;
+        if kind == DeploymentKind::Rule {
+            super::schedules::delete_of_rule(&node, &caller, &key).await?;
+        }
         match &node.sql {
             Some(sql) if kind == DeploymentKind::Stream => {
                 sql.delete_stream(&caller, &key.name).await?

@@ -1,6 +1,6 @@
 //! Creation of schedules. Their other routes are those of all deployments.
 
-use super::deployments::{Deploy, deploy, deploy_doc};
+use super::deployments::{Deploy, audit, deploy, deploy_doc};
 use crate::api::Api;
 use crate::ports::Node;
 use crate::response::{ApiResult, JsonBody};
@@ -9,7 +9,9 @@ use axum::http::StatusCode;
 use axum::{Extension, Json};
 use millstream_access::Caller;
 use millstream_bus::Schedule;
-use millstream_task::{Deployment, DeploymentKind, DeploymentState, DeploymentStatus};
+use millstream_task::{
+    Deployment, DeploymentKey, DeploymentKind, DeploymentState, DeploymentStatus,
+};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -39,6 +41,32 @@ pub fn extend_row(
         row["spec"] = stored.spec.clone();
     }
     row
+}
+
+/// Returns the schedule that EventBridge's `PutRule` has created for a rule with this spec.
+pub fn of_rule(node: &Node, rule: &DeploymentKey, spec: &Value) -> Option<Deployment> {
+    let arn = spec["labels"]["arn"].as_str()?;
+    let stored = node.host.deployment(&key_of_rule(rule));
+    stored.filter(|one| one.spec["subject"] == arn)
+}
+
+/// Returns the key of a rule's schedule.
+pub fn key_of_rule(rule: &DeploymentKey) -> DeploymentKey {
+    DeploymentKey {
+        kind: DeploymentKind::Schedule,
+        name: rule.name.clone(),
+    }
+}
+
+/// Deletes the schedule of a rule, if it has one.
+pub async fn delete_of_rule(node: &Node, caller: &Caller, rule: &DeploymentKey) -> ApiResult<()> {
+    let stored = node.host.deployment(rule);
+    if let Some(schedule) = stored.and_then(|stored| of_rule(node, rule, &stored.spec)) {
+        caller.require_stored(&schedule)?;
+        node.host.delete(&schedule.key).await?;
+        audit(caller, "delete", &schedule.key);
+    }
+    Ok(())
 }
 
 async fn create(

@@ -9,6 +9,7 @@ use super::{Answer, AwsError, Call, items};
 use crate::response::not_found;
 use crate::routes::deployments::audit;
 use crate::routes::documents::check_name;
+use crate::routes::schedules;
 use millstream_bus::envelope::ACCOUNT;
 use millstream_task::{Deployment, DeploymentKey, DeploymentKind};
 use serde::Deserialize;
@@ -112,9 +113,7 @@ impl Call {
                 input.name
             )));
         }
-        if let Some(schedule) = self.schedule_of(&rule.key, &rule.spec) {
-            self.delete_deployment(&schedule).await?;
-        }
+        schedules::delete_of_rule(&self.node, &self.caller, &rule.key).await?;
         self.delete_deployment(&rule).await?;
         Ok(json!({}))
     }
@@ -183,8 +182,8 @@ impl Call {
         self.caller.require_deployment(&key, &spec)?;
         self.create_if_default(spec["input"]["bus"].as_str().unwrap_or_default())
             .await?;
-        let schedule_key = schedule_key(&key);
-        let current = self.schedule_of(&key, &spec);
+        let schedule_key = schedules::key_of_rule(&key);
+        let current = schedules::of_rule(&self.node, &key, &spec);
         current
             .iter()
             .try_for_each(|one| self.caller.require_stored(one))?;
@@ -217,11 +216,6 @@ impl Call {
         stored.filter(|one| name_on(bus, one) == Some(input.name.as_str()))
     }
 
-    fn schedule_of(&self, rule: &DeploymentKey, spec: &Value) -> Option<Deployment> {
-        let stored = self.node.host.deployment(&schedule_key(rule));
-        stored.filter(|one| one.spec["subject"] == spec["labels"]["arn"])
-    }
-
     async fn delete_deployment(&self, stored: &Deployment) -> Answer<()> {
         self.caller.require_stored(stored)?;
         self.node.host.delete(&stored.key).await?;
@@ -242,13 +236,6 @@ fn key(bus: &str, rule: &str) -> DeploymentKey {
     DeploymentKey {
         kind: DeploymentKind::Rule,
         name,
-    }
-}
-
-fn schedule_key(rule: &DeploymentKey) -> DeploymentKey {
-    DeploymentKey {
-        kind: DeploymentKind::Schedule,
-        name: rule.name.clone(),
     }
 }
 
