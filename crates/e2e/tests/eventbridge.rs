@@ -28,6 +28,7 @@ fn boto3_gets_the_answers_of_moto() {
             "like_moto",
             "bad_input",
             "scheduled_rule",
+            "disabled_rule",
             "permissions",
             "webhooks",
         ],

@@ -228,6 +228,23 @@ def scheduled_rule():
     for change, count in [(events.disable_rule, 0), (events.enable_rule, 1), (events.delete_rule, 0)]:
         change(Name="tick")
         assert len(native("GET", "schedules").json()) == count
+    events.put_rule(Name="daily", ScheduleExpression="rate(1 day)")
+    native("DELETE", "rules/default.daily")
+    assert native("GET", "schedules").json() == []
+
+
+def disabled_rule():
+    """A target that lags gets exactly the events that arrived while its rule was enabled."""
+    events = client(*access_key())
+    events.put_rule(Name="lags", EventPattern=PATTERN)
+    events.put_targets(Rule="lags", Targets=[{"Id": "a", "Arn": TOPIC + "lagged", "InputPath": "$.detail.n"}])
+    native("POST", "rules/default.lags/pause", {})
+    for n, change in enumerate([events.disable_rule, events.enable_rule, events.disable_rule], 2):
+        events.put_events(Entries=[entry(n, Resources=["a"])])
+        change(Name="lags")
+    native("POST", "rules/default.lags/resume", {})
+    assert values("lagged", 2) == [2, 4]
+    native("DELETE", "rules/default.lags")
 
 
 def permissions():

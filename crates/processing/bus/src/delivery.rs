@@ -132,7 +132,7 @@ impl Delivery {
 
     async fn send(&self, record: &Columns, shutdown: &Shutdown) -> Result<bool, Fault> {
         let Route { services, rule, .. } = &*self.route;
-        let contents = self.route.contents(record, self.partition.partition).await;
+        let contents = self.route.contents(record, self.partition).await;
         let (output, mut failures) = contents.map_err(Fault::temporary)?;
         if let Some(failure) = failures.pop() {
             return Err(Fault::permanent(failure.message));

@@ -11,7 +11,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use millstream_record::Columns;
 use millstream_task::{Failure, Operator, OperatorError, Outcome, Output, Report};
-use millstream_types::{Offset, PartitionIndex};
+use millstream_types::{Offset, TopicPartition};
 use std::sync::Arc;
 
 /// Maximum size of the contents of one batch.
@@ -21,7 +21,7 @@ const BUSES: &str = "millstream.buses";
 
 pub struct TopicOperator {
     pub route: Arc<Route>,
-    pub partition: PartitionIndex,
+    pub partition: TopicPartition,
 }
 
 #[async_trait]
@@ -84,6 +84,7 @@ fn forward(input: &Columns, output: &Output, bus: &str, topic: &str) -> Output {
 
 pub struct HttpOperator {
     pub route: Arc<Route>,
+    pub partition: TopicPartition,
     pub dispatcher: Dispatcher,
 }
 
@@ -97,6 +98,7 @@ impl Operator for HttpOperator {
         self.dispatcher.wait_for_capacity().await?;
         let mut outcome = Outcome::default();
         let mut events = Vec::new();
+        let offsets = &input.offsets;
         for (event, input) in self
             .route
             .compute(input, event)
@@ -105,6 +107,7 @@ impl Operator for HttpOperator {
             .zip(0u32..)
         {
             match event {
+                _ if self.route.skips(self.partition, offsets[input as usize]) => {}
                 Ok(event) => events.extend(event),
                 Err(message) => outcome.failures.push(Failure { input, message }),
             }

@@ -8,9 +8,9 @@ use crate::spec::Envelope;
 use millstream_record::Columns;
 use millstream_task::{
     Failure, FunctionReference, FunctionUse, ORIGIN_HEADERS, OpenFunction, OperatorError, Origin,
-    Outcome, Output,
+    Outcome, Output, Span,
 };
-use millstream_types::{ErrorKind, Offset, PartitionIndex};
+use millstream_types::{ErrorKind, Offset, PartitionIndex, TopicPartition};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::OnceCell;
@@ -34,6 +34,8 @@ pub struct Route {
     pub source: Source,
     /// Set if the selector has not applied the pattern.
     pub matches_itself: bool,
+    /// Spans of the input whose events the target does not get.
+    pub skipped: Vec<Span>,
     target: usize,
     function: OnceCell<Arc<dyn OpenFunction>>,
 }
@@ -42,6 +44,7 @@ impl Route {
     pub fn new(services: Arc<Services>, rule: Arc<Rule>, target: usize, source: Source) -> Self {
         Self {
             matches_itself: source == Source::DeadLetters || rule.pattern.is_costly(),
+            skipped: Vec::new(),
             services,
             rule,
             source,
@@ -60,6 +63,12 @@ impl Route {
             || self
                 .rule
                 .matches(records.values.get(at).unwrap_or_default())?)
+    }
+
+    /// Returns whether an event arrived while the rule was disabled.
+    pub fn skips(&self, partition: TopicPartition, offset: i64) -> bool {
+        let has_event = |span: &Span| span.range(partition).contains(&Offset(offset));
+        self.skipped.iter().any(has_event)
     }
 
     /// Applies `work` to each record on a compute thread.
@@ -92,7 +101,7 @@ impl Route {
     pub async fn contents(
         self: &Arc<Self>,
         input: &Columns,
-        partition: PartitionIndex,
+        partition: TopicPartition,
     ) -> Result<(Output, Vec<Failure>), OperatorError> {
         let content = |this: &Self, input: &Columns, at: usize| {
             let stored = input.values.get(at).unwrap_or_default();
@@ -116,6 +125,7 @@ impl Route {
         let mut failures = Vec::new();
         for ((at, content), place) in contents.into_iter().enumerate().zip(0u32..) {
             match content {
+                _ if self.skips(partition, input.offsets[at]) => {}
                 Ok(None) => {}
                 Ok(Some(_)) if !is_genuine[at] => {
                     let message = "the input of the rule does not have this event at the origin that its dead letter names".to_owned();
@@ -148,7 +158,9 @@ impl Route {
                 .iter()
                 .map(|at| input.offsets[*at as usize])
                 .collect();
-            output = self.call(name, partition, &output, &mut failures).await?;
+            output = self
+                .call(name, partition.partition, &output, &mut failures)
+                .await?;
         }
         Ok((output, failures))
     }

@@ -35,6 +35,10 @@ use std::sync::Arc;
 const REDELIVERY: &str = ":redelivery";
 /// Name of the span that starts at the last change of the pattern. No lane reads it.
 const PATTERN_SPAN: &str = ":pattern";
+/// Name of each span of the input in which the rule was disabled. The current one has no end.
+const DISABLED_SPAN: &str = ":disabled";
+/// Number of such spans that a rule remembers.
+const DISABLED_SPANS_MAX: usize = 16;
 
 /// Ports of rules.
 pub struct RulePorts {
@@ -89,7 +93,11 @@ impl Rules {
                 if topic.is_none() && source != Source::Input {
                     continue;
                 }
-                let route = Arc::new(Route::new(self.0.clone(), rule.clone(), number, source));
+                let mut route = Route::new(self.0.clone(), rule.clone(), number, source);
+                if source == Source::Input {
+                    route.skipped = disabled_spans(spans);
+                }
+                let route = Arc::new(route);
                 let output = target.to.topic();
                 let has_backlog = |partition: &TopicPartition| {
                     let owner = RulePartition::new(&rule.name, name, *partition);
@@ -158,6 +166,34 @@ impl Rules {
         span.lane = lane.to_owned();
         Ok(span)
     }
+
+    /// Begins a span if the rule becomes disabled, and ends it if the rule becomes enabled. So the
+    /// state at an event's arrival decides, however far a target lags.
+    async fn next_disabled_spans(
+        &self,
+        rule: &Rule,
+        previous: Option<&[Span]>,
+    ) -> Result<Vec<Span>, TaskError> {
+        let mut spans = disabled_spans(previous.unwrap_or_default());
+        let was_disabled = spans.last().is_some_and(|last| last.end.is_none());
+        if was_disabled == rule.is_disabled {
+            return Ok(spans);
+        }
+        let mut span = self.span_from_now(rule, DISABLED_SPAN).await?;
+        if was_disabled {
+            let open = spans.pop().filter(|open| open.topic == span.topic);
+            let start = open.map(|open| open.start).unwrap_or_default();
+            span.end = Some(std::mem::replace(&mut span.start, start));
+        } else if previous.is_none() {
+            // A rule that starts disabled skips the stored events too.
+            span.start.clear();
+        }
+        spans.push(span);
+        if spans.len() > DISABLED_SPANS_MAX {
+            spans.remove(0);
+        }
+        Ok(spans)
+    }
 }
 
 #[async_trait]
@@ -203,7 +239,8 @@ impl Kind for Rules {
             .as_ref()
             .map(RuleSpec::all_targets)
             .unwrap_or_default();
-        let mut spans = Vec::new();
+        let stored = previous.is_some().then_some(next.spans.as_slice());
+        let mut spans = self.next_disabled_spans(&rule, stored).await?;
         for target in &rule.targets {
             let is_new_to_topic = previous.is_none() && target.to.topic().is_some();
             if known.iter().any(|known| known.id == target.id) {
@@ -296,13 +333,17 @@ pub fn test(name: &str, spec: &Value, event: &[u8]) -> Result<Vec<String>, Error
     Ok(reasons)
 }
 
+fn disabled_spans(spans: &[Span]) -> Vec<Span> {
+    let disabled = spans.iter().filter(|span| span.lane == DISABLED_SPAN);
+    disabled.cloned().collect()
+}
+
 fn target_of(span: &Span) -> &str {
     span.lane.split(':').next().unwrap_or_default()
 }
 
 fn operator(route: Arc<Route>, lane: &str, partition: TopicPartition) -> Box<dyn Operator> {
     if route.target().to.topic().is_some() {
-        let partition = partition.partition;
         return Box::new(TopicOperator { route, partition });
     }
     let dispatcher = Dispatcher::start(Receiver {
@@ -310,5 +351,9 @@ fn operator(route: Arc<Route>, lane: &str, partition: TopicPartition) -> Box<dyn
         topic: route.services.retries.clone(),
         owner: RulePartition::new(&route.rule.name, lane, partition),
     });
-    Box::new(HttpOperator { route, dispatcher })
+    Box::new(HttpOperator {
+        route,
+        partition,
+        dispatcher,
+    })
 }

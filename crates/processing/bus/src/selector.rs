@@ -35,7 +35,6 @@ pub fn build(filters: &[Filter]) -> Box<dyn Selector> {
             continue;
         };
         match route.source {
-            Source::Input if route.rule.is_disabled => {}
             Source::DeadLetters => {
                 let owner = (route.rule.name.clone(), route.target().id.clone());
                 selector.redeliveries.entry(owner).or_default().push(number);
@@ -99,6 +98,7 @@ impl Group {
                 return picks.extend(
                     self.filters
                         .iter()
+                        .filter(|(_, route)| !route.rule.is_disabled)
                         .map(|(filter, _)| (*filter, Some(reason.clone()))),
                 );
             }
