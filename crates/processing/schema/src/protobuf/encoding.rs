@@ -108,16 +108,17 @@ impl<'a> Input<'a> {
     }
 }
 
-/// Reads a message whose fields have the numbers from 1 and these types. Returns `None` if it has
-/// other fields or is malformed.
+/// Reads a message whose fields have the numbers from 1 and these types, and skips other fields.
+/// Returns `None` if it is malformed.
 pub(super) fn fields_of<const N: usize>(bytes: &[u8], kinds: [Type; N]) -> Option<[Raw<'_>; N]> {
     let mut values = kinds.map(Raw::zero);
     let mut input = Input(bytes);
     while let Some((number, raw)) = input.field().ok()? {
-        let value = values.get_mut(number as usize - 1);
-        *value.filter(|value| value.wire_type == raw.wire_type)? = raw;
+        if let Some(value) = values.get_mut(number as usize - 1) {
+            *value = raw;
+        }
     }
-    Some(values)
+    (values.map(|value| value.wire_type) == kinds.map(WireType::of)).then_some(values)
 }
 
 pub(super) fn put_tag(number: u32, wire_type: WireType, out: &mut Vec<u8>) {

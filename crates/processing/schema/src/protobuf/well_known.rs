@@ -18,7 +18,8 @@ pub(super) fn timestamp_text(bytes: &[u8]) -> Option<String> {
         seconds: seconds.bits as i64,
         nanos: nanos.bits as i32,
     };
-    (SECONDS.contains(&time.seconds) && nanos.bits < 1_000_000_000).then(|| time.to_string())
+    (SECONDS.contains(&time.seconds) && (0..1_000_000_000).contains(&time.nanos))
+        .then(|| time.to_string())
 }
 
 pub(super) fn put_timestamp(text: &str, out: &mut Vec<u8>) -> Option<()> {

@@ -44,6 +44,7 @@ impl Writer<'_> {
                 "it nests more than {DEPTH_MAX} deep"
             )));
         }
+        let found = self.occurrences(message, bytes)?;
         let text = match message.form {
             Form::Timestamp => well_known::timestamp_text(bytes),
             Form::Decimal => well_known::decimal_text(bytes),
@@ -53,7 +54,6 @@ impl Writer<'_> {
             scalar(&mut self.out, text);
             return Ok(());
         }
-        let found = self.occurrences(message, bytes)?;
         match (message.form, found.first()) {
             (Form::Unwrapped, _) => self.field(&message.fields[0], &found, depth)?,
             (Form::Value, None | Some((0, _))) => self.out.extend_from_slice(b"null"),
