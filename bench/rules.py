@@ -62,7 +62,7 @@ class Node:
 
     def is_ready(self):
         try:
-            return self.call("buses") == []
+            return urllib.request.urlopen(f"http://{self.http}/readyz").status == 200
         except OSError:
             return False
 

@@ -5,7 +5,6 @@
 
 use crate::array_consistency::{Element, Leaf};
 use crate::json::{Event, Node};
-use std::collections::BTreeMap;
 
 /// Tree of numbered field paths.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -18,7 +17,15 @@ pub struct PathTree {
 struct PathNode {
     /// Number of the field whose path ends here.
     field: Option<usize>,
-    next: BTreeMap<String, PathNode>,
+    /// Sorted by name. Each of thousands of patterns has its tree, and a map takes more memory.
+    next: Vec<(String, PathNode)>,
+}
+
+impl PathNode {
+    fn find(&self, name: &str) -> Result<usize, usize> {
+        self.next
+            .binary_search_by(|(known, _)| known.as_str().cmp(name))
+    }
 }
 
 impl PathTree {
@@ -26,7 +33,14 @@ impl PathTree {
     pub fn field(&mut self, path: &str) -> usize {
         let mut step = &mut self.root;
         for name in path.split('.') {
-            step = step.next.entry(name.to_owned()).or_default();
+            let at = match step.find(name) {
+                Ok(at) => at,
+                Err(at) => {
+                    step.next.insert(at, (name.to_owned(), PathNode::default()));
+                    at
+                }
+            };
+            step = &mut step.next[at].1;
         }
         *step.field.get_or_insert_with(|| {
             self.paths.push(path.to_owned());
@@ -83,7 +97,7 @@ impl<'a, F: FnMut(usize, Leaf<'a>)> Walk<'_, F> {
                 for (name, value) in fields {
                     let next = name
                         .split('.')
-                        .try_fold(step, |step, name| step.next.get(name));
+                        .try_fold(step, |step, name| Some(&step.next[step.find(name).ok()?].1));
                     if let Some(next) = next {
                         self.visit(next, value);
                     }

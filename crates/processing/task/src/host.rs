@@ -134,7 +134,8 @@ impl Host {
         self.inner.tasks.stop_and_wait(limit).await
     }
 
-    /// Returns all stored deployments.
+    /// Returns a copy of all stored deployments. There can be thousands of rules, so frequent callers
+    /// use [`Self::watch`].
     #[must_use]
     pub fn deployments(&self) -> Vec<Deployment> {
         self.inner.store.watch().borrow().clone()
@@ -144,11 +145,11 @@ impl Host {
     #[must_use]
     pub fn function_uses(&self) -> Vec<(DeploymentKey, FunctionReference)> {
         let mut uses = Vec::new();
-        for deployment in self.deployments() {
+        for deployment in self.watch().borrow().iter() {
             let Ok(kind) = self.kind(deployment.key.kind) else {
                 continue;
             };
-            let functions = kind.functions(&deployment).into_iter();
+            let functions = kind.functions(deployment).into_iter();
             uses.extend(functions.map(|function| (deployment.key.clone(), function)));
         }
         uses

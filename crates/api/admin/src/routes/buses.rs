@@ -218,16 +218,17 @@ fn missing(name: &str) -> ApiError {
 async fn rows(node: &Node) -> Vec<Value> {
     let rules: Vec<Value> = node
         .host
-        .deployments()
-        .into_iter()
+        .watch()
+        .borrow()
+        .iter()
         .filter(|one| one.key.kind == DeploymentKind::Rule)
-        .map(|one| one.spec)
+        .map(|one| one.spec["input"]["bus"].clone())
         .collect();
     let row = |topic: millstream_operations::TopicRow| {
         let name = node.buses.bus_of(&topic.name)?;
         let count = rules
             .iter()
-            .filter(|spec| spec.pointer("/input/bus").and_then(Value::as_str) == Some(&name))
+            .filter(|bus| bus.as_str() == Some(&name))
             .count();
         Some(
             json!({"name": name, "topic": topic.name, "events": topic.records,

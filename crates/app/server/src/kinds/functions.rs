@@ -110,9 +110,10 @@ fn drop_logs_of_deleted(runtime: &Runtime, host: &Host, logs: &Logs) {
             while deployments.changed().await.is_ok() {
                 let now = deployments.borrow_and_update();
                 let is_function = |one: &&Deployment| one.key.kind == DeploymentKind::Function;
+                // Functions come first in the order of keys.
                 let names: BTreeSet<&str> = now
                     .iter()
-                    .filter(is_function)
+                    .take_while(is_function)
                     .map(|one| one.key.name.as_str())
                     .collect();
                 retained_logs.retain(|function| names.contains(function));

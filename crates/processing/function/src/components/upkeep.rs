@@ -12,6 +12,9 @@ const RETRY_PAUSE: Duration = Duration::from_secs(5);
 /// Interval between searches for unused components.
 const DELETION_INTERVAL: Duration = Duration::from_secs(600);
 
+/// Pause after a change, so that a series of deploys does not read all deployments each time.
+const CHANGE_PAUSE: Duration = Duration::from_millis(100);
+
 /// Compiles each component as soon as a deployment names it, so that neither a failover nor a first
 /// call waits for the compiler. Runs as long as the host.
 pub async fn compile_ahead(ports: Ports, host: Host) {
@@ -33,6 +36,7 @@ pub async fn compile_ahead(ports: Ports, host: Host) {
             },
             () = ports.engine.runtime().clock.sleep(RETRY_PAUSE), if done != wanted => {}
         }
+        ports.engine.runtime().clock.sleep(CHANGE_PAUSE).await;
     }
 }
 
@@ -45,7 +49,7 @@ pub async fn delete_unused(
 ) {
     loop {
         clock.sleep(DELETION_INTERVAL).await;
-        let needed = |hash| is_named(&host.deployments(), hash);
+        let needed = |hash| is_named(&host.watch().borrow(), hash);
         if is_responsible()
             && let Err(error) = store.retain(needed).await
         {
@@ -55,12 +59,13 @@ pub async fn delete_unused(
 }
 
 fn in_use(host: &Host) -> BTreeSet<ComponentHash> {
-    let deployments = host.deployments();
+    let uses = host.function_uses().into_iter();
+    let stored = host.watch();
+    let deployments = stored.borrow();
     let functions = deployments
         .iter()
         .filter(|one| one.key.kind == DeploymentKind::Function);
     let current = functions.filter_map(|one| one.spec["component"].as_str()?.parse().ok());
-    let uses = host.function_uses().into_iter();
     let pinned = uses.filter_map(|(_, function)| function.component?.parse().ok());
     current.chain(pinned).collect()
 }
