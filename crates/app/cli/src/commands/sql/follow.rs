@@ -27,7 +27,10 @@ pub async fn follow(client: &Client, query: &str) -> Result<(), Error> {
         let Err(error) = read(client, query, &mut changes).await;
         let is_outage = matches!(error, Error::Unavailable(_));
         if is_outage && changes.is_current {
-            eprintln!("note: {error}; connecting again");
+            // The error may say to run the query again, which this loop does by itself.
+            let message = error.to_string();
+            let cause = message.split("; ").next().unwrap_or_default();
+            eprintln!("note: {cause}; connecting again");
             lost_at = Some(Instant::now());
         }
         if !is_outage || lost_at.is_none_or(|at| at.elapsed() > OUTAGE_MAX) {
