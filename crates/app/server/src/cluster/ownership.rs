@@ -48,13 +48,15 @@ impl NodeOwners {
     async fn follow(&self, host: &Host) {
         let mut images = self.router.quorum.watch();
         let mut known = None;
+        let mut is_member = false;
         loop {
             let image = images.borrow_and_update().clone();
-            let now = Some((
-                image.owner_epoch(),
-                image.legacy_home(),
-                self.check_membership().is_ok(),
-            ));
+            let membership = self.check_membership();
+            let was_member = std::mem::replace(&mut is_member, membership.is_ok());
+            if was_member && let Err(error) = &membership {
+                tracing::info!("{error}");
+            }
+            let now = Some((image.owner_epoch(), image.legacy_home(), is_member));
             if std::mem::replace(&mut known, now) != now {
                 host.check_owners();
             }
