@@ -69,6 +69,7 @@ fn a_rehearsal_only_reads_and_a_restore_takes_over() {
     ok(&new, "tier restore --yes");
     refused(&old, "tier backup", &["belongs to the cluster"]);
     assert!(ok(&old, "tier status").contains("no checkpoint of this cluster"));
+    refused(&old, "tier restore --yes", &["older copy", "empty nodes"]);
     ok(&old, "topic delete plain");
     eventually("the old cluster leaves the objects alone", TIMEOUT, || {
         old.log()

@@ -167,7 +167,7 @@ impl Writer {
         }
         if let Some(foreign) = self.newest.as_ref().filter(|one| one.cluster != own) {
             let message = format!(
-                "{} belongs to the cluster {}, so this cluster ({own}) writes no checkpoints; take it over with `millstream tier restore`, give each cluster its own prefix in tier.url, or delete that folder to give up the other cluster's backup",
+                "{} belongs to the cluster {}, so this cluster ({own}) writes no checkpoints; to continue from that backup, run `millstream tier restore` on empty nodes; otherwise give each cluster its own prefix in tier.url",
                 node.tier.checkpoints_url(),
                 foreign.cluster
             );

@@ -50,6 +50,18 @@ impl Source {
     fn is_whole(&self) -> bool {
         self.checkpoint.as_ref().is_some_and(|one| one.is_whole)
     }
+
+    /// Returns a topic of `own` that another cluster has restored since. A restore skips the topics
+    /// that exist, which is right only for those that an earlier restore has brought back.
+    fn outdated_topic(&self, own: &Image) -> Option<&str> {
+        let foreign = self.takeover.and(self.checkpoint.as_ref())?;
+        let outdated = foreign.partitions.iter().find(|saved| {
+            own.partition(saved.cut.partition).is_some_and(|state| {
+                own.restore().is_none() || state.leader_epoch < saved.cut.leader_epoch
+            })
+        });
+        outdated.map(|saved| saved.topic.as_str())
+    }
 }
 
 impl Router {
@@ -213,6 +225,11 @@ impl Router {
         }
         if !request.topics.is_empty() {
             return Ok(());
+        }
+        if let Some(name) = source.outdated_topic(image) {
+            return Err(refused(format!(
+                "another cluster has taken over {url}, and this cluster's older copy of topic {name:?} would replace its backup; restore on empty nodes"
+            )));
         }
         topics.retain(|topic| image.topic(topic.id).is_none());
         let is_done = match source.is_whole() {

@@ -112,7 +112,7 @@ async fn follow(client: &Client, request: &Value, total: usize) -> Result<usize,
     }
     if failed > 0 {
         return Err(Error::Node(format!(
-            "could not restore {}; remove the cause and run the same command again, or begin on empty nodes with --checkpoint or --without",
+            "could not restore {}; remove the cause and run the same command again, give up a topic and its backup with `millstream topic delete`, or begin on empty nodes with --checkpoint or --without",
             counted(failed, "topic")
         )));
     }
