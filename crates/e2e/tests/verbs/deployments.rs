@@ -498,15 +498,18 @@ fn trace_and_repeat(shell: &Shell<'_>, small: &str) {
     }
     ok("bus create copy");
     let create = r#"rule create copy --bus shop --pattern {"id":["2"]} --from earliest"#;
-    let unknown = format!("{create} --to-destination none");
+    let to_api = format!("{create} --to-destination api --replace");
     assert!(
         shell
-            .fails(&unknown.split(' ').collect::<Vec<_>>())
+            .fails(&to_api.split(' ').collect::<Vec<_>>())
             .contains("does not exist")
     );
     ok(&format!("{create} --to-bus copy"));
     assert_eq!(shell.lines_of("bus.copy", 1).len(), 1);
+    ok("destination create api http://127.0.0.1:9");
+    ok(&to_api);
     ok("rule delete copy");
+    ok("destination delete api");
     ok("bus delete copy");
 }
 
