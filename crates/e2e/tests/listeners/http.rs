@@ -578,8 +578,8 @@ fn connectors_stay_below_their_folders() {
 #[test]
 fn only_administrators_import_schemas() {
     let node = Node::start(&[USERS]);
-    Curl::user(&node, "root").create_user("one", "none");
     node.ok(&["acl", "create", "one", "--operation", "all", "--topic", "t"]);
+    Curl::user(&node, "root").create_user("one", "none");
     let one = Curl::user(&node, "one");
     for (status, id) in [(403, 9), (200, 0)] {
         let body = json!({"schema": "\"int\"", "id": id});
