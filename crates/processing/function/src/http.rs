@@ -28,8 +28,12 @@ const BODY_BYTES_MAX: usize = 8 << 20;
 const RESPONSES_BYTES_MAX: usize = 32 << 20;
 /// Pause before failed requests are repeated. It doubles while none succeeds.
 const RETRY_PAUSE: Duration = Duration::from_millis(25);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(10);
 /// Time without any response after which the batch is given up, and its task reports the error.
 const PATIENCE: Duration = Duration::from_secs(1);
+/// The same after a status 429; it outlasts a quota per minute. A repeated batch would spend the next
+/// quota on the requests that were already answered, and never end.
+const THROTTLED_PATIENCE: Duration = Duration::from_secs(70);
 /// Maximum wait for a `Retry-After`.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
 /// Headers that only the client sets. With them a guest could reach another virtual host, or hide a
@@ -58,7 +62,15 @@ struct Exchange {
     /// Indexes of the requests without a response.
     waiting: VecDeque<usize>,
     bytes: usize,
-    last_error: String,
+    last_error: Retriable,
+}
+
+/// Failure of a request that another attempt may not have.
+#[derive(Default)]
+struct Retriable {
+    reason: String,
+    /// Time without progress after which the batch is given up.
+    patience: Duration,
 }
 
 impl HttpClient {
@@ -124,7 +136,7 @@ impl HttpClient {
 
     /// Sends one request. An error means that another attempt may succeed. Messages name only the
     /// origin, because path and query may be secret.
-    async fn attempt(&self, request: &HttpRequest) -> Result<HttpResponse, String> {
+    async fn attempt(&self, request: &HttpRequest) -> Result<HttpResponse, Retriable> {
         let request = match self.build(request) {
             Ok(request) => request,
             Err(message) => return Ok(HttpResponse::refused(message)),
@@ -145,7 +157,14 @@ impl HttpClient {
             if let Some(pause) = retry_after(&response) {
                 *self.resume_at.lock() = self.clock.elapsed() + pause;
             }
-            return Err(format!("{origin} answered {status}"));
+            return Err(Retriable {
+                reason: format!("{origin} answered {status}"),
+                patience: if status.as_u16() == 429 {
+                    THROTTLED_PATIENCE
+                } else {
+                    PATIENCE
+                },
+            });
         }
         read(&origin, response)
             .await
@@ -196,7 +215,7 @@ impl Http for HttpClient {
             responses: vec![None; requests.len()],
             waiting: (0..requests.len()).collect(),
             bytes: 0,
-            last_error: String::new(),
+            last_error: Retriable::default(),
         };
         let mut pause = RETRY_PAUSE;
         let mut advanced_at = self.clock.elapsed();
@@ -209,14 +228,14 @@ impl Http for HttpClient {
             if exchange.waiting.len() < before {
                 pause = RETRY_PAUSE;
                 advanced_at = self.clock.elapsed();
-            } else if self.clock.elapsed() >= advanced_at + PATIENCE {
+            } else if self.clock.elapsed() >= advanced_at + exchange.last_error.patience {
                 return Err(format!(
                     "{}. The records wait until the server answers",
-                    exchange.last_error
+                    exchange.last_error.reason
                 ));
             }
             self.clock.sleep(pause).await;
-            pause *= 2;
+            pause = (pause * 2).min(RETRY_PAUSE_MAX);
         }
     }
 }
@@ -259,7 +278,7 @@ fn retry_after(response: &Response) -> Option<Duration> {
 }
 
 /// Separates the errors that no retry can fix from the others.
-fn explain(origin: &str, error: reqwest::Error) -> Result<HttpResponse, String> {
+fn explain(origin: &str, error: reqwest::Error) -> Result<HttpResponse, Retriable> {
     let error = error.without_url();
     let cause = root_cause(&error);
     if cause.is::<ForbiddenAddress>() || error.is_builder() {
@@ -267,7 +286,10 @@ fn explain(origin: &str, error: reqwest::Error) -> Result<HttpResponse, String> 
             "HTTP to {origin} is not allowed: {cause}"
         )));
     }
-    Err(format!("{origin} did not answer: {cause}"))
+    Err(Retriable {
+        reason: format!("{origin} did not answer: {cause}"),
+        patience: PATIENCE,
+    })
 }
 
 fn root_cause(error: &reqwest::Error) -> &(dyn std::error::Error + 'static) {

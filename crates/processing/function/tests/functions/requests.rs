@@ -99,6 +99,22 @@ async fn a_server_that_fails_now_and_then_causes_no_dead_letters() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_rate_limit_repeats_no_answered_request() {
+    // The pauses between eight attempts exceed the patience with a server that is down.
+    let server = Server::start(
+        1,
+        |number| if (2..10).contains(&number) { 429 } else { 200 },
+    )
+    .await;
+    let node = Node::start();
+    node.topic("events", 1).await;
+    node.produce("events", 0, &["a", "b"]).await;
+    deploy(&node, server.spec()).await;
+    until("both are out", || node.values("out").len() == 2).await;
+    assert_eq!(server.headers.lock().len(), 10);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_sink_waits_for_a_server_that_is_down() {
     static STATUS: AtomicU16 = AtomicU16::new(500);
     let server = Server::start(1, |_| STATUS.load(Ordering::Relaxed)).await;
