@@ -31,6 +31,8 @@ const VARIABLE_PREFIX: &str = "${env:";
 const FILE_PREFIX: &str = "${file:";
 /// Minimum length of a secret that is masked in messages. Shorter texts occur in too many words.
 const MASKED_BYTES_MIN: usize = 4;
+/// Minimum length of a line of a secret that is masked on its own.
+const MASKED_LINE_BYTES_MIN: usize = 16;
 
 /// Secrets of one deployment, for masking them in messages.
 #[derive(Clone, Default)]
@@ -51,9 +53,21 @@ impl Secrets {
     }
 
     fn add(&mut self, text: &str, shown: &str) {
-        if text.len() >= MASKED_BYTES_MIN && text != shown {
-            self.texts.push((text.to_owned(), shown.to_owned()));
+        if text.len() < MASKED_BYTES_MIN || text == shown {
+            return;
         }
+        let mut forms = BTreeSet::from([text.to_owned()]);
+        if shown == url::MASK {
+            // Messages quote settings as JSON, and logs split a key in PEM format into lines.
+            let quoted = Value::from(text).to_string();
+            forms.insert(quoted[1..quoted.len() - 1].to_owned());
+            let lines = text
+                .lines()
+                .filter(|line| line.len() >= MASKED_LINE_BYTES_MIN && !line.starts_with("-----"));
+            forms.extend(lines.map(str::to_owned));
+        }
+        self.texts
+            .extend(forms.into_iter().map(|form| (form, shown.to_owned())));
     }
 }
 
@@ -298,6 +312,14 @@ mod tests {
             inline_secrets(&settings, &[]).mask_in(message),
             "postgres-cdc: postgres://postgres:***@db/shop"
         );
+    }
+
+    #[test]
+    fn secrets_are_masked_as_json_and_line_by_line() {
+        let settings = json!({"token": "a\"b\\c\n0123456789abcdef\nend"});
+        let secrets = inline_secrets(&settings, &[]);
+        assert_eq!(secrets.mask_in(&settings.to_string()), r#"{"token":"***"}"#);
+        assert_eq!(secrets.mask_in("0123456789abcdef"), "***");
     }
 
     #[test]

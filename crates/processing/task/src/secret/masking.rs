@@ -271,7 +271,7 @@ fn restore_value(
             let known = stored.and_then(Value::as_str);
             restore_text(name, &text, known, parent).map(Value::String).ok_or_else(|| {
                 let message = format!(
-                    "{path} is {MASK}, the mask of a stored secret, but no secret is stored for this address or component: write the secret itself or, except in a function, ${{env:{}...}}",
+                    "{path} is {MASK}, the mask of a stored secret, but no secret is stored for this address or component: write the secret itself or ${{env:{}...}}",
                     super::SECRET_PREFIX
                 );
                 Error::new(ErrorKind::Invalid, message)
