@@ -179,6 +179,8 @@ impl Kind for Functions {
     async fn work(&self, deployment: &Deployment) -> Result<Work, millstream_task::Error> {
         let spec = FunctionSpec::of(deployment, self.0.engine.limits())?;
         if !spec.has_task() {
+            // Without its secrets every call fails, which the status must show.
+            secret::resolve(&spec.settings, &[], &self.0.environment)?;
             return Ok(Work::OnDemand);
         }
         if !spec.has_state() && spec.tables.is_empty() {

@@ -162,7 +162,7 @@ impl Input {
     pub fn explain(&self, error: Error) -> Error {
         if error.kind == ErrorKind::NotFound {
             let message = format!(
-                "the input topic {:?} was deleted while it was read: create it, then reset and resume",
+                "the input topic {:?} was deleted while it was read: create it, then reset and resume (to keep the state of a function, only resume)",
                 self.topic
             );
             return Error::new(ErrorKind::NotFound, message);

@@ -132,7 +132,7 @@ impl Runner {
             .find(|name| store.is_some() && topics.topic(name).is_none())
         {
             let message = format!(
-                "the input topic {name:?} was deleted while it was read: create it, then reset"
+                "the input topic {name:?} was deleted while it was read: create it, then reset (to keep the state of a function, only resume)"
             );
             return Err(Error::new(ErrorKind::NotFound, message).into());
         }
