@@ -102,15 +102,9 @@ fn one_component_masks_in_five_uses_and_its_faults_cost_one_record() {
     let node = Node::start(&[]);
     let shop = Shop(&node);
     run(&node, "topic create raw");
-    let task = [
-        "--input",
-        "raw",
-        "--to",
-        "by_task",
-        "--on-error",
-        "dead-letter",
-    ];
-    deploy(&node, "mask", &task);
+    let task =
+        "--input raw --to by_task --on-error dead-letter --dead-letter-topic mask-dead-letters";
+    deploy(&node, "mask", &Vec::from_iter(task.split(' ')));
     append(&node, "raw", &with_faults());
     file_source(
         &node,
@@ -132,7 +126,9 @@ fn one_component_masks_in_five_uses_and_its_faults_cost_one_record() {
     );
     run(
         &node,
-        &format!("function deploy copy {GUEST} --input raw --to by_check --on-error dead-letter"),
+        &format!(
+            "function deploy copy {GUEST} --input raw --to by_check --on-error dead-letter --dead-letter-topic copy-dead-letters"
+        ),
     );
 
     for topic in ["by_task", "by_connector", "by_rule", "by_check"] {
@@ -165,9 +161,9 @@ fn one_component_masks_in_five_uses_and_its_faults_cost_one_record() {
 fn each_use_needs_a_permission() {
     let node = Node::start(&[USERS]);
     let [root, ann] = ["root", "ann"].map(|name| Curl::user(&node, name));
-    root.create_user("ann", "none");
     deploy(&node, "upper", &[]);
     run(&node, "acl create ann --operation all --topic own");
+    root.create_user("ann", "none");
     let sql = |query: &str| format!("POST /v1/sql {}", json!({"query": query}));
     let create = |name: &str| {
         sql(&format!(

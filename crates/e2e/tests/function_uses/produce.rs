@@ -81,7 +81,7 @@ fn rejections_name_their_records_and_store_nothing() {
     );
     expect_masked(&node, "people", 2);
     let stateful = format!("function deploy mask {GUEST} --input raw --to other --state");
-    assert_contains(&refusal(&node, &stateful), &["state", "people"]);
+    assert_contains(&refusal(&node, &stateful), &["state", "in use"]);
 
     schemas_check_inputs_and_results(&node);
     deploy(&node, "row", &[]);
