@@ -21,7 +21,7 @@ const MASKED: &str = r#"{"email":"***"}"#;
 /// Markers on which the guest fails, each with a part of the message.
 const FAULTS: [(&str, &str); 4] = [
     ("!reject", "rejected on request"),
-    ("!trap", "trap"),
+    ("!trap", "trapped"),
     ("!loop", "CPU"),
     ("!oom", "memory"),
 ];
@@ -151,9 +151,10 @@ fn one_component_masks_in_five_uses_and_its_faults_cost_one_record() {
         let call = format!("mask({}) failed", json!({"fault": marker}));
         assert_contains(&node.fails(&["sql", "-c", &sql]), &[&call, words]);
     }
+    assert_contains(&refusal(&node, "function delete mask"), &["by_check"]);
     assert_contains(
-        &refusal(&node, "function delete mask"),
-        &["by_check", "source", "by_sql"],
+        &run(&node, "function describe mask -o json"),
+        &["by_check", "connector", "by_sql"],
     );
 }
 
