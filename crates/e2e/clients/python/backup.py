@@ -165,6 +165,7 @@ def write_and_kill(kafka, http, first, *pids):
 
     def promised():
         now, status = time.time(), call(http, "GET", "/v1/tier/backup")
+        print(len(times), "commits;", status, file=sys.stderr)
         age = status["age_seconds"]
         return 0 if age is None else sum(at < now - age for at in times)
 
