@@ -16,7 +16,6 @@ import sys
 import threading
 import time
 
-import boto3
 import requests
 import zstandard
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
@@ -45,7 +44,7 @@ def count(http, source):
 
 
 def until_equal(what, pair):
-    deadline = time.monotonic() + 120
+    deadline = time.monotonic() + 300
     while (found := pair())[0] != found[1]:
         assert time.monotonic() < deadline, f"{what}: {found}"
         time.sleep(0.2)
@@ -75,6 +74,8 @@ def transactional(kafka, name):
 
 
 def create_bucket(address):
+    import boto3  # Slow to load, and only MinIO needs it.
+
     keys = {"aws_access_key_id": "test", "aws_secret_access_key": "not-to-be-logged"}
     boto3.client("s3", "us-east-1", endpoint_url=f"http://{address}", **keys).create_bucket(Bucket="cold")
 

@@ -39,6 +39,8 @@ pub(super) struct Writer {
     compared: Option<Arc<Image>>,
     expiry: Expiry,
     failures: u32,
+    /// Set if the last failure was a temporary one.
+    was_retriable: bool,
     due: Duration,
 }
 
@@ -81,13 +83,20 @@ impl Writer {
                 progress.error = None;
             }
             Err(error) => {
+                if error.kind.is_retriable() && !self.was_retriable {
+                    self.failures = 0;
+                }
+                self.was_retriable = error.kind.is_retriable();
                 let backoff = BACKOFF_MIN.saturating_mul(2_u32.saturating_pow(self.failures));
                 let limit = interval.unwrap_or(BACKOFF_MAX).min(BACKOFF_MAX);
                 self.due = node.runtime.clock.elapsed() + backoff.min(limit);
                 self.failures = self.failures.saturating_add(1);
                 let is_lasting = self.failures > FAILURES_UNREPORTED || !error.kind.is_retriable();
                 if is_lasting && progress.error.as_ref() != Some(&error.message) {
-                    tracing::warn!(%error, "could not write a checkpoint to the object store");
+                    // A new cluster without topics is healthy.
+                    if error.kind != ErrorKind::NotFound {
+                        tracing::warn!(%error, "could not write a checkpoint to the object store");
+                    }
                     progress.error = Some(error.message.clone());
                 }
             }
