@@ -1,7 +1,7 @@
 """Clients of the tests in tests/backup.
 
 In a disaster, transaction number n writes n to each partition of `ledger`, sets the key n of the
-compacted topic `keys`, deletes the key n - 5, adds departures for the demo's pipeline, and commits
+compacted topic `keys`, deletes the key n - 2, adds departures for the demo's pipeline, and commits
 the offset n + 1. So the number of committed transactions determines the whole restored state.
 """
 
@@ -23,7 +23,7 @@ from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 ROOT = pathlib.Path(__file__).resolve().parents[4]
 FLIGHTS = ROOT / "examples/flights"
 DEPARTURES_EACH = 20
-LIVE_KEYS = 5
+LIVE_KEYS = 2
 VIEW = """SELECT a.name, count(*) AS delays, max(d.dep_delay) AS longest
           FROM long_delays d JOIN latest(airlines) a ON a._key = d.carrier GROUP BY a.name"""
 KINDS = ["functions", "streams", "rules", "connectors"]
