@@ -11,6 +11,7 @@ use crate::output::{Format, print, print_result};
 use clap::{Args, Subcommand, ValueEnum};
 use reqwest::Method;
 use serde_json::{Value, json};
+use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 
 const DEPLOY_EXAMPLES: &str = r"Examples:
@@ -168,6 +169,7 @@ async fn deploy(node: &Node, deploy: Deploy) -> Result<(), Error> {
     let settings: Value = serde_json::from_str(&deploy.settings)
         .map_err(|error| Error::Usage(format!("--settings is not JSON: {error}")))?;
     let component = read(&deploy.component)?;
+    announce_upload(&deploy.name);
     let request = client
         .request(Method::PUT, "/v1/components")
         .header("content-type", "application/wasm")
@@ -228,6 +230,13 @@ async fn deploy(node: &Node, deploy: Deploy) -> Result<(), Error> {
         generation: &answer["generation"],
     };
     deploy.wait.run(&client, &deployed).await
+}
+
+/// Explains the wait for the compiler to a user at a terminal.
+fn announce_upload(name: &str) {
+    if std::io::stderr().is_terminal() {
+        eprintln!("{name}: uploading; the node compiles new code, which can take a minute or more");
+    }
 }
 
 /// Says which uses get the new generation, and which do not.
