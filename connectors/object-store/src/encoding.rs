@@ -23,6 +23,7 @@ const UTC: &str = "UTC";
 pub(crate) const TOPIC_ID: &str = "millstream.topic.id";
 
 /// Buffered records of an incomplete object.
+#[expect(clippy::large_enum_variant, reason = "a task has only one")]
 pub(crate) enum Encoding {
     Parquet(Parquet),
     Lines(Vec<u8>),
