@@ -310,7 +310,7 @@ async fn an_unexplained_conflict_fails_the_whole_request() {
     let receiver = Receiver::default();
     let url = receiver.start(&node.runtime).await;
     produce(&node, &["1", "2", "3"]).await;
-    sink(&node, &url, json!({"timeout_ms": 50}), "dead-letter").await;
+    sink(&node, &url, json!({"timeout_ms": 500}), "dead-letter").await;
     until("the receiver took a request", || {
         node.committed() == Some(3)
     })

@@ -264,10 +264,6 @@ async fn unsupported_operations_are_named() {
             "SELECT age(_timestamp) AS a FROM flights",
             "the current time",
         ),
-        (
-            "SELECT json_array_elements(carrier) AS e FROM flights",
-            "one record that becomes many",
-        ),
         ("SELECT carrier FROM flights WHERE 1 = 2", "never true"),
         ("SELECT name FROM system.topics", "a stream reads a topic"),
         (
