@@ -135,7 +135,9 @@ fn each_leader_offloads_and_deletes_its_own_segments() {
         });
     }
     assert!(committed(bootstrap, "cold") == vec![value; 6]);
-    assert!(has_files(store.path()));
+    // The store also has a checkpoint with the schemas, which stays.
+    let objects = store.path().join("cold");
+    assert!(has_files(&objects));
     cluster.nodes[0].ok(&[
         "topic",
         "alter",
@@ -145,8 +147,8 @@ fn each_leader_offloads_and_deletes_its_own_segments() {
         "--config",
         "remote.log.delete.on.disable=true",
     ]);
-    eventually("the store is empty", PATIENCE, || {
-        (!has_files(store.path())).then_some(())
+    eventually("the topic has no objects", PATIENCE, || {
+        (!has_files(&objects)).then_some(())
     });
 }
 

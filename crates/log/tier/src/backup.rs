@@ -19,6 +19,8 @@ use millstream_storage::Log;
 use millstream_types::{LeaderEpoch, Offset, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use uuid::Uuid;
 
 /// Size at which a segment of a copy is complete. Its upload holds it in memory.
@@ -116,12 +118,34 @@ impl Tier {
         let mut start = source.log().local_start();
         if cut.has_remote_storage {
             let partition = self.0.register(&source.log().id().topic, cut.partition);
-            let _writer = partition.writer.lock().await;
-            self.0.lead(&partition, source.leader_epoch()).await?;
-            let manifest = self.check_continues_store(&partition, source).await?;
+            let manifest = self.checked_manifest(&partition, source).await?;
             start = start.max(manifest.end().unwrap_or(start));
         }
         Ok(start.min(cut.end))
+    }
+
+    /// Returns a manifest that the local log continues. Uploads hold the writer lock for their
+    /// whole backlog, which must not delay a checkpoint; it then relies on their check.
+    async fn checked_manifest(
+        &self,
+        partition: &Partition,
+        source: &dyn SegmentSource,
+    ) -> Result<Arc<Manifest>, Error> {
+        loop {
+            if let Ok(_writer) = partition.writer.try_lock() {
+                self.0.lead(partition, source.leader_epoch()).await?;
+                return self.check_continues_store(partition, source).await;
+            }
+            let remote = source.log_start()..source.log().local_start();
+            if partition.is_loaded_in(source.leader_epoch())
+                && let Some(manifest) = partition.manifest()
+                && partition.matches_local_log.load(Ordering::Acquire)
+                && manifest.lacks(&remote).is_none()
+            {
+                return Ok(manifest);
+            }
+            self.0.runtime.clock.sleep(self.0.config.backoff_min).await;
+        }
     }
 }
 

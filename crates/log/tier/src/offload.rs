@@ -49,13 +49,11 @@ impl Tier {
         let mut manifest = self.check_continues_store(partition, source).await?;
         shared.describe(&source.topic()).await?;
         let mut done = Offloaded::default();
+        // Later records wait for the next round, so that this one ends and retention runs.
+        let stable_end = source.stable_end();
         while !source.config().remote_log_copy_disable {
             let closed = source.closed_segments().await?;
-            let mut planned = plan::uploads(
-                &closed,
-                &manifest,
-                (source.log_start(), source.stable_end()),
-            );
+            let mut planned = plan::uploads(&closed, &manifest, (source.log_start(), stable_end));
             shared.instruments.waiting(
                 &partition.topic,
                 planned.iter().map(|segment| segment.size).sum(),
