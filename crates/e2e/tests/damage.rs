@@ -172,16 +172,20 @@ print(admin.delete_topics(['__consumer_offsets'])['__consumer_offsets'].exceptio
     let node = Node::start(&["offsets.topic.num.partitions=1"]);
     node.ok(&["topic", "create", "orders"]);
     node.ok(&[
-        "rule",
-        "create",
-        "all",
-        "--topic",
-        "orders",
-        "--pattern",
-        r#"{"id":[1]}"#,
-        "--to-topic",
-        "copy",
+        "sql",
+        "-c",
+        "CREATE STREAM copied AS SELECT _value AS v FROM orders",
     ]);
+    millstream_e2e::eventually(
+        "the stream has read its offsets",
+        std::time::Duration::from_secs(60),
+        || {
+            node.data()
+                .join("__consumer_offsets-0")
+                .exists()
+                .then_some(())
+        },
+    );
     let delete = || {
         let python = millstream_e2e::clients_folder().join("python/bin/python");
         String::from_utf8(
@@ -195,6 +199,6 @@ print(admin.delete_topics(['__consumer_offsets'])['__consumer_offsets'].exceptio
     };
     let refused = delete();
     assert!(refused.contains("TOPIC_EXCEPTION"), "{refused}");
-    node.ok(&["rule", "pause", "all"]);
+    node.ok(&["stream", "pause", "copied"]);
     assert_eq!(delete(), "None\n");
 }

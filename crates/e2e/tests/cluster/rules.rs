@@ -139,6 +139,8 @@ fn events_reach_topics_once_and_signed_endpoints_in_order() {
     assert_eq!(rules[0]["node"], rules[1]["node"]);
 
     let read = |topic: &str| json_lines(&node.ok(&["topic", "consume", topic]));
+    // The sender repeats failed requests, so the bus must have dropped their duplicates.
+    assert_ordered(&read("bus.shop"), 0..sent);
     let out = read("out");
     assert_ordered(&out, 0..sent);
     assert_fired_once(&out);

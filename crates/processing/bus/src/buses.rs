@@ -17,7 +17,7 @@ use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Mutex as AsyncMutex, OnceCell, oneshot};
+use tokio::sync::{Mutex as AsyncMutex, oneshot};
 
 /// Prefix of the topics that store buses.
 const TOPIC_PREFIX: &str = "bus.";
@@ -29,6 +29,8 @@ const LOCK_STRIPES: usize = 64;
 const APPEND_BYTES_MAX: usize = 512 << 10;
 /// Size limit of one read.
 const READ_BYTES_MAX: usize = 1 << 20;
+/// Longest wait for an open transaction that hides accepted events.
+const TRANSACTION_WAIT_MAX: Duration = Duration::from_secs(15);
 
 /// Limits for the detection of duplicates.
 #[derive(Debug, Clone)]
@@ -77,7 +79,8 @@ struct BusHistory {
     leader_epoch: LeaderEpoch,
     seen: Mutex<RecentIds>,
     locks: Vec<Arc<AsyncMutex<()>>>,
-    rebuilt: OnceCell<()>,
+    /// Set while `seen` has all events of the window that the topic has.
+    is_complete: AsyncMutex<bool>,
 }
 
 impl Buses {
@@ -128,11 +131,6 @@ impl Buses {
         let first = TopicPartition::new(topic.id, PartitionIndex(0));
         let leader_epoch = self.topics.bounds(first).await?.leader_epoch;
         let history = self.history(topic.id, leader_epoch);
-        history
-            .rebuilt
-            .get_or_try_init(|| self.rebuild(&topic, &history))
-            .await?;
-
         let identities: Vec<String> = events
             .iter()
             .map(|event| RecentIds::identity(event.source(), event.id()))
@@ -146,6 +144,12 @@ impl Buses {
         for turn in locks {
             held.push(history.locks[turn].clone().lock_owned().await);
         }
+        let mut is_complete = history.is_complete.lock().await;
+        if !*is_complete {
+            self.rebuild(&topic, &history).await?;
+            *is_complete = true;
+        }
+        drop(is_complete);
         let put = PutRequest {
             topics: self.topics.clone(),
             topic,
@@ -161,6 +165,13 @@ impl Buses {
             .tasks
             .spawn_until_stopped("bus-put", async move {
                 let accepted = put.write().await;
+                // An append whose leader has failed may have stored its events.
+                if accepted
+                    .as_ref()
+                    .is_err_and(|error| error.kind != ErrorKind::Invalid)
+                {
+                    *put.history.is_complete.lock().await = false;
+                }
                 drop(held);
                 let _ = done.send(accepted);
             });
@@ -231,17 +242,24 @@ impl Buses {
             leader_epoch,
             seen: Mutex::new(RecentIds::new(limits)),
             locks: (0..LOCK_STRIPES).map(|_| Arc::default()).collect(),
-            rebuilt: OnceCell::new(),
+            is_complete: AsyncMutex::new(false),
         };
         all.entry(topic).or_insert_with(|| Arc::new(new())).clone()
     }
 
-    /// Reads the events of the window back from the topic after a restart or a change of leader.
+    /// Reads the events of the window back from the topic after a restart, a change of leader or a
+    /// failed append.
     async fn rebuild(&self, topic: &TopicView, history: &BusHistory) -> Result<(), TaskError> {
         let window_ms = i64::try_from(self.config.window.as_millis()).unwrap_or(i64::MAX);
         let since = TimestampMs(self.runtime.clock.now().0.saturating_sub(window_ms));
         let mut found = Vec::new();
         for partition in topic.topic_partitions() {
+            // Schedules and rules write to buses in transactions.
+            tokio::select! {
+                biased;
+                settled = self.topics.settled_offsets(partition) => { settled?; }
+                () = self.runtime.clock.sleep(TRANSACTION_WAIT_MAX) => {}
+            }
             let end = self.topics.bounds(partition).await?.high_watermark;
             let Some(start) = self.topics.offset_for_time(partition, since).await? else {
                 continue;
@@ -254,9 +272,11 @@ impl Buses {
         }
         found.sort();
         let mut seen = history.seen.lock();
-        found
-            .into_iter()
-            .for_each(|(at, identity)| seen.insert(identity, at));
+        for (at, identity) in found {
+            if !seen.contains(&identity, at) {
+                seen.insert(identity, at);
+            }
+        }
         Ok(())
     }
 
