@@ -176,9 +176,9 @@ print(admin.delete_topics(['__consumer_offsets'])['__consumer_offsets'].exceptio
         "-c",
         "CREATE STREAM copied AS SELECT _value AS v FROM orders",
     ]);
-    millstream_e2e::eventually(
+    eventually(
         "the stream has read its offsets",
-        std::time::Duration::from_secs(60),
+        Duration::from_secs(60),
         || {
             node.data()
                 .join("__consumer_offsets-0")
