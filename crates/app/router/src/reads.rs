@@ -1,9 +1,9 @@
-//! Calls that read a partition. They run on its leader, because a follower can lack acknowledged
-//! records.
+//! Calls that read a partition. Offsets always come from its leader, because a follower can lack
+//! acknowledged records. Records come from this node if its replica is in sync.
 
 use crate::{Call, Failure, Lane, Router};
 use bytes::Bytes;
-use millstream_partition::{Bounds as PartitionBounds, PartitionHandle, TimeQuery};
+use millstream_partition::{Bounds as PartitionBounds, PartitionHandle, ReadRequest, TimeQuery};
 use millstream_record::Batch;
 use millstream_task::{Bounds, Error};
 use millstream_types::{LeaderEpoch, Offset, TimestampMs, TopicPartition};
@@ -13,6 +13,9 @@ use std::time::Duration;
 
 /// Longest wait for a new leader to learn its high watermark from its followers.
 const HIGH_WATERMARK_TIMEOUT: Duration = Duration::from_secs(2);
+/// Longest wait for the followers to copy the records that their leader has.
+const REPLICATION_TIMEOUT: Duration = Duration::from_secs(10);
+const REPLICATION_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Limit of one read, well below that of a frame between nodes.
 pub(crate) const READ_BYTES_MAX: usize = 16 << 20;
 
@@ -23,6 +26,8 @@ pub(crate) struct LeaderBounds {
     pub last_stable: Offset,
     pub high_watermark: Offset,
     pub leader_epoch: LeaderEpoch,
+    /// Missing in the answers of older versions.
+    log_end: Option<Offset>,
 }
 
 impl From<PartitionBounds> for LeaderBounds {
@@ -31,6 +36,7 @@ impl From<PartitionBounds> for LeaderBounds {
             log_start: bounds.log_start,
             last_stable: bounds.last_stable,
             high_watermark: bounds.high_watermark,
+log_end: Some(bounds.log_end),
             leader_epoch: bounds.leader_epoch,
         }
     }
@@ -168,6 +174,63 @@ impl Call for OffsetsAfter {
 }
 
 impl Router {
+    /// Reads from the replica on this node if it is in sync and has the records, and otherwise from
+    /// the leader.
+    pub(crate) async fn read_nearest(&self, call: &Read) -> Result<ReadBatches, Error> {
+        let partition = call.partition;
+        let Some(follower) = self.in_sync_follower(partition) else {
+            return self.at_leader(partition, call).await;
+        };
+        let bounds = self.at_leader(partition, &GetBounds(partition)).await?;
+        let from = call.from.max(bounds.log_start);
+        if from == bounds.last_stable {
+            let batches = Vec::new();
+            return Ok(ReadBatches { batches, bounds });
+        }
+        follower.adopt_high_watermark(bounds.leader_epoch, bounds.high_watermark);
+        let request = ReadRequest {
+            leader_epoch: bounds.leader_epoch,
+            ..ReadRequest::new(from, call.max_bytes)
+        };
+        let local = follower.read_committed_in_sync(request).await;
+        let batches: Vec<_> = local
+            .into_iter()
+            .flatten()
+            .take_while(|batch| batch.base_offset() < bounds.last_stable)
+            .map(Batch::into_bytes)
+            .collect();
+        if batches.is_empty() {
+            return self.at_leader(partition, call).await;
+        }
+        Ok(ReadBatches { batches, bounds })
+    }
+
+    /// Returns the high watermark once it has passed the records that the leader has now. They may
+    /// belong to an append whose outcome is unknown.
+    pub(crate) async fn replicated_end(&self, partition: TopicPartition) -> Result<Offset, Error> {
+        let clock = &self.runtime.clock;
+        let first = self.at_leader(partition, &GetBounds(partition)).await?;
+        let deadline = clock.elapsed() + REPLICATION_TIMEOUT;
+        let mut now = first;
+        while now.leader_epoch == first.leader_epoch
+            && Some(now.high_watermark) < first.log_end
+            && clock.elapsed() < deadline
+        {
+            clock.sleep(REPLICATION_POLL_INTERVAL).await;
+            now = self.at_leader(partition, &GetBounds(partition)).await?;
+        }
+        Ok(now.high_watermark)
+    }
+
+    /// Returns the replica on this node if it follows and is in sync.
+    pub(crate) fn in_sync_follower(&self, partition: TopicPartition) -> Option<PartitionHandle> {
+        let image = self.quorum.image();
+        let state = image.partition(partition)?;
+        let local = self.quorum.node_id();
+        let follows = state.leader != local && state.isr.contains(&local);
+        follows.then(|| self.partitions.get(partition).ok())?
+    }
+
     /// After a failover the high watermark is only a lower bound until the followers have fetched
     /// (KIP-207), so a query or a restore that ended there would miss acknowledged records.
     async fn wait_for_high_watermark(&self, handle: &PartitionHandle) -> Result<(), Failure> {

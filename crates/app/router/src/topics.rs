@@ -154,8 +154,11 @@ impl Topics for Router {
 
     async fn compaction(&self, partition: TopicPartition) -> Result<Option<Compaction>, Error> {
         let state = self.at_leader(partition, &GetCompaction(partition)).await?;
+        // Each replica compacts on its own, so the answer describes the one that serves the reads.
+        let local = self.in_sync_follower(partition);
+        let cleaned_here = local.map(|one| one.log().cleaned_to().unwrap_or(Offset::ZERO));
         Ok(state.map(|(cleaned_to, tombstone_retention)| Compaction {
-            cleaned_to,
+            cleaned_to: cleaned_here.unwrap_or(cleaned_to),
             tombstone_retention,
         }))
     }
@@ -166,8 +169,7 @@ impl Topics for Router {
     }
 
     async fn log_end(&self, partition: TopicPartition) -> Result<Offset, Error> {
-        let bounds = self.at_leader(partition, &GetBounds(partition)).await?;
-        Ok(bounds.high_watermark)
+        self.replicated_end(partition).await
     }
 
     async fn count(
@@ -196,7 +198,7 @@ impl Topics for Router {
             from,
             max_bytes: max_bytes.min(READ_BYTES_MAX),
         };
-        let read = self.at_leader(partition, &call).await?;
+        let read = self.read_nearest(&call).await?;
         Ok(Fetched {
             batches: read.batches,
             bounds: read.bounds.into(),

@@ -4,5 +4,6 @@ pub(crate) mod append_gate;
 pub(crate) mod cold_reads;
 pub(crate) mod followers;
 pub(crate) mod pass;
+mod rack;
 pub(crate) mod response;
 pub(crate) mod session;

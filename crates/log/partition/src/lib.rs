@@ -16,6 +16,7 @@ mod config;
 mod error;
 mod folders;
 mod follower;
+mod follower_reads;
 mod handle;
 mod leader;
 mod lost_records;

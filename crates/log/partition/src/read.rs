@@ -14,8 +14,12 @@ impl PartitionHandle {
     /// # Errors
     /// `Replica` for epochs, leadership and an offset out of range; `Storage`; `Cold`; `Closed`.
     pub async fn read(&self, request: ReadRequest) -> Result<Read, Error> {
-        let partition = &*self.0;
         self.check_leads(request.leader_epoch)?;
+        self.read_in_any_role(request).await
+    }
+
+    pub(crate) async fn read_in_any_role(&self, request: ReadRequest) -> Result<Read, Error> {
+        let partition = &*self.0;
         partition
             .replica
             .lock()

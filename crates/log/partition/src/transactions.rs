@@ -79,15 +79,15 @@ impl PartitionHandle {
             ..ReadRequest::new(from, max_bytes)
         };
         let (mut batches, read) = self.read_verified(request).await?;
-        if !read.aborted.is_empty() {
-            for batch in batches
-                .iter_mut()
-                .filter(|batch| is_aborted(batch, &read.aborted))
-            {
-                *batch = batch.without_records();
-            }
-        }
+        remove_aborted(&mut batches, &read.aborted);
         Ok((batches, read.bounds))
+    }
+}
+
+/// Removes the records from the batches of aborted transactions.
+pub(crate) fn remove_aborted(batches: &mut [Batch], aborted: &[AbortedTxn]) {
+    for batch in batches.iter_mut().filter(|one| is_aborted(one, aborted)) {
+        *batch = batch.without_records();
     }
 }
 

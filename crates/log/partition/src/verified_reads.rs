@@ -79,7 +79,7 @@ impl PartitionHandle {
         }
     }
 
-    async fn bytes_of(&self, read: &Read) -> Result<Bytes, Error> {
+    pub(crate) async fn bytes_of(&self, read: &Read) -> Result<Bytes, Error> {
         let mut parts = Vec::with_capacity(read.records.len());
         for chunk in &read.records {
             let io = |source| LogError::Io {

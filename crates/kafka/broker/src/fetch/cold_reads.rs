@@ -7,7 +7,7 @@ use futures::FutureExt;
 use futures::future::{Shared, join_all};
 use millstream_partition::{Isolation, PartitionHandle, Read, ReadRequest};
 use millstream_runtime::Runtime;
-use millstream_types::{LeaderEpoch, Offset, TopicPartition};
+use millstream_types::{BrokerId, LeaderEpoch, Offset, TopicPartition};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
@@ -58,6 +58,10 @@ pub(crate) enum Source {
     Cold(ColdRead),
     /// In the object store, but beyond the limits of this fetch.
     Postponed,
+    /// On this broker, an in-sync follower in the consumer's rack.
+    Follower,
+    /// On another broker, an in-sync follower in the consumer's rack.
+    Other(BrokerId),
 }
 
 /// The cold reads of a broker, oldest first.
@@ -71,7 +75,7 @@ impl ColdReads {
         let mut left = budget.max_bytes.max(1);
         let mut reads = Vec::new();
         for target in targets {
-            let Ok(handle) = &target.handle else { continue };
+            let (Ok(handle), Source::Local) = (&target.handle, &target.source) else { continue };
             let bounds = handle.bounds();
             if !(bounds.log_start..bounds.local_start).contains(&target.wanted.offset) {
                 continue;

@@ -5,7 +5,7 @@ use crate::fetch::cold_reads::Source;
 use crate::fetch::session::{Key, PartitionFetch};
 use millstream_partition::{Bounds, EpochEnd, Isolation, PartitionHandle, Read, ReadRequest};
 use millstream_protocol::ResponseError;
-use millstream_types::{LeaderEpoch, Offset};
+use millstream_types::{BrokerId, LeaderEpoch, Offset};
 
 /// One partition of a fetch with its resolved handle.
 pub(crate) struct Target {
@@ -23,6 +23,8 @@ pub(crate) enum PartitionRead {
     /// The log was truncated after the reader fetched from it. The reader must truncate to the
     /// common offset (KIP-595).
     Diverges(EpochEnd, Bounds),
+    /// The consumer must fetch from this follower (KIP-392).
+    Redirected(BrokerId, Bounds),
     /// The partition cannot be read.
     Failed(Failure),
 }
@@ -32,7 +34,7 @@ impl PartitionRead {
     pub(crate) const fn bytes(&self) -> usize {
         match self {
             Self::Read(read) => read.len,
-            Self::Diverges(..) | Self::Failed(_) => 0,
+            Self::Diverges(..) | Self::Redirected(..) | Self::Failed(_) => 0,
         }
     }
 }
@@ -70,6 +72,9 @@ async fn read(
         Ok(handle) => handle,
         Err(failure) => return PartitionRead::Failed(failure.clone()),
     };
+    if let Source::Other(follower) = target.source {
+ return PartitionRead::Redirected(follower, handle.bounds());
+}
     let PartitionFetch {
         offset,
         leader_epoch,
@@ -117,8 +122,9 @@ async fn read_from(
 ) -> Result<Read, Failure> {
     let result = match source {
         Source::Local => return Ok(handle.read(request).await?),
+        Source::Follower => return Ok(Box::pin(handle.read_in_sync(request)).await?),
         Source::Cold(read) => read.result(),
-        Source::Postponed => None,
+        Source::Postponed | Source::Other(_) => None,
     };
     // A read of no bytes checks the leadership and the offset, without a request to the store.
     let nothing = ReadRequest {

@@ -9,7 +9,7 @@ use millstream_protocol::{
     AbortedTransaction, DivergingEpoch, Error, FetchAnswer, FetchFrame, PartitionAnswer, Piece,
     StrBytes, TopicAnswer, encode_fetch,
 };
-use millstream_types::{Offset, PartitionIndex, TopicId};
+use millstream_types::{BrokerId, Offset, PartitionIndex, TopicId};
 
 /// A response under construction.
 pub(crate) struct FetchResponseBuilder {
@@ -127,7 +127,7 @@ pub(crate) fn session_outcome(found: &PartitionRead) -> Outcome {
             bytes: read.len,
             is_mandatory: false,
         },
-        PartitionRead::Diverges(_, bounds) => Outcome {
+        PartitionRead::Diverges(_, bounds) | PartitionRead::Redirected(_, bounds) => Outcome {
             high_watermark: bounds.high_watermark,
             log_start: bounds.log_start,
             bytes: 0,
@@ -147,6 +147,7 @@ fn partition_answer(
     found: PartitionRead,
     isolation: Isolation,
 ) -> (PartitionAnswer, Vec<Chunk>) {
+    let preferred_read_replica = match found { PartitionRead::Redirected(follower, _) => follower, _ => BrokerId::NONE, };
     let (bounds, records, records_len, diverging, aborted) = match found {
         PartitionRead::Failed(failure) => {
             return (
@@ -155,6 +156,7 @@ fn partition_answer(
             );
         }
         PartitionRead::Read(read) => (read.bounds, read.records, read.len, None, read.aborted),
+        PartitionRead::Redirected(_, bounds) => (bounds, Vec::new(), 0, None, Vec::new()),
         PartitionRead::Diverges(EpochEnd { epoch, end_offset }, bounds) => (
             bounds,
             Vec::new(),
@@ -171,6 +173,7 @@ fn partition_answer(
         aborted_transactions: (isolation == Isolation::ReadCommitted)
             .then(|| aborted.iter().map(aborted_transaction).collect()),
         records_len,
+ preferred_read_replica,
         ..PartitionAnswer::empty(partition, 0)
     };
     (answer, records)
