@@ -1,11 +1,13 @@
 //! Three nodes: one is killed under load, and the others take over.
 
+mod containers;
 mod coordinators;
 mod faults;
 mod follow;
 mod history;
 mod hosts;
 mod leaders;
+mod local_reads;
 mod owners;
 mod pipeline;
 mod power_failure;

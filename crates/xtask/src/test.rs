@@ -10,9 +10,10 @@ use std::path::Path;
 /// the folders of these servers, and `{debezium}` for that of Debezium's engine.
 struct Check(&'static str, &'static str);
 
-/// Database servers from conda-forge, which are installed for the checks that name them, as in
+/// Servers and tools from conda-forge, which are installed for the checks that name them, as in
 /// `MILLSTREAM_TEST_MYSQL={mysql}`.
-const SERVERS: [(&str, &[&str]); 3] = [
+const SERVERS: [(&str, &[&str]); 4] = [
+    ("containers", &["kubernetes-helm=4", "docker-compose=5"]),
     ("minio", &["minio-server=2025.01.20.14.49.07"]),
     ("mysql", &["mysql-server=8.4", "mysql-client=8.4"]),
     ("postgres", &["postgresql=18"]),
@@ -171,6 +172,11 @@ const LONG: &[Check] = &[
     Check(
         "all-rolling-restarts",
         "MILLSTREAM_ROLLING_RESTARTS=10 cargo test --workspace --test e2e cluster::rolling_restart::",
+    ),
+    Check(
+        "all-containers",
+        "MILLSTREAM_TEST_CONTAINER_TOOLS={containers} \
+         cargo test --workspace --test e2e cluster::containers:: -- --ignored",
     ),
     Check(
         "all-streams",

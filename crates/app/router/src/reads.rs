@@ -36,7 +36,7 @@ impl From<PartitionBounds> for LeaderBounds {
             log_start: bounds.log_start,
             last_stable: bounds.last_stable,
             high_watermark: bounds.high_watermark,
-log_end: Some(bounds.log_end),
+            log_end: Some(bounds.log_end),
             leader_epoch: bounds.leader_epoch,
         }
     }

@@ -75,7 +75,9 @@ impl ColdReads {
         let mut left = budget.max_bytes.max(1);
         let mut reads = Vec::new();
         for target in targets {
-            let (Ok(handle), Source::Local) = (&target.handle, &target.source) else { continue };
+            let (Ok(handle), Source::Local) = (&target.handle, &target.source) else {
+                continue;
+            };
             let bounds = handle.bounds();
             if !(bounds.log_start..bounds.local_start).contains(&target.wanted.offset) {
                 continue;

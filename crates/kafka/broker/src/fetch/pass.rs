@@ -73,8 +73,8 @@ async fn read(
         Err(failure) => return PartitionRead::Failed(failure.clone()),
     };
     if let Source::Other(follower) = target.source {
- return PartitionRead::Redirected(follower, handle.bounds());
-}
+        return PartitionRead::Redirected(follower, handle.bounds());
+    }
     let PartitionFetch {
         offset,
         leader_epoch,

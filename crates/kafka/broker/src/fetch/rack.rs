@@ -1,8 +1,8 @@
 //! Selects the replica from which a consumer with `client.rack` reads (KIP-392).
 
+use crate::endpoints;
 use crate::fetch::cold_reads::Source;
 use crate::fetch::session::PartitionFetch;
-use crate::endpoints;
 use crate::service::{Broker, Call};
 use millstream_partition::PartitionHandle;
 use millstream_types::{BrokerId, LeaderEpoch};

@@ -147,7 +147,10 @@ fn partition_answer(
     found: PartitionRead,
     isolation: Isolation,
 ) -> (PartitionAnswer, Vec<Chunk>) {
-    let preferred_read_replica = match found { PartitionRead::Redirected(follower, _) => follower, _ => BrokerId::NONE, };
+    let preferred_read_replica = match found {
+        PartitionRead::Redirected(follower, _) => follower,
+        _ => BrokerId::NONE,
+    };
     let (bounds, records, records_len, diverging, aborted) = match found {
         PartitionRead::Failed(failure) => {
             return (
@@ -173,7 +176,7 @@ fn partition_answer(
         aborted_transactions: (isolation == Isolation::ReadCommitted)
             .then(|| aborted.iter().map(aborted_transaction).collect()),
         records_len,
- preferred_read_replica,
+        preferred_read_replica,
         ..PartitionAnswer::empty(partition, 0)
     };
     (answer, records)

@@ -25,7 +25,9 @@ use kafka_protocol::messages::fetch_request::FetchRequest;
 use millstream_metadata::access::{Operation, Resource};
 use millstream_metadata::{CLUSTER_LISTENER, Image, Topic};
 use millstream_partition::{Isolation, PartitionHandle};
-use millstream_protocol::{FetchAnswer, NodeEndpoint, PartitionAnswer, ResponseError, StrBytes, TopicAnswer};
+use millstream_protocol::{
+    FetchAnswer, NodeEndpoint, PartitionAnswer, ResponseError, StrBytes, TopicAnswer,
+};
 use millstream_telemetry::catalogue::{FETCH_SESSION_EVICTIONS, FETCH_SESSIONS};
 use millstream_types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use std::collections::BTreeMap;
@@ -259,7 +261,9 @@ impl Broker {
                 Ok(topic) => self.partition_of(topic, key.1),
                 Err(failure) => Err(failure.clone()),
             };
-            let source = handle.as_ref().map_or(Source::Local, |handle| self.source_in_rack(call, &limits.rack, handle, wanted));
+            let source = handle.as_ref().map_or(Source::Local, |handle| {
+                self.source_in_rack(call, &limits.rack, handle, wanted)
+            });
             targets.push(Target {
                 key: key.clone(),
                 wanted: *wanted,
@@ -424,7 +428,7 @@ impl FetchLimits {
             min_bytes: positive(request.min_bytes),
             max_bytes: positive(request.max_bytes).min(max_bytes),
             replica: follower(request),
-rack: request.rack_id.clone(),
+            rack: request.rack_id.clone(),
         }
     }
 

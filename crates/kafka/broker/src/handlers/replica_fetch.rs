@@ -34,7 +34,9 @@ impl Outcome {
         });
         let error_code = match &self.found {
             PartitionRead::Failed(failure) => failure.code.code(),
-            PartitionRead::Read(_) | PartitionRead::Diverges(..) | PartitionRead::Redirected(..) => 0,
+            PartitionRead::Read(_)
+            | PartitionRead::Diverges(..)
+            | PartitionRead::Redirected(..) => 0,
         };
         Reported {
             high_watermark: offsets.0,

@@ -1,0 +1,6 @@
+apiVersion: v2
+name: millstream
+description: A Kafka-compatible streaming data platform in one binary.
+type: application
+version: 0.1.0
+appVersion: 0.1.0

@@ -1,0 +1,3 @@
+{{- define "millstream.labels" -}}
+{app.kubernetes.io/name: millstream, app.kubernetes.io/instance: {{ .Release.Name | quote }}}
+{{- end }}

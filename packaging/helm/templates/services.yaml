@@ -1,0 +1,26 @@
+# Gives each node its name. Nodes are not ready before they have found each other.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ .Release.Name }}-nodes
+  labels: {{ include "millstream.labels" . }}
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {{ include "millstream.labels" . }}
+  ports:
+    - {name: cluster, port: 9093}
+    - {name: metrics, port: 9081}
+---
+# The address for clients.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ .Release.Name }}
+  labels: {{ include "millstream.labels" . }}
+spec:
+  selector: {{ include "millstream.labels" . }}
+  ports:
+    - {name: kafka, port: 9092}
+    - {name: https, port: 9080}
+    - {name: postgres, port: 5432}
