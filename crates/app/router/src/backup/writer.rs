@@ -1,5 +1,6 @@
 //! Writes one checkpoint after another.
 
+use super::GetBackupStatus;
 use super::expiry::Expiry;
 use crate::error::unavailable;
 use crate::tiering::{STORE_TIMEOUT, tier_error};
@@ -120,6 +121,9 @@ impl Writer {
             return Err(Error::new(ErrorKind::NotFound, message));
         }
         let is_whole = node.tier.backup_interval().is_some();
+        if !is_whole && self.newest.as_ref().is_some_and(|newest| newest.is_whole) {
+            check_backup_is_off(node).await?;
+        }
         let partitions = match is_whole {
             true => self.copy_all(node, &image).await?,
             false => Vec::new(),
@@ -315,4 +319,18 @@ impl Call for CopyPartition {
         }
         Ok(saved)
     }
+}
+
+/// Checks that no node wants the backup, which checkpoints without records replace in time.
+async fn check_backup_is_off(node: &Router) -> Result<(), Error> {
+    for (other, status) in node.report(&GetBackupStatus).await {
+        if status?.enabled {
+            let message = format!(
+                "tier.backup.enable is true on node {other}, but false on node {}, the controller, which therefore writes no checkpoints; give all nodes the same value",
+                node.quorum.node_id()
+            );
+            return Err(Error::new(ErrorKind::Conflict, message));
+        }
+    }
+    Ok(())
 }
