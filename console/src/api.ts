@@ -133,7 +133,10 @@ export async function sql(query: string, limit: number, signal?: AbortSignal): P
     if (!truncated) throw error
   }
   const skipped = response.headers.get('millstream-quarantined')
-  const notice = skipped && `Some records do not fit the schema of their topic and are left out (${skipped}).`
+  const warnings = JSON.parse(response.headers.get('millstream-warnings') ?? '[]') as string[]
+  const notices = warnings.map((warning) => `Warning: ${warning}`)
+  if (skipped) notices.push(`Some records do not fit the schema of their topic and are left out (${skipped}).`)
+  const notice = notices.join('\n') || null
   return { rows, truncated, notice, ms: performance.now() - begun }
 }
 
@@ -257,7 +260,7 @@ export interface DeploymentDetail extends Deployment {
   may_change: boolean
   may_take_over: boolean
   uses?: FunctionUse[]
-  status: { state_bytes?: number; progress?: Progress | null; tasks: TaskStatus[]; dead_letter_topic: string | null; dead_letters: number; lag: { amount: number; unit: string } | null }
+  status: { state_bytes?: number; recomputing?: boolean; query?: { watermark: string | null; late_rows: number | null; failed_rows: number; row_error: string | null }; progress?: Progress | null; tasks: TaskStatus[]; dead_letter_topic: string | null; dead_letters: number; lag: { amount: number; unit: string } | null }
 }
 
 export interface Broker {

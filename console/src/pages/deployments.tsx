@@ -204,6 +204,8 @@ function Detail({ kind, name }: { kind: Kind; name: string }) {
       </Heading>
       <Errors data={data} skip={mayMove ? skip : undefined} />
       <Stack>
+        {data.status.recomputing && <Alert color="blue">The view is being computed again. Readers get its old rows until it has caught up.</Alert>}
+        {data.status.query?.row_error && <Alert color="red" title={`Failed rows: ${count(data.status.query.failed_rows)}`}>{data.status.query.row_error}</Alert>}
         {view && (
           <SimpleGrid cols={{ base: 1, lg: 2 }} style={{ alignItems: 'start' }}>
             <ViewRows name={String(data.spec.output ?? name)} keys={view.key_columns ?? []} />
@@ -216,6 +218,7 @@ function Detail({ kind, name }: { kind: Kind; name: string }) {
           <Figure label="Records out" value={count(data.records_out)} note={data.outputs.length > 0 ? <>since the last start, to <Topics names={data.outputs} /></> : 'since the last start'} />
           <Figure label="Failed records" value={count(data.records_failed)} colour={data.records_failed > 0 ? 'red' : undefined} note={data.dead_letter_topic ? <>dead letters in <Topics names={[data.dead_letter_topic]} /></> : 'since the last start'} />
           <Figure label="Tasks" value={count(data.tasks)} note={failed.length > 0 ? `${failed.length} failed` : 'none has failed'} />
+          {data.status.query?.late_rows != null && <Figure label="Late rows" value={count(data.status.query.late_rows)} note={data.status.query.watermark ? `the watermark is ${data.status.query.watermark}` : 'no watermark yet'} />}
         </SimpleGrid>
         {kind === 'rules' && <Deliveries name={name} spec={data.spec} mayChange={data.may_change} />}
         <LastHour path={path} labels={{ records_in: 'In', records_out: 'Out', lag: 'Behind' }} />

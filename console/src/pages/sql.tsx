@@ -106,14 +106,21 @@ const onlyReads = (query: string) => /^\s*(select|with|show|describe)\b[^;]*;?\s
 function Continuous({ query, close }: { query: string; close: () => void }) {
   const [name, setName] = useState('')
   const [kind, setKind] = useState(needsView(query) ? 'view' : 'stream')
+  const [warning, setWarning] = useState<string>()
+  const open = () => {
+    close()
+    go(link(['streams', name]))
+  }
   const create = async () => {
     const statement = `CREATE ${kind === 'view' ? 'MATERIALIZED VIEW' : 'STREAM'} ${identifier(name)} AS ${query.trim().replace(/;\s*$/, '')}`
-    if (await attempt(`create the ${kind}`, () => request('POST', '/v1/streams', { sql: statement }))) {
+    await attempt(`create the ${kind}`, async () => {
+      const created = (await (await request('POST', '/v1/streams', { sql: statement })).json()) as { warning?: string }
       succeeded(`The ${kind} ${name} stays up to date. Query it by its name.`)
-      close()
-      go(link(['streams', name]))
-    }
+      if (created.warning) setWarning(created.warning)
+      else open()
+    })
   }
+  if (warning) return <Stack><Alert color="orange" style={{ whiteSpace: 'pre-wrap' }}>Warning: {warning}</Alert><Button onClick={open}>Open the view</Button></Stack>
   return (
     <form onSubmit={(event) => { event.preventDefault(); void create() }}>
       <Stack>
@@ -201,7 +208,7 @@ export default function Sql() {
             {answer && <Text size="sm" c="dimmed">{answer.truncated ? `The first ${count(answer.rows.length)} rows` : many(answer.rows.length, 'row')} in {answer.ms < 1000 ? `${Math.round(answer.ms)} ms` : `${(answer.ms / 1000).toFixed(1)} s`}</Text>}
           </Group>
           {error !== undefined && <Problem title="The query failed" error={error} />}
-          {answer?.notice && <Alert color="orange">{answer.notice}</Alert>}
+          {answer?.notice && <Alert color="orange" style={{ whiteSpace: 'pre-wrap' }}>{answer.notice}</Alert>}
           {answer && (
             <Card p={0} title={<SegmentedControl size="xs" value={view} onChange={setView} data={[{ value: 'table', label: 'Table' }, { value: 'chart', label: 'Chart' }]} />} right={<Button size="compact-xs" variant="subtle" leftSection={<IconDownload size={14} />} onClick={save}>CSV</Button>}>
               {view === 'chart' ? <Drawn rows={answer.rows} columns={columns} /> : <Rows height="50vh" rows={answer.rows} empty="The query returned no rows." />}

@@ -6,8 +6,8 @@ use futures::stream::BoxStream;
 use millstream_access::{Access, Caller};
 use millstream_connect::{ConnectorHost, ConnectorTypes};
 use millstream_operations::{
-    Buses, Cluster, Components, ComputedGauges, Condition, Format, Groups, QueryResult, Records,
-    ResendHistory, Schemas, Tiering,
+    Buses, Cluster, Components, ComputedGauges, Condition, CreatedStream, Format, Groups,
+    QueryResult, Records, ResendHistory, Schemas, Tiering,
 };
 use millstream_runtime::Runtime;
 use millstream_schema::SchemaLookup;
@@ -84,7 +84,7 @@ pub trait Sql: Send + Sync + 'static {
         format: Format,
     ) -> Result<QueryResult, Error>;
     /// Runs one `CREATE STREAM` statement. Returns the name and generation of the stream.
-    async fn create_stream(&self, caller: &Caller, sql: &str) -> Result<(String, u32), Error>;
+    async fn create_stream(&self, caller: &Caller, sql: &str) -> Result<CreatedStream, Error>;
     /// Deletes a stream, or a materialized view that no deployment reads. The route has checked the
     /// rights.
     async fn delete_stream(&self, caller: &Caller, name: &str) -> Result<(), Error>;

@@ -24,7 +24,7 @@ pub use deployments::{Buses, Components, DryRun, FunctionState};
 pub use groups::{GroupDetail, GroupMember, GroupOffset, GroupRow, Groups};
 pub use options::{EffectiveOption, OptionSource};
 pub use position::TopicPosition;
-pub use query::{Condition, Format, Matches, QueryResult, SkippedRecords};
+pub use query::{Condition, CreatedStream, Format, Matches, QueryResult, SkippedRecords};
 pub use records::{
     Appended, Consume, Decode, Decoder, Headers, Produce, ReadPosition, Reader, Records,
     RequestContent, Resend, ResendHistory, ResendOutcome, Sender, SentRanges, bytes_to_json,

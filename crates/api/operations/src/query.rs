@@ -30,6 +30,18 @@ pub struct QueryResult {
     pub body: BoxStream<'static, Result<Bytes, Error>>,
     /// Records skipped so far; complete once `body` has ended.
     pub skipped: Box<dyn Fn() -> Vec<SkippedRecords> + Send>,
+    /// Warnings of the statements.
+    pub warnings: Vec<String>,
+}
+
+/// Result of a statement that creates a stream or a materialized view.
+#[derive(Debug, serde::Serialize)]
+pub struct CreatedStream {
+    pub name: String,
+    pub generation: u32,
+    /// A hazard of the query that the caller should know.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
 }
 
 /// Number of records that a query skipped because they do not match the schema of their topic. The

@@ -200,7 +200,15 @@ impl<'a> Session<'a> {
                 frontend.columns(&rows.schema),
                 rows,
             )))),
-            Outcome::Done { tag, left_out, .. } => {
+            Outcome::Done {
+                tag,
+                left_out,
+                warning,
+                ..
+            } => {
+                if let Some(warning) = warning {
+                    self.writer.warn(&warning)?;
+                }
                 cursor::warn_left_out(&left_out, self.writer)?;
                 self.has_changed = true;
                 Ok(Response::Done(tag))

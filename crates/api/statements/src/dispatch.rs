@@ -166,10 +166,12 @@ impl Statements {
                             .wait_for_results(&created.name, created.generation)
                             .await?;
                     }
-                    Ok(done(
-                        &stream_tag("CREATE", created.is_view),
-                        created.message(),
-                    ))
+                    Ok(Outcome::Done {
+                        tag: stream_tag("CREATE", created.is_view),
+                        message: created.message(),
+                        left_out: Vec::new(),
+                        warning: created.warning,
+                    })
                 }
                 Command::DropStream => {
                     let tag = stream_tag("DROP", drops_view(&request.sql)?);
@@ -233,6 +235,7 @@ pub(crate) fn done(tag: &str, message: String) -> Outcome {
         tag: tag.to_owned(),
         message,
         left_out: Vec::new(),
+        warning: None,
     }
 }
 

@@ -6,7 +6,9 @@ use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use millstream_access::{Caller, Right};
-use millstream_operations::{Condition, Format, Matches, QueryResult, SkippedRecords};
+use millstream_operations::{
+    Condition, CreatedStream, Format, Matches, QueryResult, SkippedRecords,
+};
 use millstream_record::Columns;
 use millstream_sql::{Outcome, Parameter, Request, split_statements};
 use millstream_task::Error as TaskError;
@@ -28,8 +30,14 @@ const fn engine_format(format: Format) -> millstream_sql::Format {
     }
 }
 
-/// Encodes the result of a statement, and adds the counter of its skipped records to `counts`.
-fn encode(outcome: Outcome, format: Format, counts: &mut Vec<LeftOutCount>) -> Body {
+/// Encodes the result of a statement, and adds the counter of its skipped records to `counts`
+/// and its warning to `warnings`.
+fn encode(
+    outcome: Outcome,
+    format: Format,
+    counts: &mut Vec<LeftOutCount>,
+    warnings: &mut Vec<String>,
+) -> Body {
     match outcome {
         Outcome::Rows(mut rows) => {
             counts.push(std::mem::replace(&mut rows.left_out, Box::new(Vec::new)));
@@ -38,8 +46,12 @@ fn encode(outcome: Outcome, format: Format, counts: &mut Vec<LeftOutCount>) -> B
                 .boxed()
         }
         Outcome::Done {
-            message, left_out, ..
+            message,
+            left_out,
+            warning,
+            ..
         } => {
+            warnings.extend(warning);
             counts.push(Box::new(move || left_out.clone()));
             let text = if format == Format::Table {
                 Bytes::from(message + "\n")
@@ -111,12 +123,14 @@ impl Statements {
             .unwrap_or_default();
         let mut bodies = Vec::new();
         let mut counts = Vec::new();
+        let mut warnings = Vec::new();
         let mut bytes = 0;
         for statement in first {
             let mut rows = encode(
                 self.run(&client, request(statement), false).await?,
                 format,
                 &mut counts,
+                &mut warnings,
             );
             while let Some(chunk) = rows.try_next().await? {
                 bytes += chunk.len();
@@ -134,6 +148,7 @@ impl Statements {
             self.run(&client, request(last), true).await?,
             format,
             &mut counts,
+            &mut warnings,
         );
         let body = futures::stream::iter(bodies.into_iter().map(Ok))
             .chain(rows)
@@ -142,17 +157,22 @@ impl Statements {
             content_type,
             body,
             skipped: Box::new(move || total(&counts)),
+            warnings,
         })
     }
 
-    /// Runs one `CREATE STREAM` statement. Returns the name and generation of the stream.
+    /// Runs one `CREATE STREAM` statement.
     pub async fn create_stream(
         &self,
         caller: &Caller,
         sql: &str,
-    ) -> Result<(String, u32), TaskError> {
+    ) -> Result<CreatedStream, TaskError> {
         let created = self.deploy(&self.client(caller.clone()), sql).await?;
-        Ok((created.name, created.generation))
+        Ok(CreatedStream {
+            name: created.name,
+            generation: created.generation,
+            warning: created.warning,
+        })
     }
 
     /// Deletes a stream, or a materialized view that no deployment reads. It does not check the

@@ -44,6 +44,7 @@ pub(crate) struct Created {
     /// True if the stream existed before and was not changed.
     pub(crate) existed: bool,
     pub(crate) is_view: bool,
+    pub(crate) warning: Option<String>,
 }
 
 impl Created {
@@ -178,6 +179,7 @@ impl Streams {
             name: spec.name.clone(),
             generation,
             existed: true,
+            warning: None,
             is_view: spec.view.is_some(),
         }
     }
@@ -265,6 +267,7 @@ impl Streams {
             name: spec.name,
             generation,
             existed: false,
+            warning: None,
             is_view: spec.view.is_some(),
         })
     }

@@ -43,6 +43,7 @@ impl Statements {
             tag: format!("INSERT 0 {count}"),
             message,
             left_out: (rows.left_out)(),
+            warning: None,
         })
     }
 
@@ -118,6 +119,7 @@ impl Statements {
             tag,
             message: format!("topic {name} created with {count} records"),
             left_out: (rows.left_out)(),
+            warning: None,
         })
     }
 

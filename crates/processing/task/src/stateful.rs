@@ -9,6 +9,7 @@ pub(crate) mod changelog;
 mod cursors;
 mod outputs;
 mod run;
+mod staging;
 mod store;
 mod task;
 mod tombstones;
@@ -21,6 +22,7 @@ use crate::{Error, ErrorPolicy, Failure, Outcome, StartAt};
 use async_trait::async_trait;
 use millstream_record::Columns;
 use millstream_types::TimestampMs;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -116,6 +118,26 @@ pub trait StatefulOperator: Send {
 
     /// Returns the memory that the state uses.
     fn state_bytes(&self) -> usize;
+
+    /// Describes the state of a continuous query. The task calls it after each [`Self::flush`].
+    fn query_status(&self) -> Option<QueryStatus> {
+        None
+    }
+}
+
+/// Status of a continuous query with state.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QueryStatus {
+    /// Event time before which rows are late, in the form of RFC 3339.
+    pub watermark: Option<String>,
+    /// Number of rows that were left out for their event time; `None` without a lateness.
+    pub late_rows: Option<u64>,
+    /// Set if a row appears only when the watermark has passed it.
+    pub emits_final: bool,
+    /// Number of current rows on which the query fails.
+    pub failed_rows: u64,
+    /// Error of one of the failed rows.
+    pub row_error: Option<String>,
 }
 
 /// Input topic of a stateful task.
@@ -142,8 +164,8 @@ pub struct StatefulOutput {
 /// Relation between the state of a task and its outputs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StatefulMode {
-    /// The outputs are derived from all input. A task without state clears them and reads its
-    /// inputs from the start.
+    /// The outputs are derived from all input. A task without state reads its inputs from the
+    /// start, and replaces them.
     View,
     /// The outputs are only appended to. A task without state continues at the committed offsets,
     /// or at this position. Each record is processed after the changes of tables up to its

@@ -215,6 +215,12 @@ pub struct DeploymentStatus {
     /// Memory of the state at the last commit; `None` without state.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state_bytes: Option<u64>,
+    /// Status of a view, or of a stream with a join.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub query: Option<crate::QueryStatus>,
+    /// Set while a view is computed again and its topic still has the old rows.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub recomputing: bool,
     /// Progress that a source has reported.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub progress: Option<SourceProgress>,
@@ -386,6 +392,8 @@ impl StatusBoard {
             lag_estimated: false,
             caught_up: false,
             state_bytes: None,
+            query: None,
+            recomputing: false,
             progress: None,
             tasks: Vec::new(),
         };
@@ -477,6 +485,7 @@ impl StatusBoard {
         }
         status.last_error = self.errors.last();
         status.caught_up = matches!(status.state, State::Running | State::Finished)
+            && !status.recomputing
             && (status.caught_up || !status.tasks.is_empty())
             && status.tasks.iter().all(|task| task.caught_up);
         if status.state == State::Running {

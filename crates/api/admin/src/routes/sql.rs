@@ -36,6 +36,10 @@ use utoipa::ToSchema;
 const QUARANTINED: HeaderName = HeaderName::from_static("millstream-quarantined");
 /// Kind of the error that ended the rows early.
 const ERROR_KIND: HeaderName = HeaderName::from_static("millstream-error");
+/// Warnings of the statements, as a JSON array of strings.
+const WARNINGS: HeaderName = HeaderName::from_static("millstream-warnings");
+/// Maximum number of warnings in a response, because clients limit the size of headers.
+const WARNINGS_MAX: usize = 3;
 /// Bytes of rows to buffer before the headers are sent.
 const BUFFER_BYTES_MAX: usize = 64 << 10;
 /// Time to buffer the first rows.
@@ -156,6 +160,7 @@ async fn respond(clock: &dyn Clock, result: QueryResult, format: Format) -> ApiR
         content_type,
         body,
         skipped,
+        warnings,
     } = result;
     let mut rows = body.fuse();
     // Wait for the first rows: an error before them can still set the HTTP status.
@@ -165,6 +170,9 @@ async fn respond(clock: &dyn Clock, result: QueryResult, format: Format) -> ApiR
         HeaderMap::from_iter([(header::CONTENT_TYPE, HeaderValue::from_static(content_type))]);
     if is_complete && let Some(counts) = quarantined(&skipped()) {
         headers.insert(QUARANTINED, counts);
+    }
+    if let Some(warnings) = warnings_header(&warnings) {
+        headers.insert(WARNINGS, warnings);
     }
     headers.insert(
         header::TRAILER,
@@ -272,6 +280,16 @@ fn quarantined(skipped: &[SkippedRecords]) -> Option<HeaderValue> {
         .filter(|value| !value.is_empty())
 }
 
+/// Value of [`WARNINGS`], with JSON's escapes for all characters that a header cannot have.
+fn warnings_header(warnings: &[String]) -> Option<HeaderValue> {
+    let text = json!(warnings.chunks(WARNINGS_MAX).next()?).to_string();
+    let escape = |unit: u16| match u8::try_from(unit) {
+        Ok(byte @ b' '..=b'~') => char::from(byte).to_string(),
+        _ => format!("\\u{unit:04x}"),
+    };
+    HeaderValue::from_str(&text.encode_utf16().map(escape).collect::<String>()).ok()
+}
+
 fn error_line(format: Format, error: Error) -> Result<Bytes, Error> {
     match format {
         Format::Table => Ok(format!("error: {}\n", error.message).into()),
@@ -289,11 +307,8 @@ async fn create(
     Extension(caller): Extension<Caller>,
     JsonBody(create): JsonBody<Create>,
 ) -> ApiResult<(StatusCode, Json<Value>)> {
-    let (name, generation) = engine(&node)?.create_stream(&caller, &create.sql).await?;
-    Ok((
-        StatusCode::CREATED,
-        Json(json!({"name": name, "generation": generation})),
-    ))
+    let created = engine(&node)?.create_stream(&caller, &create.sql).await?;
+    Ok((StatusCode::CREATED, Json(json!(created))))
 }
 
 #[cfg(test)]
@@ -337,6 +352,7 @@ mod tests {
             }))
         };
         QueryResult {
+            warnings: Vec::new(),
             content_type: "text/plain",
             body: body.boxed(),
             skipped: Box::new(skipped),

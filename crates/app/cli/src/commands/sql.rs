@@ -110,6 +110,12 @@ async fn execute(client: &Client, format: Format, sql: &str) -> Result<(), Error
         out.write_all(&last)?;
     }
     out.flush()?;
+    let warnings = fields
+        .get("millstream-warnings")
+        .and_then(|value| serde_json::from_slice::<Vec<String>>(value.as_bytes()).ok());
+    for warning in warnings.unwrap_or_default() {
+        eprintln!("warning: {warning}");
+    }
     skipped_records(&fields)
         .iter()
         .for_each(|sentence| eprintln!("{sentence}"));

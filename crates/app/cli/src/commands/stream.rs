@@ -51,6 +51,9 @@ pub async fn run(command: Stream) -> Result<(), Error> {
                 &format!("{name}: created, generation {}", answer["generation"]),
                 &answer,
             )?;
+            if let Some(warning) = answer["warning"].as_str() {
+                eprintln!("warning: {warning}");
+            }
             wait.run(
                 &client,
                 &Deployed {

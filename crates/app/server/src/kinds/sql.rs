@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures::stream::BoxStream;
 use millstream_access::Caller;
 use millstream_admin::Sql;
-use millstream_operations::{Condition, Format, QueryResult};
+use millstream_operations::{Condition, CreatedStream, Format, QueryResult};
 use millstream_sql::Limits;
 use millstream_statements::{Ports, Statements};
 use millstream_task::Error as TaskError;
@@ -43,7 +43,7 @@ impl Sql for HttpSql {
         self.0.query(caller, sql, values, format).await
     }
 
-    async fn create_stream(&self, caller: &Caller, sql: &str) -> Result<(String, u32), TaskError> {
+    async fn create_stream(&self, caller: &Caller, sql: &str) -> Result<CreatedStream, TaskError> {
         self.0.create_stream(caller, sql).await
     }
 

@@ -15,6 +15,8 @@ pub enum Outcome {
         message: String,
         /// Records that the query of the statement skipped.
         left_out: Vec<LeftOut>,
+        /// A hazard of the change that the caller should know.
+        warning: Option<String>,
     },
 }
 

@@ -5,6 +5,7 @@
 //! |---|---|---|
 //! | `h` | [`Header`] as JSON | once, before all entries |
 //! | `e`, then the key of an entry | the entry, or null | when the entry changes |
+//! | `r`, then the key of a result | the result, or null | while a view is computed again |
 //! | `c` | [`Checkpoint`] as JSON | last in every transaction |
 //! | `b` | empty | outside of transactions, before the changelog is read |
 
@@ -20,6 +21,7 @@ use std::ops::Range;
 
 pub(super) const HEADER: &[u8] = b"h";
 pub(super) const ENTRY: &[u8] = b"e";
+pub(super) const STAGED: &[u8] = b"r";
 pub(super) const CHECKPOINT: &[u8] = b"c";
 const BARRIER: &[u8] = b"b";
 
@@ -59,6 +61,9 @@ pub(super) struct Checkpoint {
     /// Watch of each partition of each input. Only tables have them.
     #[serde(default)]
     pub tombstones: Vec<Vec<TombstoneWatch>>,
+    /// Set if the results are in the changelog, and the output topic has those of an earlier state.
+    #[serde(default)]
+    pub is_staging: bool,
 }
 
 fn topic_name(key: &DeploymentKey) -> String {

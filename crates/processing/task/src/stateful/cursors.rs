@@ -31,6 +31,8 @@ pub(super) struct Cursor {
     taken: usize,
     /// End of the partition at the last read.
     end: Offset,
+    /// End of the partition at the first read.
+    backlog_end: Option<Offset>,
     /// Time of the last read with records, on the process clock.
     active_at: Duration,
     /// Time of the last read.
@@ -56,6 +58,7 @@ impl Cursor {
             buffer: None,
             taken: 0,
             end: offset,
+            backlog_end: None,
             active_at,
             read_at: active_at,
         }
@@ -77,6 +80,7 @@ impl Cursor {
         };
         let context = &self.handle.job.context;
         self.end = batch.bounds.high_watermark;
+        self.backlog_end.get_or_insert(self.end);
         self.handle
             .progress
             .update(|task| task.observe_end(self.end));
@@ -121,6 +125,15 @@ impl Cursor {
 
     pub fn is_behind(&self) -> bool {
         self.position.offset < self.end
+    }
+
+    /// Returns whether the results contain all records that existed at the first read. Final
+    /// results also wait for the watermark, which a quiet partition holds back until it is idle.
+    pub fn has_caught_up(&self, emits_final: bool) -> bool {
+        let holds_watermark = emits_final && !self.is_table && self.is_idle != Some(true);
+        let offset = self.position.offset;
+        self.backlog_end
+            .is_some_and(|end| offset > end || (offset == end && !holds_watermark))
     }
 
     /// Returns whether the partition is read to its end and has had no records for `timeout`.

@@ -1,14 +1,11 @@
 //! Output topics of a stateful task: creates them, and clears those of a view that is computed
 //! again.
 
-use super::changelog::{Checkpoint, RangeReader};
+use super::changelog::Checkpoint;
 use super::{StatefulMode, StatefulOutput, StatefulPlan};
 use crate::context::Context;
-use crate::partitioner::{Placement, split_by_partition};
 use crate::{Error, TopicView, check_not_internal};
-use millstream_record::Columns;
-use millstream_types::{ErrorKind, Offset, TopicId, TopicPartition};
-use std::collections::BTreeSet;
+use millstream_types::{ErrorKind, Offset, TopicId};
 
 /// Makes the outputs match the state of `checkpoint`. Returns the id of the first output topic.
 pub(super) async fn prepare(
@@ -75,8 +72,7 @@ async fn is_truncated(context: &Context, topic: &TopicView) -> Result<bool, Erro
     Ok(false)
 }
 
-/// Removes all results. Consumers of a compacted topic get tombstones; any other topic is created
-/// again.
+/// Creates a used topic again, unless [`super::staging`] can replace its results by key.
 async fn clear(
     context: &Context,
     output: &StatefulOutput,
@@ -86,63 +82,24 @@ async fn clear(
         .configs
         .get("cleanup.policy")
         .is_some_and(|policy| policy == "compact");
-    let is_unusable = topic.partitions != output.partitions || is_truncated(context, topic).await?;
-    for partition in topic.topic_partitions() {
-        let bounds = context.topics.bounds(partition).await?;
-        if is_compacted && !is_unusable {
-            let reader = RangeReader::new(
-                topic.name.clone(),
-                partition,
-                bounds.log_start..bounds.high_watermark,
-            );
-            delete_keys(context, partition, reader).await?;
-        } else if is_unusable || bounds.high_watermark > Offset::ZERO {
-            context.topics.delete(topic).await?;
-            let mut configs = topic.configs.clone();
-            configs.extend(output.configs.clone());
-            return Ok(context
-                .topics
-                .create(&topic.name, output.partitions, &configs)
-                .await?
-                .id);
-        }
+    let is_usable = topic.partitions == output.partitions && !is_truncated(context, topic).await?;
+    if is_usable && (is_compacted || !has_records(context, topic).await?) {
+        return Ok(topic.id);
     }
-    Ok(topic.id)
+    context.topics.delete(topic).await?;
+    let mut configs = topic.configs.clone();
+    configs.extend(output.configs.clone());
+    let created = context
+        .topics
+        .create(&topic.name, output.partitions, &configs);
+    Ok(created.await?.id)
 }
 
-async fn delete_keys(
-    context: &Context,
-    partition: TopicPartition,
-    mut reader: RangeReader,
-) -> Result<(), Error> {
-    let mut keys = BTreeSet::new();
-    while let Some(records) = reader.read(context).await? {
-        for (key, value) in records.keys.iter().zip(records.values.iter()) {
-            let Some(key) = key else { continue };
-            if value.is_some() {
-                keys.insert(key.to_vec());
-            } else {
-                keys.remove(key);
-            }
+pub(super) async fn has_records(context: &Context, topic: &TopicView) -> Result<bool, Error> {
+    for partition in topic.topic_partitions() {
+        if context.topics.bounds(partition).await?.high_watermark > Offset::ZERO {
+            return Ok(true);
         }
     }
-    let mut tombstones = Columns::default();
-    let now = context.runtime.clock.now().0;
-    keys.into_iter()
-        .for_each(|key| tombstones.push(now, Some(&key), None, []));
-    // The overhead of a record can be several times the size of a short key.
-    let bytes_max = context.config.append_bytes_max / 8;
-    let chunks = split_by_partition(
-        &tombstones,
-        &Placement {
-            partitions: 1,
-            keyless_partition: 0,
-            bytes_max,
-            timestamp: &|_| now,
-        },
-    );
-    for chunk in chunks {
-        context.topics.append(partition, &chunk.records).await?;
-    }
-    Ok(())
+    Ok(false)
 }

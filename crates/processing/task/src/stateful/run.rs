@@ -180,6 +180,7 @@ impl Runner {
             cursors: Vec::new(),
             timers: None,
             is_dirty: false,
+            is_staging: false,
         }
         .run()
         .await

@@ -3,7 +3,7 @@
 
 use super::bisect::{BatchResult, apply};
 use super::changelog::{self, CHECKPOINT, Changes, Checkpoint, ENTRY, HEADER, Header, RangeReader};
-use super::{InputPartition, StatefulOperator, StatefulPlan, halt};
+use super::{InputPartition, QueryStatus, StatefulOperator, StatefulPlan, halt};
 use crate::context::{Context, Halt};
 use crate::handle::Job;
 use crate::transaction::Transaction;
@@ -97,6 +97,10 @@ impl Store {
 
     pub async fn event_time(&self, partition: InputPartition) -> Option<i64> {
         self.operator.lock().await.event_time(partition)
+    }
+
+    pub async fn query_status(&self) -> Option<QueryStatus> {
+        self.operator.lock().await.query_status()
     }
 
     pub async fn records_max(&self) -> Option<usize> {

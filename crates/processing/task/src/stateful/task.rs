@@ -2,12 +2,12 @@
 //! intervals.
 
 use super::bisect::BatchResult;
-use super::changelog::Checkpoint;
+use super::changelog::{Changes, Checkpoint};
 use super::cursors::{Cursor, reset_idle_timers, take_oldest};
 use super::outputs::check_results;
 use super::store::Store;
 use super::tombstones::TombstoneWatch;
-use super::{InputPartition, StatefulMode, StatefulPlan, halt};
+use super::{InputPartition, StatefulMode, StatefulPlan, halt, staging};
 use crate::context::Halt;
 use crate::handle::{Job, TaskHandle};
 use crate::input::{Batch, Input};
@@ -50,6 +50,8 @@ pub(super) struct StatefulTask<'a> {
     pub timers: Option<TaskHandle>,
     /// Set if records or timers were processed since the last commit.
     pub is_dirty: bool,
+    /// Set while results go to the changelog; see [`staging`].
+    pub is_staging: bool,
 }
 
 /// Record of a batch at which an attempt ends.
@@ -63,6 +65,10 @@ impl StatefulTask<'_> {
     /// Runs until the task is stopped or has an error.
     pub async fn run(mut self) -> Result<Infallible, Halt> {
         let clock = self.job.context.runtime.clock.clone();
+        self.is_staging = self.must_stage().await.map_err(halt)?;
+        self.runner
+            .board
+            .update(|head| head.recomputing = self.is_staging);
         self.add_partitions().await.map_err(halt)?;
         if let StatefulMode::Function {
             has_timers: true, ..
@@ -391,16 +397,46 @@ impl StatefulTask<'_> {
     /// Flushes the operator, and commits if there is anything to commit.
     async fn commit(&mut self) -> Result<(), Halt> {
         let runtime = &self.job.context.runtime;
-        let (output, changes) = self.store.flush(runtime.clock.now()).await?;
-        self.write(&output).await?;
+        let (output, mut changes) = self.store.flush(runtime.clock.now()).await?;
+        let query = self.store.query_status().await;
+        if query.as_ref().is_some_and(|query| query.failed_rows > 0) {
+            // Queries must fail before they can see a result that lacks the failed rows.
+            self.runner
+                .board
+                .update(|head| head.query.clone_from(&query));
+        }
+        if self.is_staging {
+            staging::stage(&output, &mut changes);
+        } else {
+            self.write(&output).await?;
+        }
         let is_dirty = self.needs_commit()
             || self
                 .cursors
                 .iter()
                 .any(|cursor| self.has_outdated_watch(cursor));
         if !is_dirty && output.is_empty() && changes.batches.is_empty() {
-            return Ok(self.store.call(|operator| operator.commit()).await?);
+            self.store.call(|operator| operator.commit()).await?;
+        } else {
+            self.commit_changes(changes).await?;
         }
+        let emits_final = query.as_ref().is_some_and(|query| query.emits_final);
+        if self.is_staging
+            && self
+                .cursors
+                .iter()
+                .all(|cursor| cursor.has_caught_up(emits_final))
+        {
+            let changes = self.write_difference().await?;
+            self.is_staging = false;
+            self.commit_changes(changes).await?;
+        }
+        self.runner.board.update(|head| head.query = query);
+        Ok(())
+    }
+
+    /// Commits the open transaction with these changes of the state.
+    async fn commit_changes(&mut self, changes: Changes) -> Result<(), Halt> {
         let checkpoint = self.checkpoint();
         // If a topic is read twice, the group offset comes from the non-table cursor in a stream,
         // and from the slower cursor in a view.
@@ -429,9 +465,10 @@ impl StatefulTask<'_> {
                 .progress
                 .update(|task| task.commit(one.position.offset))
         });
-        self.runner
-            .board
-            .update(|head| head.state_bytes = Some(state_bytes as u64));
+        self.runner.board.update(|head| {
+            head.state_bytes = Some(state_bytes as u64);
+            head.recomputing = self.is_staging;
+        });
         self.is_dirty = false;
         self.runner.board.state(State::Running);
         Ok(())
@@ -457,12 +494,13 @@ impl StatefulTask<'_> {
             tables: tables.collect(),
             output: self.output,
             tombstones,
+            is_staging: self.is_staging,
         }
     }
 
     /// Writes flushed records. The error policy does not apply to them, because no single input
     /// record causes them.
-    async fn write(&self, records: &Columns) -> Result<(), Halt> {
+    pub(super) async fn write(&self, records: &Columns) -> Result<(), Halt> {
         let Some((topic, Cursor { handle, .. })) =
             self.job.outputs.first().zip(self.cursors.first())
         else {
