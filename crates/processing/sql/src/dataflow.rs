@@ -143,6 +143,17 @@ impl Dataflow {
         Ok(())
     }
 
+    /// Moves `now()` forward. Call this last before [`Self::take_changes`]. A call that fails
+    /// changes nothing.
+    pub(crate) fn tick(&mut self, now_ms: i64) -> Result<(), Error> {
+        if self.program.reads_clock() {
+            let delta =
+                self.atomically(|program, store| program.run(store, Event::Clock(now_ms)))?;
+            self.pending.extend((!delta.is_empty()).then_some(delta));
+        }
+        Ok(())
+    }
+
     /// Returns the changes of the result since the last call, at most one per key. Abort after an
     /// error.
     pub(crate) fn take_changes(&mut self) -> Result<Changes, Error> {

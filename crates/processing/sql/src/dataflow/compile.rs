@@ -3,12 +3,16 @@
 
 mod aggregate;
 mod bounds;
+mod clock;
 mod guests;
 mod join;
+mod local_time;
 mod optimize;
+mod over;
 mod result;
 mod scan;
 mod stateless;
+mod temporal;
 mod time;
 mod window;
 
@@ -44,6 +48,7 @@ pub(crate) fn compile(
     let sources = Vec::new();
     let event_times = BTreeMap::new();
     let optimized = guests::extract_calls(optimize::optimize(state, plan)?)?;
+    let optimized = clock::split_filters(optimized)?;
     let mut compiler = Compiler {
         state,
         options,
@@ -110,11 +115,11 @@ impl<'a> Compiler<'a> {
         let (operator, mut properties) = self.operator(plan, &inputs)?;
         let keeps_records = matches!(
             operator,
-            Operator::Aggregate(_) | Operator::TopN(_) | Operator::Session(_)
+            Operator::Aggregate(_) | Operator::TopN(_) | Operator::Over(_) | Operator::Session(_)
         );
         if self.options.emit == Emit::Stream && properties.reads_records && keeps_records {
             return Err(self.refuse(
-                "grouping, ranking or DISTINCT over a topic",
+                "grouping, a window function or DISTINCT over a topic",
                 "use CREATE MATERIALIZED VIEW",
             ));
         }
@@ -163,7 +168,10 @@ impl<'a> Compiler<'a> {
                 continue;
             };
             if self.apply_requirements(&mut time)? {
-                expiry.0.push((self.expression(key, schema)?, time.lag_ms));
+                let instant = self.instant(key, &time)?;
+                expiry
+                    .0
+                    .push((self.expression(&instant, schema)?, time.lag_ms));
             }
             windows.push((index, time));
         }
@@ -216,6 +224,9 @@ impl<'a> Compiler<'a> {
 
     /// Compiles an expression that is evaluated only once for each row.
     fn impure_expression(&self, expr: &Expr, schema: &DFSchema) -> Result<Expression> {
+        if clock::reads_clock(expr) {
+            return Err(self.refuse_clock());
+        }
         create_physical_expr(
             expr,
             schema,

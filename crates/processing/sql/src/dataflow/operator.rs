@@ -3,15 +3,20 @@
 
 pub(super) mod accumulator;
 pub(super) mod aggregate;
+pub(super) mod batch_aggregate;
 mod float_sum;
 pub(super) mod join;
 pub(super) mod memoized;
+pub(super) mod over;
 mod probe;
 pub(super) mod retention;
 pub(super) mod scan;
 pub(super) mod session;
+mod sorted;
+pub(super) mod temporal;
 pub(super) mod top_n;
 pub(super) mod unnest;
+pub(super) mod window_function;
 
 use super::Input;
 use super::codec::{Codec, EncodedRows, Groups};
@@ -26,6 +31,8 @@ use datafusion::common::{Result, exec_err};
 pub(super) enum Event<'a> {
     Rows(Input<'a>),
     Watermark(i64),
+    /// A new value of `now()`.
+    Clock(i64),
 }
 
 /// One operator's part in processing an event.
@@ -123,6 +130,8 @@ pub(super) enum Operator {
     Aggregate(aggregate::Aggregate),
     Join(Box<join::Join>),
     TopN(top_n::TopN),
+    Over(Box<over::Over>),
+    Temporal(Box<temporal::Temporal>),
     Session(session::Session),
     Retention(retention::Retention),
 }
@@ -140,6 +149,7 @@ impl Operator {
         }
         match (self, step.event) {
             (Self::Scan(scan), Event::Rows(input)) => scan.read(input, step)?,
+            (Self::Temporal(temporal), Event::Clock(now_ms)) => temporal.tick(now_ms, step)?,
             (Self::Values(rows, table), _)
                 if step.store.bucket(Slot::permanent(*table, &[])).is_none() =>
             {
@@ -160,7 +170,7 @@ impl Operator {
         }
         match step.event {
             Event::Watermark(watermark_ms) => self.close(watermark_ms, step),
-            Event::Rows(_) => Ok(()),
+            Event::Rows(_) | Event::Clock(_) => Ok(()),
         }
     }
 
@@ -178,6 +188,8 @@ impl Operator {
             Self::Aggregate(aggregate) => aggregate.apply(input, step),
             Self::Join(join) => join.apply(index, input, step),
             Self::TopN(top) => top.apply(input, step),
+            Self::Over(over) => over.apply(input, step),
+            Self::Temporal(temporal) => temporal.apply(input, step),
             Self::Session(session) => session.apply(input, step),
             Self::Retention(retention) => retention.apply(input, step),
         }
@@ -192,6 +204,7 @@ impl Operator {
             Self::Aggregate(aggregate) => aggregate.close(watermark_ms, step),
             Self::Join(join) => join.close(watermark_ms, step),
             Self::TopN(top) => top.close(watermark_ms, step),
+            Self::Over(over) => over.close(watermark_ms, step),
             Self::Session(session) => session.close(watermark_ms, step),
             Self::Retention(retention) => retention.close(watermark_ms, step),
             Self::Scan(_)
@@ -199,6 +212,7 @@ impl Operator {
             | Self::Union
             | Self::Filter(_)
             | Self::Project(_)
+            | Self::Temporal(_)
             | Self::Unnest(_) => Ok(()),
         }
     }

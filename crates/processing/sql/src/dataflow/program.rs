@@ -133,6 +133,12 @@ impl Program {
         parts.join("\n").bytes().fold(0xcbf2_9ce4_8422_2325, step)
     }
 
+    pub(super) fn reads_clock(&self) -> bool {
+        self.nodes
+            .iter()
+            .any(|node| matches!(node.operator, Operator::Temporal(_)))
+    }
+
     /// Passes an event through all operators and returns the change of the result.
     pub(super) fn run(&self, store: &mut Store, event: Event<'_>) -> Result<Delta> {
         let bytes_max = self.options.state_bytes_max.max(OUTPUT_BYTES_MIN);

@@ -166,6 +166,7 @@ impl StatefulOperator for DataflowOperator {
             .as_ref()
             .is_some_and(|state| state.options.follows_clock);
         self.dataflow.advance(follows_clock.then_some(now.0))?;
+        self.dataflow.tick(now.0)?;
         let changes = self.dataflow.take_changes()?;
         self.dataflow.take_state(state);
         Ok(self.change_records(&changes, now)?)

@@ -1,18 +1,18 @@
 //! Compiles GROUP BY and aggregate functions.
 
 use super::time::Time;
-use super::{Compiled, Compiler, Properties, codec, column, unaliased};
+use super::{Compiled, Compiler, Properties, USE_A_QUERY, codec, column, unaliased};
 use crate::dataflow::codec::Codec;
 use crate::dataflow::operator::accumulator::{Accumulator, Function};
+use crate::dataflow::operator::batch_aggregate::{BatchAggregate, Percentile, Recomputed};
 use crate::dataflow::operator::{Operator, aggregate};
 use arrow::compute::SortOptions;
 use arrow::datatypes::DataType;
-use datafusion::common::{DFSchema, Result};
+use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::expr::{AggregateFunction, NullTreatment};
+use datafusion::logical_expr::physical_planning_context::PhysicalPlanningContext;
 use datafusion::logical_expr::{Aggregate, Expr, ExprSchemable, SortExpr, lit};
-
-const SUPPORTED: &str =
-    "use count, sum, avg, min, max, bool_and, bool_or, first_value or last_value";
+use datafusion::physical_expr::aggregate::LoweredAggregateBuilder;
 
 impl Compiler<'_> {
     pub(super) fn aggregate(&mut self, plan: &Aggregate, input: usize) -> Result<Compiled> {
@@ -60,16 +60,24 @@ impl Compiler<'_> {
 
     fn accumulator(&mut self, call: &Expr, plan: &Aggregate, input: usize) -> Result<Accumulator> {
         let Expr::AggregateFunction(call) = unaliased(call) else {
-            return Err(self.refuse(&call.to_string(), SUPPORTED));
+            return Err(self.refuse(&call.to_string(), USE_A_QUERY));
         };
         let schema = self.schema(input);
         let params = &call.params;
-        let (function, arguments) = self.function(call, plan)?;
-        let is_distinct = params.distinct && !matches!(function, Function::First(_));
+        let (function, arguments) = match self.function(call, plan)? {
+            Some(found) => found,
+            None => self.batch_function(call, input)?,
+        };
+        let is_distinct =
+            params.distinct && !matches!(function, Function::First(_) | Function::Recomputed(_));
+        let skips_nulls = match &function {
+            Function::Resumed(_) => false,
+            Function::Recomputed(function) => function.percentile.is_some(),
+            _ => arguments.len() == 1 || params.null_treatment == Some(NullTreatment::IgnoreNulls),
+        };
         Ok(Accumulator {
             function,
-            skips_nulls: arguments.len() == 1
-                || params.null_treatment == Some(NullTreatment::IgnoreNulls),
+            skips_nulls,
             distinct: is_distinct.then(|| codec(&arguments, schema)).transpose()?,
             arguments: self.expressions(&arguments, schema)?,
             filter: params
@@ -82,30 +90,27 @@ impl Compiler<'_> {
         })
     }
 
-    /// Returns the function of a call, and its sort keys followed by its value.
+    /// Returns the function of a call if it can retract, and its sort keys followed by its value.
     fn function(
         &self,
         call: &AggregateFunction,
         plan: &Aggregate,
-    ) -> Result<(Function, Vec<Expr>)> {
+    ) -> Result<Option<(Function, Vec<Expr>)>> {
         let schema: &DFSchema = plan.input.schema();
         let name = call.func.name();
         let order = &call.params.order_by;
         let value = match call.params.args.as_slice() {
             [] => lit(true),
             [value] => value.clone(),
-            _ => {
-                return Err(self.refuse(
-                    &format!("the aggregate {name} with several arguments"),
-                    SUPPORTED,
-                ));
-            }
+            _ => return Ok(None),
         };
         let ascending = value.clone().sort(true, false);
         let descending = value.clone().sort(false, false);
         let order: Vec<SortExpr> = match name {
-            "count" => return Ok((Function::Count, vec![value])),
-            "sum" | "avg" => return Ok((self.sum(name, &value.get_type(schema)?)?, vec![value])),
+            "count" => return Ok(Some((Function::Count, vec![value]))),
+            "sum" | "avg" => {
+                return Ok(sum(name, &value.get_type(schema)?).map(|sum| (sum, vec![value])));
+            }
             "min" | "bool_and" => vec![ascending],
             "max" | "bool_or" => vec![descending],
             "first_value" | "last_value" if order.is_empty() => {
@@ -126,35 +131,81 @@ impl Compiler<'_> {
                 .chain(tie_breakers(call, plan))
                 .chain([ascending])
                 .collect(),
-            _ => return Err(self.refuse(&format!("the aggregate {name}"), SUPPORTED)),
+            _ => return Ok(None),
+        };
+        Ok(Some((
+            Function::First(ordered_codec(&order, schema)?),
+            order.into_iter().map(|sort| sort.expr).collect(),
+        )))
+    }
+
+    /// Returns a function that uses the accumulator of the batch engine, and its inputs.
+    fn batch_function(
+        &self,
+        call: &AggregateFunction,
+        input: usize,
+    ) -> Result<(Function, Vec<Expr>)> {
+        let schema = self.schema(input);
+        let params = &call.params;
+        let expr = Expr::AggregateFunction(call.clone());
+        let context = PhysicalPlanningContext::default();
+        let properties = self.state.execution_props();
+        let builder =
+            LoweredAggregateBuilder::new(&expr, schema, schema.as_arrow(), properties, &context);
+        let function = builder.build()?.aggregate;
+        let is_sketch = call.func.name().starts_with("approx_") && !params.distinct;
+        let is_small = params.order_by.is_empty() && BatchAggregate::has_small_state(&function);
+        if self.drafts[input].properties.is_append_only && (is_sketch || is_small) {
+            let aggregate = Box::new(BatchAggregate::new(function, true)?);
+            return Ok((Function::Resumed(aggregate), params.args.clone()));
+        }
+        let percentile = percentile(call);
+        let arguments = params
+            .args
+            .iter()
+            .map(|value| value.clone().sort(true, false));
+        let order: Vec<SortExpr> = if percentile.is_some() {
+            let is_ascending = params.order_by.first().is_none_or(|sort| sort.asc);
+            vec![params.args[0].clone().sort(is_ascending, false)]
+        } else {
+            params.order_by.iter().cloned().chain(arguments).collect()
+        };
+        let function = Recomputed {
+            aggregate: BatchAggregate::new(function, false)?,
+            codec: ordered_codec(&order, schema)?,
+            sort_keys: params.order_by.len(),
+            percentile,
         };
         Ok((
-            Function::First(ordered_codec(&order, schema)?),
+            Function::Recomputed(Box::new(function)),
             order.into_iter().map(|sort| sort.expr).collect(),
         ))
     }
+}
 
-    fn sum(&self, name: &str, argument: &DataType) -> Result<Function> {
-        let is_average = name == "avg";
-        match argument {
-            DataType::Decimal128(_, scale) => Ok(Function::ExactSum {
-                is_average,
-                scale: *scale,
-            }),
-            DataType::Duration(_) => Ok(Function::ExactSum {
-                is_average,
-                scale: 0,
-            }),
-            integer if integer.is_integer() && !is_average => Ok(Function::ExactSum {
-                is_average,
-                scale: 0,
-            }),
-            float if float.is_floating() => Ok(Function::FloatSum { is_average }),
-            other => Err(self.refuse(
-                &format!("{name} of the type {other}"),
-                "cast it to NUMERIC or DOUBLE PRECISION",
-            )),
-        }
+fn sum(name: &str, argument: &DataType) -> Option<Function> {
+    let is_average = name == "avg";
+    let scale = match argument {
+        DataType::Decimal128(_, scale) => *scale,
+        DataType::Duration(_) => 0,
+        integer if integer.is_integer() && !is_average => 0,
+        float if float.is_floating() => return Some(Function::FloatSum { is_average }),
+        _ => return None,
+    };
+    Some(Function::ExactSum { is_average, scale })
+}
+
+fn percentile(call: &AggregateFunction) -> Option<Percentile> {
+    let fraction = match call.params.args.get(1).and_then(Expr::as_literal) {
+        Some(ScalarValue::Float64(fraction)) => *fraction,
+        _ => None,
+    };
+    match call.func.name() {
+        _ if call.params.distinct => None,
+        "median" => Some(Percentile::Median),
+        "percentile_disc" => fraction.map(Percentile::Discrete),
+        "percentile_cont" => fraction.map(Percentile::Continuous),
+        _ => None,
     }
 }
 

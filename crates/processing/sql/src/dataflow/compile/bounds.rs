@@ -78,7 +78,10 @@ impl Compiler<'_> {
             let time = self
                 .time_of(inputs[index], times[index])
                 .filter(|time| time.closes)?;
-            Some((times[index].clone().unalias_nested().data, time))
+            Some((
+                times[index].clone().unalias_nested().data,
+                time.with_fixed_lag(),
+            ))
         };
         Some(TimeBound {
             sides: [side(0)?, side(1)?],
@@ -120,7 +123,7 @@ impl Compiler<'_> {
 }
 
 /// Splits an expression into a time and the milliseconds that are added to it.
-fn split_shift<'a>(mut expr: &'a Expr, schema: &DFSchema) -> (&'a Expr, i64) {
+pub(super) fn split_shift<'a>(mut expr: &'a Expr, schema: &DFSchema) -> (&'a Expr, i64) {
     let mut total_ms = 0;
     while let Some((TimeFunction::Shift(shift_ms), inner)) = time_function(expr, schema) {
         (expr, total_ms) = (inner, total_ms + shift_ms);

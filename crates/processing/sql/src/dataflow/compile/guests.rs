@@ -1,6 +1,8 @@
 //! Compiles calls of `CREATE FUNCTION`'s functions, which may be impure. Other operators evaluate
 //! an expression several times for one row, so only projections and filters may contain them.
+//! The same holds for expressions that read the clock.
 
+use super::clock::reads_clock;
 use super::{Compiler, codec, column};
 use crate::dataflow::codec::Codec;
 use crate::dataflow::expiry::Expiry;
@@ -16,7 +18,7 @@ use std::sync::Arc;
 /// Moves the calls in aggregates and joins to projections and filters of their own.
 pub(super) fn extract_calls(plan: LogicalPlan) -> Result<LogicalPlan> {
     let extracted = plan.transform_up(|node| {
-        let has_calls = node.expressions().iter().any(calls_guest);
+        let has_calls = node.expressions().iter().any(is_impure);
         match node {
             LogicalPlan::Aggregate(plan) if has_calls => from_aggregate(plan).map(Transformed::yes),
             LogicalPlan::Join(plan) if has_calls => from_join(plan).map(Transformed::yes),
@@ -65,13 +67,18 @@ impl Compiler<'_> {
                 && time.closes
                 && time.requirements.is_empty()
             {
+                let instant = self.instant(&expr, &time)?;
                 expiry
                     .0
-                    .push((self.expression(&expr, schema)?, time.lag_ms));
+                    .push((self.expression(&instant, schema)?, time.lag_ms));
             }
         }
         Ok(expiry)
     }
+}
+
+fn is_impure(expr: &Expr) -> bool {
+    calls_guest(expr) || reads_clock(expr)
 }
 
 /// Columns to add to the input of a node.
@@ -95,7 +102,7 @@ impl AddedColumns {
                 expr,
                 Expr::Alias(_) | Expr::AggregateFunction(_) | Expr::GroupingSet(_)
             );
-            if is_wrapper || !calls_guest(&expr) {
+            if is_wrapper || !is_impure(&expr) {
                 return Ok(Transformed::no(expr));
             }
             let known = self.exprs.iter().position(|other| *other == expr);
@@ -140,7 +147,7 @@ fn from_join(plan: Join) -> Result<LogicalPlan> {
     }
     let conditions = plan.filter.into_iter().flat_map(split_conjunction_owned);
     let (after, within): (Vec<Expr>, Vec<Expr>) =
-        conditions.partition(|expr| plan.join_type == JoinType::Inner && calls_guest(expr));
+        conditions.partition(|expr| plan.join_type == JoinType::Inner && is_impure(expr));
     let mut joined = LogicalPlan::Join(Join::try_new(
         left.add_to(plan.left)?,
         right.add_to(plan.right)?,

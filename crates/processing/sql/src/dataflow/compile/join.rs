@@ -3,7 +3,6 @@
 use super::bounds::TimeBound;
 use super::time::Time;
 use super::{Compiled, Compiler, Properties, codec, column_index, nullable};
-use crate::Error;
 use crate::dataflow::Emit;
 use crate::dataflow::codec::Codec;
 use crate::dataflow::expiry::Expiry;
@@ -14,11 +13,6 @@ use datafusion::logical_expr::{Expr, Join as JoinPlan};
 
 /// Number of panes over which the partners of a row are spread in an interval join.
 const PANES_PER_INTERVAL: i64 = 4;
-const UNBOUNDED_STATE: &str = "this join would keep every record of both sides for ever; either join with the newest record of each key, \
-    JOIN latest(topic), or limit it in time: AND b._timestamp BETWEEN a._timestamp AND a._timestamp + INTERVAL '1 hour', \
-    in a materialized view WITH (lateness = '1 minute')";
-const NO_LATENESS: &str = "this join would keep every record of both sides for ever, because records may be late by any time; \
-    either add WITH (lateness = '1 minute'), or join with the newest record of each key, JOIN latest(topic)";
 
 impl Compiler<'_> {
     pub(super) fn join(&mut self, plan: &JoinPlan, inputs: [usize; 2]) -> Result<Compiled> {
@@ -47,7 +41,7 @@ impl Compiler<'_> {
             is_append_only: false,
         };
         let bounds = self.bounds(plan, inputs, &pair);
-        self.check_join(plan, &join, inputs, !bounds.is_empty())?;
+        self.check_join(plan, &join)?;
         let mut times = Vec::new();
         for bound in bounds {
             times.extend(self.expire_by(bound, &mut join, inputs)?);
@@ -89,32 +83,12 @@ impl Compiler<'_> {
         })
     }
 
-    fn check_join(
-        &self,
-        plan: &JoinPlan,
-        join: &Join,
-        inputs: [usize; 2],
-        is_bounded: bool,
-    ) -> Result<()> {
+    fn check_join(&self, plan: &JoinPlan, join: &Join) -> Result<()> {
         if plan.null_aware {
             return Err(self.refuse("NOT IN with a subquery", "write NOT EXISTS"));
         }
-        let is_bounded = is_bounded && self.options.emit != Emit::Stream;
-        let expires = is_bounded && self.options.lateness_ms.is_some();
-        if !expires
-            && inputs
-                .iter()
-                .all(|input| self.drafts[*input].properties.grows_with_records)
-        {
-            return Err(Error::Invalid {
-                reason: if is_bounded {
-                    NO_LATENESS
-                } else {
-                    UNBOUNDED_STATE
-                }
-                .to_owned(),
-            }
-            .into());
+        if join.sides.iter().all(|side| side.codec.is_none()) {
+            return Err(self.refuse("this join of two topics", "use CREATE MATERIALIZED VIEW"));
         }
         if (0..2).any(|side| {
             join.sides[side].codec.is_none() && join.sides[1 - side].unpaired != Unpaired::Never

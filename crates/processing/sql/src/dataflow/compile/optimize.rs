@@ -1,6 +1,7 @@
 //! Optimizes the plan of a continuous query, and refuses expressions that do not depend on their
-//! row alone.
+//! row and the clock alone.
 
+use super::clock;
 use crate::user_function::is_guest_call;
 use datafusion::common::Result;
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
@@ -20,10 +21,11 @@ pub(super) fn optimize(state: &SessionState, plan: &LogicalPlan) -> Result<Logic
         .options_mut()
         .optimizer
         .enable_physical_uncorrelated_scalar_subquery = false;
-    let analyzed =
-        state
-            .analyzer()
-            .execute_and_check(plan.clone(), state.config_options(), |_, _| {})?;
+    let plan = clock::isolate(plan.clone())?;
+    let analyzed = state
+        .analyzer()
+        .execute_and_check(plan, state.config_options(), |_, _| {})?;
+    let analyzed = clock::replace_calls(analyzed, &state)?;
     check(&analyzed, check_repeatable)?;
     check(&analyzed, check_single_row)?;
     let rules = state
@@ -49,7 +51,10 @@ fn check_repeatable(expr: &Expr) -> Result<TreeNodeRecursion> {
     let Expr::ScalarFunction(call) = expr else {
         return Ok(TreeNodeRecursion::Continue);
     };
-    if call.func.signature().volatility == Volatility::Immutable || is_guest_call(expr) {
+    if call.func.signature().volatility == Volatility::Immutable
+        || is_guest_call(expr)
+        || clock::is_clock(expr)
+    {
         return Ok(TreeNodeRecursion::Continue);
     }
     let instead = "its value changes without any input; use a column such as _timestamp, or call it in a query over the result";

@@ -18,7 +18,7 @@ const NO_TOPIC: &str =
 const ONE_TOPIC: &str = "a stream reads the records of exactly one topic, and can join them with latest(...) of others; \
     use CREATE MATERIALIZED VIEW for anything else";
 const NO_LATENESS: &str = "emit = 'final' and retention need to know when a window closes; add the option lateness, such as lateness = '1 minute'";
-const NO_EVENT_TIME: &str = "the option lateness needs an event time: a UTC timestamp of a topic, not of latest(...), in date_bin, hop, \
+const NO_EVENT_TIME: &str = "the option lateness needs an event time: a timestamp of a topic, not of latest(...), in date_bin, hop, \
     session or the interval of a join; add one, or leave the option out";
 const NOT_FINAL: &str = "rows of this query can change at any time, so emit = 'final' is impossible; group by a window last \
     (date_bin, or window_end of hop or session), or use emit = 'changes'";
@@ -30,6 +30,7 @@ impl Compiler<'_> {
         let retention = self.retention(root)?;
         let mut properties = self.inherit(root);
         self.check(&properties, retention.as_ref())?;
+        self.finish_rankings()?;
         self.finish_sources()?;
         properties.is_append_only &= retention.is_none();
         let schema = plain_schema(self.schema(root));
@@ -70,7 +71,8 @@ impl Compiler<'_> {
                 let lag_ms =
                     time.lag_ms
                         .saturating_add(if time.is_retained { 0 } else { retention_ms });
-                expiry.0.push((self.expression(&expr, schema)?, lag_ms));
+                let instant = self.instant(&expr, &time)?;
+                expiry.0.push((self.expression(&instant, schema)?, lag_ms));
             }
         }
         Ok(Some(Retention {
@@ -81,13 +83,6 @@ impl Compiler<'_> {
     }
 
     fn check(&self, result: &Properties, retention: Option<&Retention>) -> Result<()> {
-        if self
-            .drafts
-            .iter()
-            .any(|draft| matches!(&draft.operator, Operator::TopN(top) if top.limit.is_none()))
-        {
-            return Err(self.refuse_window());
-        }
         let emit = self.options.emit;
         let has_lateness = self.options.lateness_ms.is_some();
         let problems = [

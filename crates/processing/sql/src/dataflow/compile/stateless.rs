@@ -52,6 +52,10 @@ impl Compiler<'_> {
                     .for_each(|key| key.retain(|column| *column != row_number));
             }
         }
+        if let Some(operator) = self.temporal(std::slice::from_ref(condition), input, true)? {
+            properties.is_append_only = false;
+            return Ok((operator, properties));
+        }
         let operator = match self.memoized(std::slice::from_ref(condition), input, true)? {
             Some(operator) => operator,
             None => Operator::Filter(self.impure_expression(condition, self.schema(input))?),
@@ -72,6 +76,10 @@ impl Compiler<'_> {
             .iter()
             .filter_map(|key| key.iter().map(position).collect())
             .collect();
+        if let Some(operator) = self.temporal(exprs, input, false)? {
+            properties.is_append_only = false;
+            return Ok((operator, properties));
+        }
         let operator = match self.memoized(exprs, input, false)? {
             Some(operator) => operator,
             None => Operator::Project(self.impure_expressions(exprs, schema)?),

@@ -3,6 +3,8 @@
 //! A statement does not declare its event time. The compiler traces each window and each time bound
 //! of a join down to an expression over a topic, which becomes the event time of that topic.
 
+use super::bounds::split_shift;
+use super::local_time::{Local, conversion};
 use super::{Compiler, column};
 use crate::dataflow::Emit;
 use crate::dataflow::operator::Operator;
@@ -25,7 +27,9 @@ const TRACED_NODES_MAX: usize = 256;
 pub(super) struct Time {
     /// Every future change has `value + lag_ms > watermark`, if `closes` is set.
     pub(super) lag_ms: i64,
-    /// Not set if old rows can still change, because they are joined with a table.
+    /// Set for a local time, whose value [`Compiler::instant`] must convert first.
+    pub(super) local: Option<Local>,
+    /// Not set if old rows can still change, because they depend on a table or on the clock.
     pub(super) closes: bool,
     /// Set for the edge of a window.
     pub(super) is_window: bool,
@@ -54,11 +58,15 @@ pub(super) enum Requirement {
 
 /// A function of a time.
 #[derive(Clone, Copy)]
-pub(super) enum TimeFunction {
+pub(super) enum TimeFunction<'a> {
     /// Adds milliseconds.
     Shift(i64),
     /// Rounds down by less than this many milliseconds.
     Bin(i64),
+    /// Converts an instant to the wall time of a zone.
+    ToLocal(&'a str),
+    /// Converts the wall time of a zone to an instant.
+    FromLocal(&'a str),
 }
 
 impl Time {
@@ -69,23 +77,35 @@ impl Time {
         }
     }
 
-    fn apply_function(self, time_function: TimeFunction) -> Self {
+    fn apply_function(self, time_function: TimeFunction<'_>) -> Option<Self> {
         match time_function {
-            TimeFunction::Shift(shift_ms) => Self {
-                lag_ms: self.lag_ms - shift_ms,
-                ..self
-            },
-            TimeFunction::Bin(size_ms) => Self {
-                lag_ms: self.lag_ms + size_ms - 1,
+            TimeFunction::Shift(0) => Some(self),
+            TimeFunction::Shift(shift_ms) => Some(self.delayed(-shift_ms)),
+            TimeFunction::Bin(size_ms) => Some(Self {
                 is_window: true,
                 hop: None,
-                ..self
-            },
+                ..self.delayed(size_ms - 1)
+            }),
+            TimeFunction::ToLocal(zone) => Self { hop: None, ..self }.converted(zone, true),
+            TimeFunction::FromLocal(zone) => Self { hop: None, ..self }.converted(zone, false),
         }
     }
 
+    fn delayed(mut self, lag_ms: i64) -> Self {
+        if let Some(local) = self.local.as_mut().filter(|local| local.is_wall_time) {
+            local.lag_ms += lag_ms;
+            return self;
+        }
+        self.lag_ms += lag_ms;
+        self.with_fixed_lag()
+    }
+
     fn union(self, other: Self) -> Self {
+        if self.local != other.local {
+            return self.with_fixed_lag().union(other.with_fixed_lag());
+        }
         Self {
+            local: self.local,
             lag_ms: self.lag_ms.max(other.lag_ms),
             closes: self.closes && other.closes,
             is_window: self.is_window && other.is_window,
@@ -100,6 +120,12 @@ impl Compiler<'_> {
     /// Traces an expression over the output of a node. Returns `None` if it does not follow event
     /// time.
     pub(super) fn time_of(&self, node: usize, expr: &Expr) -> Option<Time> {
+        let mut time = self.trace(node, expr)?;
+        time.closes &= !matches!(self.drafts[node].operator, Operator::Temporal(_));
+        Some(time)
+    }
+
+    fn trace(&self, node: usize, expr: &Expr) -> Option<Time> {
         let draft = &self.drafts[node];
         let schema = self.schema(node);
         let expr = expr.clone().unalias_nested().data;
@@ -208,19 +234,22 @@ impl Compiler<'_> {
             }
             _ => time.closes = false,
         }
+        let instant = self.instant(&expr, &time).ok()?;
         time.requirements.push(Requirement::Forget {
             join,
             side,
-            time: expr,
+            time: instant,
             lag_ms: time.lag_ms,
         });
         Some(time)
     }
 
     fn set_event_time(&mut self, source: usize, time: &Expr) -> Result<()> {
-        if time.exists(|inner| Ok(changes_zone(inner)))? {
-            let instead = "leave out lateness, or use windows in UTC and convert them in a query over the view";
-            return Err(self.refuse("a local time as event time", instead));
+        let schema = DFSchema::try_from(self.sources[source].layout.schema.clone())?;
+        let converted = conversion(time, &schema).map_or(time, |(_, inner)| inner);
+        if converted.exists(|inner| Ok(changes_zone(inner)))? {
+            let instead = "name one zone, as in date_trunc('day', _timestamp AT TIME ZONE 'Europe/Oslo'), or leave out lateness";
+            return Err(self.refuse("this local time as event time", instead));
         }
         let first = self
             .event_times
@@ -256,8 +285,8 @@ fn changes_zone(expr: &Expr) -> bool {
 pub(super) fn time_function<'a>(
     expr: &'a Expr,
     schema: &DFSchema,
-) -> Option<(TimeFunction, &'a Expr)> {
-    let (time_function, inner): (TimeFunction, &Expr) = match expr {
+) -> Option<(TimeFunction<'a>, &'a Expr)> {
+    let (time_function, inner): (TimeFunction<'a>, &Expr) = match expr {
         Expr::Cast(cast) if *cast.field.data_type() == DataType::Date32 => {
             (TimeFunction::Bin(DAY_MS), &cast.expr)
         }
@@ -272,12 +301,15 @@ pub(super) fn time_function<'a>(
             (Some(shift_ms), Arithmetic::Plus, None) => (TimeFunction::Shift(shift_ms), &sum.right),
             _ => return None,
         },
+        Expr::ScalarFunction(call) if call.name() == "timezone" => conversion(expr, schema)?,
         Expr::ScalarFunction(call) => {
             bin(call).map(|(size_ms, inner)| (TimeFunction::Bin(size_ms), inner))?
         }
         _ => return None,
     };
-    let (TimeFunction::Shift(length_ms) | TimeFunction::Bin(length_ms)) = time_function;
+    let (TimeFunction::Shift(length_ms) | TimeFunction::Bin(length_ms)) = time_function else {
+        return Some((time_function, inner));
+    };
     let is_exact = utc_unit(inner, schema)? != TimeUnit::Second || length_ms % 1000 == 0;
     (is_exact && length_ms.abs() <= LENGTH_MS_MAX).then_some((time_function, inner))
 }
@@ -290,15 +322,20 @@ fn strip_functions(
 ) -> Option<Time> {
     base(expr).or_else(|| {
         time_function(expr, schema).and_then(|(time_function, inner)| {
-            Some(strip_functions(inner, schema, base)?.apply_function(time_function))
+            strip_functions(inner, schema, base)?.apply_function(time_function)
         })
     })
 }
 
 fn event_time(source: usize, expr: &Expr, schema: &DFSchema) -> Option<Time> {
-    let is_time = time_function(expr, schema).is_none()
-        && expr.any_column_refs()
-        && utc_unit(expr, schema).is_some();
+    let is_innermost = match time_function(expr, schema) {
+        // Records that have a wall time get its instant as their event time.
+        Some((TimeFunction::FromLocal(_), inner)) => {
+            time_function(split_shift(inner, schema).0, schema).is_none()
+        }
+        other => other.is_none(),
+    };
+    let is_time = is_innermost && expr.any_column_refs() && utc_unit(expr, schema).is_some();
     let requirements = is_time.then(|| {
         vec![Requirement::EventTime {
             source,
@@ -348,7 +385,7 @@ fn unit_ms(unit: &str) -> Option<i64> {
 }
 
 /// Returns the unit of a timestamp whose days all have 24 hours.
-fn utc_unit(expr: &Expr, schema: &DFSchema) -> Option<TimeUnit> {
+pub(super) fn utc_unit(expr: &Expr, schema: &DFSchema) -> Option<TimeUnit> {
     let DataType::Timestamp(unit, zone) = expr.get_type(schema).ok()? else {
         return None;
     };

@@ -1,14 +1,15 @@
-//! Compiles the window functions that can be kept up to date: sessions, and `row_number` below a
-//! limit.
+//! Chooses the operator for window functions, and compiles sessions and rankings below a limit.
 
 use super::aggregate::ordered_codec;
+use super::over::ranking;
 use super::time::Time;
-use super::{Compiled, Compiler, Properties, codec, column, column_index, unaliased};
+use super::{Compiled, Compiler, Properties, USE_A_QUERY, codec, column, column_index, unaliased};
 use crate::dataflow::Emit;
 use crate::dataflow::codec::Codec;
 use crate::dataflow::expiry::Expiry;
 use crate::dataflow::operator::session::Session;
 use crate::dataflow::operator::top_n::TopN;
+use crate::dataflow::operator::window_function::Ranking;
 use crate::dataflow::operator::{Grouping, Operator};
 use crate::windows::{Edge, SessionEdge, length_in};
 use arrow::datatypes::DataType;
@@ -21,29 +22,43 @@ use datafusion::logical_expr::{
 
 impl Compiler<'_> {
     pub(super) fn window(&mut self, plan: &Window, input: usize) -> Result<Compiled> {
-        let calls = plan.window_expr.iter().map(|expr| match unaliased(expr) {
-            Expr::WindowFunction(call) => Ok(call.as_ref()),
-            _ => Err(self.refuse_window()),
-        });
-        let calls = calls.collect::<Result<Vec<_>>>()?;
+        let calls = self.window_calls(plan)?;
+        let params = &calls[0].params;
         let edges: Option<Vec<&SessionEdge>> =
             calls.iter().map(|call| session_edge(call)).collect();
-        match (calls.as_slice(), edges) {
-            ([call, ..], Some(edges)) => self.session(plan, &call.params, &edges, input),
-            ([call], None) if call.fun.name() == "row_number" => self.top_n(
-                &call.params.partition_by,
-                &call.params.order_by,
-                None,
-                input,
-            ),
-            _ => Err(self.refuse_window()),
+        if let Some(edges) = edges {
+            return self.session(plan, params, &edges, input);
         }
+        let keys = &params.partition_by;
+        if let Some(ranking) = ranking(calls[0]).filter(|_| calls.len() == 1) {
+            return self.top_n(keys, &params.order_by, (ranking, None), input);
+        }
+        let (grouping, windows) = self.grouping(keys, input)?;
+        let properties = Properties {
+            is_append_only: grouping.is_final,
+            times: key_times(keys, windows),
+            ..self.inherit(input)
+        };
+        let table = self.new_table();
+        Ok((self.over(plan, grouping, table)?, properties))
+    }
+
+    /// Returns the calls of a node, at least one.
+    pub(super) fn window_calls<'p>(&self, plan: &'p Window) -> Result<Vec<&'p WindowFunction>> {
+        let calls = plan.window_expr.iter().map(|expr| match unaliased(expr) {
+            Expr::WindowFunction(call) => Some(call.as_ref()),
+            _ => None,
+        });
+        let calls: Option<Vec<&WindowFunction>> = calls.collect();
+        calls
+            .filter(|calls| !calls.is_empty())
+            .ok_or_else(|| self.refuse_window())
     }
 
     /// A result has no order, so ORDER BY matters only with LIMIT.
     pub(super) fn sort(&mut self, plan: &Sort, input: usize) -> Result<Compiled> {
         match plan.fetch {
-            Some(_) => self.top_n(&[], &plan.expr, plan.fetch, input),
+            Some(_) => self.top_n(&[], &plan.expr, (Ranking::RowNumber, plan.fetch), input),
             None => Ok((Operator::Union, self.inherit(input))),
         }
     }
@@ -77,17 +92,16 @@ impl Compiler<'_> {
         }
     }
 
-    pub(super) fn refuse_window(&self) -> DataFusionError {
-        let instead = "only row_number() with a limit is: SELECT * FROM (SELECT ..., row_number() OVER (...) AS n FROM ...) WHERE n <= 10";
-        self.refuse("this window function", instead)
+    fn refuse_window(&self) -> DataFusionError {
+        self.refuse("this window function", USE_A_QUERY)
     }
 
-    /// Without a limit, the rows are numbered and a filter above sets the limit.
+    /// Without a limit, the rows are numbered and a filter above can set the limit.
     fn top_n(
         &mut self,
         keys: &[Expr],
         order: &[SortExpr],
-        limit: Option<usize>,
+        (ranking, limit): (Ranking, Option<usize>),
         input: usize,
     ) -> Result<Compiled> {
         let schema = self.schema(input);
@@ -108,21 +122,22 @@ impl Compiler<'_> {
                 schema,
             )?,
             limit,
+            ranking,
+            ties: (ranking != Ranking::RowNumber)
+                .then(|| ordered_codec(order, schema))
+                .transpose()?,
             is_numbered: limit.is_none(),
             is_append_only: properties.is_append_only,
             grouping,
         };
-        let row_number = top.is_numbered.then_some(schema.fields().len());
+        let row_number = (top.is_numbered && top.ties.is_none()).then_some(schema.fields().len());
         let key: Option<Vec<usize>> = keys
             .iter()
             .map(|key| column_index(key, schema))
             .chain([row_number])
             .collect();
         properties.keys.splice(0..0, key);
-        let times = windows
-            .into_iter()
-            .map(|(index, time)| (keys[index].clone().unalias_nested().data, time))
-            .collect();
+        let times = key_times(keys, windows);
         let properties = Properties {
             is_append_only: top.grouping.is_final,
             grows_with_records: false,
@@ -145,7 +160,7 @@ impl Compiler<'_> {
         let data_type @ DataType::Timestamp(unit, _) = &expr.get_type(schema)? else {
             return Err(self.refuse_window());
         };
-        let mut time = self.time_of(input, expr);
+        let mut time = self.time_of(input, expr).map(Time::with_fixed_lag);
         let closes = time
             .as_mut()
             .map_or(Ok(false), |time| self.apply_requirements(time))?;
@@ -185,6 +200,14 @@ impl Compiler<'_> {
             },
         ))
     }
+}
+
+/// Returns the keys of partitions that are windows, with their times.
+fn key_times(keys: &[Expr], windows: Vec<(usize, Time)>) -> Vec<(Expr, Time)> {
+    windows
+        .into_iter()
+        .map(|(index, time)| (keys[index].clone().unalias_nested().data, time))
+        .collect()
 }
 
 fn session_edge(call: &WindowFunction) -> Option<&SessionEdge> {

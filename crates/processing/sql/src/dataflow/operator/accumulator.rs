@@ -2,9 +2,10 @@
 //! bytes.
 
 use super::BatchGroups;
+use super::batch_aggregate::{BatchAggregate, Recomputed};
 use super::float_sum::FloatSum;
 use crate::dataflow::codec::{Codec, EncodedRows};
-use crate::dataflow::delta::{Delta, Expression, conform};
+use crate::dataflow::delta::{self, Delta, Expression, conform};
 use crate::dataflow::store::{Blob, Slot, Store, after_number, number};
 use arrow::array::{ArrayRef, AsArray, Decimal128Array, Float64Array, Int64Array, UInt32Array};
 use arrow::compute::take;
@@ -23,6 +24,10 @@ pub(crate) enum Function {
     /// `min`, `max`, `first_value` and similar: the last argument of the row that is first in the
     /// order of the codec. The cell is that row.
     First(Codec),
+    /// Any function with a state of bounded size, over an append-only input.
+    Resumed(Box<BatchAggregate>),
+    /// Any other function.
+    Recomputed(Box<Recomputed>),
 }
 
 pub(crate) struct Accumulator {
@@ -33,7 +38,8 @@ pub(crate) struct Accumulator {
     pub(crate) skips_nulls: bool,
     /// Codec of the value, if only distinct values count.
     pub(crate) distinct: Option<Codec>,
-    /// Multiset of values, for DISTINCT, and for [`Function::First`] if rows can be retracted.
+    /// Multiset of values: for DISTINCT, for [`Function::Recomputed`], and for [`Function::First`]
+    /// if rows can be retracted.
     pub(crate) table: usize,
     pub(crate) is_append_only: bool,
 }
@@ -67,18 +73,23 @@ impl Accumulator {
             Function::Count => add_counts(&contributions, cells),
             Function::ExactSum { .. } => add_exact(&arguments[0], &contributions, cells)?,
             Function::FloatSum { .. } => add_floats(&arguments[0], &contributions, cells)?,
+            Function::Resumed(aggregate) => resume(aggregate, &arguments, &contributions, cells)?,
+            Function::Recomputed(function) => {
+                self.store_values(
+                    &function.codec.encode(&arguments)?,
+                    &contributions,
+                    grouped,
+                    store,
+                );
+                for (group, cell) in cells.iter_mut().enumerate() {
+                    *cell = function.cell(store.bucket(grouped.slot(self.table, group)))?;
+                }
+            }
             Function::First(codec) if self.is_append_only => {
                 keep_first(&codec.encode(&arguments)?, &contributions, cells)
             }
             Function::First(codec) => {
-                let rows = codec.encode(&arguments)?;
-                for contribution in contributions {
-                    store.add(
-                        grouped.slot(self.table, contribution.group),
-                        rows.get(contribution.row),
-                        contribution.weight,
-                    );
-                }
+                self.store_values(&codec.encode(&arguments)?, &contributions, grouped, store);
                 for (group, cell) in cells.iter_mut().enumerate() {
                     let first = store
                         .bucket(grouped.slot(self.table, group))
@@ -99,6 +110,8 @@ impl Accumulator {
             Function::ExactSum { is_average, scale } => {
                 finish_exact(cells, *is_average, *scale, result)
             }
+            Function::Resumed(aggregate) => aggregate.results(cells),
+            Function::Recomputed(function) => function.aggregate.results(cells),
             Function::FloatSum { is_average } => {
                 let sums = cells.iter().map(|cell| FloatSum::read(cell));
                 Ok(Arc::new(
@@ -122,6 +135,19 @@ impl Accumulator {
                     .collect();
                 Ok(take(&columns[self.arguments.len() - 1], &rows, None)?)
             }
+        }
+    }
+
+    fn store_values(
+        &self,
+        values: &EncodedRows,
+        contributions: &[Contribution],
+        grouped: &BatchGroups,
+        store: &mut Store,
+    ) {
+        for contribution in contributions {
+            let slot = grouped.slot(self.table, contribution.group);
+            store.add(slot, values.get(contribution.row), contribution.weight);
         }
     }
 
@@ -183,6 +209,22 @@ impl Accumulator {
             contribution.weight != 0
         });
     }
+}
+
+fn resume(
+    aggregate: &BatchAggregate,
+    arguments: &[ArrayRef],
+    contributions: &[Contribution],
+    cells: &mut [Blob],
+) -> Result<()> {
+    let mut members: Vec<Vec<usize>> = vec![Vec::new(); cells.len()];
+    for contribution in contributions {
+        members[contribution.group].extend((0..contribution.weight).map(|_| contribution.row));
+    }
+    for (cell, rows) in cells.iter_mut().zip(members) {
+        *cell = aggregate.add(cell, &delta::take(arguments, &rows)?)?;
+    }
+    Ok(())
 }
 
 fn add_counts(contributions: &[Contribution], cells: &mut [Blob]) {

@@ -137,6 +137,11 @@ impl<'a> Change<'a> {
 fn write_group<'a>(count: i64, cells: impl Iterator<Item = &'a [u8]>, value: &mut Vec<u8>) {
     value.clear();
     value.extend_from_slice(&count.to_le_bytes());
+    write_cells(cells, value);
+}
+
+/// Appends cells, each with its length.
+pub(super) fn write_cells<'a>(cells: impl Iterator<Item = &'a [u8]>, value: &mut Vec<u8>) {
     for cell in cells {
         value.extend_from_slice(&(cell.len() as u32).to_le_bytes());
         value.extend_from_slice(cell);
@@ -144,7 +149,7 @@ fn write_group<'a>(count: i64, cells: impl Iterator<Item = &'a [u8]>, value: &mu
 }
 
 /// Splits off the first cell. A new group has empty cells.
-fn next_cell<'a>(rest: &mut &'a [u8]) -> &'a [u8] {
+pub(super) fn next_cell<'a>(rest: &mut &'a [u8]) -> &'a [u8] {
     let Some((length, tail)) = rest.split_first_chunk() else {
         return &[];
     };

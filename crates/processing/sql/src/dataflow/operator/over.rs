@@ -1,0 +1,293 @@
+//! Window functions (`OVER`). A partition keeps its rows in order, with their results, and a change
+//! evaluates only the rows whose frames can contain it.
+//!
+//! An item consists of the sort key, the row and the number of the copy. Its value has one cell per
+//! function, and is empty until the row is evaluated.
+
+use super::aggregate::{next_cell, write_cells};
+use super::window_function::{Slice, WindowFunction};
+use super::{Grouping, Step, sorted};
+use crate::dataflow::codec::Codec;
+use crate::dataflow::delta::{Delta, Expression};
+use crate::dataflow::store::{Blob, Bucket, Slot, Store};
+use arrow::datatypes::SchemaRef;
+use datafusion::common::{Result, ScalarValue, internal_err};
+use std::ops::Bound::{Excluded, Included, Unbounded};
+
+pub(crate) struct Over {
+    pub(crate) table: usize,
+    pub(crate) grouping: Grouping,
+    pub(crate) order: Vec<Expression>,
+    pub(crate) sort_keys: Codec,
+    /// Direction of the first sort key.
+    pub(crate) is_ascending: bool,
+    pub(crate) input_schema: SchemaRef,
+    pub(crate) rows: Codec,
+    pub(crate) functions: Vec<WindowFunction>,
+    /// Earlier rows that each function reads.
+    pub(crate) preceding: Vec<Reach>,
+    /// Later rows that each function reads.
+    pub(crate) following: Vec<Reach>,
+}
+
+/// Extent of a frame on one side of the current row.
+pub(crate) enum Reach {
+    Rows(usize),
+    /// Rows with the same sort key.
+    Peers,
+    /// Rows whose sort key differs by at most this value.
+    Distance(ScalarValue),
+    All,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Direction {
+    Back,
+    Forward,
+}
+
+struct Change {
+    item: Blob,
+    cells: Blob,
+    weight: i64,
+}
+
+impl Over {
+    pub(super) fn apply(&self, input: &Delta, step: &mut Step<'_>) -> Result<()> {
+        let input = input.consolidated(&self.rows)?.expanded()?;
+        if input.is_empty() {
+            return Ok(());
+        }
+        let grouped = self.grouping.split(&input)?;
+        let keys = self
+            .sort_keys
+            .encode_keys(&input.evaluate_all(&self.order)?)?;
+        let rows = self.rows.encode(input.columns())?;
+        let mut changes = Vec::new();
+        for (group, members) in grouped.groups.members().into_iter().enumerate() {
+            let slot = grouped.slot(self.table, group);
+            let mut touched = Vec::new();
+            for row in members {
+                let item = |copy: u32| {
+                    sorted::item(
+                        keys.get(row),
+                        &[rows.get(row), copy.to_be_bytes().as_slice()].concat(),
+                    )
+                };
+                let change = change_copies(step.store, slot, &item, input.weights[row])?;
+                touched.push(change.item.clone());
+                changes.extend((change.weight < 0).then_some(change));
+            }
+            let (Some(bucket), Some(low), Some(high)) = (
+                step.store.bucket(slot),
+                touched.iter().min(),
+                touched.iter().max(),
+            ) else {
+                continue;
+            };
+            let corrections = self.evaluate(bucket, [low.as_slice(), high.as_slice()])?;
+            for change in corrections.iter().filter(|change| change.weight > 0) {
+                step.store
+                    .set(slot, &change.item, Some(change.cells.as_slice()));
+            }
+            changes.extend(corrections);
+        }
+        if self.grouping.is_final {
+            return Ok(());
+        }
+        self.emit(&changes, step)
+    }
+
+    pub(super) fn close(&self, watermark_ms: i64, step: &mut Step<'_>) -> Result<()> {
+        let panes = step.store.expire(self.table, watermark_ms);
+        let changes: Vec<Change> = panes
+            .iter()
+            .filter(|_| self.grouping.is_final)
+            .flat_map(|pane| pane.entries())
+            .map(|(_, item, cells)| Change::new(item, cells, 1))
+            .collect();
+        self.emit(&changes, step)
+    }
+
+    /// Returns the changes of results after rows between two items were inserted or deleted.
+    fn evaluate(&self, bucket: &Bucket, touched: [&[u8]; 2]) -> Result<Vec<Change>> {
+        let [first, last] = self.affected(bucket, touched);
+        let start = self.farthest(bucket, first, &self.preceding, Direction::Back);
+        let end = self.farthest(bucket, last, &self.following, Direction::Forward);
+        let (items, values): (Vec<&[u8]>, Vec<&[u8]>) =
+            bucket.range((Included(start), Included(end))).unzip();
+        let affected = items.partition_point(|item| *item < first)
+            ..items.partition_point(|item| *item <= last);
+        if affected.is_empty() {
+            return Ok(Vec::new());
+        }
+        let columns = self.rows.decode(items.iter().map(|item| split(item).0))?;
+        let slice = Slice {
+            items: &items,
+            rows: Delta::new(&self.input_schema, columns, vec![1; items.len()])?,
+            affected: affected.clone(),
+        };
+        let mut previous = values[..affected.start].last().copied().unwrap_or_default();
+        let mut cells = Vec::new();
+        for function in &self.functions {
+            cells.push(function.cells(&slice, next_cell(&mut previous))?);
+        }
+        let mut changes = Vec::new();
+        let mut new = Vec::new();
+        for (position, row) in affected.enumerate() {
+            new.clear();
+            write_cells(
+                cells.iter().map(|cells| cells[position].as_slice()),
+                &mut new,
+            );
+            let old = values[row];
+            if old != new.as_slice() {
+                changes.extend((!old.is_empty()).then(|| Change::new(items[row], old, -1)));
+                changes.push(Change::new(items[row], &new, 1));
+            }
+        }
+        Ok(changes)
+    }
+
+    /// Returns the first and the last item whose result can depend on the touched items.
+    fn affected<'a>(&self, bucket: &'a Bucket, [low, high]: [&'a [u8]; 2]) -> [&'a [u8]; 2] {
+        let mut first = self.farthest(bucket, low, &self.following, Direction::Back);
+        let mut last = self.farthest(bucket, high, &self.preceding, Direction::Forward);
+        for function in &self.functions {
+            if !matches!(function, WindowFunction::Framed(..)) {
+                last = self.farthest(bucket, last, &[Reach::All], Direction::Forward);
+            }
+            if matches!(function, WindowFunction::Running(running) if running.includes_peers) {
+                first = self.farthest(bucket, first, &[Reach::Peers], Direction::Back);
+            }
+        }
+        [first, last]
+    }
+
+    /// Returns the farthest item within any of the reaches, or `from`, which need not exist.
+    fn farthest<'a>(
+        &self,
+        bucket: &'a Bucket,
+        from: &'a [u8],
+        reaches: &[Reach],
+        direction: Direction,
+    ) -> &'a [u8] {
+        let ends = reaches.iter().filter_map(|reach| {
+            let count = if let Reach::Rows(count) = reach {
+                *count
+            } else {
+                usize::MAX
+            };
+            let limit = match reach {
+                Reach::Peers => Some(Blob::from_slice(sorted::key(from))),
+                // A key that overflows is no limit.
+                Reach::Distance(distance) => {
+                    self.shifted(sorted::key(from), distance, direction).ok()
+                }
+                Reach::Rows(_) | Reach::All => None,
+            };
+            let is_within = |entry: &(&[u8], &[u8])| {
+                limit.as_deref().is_none_or(|limit| match direction {
+                    Direction::Back => sorted::key(entry.0) >= limit,
+                    Direction::Forward => sorted::key(entry.0) <= limit,
+                })
+            };
+            let end = match direction {
+                Direction::Back => bucket
+                    .range((Unbounded, Excluded(from)))
+                    .rev()
+                    .take(count)
+                    .take_while(is_within)
+                    .last(),
+                Direction::Forward => bucket
+                    .range((Excluded(from), Unbounded))
+                    .take(count)
+                    .take_while(is_within)
+                    .last(),
+            };
+            end.map(|(item, _)| item)
+        });
+        match direction {
+            Direction::Back => ends.min().unwrap_or(from),
+            Direction::Forward => ends.max().unwrap_or(from),
+        }
+    }
+
+    /// Moves a sort key by twice the distance, because months and local days differ in length.
+    fn shifted(&self, key: &[u8], distance: &ScalarValue, direction: Direction) -> Result<Blob> {
+        let value = ScalarValue::try_from_array(&self.sort_keys.decode([key])?[0], 0)?;
+        let value = if self.is_ascending == (direction == Direction::Forward) {
+            value.add_checked(distance)?.add_checked(distance)?
+        } else {
+            value.sub_checked(distance)?.sub_checked(distance)?
+        };
+        Ok(Blob::from_slice(
+            self.sort_keys.encode_keys(&[value.to_array()?])?.get(0),
+        ))
+    }
+
+    fn emit(&self, changes: &[Change], step: &mut Step<'_>) -> Result<()> {
+        if changes.is_empty() {
+            return Ok(());
+        }
+        let mut columns = self
+            .rows
+            .decode(changes.iter().map(|change| split(&change.item).0))?;
+        let mut rests: Vec<&[u8]> = changes
+            .iter()
+            .map(|change| change.cells.as_slice())
+            .collect();
+        for function in &self.functions {
+            let cells: Vec<&[u8]> = rests.iter_mut().map(next_cell).collect();
+            columns.push(function.results(&cells)?);
+        }
+        step.emit(
+            columns,
+            changes.iter().map(|change| change.weight).collect(),
+        )
+    }
+}
+
+impl Change {
+    fn new(item: &[u8], cells: &[u8], weight: i64) -> Self {
+        Self {
+            item: Blob::from_slice(item),
+            cells: Blob::from_slice(cells),
+            weight,
+        }
+    }
+}
+
+/// Adds a copy of a row, or removes its last copy. `item` returns the item of a copy.
+fn change_copies(
+    store: &mut Store,
+    slot: Slot<'_>,
+    item: &dyn Fn(u32) -> Blob,
+    weight: i64,
+) -> Result<Change> {
+    let ends = [item(0), item(u32::MAX)];
+    let copies = (Included(ends[0].as_slice()), Included(ends[1].as_slice()));
+    let last = store
+        .bucket(slot)
+        .and_then(|bucket| bucket.range(copies).next_back());
+    let change = match last {
+        Some((last, cells)) if weight < 0 => Change::new(last, cells, -1),
+        None if weight < 0 => return internal_err!("a window function retracts an unknown row"),
+        Some((last, _)) => Change::new(&item(split(last).1 + 1), &[], 1),
+        None => Change::new(&ends[0], &[], 1),
+    };
+    store.set(
+        slot,
+        &change.item,
+        (weight > 0).then_some(change.cells.as_slice()),
+    );
+    Ok(change)
+}
+
+/// Returns the row of an item and the number of its copy.
+fn split(item: &[u8]) -> (&[u8], u32) {
+    let parts = sorted::rest(item).split_last_chunk();
+    parts
+        .map(|(row, copy)| (row, u32::from_be_bytes(*copy)))
+        .unwrap_or_default()
+}

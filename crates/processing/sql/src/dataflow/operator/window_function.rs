@@ -1,0 +1,126 @@
+//! One window function over consecutive rows of a partition. Its result for a row is a cell.
+
+use super::batch_aggregate::BatchAggregate;
+use super::sorted;
+use crate::dataflow::codec::Codec;
+use crate::dataflow::delta::{Delta, Expression, take};
+use crate::dataflow::store::{Blob, after_number, number};
+use arrow::array::{ArrayRef, Int64Array};
+use datafusion::common::Result;
+use datafusion::physical_expr::window::WindowExpr;
+use std::ops::Range;
+use std::sync::Arc;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Ranking {
+    RowNumber,
+    Rank,
+    DenseRank,
+}
+
+impl Ranking {
+    /// Returns the rank of a row from the rank of the previous row and its own position, from 1.
+    pub(super) const fn next(self, previous: i64, position: i64, is_peer: bool) -> i64 {
+        match self {
+            Self::Rank | Self::DenseRank if is_peer => previous,
+            Self::RowNumber | Self::Rank => position,
+            Self::DenseRank => previous + 1,
+        }
+    }
+}
+
+pub(crate) enum WindowFunction {
+    /// Any function, evaluated by the batch engine. The cell is the result.
+    Framed(Arc<dyn WindowExpr>, Codec),
+    /// Continues from the previous row. The cell is the rank and the position.
+    Ranking(Ranking),
+    /// Continues from the previous row.
+    Running(Box<Running>),
+}
+
+/// An aggregate over all rows up to the current one.
+pub(crate) struct Running {
+    pub(crate) aggregate: BatchAggregate,
+    pub(crate) arguments: Vec<Expression>,
+    pub(crate) filter: Option<Expression>,
+    /// Set if the frame includes the later rows with the same sort key.
+    pub(crate) includes_peers: bool,
+}
+
+/// Rows whose results can have changed, amid the rows that their frames need.
+pub(super) struct Slice<'a> {
+    pub(super) items: &'a [&'a [u8]],
+    pub(super) rows: Delta,
+    pub(super) affected: Range<usize>,
+}
+
+impl WindowFunction {
+    /// Returns the cells of the affected rows. `previous` is the cell of the row before them.
+    pub(super) fn cells(&self, slice: &Slice<'_>, previous: &[u8]) -> Result<Vec<Blob>> {
+        match self {
+            Self::Framed(function, codec) => {
+                let results = codec.encode(&[function.evaluate(&slice.rows.rows)?])?;
+                Ok(slice
+                    .affected
+                    .clone()
+                    .map(|row| Blob::from_slice(results.get(row)))
+                    .collect())
+            }
+            Self::Ranking(ranking) => {
+                let mut rank = number(previous);
+                let positions = number(after_number(previous)) + 1..;
+                let cells = slice
+                    .affected
+                    .clone()
+                    .zip(positions)
+                    .map(|(row, position)| {
+                        let is_peer = row > 0 && are_peers(slice.items[row - 1], slice.items[row]);
+                        rank = ranking.next(rank, position, is_peer);
+                        Blob::from_slice([rank, position].map(i64::to_le_bytes).as_flattened())
+                    });
+                Ok(cells.collect())
+            }
+            Self::Running(running) => running.cells(slice, previous),
+        }
+    }
+
+    pub(super) fn results(&self, cells: &[&[u8]]) -> Result<ArrayRef> {
+        match self {
+            Self::Framed(_, codec) => Ok(codec.decode(cells.iter().copied())?.swap_remove(0)),
+            Self::Ranking(_) => Ok(Arc::new(Int64Array::from_iter_values(
+                cells.iter().map(|cell| number(cell)),
+            ))),
+            Self::Running(running) => running.aggregate.results(cells),
+        }
+    }
+}
+
+impl Running {
+    fn cells(&self, slice: &Slice<'_>, previous: &[u8]) -> Result<Vec<Blob>> {
+        let arguments = slice.rows.evaluate_all(&self.arguments)?;
+        let passed = self
+            .filter
+            .as_ref()
+            .map(|filter| slice.rows.matching(filter))
+            .transpose()?;
+        let passes = |row: &usize| {
+            passed
+                .as_ref()
+                .is_none_or(|rows| rows.binary_search(row).is_ok())
+        };
+        let items = &slice.items[slice.affected.clone()];
+        let mut cells: Vec<Blob> = Vec::with_capacity(items.len());
+        for peers in items.chunk_by(|one, next| self.includes_peers && are_peers(one, next)) {
+            let start = slice.affected.start + cells.len();
+            let rows: Vec<usize> = (start..start + peers.len()).filter(passes).collect();
+            let previous = cells.last().map_or(previous, Blob::as_slice);
+            let cell = self.aggregate.add(previous, &take(&arguments, &rows)?)?;
+            cells.extend(std::iter::repeat_n(cell, peers.len()));
+        }
+        Ok(cells)
+    }
+}
+
+fn are_peers(one: &[u8], other: &[u8]) -> bool {
+    sorted::key(one) == sorted::key(other)
+}
