@@ -1,6 +1,6 @@
 // Functions, streams, connectors and rules: state, progress, errors and actions. They share one runtime and one page.
 
-import { Anchor, Box, Button, Group, Menu, Modal, SimpleGrid, Stack, Text } from '@mantine/core'
+import { Alert, Anchor, Box, Button, Group, Menu, Modal, SimpleGrid, Stack, Text } from '@mantine/core'
 import { useDisclosure } from '@mantine/hooks'
 import { IconBinaryTree2, IconChevronDown, IconPlus } from '@tabler/icons-react'
 import { useState } from 'react'

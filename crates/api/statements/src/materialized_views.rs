@@ -28,9 +28,26 @@ impl Streams {
         self.check(&spec, existing_names.stream.as_ref()).await?;
         match &existing_names.stream {
             None => self.adopt_topic(&mut spec).await?,
-            Some(old) if creation == ViewCreation::Recreate => self.drop_view(caller, old).await?,
-            Some(_) => {}
+            Some(_) if creation == ViewCreation::Continue => {}
+            Some(old) => {
+                spec.check_history(old, self.topics.as_ref()).await?;
+                match creation {
+                    ViewCreation::Recreate => self.drop_view(caller, old).await?,
+                    ViewCreation::Recompute {
+                        drops_columns: true,
+                    } => self.check_no_readers(caller, old).await?,
+                    _ => {}
+                }
+            }
         }
+        let visible: Vec<StreamSpec> = self
+            .host
+            .deployments()
+            .iter()
+            .filter(|one| caller.may_see(one))
+            .filter_map(StreamSpec::of)
+            .collect();
+        let warning = spec.consistency_warning(&visible);
         let unused = existing_names
             .stream
             .and_then(|old| old.late_topic)
@@ -43,7 +60,7 @@ impl Streams {
         if let Some(topic) = unused {
             self.delete_topic(&topic).await?;
         }
-        Ok(created)
+        Ok(Created { warning, ..created })
     }
 
     /// Deletes a stream or a view, but not its topics.
@@ -140,6 +157,7 @@ pub(crate) fn system_row(
     status: DeploymentStatus,
 ) -> Option<MaterializedViewRow> {
     let spec = StreamSpec::of(deployment)?;
+    let query = status.query.unwrap_or_default();
     Some(MaterializedViewRow {
         key_columns: spec.view?.key_columns,
         name: spec.name,
@@ -148,6 +166,10 @@ pub(crate) fn system_row(
         inputs: spec.inputs,
         late_topic: spec.late_topic,
         state_bytes: status.state_bytes,
+        watermark: query.watermark,
+        late_rows: query.late_rows,
+        failed_rows: query.failed_rows,
+        row_error: query.row_error,
         lag: status.lag.map(|lag| lag.amount),
         lag_estimated: status.lag_estimated,
         last_error: status.last_error.map(|error| error.message),

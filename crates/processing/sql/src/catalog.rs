@@ -56,6 +56,9 @@ impl SchemaProvider for PublicSchema {
     }
 
     async fn table(&self, name: &str) -> Result<Option<Arc<dyn TableProvider>>, DataFusionError> {
+        if let Some(view) = self.0.bindings.tables.lock().get(name) {
+            return Ok(Some(view.clone()));
+        }
         let (topic, rows) = Self::split(name);
         let Some(view) = self.0.log.topic(topic) else {
             return Ok(None);

@@ -9,6 +9,7 @@ mod codec;
 mod compile;
 mod delta;
 mod expiry;
+mod failed_rows;
 mod operator;
 mod program;
 mod store;
@@ -27,7 +28,9 @@ use crate::user_function::service_error;
 use arrow::array::RecordBatch;
 use datafusion::error::DataFusionError;
 use delta::Delta;
-use operator::Event;
+use millstream_task::QueryStatus;
+use operator::latest::ReadTimes;
+use operator::{Event, Operator};
 use std::sync::Arc;
 use store::Store;
 use watermark::Partitions;
@@ -42,6 +45,8 @@ pub(crate) struct Input<'a> {
     pub(crate) rows: &'a RecordBatch,
     /// One flag per row. Only `latest` sources need them.
     pub(crate) tombstones: &'a [bool],
+    /// Timestamp of each row's record. Only `latest` sources need them.
+    pub(crate) timestamps: &'a [i64],
     pub(crate) now_ms: i64,
 }
 
@@ -57,6 +62,7 @@ pub(crate) struct Dataflow {
     program: Arc<Program>,
     store: Store,
     partitions: Partitions,
+    read_times: ReadTimes,
     /// Changes of the result since the last [`Self::take_changes`].
     pending: Vec<Delta>,
 }
@@ -68,6 +74,7 @@ impl Dataflow {
             program,
             store,
             partitions: Partitions::default(),
+            read_times: ReadTimes::default(),
             pending: Vec::new(),
         })
     }
@@ -79,6 +86,7 @@ impl Dataflow {
 
     /// Declares a partition. An idle partition does not hold the watermark back.
     pub(crate) fn set_idle(&mut self, source: usize, partition: i32, is_idle: bool) {
+        self.read_times.set_idle(source, partition, is_idle);
         if self
             .program
             .sources
@@ -92,7 +100,7 @@ impl Dataflow {
     /// Processes rows. A call that fails changes nothing.
     ///
     /// # Errors
-    /// [`Error::Invalid`] if the query fails on one of the rows, [`Error::StateLimit`] if the state
+    /// [`Error::Invalid`] if the query fails on a row for good, [`Error::StateLimit`] if the state
     /// exceeds its limit.
     pub(crate) fn push(&mut self, input: Input<'_>) -> Result<PushOutput, Error> {
         let (late, delta) = self.atomically(|program, store| {
@@ -107,6 +115,7 @@ impl Dataflow {
             let is_stream = program.options.emit == Emit::Stream;
             Ok((late, if is_stream { delta.expanded()? } else { delta }))
         })?;
+        self.read_times.observe(input);
         if self.program.options.emit == Emit::Stream {
             return Ok(PushOutput {
                 late,
@@ -128,15 +137,17 @@ impl Dataflow {
             .zip(self.program.options.lateness_ms)
             .map(|(time, lateness)| time.saturating_sub(lateness));
         let next = next.filter(|next| Some(*next) > self.watermark_ms());
+        self.forget_tombstones();
         let advanced = self.atomically(|program, store| {
             if let Some(next) = next {
                 watermark::set(store, next);
+                failed_rows::expire(store, next);
             }
             program.run(store, Event::Watermark(next.unwrap_or(i64::MIN)))
         });
         match advanced {
             Ok(delta) => self.pending.extend((!delta.is_empty()).then_some(delta)),
-            // A query such as `count(a) / count(*)` has no result until its first row arrives.
+            // In a stream, `count(a) / count(*)` of a table has no result before its first row.
             Err(Error::Invalid { .. }) if next.is_none() => {}
             Err(error) => return Err(error),
         }
@@ -197,6 +208,30 @@ impl Dataflow {
     /// Highest event time of a partition.
     pub(crate) fn event_time_ms(&self, source: usize, partition: i32) -> Option<i64> {
         watermark::of_partition(&self.store, source, partition)
+    }
+
+    pub(crate) fn status(&self) -> QueryStatus {
+        let options = &self.program.options;
+        let (failed_rows, row_error) = failed_rows::summary(&self.store);
+        QueryStatus {
+            watermark: self.watermark_ms().map(watermark::text),
+            late_rows: options
+                .lateness_ms
+                .map(|_| watermark::late_rows(&self.store)),
+            emits_final: options.emit == Emit::Final,
+            failed_rows,
+            row_error,
+        }
+    }
+
+    fn forget_tombstones(&mut self) {
+        for node in &self.program.nodes {
+            if let Operator::Scan(scan) = &node.operator
+                && let Some(latest) = &scan.latest
+            {
+                latest.forget_tombstones(&mut self.store, self.read_times.slowest(scan.source));
+            }
+        }
     }
 
     fn atomically<T>(

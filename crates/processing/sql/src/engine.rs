@@ -161,9 +161,11 @@ impl Engine {
                 .runtime
                 .compute
                 .run(async move { compile::spec(&state, &sql, &context).await });
-            planned.await.map_err(|error| Error::Aborted {
+            let spec = planned.await.map_err(|error| Error::Aborted {
                 reason: error.to_string(),
-            })?
+            })??;
+            let old = self.context().materialized.spec(&spec.name);
+            Ok(self.keep_state(spec, old).await)
         })
     }
 
@@ -265,6 +267,14 @@ impl Engine {
         let mut context = self.unshared_context();
         let named = |function: &SqlFunction| (function.name.clone(), function.clone());
         *context.functions.bound.get_mut() = spec.functions.iter().map(named).collect();
+        if let Some(state) = &spec.state {
+            context
+                .bindings
+                .queries
+                .get_mut()
+                .clone_from(&state.plain_views);
+            context.bindings.schema_ids.clone_from(&state.schema_ids);
+        }
         Arc::new(context)
     }
 
@@ -280,6 +290,7 @@ impl Engine {
                 compute: compute.clone(),
             }),
             materialized: self.materialized.clone(),
+            bindings: Default::default(),
             counters: Arc::new(Counters::default()),
             functions: FunctionScope {
                 ports: self.functions.get().cloned(),

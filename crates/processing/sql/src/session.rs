@@ -173,7 +173,7 @@ impl Session {
             {
                 unsupported(
                     &format!("reading the view {table:?} continuously"),
-                    "write its query in its place",
+                    "write its query in its place, or create a materialized view of it",
                 )
             }
             other => other,
@@ -198,6 +198,7 @@ impl Session {
         let mut context = self.engine.unshared_context();
         context.log.restrict(self.access.clone());
         context.functions.access = Some(self.access.clone());
+        context.bindings.saved = Some((self.views.clone(), self.access.clone()));
         context.system = Arc::new(VisibleRows {
             all: context.system,
             access: self.access.clone(),

@@ -4,16 +4,21 @@
 //! Queries read an index of the committed records of that topic, so they never wait for the task
 //! and also work while it is stopped.
 
+pub(crate) mod bindings;
+pub(crate) mod column_types;
 pub(crate) mod compile;
+mod consistency;
 mod dropped_columns;
 mod encoding;
 mod follow;
 mod health;
 pub(crate) mod index;
+mod input_rows;
 mod late;
 mod operator;
 pub(crate) mod options;
 mod ownership;
+mod replace;
 mod spec;
 pub(crate) mod table;
 

@@ -6,6 +6,7 @@ pub(super) mod aggregate;
 pub(super) mod batch_aggregate;
 mod float_sum;
 pub(super) mod join;
+pub(super) mod latest;
 pub(super) mod memoized;
 pub(super) mod over;
 mod probe;
@@ -15,17 +16,19 @@ pub(super) mod session;
 mod sorted;
 pub(super) mod temporal;
 pub(super) mod top_n;
+pub(super) mod unique;
 pub(super) mod unnest;
 pub(super) mod window_function;
 
-use super::Input;
 use super::codec::{Codec, EncodedRows, Groups};
 use super::delta::{Delta, Expression};
 use super::expiry::Expiry;
+use super::failed_rows::FailedRows;
 use super::store::{Slot, Store};
+use super::{Input, Program};
 use arrow::array::ArrayRef;
 use arrow::datatypes::SchemaRef;
-use datafusion::common::{Result, exec_err};
+use datafusion::common::{Result, resources_err};
 
 #[derive(Clone, Copy)]
 pub(super) enum Event<'a> {
@@ -37,6 +40,9 @@ pub(super) enum Event<'a> {
 
 /// One operator's part in processing an event.
 pub(super) struct Step<'a> {
+    pub(super) program: &'a Program,
+    /// Index of the operator's node.
+    pub(super) node: usize,
     pub(super) store: &'a mut Store,
     pub(super) event: Event<'a>,
     /// Schema of the operator's output.
@@ -70,7 +76,7 @@ impl Step<'_> {
     fn check_size(&self, bytes: usize) -> Result<()> {
         let limit = self.bytes_max;
         if bytes > limit {
-            return exec_err!(
+            return resources_err!(
                 "a record changes more than {limit} bytes of rows; narrow the query, or raise state_bytes"
             );
         }
@@ -127,6 +133,7 @@ pub(super) enum Operator {
     Project(Vec<Expression>),
     Memoized(Box<memoized::Memoized>),
     Unnest(unnest::Unnest),
+    Unique(unique::Unique),
     Aggregate(aggregate::Aggregate),
     Join(Box<join::Join>),
     TopN(top_n::TopN),
@@ -140,12 +147,8 @@ impl Operator {
     /// Applies the changes of the inputs before the event, so that the last rows of a window arrive
     /// before it closes.
     pub(super) fn run(&self, inputs: &[&Delta], step: &mut Step<'_>) -> Result<()> {
-        for (index, input) in inputs
-            .iter()
-            .enumerate()
-            .filter(|(_, input)| !input.is_empty())
-        {
-            self.apply(index, input, step)?;
+        for (index, input) in inputs.iter().enumerate() {
+            FailedRows::of(step, index).apply(input, step)?;
         }
         match (self, step.event) {
             (Self::Scan(scan), Event::Rows(input)) => scan.read(input, step)?,
@@ -174,7 +177,7 @@ impl Operator {
         }
     }
 
-    fn apply(&self, index: usize, input: &Delta, step: &mut Step<'_>) -> Result<()> {
+    pub(super) fn apply(&self, index: usize, input: &Delta, step: &mut Step<'_>) -> Result<()> {
         match self {
             Self::Scan(_) | Self::Values(..) | Self::Union => {
                 step.emit_for(input, input.columns().to_vec())
@@ -184,6 +187,7 @@ impl Operator {
             }
             Self::Project(expressions) => step.emit_for(input, input.evaluate_all(expressions)?),
             Self::Memoized(memoized) => memoized.apply(input, step),
+            Self::Unique(unique) => unique.apply(input, step),
             Self::Unnest(unnest) => unnest.apply(input, step),
             Self::Aggregate(aggregate) => aggregate.apply(input, step),
             Self::Join(join) => join.apply(index, input, step),
@@ -210,6 +214,7 @@ impl Operator {
             Self::Scan(_)
             | Self::Values(..)
             | Self::Union
+            | Self::Unique(_)
             | Self::Filter(_)
             | Self::Project(_)
             | Self::Temporal(_)

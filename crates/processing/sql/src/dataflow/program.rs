@@ -2,11 +2,13 @@
 
 use super::codec::Codec;
 use super::delta::{Delta, Expression};
+use super::failed_rows::Lifetime;
 use super::operator::{Event, Operator, Step};
 use super::store::Store;
 use crate::topic::layout::Layout;
 use arrow::datatypes::SchemaRef;
 use datafusion::common::{Result, internal_datafusion_err};
+use datafusion::logical_expr::LogicalPlan;
 use std::sync::Arc;
 
 /// Memory that the output of one operator may take in one step, even if the state limit is lower.
@@ -38,6 +40,8 @@ pub(crate) struct Options {
     /// Rows that are further ahead of the clock are treated like late rows.
     pub(crate) future_ms_max: i64,
     pub(crate) state_bytes_max: usize,
+    /// Names of the columns of a declared key.
+    pub(crate) key: Vec<String>,
 }
 
 impl Default for Options {
@@ -49,6 +53,7 @@ impl Default for Options {
             retention_ms: None,
             future_ms_max: 3_600_000,
             state_bytes_max: 1 << 30,
+            key: Vec::new(),
         }
     }
 }
@@ -80,9 +85,12 @@ pub(super) struct Node {
     /// Indexes of earlier nodes.
     pub(super) inputs: Vec<usize>,
     pub(super) schema: SchemaRef,
+    pub(super) lifetime: Lifetime,
 }
 
 pub(crate) struct Program {
+    /// The optimized plan.
+    pub(crate) plan: LogicalPlan,
     pub(crate) sources: Vec<Source>,
     pub(crate) schema: SchemaRef,
     pub(crate) key: Key,
@@ -144,9 +152,11 @@ impl Program {
         let bytes_max = self.options.state_bytes_max.max(OUTPUT_BYTES_MIN);
         let is_stream = self.options.emit == Emit::Stream;
         let mut deltas: Vec<Delta> = Vec::with_capacity(self.nodes.len());
-        for node in &self.nodes {
+        for (index, node) in self.nodes.iter().enumerate() {
             let inputs: Vec<&Delta> = node.inputs.iter().map(|input| &deltas[*input]).collect();
             let mut step = Step {
+                program: self,
+                node: index,
                 store,
                 event,
                 schema: &node.schema,

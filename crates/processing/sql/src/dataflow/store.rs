@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 /// Expiry of entries that never expire.
 pub(super) const NEVER: i64 = i64::MAX;
-/// Table of the watermark and of the event times of partitions.
+/// Table of the watermark, the event times of partitions, the count of late rows, and failed rows.
 pub(super) const TIMES: usize = 0;
 /// Table that counts the copies of the rows of a result without a key.
 pub(super) const COPIES: usize = 1;

@@ -15,6 +15,7 @@ use datafusion::common::Result;
 use std::collections::BTreeMap;
 
 const WATERMARK: Slot<'static> = Slot::permanent(TIMES, b"w");
+const LATE_ROWS: Slot<'static> = Slot::permanent(TIMES, b"l");
 const PARTITIONS: Slot<'static> = Slot::permanent(TIMES, b"p");
 
 /// A row that was left out because of its event time.
@@ -54,6 +55,10 @@ pub(super) fn get(store: &Store) -> Option<i64> {
 
 pub(super) fn set(store: &mut Store, watermark_ms: i64) {
     store.set(WATERMARK, &[], Some(&watermark_ms.to_le_bytes()));
+}
+
+pub(super) fn late_rows(store: &Store) -> u64 {
+    store.get(LATE_ROWS, &[]).map_or(0, number).unsigned_abs()
 }
 
 pub(super) fn of_partition(store: &Store, source: usize, partition: i32) -> Option<i64> {
@@ -116,6 +121,7 @@ pub(super) fn admit(
     if late.is_empty() {
         return Ok((input.rows.clone(), late));
     }
+    store.add(LATE_ROWS, &[], late.len() as i64);
     let mut on_time = vec![true; input.rows.num_rows()];
     late.iter()
         .for_each(|late| on_time[late.row as usize] = false);
@@ -150,7 +156,7 @@ fn item(source: usize, partition: i32) -> [u8; 8] {
     ((source as u64) << 32 | u64::from(partition.cast_unsigned())).to_be_bytes()
 }
 
-fn text(time_ms: i64) -> String {
+pub(super) fn text(time_ms: i64) -> String {
     DateTime::from_timestamp_millis(time_ms).map_or_else(
         || format!("{time_ms} ms"),
         |time| time.to_rfc3339_opts(SecondsFormat::Millis, true),

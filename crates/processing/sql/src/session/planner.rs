@@ -7,6 +7,7 @@ use crate::Error;
 use crate::catalog::CATALOG;
 use crate::engine::execute_plan;
 use crate::query::Context;
+use crate::view::bindings::VIEW_DEPTH_MAX;
 use arrow::datatypes::SchemaRef;
 use datafusion::error::DataFusionError;
 use datafusion::execution::{SendableRecordBatchStream, SessionState};
@@ -18,9 +19,6 @@ use millstream_sql_dialect::parse_query;
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-
-/// Maximum depth of views that read views.
-const VIEW_DEPTH_MAX: usize = 8;
 
 /// Result of planning. All goals but `Rows` give a stream that has only a schema.
 #[derive(PartialEq, Eq)]

@@ -1,6 +1,6 @@
 //! Views of `CREATE VIEW`: queries with a name. A view is planned at every use, with the
 //! permissions of its reader. Streams cannot read one, because a change of the view would change
-//! the topics that they read.
+//! the topics that they read. A materialized view stores a copy of the query.
 
 use super::Right;
 use super::planner::Planner;

@@ -113,11 +113,15 @@ pub(crate) async fn logical(
             "write AS SELECT ... FROM topic",
         ));
     }
-    context
-        .functions
-        .plan(state, statement)
-        .await
-        .map_err(|error| context.explain(error))
+    let planning = async {
+        if is_view {
+            view::bindings::plan_views(state, &statement, context, 0).await?;
+        }
+        context.functions.plan(state, statement).await
+    };
+    let planned = planning.await;
+    context.bindings.tables.lock().clear();
+    planned.map_err(|error| context.explain(error))
 }
 
 fn chain(state: &SessionState, plan: &LogicalPlan, context: &Context) -> Result<Program, Error> {

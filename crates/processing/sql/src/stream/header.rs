@@ -114,7 +114,7 @@ impl Header {
         if is_view && !header.partition_by.is_empty() {
             return Err(unsupported(
                 "PARTITION BY in a view",
-                "its key is its GROUP BY; use CREATE STREAM to re-key a topic",
+                "its key is its GROUP BY, or WITH (key = 'column'); use CREATE STREAM to re-key a topic",
             ));
         }
         Ok(header)
@@ -189,6 +189,16 @@ impl Header {
             "format" if self.is_view => {
                 self.format = serde_json::from_value(value.into())
                     .map_err(|_| invalid("'json' or 'avro'"))?;
+            }
+            "key" if self.is_view => {
+                self.state.key = value
+                    .split(',')
+                    .map(|name| name.trim().to_owned())
+                    .collect();
+            }
+            "allow_history_loss" if self.is_view => {
+                self.state.allows_history_loss =
+                    value.parse().map_err(|_| invalid("true or false"))?;
             }
             "topic" => {
                 check_name(value)?;

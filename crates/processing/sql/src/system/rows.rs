@@ -333,6 +333,14 @@ system_tables! {
         key_columns: Vec<String>,
         /// Topic for records that arrive too late for their window.
         late_topic: Option<String>,
+        /// Event time before which rows are late, as text.
+        watermark: Option<String>,
+        /// Rows that went to `late_topic`.
+        late_rows: Option<u64>,
+        /// Current rows on which the query fails. The view can't be read while there are any.
+        failed_rows: u64,
+        /// Error of one of the failed rows.
+        row_error: Option<String>,
         /// Size of the view's state in bytes.
         state_bytes: Option<u64>,
         /// Input records that are not processed yet.

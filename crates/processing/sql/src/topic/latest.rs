@@ -2,7 +2,7 @@
 //! row.
 //!
 //! Within a partition the higher offset is newer. If a key occurs in several partitions, the
-//! timestamps decide.
+//! timestamps of its last records there decide, and then the higher partition.
 
 use super::layout::{Layout, Part};
 use super::table::TopicTable;
@@ -118,8 +118,9 @@ impl PartitionStream for LatestScan {
             for partition in 0..records.output_partitioning().partition_count() {
                 let mut batches = records.execute(partition, context.clone())?;
                 while let Some(batch) = batches.try_next().await? {
-                    newest.push(partition, batch)?;
+                    newest.push(batch)?;
                 }
+                newest.end_partition();
             }
             Ok::<_, DataFusionError>(stream::iter(newest.finish()?))
         };
@@ -132,14 +133,16 @@ impl PartitionStream for LatestScan {
 
 /// The newest record of one key.
 struct Newest {
-    partition: usize,
     timestamp: i64,
     /// Indexes of the batch and the row; `None` for a tombstone.
     row: Option<(usize, usize)>,
 }
 
 struct NewestRows {
+    /// Keys of the partition that is being read.
     keys: HashMap<String, Newest>,
+    /// Keys of the partitions before it.
+    earlier: HashMap<String, Newest>,
     key_bytes: usize,
     batches: Vec<RecordBatch>,
     batch_bytes: usize,
@@ -154,6 +157,7 @@ impl NewestRows {
         let batches = Vec::new();
         Self {
             keys,
+            earlier: HashMap::new(),
             key_bytes: 0,
             batches,
             batch_bytes: 0,
@@ -162,24 +166,18 @@ impl NewestRows {
         }
     }
 
-    fn push(&mut self, partition: usize, batch: RecordBatch) -> Result<(), DataFusionError> {
+    fn push(&mut self, batch: RecordBatch) -> Result<(), DataFusionError> {
         let timestamps = batch.column(1).as_primitive::<TimestampMillisecondType>();
         let tombstones = batch.column(2).as_boolean();
         for (index, key) in batch.column(0).as_string::<i32>().iter().enumerate() {
             let Some(key) = key else { continue };
             let row = (!tombstones.value(index)).then_some((self.batches.len(), index));
             let record = Newest {
-                partition,
                 timestamp: timestamps.value(index),
                 row,
             };
             match self.keys.get_mut(key) {
-                Some(known)
-                    if known.partition == partition || known.timestamp <= record.timestamp =>
-                {
-                    *known = record
-                }
-                Some(_) => {}
+                Some(known) => *known = record,
                 None => {
                     self.key_bytes += key.len() + ENTRY_BYTES;
                     self.keys.insert(key.to_owned(), record);
@@ -192,6 +190,22 @@ impl NewestRows {
         }
         self.reservation
             .try_resize(self.key_bytes + self.batch_bytes)
+    }
+
+    fn end_partition(&mut self) {
+        if self.earlier.is_empty() {
+            std::mem::swap(&mut self.earlier, &mut self.keys);
+        }
+        for (key, record) in self.keys.drain() {
+            let Some(known) = self.earlier.get_mut(&key) else {
+                self.earlier.insert(key, record);
+                continue;
+            };
+            self.key_bytes -= key.len() + ENTRY_BYTES;
+            if known.timestamp <= record.timestamp {
+                *known = record;
+            }
+        }
     }
 
     fn keep(&mut self, batch: RecordBatch) {
@@ -208,6 +222,7 @@ impl NewestRows {
         let mut rows: Vec<_> = self
             .keys
             .values_mut()
+            .chain(self.earlier.values_mut())
             .filter_map(|newest| newest.row.as_mut())
             .collect();
         rows.sort_unstable();

@@ -4,12 +4,13 @@ use super::layout::{Layout, Part, Rows, header_fields, header_item};
 use super::prune::Scope;
 use super::typed_key::KeyDecoder;
 use crate::Error;
+use crate::view::column_types;
 use arrow::array::{
     ArrayRef, BooleanArray, Int32Array, Int64Array, ListArray, RecordBatch, RecordBatchOptions,
     StringArray, StringBuilder, StructArray, TimestampMillisecondArray,
 };
 use arrow::buffer::OffsetBuffer;
-use arrow::datatypes::{Schema, SchemaRef};
+use arrow::datatypes::{Field, Schema, SchemaRef};
 use millstream_record::Columns;
 use millstream_schema::{BadRow, Decoder, SchemaLookup, UTC};
 use std::fmt::Write as _;
@@ -173,11 +174,9 @@ impl RowBuilder {
         let count = selection.map_or(records.len(), <[u32]>::len);
         let mut fields = values.map_or(&[][..], RecordBatch::columns).iter();
         let mut arrays: Vec<ArrayRef> = Vec::with_capacity(self.parts.len());
-        for part in &self.parts {
+        for (part, field) in self.parts.iter().zip(self.schema.fields()) {
             arrays.push(match part {
-                Part::Field(_) => fields.next().cloned().ok_or_else(|| Error::Internal {
-                    reason: "a decoded column is missing".to_owned(),
-                })?,
+                Part::Field(_) => field_column(fields.next(), field)?,
                 Part::Partition => Arc::new(Int32Array::from_value(partition, count)),
                 Part::Offset => Arc::new(Int64Array::from_iter_values(
                     selected_indexes(selection, count).map(|index| records.offsets[index]),
@@ -221,6 +220,13 @@ impl RowBuilder {
             }
         })
     }
+}
+
+/// Returns a decoded column with the type of `field`, which differs only in a view.
+fn field_column(decoded: Option<&ArrayRef>, field: &Field) -> Result<ArrayRef, Error> {
+    let internal = |reason: String| Error::Internal { reason };
+    let decoded = decoded.ok_or_else(|| internal("a decoded column is missing".to_owned()))?;
+    column_types::restore(decoded, field.data_type()).map_err(|error| internal(error.to_string()))
 }
 
 fn to_u32(index: usize) -> u32 {

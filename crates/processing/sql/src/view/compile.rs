@@ -1,6 +1,7 @@
 //! Compiles a continuous query with state: to the spec that is stored, and from that spec to the
 //! plan of its task.
 
+use super::column_types;
 use super::encoding::{key_rows, schema_text};
 use super::operator::DataflowOperator;
 use super::options::RecordFormat;
@@ -89,19 +90,18 @@ pub(crate) fn spec(
             "name a topic after FROM",
         )
     })?;
-    let subjects = inputs
-        .iter()
-        .flat_map(|topic| [key_subject(topic), value_subject(topic)]);
-    let schema_ids = subjects.map(|subject| {
-        (
-            subject.clone(),
-            context.schemas.latest(&subject).map(|one| one.id),
-        )
-    });
     let mut spec = header.spec(&first.topic, &program.schema)?;
+    let records = program.sources.iter().filter(|source| !source.is_latest);
     spec.state = Some(StateSpec {
         options: header.state.clone(),
-        schema_ids: schema_ids.collect(),
+        schema_ids: program
+            .sources
+            .iter()
+            .flat_map(|source| schema_ids(&source.topic, context))
+            .collect(),
+        plain_views: context.bindings.queries.lock().clone(),
+        record_inputs: records.map(|source| source.topic.clone()).collect(),
+        continues: None,
     });
     spec.late_topic = header
         .state
@@ -109,16 +109,29 @@ pub(crate) fn spec(
         .map(|_| format!("{}-late", spec.name));
     spec.inputs = inputs.into_iter().collect();
     if header.is_view {
-        spec.schema = schema_text(
+        let text = schema_text(
             header.format,
             "Row",
             &RecordBatch::new_empty(program.schema.clone()),
         )?;
+        spec.schema = column_types::annotate(&text, &program.schema);
         spec.view = Some(view_spec(&program, header.format)?);
     } else if spec.partitions.is_none() {
         spec.partitions = context.log.topic(&spec.input).map(|topic| topic.partitions);
     }
     Ok(spec)
+}
+
+/// Returns the subjects of an input with the ids of their current schemas.
+fn schema_ids(topic: &str, context: &Context) -> [(String, Option<i32>); 2] {
+    let view = context.materialized.spec(topic).and_then(|spec| spec.view);
+    [key_subject(topic), value_subject(topic)].map(|subject| {
+        let of_view = view
+            .as_ref()
+            .and_then(|view| view.schema_ids.get(&subject).copied());
+        let id = of_view.or_else(|| context.schemas.latest(&subject).map(|one| one.id));
+        (subject, id)
+    })
 }
 
 fn view_spec(program: &Program, format: RecordFormat) -> Result<ViewSpec, Error> {
@@ -182,7 +195,10 @@ fn program(
 }
 
 /// Returns the parts of a spec that determine its results.
-fn definition(spec: &StreamSpec, stored: &StateSpec) -> serde_json::Value {
+pub(super) fn definition(spec: &StreamSpec, stored: &StateSpec) -> serde_json::Value {
+    if let Some(earlier) = &stored.continues {
+        return earlier.clone();
+    }
     let options = &stored.options;
     let query = serde_json::json!([
         spec.query,
@@ -190,6 +206,10 @@ fn definition(spec: &StreamSpec, stored: &StateSpec) -> serde_json::Value {
         options.retention_ms,
         options.emits_final
     ]);
+    let query = match options.key.is_empty() && stored.plain_views.is_empty() {
+        true => query,
+        false => serde_json::json!([query, options.key, stored.plain_views]),
+    };
     match spec.functions.is_empty() {
         true => query,
         false => serde_json::json!([query, spec.functions]),
@@ -198,11 +218,11 @@ fn definition(spec: &StreamSpec, stored: &StateSpec) -> serde_json::Value {
 
 impl Engine {
     /// Compiles a stored query with the schemas that its inputs had when its statement ran.
-    pub(crate) async fn stateful_plan(
+    pub(super) async fn stored_program(
         &self,
         spec: &StreamSpec,
         stored: &StateSpec,
-    ) -> Result<StatefulPlan, Error> {
+    ) -> Result<Program, Error> {
         let mut context = self.stored_context(spec);
         if let Some(context) = Arc::get_mut(&mut context) {
             context.schemas = Arc::new(PinnedSchemas {
@@ -223,9 +243,19 @@ impl Engine {
                 &context,
             )
         });
-        let program = Arc::new(compiled.await.map_err(|error| Error::Aborted {
+        compiled.await.map_err(|error| Error::Aborted {
             reason: error.to_string(),
-        })??);
+        })?
+    }
+
+    /// Returns the plan of the task of a stored query.
+    pub(crate) async fn stateful_plan(
+        &self,
+        spec: &StreamSpec,
+        stored: &StateSpec,
+    ) -> Result<StatefulPlan, Error> {
+        let program = Arc::new(self.stored_program(spec, stored).await?);
+        let is_view = spec.view.is_some();
         let input = |source: &dataflow::Source| StatefulInput {
             topic: source.topic.clone(),
             is_table: source.is_latest,

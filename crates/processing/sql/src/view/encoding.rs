@@ -12,7 +12,7 @@ use millstream_schema::{Encoder, UTC, avro_schema, encode_avro, json_schema};
 use std::sync::Arc;
 
 /// Last key column of a view without unique columns. It numbers equal rows.
-const COPY: &str = "_copy";
+pub(super) const COPY: &str = "_copy";
 
 /// Encoder for the keys or the values of a topic.
 #[derive(Debug, Clone, Copy)]

@@ -10,7 +10,7 @@ impl MaterializedViews {
     /// Checks that neither the view `name` nor any view that it reads has failed. A paused view is
     /// out of date on purpose.
     pub(super) async fn check_current(&self, name: &str) -> Result<(), Error> {
-        let Some(failed) = find_failed(self.host.get(), name).await else {
+        let Some((failed, failure)) = find_failed(self.host.get(), name).await else {
             return self.check_inputs_online(name);
         };
         let cause = if failed == name {
@@ -19,6 +19,13 @@ impl MaterializedViews {
             format!("its input {failed:?}")
         };
         // The error itself can quote records that the reader of the view may not read.
+        if let Failure::Rows(count) = failure {
+            let reason = format!(
+                "the materialized view {name:?} has no result at the moment, because {cause} fails on {count} of its rows; \
+                 row_error in system.materialized_views has the error. It goes away when these rows change, or when you correct the query"
+            );
+            return Err(Error::Invalid { reason });
+        }
         let reason = format!(
             "the materialized view {name:?} is out of date, because {cause} has failed; system.materialized_views has the error. \
              Correct it, or run `millstream stream pause {failed}` to read the last rows"
@@ -61,7 +68,7 @@ impl MaterializedViews {
     }
 }
 
-async fn find_failed(host: Option<&Host>, name: &str) -> Option<String> {
+async fn find_failed(host: Option<&Host>, name: &str) -> Option<(String, Failure)> {
     let host = host?;
     let mut seen = BTreeSet::new();
     let mut open = vec![name.to_owned()];
@@ -74,8 +81,8 @@ async fn find_failed(host: Option<&Host>, name: &str) -> Option<String> {
             && stored.state == DeploymentState::Running
             && let Some(spec) = StreamSpec::of(&stored).filter(|spec| spec.view.is_some())
         {
-            if has_failed(host, &stored).await {
-                return Some(spec.name);
+            if let Some(failure) = failure(host, &stored).await {
+                return Some((spec.name, failure));
             }
             open.extend_from_slice(spec.inputs());
         }
@@ -83,9 +90,18 @@ async fn find_failed(host: Option<&Host>, name: &str) -> Option<String> {
     None
 }
 
-async fn has_failed(host: &Host, stored: &Deployment) -> bool {
-    let status = host.cluster_status_of(&stored.key).await;
-    status.is_some_and(|status| {
-        status.generation == stored.generation && status.state == State::Failed
-    })
+enum Failure {
+    Task,
+    /// The task runs, but the query fails on this number of rows.
+    Rows(u64),
+}
+
+async fn failure(host: &Host, stored: &Deployment) -> Option<Failure> {
+    let status = host.cluster_status_of(&stored.key).await?;
+    let rows = status.query.map_or(0, |query| query.failed_rows);
+    match status.state {
+        _ if status.generation != stored.generation => None,
+        State::Failed => Some(Failure::Task),
+        _ => (rows > 0 && !status.recomputing).then_some(Failure::Rows(rows)),
+    }
 }

@@ -2,18 +2,17 @@
 
 use super::dropped_columns::DroppedColumns;
 use super::encoding::{RowEncoder, key_rows};
+use super::input_rows::InputRows;
 use super::late;
 use crate::dataflow::{Changes, Dataflow, Input, Program};
 use crate::stream::rekey;
-use crate::topic::prune::Scope;
-use crate::topic::rows::RowBuilder;
 use crate::{Error, StreamSpec};
 use arrow::array::RecordBatch;
 use async_trait::async_trait;
 use millstream_record::Columns;
 use millstream_schema::{SchemaLookup, key_subject};
 use millstream_task::{
-    Error as TaskError, Failure, InputPartition, Outcome, Output, Rejection, StateSink,
+    Error as TaskError, InputPartition, Outcome, Output, QueryStatus, Rejection, StateSink,
     StatefulOperator,
 };
 use millstream_types::TimestampMs;
@@ -24,7 +23,7 @@ pub(super) struct DataflowOperator {
     program: Arc<Program>,
     dataflow: Dataflow,
     /// Converter for each source of the program.
-    row_builders: Vec<RowBuilder>,
+    row_builders: Vec<InputRows>,
     dropped_columns: Vec<DroppedColumns>,
     schemas: Arc<dyn SchemaLookup>,
     /// Error after a successful push. The state contains records without their output, so it must
@@ -40,7 +39,7 @@ impl DataflowOperator {
     ) -> Result<Self, Error> {
         let sources = program.sources.iter();
         let row_builders = sources
-            .map(|source| RowBuilder::new(&source.layout, &source.projection, schemas.clone()))
+            .map(|source| InputRows::new(source, schemas.clone()))
             .collect();
         let watch = |source| DroppedColumns::new(&spec, source, schemas.as_ref());
         let dropped_columns = program.sources.iter().map(watch).collect();
@@ -117,22 +116,17 @@ impl StatefulOperator for DataflowOperator {
         self.dropped_columns[source]
             .check(self.schemas.as_ref())
             .map_err(|error| Rejection::Fatal(error.into()))?;
-        let converted = self.row_builders[source]
-            .build(records, partition, &Scope::ALL)
-            .map_err(rejection)?;
-        if !converted.bad.is_empty() {
-            let failures = converted.bad.into_iter().map(|bad| Failure {
-                input: bad.index,
-                message: bad.reason,
-            });
-            return Err(Rejection::Records(failures.collect()));
-        }
+        let rows = self.row_builders[source]
+            .build(records, partition)
+            .map_err(rejection)?
+            .map_err(Rejection::Records)?;
         let tombstones: Vec<bool> = records.values.iter().map(|value| value.is_none()).collect();
         let input = Input {
             source,
             partition,
-            rows: &converted.batch,
+            rows: &rows,
             tombstones: &tombstones,
+            timestamps: &records.timestamps,
             now_ms: now.0,
         };
         let pushed = self.dataflow.push(input).map_err(rejection)?;
@@ -178,6 +172,10 @@ impl StatefulOperator for DataflowOperator {
 
     fn abort(&mut self) {
         self.dataflow.abort();
+    }
+
+    fn query_status(&self) -> Option<QueryStatus> {
+        Some(self.dataflow.status())
     }
 
     fn state_bytes(&self) -> usize {

@@ -5,7 +5,8 @@ use crate::dataflow::{Emit, Options};
 use serde::{Deserialize, Serialize};
 
 /// Names of the options of a view.
-pub(crate) const VIEW_OPTIONS: [&str; 10] = [
+pub(crate) const VIEW_OPTIONS: [&str; 12] = [
+    "key",
     "lateness",
     "emit",
     "retention",
@@ -16,6 +17,7 @@ pub(crate) const VIEW_OPTIONS: [&str; 10] = [
     "partitions",
     "on_error",
     "commit_interval_ms",
+    "allow_history_loss",
 ];
 
 /// Ten years, so that sums of times do not overflow.
@@ -40,6 +42,10 @@ pub(crate) struct StateOptions {
     pub(crate) idle_timeout_ms: i64,
     pub(crate) follows_clock: bool,
     pub(crate) state_bytes: usize,
+    /// Columns of the declared key of a view.
+    pub(crate) key: Vec<String>,
+    /// Set if `OR REPLACE` may compute a view again from inputs that have lost records.
+    pub(crate) allows_history_loss: bool,
 }
 
 impl Default for StateOptions {
@@ -50,6 +56,8 @@ impl Default for StateOptions {
             retention_ms: None,
             idle_timeout_ms: 5000,
             follows_clock: false,
+            key: Vec::new(),
+            allows_history_loss: false,
             state_bytes: Options::default().state_bytes_max,
         }
     }
@@ -93,6 +101,7 @@ impl StateOptions {
             lateness_ms: self.lateness_ms,
             retention_ms: self.retention_ms,
             state_bytes_max: self.state_bytes,
+            key: self.key.clone(),
             ..Options::default()
         }
     }

@@ -14,8 +14,10 @@ pub enum ViewCreation {
     Exists,
     /// The view is new. Its topic is missing or was never used.
     New,
-    /// The view gets a new generation, which writes to the same topic.
-    Replace,
+    /// The plan is the same, so the new generation keeps the state.
+    Continue,
+    /// The new generation computes the rows again, and writes them to the same topic.
+    Recompute { drops_columns: bool },
     /// The records of the old view have another form, so it must be dropped first.
     Recreate,
 }
@@ -44,13 +46,6 @@ pub fn decide(
             None => check_acyclic(spec, all).map(|()| ViewCreation::New),
         };
     };
-    let form = |spec: &StreamSpec| {
-        (
-            spec.schema.clone(),
-            spec.output_topic().partitions,
-            spec.view.clone().map(|view| view.key_schema),
-        )
-    };
     match Header::parse(&spec.sql)?.existing {
         _ if old.view.is_none() => taken(format!(
             "{name:?} is a stream; choose another name, or DROP STREAM first"
@@ -59,10 +54,7 @@ pub fn decide(
         Existing::Refuse => taken(format!(
             "the materialized view {name:?} already exists; write CREATE OR REPLACE MATERIALIZED VIEW to give it this query"
         )),
-        Existing::Replace if form(old) == form(spec) => {
-            check_acyclic(spec, all).map(|()| ViewCreation::Replace)
-        }
-        Existing::Replace => check_acyclic(spec, all).map(|()| ViewCreation::Recreate),
+        Existing::Replace => check_acyclic(spec, all).map(|()| super::replace::compare(old, spec)),
     }
 }
 
@@ -76,7 +68,7 @@ pub fn refuse_if_read(view: &str, readers: &[String]) -> Result<(), Error> {
         return Ok(());
     }
     let reason = format!(
-        "the materialized view {view:?} can't be dropped or get other columns, because it is read by the {}; drop every reader first",
+        "the materialized view {view:?} can't be dropped or change its columns, key or format, because it is read by the {}; drop every reader first. Only a view with a key can get more columns while it is read",
         readers.join(" and the ")
     );
     Err(Error::AlreadyExists { reason })

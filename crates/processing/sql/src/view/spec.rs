@@ -16,6 +16,15 @@ pub struct StateSpec {
     /// Schema id of each subject of the inputs when the statement ran; `None` if the subject had no
     /// schema.
     pub(crate) schema_ids: BTreeMap<String, Option<i32>>,
+    /// Queries of the plain views that it reads, as they were when the statement ran.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) plain_views: BTreeMap<String, String>,
+    /// Inputs of which every record counts, not only the newest of each key.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) record_inputs: Vec<String>,
+    /// Definition of an earlier statement with the same plan, whose state this one continues.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) continues: Option<serde_json::Value>,
 }
 
 /// Properties of the topic of a materialized view.

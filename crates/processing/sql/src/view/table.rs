@@ -1,6 +1,7 @@
 //! A materialized view as a table of its current rows. Equalities on the first key columns become a
 //! lookup.
 
+use super::column_types;
 use super::encoding::RowEncoder;
 use super::index::next_records;
 use super::spec::PinnedSchemas;
@@ -24,7 +25,7 @@ use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
 use futures::{TryFutureExt, stream};
-use millstream_schema::{JSON_TEXT, key_subject};
+use millstream_schema::{JSON_TEXT, SchemaLookup, key_subject};
 use millstream_task::TopicView;
 use std::sync::Arc;
 
@@ -47,6 +48,8 @@ impl ViewTable {
             .iter()
             .flat_map(|view| &view.schema_ids)
             .map(|(subject, id)| (subject.clone(), Some(*id)));
+        // A stored query keeps the columns that the view had when its statement ran.
+        let ids = ids.chain(context.bindings.schema_ids.clone());
         let schemas = PinnedSchemas {
             registry: context.schemas.clone(),
             ids: ids.collect(),
@@ -60,6 +63,10 @@ impl ViewTable {
                 reason,
             });
         };
+        let text = schemas
+            .latest(&spec.subject())
+            .map(|registered| registered.text.to_string());
+        let schema = column_types::declared(&text.unwrap_or_default(), schema);
         // A view can have a column such as `_key`. It keeps its name, and the hidden metadata
         // column gets another.
         let mut fields = schema.fields().to_vec();
@@ -139,7 +146,9 @@ impl ViewTable {
             .filter(|_| named.name == column)?;
         let is_exact = match field.data_type() {
             DataType::Utf8 => !field.metadata().contains_key(JSON_TEXT),
-            DataType::Int64
+            DataType::Int16
+            | DataType::Int32
+            | DataType::Int64
             | DataType::Date32
             | DataType::Timestamp(..)
             | DataType::Decimal128(..) => true,

@@ -5,8 +5,10 @@ use super::{Compiler, DraftNode, Properties, column, nullable};
 use crate::Error;
 use crate::dataflow::codec::Codec;
 use crate::dataflow::expiry::Expiry;
+use crate::dataflow::failed_rows::Lifetime;
 use crate::dataflow::operator::Operator;
 use crate::dataflow::operator::retention::Retention;
+use crate::dataflow::operator::unique::Unique;
 use crate::dataflow::program::Node;
 use crate::dataflow::{Emit, Key, Program};
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
@@ -34,28 +36,117 @@ impl Compiler<'_> {
         self.finish_sources()?;
         properties.is_append_only &= retention.is_none();
         let schema = plain_schema(self.schema(root));
-        let node = |draft: DraftNode<'_>| Node {
+        let plan = self.drafts[root].plan.clone();
+        let lifetimes = (0..self.drafts.len()).map(|node| self.lifetime(node));
+        let lifetimes = lifetimes.collect::<Result<Vec<_>>>()?;
+        let declared = self.declared_key(&schema)?;
+        let unique = self.unique(&declared, &properties, &schema)?;
+        let node = |(draft, lifetime): (DraftNode<'_>, Lifetime)| Node {
             schema: nullable(draft.plan.schema()),
             operator: draft.operator,
             inputs: draft.inputs,
+            lifetime,
         };
-        let operator = retention.map_or(Operator::Union, Operator::Retention);
-        let last = Node {
-            operator,
-            inputs: vec![root],
-            schema: schema.clone(),
-        };
+        let mut nodes: Vec<Node> = self.drafts.into_iter().zip(lifetimes).map(node).collect();
+        let mut input = root;
+        for operator in
+            std::iter::once(retention.map_or(Operator::Union, Operator::Retention)).chain(unique)
+        {
+            let lifetime = Lifetime {
+                expiry: Expiry::default(),
+                ..nodes[root].lifetime
+            };
+            nodes.push(Node {
+                operator,
+                inputs: vec![input],
+                schema: schema.clone(),
+                lifetime,
+            });
+            input = nodes.len() - 1;
+        }
         Ok(Program {
+            plan,
             codec: (!properties.is_append_only)
                 .then(|| Codec::of(&schema))
                 .transpose()?,
-            key: key(properties),
-            nodes: self.drafts.into_iter().map(node).chain([last]).collect(),
+            key: if declared.is_empty() {
+                key(properties)
+            } else {
+                Key::Columns(declared)
+            },
+            nodes,
             sources: self.sources,
             options: self.options,
             tables: self.tables,
             schema,
         })
+    }
+
+    fn lifetime(&self, node: usize) -> Result<Lifetime> {
+        let schema = self.schema(node);
+        let mut expiry = Expiry::default();
+        for expr in (0..schema.fields().len()).map(|index| column(schema, index)) {
+            if let Some(retention_ms) = self.options.retention_ms
+                && let Some(time) = self.time_of(node, &expr)
+                && time.is_window
+                && time.closes
+                && time.requirements.is_empty()
+            {
+                let lag_ms =
+                    time.lag_ms
+                        .saturating_add(if time.is_retained { 0 } else { retention_ms });
+                expiry.0.push((self.expression(&expr, schema)?, lag_ms));
+            }
+        }
+        let properties = &self.drafts[node].properties;
+        Ok(Lifetime {
+            can_change: !properties.is_append_only,
+            has_record: properties.grows_with_records,
+            expiry,
+        })
+    }
+
+    /// Returns the indexes of the columns of the declared key.
+    fn declared_key(&self, schema: &Schema) -> Result<Vec<usize>> {
+        let mut columns = Vec::new();
+        for name in &self.options.key {
+            let Some(index) = schema
+                .index_of(name)
+                .ok()
+                .filter(|index| !columns.contains(index))
+            else {
+                let names: Vec<&str> = schema
+                    .fields()
+                    .iter()
+                    .map(|field| field.name().as_str())
+                    .collect();
+                let reason = format!(
+                    "the option key names {name:?}; expected columns of the view, each once: {}",
+                    names.join(", ")
+                );
+                return Err(Error::Invalid { reason }.into());
+            };
+            columns.push(index);
+        }
+        Ok(columns)
+    }
+
+    /// Returns the operator that enforces a declared key, unless the query makes it unique.
+    fn unique(
+        &mut self,
+        declared: &[usize],
+        result: &Properties,
+        schema: &Schema,
+    ) -> Result<Option<Operator>> {
+        let is_covered = |key: &Vec<usize>| key.iter().all(|column| declared.contains(column));
+        if declared.is_empty() || result.keys.iter().any(is_covered) {
+            return Ok(None);
+        }
+        Ok(Some(Operator::Unique(Unique {
+            table: self.new_table(),
+            columns: declared.to_vec(),
+            codec: Codec::of(&schema.project(declared)?)?,
+        })))
     }
 
     fn retention(&mut self, root: usize) -> Result<Option<Retention>> {

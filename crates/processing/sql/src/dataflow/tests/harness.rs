@@ -163,6 +163,7 @@ impl View {
                 partition,
                 rows: &rows,
                 tombstones: &tombstones,
+                timestamps: &columns.timestamps,
                 now_ms: NOW_MS,
             })?;
         }

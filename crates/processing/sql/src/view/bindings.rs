@@ -1,0 +1,71 @@
+//! Definitions that a materialized view keeps from the time of its statement: the queries of plain
+//! views, and the columns of other materialized views. Later changes cannot alter its plan.
+
+use crate::query::Context;
+use crate::{Access, Error, Right, SavedViews};
+use datafusion::catalog::TableProvider;
+use datafusion::datasource::ViewTable;
+use datafusion::error::DataFusionError;
+use datafusion::execution::SessionState;
+use datafusion::sql::parser::Statement;
+use futures::future::BoxFuture;
+use millstream_sql_dialect::parse_continuous_query;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Maximum depth of plain views that read plain views.
+pub(crate) const VIEW_DEPTH_MAX: usize = 8;
+
+#[derive(Default)]
+pub(crate) struct Bindings {
+    /// The stored plain views and the caller's permissions; `None` for a stored query.
+    pub(crate) saved: Option<(Arc<dyn SavedViews>, Arc<dyn Access>)>,
+    /// Queries of plain views: those of a stored query, or those that the statement has named.
+    pub(crate) queries: Mutex<BTreeMap<String, String>>,
+    /// Schema ids of a stored query, by subject.
+    pub(crate) schema_ids: BTreeMap<String, Option<i32>>,
+    /// Planned plain views. They refer to the context, so the planner must clear them.
+    pub(crate) tables: Mutex<BTreeMap<String, Arc<dyn TableProvider>>>,
+}
+
+/// Plans the plain views that a statement reads, and adds them to the catalog of `context`.
+pub(crate) fn plan_views<'a>(
+    state: &'a SessionState,
+    statement: &'a Statement,
+    context: &'a Context,
+    depth: usize,
+) -> BoxFuture<'a, Result<(), DataFusionError>> {
+    Box::pin(async move {
+        for table in state.resolve_table_references(statement)? {
+            let name = table.table();
+            let is_planned = context.bindings.tables.lock().contains_key(name);
+            let Some(query) = bind(context, name).filter(|_| !is_planned) else {
+                continue;
+            };
+            if depth >= VIEW_DEPTH_MAX {
+                let reason = format!(
+                    "the view {name:?} is nested in {VIEW_DEPTH_MAX} views, which is the limit; combine some of them"
+                );
+                return Err(DataFusionError::from(Error::Invalid { reason }));
+            }
+            let inner = parse_continuous_query(&query)?;
+            plan_views(state, &inner, context, depth + 1).await?;
+            let plan = context.functions.plan(state, inner).await?;
+            let view = Arc::new(ViewTable::new(plan, Some(query)));
+            context.bindings.tables.lock().insert(name.to_owned(), view);
+        }
+        Ok(())
+    })
+}
+
+/// Returns the query of a plain view, and records it for the spec.
+fn bind(context: &Context, name: &str) -> Option<String> {
+    let mut queries = context.bindings.queries.lock();
+    if !queries.contains_key(name) {
+        let (views, access) = context.bindings.saved.as_ref()?;
+        let is_visible = || access.may(Right::Describe, name) && context.log.topic(name).is_none();
+        queries.insert(name.to_owned(), views.query(name).filter(|_| is_visible())?);
+    }
+    queries.get(name).cloned()
+}

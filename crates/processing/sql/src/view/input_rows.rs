@@ -1,0 +1,126 @@
+//! Converts input records to the columns with which a query was planned. A record that matches only
+//! the newest schema of its topic is read with that, so that a compatible change stops no view.
+
+use crate::Error;
+use crate::dataflow::Source;
+use crate::topic::layout::{Layout, Rows};
+use crate::topic::prune::Scope;
+use crate::topic::rows::{ConvertedRows, RowBuilder};
+use arrow::array::{Array, RecordBatch, RecordBatchOptions, new_null_array};
+use arrow::compute::{cast, interleave};
+use arrow::error::ArrowError;
+use millstream_record::Columns;
+use millstream_schema::{SchemaLookup, value_subject};
+use millstream_task::Failure;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// One row for each record, or the records that give none.
+type Built = Result<RecordBatch, Vec<Failure>>;
+
+pub(super) struct InputRows {
+    topic: String,
+    schemas: Arc<dyn SchemaLookup>,
+    planned: RowBuilder,
+    /// Converter for the newest schema, with the id of that schema.
+    newest: Option<(i32, RowBuilder)>,
+}
+
+impl InputRows {
+    pub(super) fn new(source: &Source, schemas: Arc<dyn SchemaLookup>) -> Self {
+        Self {
+            topic: source.topic.clone(),
+            planned: RowBuilder::new(&source.layout, &source.projection, schemas.clone()),
+            schemas,
+            newest: None,
+        }
+    }
+
+    pub(super) fn build(&mut self, records: &Columns, partition: i32) -> Result<Built, Error> {
+        let planned = self.planned.build(records, partition, &Scope::ALL)?;
+        if planned.bad.is_empty() {
+            return Ok(Ok(planned.batch));
+        }
+        let mut rest = Columns::default();
+        planned
+            .bad
+            .iter()
+            .for_each(|bad| rest.push_from(records, bad.index as usize));
+        let newest = self.newest().build(&rest, partition, &Scope::ALL)?;
+        if !newest.bad.is_empty() {
+            let failures = newest.bad.into_iter().map(|bad| Failure {
+                input: planned.bad[bad.index as usize].index,
+                message: bad.reason,
+            });
+            return Ok(Err(failures.collect()));
+        }
+        merge(&planned, &newest.batch).map_err(|error| Error::Internal {
+            reason: error.to_string(),
+        })
+    }
+
+    /// Returns the converter for the newest usable schema.
+    fn newest(&mut self) -> &mut RowBuilder {
+        if let Some(latest) = self.schemas.latest(&value_subject(&self.topic))
+            && self.newest.as_ref().is_none_or(|(id, _)| *id != latest.id)
+            && let Ok(layout) = Layout::of(&self.topic, Rows::Valid, self.schemas.as_ref())
+        {
+            let read = self.planned.schema();
+            let projection: Vec<usize> = read
+                .fields()
+                .iter()
+                .filter_map(|field| layout.schema.index_of(field.name()).ok())
+                .collect();
+            self.newest = Some((
+                latest.id,
+                RowBuilder::new(&layout, &projection, self.schemas.clone()),
+            ));
+        }
+        self.newest
+            .as_mut()
+            .map_or(&mut self.planned, |(_, rows)| rows)
+    }
+}
+
+/// Puts the rows of `newest` in the places of the bad records of `planned`. A removed column is
+/// null, and a value must fit the planned type without loss.
+fn merge(planned: &ConvertedRows, newest: &RecordBatch) -> Result<Built, ArrowError> {
+    let count = planned.batch.num_rows() + newest.num_rows();
+    let place = |at: usize| match planned
+        .bad
+        .binary_search_by_key(&at, |bad| bad.index as usize)
+    {
+        Ok(row) => (1, row),
+        Err(bad_before) => (0, at - bad_before),
+    };
+    let places: Vec<(usize, usize)> = (0..count).map(place).collect();
+    let schema = planned.batch.schema();
+    let mut columns = Vec::new();
+    let mut misfits = BTreeMap::new();
+    for (field, column) in schema.fields().iter().zip(planned.batch.columns()) {
+        let nulls = new_null_array(field.data_type(), newest.num_rows());
+        let wide = newest.column_by_name(field.name()).unwrap_or(&nulls);
+        let narrow = cast(wide, field.data_type()).unwrap_or_else(|_| nulls.clone());
+        let back = cast(&narrow, wide.data_type())
+            .unwrap_or_else(|_| new_null_array(wide.data_type(), wide.len()));
+        if back.to_data() != wide.to_data() {
+            let differs =
+                |row: &usize| back.slice(*row, 1).to_data() != wide.slice(*row, 1).to_data();
+            misfits.extend(
+                (0..wide.len())
+                    .filter(differs)
+                    .map(|row| (planned.bad[row].index, field.name())),
+            );
+        }
+        columns.push(interleave(&[column.as_ref(), narrow.as_ref()], &places)?);
+    }
+    if !misfits.is_empty() {
+        let failures = misfits.into_iter().map(|(input, name)| Failure {
+            input,
+            message: format!("the column {name:?} has a new type, and its value does not fit the old one (CREATE OR REPLACE takes the new type)"),
+        });
+        return Ok(Err(failures.collect()));
+    }
+    let options = RecordBatchOptions::new().with_row_count(Some(count));
+    RecordBatch::try_new_with_options(schema, columns, &options).map(Ok)
+}
