@@ -126,12 +126,8 @@ impl Statements {
         let mut warnings = Vec::new();
         let mut bytes = 0;
         for statement in first {
-            let mut rows = encode(
-                self.run(&client, request(statement), false).await?,
-                format,
-                &mut counts,
-                &mut warnings,
-            );
+            let outcome = self.run(&client, request(statement), false).await?;
+            let mut rows = encode(outcome, format, &mut counts, &mut warnings);
             while let Some(chunk) = rows.try_next().await? {
                 bytes += chunk.len();
                 if bytes > BUFFERED_BYTES_MAX {
@@ -144,12 +140,8 @@ impl Statements {
                 bodies.push(chunk);
             }
         }
-        let rows = encode(
-            self.run(&client, request(last), true).await?,
-            format,
-            &mut counts,
-            &mut warnings,
-        );
+        let outcome = self.run(&client, request(last), true).await?;
+        let rows = encode(outcome, format, &mut counts, &mut warnings);
         let body = futures::stream::iter(bodies.into_iter().map(Ok))
             .chain(rows)
             .boxed();

@@ -162,6 +162,17 @@ fn final_windows_close_and_late_rows_can_be_queried() {
     );
     let late = "SELECT source_topic, source_offset, record->>'amount' FROM \"closed-late\"";
     shop.expect(late, &["orders,3,8.0", "orders,4,16.0"]);
+    shop.expect(
+        "SELECT late_rows FROM system.materialized_views",
+        &["2", "2"],
+    );
+    let described: Value =
+        serde_json::from_str(&node.ok(&["stream", "describe", "closed"])).unwrap();
+    assert_eq!(
+        described["status"]["query"]["watermark"],
+        "2020-01-01T10:04:30.000Z"
+    );
+    assert_eq!(described["status"]["query"]["late_rows"], 2);
     assert_eq!(shop.rows("SELECT amount FROM closed"), ["3.0"]);
 }
 

@@ -65,7 +65,7 @@ impl ViewTable {
         };
         let text = schemas
             .latest(&spec.subject())
-            .map(|registered| registered.text.to_string());
+            .map(|registered| registered.text);
         let schema = column_types::declared(&text.unwrap_or_default(), schema);
         // A view can have a column such as `_key`. It keeps its name, and the hidden metadata
         // column gets another.

@@ -78,12 +78,8 @@ async fn clear(
     output: &StatefulOutput,
     topic: &TopicView,
 ) -> Result<TopicId, Error> {
-    let is_compacted = output
-        .configs
-        .get("cleanup.policy")
-        .is_some_and(|policy| policy == "compact");
     let is_usable = topic.partitions == output.partitions && !is_truncated(context, topic).await?;
-    if is_usable && (is_compacted || !has_records(context, topic).await?) {
+    if is_usable && (is_compacted(output) || !has_records(context, topic).await?) {
         return Ok(topic.id);
     }
     context.topics.delete(topic).await?;
@@ -93,6 +89,13 @@ async fn clear(
         .topics
         .create(&topic.name, output.partitions, &configs);
     Ok(created.await?.id)
+}
+
+pub(super) fn is_compacted(output: &StatefulOutput) -> bool {
+    output
+        .configs
+        .get("cleanup.policy")
+        .is_some_and(|policy| policy == "compact")
 }
 
 pub(super) async fn has_records(context: &Context, topic: &TopicView) -> Result<bool, Error> {

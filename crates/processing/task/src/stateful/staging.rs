@@ -3,7 +3,7 @@
 //! results, so that readers never see a partial result.
 
 use super::changelog::{self, Changes, RangeReader, STAGED};
-use super::outputs::has_records;
+use super::outputs::{has_records, is_compacted};
 use super::task::StatefulTask;
 use super::{StatefulMode, halt};
 use crate::context::{Context, Halt};
@@ -70,9 +70,11 @@ impl StatefulTask<'_> {
         Ok((old, new))
     }
 
+    /// Returns the output topic of a view whose results have keys.
     fn view_topic(&self) -> Option<TopicView> {
-        let topic = self.job.context.topics.topic(self.job.outputs.first()?);
-        topic.filter(|_| self.plan.mode == StatefulMode::View)
+        let output = self.plan.outputs.first()?;
+        let topic = self.job.context.topics.topic(&output.topic);
+        topic.filter(|_| self.plan.mode == StatefulMode::View && is_compacted(output))
     }
 }
 

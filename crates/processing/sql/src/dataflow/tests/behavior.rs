@@ -8,15 +8,15 @@ use serde_json::{Value, json};
 const PER_SECOND: &str =
     "SELECT date_bin(INTERVAL '1 second', _timestamp), count(*) FROM a GROUP BY 1";
 
-async fn database() -> Database {
+pub(super) async fn database() -> Database {
     Database::new(&["a k:integer n:integer", "b k:integer n:integer", "raw"]).await
 }
 
-async fn view(words: &str, sql: &str) -> View {
+pub(super) async fn view(words: &str, sql: &str) -> View {
     database().await.view(sql, options(words)).await.unwrap()
 }
 
-fn row(topic: &'static str, k: i64, n: i64) -> Record {
+pub(super) fn row(topic: &'static str, k: i64, n: i64) -> Record {
     Record {
         topic,
         partition: 0,
@@ -37,7 +37,7 @@ fn at(partition: i32, times_ms: &[i64]) -> Vec<Record> {
         .collect()
 }
 
-fn after(view: &mut View, records: &[Record]) -> Vec<String> {
+pub(super) fn after(view: &mut View, records: &[Record]) -> Vec<String> {
     view.push(records).unwrap();
     view.commit();
     view.rows()

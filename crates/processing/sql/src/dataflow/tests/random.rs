@@ -99,6 +99,13 @@ async fn check(statement: &str, random: &SeededRandom) -> usize {
             "closed windows keep state"
         );
     }
+    if let Some(error) = view.flow.status().row_error {
+        assert!(
+            sql.contains("poison") && database.query(&sql).await.is_err(),
+            "{error}"
+        );
+        return view.rows().len();
+    }
     let expected = database.query(&sql).await.unwrap();
     assert_eq!(view.rows(), expected);
     expected.len()
