@@ -93,6 +93,10 @@ const LONG: &[Check] = &[
         "MILLSTREAM_SEEDS=2000 cargo test --workspace --lib view_equals_query",
     ),
     Check(
+        "all-tpch",
+        "cargo test --workspace --lib dataflow::tests::tpch -- --ignored",
+    ),
+    Check(
         "all-snapshots",
         "MILLSTREAM_SEEDS=300 cargo test --workspace --lib random_restores",
     ),

@@ -141,6 +141,13 @@ impl Program {
         parts.join("\n").bytes().fold(0xcbf2_9ce4_8422_2325, step)
     }
 
+    /// Returns whether a join keeps every record of both sides.
+    pub(crate) fn has_unbounded_join(&self) -> bool {
+        self.nodes
+            .iter()
+            .any(|node| matches!(&node.operator, Operator::Join(join) if join.is_unbounded))
+    }
+
     pub(super) fn reads_clock(&self) -> bool {
         self.nodes
             .iter()

@@ -2,6 +2,9 @@
 
 mod behavior;
 mod changes;
+mod clock;
 mod harness;
 mod nexmark;
 mod random;
+mod suite;
+mod tpch;

@@ -172,6 +172,13 @@ fn program(
     }
     let program =
         dataflow::compile(state, plan, options).map_err(|error| context.explain(error))?;
+    if !is_view && program.has_unbounded_join() {
+        let reason = "this join would keep every record of both sides for ever; use CREATE MATERIALIZED VIEW, or JOIN latest(topic), \
+            or limit it in time: AND b._timestamp BETWEEN a._timestamp AND a._timestamp + INTERVAL '1 hour', WITH (lateness = '1 minute')";
+        return Err(Error::Invalid {
+            reason: reason.to_owned(),
+        });
+    }
     if !is_view && !matches!(program.key, Key::Append) {
         return Err(unsupported(
             "a stream whose rows can change",

@@ -39,6 +39,7 @@ impl Compiler<'_> {
             emits_pairs,
             pane_ms: 1,
             is_append_only: false,
+            is_unbounded: false,
         };
         let bounds = self.bounds(plan, inputs, &pair);
         self.check_join(plan, &join)?;
@@ -47,6 +48,8 @@ impl Compiler<'_> {
             times.extend(self.expire_by(bound, &mut join, inputs)?);
         }
         let below = inputs.map(|input| self.inherit(input));
+        join.is_unbounded =
+            join.sides[0].expiry.is_never() && below.iter().all(|side| side.grows_with_records);
         join.is_append_only = below.iter().all(|side| side.is_append_only)
             && join
                 .sides

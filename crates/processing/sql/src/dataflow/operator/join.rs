@@ -54,6 +54,8 @@ pub(crate) struct Join {
     /// Expiry times are rounded up to multiples of this, so that a probe visits few panes.
     pub(crate) pane_ms: i64,
     pub(crate) is_append_only: bool,
+    /// Set if the state has every record of both sides.
+    pub(crate) is_unbounded: bool,
 }
 
 impl Join {

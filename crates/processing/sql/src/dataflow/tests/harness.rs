@@ -51,7 +51,7 @@ impl Database {
                 .unwrap();
             let fields = words.filter_map(|word| word.split_once(':'));
             let fields: Map<String, Value> = fields
-                .map(|(name, kind)| (name.to_owned(), json!({"type": [kind, "null"]})))
+                .map(|(name, kind)| (name.to_owned(), property(kind)))
                 .collect();
             if !fields.is_empty() {
                 let schema = json!({"type": "object", "properties": fields}).to_string();
@@ -118,6 +118,7 @@ impl Database {
             flow,
             row_builders,
             offset: 0,
+            now_ms: NOW_MS,
             result: BTreeMap::new(),
             changelog: BTreeMap::new(),
         };
@@ -129,6 +130,7 @@ impl Database {
 pub(super) struct View {
     pub(super) program: Arc<Program>,
     pub(super) flow: Dataflow,
+    pub(super) now_ms: i64,
     row_builders: Vec<RowBuilder>,
     offset: i64,
     /// Committed rows by key.
@@ -164,7 +166,7 @@ impl View {
                 rows: &rows,
                 tombstones: &tombstones,
                 timestamps: &columns.timestamps,
-                now_ms: NOW_MS,
+                now_ms: self.now_ms,
             })?;
         }
         Ok(pushed)
@@ -172,6 +174,7 @@ impl View {
 
     pub(super) fn commit(&mut self) {
         self.flow.advance(None).unwrap();
+        self.flow.tick(self.now_ms).unwrap();
         self.apply_changes();
         self.flow.take_state(&mut |key, value| match value {
             Some(value) => drop(self.changelog.insert(key.to_vec(), value.to_vec())),
@@ -318,6 +321,15 @@ pub(super) fn lines(batch: &RecordBatch) -> Vec<String> {
             .join(" ")
     };
     (0..batch.num_rows()).map(line).collect()
+}
+
+/// Returns the JSON Schema of a field.
+fn property(kind: &str) -> Value {
+    match kind {
+        "date" => json!({"type": ["string", "null"], "format": "date"}),
+        "money" => json!({"type": ["number", "null"], "millstream.decimal": [15, 2]}),
+        _ => json!({"type": [kind, "null"]}),
+    }
 }
 
 fn sorted(mut rows: Vec<String>) -> Vec<String> {

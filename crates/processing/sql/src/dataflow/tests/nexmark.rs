@@ -1,6 +1,7 @@
-//! The Nexmark queries of the benchmark equal the batch answer.
+//! The Nexmark queries equal the batch answer.
 
-use super::harness::{Database, Record, by_partition, options, read_lines};
+use super::harness::{Record, read_lines};
+use super::suite;
 use millstream_runtime::{Random, SeededRandom};
 use serde_json::json;
 
@@ -8,42 +9,11 @@ const EVENTS: u64 = 1500;
 
 #[tokio::test]
 async fn views_equal_the_batch_answer() {
-    let lines = read_lines("../../../bench/nexmark.txt");
-    let database = Database::new(
-        &lines
-            .iter()
-            .filter_map(|line| line.strip_prefix("topic "))
-            .collect::<Vec<_>>(),
-    )
-    .await;
+    let mut lines = read_lines("../../../bench/nexmark.txt");
+    lines.extend(read_lines("src/dataflow/tests/nexmark.txt"));
     let random = SeededRandom::new(1);
     let records: Vec<Record> = (0..EVENTS).map(|number| event(number, &random)).collect();
-    database.append(&records).await;
-    let queries: Vec<(&str, &str)> = lines
-        .iter()
-        .filter_map(|line| line.split_once(';'))
-        .collect();
-    assert_eq!(queries.len(), 13);
-    for (words, sql) in queries {
-        let expected = database.query(sql).await.expect(words);
-        assert!(!expected.is_empty(), "{words}");
-        let variants = [
-            Some(words.to_owned()),
-            words.contains("final").then(|| words.replace("final", "")),
-        ];
-        for words in variants.into_iter().flatten() {
-            let mut view = database.view(sql, options(&words)).await.expect(&words);
-            for round in records.chunks(250) {
-                by_partition(round)
-                    .values()
-                    .for_each(|batch| assert!(view.push(batch).unwrap().late.is_empty()));
-                view.commit();
-            }
-            view.restart();
-            view.close();
-            assert_eq!(view.rows(), expected, "{words}");
-        }
-    }
+    assert_eq!(suite::check(&lines, &records).await, 19);
 }
 
 /// Of 20 events one is a person, one a row of the side input, three are auctions and the others
@@ -78,6 +48,9 @@ fn event(number: u64, random: &SeededRandom) -> Record {
         ),
     };
     value["dateTime"] = json!(time_ms);
+    if topic == "auction" {
+        value["expires"] = json!(time_ms + 5000);
+    }
     value["extra"] = json!(format!("x{number}"));
     Record {
         topic,

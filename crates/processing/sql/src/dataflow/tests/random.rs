@@ -26,7 +26,7 @@ async fn view_equals_query() {
             .map(|text| text.parse::<u64>().unwrap())
     };
     let first = variable("MILLSTREAM_SEED").unwrap_or(0);
-    let seeds = variable("MILLSTREAM_SEEDS").unwrap_or(100);
+    let seeds = variable("MILLSTREAM_SEEDS").unwrap_or(140);
     let grammar = read_lines("src/dataflow/tests/grammar.txt");
     let mut failed = Vec::new();
     let mut with_rows = 0;
@@ -84,7 +84,8 @@ async fn check(statement: &str, random: &SeededRandom) -> usize {
     database
         .append(&feed(&mut view, &batches, random, sql))
         .await;
-    let mut sql = sql.to_owned();
+    let now = format!("to_timestamp_micros({}000)", view.now_ms);
+    let mut sql = sql.replace("now()", &now);
     if let (Some(retention_ms), Some(watermark_ms)) =
         (options(words).retention_ms, view.flow.watermark_ms())
     {
@@ -120,6 +121,7 @@ fn feed(view: &mut View, batches: &[Vec<Record>], random: &SeededRandom, sql: &s
     while let Some(batch) = batches.get(next) {
         bisect(view, batch, &mut accepted, sql);
         next += 1;
+        view.now_ms += (STEP_MS * random.below(2)) as i64;
         match random.below(20) {
             0..6 => {
                 view.commit();
