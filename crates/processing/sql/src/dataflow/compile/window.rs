@@ -36,6 +36,8 @@ impl Compiler<'_> {
         let (grouping, windows) = self.grouping(keys, input)?;
         let properties = Properties {
             is_append_only: grouping.is_final,
+            // Other rows can correct a result, so its error must not reject a record.
+            grows_with_records: false,
             times: key_times(keys, windows),
             ..self.inherit(input)
         };
