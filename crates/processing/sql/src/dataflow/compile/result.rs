@@ -95,7 +95,8 @@ impl Compiler<'_> {
                 let lag_ms =
                     time.lag_ms
                         .saturating_add(if time.is_retained { 0 } else { retention_ms });
-                expiry.0.push((self.expression(&expr, schema)?, lag_ms));
+                let instant = self.instant(&expr, &time)?;
+                expiry.0.push((self.expression(&instant, schema)?, lag_ms));
             }
         }
         let properties = &self.drafts[node].properties;
