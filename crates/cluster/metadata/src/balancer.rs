@@ -40,24 +40,26 @@ pub enum Scope {
 }
 
 /// Returns the partitions that `leader` should give up now: all of them if it is draining, and
-/// otherwise those whose preferred replica can lead.
+/// otherwise those whose preferred replica can lead, or whose move waits for that.
 #[must_use]
 pub fn leader_moves(image: &Image, leader: BrokerId) -> Vec<LeaderMove> {
     if !image.is_spread() {
         return Vec::new();
     }
-    let candidates = if image.takes_work(leader) {
-        1
-    } else {
-        usize::MAX
-    };
+    let is_draining = !image.takes_work(leader);
     let mut moves = Vec::new();
     for topic in image.topics() {
         let led = topic
             .partitions()
             .filter(|(_, state)| state.leader == leader);
         moves.extend(led.filter_map(|(index, state)| {
-            let mut replicas = state.replicas.iter().copied().take(candidates);
+            let candidates: &[BrokerId] = match state.reassignment {
+                _ if is_draining => &state.replicas,
+                Some(_) if state.awaits_handover() => state.target(),
+                Some(_) => return None,
+                None => state.replicas.get(..1)?,
+            };
+            let mut replicas = candidates.iter().copied();
             Some(LeaderMove {
                 partition: TopicPartition::new(topic.id, index),
                 leader_epoch: state.leader_epoch,

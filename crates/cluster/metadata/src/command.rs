@@ -6,7 +6,8 @@
 
 use crate::{
     Decision, Error, Image, access, balancer, brokers, client_metrics, configs, deployments, isr,
-    join, leaders, partitions, producer_ids, quotas, replication, restore, schemas, scram, topics,
+    join, leaders, partitions, producer_ids, quotas, reassignment, replication, restore, schemas,
+    scram, topics,
 };
 use millstream_types::{BrokerEpoch, ClusterId, TopicPartition};
 use serde::{Deserialize, Serialize};
@@ -108,6 +109,8 @@ commands! {
     ReportLogs: crate::ReportLogs => bool = crate::log_reports::report_logs;
     ReportOffline: crate::ReportOffline => () = crate::offline_replicas::report_offline;
     GrowReplicas: replication::GrowReplicas => usize = |image, _| replication::grow_replicas(image);
+    Reassign: reassignment::Reassign => Vec<Result<(), Error>> = |image, it| Ok(reassignment::reassign(image, it));
+    SetReplicas: reassignment::SetReplicas => () = reassignment::set_replicas;
     MoveLeaders: balancer::MoveLeaders => () = |image, it| Ok(balancer::move_leaders(image, it));
     ElectLeader: leaders::Elect => () = |image, it| leaders::elect(image, *it);
     AlterConfigs: configs::IncrementalAlter => () = |image, it| {

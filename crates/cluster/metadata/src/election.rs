@@ -9,7 +9,7 @@
 //! `min.insync.replicas` are in sync.
 
 use crate::record::{EligibleLeaders, LogReport, PartitionChange};
-use crate::{Image, Partition, Record, Topic, log_reports};
+use crate::{Image, Partition, Record, Topic, log_reports, reassignment};
 use millstream_types::{BrokerId, PartitionIndex};
 
 /// Records that a broker has lost since it was in sync.
@@ -105,10 +105,13 @@ impl<'a> Election<'a> {
         self.elect(topic, &mut next);
         // The new leader can be a replica that was being added.
         next.adding.retain(|one| !next.isr.contains(one));
-        if next.isr.len() >= required {
+        let has_removed = reassignment::advance(self.image, &mut next);
+        if next.isr.len() >= required.min(topic.min_isr(&next)) {
             next.elr.clear();
         }
-        if next.leader != current.leader {
+        // A removed replica deletes its log. The new epoch outdates its fetches, which would
+        // otherwise count if it were added again.
+        if next.leader != current.leader || has_removed {
             next.leader_epoch = current.leader_epoch.next();
         }
         if next.leader != BrokerId::NONE {
@@ -216,10 +219,16 @@ pub(crate) fn changes(
         partition: index,
         replicas: next.adding,
     });
+    let moving = (next.reassignment != current.reassignment).then_some(Record::Reassignment {
+        topic: topic.id,
+        partition: index,
+        reassignment: next.reassignment,
+    });
     std::iter::once(change)
         .chain(eligible)
         .chain(reports)
         .chain(offline)
         .chain(adding)
+        .chain(moving)
         .collect()
 }

@@ -14,8 +14,10 @@ pub const LEVEL_SINGLE_NODE: i16 = 1;
 pub const LEVEL_HOME: i16 = 2;
 /// Leaders and deployments on all nodes.
 pub const LEVEL_SPREAD: i16 = 3;
+/// Replicas move between nodes.
+pub const LEVEL_MOVES: i16 = 4;
 /// Highest level that this version supports.
-pub const LEVEL_SUPPORTED: i16 = LEVEL_SPREAD;
+pub const LEVEL_SUPPORTED: i16 = LEVEL_MOVES;
 
 /// Raises the level to [`LEVEL_SUPPORTED`] if the registration of every broker is among
 /// `upgraded`. Returns whether the level has changed.
@@ -78,5 +80,6 @@ fn highest_level(image: &Image) -> Vec<Record> {
     level
         .into_iter()
         .chain(crate::owners::keep_current(image))
+        .chain(crate::reassignment::keep_factors(image))
         .collect()
 }

@@ -8,6 +8,7 @@ use crate::access::AccessState;
 use crate::deployments::has_tasks;
 use crate::owners::Owner;
 use crate::quotas::Entity;
+use crate::reassignment::Reassignment;
 use crate::record::{BrokerRecord, Listener, LogReport, SchemaReference, SchemaType};
 use crate::restore::Restore;
 use crate::schemas::Mode;
@@ -129,7 +130,9 @@ pub struct Topic {
     pub partitions: Pages<Partition>,
     /// Set if the topic keeps its replication factor when brokers are added.
     pub fixed_replication: bool,
-    /// Set if a client has assigned the replicas, so that the balancer keeps their order.
+    /// Replication factor that a client has set. See [`crate::reassignment::wanted_factor`].
+    pub wanted_replicas: Option<usize>,
+    /// Set if a client has assigned the replicas, so that they do not move for balance.
     pub manual_assignment: bool,
     /// Set while the replicas get their records from the object store. They take no role until then.
     pub is_restoring: bool,
@@ -174,6 +177,8 @@ pub struct Partition {
     pub offline: Vec<BrokerId>,
     /// Replicas that were added to the partition and have not been in sync yet (KIP-455).
     pub adding: Vec<BrokerId>,
+    /// The move in progress.
+    pub reassignment: Option<Box<Reassignment>>,
 }
 
 impl Partition {

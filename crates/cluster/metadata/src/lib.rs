@@ -33,6 +33,7 @@ pub mod partitions;
 mod placement;
 pub mod producer_ids;
 pub mod quotas;
+pub mod reassignment;
 mod record;
 mod replication;
 pub mod restore;

@@ -37,10 +37,15 @@ impl Topic {
 }
 
 impl Partition {
-    /// Number of replicas, without those that are being added.
+    /// Number of replicas, without those that are being added. A move changes it when it ends.
     #[must_use]
     pub fn replication_factor(&self) -> usize {
-        self.replicas.len().saturating_sub(self.adding.len())
+        let moving = self.reassignment.as_ref();
+        let replicas = moving.map_or(&self.replicas, |moving| &moving.original);
+        replicas
+            .iter()
+            .filter(|one| !self.adding.contains(one))
+            .count()
     }
 
     /// Returns the replicas that are being added after a change to `replicas` and `isr`. A new

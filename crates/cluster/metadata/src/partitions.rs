@@ -72,7 +72,7 @@ pub fn create_partitions(image: &Image, request: &Grow) -> Result<Decision<i32>,
     let factor = topic
         .partitions
         .first()
-        .map_or(1, |partition| partition.replicas.len());
+        .map_or(1, |partition| partition.target().len());
     let placements = match &request.assignments {
         None => Placer::new(image, i16::try_from(factor).unwrap_or(i16::MAX))?.place(
             current,

@@ -102,6 +102,19 @@ pub enum Record {
         partition: PartitionIndex,
         replicas: Vec<BrokerId>,
     },
+    /// Starts, changes or ends the move of a partition.
+    #[serde(rename = "reassignment.1")]
+    Reassignment {
+        topic: TopicId,
+        partition: PartitionIndex,
+        reassignment: Option<Box<crate::reassignment::Reassignment>>,
+    },
+    /// Sets the replication factor of a topic, or makes it automatic. Ends a manual assignment.
+    #[serde(rename = "wanted-replicas.1")]
+    WantedReplicas {
+        topic: TopicId,
+        replicas: Option<usize>,
+    },
     /// The topic keeps the replication factor with which it was created.
     #[serde(rename = "fixed-replication.1")]
     FixedReplication { topic: TopicId },

@@ -202,6 +202,8 @@ const fn belongs_to_topic(record: &Record) -> bool {
             | Record::Partition(_)
             | Record::TopicConfig(_)
             | Record::FixedReplication { .. }
+            | Record::WantedReplicas { .. }
+            | Record::Reassignment { .. }
     )
 }
 

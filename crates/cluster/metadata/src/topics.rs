@@ -1,6 +1,6 @@
 //! Creation and deletion of topics.
 
-use crate::features::LEVEL_SINGLE_NODE;
+use crate::features::{LEVEL_MOVES, LEVEL_SINGLE_NODE};
 use crate::placement::{Placement, Placer};
 use crate::record::{PartitionRecord, TopicConfigRecord, TopicRecord};
 use crate::replication::{AUTOMATIC, automatic_factor};
@@ -167,7 +167,7 @@ pub fn ensure(image: &Image, request: &Create) -> Result<Decision<Created>, Erro
     let replication_factor = topic
         .partitions
         .first()
-        .map_or(0, |partition| partition.replicas.len());
+        .map_or(0, |partition| partition.target().len());
     Ok(Decision::unchanged(Created {
         id: topic.id,
         partitions: i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
@@ -215,6 +215,11 @@ pub fn create(image: &Image, request: &Create) -> Result<Decision<Created>, Erro
     let fixed = is_fixed.then_some(Record::FixedReplication { topic: request.id });
     let is_manual = image.is_spread() && matches!(request.layout, Layout::Assigned(_));
     let manual = is_manual.then_some(Record::ManualAssignment { topic: request.id });
+    let has_factor = is_fixed && image.feature_level() >= LEVEL_MOVES;
+    let wanted = has_factor.then_some(Record::WantedReplicas {
+        topic: request.id,
+        replicas: Some(replication_factor),
+    });
     let configs = overrides.into_iter().map(|(name, value)| {
         Record::TopicConfig(TopicConfigRecord {
             topic: request.id,
@@ -225,7 +230,7 @@ pub fn create(image: &Image, request: &Create) -> Result<Decision<Created>, Erro
     let partitions = partition_records(request.id, 0, placements);
     Ok(Decision::new(
         std::iter::once(topic)
-            .chain(fixed)
+            .chain(wanted.or(fixed))
             .chain(manual)
             .chain(configs)
             .chain(partitions)

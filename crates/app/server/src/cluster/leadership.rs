@@ -36,18 +36,17 @@ pub struct Leadership {
 }
 
 impl Leadership {
-    /// Starts the balancer, unless `auto.leader.rebalance.enable` is off.
+    /// Starts the balancer. Without `auto.leader.rebalance.enable` it only serves reassignments.
     pub fn start_balancer(self, runtime: &Runtime, settings: &Settings) {
-        if settings.cluster.balances_leaders {
-            runtime
-                .tasks
-                .spawn_until_stopped("leader balancer", self.balance());
-        }
+        let balance = self.balance(settings.cluster.balances_leaders);
+        runtime
+            .tasks
+            .spawn_until_stopped("leader balancer", balance);
     }
 
     /// Gives partitions back to their preferred replicas. On the controller it also keeps those
     /// evenly spread.
-    async fn balance(self) {
+    async fn balance(self, balances_leaders: bool) {
         let own = self.quorum.node_id();
         let mut images = self.quorum.watch();
         if images.wait_for(|image| image.is_spread()).await.is_err() {
@@ -59,10 +58,17 @@ impl Leadership {
             if !self.quorum.image().takes_work(own) || !self.quorum.reaches_majority() {
                 continue;
             }
-            if self.quorum.controller() == Some(own) {
+            if balances_leaders && self.quorum.controller() == Some(own) {
                 self.spread_preferred(&mut balanced_brokers).await;
             }
-            let mut moves = balancer::leader_moves(&self.quorum.image(), own);
+            let image = self.quorum.image();
+            let mut moves = balancer::leader_moves(&image, own);
+            moves.retain(|planned| {
+                balances_leaders
+                    || image
+                        .partition(planned.partition)
+                        .is_some_and(|state| state.awaits_handover())
+            });
             moves.retain(|planned| self.successor_keeps_up(planned));
             moves.truncate(BALANCE_MOVES_MAX);
             self.hand_over(moves, BALANCE_CATCH_UP).await;

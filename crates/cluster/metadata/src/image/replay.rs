@@ -87,6 +87,21 @@ impl Image {
                     .adding
                     .clone_from(replicas);
             }
+            Record::Reassignment {
+                topic,
+                partition,
+                reassignment,
+            } => {
+                self.partition_mut(*topic, *partition)?
+                    .reassignment
+                    .clone_from(reassignment);
+            }
+            Record::WantedReplicas { topic, replicas } => {
+                let topic = self.topic_mut(*topic)?;
+                topic.wanted_replicas = *replicas;
+                topic.fixed_replication = replicas.is_some();
+                topic.manual_assignment = false;
+            }
             Record::FixedReplication { topic } => self.topic_mut(*topic)?.fixed_replication = true,
             Record::ManualAssignment { topic } => self.topic_mut(*topic)?.manual_assignment = true,
             Record::Restore(restore) => self.restore = Some(*restore),
@@ -185,6 +200,7 @@ impl Image {
             name,
             partitions,
             fixed_replication: false,
+            wanted_replicas: None,
             manual_assignment: false,
             is_restoring: false,
             overrides,
@@ -222,6 +238,7 @@ impl Image {
             log_reports: Vec::new(),
             offline: Vec::new(),
             adding: Vec::new(),
+            reassignment: None,
         });
         Ok(())
     }

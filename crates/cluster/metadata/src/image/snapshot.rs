@@ -137,6 +137,12 @@ impl Image {
             let fixed = topic
                 .fixed_replication
                 .then_some(Record::FixedReplication { topic: topic.id });
+            let wanted = topic
+                .wanted_replicas
+                .map(|replicas| Record::WantedReplicas {
+                    topic: topic.id,
+                    replicas: Some(replicas),
+                });
             let manual = topic
                 .manual_assignment
                 .then_some(Record::ManualAssignment { topic: topic.id });
@@ -147,10 +153,12 @@ impl Image {
             let partitions = partition_records(topic)
                 .chain(eligible_records(topic))
                 .chain(adding_records(topic))
+                .chain(crate::reassignment::records(topic))
                 .chain(crate::log_reports::records(topic))
                 .chain(crate::offline_replicas::records(topic));
             std::iter::once(head)
                 .chain(fixed)
+                .chain(wanted)
                 .chain(manual)
                 .chain(restoring)
                 .chain(partitions)
