@@ -1,10 +1,10 @@
 //! Classifies and parses statements. A statement that is not supported is rejected with an
 //! explanation.
 
-use crate::complexity::{PositionedToken, check_depth, check_tables, split_statements, tokens};
 use crate::grammar::Postgres;
 use crate::limits::PARSER_DEPTH_MAX;
 use crate::syntax::{latest, time_windows};
+use crate::tokens::{PositionedToken, split_statements, tokens};
 use crate::{Error, set_returning};
 use datafusion::sql::parser::{DFParserBuilder, Statement};
 use datafusion::sql::sqlparser::ast::Statement as Sql;
@@ -88,7 +88,6 @@ pub fn parse_query(sql: &str) -> Result<Statement, Error> {
         }
     };
     let tokens = tokens(statement)?;
-    check_depth(&tokens)?;
     if statement_kind(statement)? != StatementKind::Query {
         return Err(unsupported(
             &first_words(&tokens).join(" ").to_ascii_uppercase(),
@@ -107,7 +106,6 @@ pub fn parse_query(sql: &str) -> Result<Statement, Error> {
 /// stack.
 pub fn parse_continuous_query(sql: &str) -> Result<Statement, Error> {
     let tokens = tokens(sql)?;
-    check_depth(&tokens)?;
     check_set_operations(&tokens)?;
     let mut statement = parse(sql)?;
     set_returning::rewrite(&mut statement)?;
@@ -143,7 +141,6 @@ fn check_set_operations(tokens: &[PositionedToken]) -> Result<(), Error> {
     })
 }
 
-/// Parses any statement that has passed [`check_depth`].
 fn parse(sql: &str) -> Result<Statement, Error> {
     let parsed = DFParserBuilder::new(sql)
         .with_dialect(&Postgres)
@@ -153,13 +150,12 @@ fn parse(sql: &str) -> Result<Statement, Error> {
     let mut statements = parsed.map_err(|error| crate::error_messages::syntax_error(&error))?;
     let mut statement = statements.pop_front().ok_or(Error::Empty)?;
     time_windows::rewrite(&mut statement);
-    check_tables(&statement)?;
     latest::rewrite(&mut statement)?;
     Ok(statement)
 }
 
 /// DataFusion pastes the names and patterns of `SHOW` into a query without escaping them. SQL after
-/// a quote would run without the checks of `complexity`.
+/// a quote would become part of that query.
 fn check_show(statement: &Statement, tokens: &[PositionedToken]) -> Result<(), Error> {
     let is_plain = |positioned: &PositionedToken| match &positioned.token {
         Token::Whitespace(_) => true,
@@ -315,18 +311,6 @@ mod tests {
                 "{sql}: {error:?}"
             );
         }
-    }
-
-    #[test]
-    fn lists_of_tables_are_bounded() {
-        let joined = |count: usize| {
-            parse_query(&format!(
-                "EXPLAIN SELECT 1 FROM t{}",
-                ", t".repeat(count - 1)
-            ))
-        };
-        assert!(joined(256).is_ok());
-        assert!(matches!(joined(257), Err(Error::TooComplex { .. })));
     }
 
     #[test]

@@ -22,7 +22,7 @@ use futures::future::BoxFuture;
 use millstream_record::Columns;
 use millstream_runtime::Compute;
 use millstream_schema::SchemaLookup;
-use millstream_sql_dialect::{check_depth, tokens, unsupported};
+use millstream_sql_dialect::{tokens, unsupported};
 use std::sync::Arc;
 
 /// A compiled condition.
@@ -102,7 +102,6 @@ fn compile(
     text: &str,
 ) -> Result<Program, Error> {
     let tokens = tokens(text)?;
-    check_depth(&tokens)?;
     if tokens
         .iter()
         .any(|one| matches!(&one.token, Token::Word(word) if word.keyword == Keyword::SELECT))

@@ -7,12 +7,12 @@ use crate::counters::Counters;
 use crate::limits::{BATCH_ROWS_MAX, CONSTANTS_BYTES_MAX, SMALL_BATCH_ROWS_MAX, THREADS_MAX};
 use crate::log::{Log, SharedSystem};
 use crate::memory_pool::{QueryPool, SharedMemory};
-use crate::operator_guard::{TWO_ENDED_BATCH_ROWS, guard_operators, is_two_ended};
 use crate::query::{Context, QueryStream, Threads};
 use crate::stream::{StreamSpec, compile};
 use crate::topic::latest::LatestTable;
 use crate::topic::optimizer_rules::physical_rules;
 use crate::topic::table::TopicTable;
+use crate::topic::two_ended::{TWO_ENDED_BATCH_ROWS, is_two_ended, shrink_filters};
 use crate::user_function::{FunctionPorts, FunctionScope};
 use crate::view::index::MaterializedViews;
 use crate::view::table::ViewTable;
@@ -66,10 +66,9 @@ impl Engine {
     /// # Errors
     /// DataFusion cannot be set up, which is a bug.
     pub fn new(config: EngineConfig) -> Result<Self, Error> {
-        let base =
-            base_session(config.limits.memory_bytes_max).map_err(|error| Error::Internal {
-                reason: error.strip_backtrace(),
-            })?;
+        let base = base_session().map_err(|error| Error::Internal {
+            reason: error.strip_backtrace(),
+        })?;
         let admission = Admission::new(
             config.runtime.clock.clone(),
             config.limits.queries_max,
@@ -336,7 +335,7 @@ fn threads_max() -> usize {
         .min(THREADS_MAX)
 }
 
-fn base_session(memory_bytes_max: usize) -> Result<SessionState, DataFusionError> {
+fn base_session() -> Result<SessionState, DataFusionError> {
     let mut session = SessionConfig::new()
         .with_default_catalog_and_schema(CATALOG, PUBLIC)
         .with_create_default_catalog_and_schema(false)
@@ -354,7 +353,7 @@ fn base_session(memory_bytes_max: usize) -> Result<SessionState, DataFusionError
         .with_config(session)
         .with_relation_planners(vec![Arc::new(crate::windows::WindowPlanner)])
         .with_physical_optimizer_rules(physical_rules());
-    build_session(builder, memory_bytes_max)
+    build_session(builder)
 }
 
 /// Returns whether a plan reads a topic, whose records can be large.
@@ -409,5 +408,5 @@ pub(crate) async fn execute_plan(
     if rows == BATCH_ROWS_MAX && is_two_ended(&physical)? {
         *state.config_mut() = state.config().clone().with_batch_size(TWO_ENDED_BATCH_ROWS);
     }
-    execute_stream(guard_operators(physical)?, state.task_ctx())
+    execute_stream(shrink_filters(physical)?, state.task_ctx())
 }

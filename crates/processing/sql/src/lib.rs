@@ -19,7 +19,6 @@ mod engine;
 mod limits;
 mod log;
 mod memory_pool;
-mod operator_guard;
 mod output;
 mod query;
 mod session;

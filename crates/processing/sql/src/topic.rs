@@ -10,4 +10,5 @@ pub(crate) mod prune;
 pub(crate) mod rows;
 mod scan;
 pub(crate) mod table;
+pub(crate) mod two_ended;
 mod typed_key;

@@ -1,7 +1,7 @@
 //! `#>` and `#>>` with a path as text, as in PostgreSQL: `_value #>> '{items,0,name}'`. The JSON
 //! functions treat such a text as a single key.
 
-use crate::{Error, plan_size};
+use crate::Error;
 use datafusion::common::{DFSchema, Result};
 use datafusion::functions::core::expr_fn::coalesce;
 use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr};
@@ -37,10 +37,6 @@ impl ExprPlanner for PathOperators {
         let call = |path: Vec<Expr>| function.call([vec![expr.left.clone()], path].concat());
         let steps = steps(text)?;
         let candidate_paths = candidate_paths(&steps)?;
-        // Each path has a copy of the left side, so a chain of these operators grows exponentially.
-        plan_size::check_nodes(
-            candidate_paths.len() * (plan_size::nodes_of(&expr.left)? + steps.len()),
-        )?;
         let mut candidate_paths = candidate_paths.into_iter().map(call);
         let found = match (candidate_paths.next(), candidate_paths.len()) {
             (Some(only), 0) => only,

@@ -3,7 +3,7 @@
 //! `percentile_cont` interpolates between two numbers; DataFusion's does that with only six digits.
 
 use crate::Error;
-use crate::bounded::array_bytes;
+use crate::array_bytes;
 use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, RecordBatchOptions};
 use arrow::compute::{SortOptions, concat, sort, sum};
 use arrow::datatypes::{DataType, Field, FieldRef, Float64Type, Schema};

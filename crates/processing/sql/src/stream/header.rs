@@ -12,9 +12,7 @@ use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use datafusion::sql::sqlparser::tokenizer::Token;
 use millstream_schema::json_schema;
-use millstream_sql_dialect::{
-    PositionedToken, check_depth, identifier, split_statements, tokens, unsupported,
-};
+use millstream_sql_dialect::{PositionedToken, identifier, split_statements, tokens, unsupported};
 use millstream_task::{ErrorPolicy, Guarantee, StartAt};
 
 /// Name, options and query.
@@ -65,7 +63,6 @@ impl Header {
             });
         };
         let tokens = tokens(statement)?;
-        check_depth(&tokens)?;
         let mut rest = Tokens(&tokens);
         rest.word("create")?;
         let mut existing = Existing::Refuse;

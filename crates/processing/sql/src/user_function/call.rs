@@ -11,7 +11,7 @@ use datafusion::logical_expr::{
     ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDFImpl, Signature, Volatility,
 };
 use millstream_record::Columns;
-use millstream_sql_dialect::{QueryBudget, unbounded};
+use millstream_sql_dialect::QueryBudget;
 use millstream_task::{OpenFunction, OperatorError, Origin, Outcome};
 use millstream_types::{ErrorKind, PartitionIndex};
 use std::fmt;
@@ -39,7 +39,7 @@ pub(crate) fn calls_guest(expr: &Expr) -> bool {
 
 /// Returns whether an expression is itself a call of such a function.
 pub(crate) fn is_guest_call(expr: &Expr) -> bool {
-    matches!(expr, Expr::ScalarFunction(call) if unbounded(&call.func).inner().is::<GuestCall>())
+    matches!(expr, Expr::ScalarFunction(call) if call.func.inner().is::<GuestCall>())
 }
 
 /// Returns the error of a call that no row has caused. The error policy does not apply to it.

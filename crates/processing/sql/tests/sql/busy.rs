@@ -4,7 +4,7 @@ use crate::harness::flights;
 use futures::StreamExt;
 use std::time::Duration;
 
-const LONG: &str = "SELECT sum(a.value * b.value) FROM generate_series(1, 1000000) a, generate_series(1, 1000000) b";
+const LONG: &str = "SELECT count(*) FROM generate_series(1, 1000000000000) WHERE value % 7 = 3";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn long_queries_do_not_block_short_ones_or_streams() {

@@ -62,39 +62,6 @@ async fn a_syntax_error_has_its_position() {
     ));
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn deep_nesting_is_an_error_and_not_a_crash() {
-    let harness = flights().await;
-    let deep = |open: &str, middle: &str, close: &str| {
-        format!(
-            "SELECT {}{middle}{}",
-            open.repeat(10_000),
-            close.repeat(10_000)
-        )
-    };
-    for sql in [
-        deep("(", "1", ")"),
-        deep("abs(", "1", ")"),
-        deep("(SELECT ", "1", ")"),
-        deep("CASE WHEN true THEN ", "1", " END"),
-        deep("[", "1", "]"),
-        deep("NOT ", "true", ""),
-        deep("- ", "1", ""),
-        deep("1+", "1", ""),
-        deep("1 UNION SELECT ", "1", ""),
-        deep("", "1", "::int"),
-    ] {
-        let error = harness.fails(&sql).await;
-        assert!(
-            matches!(error, Error::TooComplex { .. }),
-            "{}...: {error}",
-            &sql[..40]
-        );
-        assert!(error.to_string().contains("simplify it"), "{error}");
-    }
-    assert_eq!(harness.rows("SELECT 1 AS one").await.len(), 1);
-}
-
 /// Returns `WITH` queries from `c0` to `c<count>`. In `link`, `@` stands for the previous one.
 fn chain(link: &str, count: usize) -> String {
     let next = |index: usize| {
@@ -111,39 +78,9 @@ fn chain(link: &str, count: usize) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn flat_statements_with_deep_plans_are_refused() {
+async fn deep_paths_and_result_types_are_refused() {
     let harness = flights().await;
     for (sql, words) in [
-        (
-            format!(
-                "SELECT 1 FROM flights a JOIN flights b USING (flight{})",
-                ",flight".repeat(11_000)
-            ),
-            "symbols",
-        ),
-        (
-            format!("SELECT 1{}", ", (SELECT 1)".repeat(4_000)),
-            "symbols",
-        ),
-        (
-            format!("SELECT 1 IN (1{})", ", (SELECT 1)".repeat(5_000)),
-            "operations",
-        ),
-        (
-            chain("SELECT * FROM @ UNION ALL SELECT * FROM @", 100),
-            "each use of a WITH query",
-        ),
-        (
-            chain(
-                "SELECT a + 1 + 1 + 1 + 1 + 1 AS a FROM @ UNION ALL SELECT * FROM @",
-                10,
-            ),
-            "operations",
-        ),
-        (
-            format!("SELECT 'a'{}", " #> '{1,1,1,1,1,1}'".repeat(10)),
-            "operations",
-        ),
         (
             format!("SELECT 'a' #> '{{a{}}}'", ",a".repeat(1_000)),
             "JSON path",
@@ -160,7 +97,7 @@ async fn flat_statements_with_deep_plans_are_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn statements_at_the_limits_run() {
+async fn large_statements_run() {
     let harness = flights().await;
     for sql in [
         format!("SELECT {}1{}", "(".repeat(60), ")".repeat(60)),
@@ -313,26 +250,5 @@ async fn large_limits_allocate_nothing_in_advance() {
                 assert_eq!(harness.rows(&sql).await.len(), rows, "{sql}");
             }
         }
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn centroids_of_percentiles_are_bounded() {
-    let harness = Harness::new();
-    for call in [
-        "approx_percentile_cont(i, 0.5, N)",
-        "approx_percentile_cont(0.5, N) WITHIN GROUP (ORDER BY i)",
-        "approx_percentile_cont(i, 0.5, N) OVER ()",
-        "approx_percentile_cont_with_weight(i, 1, 0.5, N)",
-    ] {
-        let sql = |count: &str| {
-            format!(
-                "SELECT {} FROM (VALUES (1)) v(i)",
-                call.replace(" N)", &format!(" {count})"))
-            )
-        };
-        assert_eq!(harness.rows(&sql("200")).await.len(), 1);
-        let error = harness.fails(&sql("2147483647")).await.to_string();
-        assert!(error.contains("at most 10000 centroids"), "{error}");
     }
 }

@@ -2,7 +2,6 @@
 
 use crate::harness::Harness;
 use millstream_sql::Limits;
-use millstream_types::ErrorKind;
 
 /// Returns the peak memory usage of this process in bytes.
 fn peak() -> usize {
@@ -16,66 +15,6 @@ fn peak() -> usize {
         .parse::<usize>()
         .expect("a number")
         << 10
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn no_expression_exceeds_the_query_memory_limit() {
-    let harness = Harness::limited(Limits {
-        memory_bytes_max: 16 << 20,
-        ..Limits::default()
-    });
-    harness.topic("t", 1, None).await;
-    let records: Vec<_> = (0..100)
-        .map(|n| (n, None, Some(&b"some text"[..])))
-        .collect();
-    harness.append("t", 0, &records).await;
-    for sql in [
-        "SELECT length(repeat('x', 2000000000))",
-        "SELECT length(lpad('x', 2000000000))",
-        "SELECT length(rpad('x', 2000000000, 'yz'))",
-        "SELECT length(repeat(_value, 100000000)) FROM t",
-        "SELECT length(lpad(_value, 100000000 + _offset::int, 'é')) FROM t",
-        "SELECT length(replace(repeat('x', 1000000), 'x', repeat('y', 10000)))",
-        "SELECT length(replace(repeat(_value, 100000), 'e', repeat('y', 10000))) FROM t",
-        "SELECT length(regexp_replace(repeat('x', 1000000), '(x)', repeat('\\1', 10000), 'g'))",
-        "SELECT length(regexp_replace(repeat('x', 1000000), '(.*)', repeat('\\1', 10000)))",
-        "SELECT length(array_to_string(range(1, 1000000), repeat('y', 10000)))",
-        "SELECT array_length(array_repeat(1, 2000000000))",
-        "SELECT array_length(array_repeat(range(1, 10000), 1000000))",
-        "SELECT array_length(range(1, 1000000000))",
-        "SELECT array_length(generate_series(_offset, 1000000000)) FROM t",
-        "SELECT array_length(range(TIMESTAMP '1970-01-01', TIMESTAMP '2070-01-01', INTERVAL '1 millisecond'))",
-        "SELECT array_length(array_resize([1], 1000000000, 7))",
-        "SELECT length(concat_ws(repeat('x', 5000000), 'a', 'b', 'c', 'd', 'e'))",
-        // Functions and operators that double a value repeatedly.
-        "WITH a AS (SELECT repeat(_value, 10000) AS s FROM t), b AS (SELECT s||s||s||s||s||s||s||s AS s FROM a), c AS (SELECT s||s||s||s||s||s||s||s AS s FROM b), d AS (SELECT s||s||s||s||s||s||s||s AS s FROM c), e AS (SELECT s||s||s||s||s||s||s||s AS s FROM d) SELECT max(length(s)) FROM e",
-        "WITH a AS (SELECT repeat('x', 1000000) AS s), b AS (SELECT concat(s,s,s,s,s,s,s,s) AS s FROM a), c AS (SELECT concat(s,s,s,s,s,s,s,s) AS s FROM b), d AS (SELECT concat(s,s,s,s,s,s,s,s) AS s FROM c) SELECT length(s) FROM d",
-        // Rows that operators buffer.
-        "SELECT count(r) FROM (SELECT sum(value) OVER () AS r FROM generate_series(1, 100000000))",
-        "SELECT count(r) FROM (SELECT array_agg(value) OVER (ORDER BY value) AS r FROM generate_series(1, 100000))",
-        "SELECT count(r) FROM (SELECT string_agg(value::text, ',') OVER (ORDER BY value) AS r FROM generate_series(1, 100000))",
-        "SELECT length(string_agg(repeat('x', 10000), ',')) FROM generate_series(1, 100000)",
-        "SELECT count(s) FROM (SELECT repeat(_value, 10000) AS s, unnest(range(1, 1000000)) AS n FROM t)",
-        // A row that is too large to send.
-        "SELECT string_agg(repeat('x', 1000), '') FROM generate_series(1, 20000)",
-    ] {
-        let error = harness.fails(sql).await;
-        assert_eq!(error.kind(), ErrorKind::Exhausted, "{sql}: {error}");
-        assert!(
-            error.to_string().contains("16777216 bytes of memory"),
-            "{sql}: {error}"
-        );
-        assert!(
-            error.to_string().contains("sql.memory.bytes"),
-            "{sql}: {error}"
-        );
-        assert!(peak() < 1 << 30, "{sql}: {}", peak());
-    }
-    // The arguments of table functions are evaluated before planning.
-    harness
-        .fails("SELECT count(*) FROM generate_series(1, length(repeat('x', 2000000000)))")
-        .await;
-    assert!(peak() < 1 << 30, "{}", peak());
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,65 +1,71 @@
-//! Wrapper for aggregates over windows.
-//!
-//! DataFusion computes a window aggregate for all rows in one poll and buffers one result per row.
-//! A running `array_agg` over `n` rows therefore needs time and memory for `n * n / 2` values.
+//! Wraps the aggregates over windows, so that those of floats stay precise over a moving frame.
 
-use super::moving::{MovingFrame, is_inexact};
-use crate::budget::QueryBudget;
-use arrow::array::ArrayRef;
+mod accumulator;
+
+use accumulator::{MovingFrame, is_inexact};
 use arrow::datatypes::{DataType, FieldRef};
 use datafusion::common::ScalarValue;
+use datafusion::common::config::ConfigOptions;
+use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::error::DataFusionError;
 use datafusion::logical_expr::expr::{AggregateFunctionParams, WindowFunctionParams};
 use datafusion::logical_expr::function::{AccumulatorArgs, StateFieldsArgs};
 use datafusion::logical_expr::utils::AggregateOrderSensitivity;
 use datafusion::logical_expr::{
-    Accumulator, AggregateUDF, AggregateUDFImpl, Documentation, ReversedUDAF, SetMonotonicity,
-    Signature,
+    Accumulator, AggregateUDF, AggregateUDFImpl, Documentation, Expr, LogicalPlan, ReversedUDAF,
+    SetMonotonicity, Signature, WindowFunctionDefinition,
 };
+use datafusion::optimizer::AnalyzerRule;
 use std::sync::Arc;
 
-/// Smaller results are not counted, because a sliding window does not buffer them.
-const COUNTED_BYTES_MIN: usize = 1 << 10;
+/// The analyzer rule that adds the wrappers.
+#[derive(Debug)]
+pub(crate) struct MovingFrames;
 
-/// Wrapped aggregate.
-#[derive(Debug, PartialEq, Eq, Hash)]
-struct BoundedAggregate {
-    inner: Arc<AggregateUDF>,
-    /// Maximum total size of the results.
-    bytes_max: usize,
-}
-
-/// Wraps `function` for use over a window.
-pub(super) fn bounded_aggregate(
-    function: Arc<AggregateUDF>,
-    bytes_max: usize,
-) -> Arc<AggregateUDF> {
-    match function.inner().is::<BoundedAggregate>() {
-        true => function,
-        false => Arc::new(AggregateUDF::new_from_impl(BoundedAggregate {
-            inner: function,
-            bytes_max,
-        })),
+impl AnalyzerRule for MovingFrames {
+    fn name(&self) -> &'static str {
+        "moving_frames"
     }
-}
 
-impl BoundedAggregate {
-    fn bounded_accumulator(&self, inner: Box<dyn Accumulator>) -> Box<dyn Accumulator> {
-        Box::new(BoundedAccumulator {
-            inner,
-            name: self.name().to_owned(),
-            result_bytes: 0,
-            bytes_max: self.bytes_max,
+    fn analyze(
+        &self,
+        plan: LogicalPlan,
+        _config: &ConfigOptions,
+    ) -> Result<LogicalPlan, DataFusionError> {
+        let rewrite = |mut expr: Expr| {
+            if let Expr::WindowFunction(window) = &mut expr
+                && let WindowFunctionDefinition::AggregateUDF(function) = &mut window.fun
+            {
+                *function = wrap(function.clone());
+                return Ok(Transformed::yes(expr));
+            }
+            Ok(Transformed::no(expr))
+        };
+        plan.transform_up_with_subqueries(|node| {
+            node.map_expressions(|expr| expr.transform_up(rewrite))
         })
+        .map(|plan| plan.data)
     }
 }
 
-impl AggregateUDFImpl for BoundedAggregate {
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct WindowAggregate {
+    inner: Arc<AggregateUDF>,
+}
+
+fn wrap(inner: Arc<AggregateUDF>) -> Arc<AggregateUDF> {
+    match inner.inner().is::<WindowAggregate>() {
+        true => inner,
+        false => Arc::new(AggregateUDF::new_from_impl(WindowAggregate { inner })),
+    }
+}
+
+impl AggregateUDFImpl for WindowAggregate {
     fn accumulator(
         &self,
         args: AccumulatorArgs<'_>,
     ) -> Result<Box<dyn Accumulator>, DataFusionError> {
-        Ok(self.bounded_accumulator(self.inner.accumulator(args)?))
+        self.inner.accumulator(args)
     }
 
     fn create_sliding_accumulator(
@@ -67,18 +73,14 @@ impl AggregateUDFImpl for BoundedAggregate {
         args: AccumulatorArgs<'_>,
     ) -> Result<Box<dyn Accumulator>, DataFusionError> {
         if is_inexact(self.name(), &args) {
-            return Ok(
-                self.bounded_accumulator(Box::new(MovingFrame::new(self.inner.clone(), &args)?))
-            );
+            return Ok(Box::new(MovingFrame::new(self.inner.clone(), &args)?));
         }
-        Ok(self.bounded_accumulator(self.inner.create_sliding_accumulator(args)?))
+        self.inner.create_sliding_accumulator(args)
     }
 
     fn reverse_expr(&self) -> ReversedUDAF {
         match self.inner.reverse_udf() {
-            ReversedUDAF::Reversed(other) => {
-                ReversedUDAF::Reversed(bounded_aggregate(other, self.bytes_max))
-            }
+            ReversedUDAF::Reversed(other) => ReversedUDAF::Reversed(wrap(other)),
             other => other,
         }
     }
@@ -95,7 +97,6 @@ impl AggregateUDFImpl for BoundedAggregate {
         Ok(inner.map(|inner| {
             Arc::new(Self {
                 inner: Arc::new(inner),
-                bytes_max: self.bytes_max,
             }) as Arc<dyn AggregateUDFImpl>
         }))
     }
@@ -184,58 +185,5 @@ impl AggregateUDFImpl for BoundedAggregate {
 
     fn set_monotonicity(&self, data_type: &DataType) -> SetMonotonicity {
         self.inner.inner().set_monotonicity(data_type)
-    }
-}
-
-/// Accumulator that fails if the query was cancelled or the results are too large.
-#[derive(Debug)]
-struct BoundedAccumulator {
-    inner: Box<dyn Accumulator>,
-    name: String,
-    result_bytes: usize,
-    bytes_max: usize,
-}
-
-impl Accumulator for BoundedAccumulator {
-    fn update_batch(&mut self, values: &[ArrayRef]) -> Result<(), DataFusionError> {
-        QueryBudget::check_current()?;
-        self.inner.update_batch(values)
-    }
-
-    fn retract_batch(&mut self, values: &[ArrayRef]) -> Result<(), DataFusionError> {
-        QueryBudget::check_current()?;
-        self.inner.retract_batch(values)
-    }
-
-    fn evaluate(&mut self) -> Result<ScalarValue, DataFusionError> {
-        QueryBudget::check_current()?;
-        let value = self.inner.evaluate()?;
-        let bytes = value.size();
-        if bytes >= COUNTED_BYTES_MIN {
-            self.result_bytes = self.result_bytes.saturating_add(bytes);
-        }
-        match self.result_bytes > self.bytes_max {
-            true => Err(DataFusionError::ResourcesExhausted(format!(
-                "the results of {} over a window take {} bytes",
-                self.name, self.result_bytes
-            ))),
-            false => Ok(value),
-        }
-    }
-
-    fn size(&self) -> usize {
-        self.inner.size()
-    }
-
-    fn state(&mut self) -> Result<Vec<ScalarValue>, DataFusionError> {
-        self.inner.state()
-    }
-
-    fn merge_batch(&mut self, states: &[ArrayRef]) -> Result<(), DataFusionError> {
-        self.inner.merge_batch(states)
-    }
-
-    fn supports_retract_batch(&self) -> bool {
-        self.inner.supports_retract_batch()
     }
 }

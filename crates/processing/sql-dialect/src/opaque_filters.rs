@@ -1,13 +1,7 @@
-//! Cancellation of joins that produce no rows.
-//!
-//! A join whose condition is never true runs without yielding. Only its condition is evaluated
-//! regularly, so the condition checks for cancellation.
-//!
-//! The same wrapper hides computed conditions of filters from DataFusion's interval analysis. From
+//! Hides computed conditions of filters from DataFusion's interval analysis. From
 //! `at::date = '2026-01-01'` or `n / 100 = 0` that analysis concludes that the column has only one
 //! value, and removes every sort by it.
 
-use crate::budget::QueryBudget;
 use arrow::datatypes::{DataType, FieldRef};
 use datafusion::common::internal_err;
 use datafusion::common::tree_node::{Transformed, TreeNode};
@@ -19,37 +13,29 @@ use datafusion::logical_expr::{
 };
 use std::sync::{Arc, LazyLock};
 
-/// Returns its argument, or fails if the query was cancelled.
+/// Returns its argument.
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct CancellationCheck {
+struct Opaque {
     signature: Signature,
 }
 
-static CANCELLATION_CHECK: LazyLock<Arc<ScalarUDF>> = LazyLock::new(|| {
-    Arc::new(ScalarUDF::new_from_impl(CancellationCheck {
+static OPAQUE: LazyLock<Arc<ScalarUDF>> = LazyLock::new(|| {
+    Arc::new(ScalarUDF::new_from_impl(Opaque {
         signature: Signature::any(1, Volatility::Immutable),
     }))
 });
 
-/// Adds the cancellation check to the join conditions and the computed filter conditions of an
-/// optimized plan. The plan in an EXPLAIN statement does not change.
-pub(crate) fn cancellable_joins(plan: LogicalPlan) -> Result<LogicalPlan, DataFusionError> {
+/// Wraps the computed filter conditions of an optimized plan, except in an EXPLAIN statement.
+pub(crate) fn rewrite(plan: LogicalPlan) -> Result<LogicalPlan, DataFusionError> {
     if matches!(plan, LogicalPlan::Explain(_)) {
         return Ok(plan);
     }
-    let bounded_accumulator = plan.transform_up_with_subqueries(|node| {
+    let rewritten = plan.transform_up_with_subqueries(|node| {
         Ok(match node {
-            LogicalPlan::Join(mut join) if join.filter.is_some() => {
-                join.filter = join
-                    .filter
-                    .take()
-                    .map(|filter| CANCELLATION_CHECK.call(vec![filter]));
-                Transformed::yes(LogicalPlan::Join(join))
-            }
             LogicalPlan::Filter(mut filter) if is_computed(&filter.predicate) => {
                 let hide = |part: &Expr| {
                     if is_computed(part) {
-                        CANCELLATION_CHECK.call(vec![part.clone()])
+                        OPAQUE.call(vec![part.clone()])
                     } else {
                         part.clone()
                     }
@@ -64,7 +50,7 @@ pub(crate) fn cancellable_joins(plan: LogicalPlan) -> Result<LogicalPlan, DataFu
             other => Transformed::no(other),
         })
     })?;
-    Ok(bounded_accumulator.data)
+    Ok(rewritten.data)
 }
 
 /// Returns whether a condition has a cast or arithmetic, or a column that the optimizer has
@@ -81,9 +67,9 @@ fn is_computed(condition: &Expr) -> bool {
     found.unwrap_or(true)
 }
 
-impl ScalarUDFImpl for CancellationCheck {
+impl ScalarUDFImpl for Opaque {
     fn name(&self) -> &'static str {
-        "while_running"
+        "opaque"
     }
 
     fn signature(&self) -> &Signature {
@@ -100,15 +86,14 @@ impl ScalarUDFImpl for CancellationCheck {
     ) -> Result<FieldRef, DataFusionError> {
         match args.arg_fields {
             [condition] => Ok(condition.clone()),
-            other => internal_err!("one condition is watched, not {}", other.len()),
+            other => internal_err!("expected one condition, not {}", other.len()),
         }
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue, DataFusionError> {
-        QueryBudget::check_current()?;
         match <[ColumnarValue; 1]>::try_from(args.args) {
             Ok([value]) => Ok(value),
-            Err(args) => internal_err!("one condition is watched, not {}", args.len()),
+            Err(args) => internal_err!("expected one condition, not {}", args.len()),
         }
     }
 }

@@ -1,0 +1,39 @@
+//! Small batches for plans that read a topic from its ends.
+
+use super::exec::TopicExec;
+use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::error::DataFusionError;
+use datafusion::physical_plan::ExecutionPlan;
+use datafusion::physical_plan::filter::FilterExec;
+use std::sync::Arc;
+
+/// Batch size of a plan that reads a topic from its ends. Operators buffer this many rows, so a
+/// small size lets rows reach the operator that stops the scan sooner.
+pub(crate) const TWO_ENDED_BATCH_ROWS: usize = 32;
+
+/// Returns whether a scan in `plan` reads a topic from its ends.
+pub(crate) fn is_two_ended(plan: &Arc<dyn ExecutionPlan>) -> Result<bool, DataFusionError> {
+    plan.exists(|node| {
+        Ok(node
+            .downcast_ref::<TopicExec>()
+            .is_some_and(TopicExec::is_two_ended))
+    })
+}
+
+/// Lowers the batch size of the filters, if `plan` reads a topic from its ends.
+pub(crate) fn shrink_filters(
+    plan: Arc<dyn ExecutionPlan>,
+) -> Result<Arc<dyn ExecutionPlan>, DataFusionError> {
+    if !is_two_ended(&plan)? {
+        return Ok(plan);
+    }
+    let shrunk = plan.transform_up(|node| {
+        let Some(filter) = node.downcast_ref::<FilterExec>() else {
+            return Ok(Transformed::no(node));
+        };
+        let filter: Arc<dyn ExecutionPlan> =
+            Arc::new(filter.with_batch_size(TWO_ENDED_BATCH_ROWS)?);
+        Ok(Transformed::yes(filter))
+    })?;
+    Ok(shrunk.data)
+}
