@@ -1,0 +1,28 @@
+//! Worker processes. A failed allocation or a stack overflow aborts a Rust process, and planning
+//! cannot be interrupted, so a node lets other processes of its binary parse and run SQL.
+//!
+//! ```text
+//! node                                          worker
+//! Session --> statement --- channel per call --> serve --> Session, Engine
+//! ports   <-- services  <-- channel per call --- proxy <-- ports
+//! ```
+//!
+//! An [`crate::Engine`] without [`Workers`] runs statements itself, as in a worker and in tests.
+
+mod batch;
+mod guest;
+mod link;
+mod message;
+mod pool;
+mod process;
+mod proxy;
+mod serve;
+mod services;
+pub(crate) mod statement;
+
+pub(crate) use link::{Channel, Link};
+pub(crate) use message::{Message, decode_columns, encode_columns};
+pub(crate) use pool::{Worker, Workers};
+pub use process::WORKER_COMMAND;
+pub(crate) use proxy::Proxy;
+pub use serve::run_worker;

@@ -1,0 +1,156 @@
+//! The node's handle to a worker process: its start, its end, and the cause of its death.
+
+use super::link::Side;
+use super::services::Services;
+use super::{Channel, Link, Message};
+use crate::{Error, Limits};
+use millstream_runtime::{Shutdown, Tasks};
+use millstream_types::ErrorKind;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use std::io;
+use std::os::fd::OwnedFd;
+use std::process::Stdio;
+use std::sync::Arc;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
+use tokio::net::UnixStream;
+use tokio::process::{Child, ChildStderr, Command};
+
+/// First argument with which the binary must call [`crate::run_worker`].
+pub const WORKER_COMMAND: &str = "sql-worker";
+/// Stack size of a worker's threads. Frames are several times larger without optimization.
+pub(super) const STACK_BYTES: usize = if cfg!(debug_assertions) { 256 << 20 } else { 64 << 20 };
+/// Text that Rust prints before it aborts after a failed allocation.
+pub(super) const OUT_OF_MEMORY: &str = "memory allocation of";
+/// Text that Rust prints before it aborts after a stack overflow.
+pub(super) const OUT_OF_STACK: &str = "has overflowed its stack";
+const LINE_BYTES_MAX: u64 = 1_000;
+const SOCKET_BUFFER_BYTES: usize = 2 << 20;
+
+/// Second argument of a worker, as JSON.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Setup {
+    pub(super) limits: Limits,
+    /// Set for a worker that runs queries, and not a continuous statement.
+    pub(super) is_pooled: bool,
+}
+
+/// A running worker. Dropping it kills the process.
+pub(super) struct Process {
+    pub(super) link: Link,
+    pub(super) id: u32,
+    /// Services of the current lease.
+    pub(super) services: Arc<Mutex<Option<Arc<Services>>>>,
+    /// Stopping them kills the process.
+    pub(super) tasks: Tasks,
+}
+
+impl Process {
+    pub(super) fn start(setup: &Setup, tasks: Tasks) -> io::Result<Self> {
+        let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
+        for socket in [&ours, &theirs] {
+            // A smaller buffer only costs more context switches.
+            let _ = rustix::net::sockopt::set_socket_send_buffer_size(socket, SOCKET_BUFFER_BYTES);
+            socket.set_nonblocking(true)?;
+        }
+        let socket = UnixStream::from_std(ours)?;
+        // An upgrade replaces the file, but this link still leads to the running version.
+        let program = match cfg!(target_os = "linux") {
+            true => "/proc/self/exe".into(),
+            false => std::env::current_exe()?,
+        };
+        let child = Command::new(program)
+            .arg0("millstream")
+            .args([WORKER_COMMAND, &serde_json::to_string(setup)?])
+            // The environment has secrets.
+            .env_clear()
+            .envs(std::env::vars_os().filter(|(name, _)| name == "LD_LIBRARY_PATH"))
+            // Ctrl-C must reach only the node, which then stops in order.
+            .process_group(0)
+            .stdin(OwnedFd::from(theirs))
+            .stdout(Stdio::null())
+            .stderr(Stdio::piped())
+            .kill_on_drop(true)
+            .spawn()?;
+        let process = Self {
+            link: Link::new(Side::Node),
+            id: child.id().unwrap_or_default(),
+            services: Arc::default(),
+            tasks,
+        };
+        let link = process.link.clone();
+        let services = process.services.clone();
+        let accept = move |name: String, request: Message, channel: Channel| {
+            let current = services.lock().clone();
+            if let Some(services) = current {
+                services.accept(name, request, channel);
+            }
+        };
+        let stop = process.tasks.shutdown();
+        let limit = setup.limits.memory_bytes_max;
+        process.tasks.spawn("SQL worker", async move {
+            link.fail(supervise(child, link.run(socket, accept), stop, limit).await);
+        });
+        Ok(process)
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        self.tasks.stop();
+    }
+}
+
+/// Returns a size from the status of a process, such as `RssAnon:`.
+pub(super) fn status_bytes(id: u32, field: &str) -> Option<usize> {
+    let status = std::fs::read_to_string(format!("/proc/{id}/status")).ok()?;
+    let kibibytes = status.split_once(field)?.1.split_whitespace().next()?;
+    Some(kibibytes.parse::<usize>().ok()? << 10)
+}
+
+/// Runs the connection until the process has ended, and returns the error for its statement.
+async fn supervise(mut child: Child, connection: impl Future<Output = ()>, stop: Shutdown, limit: usize) -> Error {
+    let exceeded = exceeded_limit(child.stderr.take(), limit);
+    let ended = async {
+        tokio::select! {
+            () = connection => {}
+            () = stop.requested() => {}
+        }
+        // The process may have ended already.
+        let _ = child.start_kill();
+        child.wait().await
+    };
+    let (exceeded, status) = tokio::join!(exceeded, ended);
+    if stop.is_requested() {
+        return Error::Stopping;
+    }
+    let status = status.map_or_else(|error| error.to_string(), |status| status.to_string());
+    exceeded.unwrap_or_else(|| Error::Aborted {
+        reason: format!("its worker process ended ({status}); check whether the machine ran out of memory, and run it again"),
+    })
+}
+
+/// Reads the standard error of a worker to its end, and returns the limit that it names.
+async fn exceeded_limit(stderr: Option<ChildStderr>, limit: usize) -> Option<Error> {
+    let mut stderr = BufReader::new(stderr?).take(0);
+    let mut exceeded = None;
+    loop {
+        let mut line = Vec::new();
+        stderr.set_limit(LINE_BYTES_MAX);
+        if stderr.read_until(b'\n', &mut line).await.unwrap_or(0) == 0 {
+            return exceeded;
+        }
+        let line = String::from_utf8_lossy(&line);
+        if line.contains(OUT_OF_MEMORY) {
+            let reason = "its worker process reached the memory limit".to_owned();
+            exceeded = Some(Error::MemoryLimit { limit, reason });
+        } else if line.contains(OUT_OF_STACK) {
+            exceeded = Some(Error::Service {
+                kind: ErrorKind::Exhausted,
+                message: format!("the statement is nested too deeply for the stack limit of {STACK_BYTES} bytes; simplify it or split it"),
+            });
+        } else if exceeded.is_none() && !line.trim().is_empty() {
+            tracing::warn!("SQL worker: {}", line.trim());
+        }
+    }
+}

@@ -1,0 +1,240 @@
+//! The ports of a worker's engine, as calls to the node. A worker cannot write to the log.
+
+use super::services::{Lookup, Read};
+use super::{Link, Message, decode_columns};
+use crate::query::Context;
+use crate::view::index::Snapshot;
+use crate::{Access, Error, LoadFrontend, Right, SavedViews, SqlFunction, SqlFunctions, StreamSpec, SystemTable, SystemTables};
+use async_trait::async_trait;
+use bytes::Bytes;
+use millstream_record::Columns;
+use millstream_runtime::Claimant;
+use millstream_schema::{Registered, SchemaLookup};
+use millstream_task::{Bounds, CommittedOffset, Compaction, Error as TaskError, Fetched, Producer, TopicView, Topics};
+use millstream_types::{ErrorKind, Offset, TimestampMs, TopicPartition};
+use parking_lot::Mutex;
+use serde::de::DeserializeOwned;
+use serde_json::{Map, Value};
+use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Maximum number of answers that one query keeps.
+const CACHED_MAX: usize = 100_000;
+
+/// The node, as a worker sees it. A lookup fails only after the node has given up the statement,
+/// so the ports without errors then find nothing.
+pub(crate) struct Proxy {
+    pub(crate) link: Link,
+    pub(super) load_frontend: LoadFrontend,
+    /// Answers by lookup during a query. Continuous statements must see changes, and have `None`.
+    cache: Mutex<Option<HashMap<Bytes, Message>>>,
+}
+
+impl Proxy {
+    pub(super) fn new(link: Link, load_frontend: LoadFrontend) -> Self {
+        Self { link, load_frontend, cache: Mutex::default() }
+    }
+
+    /// Forgets all answers, and sets whether new ones are kept.
+    pub(super) fn set_caching(&self, is_caching: bool) {
+        *self.cache.lock() = is_caching.then(HashMap::new);
+    }
+
+    pub(crate) fn view_spec(&self, name: &str) -> Option<StreamSpec> {
+        self.lookup(&Lookup::ViewSpec(name.to_owned())).ok()?
+    }
+
+    pub(crate) async fn check_view(&self, name: &str) -> Result<(), Error> {
+        self.link.call("view health", Message::new(&name)).await.map(drop)
+    }
+
+    pub(crate) async fn view_rows(&self, context: &Context, topic: &TopicView, prefix: &[u8], limit: usize) -> Result<Snapshot, Error> {
+        let request = Message::new(&(topic, limit)).with([Bytes::copy_from_slice(prefix)]);
+        let channel = self.link.open("view rows", request);
+        let (count, next, bytes_read): (usize, Vec<Offset>, usize) = channel.next().await?.head()?;
+        context.counters.add_read(bytes_read);
+        let mut entries = Vec::with_capacity(count);
+        while entries.len() < count {
+            let records = decode_columns(channel.next().await?.part(0)?)?;
+            for (key, value) in records.keys.iter().zip(records.values.iter()) {
+                entries.push((key.unwrap_or_default().into(), value.unwrap_or_default().into()));
+            }
+        }
+        Ok(Snapshot { entries, next })
+    }
+
+    pub(super) fn lookup<T: DeserializeOwned>(&self, lookup: &Lookup) -> Result<T, Error> {
+        let request = Message::new(lookup);
+        if let Some(answer) = self.cache.lock().as_ref().and_then(|cache| cache.get(&request.json)) {
+            return answer.head();
+        }
+        let answer = wait(self.link.call("lookup", request))?;
+        self.remember(lookup, answer.clone());
+        answer.head()
+    }
+
+    fn remember(&self, lookup: &Lookup, answer: Message) {
+        if let Some(cache) = self.cache.lock().as_mut().filter(|cache| cache.len() < CACHED_MAX) {
+            cache.insert(Message::new(lookup).json, answer);
+        }
+    }
+
+    async fn ask<T: DeserializeOwned>(&self, read: Read) -> Result<T, TaskError> {
+        self.link.call("read", Message::new(&read)).await?.head()?
+    }
+}
+
+/// Blocks a compute thread on a call, which the main thread completes.
+pub(super) fn wait<T>(call: impl Future<Output = T>) -> T {
+    // The surrounding task cannot yield, so tokio's budget must not apply.
+    futures::executor::block_on(tokio::task::unconstrained(call))
+}
+
+fn refused<T>() -> Result<T, TaskError> {
+    Err(TaskError::new(ErrorKind::Unauthorized, "an SQL worker can only read topics"))
+}
+
+#[async_trait]
+impl Topics for Proxy {
+    fn topic(&self, name: &str) -> Option<TopicView> {
+        self.lookup(&Lookup::Topic(name.to_owned())).ok()?
+    }
+
+    fn topics(&self) -> Vec<TopicView> {
+        let topics: Vec<TopicView> = self.lookup(&Lookup::Topics).unwrap_or_default();
+        // The node lists only visible topics. This saves two calls for each.
+        for topic in &topics {
+            self.remember(&Lookup::Topic(topic.name.clone()), Message::new(topic));
+            self.remember(&Lookup::May(Right::Describe, topic.name.clone()), Message::new(&true));
+        }
+        topics
+    }
+
+    fn retention_ms(&self, topic: &TopicView) -> Option<i64> {
+        self.lookup(&Lookup::Retention(topic.clone())).ok()?
+    }
+
+    async fn bounds(&self, partition: TopicPartition) -> Result<Bounds, TaskError> {
+        self.ask(Read::Bounds(partition)).await
+    }
+
+    async fn log_end(&self, partition: TopicPartition) -> Result<Offset, TaskError> {
+        self.ask(Read::LogEnd(partition)).await
+    }
+
+    async fn compaction(&self, partition: TopicPartition) -> Result<Option<Compaction>, TaskError> {
+        self.ask(Read::Compaction(partition)).await
+    }
+
+    async fn read(&self, partition: TopicPartition, from: Offset, max_bytes: usize) -> Result<Fetched, TaskError> {
+        let request = Message::new(&Read::Batches(partition, from, max_bytes));
+        let answer = self.link.call("read", request).await?;
+        Ok(Fetched {
+            bounds: answer.head::<Result<Bounds, TaskError>>()??,
+            batches: answer.parts,
+        })
+    }
+
+    async fn readable(&self, partition: TopicPartition, from: Offset) -> Result<(), TaskError> {
+        self.ask(Read::Readable(partition, from)).await
+    }
+
+    async fn offset_for_time(&self, partition: TopicPartition, time: TimestampMs) -> Result<Option<Offset>, TaskError> {
+        self.ask(Read::OffsetForTime(partition, time)).await
+    }
+
+    async fn offsets_after(&self, partition: TopicPartition, time: TimestampMs) -> Result<Vec<Range<Offset>>, TaskError> {
+        self.ask(Read::OffsetsAfter(partition, time)).await
+    }
+
+    async fn create(&self, _: &str, _: i32, _: &BTreeMap<String, String>) -> Result<TopicView, TaskError> {
+        refused()
+    }
+
+    async fn append(&self, _: TopicPartition, _: &Columns) -> Result<Offset, TaskError> {
+        refused()
+    }
+
+    async fn commit(&self, _: &str, _: &[CommittedOffset]) -> Result<(), TaskError> {
+        refused()
+    }
+
+    async fn producer(&self, _: &str, _: Duration) -> Result<Arc<dyn Producer>, TaskError> {
+        refused()
+    }
+
+    async fn abort(&self, _: &str) -> Result<(), TaskError> {
+        refused()
+    }
+
+    async fn committed(&self, _: &str, _: &[TopicPartition]) -> Result<Vec<Option<Offset>>, TaskError> {
+        refused()
+    }
+
+    async fn delete_group(&self, _: &str) -> Result<(), TaskError> {
+        refused()
+    }
+}
+
+impl SchemaLookup for Proxy {
+    fn latest(&self, subject: &str) -> Option<Registered> {
+        self.lookup(&Lookup::LatestSchema(subject.to_owned())).ok()?
+    }
+
+    fn by_id(&self, id: i32) -> Option<Registered> {
+        self.lookup(&Lookup::SchemaById(id)).ok()?
+    }
+
+    fn by_version(&self, subject: &str, version: i32) -> Option<Registered> {
+        self.lookup(&Lookup::SchemaByVersion(subject.to_owned(), version)).ok()?
+    }
+
+    fn version_ids(&self, subject: &str) -> Vec<(i32, i32)> {
+        self.lookup(&Lookup::SchemaVersions(subject.to_owned())).unwrap_or_default()
+    }
+}
+
+#[async_trait]
+impl SystemTables for Proxy {
+    async fn rows(&self, table: SystemTable) -> Result<Vec<Map<String, Value>>, TaskError> {
+        self.ask(Read::System(table)).await
+    }
+}
+
+impl SavedViews for Proxy {
+    fn names(&self) -> Vec<String> {
+        self.lookup(&Lookup::SavedViews).unwrap_or_default()
+    }
+
+    fn query(&self, name: &str) -> Option<String> {
+        self.lookup(&Lookup::SavedView(name.to_owned())).ok()?
+    }
+}
+
+impl SqlFunctions for Proxy {
+    fn get(&self, name: &str) -> Option<SqlFunction> {
+        self.lookup(&Lookup::Function(name.to_owned())).ok()?
+    }
+}
+
+impl Access for Proxy {
+    fn may(&self, right: Right, topic: &str) -> bool {
+        self.lookup(&Lookup::May(right, topic.to_owned())).unwrap_or(false)
+    }
+
+    fn require(&self, right: Right, topic: &str) -> Result<(), Error> {
+        self.lookup(&Lookup::Require(right, topic.to_owned()))
+    }
+
+    /// The node counts the shares of users.
+    fn claimant(&self) -> Option<Claimant> {
+        None
+    }
+
+    /// The node sends only visible rows.
+    fn visible(&self, _: SystemTable, row: Map<String, Value>) -> Option<Map<String, Value>> {
+        Some(row)
+    }
+}

@@ -1,0 +1,142 @@
+//! The main function of a worker. Its main thread serves only the socket, so the process ends with
+//! its node even while a statement never yields.
+
+use super::link::Side;
+use super::message::malformed;
+use super::process::{OUT_OF_MEMORY, OUT_OF_STACK, STACK_BYTES, Setup, status_bytes};
+use super::{Channel, Link, Message, Proxy, statement};
+use crate::engine::threads_max;
+use crate::{Engine, EngineConfig, Error, LoadFrontend, Session};
+use millstream_runtime::{Compute, RealDisk, Runtime, SystemClock, SystemRandom, Tasks};
+use millstream_sql_dialect::QueryBudget;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use std::io;
+use std::os::fd::AsFd;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::UnixStream;
+use tokio::runtime::{Builder, Handle};
+
+/// Memory for plans, buffers and the allocator, beyond that of a statement's data.
+const OVERHEAD_BYTES: usize = 128 << 20;
+const NICENESS: i32 = 5;
+
+/// Serves the node at the socket that is standard input, until it closes. `setup` is the argument
+/// after [`crate::WORKER_COMMAND`].
+///
+/// # Errors
+/// No node has started this process, or its limits cannot be set.
+pub fn run_worker(setup: &str, load_frontend: LoadFrontend) -> io::Result<()> {
+    let setup: Setup = serde_json::from_str(setup)?;
+    let memory_bytes = setup.limits.memory_bytes_max;
+    yield_to_node();
+    std::panic::set_hook(Box::new(report_panic));
+    let budget = setup.is_pooled.then(|| Arc::new(QueryBudget::new(memory_bytes)));
+    let compute = Builder::new_multi_thread()
+        .worker_threads(if setup.is_pooled { threads_max() + 1 } else { threads_max() })
+        .thread_name("query")
+        .thread_stack_size(STACK_BYTES)
+        .on_thread_start(move || budget.iter().for_each(|budget| budget.clone().enter()))
+        .enable_time()
+        .build()?;
+    let main = Builder::new_current_thread().enable_all().build()?;
+    let served = main.block_on(serve(setup, load_frontend, compute.handle()));
+    compute.shutdown_background();
+    served
+}
+
+/// Runs one call of the node.
+async fn handle(name: &str, session: &Session, request: Message, channel: &Channel) -> Result<(), Error> {
+    match name {
+        "query" => statement::serve_query(session, request, channel).await,
+        "statement" => statement::serve_call(session, request, channel).await,
+        _ => Err(malformed(name)),
+    }
+}
+
+async fn serve(setup: Setup, load_frontend: LoadFrontend, compute: &Handle) -> io::Result<()> {
+    let socket = UnixStream::from_std(io::stdin().as_fd().try_clone_to_owned()?.into())?;
+    let link = Link::new(Side::Worker);
+    let proxy = Arc::new(Proxy::new(link.clone(), load_frontend));
+    let runtime = Runtime {
+        clock: Arc::new(SystemClock::new()),
+        random: Arc::new(SystemRandom::new()),
+        disk: Arc::new(RealDisk::new()),
+        tasks: Tasks::new(),
+        compute: Compute::inline(),
+    };
+    let engine = Engine::new(EngineConfig {
+        topics: proxy.clone(),
+        schemas: proxy.clone(),
+        system: proxy.clone(),
+        runtime: runtime.clone(),
+        limits: setup.limits.clone(),
+    })
+    .map_err(io::Error::other)?;
+    engine.use_node(proxy.clone());
+    let session = Session {
+        engine: Arc::new(engine),
+        access: proxy.clone(),
+        views: proxy.clone(),
+    };
+    limit_memory(setup.limits.memory_bytes_max)?;
+    link.run(socket, |name, request, channel| {
+        if name == "reset" {
+            let done = reset(proxy.clone(), runtime.clone(), compute.clone(), channel);
+            return runtime.tasks.spawn("reset", done);
+        }
+        let session = session.clone();
+        let _compute = compute.enter();
+        runtime.tasks.spawn("call of the node", async move {
+            channel.serve(Box::pin(handle(&name, &session, request, &channel))).await;
+        });
+    })
+    .await;
+    Ok(())
+}
+
+/// Answers once nothing of the last statement is left.
+async fn reset(proxy: Arc<Proxy>, runtime: Runtime, compute: Handle, channel: Channel) {
+    while compute.metrics().num_alive_tasks() > 0 {
+        runtime.clock.sleep(Duration::from_millis(1)).await;
+    }
+    proxy.set_caching(false);
+    channel.serve(channel.send(Message::default())).await;
+}
+
+/// Makes this process the first to lose the CPU and to be killed. A sandbox may forbid each step.
+fn yield_to_node() {
+    let _ = rustix::process::nice(NICENESS);
+    let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
+    let _ = std::fs::write("/proc/self/comm", "millstream-sql");
+    // With 1, unlike 0, Linux also pipes no core dump to a program.
+    let _ = lower_limit(Resource::Core, 1);
+}
+
+/// Limits further growth. Linux counts whole stacks as data, so all threads must exist by now. It
+/// also counts the unused capacity of buffers, for which half of `bytes` is added.
+fn limit_memory(bytes: usize) -> io::Result<()> {
+    let Some(used) = status_bytes(std::process::id(), "VmData:") else {
+        return Ok(());
+    };
+    lower_limit(Resource::Data, bytes.saturating_add(bytes / 2 + used + OVERHEAD_BYTES) as u64)
+}
+
+fn lower_limit(resource: Resource, value: u64) -> io::Result<()> {
+    let current = Some(getrlimit(resource).maximum.unwrap_or(value).min(value));
+    Ok(setrlimit(resource, Rlimit { current, maximum: current })?)
+}
+
+/// Ends the process if a library panics for lack of memory. Other panics fail only their call.
+fn report_panic(panic: &std::panic::PanicHookInfo<'_>) {
+    let text = panic.payload_as_str().unwrap_or_default();
+    let place = panic.location().map(ToString::to_string).unwrap_or_default();
+    if place.contains("stacker") {
+        eprintln!("a thread {OUT_OF_STACK}");
+    } else if ["capacity overflow", "failed to allocate", "failed to create layout"].iter().any(|one| text.contains(one)) {
+        eprintln!("{OUT_OF_MEMORY} a buffer failed");
+    } else {
+        return eprintln!("panicked at {place}: {text:.500}");
+    }
+    std::process::abort();
+}
