@@ -22,6 +22,7 @@ use datafusion::common::Result;
 use datafusion::execution::SessionState;
 use datafusion::sql::sqlparser::ast::{Statement, VisitMut};
 use millstream_sql::{Frontend, Relations};
+use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
@@ -64,8 +65,30 @@ impl PostgresFrontend {
     }
 }
 
+/// Creates the frontend of a statement in an SQL worker.
+///
+/// # Errors
+/// `saved` does not come from this crate's frontend.
+pub fn load_frontend(saved: Value) -> serde_json::Result<Arc<dyn Frontend>> {
+    Ok(Arc::new(PostgresFrontend::new(Settings::load(saved)?)))
+}
+
 #[async_trait]
 impl Frontend for PostgresFrontend {
+    fn save(&self) -> Value {
+        self.settings.save()
+    }
+
+    fn findings(&self) -> Value {
+        json!(self.names.get())
+    }
+
+    fn set_findings(&self, findings: Value) {
+        if let Ok(names) = serde_json::from_value(findings) {
+            self.names.get_or_init(|| names);
+        }
+    }
+
     async fn prepare(
         &self,
         statement: &mut Statement,

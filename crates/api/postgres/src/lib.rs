@@ -18,6 +18,7 @@ mod settings;
 mod values;
 mod wire;
 
+pub use catalog::load_frontend;
 pub use negotiation::{Hello, Negotiated, negotiate};
 pub use server::Server;
 pub use wire::Io;

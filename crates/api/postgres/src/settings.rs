@@ -88,6 +88,31 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
+    /// Returns the settings for an SQL worker.
+    pub(crate) fn save(&self) -> serde_json::Value {
+        serde_json::json!([
+            self.user,
+            self.process,
+            [self.initial, self.session, self.local]
+        ])
+    }
+
+    /// Reverses [`Self::save`].
+    pub(crate) fn load(saved: serde_json::Value) -> serde_json::Result<Self> {
+        let (user, process, layers): (_, _, [BTreeMap<String, String>; 3]) =
+            serde_json::from_value(saved)?;
+        let known = |(name, value): (String, String)| Some((definition(&name).ok()?.0, value));
+        let [initial, session, local] =
+            layers.map(|layer| layer.into_iter().filter_map(known).collect());
+        Ok(Self {
+            user,
+            process,
+            initial,
+            session,
+            local,
+        })
+    }
+
     pub(crate) fn new(client: &Client, process: i32) -> Self {
         let user = client.connection.caller().name().to_owned();
         let mut settings = Self {

@@ -86,6 +86,7 @@ impl Statements {
         engine.use_functions(functions.clone(), ports.functions.clone());
         let cluster = ports.cluster.clone();
         engine.watch_outages(move |topic| cluster.outage(topic));
+        engine.use_workers(runtime.clone());
         engine.watch_views(host.watch());
         engine.watch_failures(host.clone());
         host.register(Arc::new(StreamKind::new(engine.clone())));

@@ -23,7 +23,7 @@ impl Statements {
     ) -> Result<Outcome, Error> {
         client.caller.require(Right::Write(&insert.topic))?;
         let topic = self.writable_topic(&insert.topic)?;
-        let query = client.session.insert_query(insert)?;
+        let query = client.session.insert_query(insert).await?;
         let mut rows = self
             .rows(client, request, &query, Destination::Topic)
             .await?;

@@ -25,8 +25,7 @@ use std::process::ExitCode;
 const STACK_BYTES: usize = 16 << 20;
 
 fn main() -> ExitCode {
-    let args = Args::parse();
-    match run(args) {
+    match run() {
         Ok(()) => ExitCode::SUCCESS,
         // `head` and other readers close the pipe when they have enough, which is not an error.
         Err(Error::PipeClosed) => ExitCode::SUCCESS,
@@ -37,7 +36,12 @@ fn main() -> ExitCode {
     }
 }
 
-fn run(args: Args) -> Result<(), Error> {
+fn run() -> Result<(), Error> {
+    #[cfg(feature = "sql")]
+    if let Some(served) = millstream_server::run_as_sql_worker() {
+        return Ok(served?);
+    }
+    let args = Args::parse();
     match args.command {
         Command::Completions(command) => return commands::completions::run(&command),
         Command::Version => return commands::version::run(),

@@ -13,6 +13,8 @@ pub use adapters::controller::options_of_lost_topic;
 pub use cluster::{init_cluster, new_token, read_token};
 pub use error::Error;
 pub use kinds::connectors::types as connector_types;
+#[cfg(feature = "sql")]
+pub use kinds::sql::run_as_sql_worker;
 pub use millstream_connect::Environment;
 #[cfg(feature = "sql")]
 pub use millstream_sql::SystemTable;

@@ -1,9 +1,14 @@
 //! Errors of SQL statements.
 
 use millstream_types::ErrorKind;
+use std::collections::BTreeSet;
+use std::sync::{Mutex, PoisonError};
+
+/// The alias keeps serde from borrowing the text from its input.
+type LimitName = &'static str;
 
 /// An error of a statement, with a message for its author.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, serde::Serialize, serde::Deserialize)]
 pub enum Error {
     /// The text is not valid SQL.
     #[error("the statement can't be parsed: {reason}")]
@@ -15,7 +20,8 @@ pub enum Error {
     #[error("the statement has {what} {value}, and the limit is {limit}; simplify it or split it")]
     TooComplex {
         /// Exceeded limit, such as the nesting depth or the size.
-        what: &'static str,
+        #[serde(deserialize_with = "limit_name")]
+        what: LimitName,
         value: usize,
         limit: usize,
     },
@@ -151,4 +157,17 @@ impl From<Error> for datafusion::error::DataFusionError {
     fn from(error: Error) -> Self {
         Self::External(Box::new(error))
     }
+}
+
+/// Reads and interns the name of a limit. Names are constants of this binary, so they are few.
+fn limit_name<'de, D: serde::Deserializer<'de>>(input: D) -> Result<LimitName, D::Error> {
+    static NAMES: Mutex<BTreeSet<LimitName>> = Mutex::new(BTreeSet::new());
+    let name: String = serde::Deserialize::deserialize(input)?;
+    let mut names = NAMES.lock().unwrap_or_else(PoisonError::into_inner);
+    let name: LimitName = names
+        .get(name.as_str())
+        .copied()
+        .unwrap_or_else(|| name.leak());
+    names.insert(name);
+    Ok(name)
 }

@@ -5,6 +5,8 @@ use crate::query::Context;
 use crate::topic::layout::{Layout, Rows};
 use crate::topic::prune::Scope;
 use crate::topic::rows::RowBuilder;
+use crate::worker::statement::Call;
+use crate::worker::{Workers, encode_columns};
 use crate::{Engine, Error};
 use arrow::array::{Array, AsArray};
 use arrow::datatypes::{DataType, Schema, SchemaRef};
@@ -26,9 +28,17 @@ use millstream_sql_dialect::{tokens, unsupported};
 use std::sync::Arc;
 
 /// A compiled condition.
-pub struct Condition {
-    program: Arc<Program>,
-    compute: Compute,
+pub struct Condition(Evaluator);
+
+enum Evaluator {
+    Local(Arc<Program>, Compute),
+    /// A worker compiles the text again for each batch, so that a waiting reader holds no process.
+    Worker {
+        engine: Arc<Engine>,
+        workers: Arc<Workers>,
+        topic: String,
+        text: String,
+    },
 }
 
 struct Program {
@@ -40,7 +50,7 @@ struct Program {
 }
 
 /// Records that meet a condition.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, serde::Serialize, serde::Deserialize)]
 pub struct Matches {
     /// Indexes of these records in the input, in order.
     pub rows: Vec<u32>,
@@ -60,6 +70,15 @@ impl Engine {
         text: &'a str,
     ) -> BoxFuture<'a, Result<Condition, Error>> {
         Box::pin(async move {
+            if let Some(workers) = self.workers() {
+                workers.call(self, None, call(topic, text, 0), None).await?;
+                return Ok(Condition(Evaluator::Worker {
+                    engine: self.shared()?,
+                    workers: workers.clone(),
+                    topic: topic.to_owned(),
+                    text: text.to_owned(),
+                }));
+            }
             let context = self.context();
             let state = self.session(&context)?;
             let topic = topic.to_owned();
@@ -71,10 +90,10 @@ impl Engine {
             let program = compiled.await.map_err(|error| Error::Aborted {
                 reason: error.to_string(),
             })??;
-            Ok(Condition {
-                program: Arc::new(program),
-                compute: self.runtime().compute.clone(),
-            })
+            Ok(Condition(Evaluator::Local(
+                Arc::new(program),
+                self.runtime().compute.clone(),
+            )))
         })
     }
 }
@@ -85,13 +104,33 @@ impl Condition {
     /// # Errors
     /// The condition fails on a record, for example by a division by zero.
     pub async fn matches(&self, partition: i32, records: Arc<Columns>) -> Result<Matches, Error> {
-        let program = self.program.clone();
-        let run = self
-            .compute
-            .run(async move { program.run(partition, &records) });
+        let (program, compute) = match &self.0 {
+            Evaluator::Local(program, compute) => (program.clone(), compute),
+            Evaluator::Worker {
+                engine,
+                workers,
+                topic,
+                text,
+            } => {
+                let part = Some(encode_columns(&records));
+                return workers
+                    .call(engine, None, call(topic, text, partition), part)
+                    .await?
+                    .head();
+            }
+        };
+        let run = compute.run(async move { program.run(partition, &records) });
         run.await.map_err(|error| Error::Aborted {
             reason: error.to_string(),
         })?
+    }
+}
+
+fn call(topic: &str, text: &str, partition: i32) -> Call {
+    Call::Condition {
+        topic: topic.to_owned(),
+        text: text.to_owned(),
+        partition,
     }
 }
 

@@ -19,14 +19,14 @@ pub(crate) struct Counters {
 
 /// Number of records that a query skipped because they do not match the schema of their topic. The
 /// table `"topic$quarantine"` contains them.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct LeftOut {
     pub topic: String,
     pub records: u64,
 }
 
 /// Statistics of a query.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Serialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Stats {
     /// Number of rows read from topics.
     pub rows_read: u64,
@@ -42,6 +42,18 @@ pub struct Stats {
 }
 
 impl Counters {
+    /// Takes over the figures of the worker that runs the query.
+    pub(crate) fn set(&self, stats: Stats, left_out: &[LeftOut]) {
+        self.rows_read.store(stats.rows_read, Ordering::Relaxed);
+        self.bad_rows.store(stats.bad_rows, Ordering::Relaxed);
+        self.bytes_read.store(stats.bytes_read, Ordering::Relaxed);
+        self.batches_skipped
+            .store(stats.batches_skipped, Ordering::Relaxed);
+        for one in left_out {
+            self.set_left_out(&one.topic, 0, one.records);
+        }
+    }
+
     pub(crate) fn add_rows(&self, good: usize, bad: usize) {
         self.rows_read.fetch_add(good as u64, Ordering::Relaxed);
         self.bad_rows.fetch_add(bad as u64, Ordering::Relaxed);

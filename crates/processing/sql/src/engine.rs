@@ -16,6 +16,8 @@ use crate::topic::two_ended::{TWO_ENDED_BATCH_ROWS, is_two_ended, shrink_filters
 use crate::user_function::{FunctionPorts, FunctionScope};
 use crate::view::index::MaterializedViews;
 use crate::view::table::ViewTable;
+use crate::worker::statement::Call;
+use crate::worker::{Link, Proxy, Workers};
 use crate::{Error, Limits, SqlFunction, SqlFunctions, SystemTables};
 use datafusion::catalog::{CatalogProviderList, MemoryCatalogProviderList};
 use datafusion::common::tree_node::TreeNodeRecursion;
@@ -30,13 +32,13 @@ use datafusion::physical_plan::execute_stream;
 use datafusion::prelude::SessionConfig;
 use futures::future::BoxFuture;
 use futures::future::{FutureExt, select};
-use millstream_runtime::Runtime;
+use millstream_runtime::{Compute, Runtime};
 use millstream_schema::{SchemaLookup, UTC};
 use millstream_sql_dialect::{build_session, constant_bytes_max, optimize, parse_query};
 use millstream_task::{Deployment, FunctionRunner, Topics};
 use std::any::Any;
 use std::pin::pin;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
 /// Services and limits of an engine.
 pub struct EngineConfig {
@@ -58,6 +60,8 @@ pub struct Engine {
     admission: Admission,
     memory: SharedMemory,
     functions: OnceLock<FunctionPorts>,
+    /// The worker processes, and this engine for their calls.
+    workers: OnceLock<(Arc<Workers>, Weak<Self>)>,
 }
 
 impl Engine {
@@ -82,6 +86,7 @@ impl Engine {
             admission,
             memory: SharedMemory::default(),
             functions: OnceLock::new(),
+            workers: OnceLock::new(),
         })
     }
 
@@ -108,11 +113,12 @@ impl Engine {
     ) -> Result<QueryStream, Error> {
         let permit = self.admission.admit(context.log.claimant().as_ref())?;
         let mut end = self.interruption().boxed();
-        let threads = Threads::new(
-            &self.config.runtime.compute,
-            threads_max(),
-            self.config.limits.memory_bytes_max,
-        );
+        // A query that runs in a worker needs no threads here.
+        let compute = match self.workers() {
+            Some(_) => Compute::inline(),
+            None => self.config.runtime.compute.clone(),
+        };
+        let threads = Threads::new(&compute, threads_max(), self.config.limits.memory_bytes_max);
         let planned = threads.run(plan);
         let plan = match select(planned.boxed(), &mut end).await {
             futures::future::Either::Left((planned, _)) => planned??,
@@ -122,7 +128,7 @@ impl Engine {
     }
 
     /// Returns the error that ends a running query: its time is over, or the node stops.
-    fn interruption(&self) -> impl Future<Output = Error> + Send + 'static {
+    pub(crate) fn interruption(&self) -> impl Future<Output = Error> + Send + 'static {
         let clock = self.config.runtime.clock.clone();
         let time_max = self.config.limits.time_max;
         let shutdown = self.config.runtime.tasks.shutdown();
@@ -218,6 +224,10 @@ impl Engine {
     /// Its name is taken, a type is unknown, or its deployed function cannot run in SQL.
     pub fn check_function(&self, function: SqlFunction) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
+            if let Some(workers) = self.workers() {
+                let call = Call::CheckFunction(function);
+                return workers.call(self, None, call, None).await.map(drop);
+            }
             let context = self.context();
             let state = self.session(&context)?;
             let compute = &self.config.runtime.compute;
@@ -243,6 +253,47 @@ impl Engine {
     /// Makes queries refuse the views that have failed on `host`.
     pub fn watch_failures(&self, host: millstream_task::Host) {
         self.materialized.host.get_or_init(|| host);
+    }
+
+    /// Runs SQL in worker processes from now on, which end with the tasks of `runtime`. The running
+    /// binary must answer [`crate::WORKER_COMMAND`].
+    pub fn use_workers(self: &Arc<Self>, runtime: Runtime) {
+        let limits = self.config.limits.clone();
+        self.workers
+            .get_or_init(|| (Workers::new(runtime, limits), Arc::downgrade(self)));
+    }
+
+    /// Makes this the engine of a worker.
+    pub(crate) fn use_node(&self, node: Arc<Proxy>) {
+        self.use_functions(node.clone(), node.clone());
+        self.materialized.node.get_or_init(|| node);
+    }
+
+    /// Returns the workers, or `None` if this process runs SQL itself.
+    pub(crate) fn workers(&self) -> Option<&Arc<Workers>> {
+        self.workers.get().map(|(workers, _)| workers)
+    }
+
+    /// Returns a handle to an engine that has workers.
+    pub(crate) fn shared(&self) -> Result<Arc<Self>, Error> {
+        let shared = self.workers.get().and_then(|(_, engine)| engine.upgrade());
+        shared.ok_or(Error::Stopping)
+    }
+
+    /// Returns the node's services, in a worker.
+    pub(crate) fn proxy(&self) -> Option<&Arc<Proxy>> {
+        self.materialized.node.get()
+    }
+
+    /// Returns the link to the node, in a worker.
+    pub(crate) fn node(&self) -> Option<&Link> {
+        self.proxy().map(|proxy| &proxy.link)
+    }
+
+    pub(crate) fn function_ports(&self) -> Result<&FunctionPorts, Error> {
+        self.functions.get().ok_or_else(|| {
+            millstream_sql_dialect::unsupported("CREATE FUNCTION", "this node has no functions")
+        })
     }
 
     pub(crate) fn topics(&self) -> Arc<dyn Topics> {
@@ -329,7 +380,7 @@ impl Engine {
 }
 
 /// Returns the number of threads for one query.
-fn threads_max() -> usize {
+pub(crate) fn threads_max() -> usize {
     std::thread::available_parallelism()
         .map_or(2, usize::from)
         .min(THREADS_MAX)

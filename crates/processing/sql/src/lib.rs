@@ -28,6 +28,7 @@ mod topic;
 mod user_function;
 mod view;
 mod windows;
+mod worker;
 
 pub use condition::{Condition, Matches};
 pub use counters::{LeftOut, Stats};
@@ -37,9 +38,9 @@ pub use millstream_sql_dialect::{Error, split_statements};
 pub use output::{Format, encode};
 pub use query::{QueryStream, batch_bytes};
 pub use session::{
-    Access, Command, CreateTable, CreateView, Frontend, Insert, OnExisting, Outcome, Parameter,
-    RecordWriter, Relation, RelationKind, Relations, Request, Right, Rows, SavedViews, Session,
-    Words, parameter_count, table_schema,
+    Access, Command, CreateTable, CreateView, Frontend, Insert, LoadFrontend, OnExisting, Outcome,
+    Parameter, RecordWriter, Relation, RelationKind, Relations, Request, Right, Rows, SavedViews,
+    Session, Words, parameter_count, table_schema,
 };
 pub use stream::{
     Creation, ExistingNames, ExistingTopic, StreamKind, StreamSpec, decide as decide_stream,
@@ -50,3 +51,4 @@ pub use user_function::{SqlFunction, SqlFunctions};
 pub use view::{
     Follower, OwnedSchema, StateSpec, ViewCreation, ViewSpec, decide as decide_view, refuse_if_read,
 };
+pub use worker::{WORKER_COMMAND, run_worker};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// Limits of the engine and of each query.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
 pub struct Limits {
     /// Memory limit of one query for joins, sorts, groups and buffered data. A query that exceeds
     /// it fails; nothing is spilled to disk.

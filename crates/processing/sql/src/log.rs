@@ -25,7 +25,7 @@ pub(crate) struct Log {
     /// Topics that were found by name. Every kind of table over a topic begins with that lookup.
     referenced: Arc<parking_lot::Mutex<BTreeSet<String>>>,
     /// Topics that the caller was allowed to read when the query was planned.
-    readable: Arc<parking_lot::Mutex<BTreeSet<String>>>,
+    pub(crate) readable: Arc<parking_lot::Mutex<BTreeSet<String>>>,
 }
 
 impl Log {

@@ -95,7 +95,7 @@ impl Drop for Threads {
 /// Rows of a query. Dropping the stream cancels the query.
 pub struct QueryStream {
     schema: SchemaRef,
-    context: Arc<Context>,
+    pub(crate) context: Arc<Context>,
     batches: mpsc::Receiver<Result<RecordBatch, Error>>,
     /// Moves batches from the plan to this stream; `None` after its end.
     pump: Option<BoxFuture<'static, Result<(), Error>>>,

@@ -16,7 +16,7 @@ mod words;
 
 pub use access::{Access, Right};
 pub use command::{Command, CreateTable, CreateView, Insert, OnExisting};
-pub use frontend::{Frontend, Relation, RelationKind, Relations};
+pub use frontend::{Frontend, LoadFrontend, Relation, RelationKind, Relations};
 pub use outcome::{Outcome, Rows};
 pub use parameters::{Parameter, parameter_count};
 pub use records::{RecordWriter, table_schema};
@@ -24,8 +24,10 @@ pub use saved_views::SavedViews;
 pub use words::Words;
 
 use self::access::VisibleRows;
-use self::planner::{Goal, Planner};
+pub(crate) use self::planner::Goal;
+use self::planner::Planner;
 use crate::query::Context;
+use crate::worker::statement::Call;
 use crate::{Engine, Error, Follower, QueryStream, StreamSpec};
 use arrow::datatypes::{DataType, SchemaRef};
 use futures::future::BoxFuture;
@@ -33,11 +35,12 @@ use millstream_sql_dialect::unsupported;
 use std::sync::Arc;
 
 /// One statement with the values of its parameters.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
 pub struct Request {
     pub sql: String,
     /// Values of `$1`, `$2` and so on.
     pub parameters: Vec<Parameter>,
+    #[serde(skip)]
     pub frontend: Option<Arc<dyn Frontend>>,
 }
 
@@ -83,7 +86,8 @@ impl Session {
     /// The engine cannot plan now. The errors of the statement itself are reported when it runs.
     pub async fn parameter_types(&self, request: Request) -> Result<Vec<DataType>, Error> {
         let insert = match Command::parse(&request.sql)? {
-            Command::Insert(insert) => Some(insert),
+            // A worker gets the whole statement.
+            Command::Insert(insert) if self.engine.workers().is_none() => Some(insert),
             _ => None,
         };
         let sql = insert
@@ -115,7 +119,14 @@ impl Session {
     ///
     /// # Errors
     /// A column does not exist, or the rows are malformed.
-    pub fn insert_query(&self, insert: &Insert) -> Result<String, Error> {
+    pub async fn insert_query(&self, insert: &Insert) -> Result<String, Error> {
+        if let Some(workers) = self.engine.workers() {
+            let call = Call::InsertQuery(insert.clone());
+            return workers
+                .call(&self.engine, Some(self), call, None)
+                .await?
+                .head();
+        }
         typed_values::rewrite(
             &insert.query,
             &records::target_columns(insert, self.engine.schemas().as_ref())?,
@@ -137,6 +148,13 @@ impl Session {
     /// # Errors
     /// Those of [`Engine::create_stream_spec`], or a missing right.
     pub async fn create_stream_spec(&self, sql: &str) -> Result<StreamSpec, Error> {
+        if let Some(workers) = self.engine.workers() {
+            let call = Call::StreamSpec(sql.to_owned());
+            return workers
+                .call(&self.engine, Some(self), call, None)
+                .await?
+                .head();
+        }
         let context = self.context();
         let spec = self
             .engine
@@ -182,9 +200,19 @@ impl Session {
 
     /// The future is boxed to save compile time. Otherwise the compiler proves again for every
     /// `async_trait` method above it that all of DataFusion's types are `Send`.
-    fn start(&self, request: Request, goal: Goal) -> BoxFuture<'_, Result<QueryStream, Error>> {
+    pub(crate) fn start(
+        &self,
+        request: Request,
+        goal: Goal,
+    ) -> BoxFuture<'_, Result<QueryStream, Error>> {
         Box::pin(async move {
             let context = self.context();
+            if let Some(workers) = self.engine.workers() {
+                let plan = workers
+                    .clone()
+                    .query(self.clone(), context.clone(), request, goal);
+                return self.engine.run(context, plan).await;
+            }
             let planner = Planner::new(self.clone(), context.clone());
             self.engine
                 .run(context, async move { planner.start(request, goal).await })
@@ -194,7 +222,7 @@ impl Session {
 
     /// Creates the context of one query, without the topics and system rows that the caller may not
     /// see.
-    fn context(&self) -> Arc<Context> {
+    pub(crate) fn context(&self) -> Arc<Context> {
         let mut context = self.engine.unshared_context();
         context.log.restrict(self.access.clone());
         context.functions.access = Some(self.access.clone());

@@ -36,7 +36,7 @@ pub fn check_not_internal(name: &str) -> Result<(), Error> {
 }
 
 /// Properties of a topic.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct TopicView {
     /// Topic id.
     pub id: TopicId,
@@ -57,7 +57,7 @@ impl TopicView {
 }
 
 /// Readable range of a partition.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Bounds {
     /// First offset of the log.
     pub log_start: Offset,
@@ -145,7 +145,7 @@ impl Fetched {
 }
 
 /// State of the compaction of a partition.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Compaction {
     /// Below this offset every key has only its last record.
     pub cleaned_to: Offset,

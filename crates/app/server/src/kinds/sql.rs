@@ -28,6 +28,20 @@ pub fn start(settings: &Settings, ports: Ports) -> Result<Arc<Statements>, Error
     })
 }
 
+/// Runs this process as an SQL worker if a node has started it as one.
+#[must_use]
+pub fn run_as_sql_worker() -> Option<std::io::Result<()>> {
+    let mut arguments = std::env::args_os().skip(1);
+    arguments
+        .next()
+        .filter(|command| command == millstream_sql::WORKER_COMMAND)?;
+    let setup = arguments.next()?.into_string().ok()?;
+    Some(millstream_sql::run_worker(
+        &setup,
+        millstream_postgres::load_frontend,
+    ))
+}
+
 /// Implements the port that lets the HTTP API build without DataFusion.
 pub struct HttpSql(pub Arc<Statements>);
 

@@ -63,7 +63,7 @@ pub struct CreateTable {
 }
 
 /// `INSERT INTO topic [(column, ...)] query`.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Insert {
     pub topic: String,
     /// Empty if the statement names no columns.

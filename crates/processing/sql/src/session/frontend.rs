@@ -13,6 +13,10 @@ use datafusion::error::DataFusionError;
 use datafusion::execution::SessionState;
 use datafusion::sql::sqlparser::ast::Statement;
 use serde_json::Value;
+use std::sync::Arc;
+
+/// Creates a frontend in a worker from the result of [`Frontend::save`].
+pub type LoadFrontend = fn(Value) -> serde_json::Result<Arc<dyn Frontend>>;
 
 /// Adapts statements before they are planned.
 #[async_trait]
@@ -25,6 +29,15 @@ pub trait Frontend: Send + Sync + 'static {
         state: &mut SessionState,
         relations: &Relations,
     ) -> Result<(), DataFusionError>;
+
+    /// Returns the state from which a worker creates its copy.
+    fn save(&self) -> Value;
+
+    /// Returns the facts that [`Self::prepare`] has found about the statement.
+    fn findings(&self) -> Value;
+
+    /// Takes over the findings of the worker's copy.
+    fn set_findings(&self, findings: Value);
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

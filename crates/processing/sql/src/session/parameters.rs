@@ -21,7 +21,7 @@ use std::ops::ControlFlow;
 const BOUND_BYTES_MAX: usize = 32 << 20;
 
 /// Value of a parameter.
-#[derive(Debug, Clone, PartialEq, Default)]
+#[derive(Debug, Clone, PartialEq, Default, serde::Serialize, serde::Deserialize)]
 pub struct Parameter {
     /// An array stands for an SQL array, and an object for its JSON text. A `bytea` is a string of
     /// hexadecimal digits.

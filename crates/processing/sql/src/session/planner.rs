@@ -21,8 +21,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Result of planning. All goals but `Rows` give a stream that has only a schema.
-#[derive(PartialEq, Eq)]
-pub(super) enum Goal {
+#[derive(PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub(crate) enum Goal {
     Rows,
     Columns,
     /// One column per parameter, with its inferred type.

@@ -25,7 +25,7 @@ macro_rules! system_tables {
         $table:ident $name:literal $row:ident { $($(#[doc = $column_doc:literal])+ $column:ident: $kind:ty,)* }
     )*) => {
         /// A table of the schema `system`.
-        #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
         pub enum SystemTable {
             $($(#[doc = $doc])+ $table,)*
         }

@@ -9,7 +9,10 @@ use std::collections::BTreeSet;
 impl MaterializedViews {
     /// Checks that neither the view `name` nor any view that it reads has failed. A paused view is
     /// out of date on purpose.
-    pub(super) async fn check_current(&self, name: &str) -> Result<(), Error> {
+    pub(crate) async fn check_current(&self, name: &str) -> Result<(), Error> {
+        if let Some(node) = self.node.get() {
+            return node.check_view(name).await;
+        }
         let Some((failed, failure)) = find_failed(self.host.get(), name).await else {
             return self.check_inputs_online(name);
         };

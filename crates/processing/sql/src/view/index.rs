@@ -4,6 +4,7 @@
 //! it, and later ones apply only the records that were committed since.
 
 use crate::query::Context;
+use crate::worker::Proxy;
 use crate::{Error, StreamSpec};
 use millstream_record::{Columns, Limits, split};
 use millstream_runtime::{Clock, Slots};
@@ -24,7 +25,7 @@ const ENTRY_BYTES: usize = 96;
 const FOLLOWERS_MAX: usize = 64;
 
 /// Key and value of a record.
-pub(super) type Entry = (Arc<[u8]>, Arc<[u8]>);
+pub(crate) type Entry = (Arc<[u8]>, Arc<[u8]>);
 
 /// Describes why a topic can't be read now.
 type Outage = Box<dyn Fn(&str) -> Option<String> + Send + Sync>;
@@ -35,6 +36,8 @@ pub(crate) struct MaterializedViews {
     /// Source of the status of the views.
     pub(crate) host: OnceLock<Host>,
     pub(crate) outage: OnceLock<Outage>,
+    /// Set in a worker, whose node has the views and their indexes.
+    pub(crate) node: OnceLock<Arc<Proxy>>,
     pub(super) followers: Slots,
     indexes: Mutex<HashMap<TopicId, CachedIndex>>,
     clock: Arc<dyn Clock>,
@@ -47,10 +50,10 @@ struct CachedIndex {
 }
 
 /// Rows of a view at a commit.
-pub(super) struct Snapshot {
-    pub(super) entries: Vec<Entry>,
+pub(crate) struct Snapshot {
+    pub(crate) entries: Vec<Entry>,
     /// Offset of the next change in each partition.
-    pub(super) next: Vec<Offset>,
+    pub(crate) next: Vec<Offset>,
 }
 
 impl MaterializedViews {
@@ -60,6 +63,7 @@ impl MaterializedViews {
             deployments: OnceLock::new(),
             host: OnceLock::new(),
             outage: OnceLock::new(),
+            node: OnceLock::new(),
             followers,
             indexes: Mutex::default(),
             clock,
@@ -68,6 +72,9 @@ impl MaterializedViews {
 
     /// Returns the spec of the view with this name.
     pub(crate) fn spec(&self, name: &str) -> Option<StreamSpec> {
+        if let Some(node) = self.node.get() {
+            return node.view_spec(name);
+        }
         let deployments = self.deployments.get()?.borrow();
         deployments
             .iter()
@@ -77,13 +84,16 @@ impl MaterializedViews {
     }
 
     /// Returns at most `limit` of the current rows whose key starts with `prefix`.
-    pub(super) async fn read(
+    pub(crate) async fn read(
         &self,
         context: &Context,
         topic: &TopicView,
         prefix: &[u8],
         limit: usize,
     ) -> Result<Snapshot, Error> {
+        if let Some(node) = self.node.get() {
+            return node.view_rows(context, topic, prefix, limit).await;
+        }
         let options = self
             .spec(&topic.name)
             .and_then(|spec| spec.state)
@@ -239,7 +249,7 @@ pub(super) fn decode(fetched: Fetched, from: Offset) -> Result<(Columns, Offset)
 }
 
 /// Takes the next entries as records, as many as fit one batch of rows.
-pub(super) fn next_records(entries: &mut impl Iterator<Item = Entry>) -> Option<Columns> {
+pub(crate) fn next_records(entries: &mut impl Iterator<Item = Entry>) -> Option<Columns> {
     let mut records = Columns::default();
     while records.len() < crate::limits::BATCH_ROWS_MAX
         && records.payload_bytes() < crate::limits::RESULT_BYTES_MAX

@@ -1,7 +1,9 @@
 //! Rows of a result in Arrow's IPC format. Each message is a whole stream, with its schema.
 
 use crate::{Error, batch_bytes};
-use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, RecordBatchOptions, UInt64Array, make_array};
+use arrow::array::{
+    Array, ArrayRef, AsArray, RecordBatch, RecordBatchOptions, UInt64Array, make_array,
+};
 use arrow::compute::take;
 use arrow::datatypes::DataType;
 use arrow::error::ArrowError;
@@ -20,7 +22,9 @@ pub(super) fn encode(batch: &RecordBatch) -> Result<Bytes, Error> {
     if bytes > ROW_BYTES_MAX {
         return Err(Error::Service {
             kind: ErrorKind::Exhausted,
-            message: format!("a row of the result needs {bytes} bytes of memory, and the limit of a single row is {ROW_BYTES_MAX}; select less, or split it into several rows"),
+            message: format!(
+                "a row of the result needs {bytes} bytes of memory, and the limit of a single row is {ROW_BYTES_MAX}; select less, or split it into several rows"
+            ),
         });
     }
     write(batch, bytes).map(Bytes::from).map_err(unsendable)
@@ -35,9 +39,17 @@ pub(super) fn decode(bytes: &[u8]) -> Result<RecordBatch, Error> {
 fn write(batch: &RecordBatch, bytes: usize) -> Result<Vec<u8>, ArrowError> {
     let mut writer = StreamWriter::try_new(Vec::with_capacity(bytes), batch.schema_ref())?;
     if batch.num_rows() > 0 {
-        let columns = batch.columns().iter().map(compact).collect::<Result<_, _>>()?;
+        let columns = batch
+            .columns()
+            .iter()
+            .map(compact)
+            .collect::<Result<_, _>>()?;
         let options = RecordBatchOptions::new().with_row_count(Some(batch.num_rows()));
-        writer.write(&RecordBatch::try_new_with_options(batch.schema(), columns, &options)?)?;
+        writer.write(&RecordBatch::try_new_with_options(
+            batch.schema(),
+            columns,
+            &options,
+        )?)?;
     }
     writer.into_inner()
 }
@@ -61,6 +73,9 @@ fn compact(array: &ArrayRef) -> Result<ArrayRef, ArrowError> {
 }
 
 fn unsendable(error: ArrowError) -> Error {
-    let reason = format!("the result can't be returned: {:.200}; select values that are nested less deeply", error.to_string());
+    let reason = format!(
+        "the result can't be returned: {:.200}; select values that are nested less deeply",
+        error.to_string()
+    );
     Error::Invalid { reason }
 }

@@ -7,7 +7,10 @@ use super::{Channel, Message, Proxy, decode_columns, encode_columns};
 use crate::{Engine, Error};
 use async_trait::async_trait;
 use millstream_record::{Columns, Failure, Outcome, Output};
-use millstream_task::{Error as TaskError, FunctionReference, FunctionRunner, FunctionUse, OpenFunction, OperatorError, Origin};
+use millstream_task::{
+    Error as TaskError, FunctionReference, FunctionRunner, FunctionUse, OpenFunction,
+    OperatorError, Origin,
+};
 use millstream_types::PartitionIndex;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -23,7 +26,11 @@ struct Answer {
 struct RemoteGuest(Mutex<Channel>);
 
 /// Opens a function in the node, and calls it for each message.
-pub(super) async fn serve(engine: &Engine, request: Message, channel: &Channel) -> Result<(), Error> {
+pub(super) async fn serve(
+    engine: &Engine,
+    request: Message,
+    channel: &Channel,
+) -> Result<(), Error> {
     let ports = engine.function_ports()?;
     let function: FunctionReference = request.head()?;
     let guest = ports.runner.open(&function, FunctionUse::Sql).await?;
@@ -34,11 +41,16 @@ pub(super) async fn serve(engine: &Engine, request: Message, channel: &Channel) 
         let is_cancelled = channel.watch_closed();
         let called = thread.run(async move {
             let (topic, partition): (String, PartitionIndex) = input.head()?;
-            let origin = Origin { topic: &topic, partition };
+            let origin = Origin {
+                topic: &topic,
+                partition,
+            };
             let records = decode_columns(input.part(0)?)?;
             Ok::<_, Error>(encode(guest.call_blocking(origin, &records, &is_cancelled)))
         });
-        let answer = called.await.map_err(|error| Error::Aborted { reason: error.to_string() })??;
+        let answer = called.await.map_err(|error| Error::Aborted {
+            reason: error.to_string(),
+        })??;
         channel.send(answer).await?;
     }
     Ok(())
@@ -50,7 +62,11 @@ impl FunctionRunner for Proxy {
         Ok(self.lookup(&Lookup::Component(name.to_owned()))?)
     }
 
-    async fn open(&self, function: &FunctionReference, _: FunctionUse) -> Result<Arc<dyn OpenFunction>, TaskError> {
+    async fn open(
+        &self,
+        function: &FunctionReference,
+        _: FunctionUse,
+    ) -> Result<Arc<dyn OpenFunction>, TaskError> {
         let channel = self.link.open("guest", Message::new(function));
         channel.next().await?;
         Ok(Arc::new(RemoteGuest(Mutex::new(channel))))
@@ -62,11 +78,19 @@ impl OpenFunction for RemoteGuest {
     async fn call(&self, origin: Origin<'_>, input: &Columns) -> Result<Outcome, OperatorError> {
         let request = Message::new(&(origin.topic, origin.partition)).with([encode_columns(input)]);
         let answer = self.0.lock().await.ask(request).await;
-        answer.and_then(decode).map_err(|error| OperatorError { kind: error.kind(), message: error.to_string() })
+        answer.and_then(decode).map_err(|error| OperatorError {
+            kind: error.kind(),
+            message: error.to_string(),
+        })
     }
 
     /// The node interrupts the guest when the statement is cancelled.
-    fn call_blocking(&self, origin: Origin<'_>, input: &Columns, _: &dyn Fn() -> bool) -> Result<Outcome, OperatorError> {
+    fn call_blocking(
+        &self,
+        origin: Origin<'_>,
+        input: &Columns,
+        _: &dyn Fn() -> bool,
+    ) -> Result<Outcome, OperatorError> {
         wait(self.call(origin, input))
     }
 }
@@ -74,12 +98,20 @@ impl OpenFunction for RemoteGuest {
 fn encode(called: Result<Outcome, OperatorError>) -> Message {
     let Outcome { outputs, failures } = match called {
         Ok(outcome) => outcome,
-        Err(error) => return Message::new(&Err::<(), _>(TaskError::new(error.kind, error.message))),
+        Err(error) => {
+            return Message::new(&Err::<(), _>(TaskError::new(error.kind, error.message)));
+        }
     };
     let parts = Vec::from_iter(outputs.iter().map(|one| encode_columns(&one.records)));
     let answer = Answer {
-        outputs: outputs.into_iter().map(|one| (one.topic, one.inputs)).collect(),
-        failures: failures.into_iter().map(|one| (one.input, one.message)).collect(),
+        outputs: outputs
+            .into_iter()
+            .map(|one| (one.topic, one.inputs))
+            .collect(),
+        failures: failures
+            .into_iter()
+            .map(|one| (one.input, one.message))
+            .collect(),
     };
     Message::new(&Ok::<_, TaskError>(answer)).with(parts)
 }
@@ -89,7 +121,11 @@ fn decode(message: Message) -> Result<Outcome, Error> {
     let mut outcome = Outcome::default();
     for ((topic, inputs), part) in answer.outputs.into_iter().zip(message.parts) {
         let records = decode_columns(part)?;
-        outcome.outputs.push(Output { topic, records, inputs });
+        outcome.outputs.push(Output {
+            topic,
+            records,
+            inputs,
+        });
     }
     for (input, message) in answer.failures {
         outcome.failures.push(Failure { input, message });

@@ -104,7 +104,11 @@ impl Link {
     }
 
     /// Makes a call that has one answer.
-    pub(crate) async fn call(&self, name: &'static str, request: Message) -> Result<Message, Error> {
+    pub(crate) async fn call(
+        &self,
+        name: &'static str,
+        request: Message,
+    ) -> Result<Message, Error> {
         self.open(name, request).next().await
     }
 
@@ -123,7 +127,11 @@ impl Link {
     }
 
     /// Moves frames until the socket closes. `accept` gets the calls of the other side.
-    pub(super) async fn run(&self, mut socket: UnixStream, accept: impl Fn(String, Message, Channel)) {
+    pub(super) async fn run(
+        &self,
+        mut socket: UnixStream,
+        accept: impl Fn(String, Message, Channel),
+    ) {
         let (reader, writer) = socket.split();
         tokio::select! {
             _ = self.read(BufReader::with_capacity(BUFFER_BYTES, reader), accept) => {}
@@ -251,7 +259,8 @@ impl Channel {
         };
         *owed += cost(&message);
         if *owed >= CREDIT_BYTES_MIN && !self.credit.is_closed() {
-            self.link.push(CREDIT, self.id, Message::new(&std::mem::take(owed)));
+            self.link
+                .push(CREDIT, self.id, Message::new(&std::mem::take(owed)));
         }
         Ok(Some(message))
     }
@@ -312,7 +321,9 @@ impl Drop for Inlet {
 }
 
 fn cost(message: &Message) -> usize {
-    message.bytes().clamp(COST_BYTES_MIN, WINDOW_BYTES - CREDIT_BYTES_MIN)
+    message
+        .bytes()
+        .clamp(COST_BYTES_MIN, WINDOW_BYTES - CREDIT_BYTES_MIN)
 }
 
 fn shorten(error: Error) -> Error {

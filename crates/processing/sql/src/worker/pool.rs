@@ -56,20 +56,29 @@ impl Workers {
             idle: Mutex::default(),
         });
         let pool = workers.clone();
-        runtime.tasks.spawn_until_stopped("end idle SQL workers", async move {
-            loop {
-                pool.runtime.clock.sleep(IDLE_TIME_MAX / 4).await;
-                let now = pool.runtime.clock.elapsed();
-                pool.idle.lock().retain(|(since, _)| now < *since + IDLE_TIME_MAX);
-            }
-        });
+        runtime
+            .tasks
+            .spawn_until_stopped("end idle SQL workers", async move {
+                loop {
+                    pool.runtime.clock.sleep(IDLE_TIME_MAX / 4).await;
+                    let now = pool.runtime.clock.elapsed();
+                    pool.idle
+                        .lock()
+                        .retain(|(since, _)| now < *since + IDLE_TIME_MAX);
+                }
+            });
         workers
     }
 
     /// Takes an idle worker or starts one. It has the permissions of `session`, or of the node.
-    pub(crate) fn lease(self: &Arc<Self>, engine: &Engine, session: Option<Session>) -> Result<Worker, Error> {
+    pub(crate) fn lease(
+        self: &Arc<Self>,
+        engine: &Engine,
+        session: Option<Session>,
+    ) -> Result<Worker, Error> {
         let _io = self.io.enter();
-        let idle = std::iter::from_fn(|| self.idle.lock().pop()).find(|(_, process)| process.link.failure().is_none());
+        let idle = std::iter::from_fn(|| self.idle.lock().pop())
+            .find(|(_, process)| process.link.failure().is_none());
         let process = match idle {
             Some((_, process)) => process,
             None => self.start(self.limits.clone(), true)?,
@@ -77,15 +86,29 @@ impl Workers {
         let user = session.as_ref().and_then(|one| one.access.claimant());
         let mut worker = Worker::new(process, engine, session)?;
         worker.pool = Some(self.clone());
-        let counted = self.clone().count_memory(worker.process.clone(), user.map(|one| one.user), engine.shared()?);
-        worker.tasks.spawn_until_stopped("count the memory of an SQL worker", counted);
+        let counted = self.clone().count_memory(
+            worker.process.clone(),
+            user.map(|one| one.user),
+            engine.shared()?,
+        );
+        worker
+            .tasks
+            .spawn_until_stopped("count the memory of an SQL worker", counted);
         Ok(worker)
     }
 
     /// Starts a worker with its own memory limit, which ends with its lease.
-    pub(crate) fn dedicated(&self, engine: &Engine, session: Option<Session>, memory_bytes_max: usize) -> Result<Worker, Error> {
+    pub(crate) fn dedicated(
+        &self,
+        engine: &Engine,
+        session: Option<Session>,
+        memory_bytes_max: usize,
+    ) -> Result<Worker, Error> {
         let _io = self.io.enter();
-        let limits = Limits { memory_bytes_max, ..self.limits.clone() };
+        let limits = Limits {
+            memory_bytes_max,
+            ..self.limits.clone()
+        };
         Worker::new(self.start(limits, false)?, engine, session)
     }
 
@@ -98,7 +121,12 @@ impl Workers {
     }
 
     /// Counts a worker against the memory of all queries, and kills it if it grows beyond that.
-    async fn count_memory(self: Arc<Self>, process: Arc<Process>, user: Option<String>, engine: Arc<Engine>) {
+    async fn count_memory(
+        self: Arc<Self>,
+        process: Arc<Process>,
+        user: Option<String>,
+        engine: Arc<Engine>,
+    ) {
         let pool: Arc<dyn MemoryPool> = Arc::new(QueryPool::new(&self.limits, &self.memory, user));
         let reservation = MemoryConsumer::new("worker").register(&pool);
         loop {
@@ -119,20 +147,30 @@ impl Workers {
             () = self.runtime.clock.sleep(CANCEL_TIME_MAX) => false,
         };
         if is_idle && status_bytes(process.id, RESIDENT).unwrap_or(0) <= IDLE_BYTES_MAX {
-            self.idle.lock().push((self.runtime.clock.elapsed(), process));
+            self.idle
+                .lock()
+                .push((self.runtime.clock.elapsed(), process));
         }
     }
 }
 
 impl Worker {
-    fn new(process: Arc<Process>, engine: &Engine, session: Option<Session>) -> Result<Self, Error> {
+    fn new(
+        process: Arc<Process>,
+        engine: &Engine,
+        session: Option<Session>,
+    ) -> Result<Self, Error> {
         let tasks = process.tasks.child();
         *process.services.lock() = Some(Arc::new(Services {
             engine: engine.shared()?,
             session,
             tasks: tasks.clone(),
         }));
-        Ok(Self { process, tasks, pool: None })
+        Ok(Self {
+            process,
+            tasks,
+            pool: None,
+        })
     }
 
     pub(crate) fn link(&self) -> &Link {
@@ -152,7 +190,9 @@ impl Drop for Worker {
         if let Some(pool) = self.pool.as_ref().filter(|_| self.death().is_none()) {
             let _io = pool.io.enter();
             let returned = pool.clone().take_back(self.process.clone());
-            pool.runtime.tasks.spawn_until_stopped("reset an SQL worker", returned);
+            pool.runtime
+                .tasks
+                .spawn_until_stopped("reset an SQL worker", returned);
         }
     }
 }

@@ -19,7 +19,11 @@ use tokio::process::{Child, ChildStderr, Command};
 /// First argument with which the binary must call [`crate::run_worker`].
 pub const WORKER_COMMAND: &str = "sql-worker";
 /// Stack size of a worker's threads. Frames are several times larger without optimization.
-pub(super) const STACK_BYTES: usize = if cfg!(debug_assertions) { 256 << 20 } else { 64 << 20 };
+pub(super) const STACK_BYTES: usize = if cfg!(debug_assertions) {
+    256 << 20
+} else {
+    64 << 20
+};
 /// Text that Rust prints before it aborts after a failed allocation.
 pub(super) const OUT_OF_MEMORY: &str = "memory allocation of";
 /// Text that Rust prints before it aborts after a stack overflow.
@@ -109,7 +113,12 @@ pub(super) fn status_bytes(id: u32, field: &str) -> Option<usize> {
 }
 
 /// Runs the connection until the process has ended, and returns the error for its statement.
-async fn supervise(mut child: Child, connection: impl Future<Output = ()>, stop: Shutdown, limit: usize) -> Error {
+async fn supervise(
+    mut child: Child,
+    connection: impl Future<Output = ()>,
+    stop: Shutdown,
+    limit: usize,
+) -> Error {
     let exceeded = exceeded_limit(child.stderr.take(), limit);
     let ended = async {
         tokio::select! {
@@ -147,7 +156,9 @@ async fn exceeded_limit(stderr: Option<ChildStderr>, limit: usize) -> Option<Err
         } else if line.contains(OUT_OF_STACK) {
             exceeded = Some(Error::Service {
                 kind: ErrorKind::Exhausted,
-                message: format!("the statement is nested too deeply for the stack limit of {STACK_BYTES} bytes; simplify it or split it"),
+                message: format!(
+                    "the statement is nested too deeply for the stack limit of {STACK_BYTES} bytes; simplify it or split it"
+                ),
             });
         } else if exceeded.is_none() && !line.trim().is_empty() {
             tracing::warn!("SQL worker: {}", line.trim());

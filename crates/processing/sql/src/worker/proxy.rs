@@ -4,13 +4,18 @@ use super::services::{Lookup, Read};
 use super::{Link, Message, decode_columns};
 use crate::query::Context;
 use crate::view::index::Snapshot;
-use crate::{Access, Error, LoadFrontend, Right, SavedViews, SqlFunction, SqlFunctions, StreamSpec, SystemTable, SystemTables};
+use crate::{
+    Access, Error, LoadFrontend, Right, SavedViews, SqlFunction, SqlFunctions, StreamSpec,
+    SystemTable, SystemTables,
+};
 use async_trait::async_trait;
 use bytes::Bytes;
 use millstream_record::Columns;
 use millstream_runtime::Claimant;
 use millstream_schema::{Registered, SchemaLookup};
-use millstream_task::{Bounds, CommittedOffset, Compaction, Error as TaskError, Fetched, Producer, TopicView, Topics};
+use millstream_task::{
+    Bounds, CommittedOffset, Compaction, Error as TaskError, Fetched, Producer, TopicView, Topics,
+};
 use millstream_types::{ErrorKind, Offset, TimestampMs, TopicPartition};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
@@ -34,7 +39,11 @@ pub(crate) struct Proxy {
 
 impl Proxy {
     pub(super) fn new(link: Link, load_frontend: LoadFrontend) -> Self {
-        Self { link, load_frontend, cache: Mutex::default() }
+        Self {
+            link,
+            load_frontend,
+            cache: Mutex::default(),
+        }
     }
 
     /// Forgets all answers, and sets whether new ones are kept.
@@ -47,19 +56,32 @@ impl Proxy {
     }
 
     pub(crate) async fn check_view(&self, name: &str) -> Result<(), Error> {
-        self.link.call("view health", Message::new(&name)).await.map(drop)
+        self.link
+            .call("view health", Message::new(&name))
+            .await
+            .map(drop)
     }
 
-    pub(crate) async fn view_rows(&self, context: &Context, topic: &TopicView, prefix: &[u8], limit: usize) -> Result<Snapshot, Error> {
+    pub(crate) async fn view_rows(
+        &self,
+        context: &Context,
+        topic: &TopicView,
+        prefix: &[u8],
+        limit: usize,
+    ) -> Result<Snapshot, Error> {
         let request = Message::new(&(topic, limit)).with([Bytes::copy_from_slice(prefix)]);
         let channel = self.link.open("view rows", request);
-        let (count, next, bytes_read): (usize, Vec<Offset>, usize) = channel.next().await?.head()?;
+        let (count, next, bytes_read): (usize, Vec<Offset>, usize) =
+            channel.next().await?.head()?;
         context.counters.add_read(bytes_read);
         let mut entries = Vec::with_capacity(count);
         while entries.len() < count {
             let records = decode_columns(channel.next().await?.part(0)?)?;
             for (key, value) in records.keys.iter().zip(records.values.iter()) {
-                entries.push((key.unwrap_or_default().into(), value.unwrap_or_default().into()));
+                entries.push((
+                    key.unwrap_or_default().into(),
+                    value.unwrap_or_default().into(),
+                ));
             }
         }
         Ok(Snapshot { entries, next })
@@ -67,7 +89,12 @@ impl Proxy {
 
     pub(super) fn lookup<T: DeserializeOwned>(&self, lookup: &Lookup) -> Result<T, Error> {
         let request = Message::new(lookup);
-        if let Some(answer) = self.cache.lock().as_ref().and_then(|cache| cache.get(&request.json)) {
+        if let Some(answer) = self
+            .cache
+            .lock()
+            .as_ref()
+            .and_then(|cache| cache.get(&request.json))
+        {
             return answer.head();
         }
         let answer = wait(self.link.call("lookup", request))?;
@@ -76,7 +103,12 @@ impl Proxy {
     }
 
     fn remember(&self, lookup: &Lookup, answer: Message) {
-        if let Some(cache) = self.cache.lock().as_mut().filter(|cache| cache.len() < CACHED_MAX) {
+        if let Some(cache) = self
+            .cache
+            .lock()
+            .as_mut()
+            .filter(|cache| cache.len() < CACHED_MAX)
+        {
             cache.insert(Message::new(lookup).json, answer);
         }
     }
@@ -93,7 +125,10 @@ pub(super) fn wait<T>(call: impl Future<Output = T>) -> T {
 }
 
 fn refused<T>() -> Result<T, TaskError> {
-    Err(TaskError::new(ErrorKind::Unauthorized, "an SQL worker can only read topics"))
+    Err(TaskError::new(
+        ErrorKind::Unauthorized,
+        "an SQL worker can only read topics",
+    ))
 }
 
 #[async_trait]
@@ -107,7 +142,10 @@ impl Topics for Proxy {
         // The node lists only visible topics. This saves two calls for each.
         for topic in &topics {
             self.remember(&Lookup::Topic(topic.name.clone()), Message::new(topic));
-            self.remember(&Lookup::May(Right::Describe, topic.name.clone()), Message::new(&true));
+            self.remember(
+                &Lookup::May(Right::Describe, topic.name.clone()),
+                Message::new(&true),
+            );
         }
         topics
     }
@@ -128,7 +166,12 @@ impl Topics for Proxy {
         self.ask(Read::Compaction(partition)).await
     }
 
-    async fn read(&self, partition: TopicPartition, from: Offset, max_bytes: usize) -> Result<Fetched, TaskError> {
+    async fn read(
+        &self,
+        partition: TopicPartition,
+        from: Offset,
+        max_bytes: usize,
+    ) -> Result<Fetched, TaskError> {
         let request = Message::new(&Read::Batches(partition, from, max_bytes));
         let answer = self.link.call("read", request).await?;
         Ok(Fetched {
@@ -141,15 +184,28 @@ impl Topics for Proxy {
         self.ask(Read::Readable(partition, from)).await
     }
 
-    async fn offset_for_time(&self, partition: TopicPartition, time: TimestampMs) -> Result<Option<Offset>, TaskError> {
+    async fn offset_for_time(
+        &self,
+        partition: TopicPartition,
+        time: TimestampMs,
+    ) -> Result<Option<Offset>, TaskError> {
         self.ask(Read::OffsetForTime(partition, time)).await
     }
 
-    async fn offsets_after(&self, partition: TopicPartition, time: TimestampMs) -> Result<Vec<Range<Offset>>, TaskError> {
+    async fn offsets_after(
+        &self,
+        partition: TopicPartition,
+        time: TimestampMs,
+    ) -> Result<Vec<Range<Offset>>, TaskError> {
         self.ask(Read::OffsetsAfter(partition, time)).await
     }
 
-    async fn create(&self, _: &str, _: i32, _: &BTreeMap<String, String>) -> Result<TopicView, TaskError> {
+    async fn create(
+        &self,
+        _: &str,
+        _: i32,
+        _: &BTreeMap<String, String>,
+    ) -> Result<TopicView, TaskError> {
         refused()
     }
 
@@ -169,7 +225,11 @@ impl Topics for Proxy {
         refused()
     }
 
-    async fn committed(&self, _: &str, _: &[TopicPartition]) -> Result<Vec<Option<Offset>>, TaskError> {
+    async fn committed(
+        &self,
+        _: &str,
+        _: &[TopicPartition],
+    ) -> Result<Vec<Option<Offset>>, TaskError> {
         refused()
     }
 
@@ -180,7 +240,8 @@ impl Topics for Proxy {
 
 impl SchemaLookup for Proxy {
     fn latest(&self, subject: &str) -> Option<Registered> {
-        self.lookup(&Lookup::LatestSchema(subject.to_owned())).ok()?
+        self.lookup(&Lookup::LatestSchema(subject.to_owned()))
+            .ok()?
     }
 
     fn by_id(&self, id: i32) -> Option<Registered> {
@@ -188,11 +249,13 @@ impl SchemaLookup for Proxy {
     }
 
     fn by_version(&self, subject: &str, version: i32) -> Option<Registered> {
-        self.lookup(&Lookup::SchemaByVersion(subject.to_owned(), version)).ok()?
+        self.lookup(&Lookup::SchemaByVersion(subject.to_owned(), version))
+            .ok()?
     }
 
     fn version_ids(&self, subject: &str) -> Vec<(i32, i32)> {
-        self.lookup(&Lookup::SchemaVersions(subject.to_owned())).unwrap_or_default()
+        self.lookup(&Lookup::SchemaVersions(subject.to_owned()))
+            .unwrap_or_default()
     }
 }
 
@@ -221,7 +284,8 @@ impl SqlFunctions for Proxy {
 
 impl Access for Proxy {
     fn may(&self, right: Right, topic: &str) -> bool {
-        self.lookup(&Lookup::May(right, topic.to_owned())).unwrap_or(false)
+        self.lookup(&Lookup::May(right, topic.to_owned()))
+            .unwrap_or(false)
     }
 
     fn require(&self, right: Right, topic: &str) -> Result<(), Error> {

@@ -31,9 +31,15 @@ pub fn run_worker(setup: &str, load_frontend: LoadFrontend) -> io::Result<()> {
     let memory_bytes = setup.limits.memory_bytes_max;
     yield_to_node();
     std::panic::set_hook(Box::new(report_panic));
-    let budget = setup.is_pooled.then(|| Arc::new(QueryBudget::new(memory_bytes)));
+    let budget = setup
+        .is_pooled
+        .then(|| Arc::new(QueryBudget::new(memory_bytes)));
     let compute = Builder::new_multi_thread()
-        .worker_threads(if setup.is_pooled { threads_max() + 1 } else { threads_max() })
+        .worker_threads(if setup.is_pooled {
+            threads_max() + 1
+        } else {
+            threads_max()
+        })
         .thread_name("query")
         .thread_stack_size(STACK_BYTES)
         .on_thread_start(move || budget.iter().for_each(|budget| budget.clone().enter()))
@@ -46,7 +52,12 @@ pub fn run_worker(setup: &str, load_frontend: LoadFrontend) -> io::Result<()> {
 }
 
 /// Runs one call of the node.
-async fn handle(name: &str, session: &Session, request: Message, channel: &Channel) -> Result<(), Error> {
+async fn handle(
+    name: &str,
+    session: &Session,
+    request: Message,
+    channel: &Channel,
+) -> Result<(), Error> {
     match name {
         "query" => statement::serve_query(session, request, channel).await,
         "statement" => statement::serve_call(session, request, channel).await,
@@ -88,7 +99,9 @@ async fn serve(setup: Setup, load_frontend: LoadFrontend, compute: &Handle) -> i
         let session = session.clone();
         let _compute = compute.enter();
         runtime.tasks.spawn("call of the node", async move {
-            channel.serve(Box::pin(handle(&name, &session, request, &channel))).await;
+            channel
+                .serve(Box::pin(handle(&name, &session, request, &channel)))
+                .await;
         });
     })
     .await;
@@ -119,21 +132,40 @@ fn limit_memory(bytes: usize) -> io::Result<()> {
     let Some(used) = status_bytes(std::process::id(), "VmData:") else {
         return Ok(());
     };
-    lower_limit(Resource::Data, bytes.saturating_add(bytes / 2 + used + OVERHEAD_BYTES) as u64)
+    lower_limit(
+        Resource::Data,
+        bytes.saturating_add(bytes / 2 + used + OVERHEAD_BYTES) as u64,
+    )
 }
 
 fn lower_limit(resource: Resource, value: u64) -> io::Result<()> {
     let current = Some(getrlimit(resource).maximum.unwrap_or(value).min(value));
-    Ok(setrlimit(resource, Rlimit { current, maximum: current })?)
+    Ok(setrlimit(
+        resource,
+        Rlimit {
+            current,
+            maximum: current,
+        },
+    )?)
 }
 
 /// Ends the process if a library panics for lack of memory. Other panics fail only their call.
 fn report_panic(panic: &std::panic::PanicHookInfo<'_>) {
     let text = panic.payload_as_str().unwrap_or_default();
-    let place = panic.location().map(ToString::to_string).unwrap_or_default();
+    let place = panic
+        .location()
+        .map(ToString::to_string)
+        .unwrap_or_default();
     if place.contains("stacker") {
         eprintln!("a thread {OUT_OF_STACK}");
-    } else if ["capacity overflow", "failed to allocate", "failed to create layout"].iter().any(|one| text.contains(one)) {
+    } else if [
+        "capacity overflow",
+        "failed to allocate",
+        "failed to create layout",
+    ]
+    .iter()
+    .any(|one| text.contains(one))
+    {
         eprintln!("{OUT_OF_MEMORY} a buffer failed");
     } else {
         return eprintln!("panicked at {place}: {text:.500}");

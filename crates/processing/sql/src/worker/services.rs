@@ -52,9 +52,13 @@ pub(super) struct Services {
 
 impl Services {
     pub(super) fn accept(self: Arc<Self>, name: String, request: Message, channel: Channel) {
-        self.tasks.clone().spawn_until_stopped("call of an SQL worker", async move {
-            channel.serve(Box::pin(self.handle(&name, request, &channel))).await;
-        });
+        self.tasks
+            .clone()
+            .spawn_until_stopped("call of an SQL worker", async move {
+                channel
+                    .serve(Box::pin(self.handle(&name, request, &channel)))
+                    .await;
+            });
     }
 
     async fn handle(&self, name: &str, request: Message, channel: &Channel) -> Result<(), Error> {
@@ -63,7 +67,11 @@ impl Services {
             "read" => channel.send(self.read(request.head()?).await).await,
             "view health" => {
                 let view: String = request.head()?;
-                self.engine.context().materialized.check_current(&view).await?;
+                self.engine
+                    .context()
+                    .materialized
+                    .check_current(&view)
+                    .await?;
                 channel.send(Message::default()).await
             }
             "view rows" => self.view_rows(request, channel).await,
@@ -81,20 +89,29 @@ impl Services {
             Lookup::Topic(name) => Message::new(&engine.topics().topic(&name)),
             Lookup::Topics => {
                 let mut topics = engine.topics().topics();
-                topics.retain(|topic| access.is_none_or(|one| one.may(Right::Describe, &topic.name)));
+                topics
+                    .retain(|topic| access.is_none_or(|one| one.may(Right::Describe, &topic.name)));
                 Message::new(&topics)
             }
             Lookup::Retention(topic) => Message::new(&engine.topics().retention_ms(&topic)),
             Lookup::LatestSchema(subject) => Message::new(&schemas.latest(&subject)),
             Lookup::SchemaById(id) => Message::new(&schemas.by_id(id)),
-            Lookup::SchemaByVersion(subject, version) => Message::new(&schemas.by_version(&subject, version)),
+            Lookup::SchemaByVersion(subject, version) => {
+                Message::new(&schemas.by_version(&subject, version))
+            }
             Lookup::SchemaVersions(subject) => Message::new(&schemas.version_ids(&subject)),
             Lookup::SavedView(name) => Message::new(&views.and_then(|views| views.query(&name))),
-            Lookup::SavedViews => Message::new(&views.map(|views| views.names()).unwrap_or_default()),
+            Lookup::SavedViews => {
+                Message::new(&views.map(|views| views.names()).unwrap_or_default())
+            }
             Lookup::ViewSpec(name) => Message::new(&engine.context().materialized.spec(&name)),
             Lookup::Function(name) => Message::new(&engine.function_ports()?.signatures.get(&name)),
-            Lookup::Component(name) => Message::new(&engine.function_ports()?.runner.component(&name)?),
-            Lookup::May(right, name) => Message::new(&access.is_none_or(|one| one.may(right, &name))),
+            Lookup::Component(name) => {
+                Message::new(&engine.function_ports()?.runner.component(&name)?)
+            }
+            Lookup::May(right, name) => {
+                Message::new(&access.is_none_or(|one| one.may(right, &name)))
+            }
             Lookup::Require(right, name) => {
                 access.map_or(Ok(()), |one| one.require(right, &name))?;
                 Message::new(&())
@@ -108,15 +125,28 @@ impl Services {
             Read::Bounds(partition) => Message::new(&topics.bounds(partition).await),
             Read::LogEnd(partition) => Message::new(&topics.log_end(partition).await),
             Read::Compaction(partition) => Message::new(&topics.compaction(partition).await),
-            Read::Batches(partition, from, bytes_max) => match topics.read(partition, from, bytes_max).await {
-                Ok(fetched) => Message::new(&Ok::<_, TaskError>(fetched.bounds)).with(fetched.batches),
-                Err(error) => Message::new(&Err::<(), _>(error)),
-            },
-            Read::Readable(partition, from) => Message::new(&topics.readable(partition, from).await),
-            Read::OffsetForTime(partition, time) => Message::new(&topics.offset_for_time(partition, time).await),
-            Read::OffsetsAfter(partition, time) => Message::new(&topics.offsets_after(partition, time).await),
+            Read::Batches(partition, from, bytes_max) => {
+                match topics.read(partition, from, bytes_max).await {
+                    Ok(fetched) => {
+                        Message::new(&Ok::<_, TaskError>(fetched.bounds)).with(fetched.batches)
+                    }
+                    Err(error) => Message::new(&Err::<(), _>(error)),
+                }
+            }
+            Read::Readable(partition, from) => {
+                Message::new(&topics.readable(partition, from).await)
+            }
+            Read::OffsetForTime(partition, time) => {
+                Message::new(&topics.offset_for_time(partition, time).await)
+            }
+            Read::OffsetsAfter(partition, time) => {
+                Message::new(&topics.offsets_after(partition, time).await)
+            }
             Read::System(table) => {
-                let context = self.session.as_ref().map_or_else(|| self.engine.context(), Session::context);
+                let context = self
+                    .session
+                    .as_ref()
+                    .map_or_else(|| self.engine.context(), Session::context);
                 Message::new(&context.system.rows(table).await)
             }
         }
@@ -128,13 +158,32 @@ impl Services {
         let prefix = request.part(0)?;
         let context = self.engine.context();
         let counters = context.counters.clone();
-        let read = async move { context.materialized.read(&context, &topic, &prefix, limit).await };
-        let snapshot = self.engine.runtime().compute.run(read).await.map_err(|error| Error::Aborted { reason: error.to_string() })??;
-        let head = (snapshot.entries.len(), snapshot.next, counters.stats().bytes_read);
+        let read = async move {
+            context
+                .materialized
+                .read(&context, &topic, &prefix, limit)
+                .await
+        };
+        let snapshot = self
+            .engine
+            .runtime()
+            .compute
+            .run(read)
+            .await
+            .map_err(|error| Error::Aborted {
+                reason: error.to_string(),
+            })??;
+        let head = (
+            snapshot.entries.len(),
+            snapshot.next,
+            counters.stats().bytes_read,
+        );
         channel.send(Message::new(&head)).await?;
         let mut entries = snapshot.entries.into_iter();
         while let Some(records) = next_records(&mut entries) {
-            channel.send(Message::default().with([encode_columns(&records)])).await?;
+            channel
+                .send(Message::default().with([encode_columns(&records)]))
+                .await?;
         }
         Ok(())
     }

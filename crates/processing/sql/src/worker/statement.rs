@@ -28,7 +28,11 @@ pub(crate) enum Call {
     InsertQuery(Insert),
     CheckFunction(SqlFunction),
     /// Compiles a condition, and applies it to the records in the message if it has some.
-    Condition { topic: String, text: String, partition: i32 },
+    Condition {
+        topic: String,
+        text: String,
+        partition: i32,
+    },
 }
 
 /// First answer to a query. Its part is the schema.
@@ -54,11 +58,20 @@ struct RemoteRows {
 
 impl Workers {
     /// Makes a call within the time limit of a query.
-    pub(crate) async fn call(self: &Arc<Self>, engine: &Engine, session: Option<&Session>, call: Call, part: Option<Bytes>) -> Result<Message, Error> {
+    pub(crate) async fn call(
+        self: &Arc<Self>,
+        engine: &Engine,
+        session: Option<&Session>,
+        call: Call,
+        part: Option<Bytes>,
+    ) -> Result<Message, Error> {
         let answer = async {
             let _permit = self.calls.acquire().await;
             let worker = self.lease(engine, session.cloned())?;
-            worker.link().call("statement", Message::new(&call).with(part)).await
+            worker
+                .link()
+                .call("statement", Message::new(&call).with(part))
+                .await
         };
         tokio::select! {
             answer = answer => answer,
@@ -67,10 +80,18 @@ impl Workers {
     }
 
     /// Plans a query and returns its rows. `context` receives its statistics.
-    pub(crate) async fn query(self: Arc<Self>, session: Session, context: Arc<Context>, request: Request, goal: Goal) -> Result<SendableRecordBatchStream, Error> {
+    pub(crate) async fn query(
+        self: Arc<Self>,
+        session: Session,
+        context: Arc<Context>,
+        request: Request,
+        goal: Goal,
+    ) -> Result<SendableRecordBatchStream, Error> {
         let worker = self.lease(&session.engine, Some(session.clone()))?;
         let frontend = request.frontend.as_ref().map(|frontend| frontend.save());
-        let channel = worker.link().open("query", Message::new(&(&request, goal, frontend)));
+        let channel = worker
+            .link()
+            .open("query", Message::new(&(&request, goal, frontend)));
         let answer = channel.next().await?;
         let planned: Planned = answer.head()?;
         if let Some((frontend, findings)) = request.frontend.zip(planned.frontend) {
@@ -79,7 +100,11 @@ impl Workers {
         *context.log.readable.lock() = planned.readable;
         context.log.require_readable()?;
         let schema = batch::decode(&answer.part(0)?)?.schema();
-        let rows = RemoteRows { channel, context, _worker: worker };
+        let rows = RemoteRows {
+            channel,
+            context,
+            _worker: worker,
+        };
         let batches = stream::try_unfold(rows, RemoteRows::next);
         Ok(Box::pin(RecordBatchStreamAdapter::new(schema, batches)))
     }
@@ -90,7 +115,9 @@ impl RemoteRows {
         loop {
             let message = self.channel.next().await?;
             let progress: Progress = message.head()?;
-            self.context.counters.set(progress.stats, &progress.left_out);
+            self.context
+                .counters
+                .set(progress.stats, &progress.left_out);
             if let Some(part) = message.parts.first() {
                 return Ok(Some((batch::decode(part)?, self)));
             }
@@ -101,7 +128,11 @@ impl RemoteRows {
     }
 }
 
-pub(super) async fn serve_call(session: &Session, request: Message, channel: &Channel) -> Result<(), Error> {
+pub(super) async fn serve_call(
+    session: &Session,
+    request: Message,
+    channel: &Channel,
+) -> Result<(), Error> {
     let call: Call = request.head()?;
     let answer = match call {
         Call::StreamSpec(sql) => Message::new(&session.create_stream_spec(&sql).await?),
@@ -110,7 +141,11 @@ pub(super) async fn serve_call(session: &Session, request: Message, channel: &Ch
             session.engine.check_function(function).await?;
             Message::default()
         }
-        Call::Condition { topic, text, partition } => {
+        Call::Condition {
+            topic,
+            text,
+            partition,
+        } => {
             let condition = session.engine.condition(&topic, &text).await?;
             match request.parts.first() {
                 Some(part) => {
@@ -124,11 +159,21 @@ pub(super) async fn serve_call(session: &Session, request: Message, channel: &Ch
     channel.send(answer).await
 }
 
-pub(super) async fn serve_query(session: &Session, request: Message, channel: &Channel) -> Result<(), Error> {
-    let proxy = session.engine.proxy().ok_or_else(|| malformed("a query reached the node"))?;
+pub(super) async fn serve_query(
+    session: &Session,
+    request: Message,
+    channel: &Channel,
+) -> Result<(), Error> {
+    let proxy = session
+        .engine
+        .proxy()
+        .ok_or_else(|| malformed("a query reached the node"))?;
     proxy.set_caching(true);
     let (mut request, goal, saved): (Request, Goal, Option<Value>) = request.head()?;
-    let frontend = saved.map(proxy.load_frontend).transpose().map_err(malformed)?;
+    let frontend = saved
+        .map(proxy.load_frontend)
+        .transpose()
+        .map_err(malformed)?;
     request.frontend.clone_from(&frontend);
     let planned = |schema, readable| {
         let frontend = frontend.as_ref().map(|frontend| frontend.findings());
@@ -138,7 +183,9 @@ pub(super) async fn serve_query(session: &Session, request: Message, channel: &C
     if goal == Goal::ParameterTypes {
         let types = session.parameter_types(request).await?;
         let fields = Vec::from_iter(types.into_iter().map(|one| Field::new("", one, true)));
-        return channel.send(planned(Arc::new(Schema::new(fields)), BTreeSet::new())?).await;
+        return channel
+            .send(planned(Arc::new(Schema::new(fields)), BTreeSet::new())?)
+            .await;
     }
     let mut query = session.start(request, goal).await?;
     let context = query.context.clone();
@@ -153,7 +200,11 @@ pub(super) async fn serve_query(session: &Session, request: Message, channel: &C
             },
             () = session.engine.runtime().clock.sleep(PROGRESS_INTERVAL) => (None, false),
         };
-        let progress = Progress { stats: context.counters.stats(), left_out: context.counters.left_out(), is_last };
+        let progress = Progress {
+            stats: context.counters.stats(),
+            left_out: context.counters.left_out(),
+            is_last,
+        };
         channel.send(Message::new(&progress).with(rows)).await?;
         if is_last {
             return Ok(());
