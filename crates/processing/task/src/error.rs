@@ -4,7 +4,7 @@ use millstream_types::{ErrorKind, Offset};
 use std::ops::Range;
 
 /// Error of a task or of one of its ports.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, serde::Serialize, serde::Deserialize)]
 #[error("{message}")]
 pub struct Error {
     /// Kind of failure, which alone decides whether the task retries.
