@@ -658,6 +658,7 @@ async fn a_dry_run_has_an_outcome_per_record_and_writes_nothing() {
         history: Vec::new(),
         author: None,
         pause_reason: None,
+        failure: None,
         preferred_node: None,
         spans: Vec::new(),
     };

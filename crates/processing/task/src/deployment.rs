@@ -88,6 +88,9 @@ pub struct Deployment {
     /// Set while the host has paused the deployment because its author's rights have ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pause_reason: Option<String>,
+    /// Error of a failure that lasts until a user resumes, restarts or deploys it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failure: Option<String>,
     /// Node on which it was created, if it uses files or ports of that machine. It runs elsewhere
     /// only while that node is down. The controller reads this field by its name.
     #[serde(default, skip_serializing_if = "Option::is_none")]

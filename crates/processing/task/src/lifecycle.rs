@@ -39,12 +39,14 @@ pub(crate) fn deploy(current: Option<&Deployment>, key: DeploymentKey, spec: Val
             history: Vec::new(),
             author: None,
             pause_reason: None,
+            failure: None,
             preferred_node: None,
             spans: Vec::new(),
         };
     };
     let mut next = current.clone();
     next.generation += 1;
+    next.failure = None;
     next.history
         .push((current.generation, std::mem::replace(&mut next.spec, spec)));
     let surplus = next.history.len().saturating_sub(Deployment::HISTORY_MAX);
@@ -89,6 +91,7 @@ pub(crate) fn with_state(current: &Deployment, state: DeploymentState) -> Option
     (current.state != state).then(|| Deployment {
         state,
         pause_reason: None,
+        failure: None,
         ..current.clone()
     })
 }
@@ -108,6 +111,7 @@ pub(crate) fn with_author(mut deployment: Deployment, author: Option<Author>) ->
 /// Returns the deployment with a request to restart the tasks of the same generation.
 pub(crate) fn restart(current: &Deployment) -> Deployment {
     Deployment {
+        failure: None,
         restarts: current.restarts.wrapping_add(1),
         ..current.clone()
     }

@@ -50,7 +50,7 @@ pub enum Rejection {
 }
 
 /// Receiver of state entries: a key with its value, or with `None` if the entry was deleted.
-pub type StateSink<'a> = dyn FnMut(&[u8], Option<&[u8]>) + 'a;
+pub type StateSink<'a> = dyn FnMut(&[u8], Option<&[u8]>) + Send + 'a;
 
 /// Operator with state. Methods that change it are called on compute threads.
 #[async_trait]
@@ -58,6 +58,17 @@ pub trait StatefulOperator: Send {
     /// Applies an entry of the changelog. All entries are restored before the first record is
     /// processed.
     fn restore(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), Error>;
+
+    /// Called after each batch of [`Self::restore`], which may buffer its entries until then.
+    async fn restored(&mut self) -> Result<(), Error> {
+        Ok(())
+    }
+
+    /// Returns whether the state is gone, because the process that held it has ended. The task then
+    /// restores the changelog into a new operator.
+    fn is_lost(&self) -> bool {
+        false
+    }
 
     /// Called with the committed state at the start of each attempt. An error stops the task.
     fn start(&mut self, _now: TimestampMs) -> Result<(), Error> {
@@ -107,8 +118,18 @@ pub trait StatefulOperator: Send {
 
     /// Returns pending records for the first output, and passes the entries that changed since the
     /// last call to `state`. The task calls it before each commit, and once per second without
-    /// input.
-    fn flush(&mut self, now: TimestampMs, state: &mut StateSink<'_>) -> Result<Columns, Error>;
+    /// input. An error of kind `Unavailable` aborts the transaction; any other stops the task.
+    async fn flush(
+        &mut self,
+        now: TimestampMs,
+        state: &mut StateSink<'_>,
+    ) -> Result<Columns, Error>;
+
+    /// Returns whether the last [`Self::flush`] has returned only a part. The task writes that part
+    /// and calls it again, in the same transaction.
+    fn is_flushing(&self) -> bool {
+        false
+    }
 
     /// Commits the flushed state. [`Self::abort`] rolls back to this point.
     fn commit(&mut self);

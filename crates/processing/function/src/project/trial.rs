@@ -146,6 +146,7 @@ fn deployment(trial: &Trial, component: &str) -> Deployment {
         spans: Default::default(),
         author: None,
         pause_reason: None,
+        failure: None,
         preferred_node: None,
     }
 }

@@ -403,7 +403,7 @@ impl StatefulOperator for StatefulFunction {
         Ok(outcome)
     }
 
-    fn flush(&mut self, _: TimestampMs, sink: &mut StateSink<'_>) -> Result<Columns, Error> {
+    async fn flush(&mut self, _: TimestampMs, sink: &mut StateSink<'_>) -> Result<Columns, Error> {
         self.caller.tick();
         self.store.flush(STATE, sink);
         self.tables.flush(sink);

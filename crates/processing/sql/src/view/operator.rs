@@ -152,7 +152,11 @@ impl StatefulOperator for DataflowOperator {
         })
     }
 
-    fn flush(&mut self, now: TimestampMs, state: &mut StateSink<'_>) -> Result<Columns, TaskError> {
+    async fn flush(
+        &mut self,
+        now: TimestampMs,
+        state: &mut StateSink<'_>,
+    ) -> Result<Columns, TaskError> {
         self.fatal_error.clone().map_or(Ok(()), Err)?;
         let follows_clock = self
             .spec

@@ -22,6 +22,7 @@ pub fn deployment(spec: &StreamSpec) -> Deployment {
         history: Vec::new(),
         author: None,
         pause_reason: None,
+        failure: None,
         preferred_node: None,
         spans: Vec::new(),
     }

@@ -125,6 +125,7 @@ impl Inner {
             .is_ok_and(|slot| slot.as_ref().is_some_and(|run| run.is_of(deployment)));
         runs && owner == Some(entry.owner)
             && deployment.state == DeploymentState::Running
+            && deployment.failure.is_none()
             && self.require_author(deployment).is_ok()
     }
 
@@ -143,6 +144,10 @@ impl Inner {
         };
         let runs = slot.as_ref().is_some_and(|run| run.is_of(&deployment));
         match (deployment.state, self.check_membership()) {
+            (DeploymentState::Running, _) if deployment.failure.is_some() => {
+                self.stop_run(slot.take()).await;
+                self.show_failure(entry, &deployment);
+            }
             (DeploymentState::Running, Err(error)) => {
                 if slot.is_some() {
                     self.stop_run(slot.take()).await;
@@ -163,6 +168,23 @@ impl Inner {
                 self.show_paused(entry, &deployment);
             }
         }
+    }
+
+    /// Shows the stored failure of a deployment whose tasks have stopped.
+    fn show_failure(&self, entry: &Entry, deployment: &Deployment) {
+        let shown = entry.board().status();
+        if shown.state == State::Failed
+            && shown.error.map(|error| error.message) == deployment.failure
+        {
+            return;
+        }
+        let board = StatusBoard::new(deployment, State::Failed, entry.errors.clone());
+        let error = Error::new(
+            ErrorKind::Exhausted,
+            deployment.failure.clone().unwrap_or_default(),
+        );
+        board.error(State::Failed, &error, self.context.runtime.clock.now());
+        entry.set_board(Arc::new(board));
     }
 
     /// Locks the slot, and fails if the deployment has moved to another node meanwhile.

@@ -126,8 +126,8 @@ impl Host {
         let failed = self
             .deployment_status(key)
             .is_some_and(|status| status.state == State::Failed);
-        if failed {
-            let current = self.existing(key)?;
+        let current = self.existing(key)?;
+        if failed || current.failure.is_some() {
             let restarted = lifecycle::restart(&current);
             return self
                 .put(Deployment {
@@ -138,6 +138,31 @@ impl Host {
                 .await;
         }
         self.set_state(key, DeploymentState::Running).await
+    }
+
+    /// Stores a failure of the run of `failed`. Its tasks stop, and no node starts them again until
+    /// a user asks for it.
+    ///
+    /// # Errors
+    /// `Conflict` if that run is being stopped or replaced, or an error of the store.
+    pub async fn fail(&self, failed: &Deployment, message: String) -> Result<(), Error> {
+        let changed = || {
+            let message = format!("{:?} was changed meanwhile", failed.key.name);
+            Error::new(ErrorKind::Conflict, message)
+        };
+        let entry = self.entry(failed)?;
+        // The holder of the slot may be waiting for the calling task to stop.
+        let _slot = entry.slot.try_lock().map_err(|_| changed())?;
+        let mut current = self.existing(&failed.key)?;
+        if (current.generation, current.restarts) != (failed.generation, failed.restarts) {
+            return Err(changed());
+        }
+        if current.failure.is_none() {
+            tracing::error!(kind = failed.key.kind.as_str(), name = %failed.key.name, error = %message, "a deployment failed");
+            current.failure = Some(message);
+            self.put(current).await?;
+        }
+        Ok(())
     }
 
     /// Restarts the deployment's tasks.

@@ -39,7 +39,10 @@ impl Store {
         inputs: &[TopicId],
     ) -> Result<&'a mut Self, Halt> {
         let is_current = match slot.as_mut() {
-            Some(store) => store.inputs == inputs && store.resolve(job).await?,
+            Some(store) => {
+                let is_lost = store.operator.lock().await.is_lost();
+                !is_lost && store.inputs == inputs && store.resolve(job).await?
+            }
             None => false,
         };
         let mut store = slot.take().filter(|_| is_current);
@@ -112,16 +115,42 @@ impl Store {
     }
 
     /// Returns the pending output and the changelog records of the operator.
-    pub async fn flush(&self, now: TimestampMs) -> Result<(Columns, Changes), Error> {
+    pub async fn flush(&self, now: TimestampMs) -> Result<(Columns, Changes), Halt> {
         let mut changes = Changes::new(now);
-        if self.committed.is_none() {
+        if self.committed.is_none() && !self.is_flushing().await {
             changes.push_json(HEADER, &self.header)?;
         }
-        self.call(move |operator| {
-            let output = operator.flush(now, &mut |key, value| changes.push(ENTRY, key, value))?;
-            Ok((output, changes))
+        let operator = self.operator.clone();
+        self.compute(async move {
+            let mut sink = |key: &[u8], value: Option<&[u8]>| changes.push(ENTRY, key, value);
+            let output = operator.lock().await.flush(now, &mut sink).await;
+            output.map(|output| (output, changes))
         })
         .await?
+        .map_err(operator_halt)
+    }
+
+    pub async fn is_flushing(&self) -> bool {
+        self.operator.lock().await.is_flushing()
+    }
+
+    /// Writes flushed changes. Returns the offset of the last batch.
+    pub async fn append(
+        &self,
+        transaction: &Transaction,
+        changes: Changes,
+    ) -> Result<Offset, Halt> {
+        let mut last = self.checkpoint_search_from;
+        for batch in changes.batches {
+            let appended = transaction.append(self.changelog, &batch).await;
+            last = appended.map_err(|error| {
+                halt(Error::new(
+                    error.kind,
+                    format!("could not store state: {error}"),
+                ))
+            })?;
+        }
+        Ok(last)
     }
 
     /// Writes the flushed changes and commits the transaction. Returns the size of the state.
@@ -133,16 +162,7 @@ impl Store {
         offsets: &[CommittedOffset],
     ) -> Result<usize, Halt> {
         changes.push_json(CHECKPOINT, &checkpoint)?;
-        let mut last = self.checkpoint_search_from;
-        for batch in changes.batches {
-            let appended = transaction.append(self.changelog, &batch).await;
-            last = appended.map_err(|error| {
-                halt(Error::new(
-                    error.kind,
-                    format!("could not store state: {error}"),
-                ))
-            })?;
-        }
+        let last = self.append(transaction, changes).await?;
         self.in_doubt = Some(checkpoint);
         transaction.commit_offsets(offsets).await.map_err(halt)?;
         (self.committed, self.checkpoint_search_from) = (self.in_doubt.take(), last);
@@ -239,12 +259,25 @@ impl Store {
                 return Ok(Some(other));
             }
             self.committed = changelog::find(&records, CHECKPOINT)?.or(self.committed.take());
-            let restoring = self.call(move |operator| restore_entries(operator, &records));
+            let operator = self.operator.clone();
+            let restoring = self.compute(async move {
+                let mut operator = operator.lock().await;
+                restore_entries(operator.as_mut(), &records)?;
+                operator.restored().await
+            });
             let (restored, read) = tokio::join!(restoring, reader.read(context));
-            restored??;
+            restored?.map_err(operator_halt)?;
             next = read;
         }
         Ok(None)
+    }
+}
+
+fn operator_halt(error: Error) -> Halt {
+    if error.kind == ErrorKind::Unavailable {
+        Halt::Aborted(error)
+    } else {
+        Halt::Failed(error)
     }
 }
 

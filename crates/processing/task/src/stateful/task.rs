@@ -397,19 +397,26 @@ impl StatefulTask<'_> {
     /// Flushes the operator, and commits if there is anything to commit.
     async fn commit(&mut self) -> Result<(), Halt> {
         let runtime = &self.job.context.runtime;
-        let (output, mut changes) = self.store.flush(runtime.clock.now()).await?;
-        let query = self.store.query_status().await;
-        if query.as_ref().is_some_and(|query| query.failed_rows > 0) {
-            // Queries must fail before they can see a result that lacks the failed rows.
-            self.runner
-                .board
-                .update(|head| head.query.clone_from(&query));
-        }
-        if self.is_staging {
-            staging::stage(&output, &mut changes);
-        } else {
-            self.write(&output).await?;
-        }
+        let (output, changes, query) = loop {
+            let (output, mut changes) = self.store.flush(runtime.clock.now()).await?;
+            let query = self.store.query_status().await;
+            if query.as_ref().is_some_and(|query| query.failed_rows > 0) {
+                // Queries must fail before they can see a result that lacks the failed rows.
+                self.runner
+                    .board
+                    .update(|head| head.query.clone_from(&query));
+            }
+            if self.is_staging {
+                staging::stage(&output, &mut changes);
+            } else {
+                self.write(&output).await?;
+            }
+            if !self.store.is_flushing().await {
+                break (output, changes, query);
+            }
+            self.store.append(&self.transaction, changes).await?;
+            self.is_dirty = true;
+        };
         let is_dirty = self.needs_commit()
             || self
                 .cursors

@@ -71,7 +71,11 @@ impl StatefulOperator for Counter {
         Ok(Outcome::default())
     }
 
-    fn flush(&mut self, now: TimestampMs, state: &mut StateSink<'_>) -> Result<Columns, Error> {
+    async fn flush(
+        &mut self,
+        now: TimestampMs,
+        state: &mut StateSink<'_>,
+    ) -> Result<Columns, Error> {
         let mut output = Columns::default();
         for (key, count) in self
             .counts

@@ -93,6 +93,7 @@ async fn test(
         history: Vec::new(),
         author: None,
         pause_reason: None,
+        failure: None,
         preferred_node: None,
         spans: Vec::new(),
     };
