@@ -18,7 +18,7 @@ mod routes;
 
 pub use hosts::Hosts;
 pub use middleware::authentication::{ClientConnection, Peer};
-pub use middleware::forwarding::{Connection, Destination, Forwarding};
+pub use middleware::forwarding::{Connection, Destination, Forwarding, NodeLog};
 pub use ports::{Node, Sql};
 pub use routes::demo;
 pub use routes::oidc::{OIDC_CALLBACK, Oidc, OidcConfig};

@@ -139,6 +139,7 @@ commands! {
     };
     PutDeployment: deployments::Put => () = |image, it| deployments::put(image, it.0.clone());
     ReleaseDeployment: crate::owners::Release => () = |image, it| Ok(crate::owners::release(image, it));
+    SetShards: crate::owners::shards::SetShards => bool = |image, it| Ok(crate::owners::shards::set(image, it));
     DeleteDeployment: deployments::Delete => () = |image, it| deployments::delete(image, &it.kind, &it.name);
     RegisterSchema: schemas::Register => schemas::Registered = schemas::register;
     ImportSchema: schemas::Import => schemas::Registered = schemas::import;

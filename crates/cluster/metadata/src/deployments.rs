@@ -94,7 +94,12 @@ pub fn put(image: &Image, record: DeploymentRecord) -> Result<Decision<()>, Erro
     let owner = stored
         .is_none()
         .then(|| owners::assign(image, &key, &record.value));
+    let is_restart =
+        stored.is_some_and(|stored| stored.value["restarts"] != record.value["restarts"]);
     let mut records = vec![Record::Deployment(record)];
+    if is_next || is_restart {
+        records.extend(owners::shards::retire(image, &key));
+    }
     records.extend(owner.flatten());
     Ok(Decision::new(records, ()))
 }

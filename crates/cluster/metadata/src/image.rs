@@ -504,6 +504,10 @@ impl Image {
         Some(Owner { node, epoch: 0 })
     }
 
+    pub(crate) const fn owners(&self) -> &Map<DeploymentKey, Owner> {
+        &self.owners
+    }
+
     /// Last owner epoch that was assigned.
     #[must_use]
     pub const fn owner_epoch(&self) -> u64 {

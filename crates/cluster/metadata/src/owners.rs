@@ -6,6 +6,8 @@
 //! Rules with the same input get the same node, which reads that input once for all of them. They
 //! count as one deployment, and do not move for balance.
 
+pub mod shards;
+
 use crate::deployments::has_tasks;
 use crate::{Decision, DeploymentKey, Image, Record, balancer};
 use millstream_types::BrokerId;
@@ -87,7 +89,9 @@ pub fn next_release(
 
 /// Assigns a released deployment. A repeated or late request changes nothing.
 pub(crate) fn release(image: &Image, Release(ownership): &Release) -> Decision<()> {
-    let stored = image.deployments().get(&ownership.key);
+    let stored = image
+        .deployments()
+        .get(&shards::deployment_of(&ownership.key));
     let record = stored
         .filter(|_| ownership.is_current(image))
         .and_then(|stored| assign(image, &ownership.key, &stored.value));
@@ -127,9 +131,16 @@ pub(crate) fn keep_current(image: &Image) -> impl Iterator<Item = Record> {
     })
 }
 
+/// Returns the deployments with tasks, and then their shards from 1 on.
 fn with_tasks(image: &Image) -> impl Iterator<Item = (&DeploymentKey, &Value)> {
     let all = image.deployments().iter();
+    let shards = image.owners().iter().filter_map(move |(key, owner)| {
+        let is_shard = key.name.contains('#') && owner.node != BrokerId::NONE;
+        let deployment = is_shard.then(|| shards::deployment_of(key))?;
+        Some((key, image.deployments().get(&deployment)?))
+    });
     all.filter(|(key, _)| has_tasks(&key.kind))
+        .chain(shards)
         .map(|(key, stored)| (key, &stored.value))
 }
 

@@ -29,6 +29,8 @@ pub enum Channel {
     Kafka,
     /// HTTP/1.1.
     Http,
+    /// A part of a distributed query.
+    Sql,
 }
 
 const MAGIC: &[u8; 4] = b"MSTP";
@@ -53,6 +55,7 @@ impl Channel {
             Self::Rpc => 1,
             Self::Kafka => 2,
             Self::Http => 3,
+            Self::Sql => 4,
         }
     }
 
@@ -61,6 +64,7 @@ impl Channel {
             1 => Some(Self::Rpc),
             2 => Some(Self::Kafka),
             3 => Some(Self::Http),
+            4 => Some(Self::Sql),
             _ => None,
         }
     }

@@ -38,6 +38,11 @@ pub trait Services: Send + Sync + 'static {
     /// Serves HTTP on `stream`. Must not block.
     fn http(&self, stream: Stream);
 
+    /// Serves a part of a distributed query on `stream`. Must not block.
+    fn sql(&self, stream: Stream) {
+        drop(stream);
+    }
+
     /// Returns whether a new node needs the token even on loopback, or `None` if that is not known
     /// yet. Such a node is then disconnected, and tries again.
     fn needs_token(&self) -> Option<bool> {
@@ -193,6 +198,7 @@ impl Acceptor {
             Channel::Rpc => serving::serve(stream, &self.services, &self.tasks).await,
             Channel::Kafka => self.services.kafka(stream, from),
             Channel::Http => self.services.http(stream),
+            Channel::Sql => self.services.sql(stream),
         }
     }
 }

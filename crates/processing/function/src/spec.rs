@@ -1,7 +1,7 @@
 //! Spec of a function deployment, stored as JSON in the metadata log.
 
 use crate::Error;
-use millstream_task::{Deployment, ErrorPolicy, Guarantee, StartAt};
+use millstream_task::{Deployment, ErrorPolicy, Guarantee, SHARDS_MAX, StartAt};
 use millstream_wasm::{ComponentHash, EngineLimits, Limits};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -46,6 +46,10 @@ pub struct FunctionSpec {
     /// `task.commit.interval.ms`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub commit_interval_ms: Option<u64>,
+    /// Number of shards, which divide the input partitions and run on several nodes. The default is
+    /// 1, and more are only possible without state.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shards: Option<u32>,
     /// Resource limits.
     #[serde(default)]
     pub limits: LimitsSpec,
@@ -261,6 +265,12 @@ impl FunctionSpec {
                 "at-least-once",
                 "exactly-once, because state and tables are committed in transactions",
             )
+        } else if self.shards > Some(1) && (is_stateful || !self.has_task()) {
+            (
+                "shards",
+                "more than 1",
+                "1, because only a function with inputs and without state and tables can have shards",
+            )
         } else if self.is_source() && (state.time == Time::Event || state.key_by.is_some()) {
             (
                 "inputs",
@@ -307,6 +317,12 @@ impl FunctionSpec {
                 memory_bytes,
                 1 << 20,
                 engine.memory_bytes_max as u64,
+            ),
+            (
+                "shards",
+                u64::from(self.shards.unwrap_or(1)),
+                1,
+                u64::from(SHARDS_MAX),
             ),
             ("limits.cpu_ms", cpu_ms, 1, 600_000),
             ("limits.batch_bytes", batch_bytes, 1 << 10, 64 << 20),

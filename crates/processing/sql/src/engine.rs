@@ -169,6 +169,7 @@ impl Engine {
             let spec = planned.await.map_err(|error| Error::Aborted {
                 reason: error.to_string(),
             })??;
+            spec.check_shards()?;
             let old = self.context().materialized.spec(&spec.name);
             Ok(self.keep_state(spec, old).await)
         })

@@ -4,7 +4,7 @@
 use crate::{Error, LastError};
 use millstream_types::TimestampMs;
 use parking_lot::Mutex;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
 /// Maximum number of errors per deployment.
@@ -14,7 +14,7 @@ const ERRORS_MAX: usize = 100;
 const MESSAGE_BYTES_MAX: usize = 4 << 10;
 
 /// Error of a deployment with the times of its first and last occurrence.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LoggedError {
     /// Time of the first occurrence.
     pub since: TimestampMs,

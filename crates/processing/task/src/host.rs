@@ -69,7 +69,7 @@ struct Inner {
     author_rights: OnceLock<Arc<dyn AuthorRights>>,
     owners: OnceLock<Arc<dyn Owners>>,
     /// Triggers a reconciliation.
-    reconcile_needed: Notify,
+    reconcile_needed: Arc<Notify>,
     tasks: Tasks,
 }
 
@@ -100,7 +100,7 @@ impl Host {
             entries: Mutex::default(),
             author_rights: OnceLock::new(),
             owners: OnceLock::new(),
-            reconcile_needed: Notify::new(),
+            reconcile_needed: Arc::default(),
             tasks,
         };
         Self {
@@ -164,7 +164,7 @@ impl Host {
     /// Returns a stored deployment.
     #[must_use]
     pub fn deployment(&self, key: &DeploymentKey) -> Option<Deployment> {
-        self.inner.stored(key)
+        self.inner.stored(key).filter(|stored| stored.key == *key)
     }
 
     /// Returns the status of every deployment that this node owns, sorted by key.
@@ -180,19 +180,20 @@ impl Host {
     #[must_use]
     pub fn deployment_status(&self, key: &DeploymentKey) -> Option<DeploymentStatus> {
         self.inner
-            .with_stored(key, |deployment| self.status_of(deployment))?
+            .with_stored(key, |deployment| self.status_of(key, deployment))?
     }
 
-    /// Returns the last errors of a deployment, oldest first. They are held in memory and survive
+    /// Returns the last errors of a deployment on this node. They are held in memory and survive
     /// its restarts and generations.
     #[must_use]
     pub fn errors(&self, key: &DeploymentKey) -> Vec<LoggedError> {
-        self.inner
-            .entries
-            .lock()
-            .get(key)
-            .map(|entry| entry.errors.all())
-            .unwrap_or_default()
+        let shards = self.inner.shards_of(key);
+        let entries = self.inner.entries.lock();
+        shards
+            .iter()
+            .filter_map(|shard| entries.get(shard))
+            .flat_map(|entry| entry.errors.all())
+            .collect()
     }
 
     fn keys(&self) -> Vec<DeploymentKey> {
@@ -203,9 +204,9 @@ impl Host {
             .collect()
     }
 
-    fn status_of(&self, deployment: &Deployment) -> Option<DeploymentStatus> {
-        let owner = self.inner.ownership(&deployment.key)?;
-        let entry = self.inner.entries.lock().get(&deployment.key).cloned();
+    fn status_of(&self, key: &DeploymentKey, deployment: &Deployment) -> Option<DeploymentStatus> {
+        let owner = self.inner.ownership(key)?;
+        let entry = self.inner.entries.lock().get(key).cloned();
         let board = entry.filter(|entry| entry.owner == owner).map_or_else(
             || {
                 Arc::new(StatusBoard::new(
@@ -216,7 +217,10 @@ impl Host {
             },
             |entry| entry.board(),
         );
-        Some(board.status())
+        Some(DeploymentStatus {
+            key: key.clone(),
+            ..board.status()
+        })
     }
 
     /// Follows the store until the host stops. Each deployment follows it on its own, so that one
@@ -272,10 +276,12 @@ impl Host {
     /// Returns the deployments that may have to start, stop or be removed.
     fn unsettled(&self, all: &[Deployment]) -> Vec<DeploymentKey> {
         let is_member = self.inner.check_membership().is_ok();
-        let changed = all
-            .iter()
-            .filter(|one| !is_member || !self.inner.is_settled(one));
-        let mut keys: Vec<_> = changed.map(|one| one.key.clone()).collect();
+        let mut keys = Vec::new();
+        for one in all {
+            let shards = self.inner.shards_of(&one.key).into_iter();
+            keys.extend(shards.filter(|shard| !is_member || !self.inner.is_settled(shard, one)));
+        }
+        // This includes all shards from 1 on, which may have been retired.
         let is_gone = |key: &&DeploymentKey| all.binary_search_by(|one| one.key.cmp(key)).is_err();
         keys.extend(self.inner.entries.lock().keys().filter(is_gone).cloned());
         keys
@@ -309,8 +315,11 @@ impl Host {
             let mut own = self.gauged();
             interval = GAUGES_INTERVAL + times(GAUGES_PAUSE, own.len());
             self.count_lags(&mut own).await;
-            for status in own {
-                let entry = self.inner.entries.lock().get(&status.key).cloned();
+            for status in DeploymentStatus::merge_shards(own) {
+                let shards = self.inner.shards_of(&status.key);
+                let entry = shards
+                    .iter()
+                    .find_map(|key| self.inner.entries.lock().get(key).cloned());
                 if let Some(entry) = entry {
                     instruments::update_gauges(&context.metrics, &status);
                     let mut gauges = entry.source_gauges.lock();
@@ -326,7 +335,11 @@ impl Host {
         if let Some(entry) = known {
             Box::pin(self.inner.remove_if_gone(&entry)).await;
         }
-        if let Some(Ok(entry)) = self.inner.stored(&key).map(|stored| self.entry(&stored)) {
+        if let Some(Ok(entry)) = self
+            .inner
+            .stored(&key)
+            .map(|stored| self.shard_entry(&key, &stored))
+        {
             Box::pin(self.inner.reconcile(&entry)).await;
         }
         key

@@ -33,6 +33,7 @@ mod producer;
 mod report;
 mod runner;
 pub mod secret;
+mod shards;
 mod source;
 mod source_commit;
 mod source_gauges;
@@ -64,6 +65,7 @@ pub use pattern::{is_pattern, matches_pattern};
 pub use positions::SOURCE_POSITIONS_TOPIC;
 pub use producer::Producer;
 pub use report::Report;
+pub use shards::{SHARDS_MAX, ShardCounts};
 pub use source::{
     Lag, RejectedRecord, SourceBatch, SourceFailure, SourceOutput, SourcePlan, SourceWorker,
 };

@@ -1,6 +1,6 @@
 //! Port to the cluster, in which each deployment runs on one node: its owner.
 
-use crate::{DeploymentKey, DeploymentStatus, Error, Topics};
+use crate::{Deployment, DeploymentKey, DeploymentStatus, Error, ShardCounts, Topics};
 use async_trait::async_trait;
 use millstream_types::BrokerId;
 use serde::{Deserialize, Serialize};
@@ -42,6 +42,17 @@ pub trait Owners: Send + Sync + 'static {
 
     /// Returns the owner of a deployment as this node knows it.
     fn owner(&self, key: &DeploymentKey) -> Option<Owner>;
+
+    /// Returns the numbers of a deployment's shards, or `None` while the feature level allows none.
+    fn shards(&self, key: &DeploymentKey) -> Option<ShardCounts>;
+
+    /// Has the controller assign the shards from 1 on, or retire them for a `count` of 1.
+    async fn set_shards(
+        &self,
+        deployment: &Deployment,
+        owner: Owner,
+        count: u32,
+    ) -> Result<(), Error>;
 
     /// Checks that this node may run tasks.
     ///

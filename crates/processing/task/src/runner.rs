@@ -11,6 +11,7 @@ use crate::latest;
 use crate::pattern::Subscription;
 use crate::pending_commit::{ErrorScope, error_scope};
 use crate::positions::Positions;
+use crate::shards::Shard;
 use crate::source_task::{SourceJob, SourceTask};
 use crate::start;
 use crate::stateful::changelog;
@@ -42,6 +43,7 @@ pub(crate) struct Runner {
     pub lanes: Arc<Lanes>,
     pub kind: Arc<dyn Kind>,
     pub deployment: Deployment,
+    pub shard: Shard,
     pub board: Arc<StatusBoard>,
     pub shutdown: Shutdown,
 }
@@ -59,6 +61,7 @@ struct OperatorRun<'a> {
     inputs: &'a [TopicView],
     running_tasks: &'a TaskGroup,
     transaction: Option<Arc<Transaction>>,
+    shards: u32,
 }
 
 impl OperatorRun<'_> {
@@ -97,6 +100,13 @@ impl Runner {
     /// The futures are boxed, so that a run has the size of its own kind of work.
     async fn work(&mut self) -> Result<(), Halt> {
         let work = self.retry(|| self.kind.work(&self.deployment)).await?;
+        if !matches!(work, Work::Operator(_)) {
+            if !self.shard.is_first() {
+                // The generation that had this shard was replaced.
+                return Err(Halt::Stopped);
+            }
+            Box::pin(self.retry(|| self.shard.stop_others(&self.deployment))).await?;
+        }
         match work {
             Work::FanOut(plan) => {
                 // There can be thousands of these runs, and the plan has all that they need.
@@ -164,18 +174,20 @@ impl Runner {
             &plan.inputs,
             plan.outputs.iter().chain(&plan.dead_letter_topic),
         )?;
-        self.retry(|| self.kind.check_state_unneeded(&self.deployment.key))
-            .await?;
-        // The state of an earlier generation would be outdated after a rollback.
-        self.retry(|| changelog::delete(self.context.topics.as_ref(), &self.deployment.key))
-            .await?;
+        if self.shard.is_first() {
+            self.retry(|| self.kind.check_state_unneeded(&self.deployment.key))
+                .await?;
+            // The state of an earlier generation would be outdated after a rollback.
+            self.retry(|| changelog::delete(self.context.topics.as_ref(), &self.deployment.key))
+                .await?;
+        }
         let subscription = Subscription::of(&plan, self.kind.as_ref());
         self.board.update(|head| {
             head.inputs.clone_from(&subscription.names);
             head.outputs.clone_from(&plan.outputs);
             head.dead_letter_topic.clone_from(&plan.dead_letter_topic);
         });
-        if plan.start_at == StartAt::Latest {
+        if plan.start_at == StartAt::Latest && self.shard.is_first() {
             let ports = (self.context.topics.as_ref(), self.positions.as_ref());
             let clock = &self.context.runtime.clock;
             self.retry(|| {
@@ -229,6 +241,9 @@ impl Runner {
         loop {
             let running_tasks = TaskGroup::new();
             let transaction = self.transaction(plan, job, &running_tasks, timeout).await?;
+            let shards = self
+                .retry(|| self.shard.start_others(&self.deployment))
+                .await?;
             let began = clock.elapsed();
             let operation = OperatorRun {
                 job: job.clone(),
@@ -236,6 +251,7 @@ impl Runner {
                 inputs,
                 running_tasks: &running_tasks,
                 transaction: transaction.clone(),
+                shards,
             };
             let Err(ended) = self.attempt(&operation, is_first).await;
             is_first = false;
@@ -274,12 +290,13 @@ impl Runner {
         running_tasks: &TaskGroup,
         timeout: Duration,
     ) -> Result<Option<Arc<Transaction>>, Halt> {
+        let id = self.shard.transactional_id();
         if !plan.is_transactional() {
-            self.retry(|| async { self.context.topics.abort(&job.key.group()).await })
+            self.retry(|| async { self.context.topics.abort(&id).await })
                 .await?;
             return Ok(None);
         }
-        let begin = || Transaction::begin(job, running_tasks.ended.clone(), timeout);
+        let begin = || Transaction::begin(job, id.clone(), running_tasks.ended.clone(), timeout);
         Ok(Some(Arc::new(self.retry(begin).await?)))
     }
 
@@ -335,6 +352,11 @@ impl Runner {
                     .iter()
                     .for_each(|task| self.board.task(task).state(State::Starting));
                 return Err(Halt::Aborted(error));
+            }
+            if self.shard.is_first() && self.shard.count(&self.deployment) != operation.shards {
+                self.board.remove_tasks();
+                let message = "the tasks start again, as shards on several nodes";
+                return Err(Halt::Aborted(Error::new(ErrorKind::Unavailable, message)));
             }
             contained = failed;
             inputs = start::refresh_topics(self.context.topics.as_ref(), &inputs);
@@ -420,6 +442,7 @@ impl Runner {
         });
         let new: Vec<(&TopicView, TopicPartition)> = all
             .filter(|(_, partition)| !started.contains(partition))
+            .filter(|(_, partition)| self.shard.reads(*partition, operation.shards))
             .collect();
         if new.is_empty() {
             return Ok(());

@@ -189,6 +189,9 @@ pub struct DeploymentStatus {
     pub key: DeploymentKey,
     /// Node that owns the deployment. Only a status of the cluster has it; otherwise it is `NONE`.
     pub node: BrokerId,
+    /// Node of each shard, in a status of the cluster; empty without shards.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub shards: Vec<BrokerId>,
     /// Running generation.
     pub generation: u32,
     /// The most severe state of any task.
@@ -237,6 +240,41 @@ impl DeploymentStatus {
             .filter(|task| task.state == State::Failed)
             .map(|task| task.task.clone())
             .collect()
+    }
+
+    /// Returns one status for each deployment from those of its shards, sorted by key.
+    pub(crate) fn merge_shards(mut all: Vec<Self>) -> Vec<Self> {
+        all.sort_by_cached_key(|one| (one.key.deployment(), one.key.shard_index()));
+        let mut merged: Vec<Self> = Vec::with_capacity(all.len());
+        for mut status in all {
+            status.key = status.key.deployment();
+            match merged.last_mut().filter(|last| last.key == status.key) {
+                Some(last) => last.add_shard(status),
+                None => merged.push(status),
+            }
+        }
+        merged
+    }
+
+    fn add_shard(&mut self, shard: Self) {
+        let latest = |errors: [Option<LastError>; 2]| {
+            errors.into_iter().flatten().max_by_key(|error| error.at)
+        };
+        if self.shards.is_empty() {
+            self.shards.push(self.node);
+        }
+        self.shards.push(shard.node);
+        self.generation = self.generation.min(shard.generation);
+        self.state = most_severe([self.state, shard.state].into_iter()).unwrap_or(self.state);
+        self.error = latest([self.error.take(), shard.error]);
+        self.last_error = latest([self.last_error.take(), shard.last_error]);
+        self.counts.add(&shard.counts);
+        // There can be more shards than partitions.
+        self.caught_up &=
+            shard.caught_up || shard.state == State::Running && shard.tasks.is_empty();
+        self.tasks.extend(shard.tasks);
+        self.tasks.sort_by(|a, b| a.task.cmp(&b.task));
+        self.add_up_lags();
     }
 
     pub(crate) fn add_up_lags(&mut self) {
@@ -380,6 +418,7 @@ impl StatusBoard {
         let head = DeploymentStatus {
             key: deployment.key.clone(),
             node: BrokerId::NONE,
+            shards: Vec::new(),
             generation: deployment.generation,
             state,
             error: None,
@@ -461,6 +500,10 @@ impl StatusBoard {
             .entry(name.to_owned())
             .or_insert_with(new)
             .clone()
+    }
+
+    pub fn remove_tasks(&self) {
+        self.tasks.lock().clear();
     }
 
     /// Removes the status of a task that has ended for good.

@@ -35,6 +35,7 @@ const TIMEOUT_INTERVALS: u32 = 4;
 pub(crate) struct Transaction {
     context: Arc<Context>,
     producer: Arc<dyn Producer>,
+    id: String,
     group: String,
     pending_commit: Mutex<PendingCommit>,
     /// Writers hold it shared, the committer exclusively.
@@ -56,10 +57,11 @@ pub(crate) struct WritePermit<'a> {
 }
 
 impl Transaction {
-    /// Takes over the deployment's transactional id, which fences an earlier run and aborts its
+    /// Takes over the transactional id of a deployment or shard, which fences an earlier run and aborts its
     /// open transaction.
     pub async fn begin(
         job: &Job,
+        id: String,
         ended: Arc<Notify>,
         timeout_min: Duration,
     ) -> Result<Self, Error> {
@@ -68,7 +70,9 @@ impl Transaction {
             .config
             .transaction_timeout
             .max(job.commit_interval.saturating_mul(TIMEOUT_INTERVALS));
-        Self::take_over(context, job.key.group(), timeout.max(timeout_min), ended).await
+        let mut this = Self::take_over(context, id, timeout.max(timeout_min), ended).await?;
+        this.group = job.key.group();
+        Ok(this)
     }
 
     /// Takes over the transactional id `group`, which also names the group of its offsets.
@@ -82,6 +86,7 @@ impl Transaction {
         Ok(Self {
             context,
             producer,
+            id: group.clone(),
             group,
             pending_commit: Mutex::default(),
             gate: RwLock::new(()),
@@ -192,7 +197,7 @@ impl Transaction {
 
     fn count_commit(&self, committed: Result<(), Error>) -> Result<(), Error> {
         committed.map_err(|error| {
-            let id = &self.group;
+            let id = &self.id;
             let message = format!("could not commit the transaction of {id:?}: {error}");
             Error::new(error.kind, message)
         })?;
@@ -230,11 +235,11 @@ impl Transaction {
         }
         let aborted = tokio::select! {
             biased;
-            aborted = self.context.topics.abort(&self.group) => aborted,
+            aborted = self.context.topics.abort(&self.id) => aborted,
             () = clock.sleep(FINISH_MAX) => Err(Error::new(ErrorKind::Timeout, "it did not end in time")),
         };
         if let Err(error) = aborted {
-            tracing::warn!(transactional_id = %self.group, %error, "a transaction could not be aborted; its coordinator aborts it after the transaction timeout");
+            tracing::warn!(transactional_id = %self.id, %error, "a transaction could not be aborted; its coordinator aborts it after the transaction timeout");
         }
     }
 }

@@ -13,7 +13,10 @@ use axum::middleware::Next;
 use axum::response::Response;
 use millstream_access::Caller;
 use millstream_bus::Webhook;
-use millstream_task::{DeploymentKey, Error};
+use millstream_operations::Components;
+use millstream_task::{DeploymentKey, DeploymentKind, Error, Host, LoggedError};
+use millstream_types::BrokerId;
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 /// Paths that a node answers without waiting for any other.
@@ -28,11 +31,38 @@ pub enum Destination {
     Leader(String),
 }
 
+/// The log of a deployment on one node.
+#[derive(Serialize, Deserialize)]
+pub struct NodeLog {
+    pub(crate) guest: Vec<serde_json::Value>,
+    pub(crate) errors: Vec<LoggedError>,
+}
+
+impl NodeLog {
+    /// Returns the log on this node.
+    #[must_use]
+    pub fn of(host: &Host, components: Option<&dyn Components>, key: &DeploymentKey) -> Self {
+        let components = components.filter(|_| key.kind == DeploymentKind::Function);
+        Self {
+            guest: components
+                .map(|all| all.logs(&key.name))
+                .unwrap_or_default(),
+            errors: host.errors(key),
+        }
+    }
+}
+
 /// Port to the other nodes.
 #[async_trait]
 pub trait Forwarding: Send + Sync + 'static {
     /// Waits until this node knows the changes that a client may have made through other nodes.
     async fn catch_up(&self);
+
+    /// Returns the log of a deployment's shards on another node.
+    ///
+    /// # Errors
+    /// The node does not answer.
+    async fn log(&self, node: BrokerId, key: &DeploymentKey) -> Result<NodeLog, Error>;
 
     /// Connects to the destination, and waits during a failover. Returns `None` for this node.
     ///

@@ -134,6 +134,9 @@ impl KindDocs {
         described["spec"] = json!({});
         described["group"] = json!(format!("millstream-{}-large", self.kind));
         described["last_error"] = json!({"time": "2026-01-31T12:00:00.000Z", "kind": "unavailable", "message": "the receiver responded with 503"});
+        if !status.shards.is_empty() {
+            described["shards"] = json!(status.shards);
+        }
         described["may_change"] = json!(true);
         described["may_take_over"] = json!(false);
         described["warning"] = Value::Null;
@@ -453,25 +456,26 @@ fn logs(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResult<Json<Vec
         .deployment(key)
         .filter(|stored| caller.may_see(stored))
         .ok_or_else(missing)?;
-    let guest = node
-        .components
-        .as_ref()
-        .filter(|_| key.kind == DeploymentKind::Function)
-        .map(|components| {
-            let mut lines = components.logs(&key.name);
-            uses::retain_readable(node, caller, &stored, &mut lines);
-            lines
-        });
-    let mut lines = guest.unwrap_or_default();
-    lines.extend(node.host.errors(key).into_iter().map(|LoggedError { since, error }| {
+    let status = node.host.cluster_status_of(key).await.ok_or_else(missing)?;
+    let mut log = crate::NodeLog::of(&node.host, node.components.as_deref(), key);
+    let mut others = std::collections::BTreeSet::from_iter(status.shards);
+    others.remove(&status.node);
+    let mut lines = Vec::new();
+    for other in others {
+        match node.forwarding.log(other, key).await {
+            Ok(more) => {
+                log.guest.extend(more.guest);
+                log.errors.extend(more.errors);
+            }
+            Err(error) => lines.push(json!({"level": "warning", "message": error.message})),
+        }
+    }
+    uses::retain_readable(node, caller, &stored, &mut log.guest);
+    lines.extend(log.guest);
+    lines.extend(log.errors.into_iter().map(|LoggedError { since, error }| {
         json!({"time": format_time(error.at), "since": format_time(since), "level": "error", "message": error.message})
     }));
-    let status = node
-        .host
-        .deployment_status(key)
-        .into_iter()
-        .flat_map(|status| status.tasks);
-    let notices = status.flat_map(|task| task.notices);
+    let notices = status.tasks.into_iter().flat_map(|task| task.notices);
     lines.extend(
         notices.map(|notice| json!({"time": format_time(notice.at), "level": "warning", "message": notice.message})),
     );

@@ -99,6 +99,10 @@ struct Deploy {
     /// task.commit.interval.ms].
     #[arg(long, value_name = "MS")]
     commit_interval_ms: Option<u64>,
+    /// Number of shards, which divide the input partitions and run on several nodes. Only for
+    /// functions without state and tables [default: 1].
+    #[arg(long, value_name = "N")]
+    shards: Option<u32>,
     /// CPU time limit for one batch, in milliseconds [default: 2000].
     #[arg(long, value_name = "MS")]
     cpu_ms: Option<u64>,
@@ -201,6 +205,7 @@ async fn deploy(node: &Node, deploy: Deploy) -> Result<(), Error> {
     for (name, value) in [
         ("state", json!(deploy.state.spec())),
         ("tables", json!(deploy.tables)),
+        ("shards", json!(deploy.shards)),
         ("http", json!(deploy.allow_http)),
     ] {
         if !value.is_null() && value != json!([]) {

@@ -4,6 +4,7 @@ use crate::cluster::cluster_address;
 use futures::future::join_all;
 use futures::{StreamExt, TryStreamExt};
 use millstream_metadata::leaders::Elect;
+use millstream_metadata::owners::shards;
 use millstream_metadata::{Broker, CLUSTER_LISTENER, Image, Partition, Topic, automatic_factor};
 use millstream_operations::{BrokerRow, NodeStatus, UncleanElection};
 use millstream_quorum::{Error as QuorumError, Handle as Quorum, NodeHealth, QuorumState};
@@ -173,7 +174,12 @@ fn row(image: &Image, quorum: &QuorumState, broker: &Broker) -> BrokerRow {
         deployments: image
             .deployments()
             .keys()
-            .filter(|key| image.owner(key).is_some_and(|owner| owner.node == id))
+            .flat_map(|key| {
+                shards::active(image, key)
+                    .map(|shard| shard.owner)
+                    .chain(image.owner(key))
+            })
+            .filter(|owner| owner.node == id)
             .count(),
         replicas: replicas().count(),
         out_of_sync: replicas().filter(|one| !one.isr.contains(&id)).count()

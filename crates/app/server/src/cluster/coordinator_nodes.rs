@@ -6,6 +6,7 @@ use bytes::Bytes;
 use millstream_coordinator::group::deployment_of;
 use millstream_coordinator::{Leader, Nodes};
 use millstream_metadata::DeploymentKey;
+use millstream_metadata::owners::shards;
 use millstream_peer::Client;
 use millstream_quorum::Handle as Quorum;
 use millstream_types::{BrokerEpoch, BrokerId, PartitionIndex};
@@ -61,7 +62,13 @@ impl Nodes for CoordinatorNodes {
             // The id of a source's task ends with a slash and the task.
             let name = name.split('/').next()?.to_owned();
             let kind = kind.to_owned();
-            self.quorum.image().owner(&DeploymentKey { kind, name })
+            let key = DeploymentKey { kind, name };
+            let image = self.quorum.image();
+            // The id of a retired shard belongs to the owner of its deployment.
+            let owner = image
+                .owner(&key)
+                .filter(|owner| owner.node != BrokerId::NONE);
+            owner.or_else(|| image.owner(&shards::deployment_of(&key)))
         });
         owner.is_none_or(|owner| owner.node == node)
     }

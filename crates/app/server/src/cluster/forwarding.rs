@@ -9,12 +9,12 @@ use axum::http::{Uri, header};
 use axum::response::Response;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
-use millstream_admin::{Connection, Destination, Forwarding};
+use millstream_admin::{Connection, Destination, Forwarding, NodeLog};
 use millstream_metadata::Image;
 use millstream_peer::{Channel, Stream};
 use millstream_router::cluster_address;
 use millstream_runtime::Runtime;
-use millstream_task::Error;
+use millstream_task::{DeploymentKey, Error};
 use millstream_types::{BrokerId, ErrorKind, PartitionIndex};
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,6 +34,11 @@ pub struct Forwarder {
 impl Forwarding for Forwarder {
     async fn catch_up(&self) {
         self.calls.catch_up().await;
+    }
+
+    async fn log(&self, node: BrokerId, key: &DeploymentKey) -> Result<NodeLog, Error> {
+        let request = super::worker_calls::Request::Logs(key.clone());
+        self.calls.call(node, &request).await
     }
 
     async fn connect(&self, to: &Destination) -> Result<Option<Box<dyn Connection>>, Error> {

@@ -2,11 +2,13 @@
 
 use super::worker_calls::{Request, WorkerCalls};
 use async_trait::async_trait;
-use millstream_metadata::owners::{self, Ownership};
+use millstream_metadata::features::LEVEL_MOVES;
+use millstream_metadata::owners::{self, Ownership, shards};
 use millstream_metadata::{Decision, DeploymentKey as StoredKey, Image};
 use millstream_router::Router;
 use millstream_task::{
-    DeploymentKey, DeploymentStatus, Error, Host, Owner, OwnerRequest, Owners, Topics,
+    Deployment, DeploymentKey, DeploymentStatus, Error, Host, Owner, OwnerRequest, Owners,
+    ShardCounts, Topics,
 };
 use millstream_types::{BrokerId, ErrorKind};
 use std::collections::BTreeMap;
@@ -110,11 +112,22 @@ impl NodeOwners {
             }
             let all = host.deployments().into_iter();
             let all: BTreeMap<_, _> = all.map(|one| (stored_key(&one.key), one)).collect();
-            let is_movable = |key: &StoredKey| all.get(key).is_some_and(|one| host.is_movable(one));
+            let find = |shard: &StoredKey| {
+                let one = all.get(&shards::deployment_of(shard))?;
+                Some((
+                    DeploymentKey {
+                        kind: one.key.kind,
+                        name: shard.name.clone(),
+                    },
+                    one,
+                ))
+            };
+            let is_movable =
+                |key: &StoredKey| find(key).is_some_and(|(key, one)| host.is_movable(&key, one));
             if let Some(release) = owners::next_release(&image, self.node(), is_movable)
-                && let Some(deployment) = all.get(&release.0.key)
+                && let Some((key, _)) = find(&release.0.key)
             {
-                let name = &deployment.key.name;
+                let name = &key.name;
                 let released = async {
                     match quorum.ask(release).await {
                         Ok(()) => tracing::info!(name, "a deployment moves to another node"),
@@ -123,7 +136,7 @@ impl NodeOwners {
                         }
                     }
                 };
-                host.hand_over(&deployment.key, released).await;
+                host.hand_over(&key, released).await;
             }
         }
     }
@@ -138,6 +151,41 @@ impl Owners for NodeOwners {
     fn owner(&self, key: &DeploymentKey) -> Option<Owner> {
         let owners::Owner { node, epoch } = self.router.quorum.image().owner(&stored_key(key))?;
         Some(Owner { node, epoch })
+    }
+
+    fn shards(&self, key: &DeploymentKey) -> Option<ShardCounts> {
+        let image = self.router.quorum.image();
+        let key = stored_key(key);
+        (image.feature_level() >= LEVEL_MOVES).then(|| ShardCounts {
+            active: shards::active(&image, &key).fold(1, |count, _| count + 1),
+            known: shards::known(&image, &key).fold(1, |count, _| count + 1),
+        })
+    }
+
+    async fn set_shards(
+        &self,
+        deployment: &Deployment,
+        owner: Owner,
+        count: u32,
+    ) -> Result<(), Error> {
+        let Owner { node, epoch } = owner;
+        let request = shards::SetShards {
+            sender: Ownership {
+                key: stored_key(&deployment.key),
+                owner: owners::Owner { node, epoch },
+            },
+            generation: deployment.generation,
+            restarts: deployment.restarts,
+            count,
+        };
+        let reason = match self.router.quorum.ask(request).await {
+            Ok(true) => return Ok(()),
+            Ok(false) => "it was changed or moved meanwhile".to_owned(),
+            Err(error) => error.to_string(),
+        };
+        let name = &deployment.key.name;
+        let message = format!("could not change the shards of {name:?}: {reason}; try again");
+        Err(Error::new(ErrorKind::Unavailable, message))
     }
 
     fn check_membership(&self) -> Result<(), Error> {

@@ -2,10 +2,12 @@
 
 use crate::adapters::deployments::QuorumDeployments;
 use bytes::Bytes;
+use millstream_admin::NodeLog;
+use millstream_operations::Components;
 use millstream_peer::Client;
 use millstream_quorum::Handle as Quorum;
 use millstream_router::cluster_address;
-use millstream_task::{Error, Host, OwnerRequest};
+use millstream_task::{DeploymentKey, Error, Host, OwnerRequest};
 use millstream_types::{BrokerId, ErrorKind};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -26,6 +28,7 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Serialize, Deserialize)]
 pub enum Request {
     Owner(OwnerRequest),
+    Logs(DeploymentKey),
     #[cfg(feature = "sql")]
     Queries,
     #[cfg(feature = "sql")]
@@ -134,6 +137,7 @@ impl millstream_statements::OtherNodes for WorkerCalls {
 pub struct WorkerService {
     pub calls: Arc<WorkerCalls>,
     pub host: Host,
+    pub components: Option<Arc<dyn Components>>,
     #[cfg(feature = "sql")]
     pub postgres: Arc<millstream_postgres::Server>,
 }
@@ -150,6 +154,11 @@ impl WorkerService {
 
     async fn answer(&self, request: Request) -> Result<Value, Error> {
         match request {
+            Request::Logs(key) => Ok(json!(NodeLog::of(
+                &self.host,
+                self.components.as_deref(),
+                &key
+            ))),
             Request::Owner(request) => {
                 if matches!(request, OwnerRequest::Delete { .. }) {
                     self.calls.catch_up().await;

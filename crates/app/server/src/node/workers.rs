@@ -267,6 +267,7 @@ impl Workers {
         self.host.start();
         links.services.serve_workers(WorkerService {
             calls,
+            components: self.api.components.clone(),
             host: self.host.clone(),
             #[cfg(feature = "sql")]
             postgres: self.postgres.clone(),

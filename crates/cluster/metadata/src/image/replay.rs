@@ -408,6 +408,10 @@ impl Image {
             kind: kind.to_owned(),
             name: name.to_owned(),
         };
+        let shards: Vec<_> = crate::owners::shards::known(self, &key).collect();
+        for shard in shards {
+            self.owners.remove(&shard.key);
+        }
         self.owners.remove(&key);
         self.deployments
             .remove(&key)

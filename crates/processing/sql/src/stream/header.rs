@@ -13,7 +13,7 @@ use arrow::datatypes::SchemaRef;
 use datafusion::sql::sqlparser::tokenizer::Token;
 use millstream_schema::json_schema;
 use millstream_sql_dialect::{PositionedToken, identifier, split_statements, tokens, unsupported};
-use millstream_task::{ErrorPolicy, Guarantee, StartAt};
+use millstream_task::{ErrorPolicy, Guarantee, SHARDS_MAX, StartAt};
 
 /// Name, options and query.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -26,6 +26,7 @@ pub(crate) struct Header {
     pub(crate) start_at: StartAt,
     pub(crate) guarantee: Guarantee,
     pub(crate) commit_interval_ms: Option<u64>,
+    pub(crate) shards: Option<u32>,
     pub(crate) query: String,
     pub(crate) partition_by: Vec<String>,
     pub(crate) is_view: bool,
@@ -47,7 +48,7 @@ pub(crate) enum Existing {
 
 /// Maximum length of a topic name in Kafka.
 const NAME_CHARS_MAX: usize = 249;
-const USAGE: &str = "CREATE [OR REPLACE] STREAM [IF NOT EXISTS] name [WITH (partitions = 3, on_error = 'fail' | 'skip' | 'dead-letter', topic = 'name', start = 'earliest' | 'latest', processing_guarantee = 'exactly-once' | 'at-least-once', commit_interval_ms = 100)] AS SELECT ... [PARTITION BY column], or CREATE [OR REPLACE] MATERIALIZED VIEW [IF NOT EXISTS] name [WITH (option = value)] AS SELECT ...";
+const USAGE: &str = "CREATE [OR REPLACE] STREAM [IF NOT EXISTS] name [WITH (partitions = 3, on_error = 'fail' | 'skip' | 'dead-letter', topic = 'name', start = 'earliest' | 'latest', processing_guarantee = 'exactly-once' | 'at-least-once', commit_interval_ms = 100, shards = 3)] AS SELECT ... [PARTITION BY column], or CREATE [OR REPLACE] MATERIALIZED VIEW [IF NOT EXISTS] name [WITH (option = value)] AS SELECT ...";
 
 impl Header {
     /// Parses a statement.
@@ -133,6 +134,7 @@ impl Header {
             start_at: self.start_at,
             guarantee: self.guarantee,
             commit_interval_ms: self.commit_interval_ms,
+            shards: self.shards,
             partition_by: self.partition_by.clone(),
             ..StreamSpec::default()
         })
@@ -215,6 +217,13 @@ impl Header {
                     _ => return Err(invalid("'exactly-once' or 'at-least-once'")),
                 };
             }
+            "shards" => {
+                let count = value
+                    .parse()
+                    .ok()
+                    .filter(|count| (1..=SHARDS_MAX).contains(count));
+                self.shards = Some(count.ok_or_else(|| invalid("a number from 1 to 64"))?);
+            }
             "commit_interval_ms" => {
                 let interval = value
                     .parse()
@@ -226,7 +235,7 @@ impl Header {
             _ => {
                 return Err(Error::Invalid {
                     reason: format!(
-                        "unknown stream option {option:?}; the options are partitions, on_error, topic, start, processing_guarantee and commit_interval_ms, and for joins lateness, idle_timeout, follow_clock and state_bytes"
+                        "unknown stream option {option:?}; the options are partitions, on_error, topic, start, shards, processing_guarantee and commit_interval_ms, and for joins lateness, idle_timeout, follow_clock and state_bytes"
                     ),
                 });
             }

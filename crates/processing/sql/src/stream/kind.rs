@@ -33,6 +33,7 @@ impl Kind for StreamKind {
 
     async fn validate(&self, deployment: &Deployment) -> Result<(), TaskError> {
         let spec = StreamSpec::from_value(&deployment.spec)?;
+        spec.check_shards()?;
         if let Some(state) = &spec.state {
             return Ok(self.0.stateful_plan(&spec, state).await.map(drop)?);
         }

@@ -39,6 +39,10 @@ pub struct StreamSpec {
     /// Commit interval in milliseconds, by default the node's `task.commit.interval.ms`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub commit_interval_ms: Option<u64>,
+    /// Number of shards, which divide the input partitions and run on several nodes. The default is
+    /// 1, and more are only possible without state.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shards: Option<u32>,
     /// All topics that a query with state reads, including `input`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub inputs: Vec<String>,
@@ -88,6 +92,21 @@ impl StreamSpec {
     #[must_use]
     pub fn dead_letter_topic(&self) -> Option<String> {
         (self.on_error == ErrorPolicy::DeadLetter).then(|| format!("{}-dead-letters", self.name))
+    }
+
+    /// Refuses shards for a query with state.
+    pub(crate) fn check_shards(&self) -> Result<(), Error> {
+        let Some(shards) = self
+            .shards
+            .filter(|count| *count > 1 && self.state.is_some())
+        else {
+            return Ok(());
+        };
+        let reason = format!(
+            "{:?} has state, so it can't run as {shards} shards: remove the option shards",
+            self.name
+        );
+        Err(Error::Invalid { reason })
     }
 
     /// Parses the spec of a deployment.

@@ -4,7 +4,8 @@
 use super::{Host, Inner};
 use crate::status::StatusBoard;
 use crate::{
-    Deployment, DeploymentKey, DeploymentStatus, Error, Owner, OwnerRequest, Owners, State,
+    Deployment, DeploymentKey, DeploymentStatus, Error, Owner, OwnerRequest, Owners, ShardCounts,
+    State,
 };
 use futures::future::join_all;
 use millstream_types::{BrokerId, ErrorKind};
@@ -71,8 +72,8 @@ impl Host {
     /// Returns whether a deployment of this node can move for balance: it runs without errors, has
     /// no state to restore, and uses nothing of this machine.
     #[must_use]
-    pub fn is_movable(&self, deployment: &Deployment) -> bool {
-        self.status_of(deployment)
+    pub fn is_movable(&self, shard: &DeploymentKey, deployment: &Deployment) -> bool {
+        self.status_of(shard, deployment)
             .is_some_and(|status| status.state == State::Running && status.state_bytes.is_none())
             && !self.is_local(deployment)
     }
@@ -112,7 +113,11 @@ impl Host {
         counts_lag: bool,
     ) -> Vec<DeploymentStatus> {
         let mut by_node: BTreeMap<BrokerId, Vec<DeploymentKey>> = BTreeMap::new();
-        for key in keys {
+        for key in keys
+            .iter()
+            .flat_map(|key| self.inner.shards_of(key))
+            .collect::<Vec<_>>()
+        {
             by_node
                 .entry(self.inner.node_of(&key))
                 .or_default()
@@ -121,8 +126,11 @@ impl Host {
         let calls = by_node
             .into_iter()
             .map(|(node, owned)| self.ask_owner(node, owned, counts_lag));
-        let mut all: Vec<_> = join_all(calls).await.into_iter().flatten().collect();
-        all.sort_by(|a, b| a.key.cmp(&b.key));
+        let mut all =
+            DeploymentStatus::merge_shards(join_all(calls).await.into_iter().flatten().collect());
+        if counts_lag {
+            self.count_lags_of_stopped_shards(&mut all).await;
+        }
         all
     }
 
@@ -155,13 +163,32 @@ impl Host {
             let status = known
                 .remove(key)
                 .or_else(|| self.inner.with_stored(key, unknown))?;
-            Some(DeploymentStatus { node, ..status })
+            Some(DeploymentStatus {
+                key: key.clone(),
+                node,
+                ..status
+            })
         };
         owned.iter().filter_map(status).collect()
     }
 }
 
 impl Inner {
+    pub(super) fn shard_counts(&self, key: &DeploymentKey) -> ShardCounts {
+        let counts = self.owners.get().and_then(|owners| owners.shards(key));
+        counts.unwrap_or(ShardCounts {
+            active: 1,
+            known: 1,
+        })
+    }
+
+    /// Returns the keys of the shards of a deployment, beginning with its own.
+    pub(super) fn shards_of(&self, key: &DeploymentKey) -> Vec<DeploymentKey> {
+        (0..self.shard_counts(key).active)
+            .map(|index| key.shard(index))
+            .collect()
+    }
+
     /// Returns the owner of a deployment if it is this node.
     pub(super) fn ownership(&self, key: &DeploymentKey) -> Option<Owner> {
         match self.owners.get() {

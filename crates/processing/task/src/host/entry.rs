@@ -6,6 +6,7 @@ use crate::error_log::ErrorLog;
 use crate::fan_out::Lanes;
 use crate::positions::Positions;
 use crate::runner::Runner;
+use crate::shards::Shard;
 use crate::source_gauges::SourceGauges;
 use crate::stateful::changelog;
 use crate::status::StatusBoard;
@@ -23,7 +24,9 @@ const STOP_SLACK: Duration = Duration::from_secs(3);
 
 /// A deployment on this node. Starting, stopping or resetting it requires the lock on its slot.
 pub(super) struct Entry {
+    /// Key of the deployment, or of one of its shards.
     pub key: DeploymentKey,
+    pub shard: Shard,
     /// An entry lasts for one owner epoch, which all writes of `context` and `positions` carry.
     pub owner: Owner,
     pub context: Arc<Context>,
@@ -52,10 +55,10 @@ impl Run {
 }
 
 impl Entry {
-    pub fn new(host: &Inner, deployment: &Deployment, owner: Owner) -> Self {
+    pub fn new(host: &Inner, key: &DeploymentKey, deployment: &Deployment, owner: Owner) -> Self {
         let mut context = Context::clone(&host.context);
         if let Some(owners) = host.owners.get() {
-            context.topics = owners.topics(&deployment.key, owner);
+            context.topics = owners.topics(key, owner);
         }
         let context = Arc::new(context);
         let lanes = Arc::new(Lanes {
@@ -72,7 +75,14 @@ impl Entry {
             errors.clone(),
         ));
         Self {
-            key: deployment.key.clone(),
+            key: key.clone(),
+            shard: Shard {
+                key: key.clone(),
+                owner,
+                owners: host.owners.get().cloned(),
+                context: context.clone(),
+                reconcile_needed: host.reconcile_needed.clone(),
+            },
             owner,
             positions: Arc::new(host.positions.with_topics(context.topics.clone())),
             context,
@@ -107,6 +117,7 @@ impl Inner {
         key: &DeploymentKey,
         read: impl FnOnce(&Deployment) -> T,
     ) -> Option<T> {
+        let key = &key.deployment();
         let stored = self.store.watch();
         let all = stored.borrow();
         let at = all.binary_search_by(|one| one.key.cmp(key)).ok()?;
@@ -114,9 +125,9 @@ impl Inner {
     }
 
     /// Returns whether a deployment certainly needs no step: it runs as stored, or on another node.
-    pub(super) fn is_settled(&self, deployment: &Deployment) -> bool {
-        let owner = self.ownership(&deployment.key);
-        let Some(entry) = self.entries.lock().get(&deployment.key).cloned() else {
+    pub(super) fn is_settled(&self, key: &DeploymentKey, deployment: &Deployment) -> bool {
+        let owner = self.ownership(key);
+        let Some(entry) = self.entries.lock().get(key).cloned() else {
             return owner.is_none();
         };
         let runs = entry
@@ -205,6 +216,12 @@ impl Inner {
             State::Starting,
             entry.errors.clone(),
         ));
+        if self.shard_counts(&deployment.key).known > 1 || deployment.shards() > 1 {
+            // Other nodes may run these tasks from now on.
+            for task in entry.board().status().tasks {
+                instruments::forget_task(&self.context.metrics, &deployment.key, &task.task);
+            }
+        }
         entry.set_board(board.clone());
         let Some(kind) = self.kinds.lock().get(&deployment.key.kind).cloned() else {
             let message = format!(
@@ -230,6 +247,7 @@ impl Inner {
             lanes: entry.lanes.clone(),
             kind,
             deployment,
+            shard: entry.shard.clone(),
             board,
             shutdown: tasks.shutdown(),
         };
@@ -263,16 +281,29 @@ impl Inner {
             return;
         }
         self.stop_run(slot.take()).await;
-        if is_owned && let Err(error) = self.forget_progress(entry).await {
+        if is_owned
+            && entry.shard.is_first()
+            && let Err(error) = self.forget_progress(entry).await
+        {
             tracing::warn!(name = %entry.key.name, %error, "the progress of a deleted deployment could not be deleted");
         }
-        instruments::forget(&self.context.metrics, &entry.board().status());
         let metrics = &self.context.metrics;
+        let status = entry.board().status();
         entry
             .source_gauges
             .lock()
             .update(metrics, &entry.key.name, None);
-        self.entries.lock().remove(&entry.key);
+        let mut entries = self.entries.lock();
+        entries.remove(&entry.key);
+        // The shards on a node share the metrics of their deployment, and follow it in key order.
+        let next = entries.range(status.key.clone()..).next();
+        if next.is_some_and(|(key, _)| key.deployment() == status.key) {
+            for task in &status.tasks {
+                instruments::forget_task(metrics, &status.key, &task.task);
+            }
+        } else {
+            instruments::forget(metrics, &status);
+        }
     }
 
     /// Deletes the group's offsets and the sources' positions. An open transaction is aborted

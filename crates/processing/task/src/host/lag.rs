@@ -31,12 +31,32 @@ impl Host {
         }
     }
 
+    /// Counts the lag of deployments with shards of which some may not have reported their tasks.
+    pub(super) async fn count_lags_of_stopped_shards(&self, all: &mut [DeploymentStatus]) {
+        let counted = async {
+            for status in all {
+                if status.state != State::Running && self.inner.shard_counts(&status.key).known > 1
+                {
+                    self.count_group_lag(status).await;
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            () = counted => {}
+            () = self.inner.context.runtime.clock.sleep(COUNT_TIME_MAX) => {}
+        }
+    }
+
+    async fn count_group_lag(&self, status: &mut DeploymentStatus) {
+        let count = self.lag_of_group(&status.key).await;
+        status.lag = count.map(|count| Lag::of_records(count.records));
+        status.lag_estimated = count.is_some_and(|count| count.is_estimate);
+    }
+
     async fn count_lag(&self, status: &mut DeploymentStatus, counted: &mut Counted) {
         if status.tasks.is_empty() && matches!(status.state, State::Paused | State::Failed) {
-            let count = self.lag_of_group(&status.key).await;
-            status.lag = count.map(|count| Lag::of_records(count.records));
-            status.lag_estimated = count.is_some_and(|count| count.is_estimate);
-            return;
+            return self.count_group_lag(status).await;
         }
         for task in &mut status.tasks {
             let range = (task.partition().to_owned(), task.committed, task.limit);

@@ -124,7 +124,8 @@ impl Host {
     pub async fn resume(&self, key: &DeploymentKey) -> Result<Deployment, Error> {
         self.inner.require_author(&self.existing(key)?)?;
         let failed = self
-            .deployment_status(key)
+            .cluster_status_of(key)
+            .await
             .is_some_and(|status| status.state == State::Failed);
         let current = self.existing(key)?;
         if failed || current.failure.is_some() {
@@ -197,13 +198,16 @@ impl Host {
     }
 
     /// Restarts the tasks that have failed, while the others keep running, and returns their names.
-    /// A deployment that has failed as a whole is restarted as a whole.
+    /// A deployment that has failed as a whole, or has shards, is restarted as a whole.
     ///
     /// # Errors
     /// `NotFound`, `Conflict` if nothing has failed, or an error of the store.
     pub async fn restart_failed(&self, key: &DeploymentKey) -> Result<Vec<String>, Error> {
         let board = self.entry(&self.existing(key)?)?.board();
-        let status = board.status();
+        let status = self
+            .cluster_status_of(key)
+            .await
+            .unwrap_or_else(|| board.status());
         if status.state != State::Failed {
             let kind = key.kind.as_str();
             let name = &key.name;
@@ -213,7 +217,7 @@ impl Host {
             );
             return Err(Error::new(ErrorKind::Conflict, message));
         }
-        if status.has_working_task() && !board.has_failed() {
+        if status.has_working_task() && !board.has_failed() && status.shards.is_empty() {
             board.restart_failed.notify_one();
             return Ok(status.failed_tasks());
         }
@@ -418,6 +422,7 @@ impl Host {
         let mut slot = self.inner.lock_owned(&entry).await?;
         self.inner.stop_locked(&mut slot).await;
         let deleted = async {
+entry.shard.stop_others(&current).await?;
             if !is_forced && let Ok(kind) = self.kind(key.kind) {
                 kind.release(&current).await.map_err(|error| {
                     let kind = key.kind.as_str();
@@ -474,6 +479,7 @@ impl Host {
             entry.board().state(State::Starting);
         }
         let stored = async {
+            entry.shard.stop_others(current).await?;
             change.await?;
             // Read again, because there may have been a concurrent deploy.
             self.put(lifecycle::restart(&self.existing(&current.key)?))
@@ -615,12 +621,20 @@ impl Host {
 
     /// Returns the entry of a deployment that this node owns.
     pub(super) fn entry(&self, deployment: &Deployment) -> Result<Arc<Entry>, Error> {
-        let key = &deployment.key;
+        self.shard_entry(&deployment.key, deployment)
+    }
+
+    /// Returns the entry of a shard that this node owns.
+    pub(super) fn shard_entry(
+        &self,
+        key: &DeploymentKey,
+        deployment: &Deployment,
+    ) -> Result<Arc<Entry>, Error> {
         let owner = self
             .inner
             .ownership(key)
             .ok_or_else(|| cluster::moved(key))?;
-        let new = || Arc::new(Entry::new(&self.inner, deployment, owner));
+        let new = || Arc::new(Entry::new(&self.inner, key, deployment, owner));
         let mut entries = self.inner.entries.lock();
         Ok(entries.entry(key.clone()).or_insert_with(new).clone())
     }

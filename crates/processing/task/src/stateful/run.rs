@@ -86,7 +86,14 @@ impl Runner {
         let clock = &self.context.runtime.clock;
         let mut backoff = Backoff::default();
         loop {
-            let begin = || Transaction::begin(job, Arc::default(), TRANSACTION_TIMEOUT_MIN);
+            let begin = || {
+                Transaction::begin(
+                    job,
+                    job.key.group(),
+                    Arc::default(),
+                    TRANSACTION_TIMEOUT_MIN,
+                )
+            };
             let transaction = Arc::new(self.retry(begin).await?);
             let overdue = async {
                 self.shutdown.requested().await;
