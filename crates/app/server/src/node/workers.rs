@@ -25,6 +25,7 @@ use std::sync::Arc;
 pub struct Workers {
     pub host: Host,
     pub routers: Routers,
+    components: Option<Arc<dyn millstream_operations::Components>>,
     /// Running SQL queries.
     pub queries: Tasks,
     #[cfg(feature = "sql")]
@@ -251,6 +252,7 @@ pub fn start(runtime: &Runtime, parts: &Parts, links: &Links) -> Result<Workers,
     #[cfg(feature = "sql")]
     let (api, postgres) = parts.with_sql(api, &queries, calls.clone(), functions)?;
     let workers = Workers {
+        components: api.components.clone(),
         host,
         routers: Routers::new(&Arc::new(api)),
         queries,
@@ -267,7 +269,7 @@ impl Workers {
         self.host.start();
         links.services.serve_workers(WorkerService {
             calls,
-            components: self.api.components.clone(),
+            components: self.components.clone(),
             host: self.host.clone(),
             #[cfg(feature = "sql")]
             postgres: self.postgres.clone(),
