@@ -53,12 +53,6 @@ impl Statements {
                 }
             });
         let views = Arc::new(QuorumViews(ports.quorum.clone()));
-        let writes = Arc::new(Writes::new(
-            runtime.clone(),
-            topics.clone(),
-            &limits,
-            ports.quorum.node_id(),
-        ));
         let streams = Streams {
             topics: topics.clone(),
             schemas: ports.schemas.clone(),
@@ -80,8 +74,15 @@ impl Statements {
                 tasks: ports.query_tasks.clone(),
                 ..runtime.clone()
             },
-            limits,
+            limits: limits.clone(),
         })?);
+        let writes = Arc::new(Writes::new(
+            engine.clone(),
+            runtime.clone(),
+            topics.clone(),
+            &limits,
+            ports.quorum.node_id(),
+        ));
         let functions = Arc::new(QuorumFunctions(ports.quorum.clone()));
         engine.use_functions(functions.clone(), ports.functions.clone());
         let cluster = ports.cluster.clone();

@@ -5,7 +5,7 @@ use futures::TryStreamExt;
 use millstream_access::{Caller, Transfer};
 use millstream_record::Columns;
 use millstream_runtime::Runtime;
-use millstream_sql::{Error, Limits, RecordWriter, Rows};
+use millstream_sql::{Engine, Error, Limits, RecordWriter, Rows, Spool};
 use millstream_task::{Error as TaskError, TopicView, Topics, partition_of};
 use millstream_types::{BrokerId, ErrorKind, PartitionIndex, TopicPartition};
 use std::collections::BTreeMap;
@@ -22,8 +22,11 @@ const OVERHEAD_BYTES: usize = 32;
 /// Every statement may collect this much whatever the others use, so that large ones do not stop
 /// small ones.
 const GUARANTEED_BYTES: usize = 1 << 20;
+/// Beyond this size, the records of a statement wait in a worker process.
+const LOCAL_BYTES_MAX: usize = 8 << 20;
 
 pub(crate) struct Writes {
+    engine: Arc<Engine>,
     runtime: Runtime,
     topics: Arc<dyn Topics>,
     /// One permit per byte that the collected records of all statements may have.
@@ -39,6 +42,10 @@ pub(crate) struct Writes {
 pub(crate) struct Records {
     /// Batches with their sizes, by partition.
     batches: BTreeMap<i32, Vec<(Columns, usize)>>,
+    /// Batches that precede those in `batches`.
+    spool: Option<Spool>,
+    /// Size of `batches`.
+    local_bytes: usize,
     count: usize,
     memory: Vec<OwnedSemaphorePermit>,
 }
@@ -54,6 +61,7 @@ struct Placement {
 
 impl Writes {
     pub(crate) fn new(
+        engine: Arc<Engine>,
         runtime: Runtime,
         topics: Arc<dyn Topics>,
         limits: &Limits,
@@ -61,6 +69,7 @@ impl Writes {
     ) -> Self {
         let memory_bytes_max = limits.memory_bytes_max.min(Semaphore::MAX_PERMITS);
         Self {
+            engine,
             runtime,
             topics,
             memory: Arc::new(Semaphore::new(memory_bytes_max)),
@@ -108,6 +117,9 @@ impl Writes {
             if total_bytes > GUARANTEED_BYTES {
                 records.memory.push(self.reserve(bytes)?);
             }
+            if records.local_bytes > LOCAL_BYTES_MAX {
+                self.move_to_spool(&mut records).await?;
+            }
             caller.pace(Transfer::Produce, bytes).await;
         }
         Ok(records)
@@ -144,12 +156,13 @@ impl Writes {
             batches.extend(of_partition.iter().map(|(batch, _)| (partition, batch)));
         }
         match batches[..] {
+            _ if records.spool.is_some() => {}
             [] => return Ok(()),
             [(partition, batch)] => return self.topics.append(partition, batch).await.map(drop),
             _ => {}
         }
         let _guard = self.transaction.lock().await;
-        let written = self.transact(&batches).await;
+        let written = self.transact(topic, records.spool.as_ref(), &batches).await;
         if written.is_err()
             && let Err(error) = self.topics.abort(&self.transactional_id).await
         {
@@ -158,15 +171,42 @@ impl Writes {
         written
     }
 
-    async fn transact(&self, batches: &[(TopicPartition, &Columns)]) -> Result<(), TaskError> {
+    async fn transact(
+        &self,
+        topic: &TopicView,
+        spool: Option<&Spool>,
+        batches: &[(TopicPartition, &Columns)],
+    ) -> Result<(), TaskError> {
         let producer = self
             .topics
             .producer(&self.transactional_id, TRANSACTION_TIME_MAX)
             .await?;
+        while let Some(spool) = spool
+            && let Some((index, batch)) = spool.pop().await?
+        {
+            let partition = TopicPartition::new(topic.id, PartitionIndex(index));
+            producer.append(partition, &batch).await?;
+        }
         for (partition, batch) in batches {
             producer.append(*partition, batch).await?;
         }
         producer.commit(&self.transactional_id, &[]).await
+    }
+
+    async fn move_to_spool(&self, records: &mut Records) -> Result<(), Error> {
+        if records.spool.is_none() {
+            records.spool = Spool::start(&self.engine, self.memory_bytes_max)?;
+        }
+        let Some(spool) = &records.spool else {
+            return Ok(());
+        };
+        records.local_bytes = 0;
+        for (partition, batches) in std::mem::take(&mut records.batches) {
+            for (batch, _) in batches {
+                spool.push(partition, &batch).await?;
+            }
+        }
+        Ok(())
     }
 
     fn reserve(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Error> {
@@ -211,6 +251,7 @@ impl Records {
             total += bytes;
         }
         self.count += new.len();
+        self.local_bytes += total;
         total
     }
 }

@@ -51,4 +51,4 @@ pub use user_function::{SqlFunction, SqlFunctions};
 pub use view::{
     Follower, OwnedSchema, StateSpec, ViewCreation, ViewSpec, decide as decide_view, refuse_if_read,
 };
-pub use worker::{WORKER_COMMAND, run_worker};
+pub use worker::{Spool, WORKER_COMMAND, run_worker};

@@ -1,6 +1,11 @@
 //! Encodes rows as a stream of bytes: tables for people, JSON lines, CSV or an Arrow IPC stream for
 //! programs.
 
+mod size;
+
+pub(crate) use size::text_bytes;
+
+use crate::limits::RESULT_BYTES_MAX;
 use crate::{Error, Rows};
 use arrow::array::RecordBatch;
 use arrow::csv::WriterBuilder;
@@ -144,6 +149,7 @@ enum Writer {
         schema: SchemaRef,
         buffered: Vec<RecordBatch>,
         rows: usize,
+        bytes: usize,
         has_output: bool,
     },
     Json(Encoder),
@@ -160,6 +166,7 @@ impl Writer {
                 schema,
                 buffered: Vec::new(),
                 rows: 0,
+                bytes: 0,
                 has_output: false,
             },
             Format::Json => Self::Json(Encoder::for_results()),
@@ -177,12 +184,22 @@ impl Writer {
                 let mut from = 0;
                 while from < batch.num_rows() {
                     let count = (batch.num_rows() - from).min(TABLE_ROWS_MAX - self.table_rows());
-                    if let Self::Table { buffered, rows, .. } = self {
-                        buffered.push(batch.slice(from, count));
+                    let mut is_large = false;
+                    if let Self::Table {
+                        buffered,
+                        rows,
+                        bytes,
+                        ..
+                    } = self
+                    {
+                        let slice = batch.slice(from, count);
+                        *bytes += text_bytes(&slice);
+                        is_large = *bytes > RESULT_BYTES_MAX;
+                        buffered.push(slice);
                         *rows += count;
                     }
                     from += count;
-                    if self.table_rows() >= TABLE_ROWS_MAX {
+                    if is_large || self.table_rows() >= TABLE_ROWS_MAX {
                         self.flush_table(&mut out)?;
                     }
                 }
@@ -249,16 +266,22 @@ impl Writer {
             schema,
             buffered,
             rows,
+            bytes,
             has_output,
         } = self
         else {
             return Ok(());
         };
-        let table = pretty_format_batches_with_schema(schema.clone(), buffered)
-            .map_err(|error| encoding_error(&error))?;
-        out.extend_from_slice(table.to_string().as_bytes());
-        out.push(b'\n');
+        if let Some(lines) = size::unaligned(buffered).map_err(|error| encoding_error(&error))? {
+            out.extend_from_slice(lines.as_bytes());
+        } else {
+            let table = pretty_format_batches_with_schema(schema.clone(), buffered)
+                .map_err(|error| encoding_error(&error))?;
+            out.extend_from_slice(table.to_string().as_bytes());
+            out.push(b'\n');
+        }
         buffered.clear();
+        *bytes = 0;
         (*rows, *has_output) = (0, true);
         Ok(())
     }

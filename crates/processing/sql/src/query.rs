@@ -227,7 +227,7 @@ fn split_batch(
     row_bytes_max: usize,
 ) -> Result<Vec<RecordBatch>, DataFusionError> {
     let rows = batch.num_rows();
-    let bytes = batch_bytes(batch);
+    let bytes = crate::output::text_bytes(batch);
     if bytes <= RESULT_BYTES_MAX || rows == 0 {
         return Ok(vec![batch.clone()]);
     }

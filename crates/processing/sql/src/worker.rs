@@ -18,6 +18,7 @@ mod process;
 mod proxy;
 mod serve;
 mod services;
+mod spool;
 pub(crate) mod statement;
 
 pub(crate) use link::{Channel, Link};
@@ -26,3 +27,4 @@ pub(crate) use pool::{Worker, Workers};
 pub use process::WORKER_COMMAND;
 pub(crate) use proxy::Proxy;
 pub use serve::run_worker;
+pub use spool::Spool;

@@ -1,6 +1,7 @@
 //! Rows of a result in Arrow's IPC format. Each message is a whole stream, with its schema.
 
-use crate::{Error, batch_bytes};
+use crate::Error;
+use crate::output::text_bytes;
 use arrow::array::{
     Array, ArrayRef, AsArray, RecordBatch, RecordBatchOptions, UInt64Array, make_array,
 };
@@ -18,7 +19,7 @@ const ROW_BYTES_MAX: usize = 16 << 20;
 
 /// Encodes a batch of a [`crate::QueryStream`], which is large only if it has a single row.
 pub(super) fn encode(batch: &RecordBatch) -> Result<Bytes, Error> {
-    let bytes = batch_bytes(batch);
+    let bytes = text_bytes(batch);
     if bytes > ROW_BYTES_MAX {
         return Err(Error::Service {
             kind: ErrorKind::Exhausted,

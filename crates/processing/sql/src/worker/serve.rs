@@ -60,6 +60,7 @@ async fn handle(
 ) -> Result<(), Error> {
     match name {
         "query" => statement::serve_query(session, request, channel).await,
+        "spool" => super::spool::serve(channel).await,
         "statement" => statement::serve_call(session, request, channel).await,
         _ => Err(malformed(name)),
     }
