@@ -1,9 +1,9 @@
 //! Statements of one caller over a long-lived connection, such as one of PostgreSQL's protocol.
 
-use crate::Statements;
 use crate::permissions::Client;
+use crate::{Load, Statements};
 use millstream_access::Caller;
-use millstream_sql::{Error, Outcome, Request, Session};
+use millstream_sql::{Error, Insert, Outcome, Request, Session};
 use std::sync::Arc;
 
 /// Runs the statements of one caller.
@@ -30,6 +30,16 @@ impl Connection {
     #[must_use]
     pub fn session(&self) -> &Session {
         &self.client.session
+    }
+
+    /// Starts to collect rows for these columns of a topic, or for all its fields.
+    pub fn load(&self, topic: &str, columns: &[String]) -> Result<Load, Error> {
+        let insert = Insert {
+            topic: topic.to_owned(),
+            columns: columns.to_vec(),
+            query: String::new(),
+        };
+        Load::start(self.statements.clone(), self.caller().clone(), &insert)
     }
 
     /// Runs one statement. The next one sees its effect.

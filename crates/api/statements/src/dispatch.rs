@@ -149,7 +149,10 @@ impl Statements {
                     .rows(client, &request, &request.sql, Destination::Client)
                     .await
                     .map(Outcome::Rows),
-                Command::Insert(insert) => self.insert(client, &request, &insert).await,
+                Command::Insert(insert) => self.insert(client, &request, &insert, "INSERT 0").await,
+                Command::Modify(modify) => self.modify(client, &request, &modify).await,
+                Command::DropTable(table) => self.drop_table(client, &table).await,
+                Command::CreateIndex(table) => self.create_index(client, &table),
                 Command::CreateTable(table) => self.create_table(client, &request, &table).await,
                 Command::CreateView(view) => self.create_view(client, &view).await,
                 Command::DropView { name, if_exists } => {

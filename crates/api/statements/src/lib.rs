@@ -7,7 +7,9 @@
 
 mod connection;
 mod dispatch;
+mod drop_table;
 mod functions;
+mod load;
 mod materialized_views;
 mod metrics;
 mod permissions;
@@ -22,4 +24,5 @@ mod writes;
 
 pub use connection::Connection;
 pub use dispatch::Statements;
+pub use load::Load;
 pub use ports::{Cancel, LogTables, OtherNodes, Ports};

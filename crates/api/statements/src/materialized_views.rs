@@ -135,7 +135,7 @@ impl Streams {
             .map(drop)
     }
 
-    async fn delete_topic(&self, name: &str) -> Result<(), Error> {
+    pub(crate) async fn delete_topic(&self, name: &str) -> Result<(), Error> {
         if let Some(topic) = self.topics.topic(name) {
             self.topics.delete(&topic).await?;
         }

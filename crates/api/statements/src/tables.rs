@@ -1,4 +1,4 @@
-//! `INSERT` and `CREATE TABLE`.
+//! `INSERT`, `UPDATE`, `DELETE` and `CREATE TABLE`.
 
 use crate::Statements;
 use crate::dispatch::done;
@@ -9,8 +9,11 @@ use millstream_access::Right;
 use millstream_metadata::schemas::Register;
 use millstream_metadata::{Schema, SchemaType as StoredType};
 use millstream_schema::{MemorySchemas, SchemaType, value_subject};
-use millstream_sql::{CreateTable, Error, Insert, Outcome, RecordWriter, Request, table_schema};
+use millstream_sql::{
+    CreateTable, Error, Insert, Modify, Outcome, RecordWriter, Request, primary_key, table_schema,
+};
 use millstream_task::{TopicView, check_not_internal};
+use tokio::sync::OwnedMutexGuard;
 
 const CREATE_TABLE: &str = "CREATE TABLE";
 
@@ -20,9 +23,11 @@ impl Statements {
         client: &Client,
         request: &Request,
         insert: &Insert,
+        tag: &str,
     ) -> Result<Outcome, Error> {
         client.caller.require(Right::Write(&insert.topic))?;
         let topic = self.writable_topic(&insert.topic)?;
+        let _guard = self.lock_table(&topic.name).await;
         let query = client.session.insert_query(insert).await?;
         let mut rows = self
             .rows(client, request, &query, Destination::Topic)
@@ -40,10 +45,45 @@ impl Statements {
         let count = self.writes.commit(&topic, records).await?;
         let message = format!("{}: {count} records appended", topic.name);
         Ok(Outcome::Done {
-            tag: format!("INSERT 0 {count}"),
+            tag: format!("{tag} {count}"),
             message,
             left_out: (rows.left_out)(),
             warning: None,
+        })
+    }
+
+    pub(crate) async fn modify(
+        &self,
+        client: &Client,
+        request: &Request,
+        modify: &Modify,
+    ) -> Result<Outcome, Error> {
+        client.caller.require(Right::Write(&modify.table))?;
+        self.writable_topic(&modify.table)?;
+        let insert = modify.to_insert(self.streams.lookup.as_ref())?;
+        self.insert(client, request, &insert, modify.verb()).await
+    }
+
+    /// Makes this node's writes to a table with a primary key take turns, so that an `UPDATE` does
+    /// not overwrite a change that it has not read.
+    pub(crate) async fn lock_table(&self, name: &str) -> Option<OwnedMutexGuard<()>> {
+        if primary_key(name, self.streams.lookup.as_ref()).is_empty() {
+            return None;
+        }
+        Some(self.writes.table_lock(name).lock_owned().await)
+    }
+
+    pub(crate) fn create_index(&self, client: &Client, table: &str) -> Result<Outcome, Error> {
+        client.caller.require(Right::Write(table))?;
+        self.writable_topic(table)?;
+        Ok(Outcome::Done {
+            tag: "CREATE INDEX".to_owned(),
+            message: format!("topic {table} is unchanged"),
+            left_out: Vec::new(),
+            warning: Some(
+                "CREATE INDEX has no effect; a materialized view has an index on its key"
+                    .to_owned(),
+            ),
         })
     }
 
@@ -75,7 +115,7 @@ impl Statements {
         let mut rows = self
             .rows(client, request, &table.query, Destination::Topic)
             .await?;
-        let schema = table_schema(name, &rows.schema)?;
+        let schema = table_schema(table, &rows.schema)?;
         let schemas = MemorySchemas::new();
         if let Some(text) = &schema {
             let registered = schemas.register(&value_subject(name), SchemaType::Json, text, &[]);
@@ -170,7 +210,7 @@ impl Statements {
         Ok(topic)
     }
 
-    fn writable_topic(&self, name: &str) -> Result<TopicView, Error> {
+    pub(crate) fn writable_topic(&self, name: &str) -> Result<TopicView, Error> {
         check_not_internal(name)?;
         if self
             .streams
@@ -184,7 +224,7 @@ impl Statements {
                 ),
             });
         }
-        let hint = "INSERT needs a topic, and CREATE TABLE creates one".to_owned();
+        let hint = "writing needs a topic, and CREATE TABLE creates one".to_owned();
         self.streams
             .topics
             .topic(name)

@@ -1,13 +1,14 @@
 //! Writes the rows of a statement to a topic, all or none. They are collected first, so that a slow
 //! query does not keep a transaction open, which would hold back the topic's readers.
 
+use arrow::array::RecordBatch;
 use futures::TryStreamExt;
 use millstream_access::{Caller, Transfer};
 use millstream_record::Columns;
 use millstream_runtime::Runtime;
 use millstream_sql::{Engine, Error, Limits, RecordWriter, Rows, Spool};
 use millstream_task::{Error as TaskError, TopicView, Topics, partition_of};
-use millstream_types::{BrokerId, ErrorKind, PartitionIndex, TopicPartition};
+use millstream_types::{BrokerId, ErrorKind, PartitionIndex, TimestampMs, TopicPartition};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,6 +36,16 @@ pub(crate) struct Writes {
     /// Held during a transaction, because all statements of a node share one transactional id.
     transaction: Mutex<()>,
     transactional_id: String,
+    table_locks: parking_lot::Mutex<BTreeMap<String, Arc<Mutex<()>>>>,
+}
+
+/// State of a statement that collects records.
+pub(crate) struct Collector {
+    writer: Arc<RecordWriter>,
+    placement: Placement,
+    now: TimestampMs,
+    bytes: usize,
+    pub(crate) records: Records,
 }
 
 /// Collected records of a statement.
@@ -75,6 +86,7 @@ impl Writes {
             memory: Arc::new(Semaphore::new(memory_bytes_max)),
             memory_bytes_max,
             transaction: Mutex::default(),
+            table_locks: parking_lot::Mutex::default(),
             transactional_id: format!("{ID_PREFIX}-{node}"),
         }
     }
@@ -86,8 +98,20 @@ impl Writes {
         caller: &Caller,
         rows: &mut Rows,
         writer: RecordWriter,
-        (partitions, configs): (i32, &BTreeMap<String, String>),
+        topic: (i32, &BTreeMap<String, String>),
     ) -> Result<Records, Error> {
+        let mut collector = self.collector(writer, topic);
+        while let Some(batch) = rows.batches.try_next().await? {
+            self.add(caller, &mut collector, batch).await?;
+        }
+        Ok(collector.records)
+    }
+
+    pub(crate) fn collector(
+        &self,
+        writer: RecordWriter,
+        (partitions, configs): (i32, &BTreeMap<String, String>),
+    ) -> Collector {
         let topic_max = configs
             .get("max.message.bytes")
             .and_then(|bytes| bytes.parse().ok())
@@ -98,31 +122,46 @@ impl Writes {
             keyless,
             batch_bytes_max: BATCH_BYTES_MAX.min(topic_max / 2),
         };
-        let writer = Arc::new(writer);
-        let now = self.runtime.clock.now();
-        let mut records = Records::default();
-        let mut total_bytes = 0;
-        while let Some(batch) = rows.batches.try_next().await? {
-            let writer = writer.clone();
-            let added = self.runtime.compute.run(async move {
-                writer
-                    .records(&batch, now)
-                    .map(|new| (records.add(&new, placement), records))
-            });
-            let bytes;
-            (bytes, records) = added.await.map_err(|error| Error::Aborted {
-                reason: error.to_string(),
-            })??;
-            total_bytes += bytes;
-            if total_bytes > GUARANTEED_BYTES {
-                records.memory.push(self.reserve(bytes)?);
-            }
-            if records.local_bytes > LOCAL_BYTES_MAX {
-                self.move_to_spool(&mut records).await?;
-            }
-            caller.pace(Transfer::Produce, bytes).await;
+        Collector {
+            writer: Arc::new(writer),
+            placement,
+            now: self.runtime.clock.now(),
+            bytes: 0,
+            records: Records::default(),
         }
-        Ok(records)
+    }
+
+    /// Converts one batch. The collector loses its records if this fails.
+    pub(crate) async fn add(
+        &self,
+        caller: &Caller,
+        collector: &mut Collector,
+        batch: RecordBatch,
+    ) -> Result<(), Error> {
+        let Collector { placement, now, .. } = *collector;
+        let writer = collector.writer.clone();
+        let mut records = std::mem::take(&mut collector.records);
+        let added = self.runtime.compute.run(async move {
+            writer
+                .records(&batch, now)
+                .map(|new| (records.add(&new, placement), records))
+        });
+        let bytes;
+        (bytes, collector.records) = added.await.map_err(|error| Error::Aborted {
+            reason: error.to_string(),
+        })??;
+        collector.bytes += bytes;
+        if collector.bytes > GUARANTEED_BYTES {
+            collector.records.memory.push(self.reserve(bytes)?);
+        }
+        caller.pace(Transfer::Produce, bytes).await;
+        Ok(())
+    }
+
+    pub(crate) fn table_lock(&self, name: &str) -> Arc<Mutex<()>> {
+        let mut locks = self.table_locks.lock();
+        locks.retain(|_, lock| Arc::strong_count(lock) > 1);
+        locks.entry(name.to_owned()).or_default().clone()
     }
 
     /// Writes the records and returns their number. The write continues if the caller goes away.

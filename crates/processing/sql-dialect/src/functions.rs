@@ -9,6 +9,7 @@ mod difference;
 mod finite;
 mod integer_operands;
 mod interval_product;
+mod json_build;
 mod json_members;
 mod json_order;
 mod json_path;
@@ -64,6 +65,9 @@ pub(crate) fn register(state: &mut SessionState) -> Result<()> {
     )))?;
     state.register_expr_planner(Arc::new(integer_operands::IntegerOperands))?;
     state.register_expr_planner(Arc::new(interval_product::IntervalProduct::new()))?;
+    for function in json_build::JsonBuild::all() {
+        state.register_udf(Arc::new(ScalarUDF::new_from_impl(function)))?;
+    }
     for function in json_values::JsonValues::all() {
         state.register_udf(Arc::new(ScalarUDF::new_from_impl(function)))?;
     }

@@ -20,6 +20,7 @@ mod moving_frames;
 mod opaque_filters;
 mod plan;
 mod result_types;
+mod semantics;
 mod set_returning;
 mod sizes;
 mod statement;
@@ -32,6 +33,7 @@ pub use error::Error;
 pub use error_messages::{ErrorContext, explain_error};
 pub use grammar::Postgres;
 pub use plan::{build_session, logical_plan, optimize};
+pub use semantics::Semantics;
 pub use sizes::{array_bytes, constant_bytes_max};
 pub use statement::{
     StatementKind, first_words, identifier, parse_continuous_query, parse_query, statement_kind,

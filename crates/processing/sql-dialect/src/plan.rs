@@ -2,7 +2,7 @@
 
 use crate::column_names::{is_repeated_name, label_expressions, needs_labels, number_columns};
 use crate::moving_frames::MovingFrames;
-use crate::{functions, lateral, opaque_filters, result_types, subqueries, syntax};
+use crate::{functions, lateral, opaque_filters, result_types, semantics, subqueries, syntax};
 use datafusion::common::Result;
 use datafusion::execution::{FunctionRegistry, SessionState, SessionStateBuilder};
 use datafusion::logical_expr::LogicalPlan;
@@ -21,7 +21,10 @@ pub fn build_session(builder: SessionStateBuilder) -> Result<SessionState> {
 
 /// Converts a statement to a plan that is not yet optimized.
 pub async fn logical_plan(state: &SessionState, mut statement: Statement) -> Result<LogicalPlan> {
-    syntax::rewrite(&mut statement)?;
+    syntax::rewrite(
+        &mut statement,
+        state.config_options().sql_parser.parse_float_as_decimal,
+    )?;
     let mut planned = state.statement_to_plan(statement.clone()).await;
     if planned.as_ref().is_err_and(is_repeated_name) {
         number_columns(&mut statement);
@@ -33,7 +36,7 @@ pub async fn logical_plan(state: &SessionState, mut statement: Statement) -> Res
     }
     let planned = planned?;
     result_types::check(planned.schema().fields())?;
-    subqueries::rewrite(lateral::rewrite(planned)?)
+    semantics::rewrite(subqueries::rewrite(lateral::rewrite(planned)?)?, state)
 }
 
 /// Optimizes the plan of a batch query.

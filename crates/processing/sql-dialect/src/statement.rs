@@ -225,7 +225,7 @@ fn check(statement: &Statement) -> Result<(), Error> {
         )),
         Sql::Drop { .. } => Err(unsupported(
             "DROP",
-            "use DROP STREAM, DROP [MATERIALIZED] VIEW, DROP FUNCTION, or millstream topic delete",
+            "use DROP STREAM, DROP [MATERIALIZED] VIEW, DROP FUNCTION or DROP TABLE",
         )),
         Sql::Set(_) | Sql::Reset(_) | Sql::Use(_) => Err(unsupported(
             "a session setting",

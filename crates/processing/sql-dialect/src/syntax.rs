@@ -2,6 +2,7 @@
 //! differently.
 
 mod calls;
+mod json_calls;
 pub(crate) mod latest;
 mod named_windows;
 mod row_values;
@@ -22,16 +23,25 @@ use std::collections::HashSet;
 use std::convert::Infallible;
 use std::ops::ControlFlow;
 
-pub(crate) fn rewrite(statement: &mut Statement) -> Result<(), Error> {
+/// Most digits of an exact literal.
+const DIGITS_MAX: usize = 38;
+
+pub(crate) fn rewrite(statement: &mut Statement, has_exact_literals: bool) -> Result<(), Error> {
     let sql = match statement {
-        Statement::Explain(explain) => return rewrite(&mut explain.statement),
+        Statement::Explain(explain) => return rewrite(&mut explain.statement, has_exact_literals),
         Statement::Statement(sql) => sql,
         _ => return Ok(()),
     };
     let columns = column_names(&*sql);
-    VisitMut::visit(sql, &mut Rewriter { columns })
-        .break_value()
-        .map_or(Ok(()), Err)
+    VisitMut::visit(
+        sql,
+        &mut Rewriter {
+            columns,
+            has_exact_literals,
+        },
+    )
+    .break_value()
+    .map_or(Ok(()), Err)
 }
 
 /// Returns the names that a part of a statement uses as columns.
@@ -55,6 +65,7 @@ pub(crate) fn normalized(name: &Ident) -> String {
 struct Rewriter {
     /// Names that the statement uses as columns.
     columns: HashSet<String>,
+    has_exact_literals: bool,
 }
 
 impl VisitorMut for Rewriter {
@@ -137,6 +148,9 @@ impl VisitorMut for Rewriter {
 
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Error> {
         match expr {
+            Expr::Value(literal) if self.has_exact_literals && is_float(&literal.value) => {
+                *expr = calls::cast(string(&literal.to_string()), DataType::DoublePrecision);
+            }
             Expr::AtTimeZone {
                 timestamp,
                 time_zone,
@@ -177,7 +191,9 @@ impl VisitorMut for Rewriter {
                 ));
             }
             Expr::Function(call) => {
-                if let Some(replacement) = calls::replacement(call) {
+                if let Some(replacement) =
+                    calls::replacement(call).or_else(|| json_calls::replacement(call))
+                {
                     *expr = replacement;
                 }
             }
@@ -189,6 +205,11 @@ impl VisitorMut for Rewriter {
         }
         ControlFlow::Continue(())
     }
+}
+
+/// Returns whether a number has an exponent, or too many digits for a decimal.
+fn is_float(literal: &Value) -> bool {
+    matches!(literal, Value::Number(text, _) if text.contains(['e', 'E']) || text.bytes().filter(u8::is_ascii_digit).count() > DIGITS_MAX)
 }
 
 /// Turns a literal with a fraction into text, because DataFusion would read it as a float.

@@ -5,6 +5,7 @@ use crate::query::Context;
 use crate::system::SystemSchema;
 use crate::topic::latest::LatestTable;
 use crate::topic::layout::{Layout, QUARANTINE_SUFFIX, Rows};
+use crate::topic::primary_key::primary_key;
 use crate::topic::table::TopicTable;
 use crate::view::table::ViewTable;
 use async_trait::async_trait;
@@ -72,7 +73,9 @@ impl SchemaProvider for PublicSchema {
             topic: view,
             layout,
         };
-        Ok(Some(if name.ends_with(LATEST_SUFFIX) {
+        let has_key =
+            rows == Rows::Valid && !primary_key(topic, self.0.schemas.as_ref()).is_empty();
+        Ok(Some(if name.ends_with(LATEST_SUFFIX) || has_key {
             Arc::new(LatestTable { table })
         } else {
             Arc::new(table)

@@ -316,6 +316,7 @@ impl Engine {
     /// Returns a context with the functions that a stream had when its statement ran.
     pub(crate) fn stored_context(&self, spec: &StreamSpec) -> Arc<Context> {
         let mut context = self.unshared_context();
+        context.semantics.clone_from(&spec.semantics);
         let named = |function: &SqlFunction| (function.name.clone(), function.clone());
         *context.functions.bound.get_mut() = spec.functions.iter().map(named).collect();
         if let Some(state) = &spec.state {
@@ -342,6 +343,7 @@ impl Engine {
             }),
             materialized: self.materialized.clone(),
             bindings: Default::default(),
+            semantics: millstream_sql_dialect::Semantics::new(None),
             counters: Arc::new(Counters::default()),
             functions: FunctionScope {
                 ports: self.functions.get().cloned(),
@@ -374,6 +376,7 @@ impl Engine {
             .with_runtime_env(env)
             .with_catalog_list(Arc::new(catalogs))
             .build();
+        context.semantics.configure(&mut state);
         // Sets the time that `now()` and similar functions return.
         state.mark_start_execution();
         Ok(state)

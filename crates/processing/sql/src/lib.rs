@@ -38,15 +38,16 @@ pub use millstream_sql_dialect::{Error, split_statements};
 pub use output::{Format, encode};
 pub use query::{QueryStream, batch_bytes};
 pub use session::{
-    Access, Command, CreateTable, CreateView, Frontend, Insert, LoadFrontend, OnExisting, Outcome,
-    Parameter, RecordWriter, Relation, RelationKind, Relations, Request, Right, Rows, SavedViews,
-    Session, Words, parameter_count, table_schema,
+    Access, Command, CreateTable, CreateView, DropTable, Frontend, Insert, LoadFrontend, Modify,
+    OnExisting, Outcome, Parameter, RecordWriter, Relation, RelationKind, Relations, Request,
+    Right, Rows, SavedViews, Session, Words, parameter_count, quoted, table_schema, target_columns,
 };
 pub use stream::{
     Creation, ExistingNames, ExistingTopic, StreamKind, StreamSpec, decide as decide_stream,
     drop_stream_name, drops_view,
 };
 pub use system::{NoSystem, SystemTable, SystemTables, rows as system_rows};
+pub use topic::primary_key::primary_key;
 pub use user_function::{SqlFunction, SqlFunctions};
 pub use view::{
     Follower, OwnedSchema, StateSpec, ViewCreation, ViewSpec, decide as decide_view, refuse_if_read,

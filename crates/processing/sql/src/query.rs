@@ -29,6 +29,7 @@ pub(crate) struct Context {
     pub(crate) materialized: Arc<MaterializedViews>,
     pub(crate) counters: Arc<Counters>,
     pub(crate) functions: FunctionScope,
+    pub(crate) semantics: millstream_sql_dialect::Semantics,
     pub(crate) bindings: crate::view::bindings::Bindings,
     pub(crate) limits: Limits,
 }

@@ -6,6 +6,7 @@ pub(crate) mod latest;
 pub(crate) mod layout;
 pub(crate) mod optimizer_rules;
 mod preimage;
+pub(crate) mod primary_key;
 pub(crate) mod prune;
 pub(crate) mod rows;
 mod scan;

@@ -60,6 +60,11 @@ fn topic_of(args: &[FunctionArg]) -> Option<String> {
         [FunctionArg::Unnamed(FunctionArgExpr::Expr(Expr::Identifier(name)))] => {
             Some(identifier(&name.value, name.quote_style.is_some()))
         }
+        [FunctionArg::Unnamed(FunctionArgExpr::Expr(Expr::CompoundIdentifier(path)))] => {
+            let mut path: Vec<String> = path.iter().map(super::normalized).collect();
+            let name = path.pop()?;
+            (path == ["public"] || path == ["millstream", "public"]).then_some(name)
+        }
         [FunctionArg::Unnamed(FunctionArgExpr::Expr(Expr::Value(text)))] => {
             text.value.clone().into_string()
         }

@@ -1,9 +1,10 @@
 //! Classifies statements, and parses those that change topics and views up to the query that they
 //! contain.
 
-use super::{Words, create_function};
+use super::table_columns::TableColumns;
+use super::{Modify, Words, create_function};
 use crate::{Error, SqlFunction};
-use millstream_sql_dialect::{StatementKind, statement_kind, unsupported};
+use millstream_sql_dialect::{StatementKind, statement_kind};
 use std::collections::BTreeMap;
 
 /// A statement by its effect.
@@ -27,6 +28,10 @@ pub enum Command {
     },
     CreateTable(CreateTable),
     Insert(Insert),
+    Modify(Modify),
+    DropTable(DropTable),
+    /// `CREATE INDEX` on this table. It has no effect, but tools such as pandas send it.
+    CreateIndex(String),
     /// `CANCEL QUERY id`.
     Cancel(u64),
 }
@@ -56,10 +61,21 @@ pub struct CreateTable {
     pub name: String,
     pub if_not_exists: bool,
     pub partitions: i32,
+    /// Empty if the table has none.
+    pub primary_key: Vec<String>,
     /// Options of the topic by Kafka's names.
     pub configs: BTreeMap<String, String>,
     /// Source of the columns and rows. A list of columns becomes a query without rows.
     pub query: String,
+}
+
+/// `DROP TABLE [IF EXISTS] name [CASCADE | RESTRICT]`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DropTable {
+    pub name: String,
+    pub if_exists: bool,
+    /// Set if the materialized views that read the table are dropped too.
+    pub cascades: bool,
 }
 
 /// `INSERT INTO topic [(column, ...)] query`.
@@ -80,6 +96,16 @@ impl Command {
         let words = &mut Words::new(sql)?;
         if words.skip_over("INSERT INTO") {
             insert(words)
+        } else if words.skip_over("UPDATE") {
+            Modify::parse(words, true)
+        } else if words.skip_over("DELETE FROM") {
+            Modify::parse(words, false)
+        } else if words.skip_over("DROP TABLE") {
+            drop_table(words)
+        } else if words.follows("CREATE INDEX") {
+            words.text_until(&["ON"])?;
+            words.require("ON")?;
+            words.table().map(Self::CreateIndex)
         } else if words.skip_over("CREATE TABLE") {
             create_table(words)
         } else if words.skip_over("CREATE VIEW IF NOT EXISTS") {
@@ -149,7 +175,10 @@ fn create_view(words: &mut Words<'_>, on_existing: OnExisting) -> Result<Command
 fn create_table(words: &mut Words<'_>) -> Result<Command, Error> {
     let if_not_exists = words.skip_over("IF NOT EXISTS");
     let name = words.table()?;
-    let columns = words.follows("(").then(|| words.list(column)).transpose()?;
+    let columns = words
+        .follows("(")
+        .then(|| TableColumns::parse(words))
+        .transpose()?;
     let options = if words.skip_over("WITH") {
         words.list(option)?
     } else {
@@ -163,14 +192,21 @@ fn create_table(words: &mut Words<'_>) -> Result<Command, Error> {
             .filter(|count| (1..=10_000).contains(count))
             .ok_or(Error::Invalid { reason })
     })?;
-    let query = match columns {
-        Some(columns) => words
-            .end()
-            .map(|()| format!("SELECT {} WHERE false", columns.join(", ")))?,
+    let query = match &columns {
+        Some(columns) => words.end().map(|()| columns.query())?,
         None => words.require("AS").and_then(|()| words.query())?,
     };
+    let primary_key = columns
+        .map(|columns| columns.primary_key)
+        .unwrap_or_default();
+    if !primary_key.is_empty() {
+        configs
+            .entry("cleanup.policy".to_owned())
+            .or_insert_with(|| "compact".to_owned());
+    }
     Ok(Command::CreateTable(CreateTable {
         name,
+        primary_key,
         if_not_exists,
         partitions,
         configs,
@@ -178,33 +214,16 @@ fn create_table(words: &mut Words<'_>) -> Result<Command, Error> {
     }))
 }
 
-/// Reads the definition of a column, and returns a null of its type and name.
-fn column(words: &mut Words<'_>) -> Result<String, Error> {
-    const CONSTRAINTS: [&str; 7] = [
-        "NULL",
-        "KEY",
-        "UNIQUE",
-        "DEFAULT",
-        "CHECK",
-        "REFERENCES",
-        "GENERATED",
-    ];
-    let name = words.name()?;
-    let sql_type: Vec<String> = words.item().iter().map(ToString::to_string).collect();
-    if sql_type
-        .iter()
-        .any(|word| CONSTRAINTS.contains(&word.to_ascii_uppercase().as_str()))
-    {
-        return Err(unsupported(
-            "a constraint or default",
-            "write only names and types, or register a schema with rules",
-        ));
-    }
-    Ok(format!(
-        "CAST(NULL AS {}) AS \"{}\"",
-        sql_type.join(" "),
-        name.replace('"', "\"\"")
-    ))
+fn drop_table(words: &mut Words<'_>) -> Result<Command, Error> {
+    let if_exists = words.skip_over("IF EXISTS");
+    let name = words.table()?;
+    let cascades = !words.skip_over("RESTRICT") && words.skip_over("CASCADE");
+    words.end()?;
+    Ok(Command::DropTable(DropTable {
+        name,
+        if_exists,
+        cascades,
+    }))
 }
 
 fn option(words: &mut Words<'_>) -> Result<(String, String), Error> {

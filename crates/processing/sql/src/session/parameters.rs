@@ -7,7 +7,8 @@ use crate::Error;
 use arrow::datatypes::{DataType, Field, Schema};
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::error::DataFusionError;
-use datafusion::logical_expr::{Expr as Planned, LogicalPlan};
+use datafusion::logical_expr::utils::merge_schema;
+use datafusion::logical_expr::{Expr as Planned, ExprSchemable, LogicalPlan};
 use datafusion::sql::sqlparser::ast::{
     Array, CastKind, Expr, Statement, Value, visit_expressions_mut,
 };
@@ -106,9 +107,22 @@ pub(super) fn inferred_types(
     };
     let of_node = |node: &LogicalPlan| {
         let of_limit = matches!(node, LogicalPlan::Limit(_)).then_some(&DataType::Int64);
+        let schema = merge_schema(&node.inputs());
         node.apply_expressions(|expr| {
             expr.apply(|expr| match expr {
                 Planned::Cast(cast) => infer(&cast.expr, Some(cast.field.data_type())),
+                // The plan of `value = ANY($1)`.
+                Planned::ScalarFunction(call)
+                    if call.name() == "array_has" && call.args.len() == 2 =>
+                {
+                    let element = call.args[1].get_type(&schema).ok();
+                    infer(
+                        &call.args[0],
+                        element
+                            .map(|element| DataType::new_list(element, true))
+                            .as_ref(),
+                    )
+                }
                 other => infer(other, of_limit),
             })
         })

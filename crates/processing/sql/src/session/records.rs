@@ -1,9 +1,10 @@
 //! Converts the rows of `INSERT` and `CREATE TABLE ... AS` to records that match the schema of
 //! their topic.
 
-use super::Insert;
+use super::{CreateTable, Insert};
 use crate::Error;
 use crate::topic::layout::{HEADERS, KEY, Layout, OFFSET, PARTITION, Part, Rows, TIMESTAMP, VALUE};
+use crate::topic::primary_key::{primary_key, with_primary_key};
 use arrow::array::{Array, ArrayRef, AsArray, BinaryArray, RecordBatch, StringArray};
 use arrow::compute::{CastOptions, cast_with_options};
 use arrow::datatypes::{DataType, FieldRef, Schema, TimestampMillisecondType};
@@ -27,24 +28,23 @@ const METADATA: [&str; 5] = [PARTITION, OFFSET, TIMESTAMP, KEY, HEADERS];
 ///
 /// # Errors
 /// A name repeats.
-pub fn table_schema(topic: &str, columns: &Schema) -> Result<Option<String>, Error> {
+pub fn table_schema(table: &CreateTable, columns: &Schema) -> Result<Option<String>, Error> {
     check_distinct(columns.fields().iter().map(|field| field.name()))?;
     let fields = columns
         .fields()
         .iter()
         .filter(|field| !METADATA.contains(&field.name().as_str()));
     let fields: Vec<FieldRef> = fields.cloned().collect();
-    Ok(fields
-        .iter()
-        .any(|field| field.name() != VALUE)
-        .then(|| json_schema(topic, &Schema::new(fields))))
+    Ok(fields.iter().any(|field| field.name() != VALUE).then(|| {
+        with_primary_key(
+            json_schema(&table.name, &Schema::new(fields)),
+            &table.primary_key,
+        )
+    }))
 }
 
 /// Returns the columns to which the values of a row go.
-pub(super) fn target_columns(
-    insert: &Insert,
-    schemas: &dyn SchemaLookup,
-) -> Result<Vec<FieldRef>, Error> {
+pub fn target_columns(insert: &Insert, schemas: &dyn SchemaLookup) -> Result<Vec<FieldRef>, Error> {
     let layout = Layout::of(&insert.topic, Rows::Valid, schemas)?;
     let targets = if insert.columns.is_empty() {
         value_columns(&layout)
@@ -65,6 +65,8 @@ pub struct RecordWriter {
     form: Option<JsonForm>,
     /// Id of the schema, if it is Avro or Protobuf.
     binary_id: Option<i32>,
+    /// Columns that form the record key; empty if the statement sets `_key` by name.
+    primary_key: Vec<String>,
 }
 
 /// The columns of one batch by their place in a record.
@@ -120,6 +122,10 @@ impl RecordWriter {
             targets,
             form,
             binary_id,
+            primary_key: match insert.columns.iter().any(|column| column == KEY) {
+                true => Vec::new(),
+                false => primary_key(&insert.topic, schemas),
+            },
         })
     }
 
@@ -159,7 +165,9 @@ impl RecordWriter {
             let headers = headers
                 .iter()
                 .map(|(name, value)| (*name, value.as_deref()));
-            records.push(time, bytes(parts.key.as_ref(), row), value, headers);
+            let key = self.key(&parts.fields, row)?;
+            let key = key.as_deref().or_else(|| bytes(parts.key.as_ref(), row));
+            records.push(time, key, value, headers);
         }
         Ok(records)
     }
@@ -305,6 +313,32 @@ impl RecordWriter {
             .map_or_else(Vec::new, |id| wire::prefix(id).to_vec());
         value.extend_from_slice(&form.encode(object.as_bytes())?);
         Ok(Some(value))
+    }
+
+    /// Returns the primary key of a row as a JSON object.
+    fn key(
+        &self,
+        fields: &[(&FieldShape, StringArray)],
+        row: usize,
+    ) -> Result<Option<Vec<u8>>, Error> {
+        let mut members = Vec::new();
+        for name in &self.primary_key {
+            let found = fields
+                .iter()
+                .find(|(field, texts)| field.name == *name && texts.is_valid(row));
+            let (_, texts) = found.ok_or_else(|| {
+                self.mismatch(
+                    "a row",
+                    &format!("the column {name:?} of the primary key is null"),
+                )
+            })?;
+            members.push(format!(
+                "{}:{}",
+                Value::from(name.as_str()),
+                texts.value(row)
+            ));
+        }
+        Ok((!members.is_empty()).then(|| format!("{{{}}}", members.join(",")).into_bytes()))
     }
 
     fn mismatch(&self, what: &str, reason: &dyn Display) -> Error {

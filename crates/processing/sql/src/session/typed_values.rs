@@ -1,6 +1,6 @@
 //! Gives the cells of `INSERT ... VALUES` the types of their columns. By itself, `VALUES` finds one
-//! type for all cells of a column, which turns `('007'), (8)` into numbers and reads decimals as
-//! floats.
+//! type for all cells of a column, which turns `('007'), (8)` into numbers and floats into
+//! decimals.
 
 use super::Words;
 use crate::Error;
@@ -63,6 +63,7 @@ fn cell(text: &str, tokens: &[Token], column: &FieldRef) -> String {
         _ if matches!(data_type, DataType::Timestamp(..)) => {
             format!("CAST({text} AS timestamptz(6))")
         }
+        _ if data_type.is_floating() => format!("CAST({text} AS float8)"),
         [Token::Number(digits, _)] | [Token::Minus, Token::Number(digits, _)] => {
             match digits.split_once('.') {
                 _ if is_text => format!("'{sign}{digits}'"),

@@ -102,7 +102,8 @@ impl<'a> Words<'a> {
             .map_or(Ok(()), |_| Err(self.expected("the end of the statement")))
     }
 
-    pub(super) fn name(&mut self) -> Result<String, Error> {
+    /// Reads a name. One without quotes becomes lower case.
+    pub fn name(&mut self) -> Result<String, Error> {
         let Some(Token::Word(word)) = self.peek() else {
             return Err(self.expected("a name"));
         };
@@ -116,7 +117,7 @@ impl<'a> Words<'a> {
     }
 
     /// Reads the name of a topic or view, with or without its schema.
-    pub(super) fn table(&mut self) -> Result<String, Error> {
+    pub fn table(&mut self) -> Result<String, Error> {
         let path = self.path()?;
         match path.iter().map(String::as_str).collect::<Vec<_>>()[..] {
             [name] | [PUBLIC, name] | [CATALOG, PUBLIC, name] => Ok(name.to_owned()),
@@ -130,9 +131,9 @@ impl<'a> Words<'a> {
     }
 
     /// Reads items that are separated by commas, in parentheses.
-    pub(super) fn list<T>(
+    pub fn list<T>(
         &mut self,
-        item: impl Fn(&mut Self) -> Result<T, Error>,
+        mut item: impl FnMut(&mut Self) -> Result<T, Error>,
     ) -> Result<Vec<T>, Error> {
         self.require("(")?;
         let mut items = vec![item(self)?];
@@ -159,8 +160,33 @@ impl<'a> Words<'a> {
         tokens
     }
 
+    /// Reads text up to one of these phrases outside of brackets, an unmatched closing bracket, or
+    /// the end.
+    ///
+    /// # Errors
+    /// The text is empty.
+    pub fn text_until(&mut self, ends: &[&str]) -> Result<&'a str, Error> {
+        let start = self.offset();
+        let mut depth = 0_usize;
+        while let Some(token) = self.peek() {
+            match token {
+                Token::LParen | Token::LBracket => depth += 1,
+                Token::RParen | Token::RBracket if depth == 0 => break,
+                Token::RParen | Token::RBracket => depth -= 1,
+                _ if depth == 0 && ends.iter().any(|end| self.follows(end)) => break,
+                _ => {}
+            }
+            self.next += 1;
+        }
+        let text = &self.text[start..self.offset()];
+        if text.is_empty() {
+            return Err(self.expected("an expression or a type"));
+        }
+        Ok(text)
+    }
+
     /// Returns the rest of the text, which must be a query.
-    pub(super) fn query(&self) -> Result<String, Error> {
+    pub fn query(&self) -> Result<String, Error> {
         let is_query = ["SELECT", "WITH", "VALUES", "("]
             .iter()
             .any(|word| self.follows(word));
@@ -185,7 +211,8 @@ impl<'a> Words<'a> {
             .map(|positioned| &positioned.token)
     }
 
-    pub(super) fn expected(&self, what: &str) -> Error {
+    /// Returns the syntax error for the next token.
+    pub fn expected(&self, what: &str) -> Error {
         let found = self
             .peek()
             .map_or_else(|| "the end".to_owned(), ToString::to_string);
@@ -203,4 +230,10 @@ impl Iterator for Words<'_> {
         self.next += 1;
         Some(token)
     }
+}
+
+/// Writes a name in double quotes.
+#[must_use]
+pub fn quoted(name: &str) -> String {
+    format!("\"{}\"", name.replace('"', "\"\""))
 }

@@ -5,6 +5,7 @@ use super::spec::StreamSpec;
 use super::wildcard;
 use crate::dataflow::Unnest;
 use crate::query::Context;
+use crate::topic::latest::LatestTable;
 use crate::topic::layout::Layout;
 use crate::topic::table::TopicTable;
 use crate::view::compile::PlanCounts;
@@ -77,6 +78,7 @@ pub(crate) async fn spec(
     Ok(StreamSpec {
         sql: sql.trim().trim_end_matches(';').to_owned(),
         functions,
+        semantics: context.semantics.clone(),
         ..spec
     })
 }
@@ -140,7 +142,12 @@ fn chain(state: &SessionState, plan: &LogicalPlan, context: &Context) -> Result<
     let view = provider
         .downcast_ref::<ViewTable>()
         .map(|view| view.table.as_ref());
-    let Some(topic) = provider.downcast_ref::<TopicTable>().or(view) else {
+    // A stream reads the changes of a table with a primary key.
+    let keyed = provider
+        .downcast_ref::<LatestTable>()
+        .map(|latest| &latest.table)
+        .filter(|keyed| keyed.topic.name == table.table_name.table());
+    let Some(topic) = provider.downcast_ref::<TopicTable>().or(view).or(keyed) else {
         return Err(unsupported(
             &format!("a stream over {}", table.table_name),
             "a stream reads a topic",

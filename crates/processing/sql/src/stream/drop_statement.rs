@@ -1,8 +1,7 @@
 //! Parses `DROP STREAM` and `DROP MATERIALIZED VIEW`.
 
-use crate::Error;
-use datafusion::sql::sqlparser::tokenizer::Token;
-use millstream_sql_dialect::{first_words, identifier, tokens};
+use crate::{Error, Words};
+use millstream_sql_dialect::{first_words, tokens};
 
 /// Returns whether a statement is `DROP MATERIALIZED VIEW`.
 ///
@@ -21,33 +20,13 @@ pub fn drops_view(sql: &str) -> Result<bool, Error> {
 /// # Errors
 /// The statement has another form.
 pub fn drop_stream_name(sql: &str) -> Result<(String, bool), Error> {
-    let tokens = tokens(sql)?;
-    let significant: Vec<&Token> = tokens
-        .iter()
-        .map(|positioned| &positioned.token)
-        .filter(|token| !matches!(token, Token::Whitespace(_) | Token::SemiColon))
-        .collect();
-    let is = |token: &Token, text: &str| matches!(token, Token::Word(word) if word.quote_style.is_none() && word.value.eq_ignore_ascii_case(text));
-    let expected = || Error::Syntax {
-        reason: "expected DROP STREAM [IF EXISTS] name, or the same with MATERIALIZED VIEW"
-            .to_owned(),
-    };
-    let rest = match significant.as_slice() {
-        [drop, stream, rest @ ..] if is(drop, "drop") && is(stream, "stream") => rest,
-        [_, _, _, rest @ ..] if drops_view(sql)? => rest,
-        _ => return Err(expected()),
-    };
-    let (rest, if_exists) = match rest {
-        [if_word, exists, rest @ ..] if is(if_word, "if") && is(exists, "exists") => (rest, true),
-        _ => (rest, false),
-    };
-    match rest {
-        [Token::Word(name)] => Ok((
-            identifier(&name.value, name.quote_style.is_some()),
-            if_exists,
-        )),
-        _ => Err(expected()),
+    let mut words = Words::new(sql)?;
+    if !words.skip_over("DROP STREAM") {
+        words.require("DROP MATERIALIZED VIEW")?;
     }
+    let if_exists = words.skip_over("IF EXISTS");
+    let name = words.table()?;
+    words.end().map(|()| (name, if_exists))
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@
 //! ```
 
 use super::rekey;
+use crate::catalog::{CATALOG, PUBLIC};
 use crate::view::options::{RecordFormat, StateOptions, VIEW_OPTIONS};
 use crate::{Error, StreamSpec};
 use arrow::array::RecordBatch;
@@ -85,6 +86,8 @@ impl Header {
                 .try_for_each(|word| rest.word(word))?;
             existing = Existing::Keep;
         }
+        rest.skip_qualifier(CATALOG);
+        rest.skip_qualifier(PUBLIC);
         let name = rest.name()?;
         check_name(&name)?;
         let mut header = Self {
@@ -345,6 +348,15 @@ impl<'a> Tokens<'a> {
         match self.next() {
             Some(token) if token == expected => Ok(()),
             other => Err(unexpected(other)),
+        }
+    }
+
+    /// Skips a name and the dot after it, if they follow.
+    fn skip_qualifier(&mut self, qualifier: &str) {
+        let mut ahead = Tokens(self.0);
+        if ahead.name().is_ok_and(|name| name == qualifier) && ahead.next() == Some(&Token::Period)
+        {
+            *self = ahead;
         }
     }
 

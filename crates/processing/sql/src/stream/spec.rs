@@ -1,6 +1,7 @@
 //! Spec of a deployed continuous query.
 
 use crate::{Error, SqlFunction, StateSpec, ViewSpec};
+use millstream_sql_dialect::Semantics;
 use millstream_task::{ErrorPolicy, Guarantee, StartAt};
 use serde::{Deserialize, Serialize};
 
@@ -61,6 +62,9 @@ pub struct StreamSpec {
     /// Functions of `CREATE FUNCTION` that the query calls, as they were when the statement ran.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub functions: Vec<SqlFunction>,
+    /// Time zone and type of literals when the statement ran.
+    #[serde(default)]
+    pub semantics: Semantics,
 }
 
 /// Stored form of the initial position: true for the start of the log.

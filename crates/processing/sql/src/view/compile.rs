@@ -217,6 +217,10 @@ pub(super) fn definition(spec: &StreamSpec, stored: &StateSpec) -> serde_json::V
         true => query,
         false => serde_json::json!([query, options.key, stored.plain_views]),
     };
+    let query = match spec.semantics == Default::default() {
+        true => query,
+        false => serde_json::json!([query, spec.semantics]),
+    };
     match spec.functions.is_empty() {
         true => query,
         false => serde_json::json!([query, spec.functions]),

@@ -32,7 +32,9 @@ impl Engine {
         let program = self.stored_program(spec, state).await.ok()?;
         let old_program = self.stored_program(old, old_state).await.ok()?;
         // With a newer schema the same text has another plan, because columns have moved.
-        let has_same_text = spec.query == old.query && state.plain_views == old_state.plain_views;
+        let has_same_text = spec.query == old.query
+            && spec.semantics == old.semantics
+            && state.plain_views == old_state.plain_views;
         let is_same = (has_same_text || program.plan == old_program.plan)
             && program.fingerprint() == old_program.fingerprint()
             && without_queries(spec, state) == without_queries(old, old_state);
@@ -125,6 +127,7 @@ fn without_queries(spec: &StreamSpec, state: &StateSpec) -> Value {
     definition(
         &StreamSpec {
             query: String::new(),
+            semantics: Default::default(),
             ..spec.clone()
         },
         &StateSpec {

@@ -1,0 +1,120 @@
+//! `DROP TABLE`.
+
+use crate::Statements;
+use crate::dispatch::done;
+use crate::permissions::Client;
+use crate::streams::{describe_for, stream_key};
+use millstream_access::Right;
+use millstream_sql::{DropTable, Error, Outcome, StreamSpec};
+use millstream_task::check_not_internal;
+
+const TAG: &str = "DROP TABLE";
+
+impl Statements {
+    /// Deletes a topic with its schemas. All checks precede the first deletion.
+    pub(crate) async fn drop_table(
+        &self,
+        client: &Client,
+        table: &DropTable,
+    ) -> Result<Outcome, Error> {
+        let name = &table.name;
+        client.caller.require(Right::Delete(name))?;
+        check_not_internal(name)?;
+        let _guard = self.streams.ddl_lock.lock().await;
+        if self.streams.topics.topic(name).is_none() {
+            let error = Error::UnknownTable {
+                table: name.clone(),
+                hint: "SHOW TOPICS lists the tables, and DROP VIEW drops a view".to_owned(),
+            };
+            return table
+                .if_exists
+                .then(|| done(TAG, format!("topic {name} does not exist")))
+                .ok_or(error);
+        }
+        let mut views = Vec::new();
+        if table.cascades {
+            take_readers(name, &mut self.streams.specs(), &mut views);
+        }
+        self.check_unused(client, name, &views).await?;
+        for view in &views {
+            self.streams.drop_view(&client.caller, view).await?;
+            client
+                .caller
+                .audit_change("DROP MATERIALIZED VIEW", &format!("stream:{}", view.name));
+        }
+        self.streams.delete_topic(name).await?;
+        client.caller.audit_change(TAG, &format!("topic:{name}"));
+        let names: Vec<&str> = views.iter().map(|view| view.name.as_str()).collect();
+        Ok(Outcome::Done {
+            tag: TAG.to_owned(),
+            message: format!("topic {name} deleted"),
+            left_out: Vec::new(),
+            warning: (!names.is_empty()).then(|| {
+                format!(
+                    "CASCADE has dropped the materialized views {}",
+                    names.join(", ")
+                )
+            }),
+        })
+    }
+
+    /// Checks that the caller may drop `views`, and that nothing else uses them or the table.
+    async fn check_unused(
+        &self,
+        client: &Client,
+        name: &str,
+        views: &[StreamSpec],
+    ) -> Result<(), Error> {
+        let statuses = self.streams.host.cluster_status().await;
+        let is_deleted = |topic: &String| {
+            topic == name
+                || views
+                    .iter()
+                    .any(|view| view.output == *topic || view.late_topic.as_ref() == Some(topic))
+        };
+        for deployment in self.streams.host.deployments().iter() {
+            if views
+                .iter()
+                .any(|view| stream_key(&view.name) == deployment.key)
+            {
+                client.require_stored_stream(deployment)?;
+                continue;
+            }
+            let (noun, is_user) = match StreamSpec::of(deployment) {
+                Some(spec) => {
+                    let mut topics = spec
+                        .inputs()
+                        .iter()
+                        .chain([&spec.output])
+                        .chain(&spec.late_topic);
+                    (spec.noun(), topics.any(is_deleted))
+                }
+                None => (
+                    deployment.key.kind.as_str(),
+                    statuses
+                        .iter()
+                        .any(|one| one.key == deployment.key && one.inputs.iter().any(is_deleted)),
+                ),
+            };
+            if is_user {
+                let user = describe_for(&client.caller, noun, deployment);
+                let reason = format!(
+                    "{name:?} can't be dropped, because {user} depends on it; drop that first. CASCADE drops only the materialized views that read a table"
+                );
+                return Err(Error::Invalid { reason });
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Moves the materialized views that depend on a topic to `found`, each after its own readers.
+fn take_readers(topic: &str, all: &mut Vec<StreamSpec>, found: &mut Vec<StreamSpec>) {
+    let reads =
+        |spec: &StreamSpec| spec.view.is_some() && spec.inputs().iter().any(|input| input == topic);
+    while let Some(index) = all.iter().position(reads) {
+        let view = all.swap_remove(index);
+        take_readers(&view.output, all, found);
+        found.push(view);
+    }
+}

@@ -1,0 +1,143 @@
+//! Settings that change the meaning of a statement, and the rewrite of plans that applies them.
+
+mod decimals;
+mod local_time;
+
+use self::local_time::Zone;
+use arrow::datatypes::DataType;
+use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::common::{DFSchema, Result};
+use datafusion::execution::SessionState;
+use datafusion::logical_expr::expr_rewriter::NamePreserver;
+use datafusion::logical_expr::utils::merge_schema;
+use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan, Operator};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// Functions whose arguments get a common type, besides those on arrays.
+const UNIFYING: [&str; 6] = [
+    "coalesce",
+    "nvl",
+    "nullif",
+    "greatest",
+    "least",
+    "make_array",
+];
+
+/// Settings that change the meaning of a statement. Streams and materialized views store those of
+/// their `CREATE`. The default applies to those that were stored without any.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Semantics {
+    /// Set if a literal such as `1.19` is a decimal, and not a float.
+    pub has_exact_literals: bool,
+    /// Name in the IANA database; `None` for UTC.
+    pub time_zone: Option<String>,
+}
+
+impl Semantics {
+    /// Returns the semantics of a new statement.
+    #[must_use]
+    pub const fn new(time_zone: Option<String>) -> Self {
+        Self {
+            has_exact_literals: true,
+            time_zone,
+        }
+    }
+
+    /// Makes a session plan its statements with these semantics.
+    pub fn configure(&self, state: &mut SessionState) {
+        let config = state.config_mut();
+        config.options_mut().sql_parser.parse_float_as_decimal = self.has_exact_literals;
+        config.set_extension(Arc::new(self.clone()));
+    }
+}
+
+/// Rewrites a plan before type coercion. The plan of a view passes here again with each reader, so
+/// the rewrites must be idempotent.
+pub(crate) fn rewrite(plan: LogicalPlan, state: &SessionState) -> Result<LogicalPlan> {
+    let semantics = state
+        .config()
+        .get_extension::<Semantics>()
+        .unwrap_or_default();
+    if *semantics == Semantics::default() {
+        return Ok(plan);
+    }
+    let zone = semantics
+        .time_zone
+        .as_deref()
+        .map(|name| Zone::new(name, state))
+        .transpose()?;
+    let mut is_changed = false;
+    let rewritten = plan.transform_up_with_subqueries(|node| {
+        let schema = merge_schema(&node.inputs());
+        let names = NamePreserver::new(&node);
+        let rewritten = node.map_expressions(|expr| {
+            let name = names.save(&expr);
+            let rewritten = expr.transform_up(|mut expr| {
+                let changed = decimals::rewrite(&mut expr, &schema)
+                    | zone
+                        .as_ref()
+                        .is_some_and(|zone| zone.rewrite(&mut expr, &schema));
+                Ok(Transformed::new_transformed(expr, changed))
+            })?;
+            Ok(rewritten.update_data(|expr| name.restore(expr)))
+        })?;
+        let rewritten = rewritten.transform_data(decimals::rewrite_union)?;
+        is_changed |= rewritten.transformed;
+        match is_changed {
+            true => rewritten.map_data(LogicalPlan::recompute_schema),
+            false => Ok(rewritten),
+        }
+    })?;
+    Ok(rewritten.data)
+}
+
+/// Returns the parts of an expression that get a common type.
+fn operands(expr: &mut Expr) -> Vec<&mut Expr> {
+    match expr {
+        Expr::BinaryExpr(binary)
+            if !binary.op.is_logic_operator() && binary.op != Operator::StringConcat =>
+        {
+            vec![binary.left.as_mut(), binary.right.as_mut()]
+        }
+        Expr::Between(range) => vec![range.expr.as_mut(), range.low.as_mut(), range.high.as_mut()],
+        Expr::InList(list) => list.list.iter_mut().chain([list.expr.as_mut()]).collect(),
+        Expr::Case(case) => {
+            let results = case
+                .when_then_expr
+                .iter_mut()
+                .map(|(_, result)| result.as_mut());
+            results.chain(case.else_expr.as_deref_mut()).collect()
+        }
+        Expr::ScalarFunction(call)
+            if UNIFYING.contains(&call.name()) || call.name().starts_with("array_") =>
+        {
+            call.args.iter_mut().collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
+/// Replaces the parts for which `convert` has a result. Returns whether there was one.
+fn replace<'a>(
+    parts: impl IntoIterator<Item = &'a mut Expr>,
+    convert: impl Fn(&Expr) -> Option<Expr>,
+) -> bool {
+    let mut is_changed = false;
+    for part in parts {
+        if let Some(new) = convert(part) {
+            *part = new;
+            is_changed = true;
+        }
+    }
+    is_changed
+}
+
+/// Returns `Null` for an invalid expression, which type coercion reports later.
+fn type_of(expr: &Expr, schema: &DFSchema) -> DataType {
+    expr.get_type(schema).unwrap_or(DataType::Null)
+}
+
+fn text_of(expr: &Expr) -> Option<&str> {
+    expr.as_literal()?.try_as_str()?
+}

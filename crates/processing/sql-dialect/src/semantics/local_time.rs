@@ -1,0 +1,197 @@
+//! Applies a time zone. Instants keep their type in UTC, and each expression that depends on the
+//! calendar converts them with `timezone(zone, time)`, which the windows of views understand.
+
+use super::{operands, replace, text_of, type_of};
+use arrow::array::timezone::Tz;
+use arrow::datatypes::{DataType, IntervalMonthDayNano, TimeUnit};
+use chrono::{DateTime, Offset};
+use datafusion::common::config::ConfigOptions;
+use datafusion::common::{DFSchema, Result, ScalarValue};
+use datafusion::execution::{FunctionRegistry, SessionState};
+use datafusion::functions::datetime::to_timestamp::ToTimestampFunc;
+use datafusion::logical_expr::expr::{Cast, ScalarFunction, TryCast};
+use datafusion::logical_expr::{BinaryExpr, Expr, Operator, ScalarUDF, binary_expr, cast, lit};
+use millstream_schema::UTC;
+use std::sync::Arc;
+
+const WALL_TIME: DataType = DataType::Timestamp(TimeUnit::Microsecond, None);
+/// Unix times of 2025-01-01 and 2025-07-01.
+const SEASONS: [i64; 2] = [1_735_689_600, 1_751_328_000];
+
+pub(super) struct Zone<'a> {
+    name: &'a str,
+    /// Set if the hours of the zone start with those of UTC.
+    has_whole_hours: bool,
+    timezone: Arc<ScalarUDF>,
+    now: Arc<ScalarUDF>,
+}
+
+impl<'a> Zone<'a> {
+    pub(super) fn new(name: &'a str, state: &SessionState) -> Result<Self> {
+        let zone: Tz = name.parse()?;
+        let mut seasons = SEASONS
+            .into_iter()
+            .filter_map(|seconds| DateTime::from_timestamp(seconds, 0));
+        Ok(Self {
+            name,
+            has_whole_hours: seasons.all(|time| {
+                time.with_timezone(&zone).offset().fix().local_minus_utc() % 3_600 == 0
+            }),
+            timezone: state.udf("timezone")?,
+            now: state.udf("now")?,
+        })
+    }
+
+    /// Rewrites one expression, and returns whether it has changed.
+    pub(super) fn rewrite(&self, expr: &mut Expr, schema: &DFSchema) -> bool {
+        if let Expr::Cast(Cast { expr, field }) | Expr::TryCast(TryCast { expr, field }) = expr {
+            return replace([expr.as_mut()], |value| {
+                self.before_cast(value, field.data_type(), schema)
+            });
+        }
+        let sides = operands(expr);
+        if sides.iter().any(|side| is_instant(&type_of(side, schema)))
+            && replace(sides, |side| self.instant(side, schema))
+        {
+            return true;
+        }
+        replace([expr], |expr| match expr {
+            Expr::ScalarFunction(call) => self.call(call, schema),
+            Expr::BinaryExpr(sum) => self.sum(sum, schema),
+            _ => None,
+        })
+    }
+
+    fn before_cast(&self, value: &Expr, to: &DataType, schema: &DFSchema) -> Option<Expr> {
+        let from = type_of(value, schema);
+        let parses = is_instant(to) && from.is_string() && text_of(value).is_none();
+        match to {
+            _ if parses || (to.is_string() && is_instant(&from)) => Some(self.zoned(value)),
+            _ if is_instant(to) => self.instant(value, schema),
+            DataType::Date32 | DataType::Time64(_) | DataType::Timestamp(_, None) => {
+                self.wall_time(value, schema)
+            }
+            _ => None,
+        }
+    }
+
+    fn call(&self, call: &ScalarFunction, schema: &DFSchema) -> Option<Expr> {
+        let unit = call
+            .args
+            .first()
+            .and_then(text_of)
+            .unwrap_or_default()
+            .to_ascii_lowercase();
+        let with = |convert: &dyn Fn(&Expr) -> Option<Expr>| {
+            let mut args = call.args.clone();
+            replace(&mut args, convert).then(|| call.func.call(args))
+        };
+        let on_wall_time = || with(&|arg| self.wall_time(arg, schema));
+        match (call.name(), unit.as_str()) {
+            ("date_part", "epoch")
+            | ("date_trunc", "minute" | "second" | "millisecond" | "microsecond") => None,
+            // The wall clock would merge the two hours at the end of daylight saving time.
+            ("date_trunc", "hour") if self.has_whole_hours => None,
+            ("date_trunc", _) => on_wall_time().map(|start| self.convert(start)),
+            ("date_part" | "age" | "to_date", _) => on_wall_time(),
+            ("to_char", _) => {
+                with(&|arg| is_instant(&type_of(arg, schema)).then(|| self.zoned(arg)))
+            }
+            ("current_date" | "current_time", _) => {
+                let to = type_of(&Expr::ScalarFunction(call.clone()), schema);
+                Some(cast(self.convert(self.now.call(Vec::new())), to))
+            }
+            ("to_timestamp", _) if type_of(call.args.first()?, schema).is_string() => {
+                let mut options = ConfigOptions::default();
+                options.execution.time_zone = Some(self.name.to_owned());
+                let function = ScalarUDF::new_from_impl(ToTimestampFunc::new_with_config(&options));
+                Some(cast(function.call(call.args.clone()), timestamp(UTC)))
+            }
+            _ => None,
+        }
+    }
+
+    /// Adds the months and days of an interval on the wall clock, and the rest as elapsed time.
+    fn sum(&self, sum: &BinaryExpr, schema: &DFSchema) -> Option<Expr> {
+        let is_interval = |side: &Expr| matches!(type_of(side, schema), DataType::Interval(_));
+        let (time, interval) = match sum.op {
+            Operator::Plus | Operator::Minus if is_interval(&sum.right) => {
+                (&*sum.left, &*sum.right)
+            }
+            Operator::Plus if is_interval(&sum.left) => (&*sum.right, &*sum.left),
+            _ => return None,
+        };
+        let wall_time = self.wall_time(time, schema)?;
+        let Some(ScalarValue::IntervalMonthDayNano(Some(parts))) = constant(interval) else {
+            return Some(cast(
+                binary_expr(self.zoned(time), sum.op, interval.clone()),
+                timestamp(UTC),
+            ));
+        };
+        let IntervalMonthDayNano {
+            months,
+            days,
+            nanoseconds,
+        } = parts;
+        let calendar = lit(ScalarValue::new_interval_mdn(months, days, 0));
+        let moved = self.convert(binary_expr(wall_time, sum.op, calendar));
+        match (months, days, nanoseconds) {
+            (0, 0, _) => None,
+            (_, _, 0) => Some(moved),
+            _ => Some(binary_expr(
+                moved,
+                sum.op,
+                lit(ScalarValue::new_interval_mdn(0, 0, nanoseconds)),
+            )),
+        }
+    }
+
+    /// Converts a date, a timestamp or a literal without a zone.
+    fn instant(&self, value: &Expr, schema: &DFSchema) -> Option<Expr> {
+        let is_local = matches!(
+            type_of(value, schema),
+            DataType::Date32 | DataType::Timestamp(_, None)
+        );
+        (is_local || text_of(value).is_some_and(lacks_zone))
+            .then(|| self.convert(cast(value.clone(), WALL_TIME)))
+    }
+
+    fn wall_time(&self, value: &Expr, schema: &DFSchema) -> Option<Expr> {
+        is_instant(&type_of(value, schema)).then(|| self.convert(value.clone()))
+    }
+
+    fn convert(&self, time: Expr) -> Expr {
+        self.timezone.call(vec![lit(self.name), time])
+    }
+
+    /// Attaches the zone to the type, so that Arrow reads and writes text in it.
+    fn zoned(&self, value: &Expr) -> Expr {
+        cast(value.clone(), timestamp(self.name))
+    }
+}
+
+fn timestamp(zone: &str) -> DataType {
+    DataType::Timestamp(TimeUnit::Microsecond, Some(zone.into()))
+}
+
+fn is_instant(data_type: &DataType) -> bool {
+    matches!(data_type, DataType::Timestamp(_, Some(zone)) if &**zone == UTC)
+}
+
+/// Returns whether a text is a date with at most a time of day after it.
+fn lacks_zone(text: &str) -> bool {
+    text.split_at_checked("0000-00-00".len())
+        .is_some_and(|(date, time)| {
+            date.matches('-').count() == 2
+                && time
+                    .bytes()
+                    .all(|byte| byte.is_ascii_digit() || b" T:.".contains(&byte))
+        })
+}
+
+fn constant(expr: &Expr) -> Option<ScalarValue> {
+    match expr {
+        Expr::Cast(cast) => constant(&cast.expr)?.cast_to(cast.field.data_type()).ok(),
+        other => other.as_literal().cloned(),
+    }
+}

@@ -1,0 +1,45 @@
+//! Calls of the functions that build JSON.
+
+use super::is_json_cast;
+use crate::set_returning::call_with;
+use datafusion::sql::sqlparser::ast::{
+    Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, Ident,
+};
+
+/// Marks the arguments that are cast to JSON, and expresses `jsonb_agg` by `array_agg`, which has
+/// `ORDER BY`, `DISTINCT`, `FILTER` and `OVER`.
+pub(super) fn replacement(call: &Function) -> Option<Expr> {
+    let name = call.name.to_string().to_ascii_lowercase();
+    let is_aggregate = match name.replace("jsonb", "json").as_str() {
+        "json_agg" => true,
+        "json_build_object" | "to_json" => false,
+        _ => return None,
+    };
+    let mut call = call.clone();
+    let FunctionArguments::List(list) = &mut call.args else {
+        return None;
+    };
+    // With DISTINCT, the sort key must be the argument itself.
+    let converts_elements =
+        is_aggregate && (list.duplicate_treatment.is_none() || list.clauses.is_empty());
+    for arg in &mut list.args {
+        let FunctionArg::Unnamed(FunctionArgExpr::Expr(arg)) = arg else {
+            return None;
+        };
+        if is_json_cast(arg) {
+            *arg = call_with("jsonb_in", [arg.clone()]);
+        } else if converts_elements {
+            *arg = call_with("to_jsonb", [arg.clone()]);
+        }
+    }
+    if !is_aggregate {
+        return Some(Expr::Function(call));
+    }
+    call.name = vec![Ident::new("array_agg")].into();
+    let outer = if converts_elements {
+        "jsonb_in"
+    } else {
+        "to_jsonb"
+    };
+    Some(call_with(outer, [Expr::Function(call)]))
+}

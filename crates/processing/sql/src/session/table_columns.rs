@@ -1,0 +1,108 @@
+//! Parses the columns and the primary key of `CREATE TABLE`.
+
+use super::Words;
+use super::words::quoted;
+use crate::Error;
+use millstream_sql_dialect::unsupported;
+
+/// Phrases that end the type of a column.
+const TYPE_ENDS: [&str; 11] = [
+    ",",
+    "NOT",
+    "NULL",
+    "PRIMARY",
+    "KEY",
+    "UNIQUE",
+    "DEFAULT",
+    "CHECK",
+    "REFERENCES",
+    "GENERATED",
+    "CONSTRAINT",
+];
+
+#[derive(Default)]
+pub(super) struct TableColumns {
+    /// Names with their types.
+    columns: Vec<(String, String)>,
+    not_null: Vec<String>,
+    pub(super) primary_key: Vec<String>,
+}
+
+impl TableColumns {
+    pub(super) fn parse(words: &mut Words<'_>) -> Result<Self, Error> {
+        let mut table = Self::default();
+        words.list(|words| table.item(words))?;
+        if table
+            .not_null
+            .iter()
+            .any(|name| !table.primary_key.contains(name))
+        {
+            return Err(unsupported_constraint());
+        }
+        let is_column = |name: &String| table.columns.iter().any(|(column, _)| column == name);
+        if let Some(name) = table.primary_key.iter().find(|name| !is_column(name)) {
+            let reason =
+                format!("the primary key has {name:?}, which is not a column; add the column");
+            return Err(Error::Invalid { reason });
+        }
+        Ok(table)
+    }
+
+    /// Returns a query with these columns and no rows.
+    pub(super) fn query(&self) -> String {
+        let nulls = self
+            .columns
+            .iter()
+            .map(|(name, sql_type)| format!("CAST(NULL AS {sql_type}) AS {}", quoted(name)));
+        format!(
+            "SELECT {} WHERE false",
+            nulls.collect::<Vec<_>>().join(", ")
+        )
+    }
+
+    fn item(&mut self, words: &mut Words<'_>) -> Result<(), Error> {
+        if words.skip_over("CONSTRAINT") {
+            words.name()?;
+        }
+        if words.skip_over("PRIMARY KEY") {
+            return self.set_key(words.list(Words::name)?);
+        }
+        if ["UNIQUE (", "CHECK (", "FOREIGN KEY"]
+            .iter()
+            .any(|start| words.follows(start))
+        {
+            return Err(unsupported_constraint());
+        }
+        let name = words.name()?;
+        self.columns
+            .push((name.clone(), words.text_until(&TYPE_ENDS)?.to_owned()));
+        while !words.follows(",") && !words.follows(")") && words.end().is_err() {
+            if words.skip_over("PRIMARY KEY") {
+                self.set_key(vec![name.clone()])?;
+            } else if words.skip_over("NOT NULL") {
+                self.not_null.push(name.clone());
+            } else if !words.skip_over("NULL") {
+                return Err(unsupported_constraint());
+            }
+        }
+        Ok(())
+    }
+
+    fn set_key(&mut self, columns: Vec<String>) -> Result<(), Error> {
+        if !self.primary_key.is_empty() {
+            let reason =
+                "a table has one primary key; write PRIMARY KEY (a, b) for several columns"
+                    .to_owned();
+            return Err(Error::Invalid { reason });
+        }
+        self.primary_key = columns;
+        Ok(())
+    }
+}
+
+fn unsupported_constraint() -> Error {
+    unsupported(
+        "a constraint or default",
+        "write only names, types and PRIMARY KEY, or register a schema with rules",
+    )
+}
