@@ -22,12 +22,43 @@ interface BackupStatus {
   error: string | null
 }
 
+function roughTime(seconds: number): string {
+  return seconds < 120 ? many(seconds, 'second') : seconds < 7200 ? many(Math.ceil(seconds / 60), 'minute') : many(Math.ceil(seconds / 3600), 'hour')
+}
+
 function describeBackup({ enabled, rehearsal, age_seconds: age }: BackupStatus): string {
   if (rehearsal) return 'This cluster is a rehearsal. It only reads the bucket.'
   if (!enabled) return 'Off. With tier.backup.enable=true, the object store holds the whole cluster.'
   if (age === null) return 'No checkpoint of this cluster is known.'
-  const time = age < 120 ? many(age, 'second') : age < 7200 ? many(Math.ceil(age / 60), 'minute') : many(Math.ceil(age / 3600), 'hour')
-  return `A restore would lose the changes of the last ${time}.`
+  return `A restore would lose the changes of the last ${roughTime(age)}.`
+}
+
+interface Move {
+  topic: string
+  partition: number
+  adding: number[]
+  removing: number[]
+  percent: number | null
+  bytes_left: number | null
+  seconds_left: number | null
+  state: string
+}
+
+function Moves() {
+  const moves = useApi<Move[]>('/v1/cluster/moves', 2000).data ?? []
+  if (moves.length === 0) return null
+  return (
+    <Card title="Moving replicas" p={0}>
+      <DataTable height={320} rows={moves} id={(one) => `${one.topic}-${one.partition}`} empty={null} columns={[
+        { title: 'Partition', cell: (one) => <a className="name-link" href={link(['topics', one.topic])}>{one.topic}-{one.partition}</a>, by: (one) => one.topic },
+        { title: 'From node', cell: (one) => one.removing.join(', '), optional: true },
+        { title: 'To node', cell: (one) => one.adding.join(', '), optional: true },
+        { title: 'Progress', cell: (one) => one.percent === null ? '' : `${one.percent} %, ${bytes(one.bytes_left ?? 0)} left`, by: (one) => one.percent ?? 0, right: true },
+        { title: 'Time left', cell: (one) => one.seconds_left === null ? '' : roughTime(one.seconds_left), right: true, optional: true },
+        { title: 'State', cell: (one) => <Text size="sm" c="dimmed">{one.state}</Text>, width: '34%' },
+      ]} />
+    </Card>
+  )
 }
 
 function Backup() {
@@ -81,6 +112,7 @@ export default function Cluster() {
             { title: 'Safe to stop', cell: (one) => <Text size="sm" c="dimmed">{one.safe_to_stop ? 'Yes' : 'No'}, {one.at_risk || 'other nodes take over'}</Text>, optional: true, width: '34%' },
           ]} />
         </Card>
+        <Moves />
         <Backup />
         <ColdStorage />
         {user.sees_cluster && (

@@ -97,6 +97,10 @@ pub struct NewTopic {
     /// Number of partitions; by default the broker's `num.partitions`.
     #[serde(default)]
     pub partitions: Option<i32>,
+    /// Replicas of each partition, or -1 for up to three as the cluster grows; by default the
+    /// broker's `default.replication.factor`.
+    #[serde(default)]
+    pub replicas: Option<i16>,
     /// Topic options.
     #[serde(default)]
     pub configs: BTreeMap<String, String>,
@@ -109,6 +113,10 @@ pub struct AlterTopic {
     /// Options to set; null restores the default.
     #[serde(default)]
     pub configs: BTreeMap<String, Option<String>>,
+    /// New number of replicas of each partition, or -1 for up to three as the cluster grows. The
+    /// balancer then places the replicas, also those that were assigned manually.
+    #[serde(default)]
+    pub replicas: Option<i16>,
     /// New total number of partitions.
     #[serde(default)]
     pub partitions: Option<i32>,
@@ -184,6 +192,8 @@ pub trait Cluster: Send + Sync + 'static {
     async fn alter_topic(&self, name: &str, change: AlterTopic) -> Result<TopicDetail, Error>;
     async fn delete_topic(&self, name: &str) -> Result<(), Error>;
     fn brokers(&self) -> Vec<BrokerRow>;
+    /// Describes the partitions whose replicas are moving.
+    async fn moves(&self) -> Vec<MoveStatus>;
     /// Calls every broker, and describes it.
     async fn node_statuses(&self) -> Vec<NodeStatus>;
     /// Removes a stopped node from the cluster.
@@ -204,4 +214,27 @@ pub struct UncleanElection {
     pub partition: i32,
     /// Node that leads the partition now. Missing if none of its replicas runs.
     pub leader: Option<i32>,
+}
+
+/// A partition whose replicas are moving.
+#[derive(Debug, Clone, Serialize, ToSchema)]
+pub struct MoveStatus {
+    /// Name of the topic.
+    pub topic: String,
+    /// Index of the partition.
+    pub partition: i32,
+    /// Nodes that get a replica.
+    pub adding: Vec<i32>,
+    /// Nodes that lose their replica at the end.
+    pub removing: Vec<i32>,
+    /// True if a client has started the move, false if the balancer has.
+    pub manual: bool,
+    /// Part of the leader's local log that the slowest replica has, from 0 to 100.
+    pub percent: Option<u64>,
+    /// Bytes that the slowest replica lacks.
+    pub bytes_left: Option<u64>,
+    /// Estimated time until it has them.
+    pub seconds_left: Option<u64>,
+    /// Current step, or the reason for a wait.
+    pub state: String,
 }

@@ -17,8 +17,8 @@ mod schemas;
 mod tier;
 
 pub use cluster::{
-    AlterTopic, BrokerRow, Cluster, ComputedGauges, NewTopic, NodeStatus, PartitionDetail,
-    TopicDetail, TopicRow, TopicTotals, UncleanElection,
+    AlterTopic, BrokerRow, Cluster, ComputedGauges, MoveStatus, NewTopic, NodeStatus,
+    PartitionDetail, TopicDetail, TopicRow, TopicTotals, UncleanElection,
 };
 pub use deployments::{Buses, Components, DryRun, FunctionState};
 pub use groups::{GroupDetail, GroupMember, GroupOffset, GroupRow, Groups};

@@ -98,9 +98,10 @@ impl Access for CallerAccess {
             SystemTable::Topics | SystemTable::Views | SystemTable::SqlFunctions => {
                 caller.may(Right::Describe(name))
             }
-            SystemTable::Partitions | SystemTable::Replicas | SystemTable::Segments => {
-                caller.may(Right::Describe(topic))
-            }
+            SystemTable::Partitions
+            | SystemTable::Replicas
+            | SystemTable::Moves
+            | SystemTable::Segments => caller.may(Right::Describe(topic)),
             SystemTable::Nodes => caller.may(Right::DescribeCluster),
             SystemTable::Groups => {
                 caller.may(Right::DescribeGroup(name)) && caller.may(Right::Describe(topic))

@@ -5,10 +5,10 @@ use crate::functions::QuorumFunctions;
 use crate::queries::Queries;
 use crate::saved_views::QuorumViews;
 use async_trait::async_trait;
-use millstream_operations::BrokerRow;
+use millstream_operations::{BrokerRow, MoveStatus};
 use millstream_schema::value_subject;
 use millstream_sql::system_rows::{
-    ConnectorRow, FunctionRow, GroupRow, NodeRow, RuleRow, StreamRow, TopicRow,
+    ConnectorRow, FunctionRow, GroupRow, MoveRow, NodeRow, RuleRow, StreamRow, TopicRow,
 };
 use millstream_sql::{SystemTable, SystemTables};
 use millstream_task::{Counts, DeploymentKind, DeploymentStatus, Error};
@@ -31,6 +31,9 @@ impl SystemTables for System {
             SystemTable::Topics => Ok(self.topics().await),
             SystemTable::Partitions => Ok(to_rows(self.ports.log_tables.partitions().await?)),
             SystemTable::Replicas => Ok(to_rows(self.ports.log_tables.replicas().await)),
+            SystemTable::Moves => Ok(to_rows(
+                self.ports.cluster.moves().await.into_iter().map(move_row),
+            )),
             SystemTable::Nodes => Ok(self
                 .ports
                 .cluster
@@ -283,4 +286,18 @@ fn node_row(broker: BrokerRow) -> Row {
         at_risk,
     }
     .into()
+}
+
+fn move_row(status: MoveStatus) -> MoveRow {
+    MoveRow {
+        topic: status.topic,
+        partition: status.partition,
+        adding: status.adding,
+        removing: status.removing,
+        manual: status.manual,
+        percent: status.percent,
+        bytes_left: status.bytes_left,
+        seconds_left: status.seconds_left,
+        state: status.state,
+    }
 }

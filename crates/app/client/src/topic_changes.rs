@@ -28,7 +28,7 @@ const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 const DEFAULT: i16 = -1;
 
 impl Client {
-    /// Creates a topic with the cluster's default replication factor, and describes it.
+    /// Creates a topic, and describes it.
     ///
     /// # Errors
     /// The name is internal, or the cluster refuses the topic or does not answer.
@@ -43,7 +43,7 @@ impl Client {
         let new = CreatableTopic::default()
             .with_name(wire_string(&topic.name))
             .with_num_partitions(topic.partitions.unwrap_or(i32::from(DEFAULT)))
-            .with_replication_factor(DEFAULT)
+            .with_replication_factor(topic.replicas.unwrap_or(DEFAULT))
             .with_configs(configs.collect());
         let request = CreateTopicsRequest::default()
             .with_topics(vec![new])
@@ -71,9 +71,13 @@ impl Client {
     /// # Errors
     /// The change is empty, or the cluster refuses it or does not answer.
     pub async fn alter_topic(&self, name: &str, change: &AlterTopic) -> Result<Value, Error> {
+        if change.replicas.is_some() {
+            let message = "--replicas needs the balancer of a Millstream cluster: omit --brokers, or use kafka-reassign-partitions";
+            return Err(Error::new(ErrorKind::Invalid, message));
+        }
         if change.configs.is_empty() && change.partitions.is_none() {
             let message = format!(
-                "the request changes nothing in topic {name:?}: expected options or a number of partitions"
+                "the request changes nothing in topic {name:?}: expected options or a number of partitions or replicas"
             );
             return Err(Error::new(ErrorKind::Invalid, message));
         }

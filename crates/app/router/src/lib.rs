@@ -16,6 +16,7 @@ mod fencing;
 mod figures;
 mod groups;
 mod links;
+mod moves;
 mod offsets;
 mod producer;
 mod reads;

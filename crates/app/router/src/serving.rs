@@ -6,6 +6,7 @@ use crate::backup::{
 };
 use crate::figures::{Followers, Measure, Traffic};
 use crate::groups::{DeleteGroup, DescribeGroup, ListGroups};
+use crate::moves::CatchUp;
 use crate::offsets::{Commit, Committed, DeleteOffsets};
 use crate::reads::{GetBounds, GetCompaction, OffsetForTime, OffsetsAfter, Read};
 use crate::report::Batched;
@@ -51,6 +52,7 @@ impl Router {
             DescribeGroup::API => self.answer::<DescribeGroup>(request),
             DeleteGroup::API => self.answer::<DeleteGroup>(request),
             Batched::<Measure>::API => self.answer::<Batched<Measure>>(request),
+            Batched::<CatchUp>::API => self.answer::<Batched<CatchUp>>(request),
             Batched::<Followers>::API => self.answer::<Batched<Followers>>(request),
             Batched::<ListSegments>::API => self.answer::<Batched<ListSegments>>(request),
             Batched::<TierStatus>::API => self.answer::<Batched<TierStatus>>(request),

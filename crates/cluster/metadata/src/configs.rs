@@ -207,6 +207,7 @@ pub fn check_topic(
     image: &Image,
     overrides: &BTreeMap<String, String>,
 ) -> Result<TopicConfig, Error> {
+    crate::throttles::check(image, overrides)?;
     let config = image.topic_config(overrides)?;
     let refuse = |reason: &str| {
         Err(Error::ConfigRefused {

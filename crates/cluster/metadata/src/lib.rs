@@ -41,6 +41,7 @@ pub mod schemas;
 pub mod scram;
 #[cfg(test)]
 mod tests;
+pub mod throttles;
 pub mod topics;
 
 pub use command::{Answer, Command, Request};

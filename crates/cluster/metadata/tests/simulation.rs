@@ -158,3 +158,44 @@ fn a_longer_log_of_a_later_epoch_does_not_replace_committed_records() {
         &[&first_writes[..], &second_writes, &third_commits].concat(),
     );
 }
+
+/// The leader's replica moves to broker 3. The move can be cancelled or get another target.
+#[test]
+fn all_histories_of_a_move_and_its_cancellation_keep_a_record() {
+    use Event::{Apply, MoveFrom, Produce};
+    let prefix = [
+        MoveFrom(2),
+        Apply(0),
+        Apply(1),
+        Apply(2),
+        Produce(0),
+        MoveFrom(0),
+    ];
+    let faults = Faults {
+        records: 1,
+        moves: 3,
+        crashes: setting("REPLICATION_CRASHES", CRASHES) - 1,
+        ..Faults::default()
+    };
+    for min_isr in [(1, 1), (2, 2)] {
+        assert!(
+            explore(min_isr, faults, &prefix) > 200,
+            "the model hardly moves"
+        );
+    }
+}
+
+/// The leader has not seen the removal, after which the replica has deleted its log.
+#[test]
+fn a_replica_that_is_added_again_does_not_join_with_its_former_position() {
+    use Event::{Apply, Fetch, MoveFrom, MoveToAll, Produce};
+    let committed = [Produce(0), Fetch(1), Fetch(1), Fetch(2), Fetch(2)];
+    let prefix = [&committed[..], &[MoveFrom(2), Apply(2), MoveToAll]].concat();
+    let faults = Faults {
+        records: 1,
+        moves: 2,
+        crashes: 1,
+        ..Faults::default()
+    };
+    explore((2, 2), faults, &prefix);
+}

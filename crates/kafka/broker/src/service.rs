@@ -535,11 +535,12 @@ impl Broker {
             R::DescribeLogDirs(request) => self.describe_log_dirs(request).await.into(),
             R::AlterReplicaLogDirs(request) => self.alter_replica_log_dirs(call, request).into(),
             R::ElectLeaders(request) => self.elect_leaders(call, request).await.into(),
-            R::AlterPartitionReassignments(request) => {
-                self.alter_partition_reassignments(request).into()
-            }
+            R::AlterPartitionReassignments(request) => self
+                .alter_partition_reassignments(call, request)
+                .await
+                .into(),
             R::ListPartitionReassignments(request) => {
-                self.list_partition_reassignments(&request).into()
+                self.list_partition_reassignments(&request).await.into()
             }
             R::DescribeClientQuotas(request) => self.describe_client_quotas(call, request).into(),
             R::AlterClientQuotas(request) => self.alter_client_quotas(call, request).await.into(),

@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use millstream_metadata::Image;
 use millstream_partition::{
-    AbortedTxn, ColdError, ColdReader, OffsetAt, PartitionHandle, Partitions,
+    AbortedTxn, ColdError, ColdPrefix, ColdReader, OffsetAt, PartitionHandle, Partitions,
 };
 use millstream_quorum::Handle as Quorum;
 use millstream_runtime::Runtime;
@@ -298,6 +298,24 @@ impl ColdReader for ColdStorage {
             .aborted(partition, offsets)
             .await
             .map_err(|error| cold_error(&error))
+    }
+
+    async fn prefix(
+        &self,
+        topic: &str,
+        partition: TopicPartition,
+        offsets: Range<Offset>,
+    ) -> Result<Option<ColdPrefix>, ColdError> {
+        let found = self.tier.recover_prefix(topic, partition, offsets).await;
+        let found = found.map_err(|error| cold_error(&error))?;
+        Ok(found.and_then(|found| {
+            Some(ColdPrefix {
+                end: found.end,
+                epochs: found.epochs,
+                producer_snapshot: found.producer_snapshot?,
+                aborted: found.aborted,
+            })
+        }))
     }
 
     async fn offset_for_time(

@@ -3,6 +3,7 @@
 use crate::{AbortedTxn, OffsetAt};
 use async_trait::async_trait;
 use bytes::Bytes;
+use millstream_storage::Epochs;
 use millstream_types::{ErrorKind, Offset, TimestampMs, TopicPartition};
 use std::ops::Range;
 
@@ -13,6 +14,18 @@ pub struct ColdError {
     pub kind: ErrorKind,
     /// Human-readable description.
     pub message: String,
+}
+
+/// State of a log at the end of a segment in the store.
+#[derive(Debug, Clone)]
+pub struct ColdPrefix {
+    /// Offset after the segment.
+    pub end: Offset,
+    pub epochs: Epochs,
+    /// Producer state at `end`.
+    pub producer_snapshot: Bytes,
+    /// Indexes of aborted transactions, by the base offsets of their segments.
+    pub aborted: Vec<(Offset, Bytes)>,
 }
 
 /// Reads records below the local start of a log, from the store that holds its older segments.
@@ -43,6 +56,17 @@ pub trait ColdReader: Send + Sync + 'static {
         partition: TopicPartition,
         offsets: Range<Offset>,
     ) -> Result<Vec<AbortedTxn>, ColdError>;
+
+    /// Returns the state after the last segment that ends within `offsets`, if the store has all
+    /// records from `offsets.start` to there.
+    async fn prefix(
+        &self,
+        _topic: &str,
+        _partition: TopicPartition,
+        _offsets: Range<Offset>,
+    ) -> Result<Option<ColdPrefix>, ColdError> {
+        Ok(None)
+    }
 
     /// Returns the first cold record with a timestamp at or after `time`.
     async fn offset_for_time(

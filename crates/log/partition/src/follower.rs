@@ -29,16 +29,21 @@ use std::sync::atomic::Ordering;
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Lane {
     Local,
-    /// Replicas of tiered topics outside the ISR. The leader may read their records from a slow
-    /// object store, which must not delay the replicas that producers wait for.
+    /// New replicas, and replicas of tiered topics outside the ISR. The leader reads old records
+    /// for them, which must not delay the replicas that producers wait for.
     Cold,
 }
 
 impl Lane {
     fn of(partition: &Partition) -> Self {
         let is_tiered = partition.log.config().remote_storage_enable;
+        let image = partition.isr_changes.image();
         let replica = partition.replica.lock();
-        if is_tiered && !replica.assignment().isr.contains(&replica.local()) {
+        let local = replica.local();
+        let is_new = image
+            .partition(partition.id)
+            .is_some_and(|state| state.adding.contains(&local));
+        if (is_tiered || is_new) && !replica.assignment().isr.contains(&local) {
             Self::Cold
         } else {
             Self::Local

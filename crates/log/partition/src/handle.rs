@@ -173,7 +173,8 @@ impl PartitionHandle {
         let local = replica.local();
         let leader = replica.assignment().leader;
         let epoch = replica.leader_epoch();
-        if epoch != appended.leader_epoch {
+        // The removal of a replica begins the next epoch under the same leader.
+        if epoch != appended.leader_epoch && epoch != appended.leader_epoch.next() {
             // Even if this broker leads again, a leader in between may have replaced the records.
             return Err(self.0.refused(millstream_replica::Error::NotLeader {
                 local,

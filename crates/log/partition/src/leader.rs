@@ -4,10 +4,12 @@ pub(crate) mod changes;
 pub(crate) mod handover;
 pub(crate) mod isr_changes;
 pub(crate) mod status;
+pub(crate) mod throttle;
 pub(crate) mod waiting_appends;
 
 use crate::partition::Partition;
 use crate::port::FetchPosition;
+use crate::read::empty_read;
 use crate::{EpochEnd, Error, Isolation, PartitionHandle, Read, ReadRequest};
 use millstream_replica::{Change, Fetched, Replica};
 use millstream_types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset};
@@ -43,6 +45,11 @@ impl PartitionHandle {
     pub async fn fetch_as_replica(&self, fetch: &FollowerFetch) -> Result<FollowerRead, Error> {
         if let Some(end) = self.update_follower_position(fetch)? {
             return Ok(FollowerRead::Diverged(end));
+        }
+        if !self.0.admits(fetch.broker, fetch.position.offset) {
+            // The session must read this partition again, although nothing has changed.
+            self.0.observers.note(false);
+            return Ok(FollowerRead::Records(empty_read(self.bounds())));
         }
         let FetchPosition {
             offset: from,
@@ -188,7 +195,8 @@ impl Partition {
             broker_epoch,
             log_start: position.log_start,
             log_end: position.offset,
-            is_eligible: self.isr_changes.is_eligible(broker, broker_epoch),
+            is_eligible: self.isr_changes.is_eligible(broker, broker_epoch)
+                && !self.is_throttled(broker),
         };
         let now = self.runtime.clock.elapsed();
         let mut replica = self.replica.lock();

@@ -38,7 +38,7 @@ mod transactions;
 mod verified_reads;
 mod writer;
 
-pub use cold::{ColdError, ColdReader};
+pub use cold::{ColdError, ColdPrefix, ColdReader};
 pub use config::{CleanerConfig, Config, ScrubConfig};
 pub use error::Error;
 pub use folders::folder::boot_id;

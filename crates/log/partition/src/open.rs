@@ -190,9 +190,7 @@ async fn open_in_usable_folder(
             .any(|other| other.is_online() && !avoid.contains(&other.index));
         let tries_other_folder =
             matches!(shutdown_state, ShutdownState::New) && is_disk_error(&error) && has_others;
-        if !tries_other_folder
-            || !scan::remove_failed_replica(shared, &folder, (&topic.name, id)).await
-        {
+        if !tries_other_folder || !scan::remove_replica(shared, &folder, (&topic.name, id)).await {
             return Err(error);
         }
         tracing::warn!(partition = name, folder = %folder.path.display(), %error, "could not create a partition in a data folder; trying another one");

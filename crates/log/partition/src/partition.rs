@@ -3,6 +3,7 @@
 use crate::folders::folder::Folder;
 use crate::leader::changes::Observers;
 use crate::leader::isr_changes::IsrChanges;
+use crate::leader::throttle::Backlog;
 use crate::leader::waiting_appends::WaitingAppends;
 use crate::{Bounds, ColdReader, Error, Meter, producers};
 use millstream_replica::{Assignment, Change, Replica};
@@ -11,6 +12,7 @@ use millstream_storage::Log;
 use millstream_txn::Producers;
 use millstream_types::{BrokerId, Offset, TopicConfig, TopicPartition};
 use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use tokio::sync::{Notify, watch};
@@ -42,6 +44,8 @@ pub(crate) struct Partition {
     /// Fetch sessions of followers.
     pub(crate) observers: Observers,
     pub(crate) isr_changes: Arc<IsrChanges>,
+    /// Backlogs of throttled followers.
+    pub(crate) backlogs: Mutex<BTreeMap<BrokerId, Backlog>>,
     /// Notified when a follower has fetched.
     pub(crate) follower_fetched: Notify,
     /// Changed only by the writer, in log order.
@@ -66,8 +70,8 @@ pub(crate) struct Partition {
     /// waiting tasks.
     pub(crate) high_watermark: watch::Sender<Offset>,
     pub(crate) closed: AtomicBool,
-    /// Set while the replica moves to another data folder, and afterwards. Callers have to retry
-    /// errors of this log.
+    /// Set while the replica moves to another data folder or broker, and afterwards. Callers have
+    /// to retry errors of this log.
     pub(crate) is_moving: AtomicBool,
     /// Offset below which the object store has everything.
     pub(crate) tiered_to: AtomicI64,
@@ -142,6 +146,7 @@ impl Partition {
             waiting_appends: WaitingAppends::default(),
             observers: Observers::default(),
             isr_changes,
+            backlogs: Mutex::default(),
             follower_fetched: Notify::new(),
             producers: Mutex::new(producers),
             producer_state_end,

@@ -211,7 +211,7 @@ fn from_slice((slice, aborted): (Slice, Vec<AbortedTxn>), bounds: Bounds) -> Rea
     }
 }
 
-const fn empty_read(bounds: Bounds) -> Read {
+pub(crate) const fn empty_read(bounds: Bounds) -> Read {
     Read {
         records: Vec::new(),
         len: 0,

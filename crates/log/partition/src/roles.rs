@@ -19,6 +19,7 @@ use millstream_types::{LeaderEpoch, PartitionIndex, TopicId, TopicPartition};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use tokio::sync::{Notify, watch};
 
 /// Logs that have to be opened or removed.
@@ -244,16 +245,22 @@ async fn remove(shared: &Shared, topic: &Topic, index: PartitionIndex) {
         // The partition was assigned to this broker again meanwhile.
         return;
     }
-    if shared.image.borrow().topic(topic.id).is_none() {
+    let has_moved = shared.image.borrow().topic(topic.id).is_some();
+    if !has_moved {
         Meter::forget(&shared.metrics, &topic.name);
     }
     shared.fetchers.forget(id);
     shared.closed_logs.lock().remove(&id);
     let slot = shared.partitions.write().remove(&id);
+    let folder = shared.folders.folder_of(id, &topic.name);
     shared.folders.forget([id]);
     let Some(Slot::Open(replica)) = slot else {
+        if has_moved && let Ok(folder) = folder {
+            scan::remove_replica(shared, &folder, (&topic.name, id)).await;
+        }
         return;
     };
+    replica.0.is_moving.fetch_or(has_moved, Ordering::AcqRel);
     replica.0.close();
     if let Err(error) = replica.0.log.delete().await {
         tracing::error!(partition = %replica.0.name, %error, "could not delete the log of a partition that is not on this broker any more; the next start sets it aside");

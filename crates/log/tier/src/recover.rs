@@ -8,6 +8,7 @@ use crate::tier::Tier;
 use bytes::Bytes;
 use millstream_storage::Epochs;
 use millstream_types::{Offset, TopicPartition};
+use std::ops::Range;
 use std::sync::Arc;
 
 /// State of a partition in the store. Create its log with
@@ -75,11 +76,40 @@ impl Tier {
         partition: TopicPartition,
     ) -> Result<RecoveredPartition, Error> {
         let partition = self.0.register(topic, partition);
-        self.recover_partition(&partition).await
+        let manifest = self.0.reload(&partition).await?;
+        self.recover_partition(&partition, manifest).await
     }
 
-    async fn recover_partition(&self, partition: &Partition) -> Result<RecoveredPartition, Error> {
-        let manifest = self.0.reload(partition).await?;
+    /// Reads the state after the last segment that ends within `offsets` and has a producer
+    /// snapshot, for a new replica. Returns `None` if the store lacks some of the offsets.
+    ///
+    /// # Errors
+    /// Errors of the store; [`Error::Corrupt`] names the object.
+    pub async fn recover_prefix(
+        &self,
+        topic: &str,
+        partition: TopicPartition,
+        offsets: Range<Offset>,
+    ) -> Result<Option<RecoveredPartition>, Error> {
+        let partition = self.0.register(topic, partition);
+        let mut manifest = Arc::unwrap_or_clone(self.0.reload(&partition).await?);
+        let last = manifest.segments.iter().rposition(|segment| {
+            offsets.contains(&(segment.end + -1)) && segment.object(Kind::Snapshot).is_some()
+        });
+        let Some(last) = last.filter(|_| manifest.lacks(&offsets).is_none()) else {
+            return Ok(None);
+        };
+        manifest.segments.truncate(last + 1);
+        self.recover_partition(&partition, Arc::new(manifest))
+            .await
+            .map(Some)
+    }
+
+    async fn recover_partition(
+        &self,
+        partition: &Partition,
+        manifest: Arc<Manifest>,
+    ) -> Result<RecoveredPartition, Error> {
         let end = manifest
             .end()
             .unwrap_or(manifest.log_start)

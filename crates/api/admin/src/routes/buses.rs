@@ -101,6 +101,7 @@ pub fn new_topic(bus: &str, partitions: Option<i32>) -> NewTopic {
     NewTopic {
         name: Buses::topic(bus),
         partitions,
+        replicas: None,
         configs: BTreeMap::new(),
     }
 }

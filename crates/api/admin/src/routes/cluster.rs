@@ -9,7 +9,7 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
 use millstream_access::{Caller, Right};
-use millstream_operations::{EffectiveOption, NodeStatus, UncleanElection};
+use millstream_operations::{EffectiveOption, MoveStatus, NodeStatus, UncleanElection};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -29,7 +29,13 @@ pub fn routes() -> Api {
     let elected = json!([{"topic": "orders", "partition": 0, "leader": 2}]);
     let options_doc = RouteDoc::new("List the options of this node, with their values in effect.");
     let option = json!({"name": "log.retention.ms", "value": "86400000", "source": "node", "set_by": "log.retention.hours"});
+    let moving = json!([{"topic": "orders", "partition": 0, "adding": [4], "removing": [1], "manual": false,
+        "percent": 40, "bytes_left": 6000, "seconds_left": null, "state": "waits for node 2, which is down"}]);
+    let moves_doc = RouteDoc::new("List the partitions whose replicas are moving.")
+        .needs(Permission::Login)
+        .response::<Vec<MoveStatus>>(moving);
     Api::default()
+        .get("/v1/cluster/moves", moves, moves_doc)
         .get(
             "/v1/options",
             options,
@@ -68,6 +74,15 @@ async fn status(
         }
     }
     Json(nodes)
+}
+
+async fn moves(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+) -> Json<Vec<MoveStatus>> {
+    let mut moves = node.cluster.moves().await;
+    moves.retain(|one| caller.may(Right::Describe(&one.topic)));
+    Json(moves)
 }
 
 async fn options(State(node): State<Arc<Node>>) -> Json<Vec<EffectiveOption>> {

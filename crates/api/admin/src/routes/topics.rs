@@ -37,7 +37,7 @@ pub fn routes() -> Api {
         .status(201)
         .response::<TopicDetail>(detail.clone());
     let alter_doc =
-        RouteDoc::new("Set topic options (null restores the default) or add partitions.")
+        RouteDoc::new("Set topic options (null restores the default), partitions or replicas.")
             .needs(Permission::Login)
             .request::<AlterTopic>(change);
     let option = json!({"name": "retention.ms", "default": "604800000", "description": "Age after which segments are deleted.",
@@ -141,9 +141,9 @@ async fn alter(
     Path(name): Path<String>,
     JsonBody(change): JsonBody<AlterTopic>,
 ) -> ApiResult<Json<TopicDetail>> {
-    if change.configs.is_empty() && change.partitions.is_none() {
+    if change.configs.is_empty() && change.partitions.is_none() && change.replicas.is_none() {
         return Err(invalid(format!(
-            "the request changes nothing in topic {name:?}: expected options or a number of partitions"
+            "the request changes nothing in topic {name:?}: expected options or a number of partitions or replicas"
         )));
     }
     let is_unknown = |option: &&String| !TOPIC_CONFIGS.iter().any(|known| known.name == **option);
@@ -156,6 +156,10 @@ async fn alter(
         return Err(invalid(format!(
             "Unknown topic config name: {option}; `millstream config topic` lists the options"
         )));
+    }
+    if change.replicas.is_some() {
+        // As in Kafka, a reassignment is a change of the cluster.
+        caller.require(Right::Admin)?;
     }
     if change.partitions.is_some() {
         check_not_internal(&name)?;
@@ -170,7 +174,7 @@ async fn alter(
     }
     let action = format!(
         "alter {}",
-        json!({"configs": Vec::from_iter(change.configs.keys()), "partitions": change.partitions})
+        json!({"configs": Vec::from_iter(change.configs.keys()), "partitions": change.partitions, "replicas": change.replicas})
     );
     let altered = node.cluster.alter_topic(&name, change).await?;
     caller.audit_change(&action, &format!("topic:{name}"));

@@ -3,7 +3,7 @@
 use crate::args::Node;
 use crate::error::Error;
 use crate::http::{Client, rows};
-use crate::output::{print, print_result};
+use crate::output::{Format, print, print_result};
 use clap::{Args, Subcommand};
 use millstream_runtime::RealDisk;
 use reqwest::Method;
@@ -179,11 +179,7 @@ pub async fn run(command: Cluster) -> Result<(), Error> {
     let node = &command.node;
     let client = Client::new(&command.node.http);
     match command.verb {
-        Verb::Status { wait: None, .. } => print(
-            node.output,
-            &COLUMNS,
-            &rows(client.get("/v1/cluster").await?),
-        ),
+        Verb::Status { wait: None, .. } => print_status(node, &client).await,
         Verb::Status {
             wait: Some(count),
             timeout,
@@ -247,6 +243,39 @@ pub async fn run(command: Cluster) -> Result<(), Error> {
             print_result(node.output, &sentence, &json!({"node": id}))
         }
     }
+}
+
+/// Prints the nodes and, in a table for people, the moves of replicas.
+async fn print_status(node: &Node, client: &Client) -> Result<(), Error> {
+    print(
+        node.output,
+        &COLUMNS,
+        &rows(client.get("/v1/cluster").await?),
+    )?;
+    if node.output != Format::Table {
+        return Ok(());
+    }
+    // An older node does not have this route.
+    let moves = client
+        .get("/v1/cluster/moves")
+        .await
+        .map(rows)
+        .unwrap_or_default();
+    if moves.is_empty() {
+        return Ok(());
+    }
+    println!("\nMoving replicas:");
+    let columns = [
+        "topic",
+        "partition",
+        "adding",
+        "removing",
+        "percent",
+        "bytes_left",
+        "seconds_left",
+        "state",
+    ];
+    print(node.output, &columns, &moves)
 }
 
 fn print_folder_outcome(node: &Node, folder: &Path, outcome: &str) -> Result<(), Error> {

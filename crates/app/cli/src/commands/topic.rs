@@ -46,7 +46,7 @@ enum Verb {
         /// The topic.
         name: String,
     },
-    /// Change options, or add partitions.
+    /// Change options or the number of replicas, or add partitions.
     #[command(after_help = ALTER_EXAMPLES)]
     Alter(Alter),
     /// Delete all records of a topic. Its options and the offsets of its groups stay.
@@ -80,6 +80,10 @@ struct Create {
     /// The number of partitions [default: the broker's num.partitions].
     #[arg(long, short)]
     partitions: Option<i32>,
+    /// The number of replicas of each partition, or `auto` for up to three as the cluster grows
+    /// [default: the broker's default.replication.factor, or auto].
+    #[arg(long, short, value_parser = parse_replicas)]
+    replicas: Option<i16>,
     /// A topic option, such as retention.ms=3600000. Can be repeated.
     #[arg(long = "config", short, value_name = "NAME=VALUE")]
     configs: Vec<String>,
@@ -95,6 +99,10 @@ struct Alter {
     /// Reset a topic option to its default. Can be repeated.
     #[arg(long, value_name = "NAME")]
     unset: Vec<String>,
+    /// The new number of replicas of each partition, or `auto`. The balancer then places them, also
+    /// those that were assigned manually; `millstream cluster status` shows the moves.
+    #[arg(long, short, value_parser = parse_replicas)]
+    replicas: Option<i16>,
     /// The new number of partitions; it can only grow.
     #[arg(long, short)]
     partitions: Option<i32>,
@@ -109,7 +117,9 @@ pub async fn run(command: Topic) -> Result<(), Error> {
             let configs = pairs(&create.configs)?;
             let body =
                 json!({"name": create.name, "partitions": create.partitions, "configs": configs});
-            let answer = backend.create_topic(&body).await?;
+            let answer = backend
+                .create_topic(&with_replicas(body, create.replicas))
+                .await?;
             print_result(
                 node.output,
                 &format!(
@@ -149,6 +159,7 @@ pub async fn run(command: Topic) -> Result<(), Error> {
             let mut configs = pairs(&alter.configs)?;
             configs.extend(alter.unset.iter().map(|name| (name.clone(), Value::Null)));
             let body = json!({"configs": configs, "partitions": alter.partitions});
+            let body = with_replicas(body, alter.replicas);
             let answer = backend.alter_topic(&alter.name, &body).await?;
             print_result(node.output, &format!("{}: altered", alter.name), &answer)
         }
@@ -178,6 +189,22 @@ async fn empty(node: &Node, client: &Client, args: &Empty) -> Result<(), Error> 
         confirm(&format!("{question}?"), "delete the records")?;
     }
     print_result(node.output, &sentence, &client.delete(&path).await?)
+}
+
+fn parse_replicas(text: &str) -> Result<i16, &'static str> {
+    match text.parse::<i16>() {
+        Ok(count @ 1..) => Ok(count),
+        _ if text == "auto" => Ok(-1),
+        _ => Err("expected a number from 1, or auto"),
+    }
+}
+
+/// Adds the field only if it is set, because older nodes refuse it.
+fn with_replicas(mut body: Value, replicas: Option<i16>) -> Value {
+    if let Some(replicas) = replicas {
+        body["replicas"] = json!(replicas);
+    }
+    body
 }
 
 /// Parses `NAME=VALUE` options into a JSON object.

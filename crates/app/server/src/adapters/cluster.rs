@@ -8,11 +8,12 @@ use millstream_broker::{NodeOption, OptionInEffect, node_options, topic_options}
 use millstream_metadata::brokers::Unregister;
 use millstream_metadata::configs::{Alter, IncrementalAlter, Operation, Resource};
 use millstream_metadata::partitions::Grow;
+use millstream_metadata::reassignment::SetReplicas;
 use millstream_metadata::topics::{Delete, TopicRef};
 use millstream_metadata::{AUTOMATIC, Topic, automatic_factor};
 use millstream_operations::{
-    AlterTopic, BrokerRow, Cluster, EffectiveOption, NewTopic, NodeStatus, PartitionDetail,
-    TopicDetail, TopicRow, TopicTotals, UncleanElection,
+    AlterTopic, BrokerRow, Cluster, EffectiveOption, MoveStatus, NewTopic, NodeStatus,
+    PartitionDetail, TopicDetail, TopicRow, TopicTotals, UncleanElection,
 };
 use millstream_peer::Identity;
 use millstream_quorum::Error as QuorumError;
@@ -253,7 +254,7 @@ impl Cluster for QuorumCluster {
                 &topic.name,
                 (
                     topic.partitions.unwrap_or(self.default_partitions),
-                    self.default_replicas,
+                    topic.replicas.unwrap_or(self.default_replicas),
                 ),
                 &topic.configs,
             )
@@ -264,6 +265,11 @@ impl Cluster for QuorumCluster {
 
     async fn alter_topic(&self, name: &str, change: AlterTopic) -> Result<TopicDetail, Error> {
         let topic_ref = TopicRef::Name(name.to_owned());
+        if let Some(replicas) = change.replicas {
+            let topic = topic_ref.clone();
+            let set = self.log.quorum.ask(SetReplicas { topic, replicas }).await;
+            set.map_err(|error| quorum_error(&error))?;
+        }
         if !change.configs.is_empty() {
             let changes: Vec<Alter> = alterations(change.configs);
             let resource = Resource::Topic(topic_ref.clone());
@@ -308,6 +314,10 @@ impl Cluster for QuorumCluster {
 
     fn brokers(&self) -> Vec<BrokerRow> {
         nodes::rows(&self.log.quorum)
+    }
+
+    async fn moves(&self) -> Vec<MoveStatus> {
+        self.log.moves().await
     }
 
     async fn node_statuses(&self) -> Vec<NodeStatus> {

@@ -113,13 +113,14 @@ pub fn describe_leaderless(image: &Image) -> Option<String> {
 }
 
 /// Checks that a starting node has caught up. Waiting does not help a replica that is offline or
-/// has no leader.
+/// has no leader, and no partition depends on a new replica.
 pub fn check_in_sync(image: &Image, node: BrokerId) -> Result<(), String> {
     let partitions = image.topics().flat_map(|topic| &topic.partitions);
     let lagging = partitions.filter(|one| {
         one.replicas.contains(&node)
             && !one.isr.contains(&node)
             && !one.offline.contains(&node)
+            && !one.adding.contains(&node)
             && one.leader != BrokerId::NONE
     });
     match lagging.count() {

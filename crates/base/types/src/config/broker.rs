@@ -92,11 +92,8 @@ pub const BROKER_CONFIGS: &[ConfigDef] = &[
 
 /// Broker options that can only be set at runtime. DescribeConfigs returns them only when they are
 /// set.
-pub const BROKER_THROTTLES: &[ConfigDef] = &[ConfigDef::new(
-    "replica.alter.log.dirs.io.max.bytes.per.second",
-    Long,
-    "9223372036854775807",
-    "Maximum bytes per second copied when replicas move between data folders. A lower value leaves more disk bandwidth to clients.",
-)
-.min(0)
-.dynamic()];
+pub const BROKER_THROTTLES: &[ConfigDef] = &[
+    ConfigDef::new("follower.replication.throttled.rate", Long, "33554432", "Bytes per second at which the new replicas of this node catch up, in addition to the records that are produced meanwhile. A higher value ends moves sooner and leaves less bandwidth to clients.").min(0).dynamic(),
+    ConfigDef::new("leader.replication.throttled.rate", Long, "33554432", "Bytes per second that this node sends to new replicas, in addition to the records that are produced meanwhile. A higher value ends moves sooner and leaves less bandwidth to clients.").min(0).dynamic(),
+    ConfigDef::new("replica.alter.log.dirs.io.max.bytes.per.second", Long, "9223372036854775807", "Maximum bytes per second copied when replicas move between data folders. A lower value leaves more disk bandwidth to clients.").min(0).dynamic(),
+];

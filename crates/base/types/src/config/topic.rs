@@ -91,6 +91,12 @@ pub const TOPIC_CONFIGS: &[ConfigDef] = &[
         .synonym("log.flush.interval.ms")
         .fallback_synonyms(&[("log.flush.scheduler.interval.ms", 1)]),
     ConfigDef::new(
+        "follower.replication.throttled.replicas",
+        List,
+        "",
+        "Followers that are throttled while they are out of sync: PARTITION:NODE, separated by commas, or *. New replicas are always throttled.",
+    ),
+    ConfigDef::new(
         "index.interval.bytes",
         Int,
         "4096",
@@ -98,6 +104,12 @@ pub const TOPIC_CONFIGS: &[ConfigDef] = &[
     )
     .min(0)
     .synonym("log.index.interval.bytes"),
+    ConfigDef::new(
+        "leader.replication.throttled.replicas",
+        List,
+        "",
+        "Leaders that throttle their followers that are out of sync: PARTITION:NODE, separated by commas, or *. New replicas are always throttled.",
+    ),
     ConfigDef::new(
         "local.retention.bytes",
         Long,

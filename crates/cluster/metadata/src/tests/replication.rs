@@ -5,6 +5,7 @@ mod log_reports;
 mod min_isr;
 mod offline_replicas;
 mod owners;
+mod reassignment;
 
 use super::{assigned, commit, create};
 use crate::brokers::tests::{registration, unfence};
@@ -146,7 +147,7 @@ fn alter_isr(image: &mut Image, request: &AlterIsr) -> Result<(), IsrRefused> {
 #[test]
 fn a_data_folder_gets_the_same_node_id_again() {
     let mut image = cluster(2);
-    assert_eq!((image.legacy_home(), image.feature_level()), (None, 3));
+    assert_eq!((image.legacy_home(), image.feature_level()), (None, 4));
     for known in [1, 2] {
         let again = join(&image, &joining(known)).unwrap();
         assert_eq!(

@@ -22,6 +22,7 @@ pub fn run(seed: u64, min_isr: (usize, usize)) -> u64 {
         delays: 12,
         reports: 12,
         disk_changes: 4,
+        moves: if seed.is_multiple_of(2) { 0 } else { 4 },
     };
     let mut world = Simulation::new(min_isr, faults);
     let mut random = Random(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);

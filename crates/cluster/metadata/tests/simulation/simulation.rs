@@ -1,5 +1,8 @@
 //! Three brokers with one partition, a controller that never fails, and the events between them.
 
+#[path = "moves.rs"]
+mod moves;
+
 use crate::node::{Brokers, Fetch, Log, Node, Process, assignment};
 use millstream_metadata::brokers::{self, Fence, Heartbeat, Register};
 use millstream_metadata::topics::{Create, Layout};
@@ -38,6 +41,8 @@ pub struct Faults {
     pub reports: u8,
     /// Reports that a replica has gone offline or works again.
     pub disk_changes: u8,
+    /// Starts and cancellations of moves.
+    pub moves: u8,
 }
 
 /// An event at a node, by index.
@@ -76,6 +81,13 @@ pub enum Event {
     Fence(usize),
     Restart(usize),
     Unfence(usize),
+    /// A move to the two other nodes starts.
+    MoveFrom(usize),
+    /// The balancer starts a move to all nodes.
+    MoveToAll,
+    CancelMove,
+    /// The leader gives up a partition that moves away from it.
+    HandOver,
 }
 
 #[derive(Clone)]
@@ -122,6 +134,8 @@ impl Event {
                 | Self::SyncedPowerFailure(_)
                 | Self::Fence(_)
                 | Self::Delay(_)
+                | Self::MoveFrom(_)
+                | Self::CancelMove
                 | Self::DiskChange(..)
         )
     }
@@ -236,6 +250,7 @@ impl Simulation {
             );
             events.extend(self.disk_changes(place));
         }
+        events.extend(self.move_events());
         events
     }
 
@@ -331,6 +346,9 @@ impl Simulation {
                 self.apply(node);
             }
             Event::Unfence(node) => self.unfence(node),
+            Event::MoveFrom(_) | Event::MoveToAll | Event::CancelMove | Event::HandOver => {
+                return self.perform_move(event);
+            }
         }
         true
     }
@@ -352,7 +370,8 @@ impl Simulation {
     fn leader_of(&self, follower: usize) -> Option<usize> {
         let replica = &self.nodes[follower].process.as_ref()?.replica;
         let leader = replica.assignment().leader;
-        if leader == BrokerId::NONE || replica.is_leader() {
+        let is_removed = !replica.assignment().replicas.contains(&id(follower));
+        if leader == BrokerId::NONE || replica.is_leader() || is_removed {
             return None;
         }
         let leading = &self.nodes[index(leader)].process.as_ref()?.replica;
@@ -529,6 +548,7 @@ impl Simulation {
                 id(node)
             );
         }
+        self.delete_if_removed(node);
         if have_brokers_changed {
             self.check_followers(node);
         }

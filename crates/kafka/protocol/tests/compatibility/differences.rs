@@ -1,7 +1,7 @@
 //! Differences from Apache Kafka 4.3 with their reasons, the source of
 //! `docs/reference/kafka-compatibility.md`.
 
-use super::served::{STREAMS, THROTTLES};
+use super::served::STREAMS;
 
 /// A difference in an API that both Kafka and Millstream serve.
 pub struct Difference {
@@ -55,20 +55,6 @@ pub const DIFFERENCES: &[Difference] = &[
         field: "*Features[streams.version]*",
         behavior: "not known",
         reason: STREAMS,
-    },
-    Difference {
-        api: "CreateTopics",
-        versions: "5-7",
-        field: "Topics[].Configs[follower.replication.throttled.replicas]",
-        behavior: "no such option",
-        reason: THROTTLES,
-    },
-    Difference {
-        api: "CreateTopics",
-        versions: "5-7",
-        field: "Topics[].Configs[leader.replication.throttled.replicas]",
-        behavior: "no such option",
-        reason: THROTTLES,
     },
     Difference {
         api: "CreateTopics",

@@ -1,7 +1,7 @@
 //! Differences from Apache Kafka 4.3 in configuration options that a broker returns and accepts.
 
 use super::differences::{DEAD_LETTER_QUEUES, Difference, ELR, PRODUCE_CHECKS};
-use super::served::{STREAMS, THROTTLES};
+use super::served::STREAMS;
 
 const INTERVALS: &str = "a new member gets its partitions immediately instead of with its next heartbeat; set the option if many members join at the same time";
 const OTHER_PROGRAM: &str = "the node has Kafka's names for its options; the missing ones configure threads, files and plugins of Kafka";
@@ -9,20 +9,6 @@ const LOGGERS: &str = "loggers are the modules of the program";
 
 /// Differences in the configuration APIs.
 pub const OPTIONS: &[Difference] = &[
-    Difference {
-        api: "DescribeConfigs",
-        versions: "all",
-        field: "Results[2].Configs[follower.replication.throttled.replicas]",
-        behavior: "no such option",
-        reason: THROTTLES,
-    },
-    Difference {
-        api: "DescribeConfigs",
-        versions: "all",
-        field: "Results[2].Configs[leader.replication.throttled.replicas]",
-        behavior: "no such option",
-        reason: THROTTLES,
-    },
     Difference {
         api: "DescribeConfigs",
         versions: "all",

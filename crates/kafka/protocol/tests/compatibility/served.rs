@@ -1,7 +1,6 @@
 //! APIs that only one of Apache Kafka 4.3 and Millstream serves, with reasons.
 
 pub const STREAMS: &str = "a later issue: streams groups (KIP-1071)";
-pub const THROTTLES: &str = "replicas can't be moved or throttled before stage 4";
 const VOTERS: &str = "the controller chooses the voters itself as nodes join and are removed";
 
 /// APIs or versions that Kafka advertises and Millstream does not serve.

@@ -15,7 +15,7 @@ use millstream_runtime::EntryKind;
 use millstream_storage::{
     folder_name, parse_folder_name, parse_future_folder_name, remove_deleted, topic_of,
 };
-use millstream_types::{ErrorKind, TopicId, TopicPartition};
+use millstream_types::{ErrorKind, PartitionIndex, TopicId, TopicPartition};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -87,10 +87,39 @@ async fn scan_entries(
                 )
                 .await?
             }
-            None => rename_as_stray(shared, folder, &name).await?,
+            None => discard(shared, image, folder, (&name, topic, partition)).await?,
         }
     }
     Ok(())
+}
+
+/// Deletes a replica that has moved to other brokers while this one was down. Any other folder is
+/// only set aside, because it may have the last copy of its records.
+async fn discard(
+    shared: &Shared,
+    image: &Image,
+    folder: &Folder,
+    (name, topic, index): (&str, &str, PartitionIndex),
+) -> Result<(), Error> {
+    let id = image
+        .topic_id(topic)
+        .map(|id| TopicPartition::new(id, index));
+    let is_served = |id: &TopicPartition| {
+        image
+            .partition(*id)
+            .is_some_and(|state| image.is_alive(state.leader))
+    };
+    if let Some(id) = id.filter(is_served)
+        && read_topic_id(shared, folder, name).await? == Some(id.topic)
+        && remove_replica(shared, folder, (topic, id)).await
+    {
+        tracing::info!(
+            partition = name,
+            "deleted a replica that has moved to other nodes"
+        );
+        return Ok(());
+    }
+    rename_as_stray(shared, folder, name).await
 }
 
 /// Records where a replica was found. If two folders have its name, the one that belongs to an
@@ -178,9 +207,8 @@ async fn rename(shared: &Shared, folder: &Folder, (from, to): (&Path, &Path)) ->
         .map_err(|error| Error::io(&folder.path, error))
 }
 
-/// Deletes the remains of a replica that could not be created in a folder. Returns whether nothing
-/// is left.
-pub(crate) async fn remove_failed_replica(
+/// Deletes the files of a replica that is not open. Returns whether nothing is left.
+pub(crate) async fn remove_replica(
     shared: &Shared,
     folder: &Folder,
     (topic, id): (&str, TopicPartition),

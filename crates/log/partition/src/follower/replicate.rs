@@ -5,7 +5,7 @@ use crate::after_append::Written;
 use crate::folders::health;
 use crate::partition::Partition;
 use crate::port::{FetchPosition, ReplicaRecords, ReplicaRefused};
-use crate::{Error, maintenance, producers, writer};
+use crate::{ColdPrefix, Error, maintenance, producers, writer};
 use millstream_record::{Batch, check_stored};
 use millstream_runtime::{release_for_deletion, restore_reserve};
 use millstream_storage::{EpochEnd, Error as LogError};
@@ -39,7 +39,12 @@ pub(super) async fn apply(
     answer: Result<ReplicaRecords, ReplicaRefused>,
 ) -> Result<(), Failure> {
     match answer {
-        Ok(fetched) => write(partition, position, fetched).await,
+        Ok(fetched) => match cold_prefix(partition, position, &fetched).await? {
+            Some(prefix) => {
+                Box::pin(start_after(partition, position, fetched.log_start, prefix)).await
+            }
+            None => write(partition, position, fetched).await,
+        },
         Err(ReplicaRefused::Diverged { epoch, end_offset }) if end_offset != Offset::NONE => {
             truncate(partition, position, EpochEnd { epoch, end_offset }).await
         }
@@ -54,6 +59,72 @@ pub(super) async fn apply(
         }
         Err(refused) => Err(Failure::Refused(refused)),
     }
+}
+
+/// Returns the part of the leader's log that an empty replica need not copy, because this node finds
+/// it in the object store (KIP-405).
+async fn cold_prefix(
+    partition: &Partition,
+    position: FetchPosition,
+    fetched: &ReplicaRecords,
+) -> Result<Option<ColdPrefix>, Failure> {
+    let log = &partition.log;
+    let offsets = fetched.log_start..fetched.local_start;
+    let is_new = || {
+        let replica = partition.replica.lock();
+        !replica.assignment().isr.contains(&replica.local())
+    };
+    let may_skip = !offsets.is_empty()
+        && position.offset <= offsets.end
+        && log.size() == 0
+        && log.config().remote_storage_enable
+        && is_new();
+    let Some(cold) = partition.cold.as_ref().filter(|_| may_skip) else {
+        return Ok(None);
+    };
+    // The snapshot is written last, so a start that was interrupted is repeated.
+    let snapshot = log.producer_snapshot(position.offset).await;
+    if snapshot
+        .map_err(|error| failed(partition, error, 0))?
+        .is_some()
+    {
+        return Ok(None);
+    }
+    let found = cold.prefix(&partition.topic, partition.id, offsets).await;
+    let found = found.map_err(|source| Error::Cold {
+        name: partition.name.clone(),
+        source,
+    })?;
+    Ok(found.filter(|prefix| prefix.end >= position.offset))
+}
+
+/// Starts an empty log after the records that stay in the object store.
+async fn start_after(
+    partition: &Arc<Partition>,
+    position: FetchPosition,
+    log_start: Offset,
+    prefix: ColdPrefix,
+) -> Result<(), Failure> {
+    let turn = writer::pause(partition).await;
+    let started = async {
+        check_position(partition, position)?;
+        tracing::info!(partition = %partition.name, from = %prefix.end, "a new replica copies only the leader's local records");
+        let _files = partition.producer_files.write().await;
+        let log = &partition.log;
+        let started = async {
+            log.restore(log_start, prefix.end, &prefix.epochs).await?;
+            for (base, content) in prefix.aborted {
+                log.restore_aborted(base, content).await?;
+            }
+            log.write_producer_snapshot(prefix.end, prefix.producer_snapshot)
+                .await?;
+            reload(partition).await
+        };
+        started.await.map_err(|error| failed(partition, error, 0))
+    };
+    let started = started.await;
+    turn.drain();
+    started
 }
 
 /// Appends records, and adopts the leader's high watermark and log start offset.

@@ -5,6 +5,7 @@
 //!   fetch, timer, fenced broker --> due partitions --> Replica::request_isr --> one alter_isr --> image --> roles
 //! ```
 
+use super::throttle::Throttle;
 use crate::partition::Partition;
 use crate::port::{Controller, IsrChange};
 use crate::service::{Shared, Slot};
@@ -28,6 +29,7 @@ pub(crate) struct IsrChanges {
     image: watch::Receiver<Arc<Image>>,
     /// `replica.lag.time.max.ms`.
     pub(crate) lag_max: Duration,
+    pub(crate) throttle: Mutex<Throttle>,
     due: Mutex<BTreeSet<TopicPartition>>,
     added: Notify,
 }
@@ -45,6 +47,7 @@ impl IsrChanges {
         Self {
             image,
             lag_max,
+            throttle: Mutex::default(),
             due: Mutex::default(),
             added: Notify::new(),
         }
@@ -54,6 +57,11 @@ impl IsrChanges {
     /// (KIP-841, KIP-903).
     pub(crate) fn is_eligible(&self, broker: BrokerId, epoch: BrokerEpoch) -> bool {
         is_eligible(&self.image.borrow(), broker, epoch)
+    }
+
+    /// Latest image of this node.
+    pub(crate) fn image(&self) -> Arc<Image> {
+        self.image.borrow().clone()
     }
 
     /// Checks soon whether the in-sync replicas of the partition should change.
@@ -263,7 +271,7 @@ impl Partition {
         }
         let now = self.runtime.clock.elapsed();
         let progress = replica.check_followers(self.isr_changes.lag_max, now, |broker, epoch| {
-            is_eligible(image, broker, epoch)
+            is_eligible(image, broker, epoch) && !self.is_throttled(broker)
         });
         if progress.is_advanced {
             self.publish_high_watermark(&replica);

@@ -139,6 +139,27 @@ system_tables! {
         /// Size in the object store in bytes.
         remote_bytes: u64,
     }
+    /// Partitions whose replicas are moving.
+    Moves "moves" MoveRow {
+        /// Name of the topic.
+        topic: String,
+        /// Partition number.
+        partition: i32,
+        /// Nodes that get a replica.
+        adding: Vec<i32>,
+        /// Nodes that lose their replica at the end.
+        removing: Vec<i32>,
+        /// True if a client has started the move, false if the balancer has.
+        manual: bool,
+        /// Part of the leader's local log that the slowest replica has, from 0 to 100.
+        percent: Option<u64>,
+        /// Bytes that the slowest replica lacks.
+        bytes_left: Option<u64>,
+        /// Estimated time until it has them.
+        seconds_left: Option<u64>,
+        /// Current step, or the reason for a wait.
+        state: String,
+    }
     /// Replicas of the partitions. The lag is NULL for a leader, and for a follower that has not
     /// fetched from it yet.
     Replicas "replicas" ReplicaRow {

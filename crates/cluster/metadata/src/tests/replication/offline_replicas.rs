@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn report_disk(image: &mut Image, id: i32, health: ReplicaHealth) {
+pub(super) fn report_disk(image: &mut Image, id: i32, health: ReplicaHealth) {
     let broker = BrokerId(id);
     let broker_epoch = epoch(image, id);
     let decided = ReportOffline {
