@@ -180,10 +180,11 @@ impl Statements {
         query: &str,
         position: Option<&str>,
     ) -> Result<Body, TaskError> {
-        let mut follower = self.client(caller.clone()).session.follow(query).await?;
-        if let Some(position) = position {
-            follower.resume(position)?;
-        }
+        let follower = self
+            .client(caller.clone())
+            .session
+            .follow(query, position)
+            .await?;
         let caller = caller.clone();
         let topic = follower.topic().to_owned();
         // The response is endless, so it must stop when the caller loses the permission.

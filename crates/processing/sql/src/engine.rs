@@ -297,6 +297,10 @@ impl Engine {
         })
     }
 
+    pub(crate) fn host(&self) -> Option<&millstream_task::Host> {
+        self.materialized.host.get()
+    }
+
     pub(crate) fn topics(&self) -> Arc<dyn Topics> {
         self.config.topics.clone()
     }

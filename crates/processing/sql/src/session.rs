@@ -173,11 +173,15 @@ impl Session {
     /// Follows a topic or materialized view that the caller may read.
     ///
     /// # Errors
-    /// Those of [`Engine::follow`], or a missing right.
-    pub async fn follow(&self, query: &str) -> Result<Follower, Error> {
+    /// The query is more than a filter and projection, `position` is not one that a follower has
+    /// reported, too many clients follow changes, or a right is missing.
+    pub async fn follow(&self, query: &str, position: Option<&str>) -> Result<Follower, Error> {
+        if let Some(workers) = self.engine.workers() {
+            return workers.follow(self, query, position).await;
+        }
         let follower = self
             .engine
-            .follow_in(self.context(), query)
+            .follow_in(self.context(), query, position)
             .await
             .map_err(|error| self.without_views(error))?;
         self.access

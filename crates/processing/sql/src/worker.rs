@@ -10,6 +10,8 @@
 //! An [`crate::Engine`] without [`Workers`] runs statements itself, as in a worker and in tests.
 
 mod batch;
+pub(crate) mod continuous;
+mod follow;
 mod guest;
 mod link;
 mod message;

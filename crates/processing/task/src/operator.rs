@@ -171,6 +171,7 @@ pub trait Operator: Send {
 }
 
 /// Execution plan of a deployment, the result of validating and compiling its spec.
+#[derive(Serialize, Deserialize)]
 pub struct Plan {
     /// Input topics, or patterns if [`Kind::reads_patterns`]. Each partition of each topic gets one
     /// task.
@@ -192,11 +193,15 @@ pub struct Plan {
     /// Maximum number of log bytes to read for one batch.
     pub batch_bytes_max: usize,
     /// Creates the operator of one task.
-    #[expect(
-        clippy::type_complexity,
-        reason = "a factory is a function, and this is its type"
-    )]
-    pub operator: Box<dyn Fn(TopicPartition) -> Result<Box<dyn Operator>, Error> + Send + Sync>,
+    #[serde(skip, default = "no_operator")]
+    pub operator: Factory,
+}
+
+type Factory = Box<dyn Fn(TopicPartition) -> Result<Box<dyn Operator>, Error> + Send + Sync>;
+
+/// The receiver of a plan from another process must set its operator.
+fn no_operator() -> Factory {
+    Box::new(|_| Err(Error::new(ErrorKind::Internal, "the plan has no operator")))
 }
 
 impl Plan {

@@ -27,7 +27,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// A partition of one of the inputs of a plan.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InputPartition {
     /// Index into [`StatefulPlan::inputs`].
     pub input: usize,
@@ -162,7 +162,7 @@ pub struct QueryStatus {
 }
 
 /// Input topic of a stateful task.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct StatefulInput {
     /// Topic name.
     pub topic: String,
@@ -172,7 +172,7 @@ pub struct StatefulInput {
 }
 
 /// Output topic of a stateful task, with the properties for its creation.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct StatefulOutput {
     /// Topic name.
     pub topic: String,
@@ -183,7 +183,7 @@ pub struct StatefulOutput {
 }
 
 /// Relation between the state of a task and its outputs.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StatefulMode {
     /// The outputs are derived from all input. A task without state reads its inputs from the
     /// start, and replaces them.
@@ -205,6 +205,7 @@ pub enum StatefulMode {
 }
 
 /// Execution plan of a stateful deployment. Its outputs are always exactly once.
+#[derive(Serialize, Deserialize)]
 pub struct StatefulPlan {
     /// Input topics. A topic may occur twice.
     pub inputs: Vec<StatefulInput>,
@@ -228,7 +229,20 @@ pub struct StatefulPlan {
     /// the records to compute the state again.
     pub definition: String,
     /// Creates an operator without state.
-    pub operator: Box<dyn Fn() -> Result<Box<dyn StatefulOperator>, Error> + Send + Sync>,
+    #[serde(skip, default = "no_operator")]
+    pub operator: Factory,
+}
+
+type Factory = Box<dyn Fn() -> Result<Box<dyn StatefulOperator>, Error> + Send + Sync>;
+
+/// The receiver of a plan from another process must set its operator.
+fn no_operator() -> Factory {
+    Box::new(|| {
+        Err(Error::new(
+            millstream_types::ErrorKind::Internal,
+            "the plan has no operator",
+        ))
+    })
 }
 
 impl StatefulPlan {

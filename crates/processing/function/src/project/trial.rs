@@ -257,7 +257,7 @@ impl Run {
             }
         }
         self.rows[first_row..].sort_by_key(TrialRow::input);
-        self.operator.flush(self.now, &mut |_, _| {})?;
+        self.operator.flush(self.now, &mut |_, _| {}).await?;
         self.operator.commit();
         Ok(())
     }

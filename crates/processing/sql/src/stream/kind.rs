@@ -3,6 +3,8 @@
 use super::compile::Program;
 use super::operator::StreamOperator;
 use super::spec::StreamSpec;
+use crate::worker::continuous;
+use crate::worker::statement::Call;
 use crate::{Engine, Error, SqlFunction};
 use async_trait::async_trait;
 use millstream_task::{
@@ -32,6 +34,10 @@ impl Kind for StreamKind {
     }
 
     async fn validate(&self, deployment: &Deployment) -> Result<(), TaskError> {
+        if let Some(workers) = self.0.workers() {
+            let call = Call::ValidateStream(Box::new(deployment.clone()));
+            return Ok(workers.call(&self.0, None, call, None).await.map(drop)?);
+        }
         let spec = StreamSpec::from_value(&deployment.spec)?;
         spec.check_shards()?;
         if let Some(state) = &spec.state {
@@ -54,6 +60,9 @@ impl Kind for StreamKind {
     }
 
     async fn work(&self, deployment: &Deployment) -> Result<Work, TaskError> {
+        if let Some(workers) = self.0.workers() {
+            return continuous::work(&self.0, workers, deployment).await;
+        }
         let spec = StreamSpec::from_value(&deployment.spec)?;
         Ok(match &spec.state {
             Some(state) => Work::Stateful(self.0.stateful_plan(&spec, state).await?),

@@ -15,7 +15,8 @@ use crate::topic::rows::RowBuilder;
 use crate::{Engine, Error};
 use bytes::Bytes;
 use futures::future::select_all;
-use futures::{Stream, stream};
+use futures::stream::BoxStream;
+use futures::{Stream, StreamExt, TryStreamExt, stream};
 use millstream_record::{BinaryColumn, Columns};
 use millstream_runtime::{Runtime, Slot};
 use millstream_schema::{Decoder, SchemaType};
@@ -32,6 +33,13 @@ const TOPOLOGY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A compiled query to follow. It reads only as fast as its client.
 pub struct Follower {
+    pub(crate) topic: String,
+    /// Lines of each read. An empty chunk shows that the query does not hang.
+    pub(crate) chunks: BoxStream<'static, Result<Bytes, Error>>,
+}
+
+/// Reads the records and evaluates the query.
+struct Reader {
     context: Arc<Context>,
     topics: Arc<dyn Topics>,
     topic_id: Option<TopicId>,
@@ -50,30 +58,28 @@ pub struct Follower {
     _slot: Slot,
 }
 
-impl Engine {
-    /// Compiles a query to follow. Nothing is read until [`Follower::lines`] is polled.
-    ///
-    /// # Errors
-    /// The query is more than a filter and projection of one view or topic, or too many clients
-    /// follow changes.
-    pub async fn follow(&self, query: &str) -> Result<Follower, Error> {
-        self.follow_in(self.context(), query).await
-    }
-
-    pub(crate) async fn follow_in(
-        &self,
-        context: Arc<Context>,
-        query: &str,
-    ) -> Result<Follower, Error> {
-        let claimant = context.log.claimant();
-        let slot = context
-            .materialized
+impl Context {
+    pub(crate) fn follower_slot(&self) -> Result<Slot, Error> {
+        let claimant = self.log.claimant();
+        self.materialized
             .followers
             .take(claimant.as_ref())
             .map_err(|refusal| Error::Service {
                 kind: ErrorKind::Throttled,
                 message: format!("{refusal}; consume the topic instead"),
-            })?;
+            })
+    }
+}
+
+impl Engine {
+    /// Compiles a query to follow. Nothing is read until [`Follower::lines`] is polled.
+    pub(crate) async fn follow_in(
+        &self,
+        context: Arc<Context>,
+        query: &str,
+        position: Option<&str>,
+    ) -> Result<Follower, Error> {
+        let slot = context.follower_slot()?;
         let program =
             self.compile_in(context.clone(), query)
                 .await
@@ -88,7 +94,7 @@ impl Engine {
             .materialized
             .spec(&program.input)
             .and_then(|spec| spec.view?.key_schema);
-        Ok(Follower {
+        let mut reader = Reader {
             topic_id: context.log.topic(&program.input).map(|topic| topic.id),
             row_builder: RowBuilder::new(&program.layout, &program.projection, self.schemas()),
             topics: self.topics(),
@@ -100,6 +106,13 @@ impl Engine {
             program,
             reports_position: false,
             _slot: slot,
+        };
+        if let Some(position) = position {
+            reader.resume(position)?;
+        }
+        Ok(Follower {
+            topic: reader.topic().to_owned(),
+            chunks: reader.chunks().boxed(),
         })
     }
 }
@@ -108,6 +121,18 @@ impl Follower {
     /// Returns the topic that the query reads.
     #[must_use]
     pub fn topic(&self) -> &str {
+        &self.topic
+    }
+
+    /// Returns chunks of whole lines. The stream ends only with an error.
+    pub fn lines(self) -> impl Stream<Item = Result<Bytes, Error>> + Send {
+        self.chunks
+            .try_filter(|chunk| std::future::ready(!chunk.is_empty()))
+    }
+}
+
+impl Reader {
+    fn topic(&self) -> &str {
         &self.program.input
     }
 
@@ -116,7 +141,7 @@ impl Follower {
     ///
     /// # Errors
     /// The position is malformed, or its topic was deleted.
-    pub fn resume(&mut self, position: &str) -> Result<(), Error> {
+    fn resume(&mut self, position: &str) -> Result<(), Error> {
         self.reports_position = true;
         if position.is_empty() {
             return Ok(());
@@ -135,8 +160,7 @@ impl Follower {
         Ok(())
     }
 
-    /// Returns chunks of whole lines. The stream ends only with an error.
-    pub fn lines(self) -> impl Stream<Item = Result<Bytes, Error>> + Send {
+    fn chunks(self) -> impl Stream<Item = Result<Bytes, Error>> + Send {
         stream::try_unfold(self, |mut follower| async move {
             let compute = follower.runtime.compute.clone();
             let shutdown = follower.runtime.tasks.shutdown();
@@ -155,35 +179,30 @@ impl Follower {
     }
 
     async fn next_lines(&mut self) -> Result<Bytes, Error> {
-        loop {
-            self.add_partitions().await?;
-            let (partition, records) = match next_records(&mut self.current) {
-                Some(records) => (0, records),
-                // The partitions of a deleted topic report only that they are closed.
-                None => self
-                    .read()
-                    .await
-                    .map_err(|error| self.current_topic().err().unwrap_or(error))?,
-            };
-            if records.is_empty() {
-                self.context
-                    .materialized
-                    .check_current(&self.program.input)
-                    .await?;
-            }
-            let outcome = self.program.run(&mut self.row_builder, &records, partition);
-            let mut outcome = outcome.map_err(|error| Error::Invalid {
-                reason: error.message,
-            })?;
-            let mut lines = self.render(&records, &outcome.outputs.pop().unwrap_or_default())?;
-            if self.reports_position && self.current.as_slice().is_empty() {
-                lines.extend(self.position_line().bytes());
-            }
-            if !lines.is_empty() {
-                return Ok(lines.into());
-            }
-            tokio::task::yield_now().await;
+        self.add_partitions().await?;
+        let (partition, records) = match next_records(&mut self.current) {
+            Some(records) => (0, records),
+            // The partitions of a deleted topic report only that they are closed.
+            None => self
+                .read()
+                .await
+                .map_err(|error| self.current_topic().err().unwrap_or(error))?,
+        };
+        if records.is_empty() {
+            self.context
+                .materialized
+                .check_current(&self.program.input)
+                .await?;
         }
+        let outcome = self.program.run(&mut self.row_builder, &records, partition);
+        let mut outcome = outcome.map_err(|error| Error::Invalid {
+            reason: error.message,
+        })?;
+        let mut lines = self.render(&records, &outcome.outputs.pop().unwrap_or_default())?;
+        if self.reports_position && self.current.as_slice().is_empty() {
+            lines.extend(self.position_line().bytes());
+        }
+        Ok(lines.into())
     }
 
     fn position_line(&self) -> String {

@@ -2,7 +2,7 @@
 
 use crate::Error;
 use bytes::{Buf, BufMut, Bytes};
-use millstream_record::Columns;
+use millstream_record::{BinaryColumn, Columns};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -51,8 +51,21 @@ pub(super) fn malformed(cause: impl std::fmt::Display) -> Error {
 
 /// Encodes records with their offsets.
 pub(crate) fn encode_columns(records: &Columns) -> Bytes {
-    let mut out = Vec::with_capacity(records.payload_bytes() + 28 * records.len());
-    for at in 0..records.len() {
+    encode_range(
+        records,
+        0..records.len(),
+        records.payload_bytes() + 28 * records.len(),
+    )
+}
+
+/// Encodes some of the records, which need about `bytes`.
+pub(super) fn encode_range(
+    records: &Columns,
+    range: std::ops::Range<usize>,
+    bytes: usize,
+) -> Bytes {
+    let mut out = Vec::with_capacity(bytes);
+    for at in range {
         out.put_i64_le(records.offsets[at]);
         out.put_i64_le(records.timestamps[at]);
         put(&mut out, records.keys.get(at));
@@ -69,7 +82,10 @@ pub(crate) fn encode_columns(records: &Columns) -> Bytes {
 /// Reverses [`encode_columns`].
 pub(crate) fn decode_columns(bytes: Bytes) -> Result<Columns, Error> {
     let mut rest = &bytes[..];
-    let mut records = Columns::default();
+    let mut records = Columns {
+        values: BinaryColumn::with_capacity(0, bytes.len()),
+        ..Columns::default()
+    };
     let mut headers = Vec::new();
     while !rest.is_empty() {
         let offset = rest.try_get_i64_le().map_err(malformed)?;
@@ -86,12 +102,12 @@ pub(crate) fn decode_columns(bytes: Bytes) -> Result<Columns, Error> {
     Ok(records)
 }
 
-fn put(out: &mut Vec<u8>, value: Option<&[u8]>) {
+pub(super) fn put(out: &mut Vec<u8>, value: Option<&[u8]>) {
     out.put_u32_le(value.map_or(NULL, |value| value.len() as u32));
     out.extend_from_slice(value.unwrap_or_default());
 }
 
-fn take<'a>(rest: &mut &'a [u8]) -> Result<Option<&'a [u8]>, Error> {
+pub(super) fn take<'a>(rest: &mut &'a [u8]) -> Result<Option<&'a [u8]>, Error> {
     let length = rest.try_get_u32_le().map_err(malformed)?;
     if length == NULL {
         return Ok(None);

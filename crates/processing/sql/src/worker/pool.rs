@@ -1,6 +1,6 @@
 //! The worker processes of a node. A worker runs one statement at a time, so a death has one cause.
 
-use super::process::{Process, Setup, status_bytes};
+use super::process::{Process, Setup, cpu_time, status_bytes};
 use super::services::Services;
 use super::{Link, Message};
 use crate::memory_pool::{QueryPool, SharedMemory};
@@ -9,7 +9,7 @@ use datafusion::execution::memory_pool::{MemoryConsumer, MemoryPool};
 use millstream_runtime::{Runtime, Tasks};
 use millstream_types::ErrorKind;
 use parking_lot::Mutex;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
@@ -21,6 +21,8 @@ const IDLE_TIME_MAX: Duration = Duration::from_secs(60);
 /// A worker that keeps more memory than this after a statement ends, which returns the memory.
 const IDLE_BYTES_MAX: usize = 96 << 20;
 const MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// Interval of the checks of workers that run without end.
+const WATCH_INTERVAL: Duration = Duration::from_millis(250);
 const RESIDENT: &str = "RssAnon:";
 
 /// Starts workers on demand, and keeps the idle ones for a while.
@@ -32,6 +34,8 @@ pub(crate) struct Workers {
     memory: SharedMemory,
     /// Idle workers with the end of their last statement, oldest first.
     idle: Mutex<Vec<(Duration, Arc<Process>)>>,
+    /// Workers of streams and views. A task watches them while there are any.
+    dedicated: Mutex<Vec<Weak<Process>>>,
     /// Limits the calls that are not queries, and so have no slot.
     pub(super) calls: Semaphore,
 }
@@ -54,6 +58,7 @@ impl Workers {
             limits,
             memory: SharedMemory::default(),
             idle: Mutex::default(),
+            dedicated: Mutex::default(),
         });
         let pool = workers.clone();
         runtime
@@ -97,19 +102,99 @@ impl Workers {
         Ok(worker)
     }
 
-    /// Starts a worker with its own memory limit, which ends with its lease.
+    /// Starts the worker of a stream or view, which ends with its lease. Beyond the memory of a
+    /// query, it gets room for the state and for its uncommitted changes.
     pub(crate) fn dedicated(
-        &self,
+        self: &Arc<Self>,
         engine: &Engine,
-        session: Option<Session>,
-        memory_bytes_max: usize,
+        state_bytes: usize,
     ) -> Result<Worker, Error> {
         let _io = self.io.enter();
+        let wanted = state_bytes
+            .saturating_mul(2)
+            .saturating_add(self.limits.memory_bytes_max);
         let limits = Limits {
-            memory_bytes_max,
+            memory_bytes_max: wanted.min(self.total_bytes_max()),
             ..self.limits.clone()
         };
-        Worker::new(self.start(limits, false)?, engine, session)
+        let process = self.start(limits, false)?;
+        let mut dedicated = self.dedicated.lock();
+        if dedicated.is_empty() {
+            self.runtime
+                .tasks
+                .spawn_until_stopped("limit the memory of views", self.clone().limit_dedicated());
+        }
+        dedicated.push(Arc::downgrade(&process));
+        Worker::new(process, engine, None)
+    }
+
+    /// Awaits a call, and kills its worker at the time limit. Only CPU time counts, so that neither a
+    /// loaded machine nor a wait for input ends a continuous query.
+    pub(crate) async fn within_cpu_time(
+        &self,
+        worker: &Worker,
+        call: impl Future<Output = Result<Message, Error>>,
+    ) -> Result<Message, Error> {
+        let overdue = async {
+            let mut first = None;
+            loop {
+                self.runtime.clock.sleep(WATCH_INTERVAL).await;
+                if let Some(used) = cpu_time(worker.process.id)
+                    && used.saturating_sub(*first.get_or_insert(used)) > self.limits.time_max
+                {
+                    break;
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            answer = call => answer,
+            () = overdue => {
+                let limit_ms = self.limits.time_max.as_millis();
+                Err(kill(&worker.process, format!(
+                    "the query computed for more than {limit_ms} ms on one batch; simplify it, or raise sql.time.ms"
+                )))
+            }
+        }
+    }
+
+    fn total_bytes_max(&self) -> usize {
+        self.limits
+            .total_memory_bytes_max
+            .max(self.limits.memory_bytes_max)
+    }
+
+    /// Kills the largest workers of streams and views while all of them together exceed their limit.
+    async fn limit_dedicated(self: Arc<Self>) {
+        let limit = self.total_bytes_max();
+        loop {
+            self.runtime.clock.sleep(WATCH_INTERVAL).await;
+            let mut dedicated = self.dedicated.lock();
+            dedicated.retain(|one| {
+                one.upgrade()
+                    .is_some_and(|one| one.link.failure().is_none())
+            });
+            if dedicated.is_empty() {
+                return;
+            }
+            let living = dedicated.iter().filter_map(Weak::upgrade);
+            let mut sizes = Vec::from_iter(
+                living.map(|one| (status_bytes(one.id, RESIDENT).unwrap_or(0), one)),
+            );
+            sizes.sort_by_key(|(bytes, _)| *bytes);
+            let mut total = 0;
+            for (bytes, process) in sizes {
+                total += bytes;
+                if total > limit {
+                    kill(
+                        &process,
+                        format!(
+                            "the streams and views of the node together need more than {limit} bytes of memory, and this one is the largest; raise sql.memory.total.bytes"
+                        ),
+                    );
+                }
+            }
+        }
     }
 
     fn start(&self, limits: Limits, is_pooled: bool) -> Result<Arc<Process>, Error> {
@@ -195,4 +280,15 @@ impl Drop for Worker {
                 .spawn_until_stopped("reset an SQL worker", returned);
         }
     }
+}
+
+/// Kills a worker that has exceeded a limit, and returns the error of its calls.
+fn kill(process: &Process, message: String) -> Error {
+    let error = Error::Service {
+        kind: ErrorKind::Exhausted,
+        message,
+    };
+    process.link.fail(error.clone());
+    process.tasks.stop();
+    error
 }

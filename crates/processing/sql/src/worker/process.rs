@@ -112,6 +112,14 @@ pub(super) fn status_bytes(id: u32, field: &str) -> Option<usize> {
     Some(kibibytes.parse::<usize>().ok()? << 10)
 }
 
+/// Returns the CPU time of a process, which Linux reports in hundredths of a second.
+pub(super) fn cpu_time(id: u32) -> Option<std::time::Duration> {
+    let stat = std::fs::read_to_string(format!("/proc/{id}/stat")).ok()?;
+    let user_and_system = stat.rsplit_once(") ")?.1.split(' ').skip(11).take(2);
+    let ticks: Option<u64> = user_and_system.map(|ticks| ticks.parse::<u64>().ok()).sum();
+    Some(std::time::Duration::from_millis(ticks? * 10))
+}
+
 /// Runs the connection until the process has ended, and returns the error for its statement.
 async fn supervise(
     mut child: Child,

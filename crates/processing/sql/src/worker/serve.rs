@@ -4,7 +4,7 @@
 use super::link::Side;
 use super::message::malformed;
 use super::process::{OUT_OF_MEMORY, OUT_OF_STACK, STACK_BYTES, Setup, status_bytes};
-use super::{Channel, Link, Message, Proxy, statement};
+use super::{Channel, Link, Message, Proxy, continuous, follow, statement};
 use crate::engine::threads_max;
 use crate::{Engine, EngineConfig, Error, LoadFrontend, Session};
 use millstream_runtime::{Compute, RealDisk, Runtime, SystemClock, SystemRandom, Tasks};
@@ -62,6 +62,10 @@ async fn handle(
         "query" => statement::serve_query(session, request, channel).await,
         "spool" => super::spool::serve(channel).await,
         "statement" => statement::serve_call(session, request, channel).await,
+        "follow" => follow::serve(session, request, channel).await,
+        "plan" => continuous::serve_plan(session, request, channel).await,
+        "operator" => continuous::stateless::serve(request, channel).await,
+        "stateful operator" => continuous::stateful::serve(request, channel).await,
         _ => Err(malformed(name)),
     }
 }

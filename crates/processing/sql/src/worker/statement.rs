@@ -4,7 +4,7 @@ use super::message::malformed;
 use super::{Channel, Message, Worker, Workers, batch, decode_columns};
 use crate::query::Context;
 use crate::session::Goal;
-use crate::{Engine, Error, Insert, LeftOut, Request, Session, SqlFunction, Stats};
+use crate::{Engine, Error, Insert, LeftOut, Request, Session, SqlFunction, Stats, StreamKind};
 use arrow::array::RecordBatch;
 use arrow::datatypes::{Field, Schema};
 use bytes::Bytes;
@@ -12,6 +12,7 @@ use datafusion::error::DataFusionError;
 use datafusion::execution::SendableRecordBatchStream;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use futures::{StreamExt, stream};
+use millstream_task::{Deployment, Kind};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -25,6 +26,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Call {
     StreamSpec(String),
+    ValidateStream(Box<Deployment>),
     InsertQuery(Insert),
     CheckFunction(SqlFunction),
     /// Compiles a condition, and applies it to the records in the message if it has some.
@@ -136,6 +138,12 @@ pub(super) async fn serve_call(
     let call: Call = request.head()?;
     let answer = match call {
         Call::StreamSpec(sql) => Message::new(&session.create_stream_spec(&sql).await?),
+        Call::ValidateStream(deployment) => {
+            StreamKind::new(session.engine.clone())
+                .validate(&deployment)
+                .await?;
+            Message::default()
+        }
         Call::InsertQuery(insert) => Message::new(&session.insert_query(&insert).await?),
         Call::CheckFunction(function) => {
             session.engine.check_function(function).await?;

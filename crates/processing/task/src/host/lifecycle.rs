@@ -151,9 +151,14 @@ impl Host {
             let message = format!("{:?} was changed meanwhile", failed.key.name);
             Error::new(ErrorKind::Conflict, message)
         };
-        let entry = self.entry(failed)?;
+        // A node that runs only a later shard has no such entry.
+        let entry = self.entry(failed).ok();
         // The holder of the slot may be waiting for the calling task to stop.
-        let _slot = entry.slot.try_lock().map_err(|_| changed())?;
+        let _slot = entry
+            .as_ref()
+            .map(|entry| entry.slot.try_lock())
+            .transpose()
+            .map_err(|_| changed())?;
         let mut current = self.existing(&failed.key)?;
         if (current.generation, current.restarts) != (failed.generation, failed.restarts) {
             return Err(changed());

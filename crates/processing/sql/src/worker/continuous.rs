@@ -1,0 +1,186 @@
+//! Streams and materialized views. Each has a worker of its own, which plans its query and runs its
+//! operators. Its tasks stay in the node with their reads, writes and transactions, so a death of
+//! the worker loses only what was not committed.
+
+mod outcome;
+pub(super) mod stateful;
+pub(super) mod stateless;
+
+use super::message::malformed;
+use super::{Channel, Message, Worker, Workers};
+use crate::{Engine, Error, Session, StreamKind, StreamSpec};
+use millstream_task::{Deployment, Error as TaskError, Kind, Plan, StatefulPlan, Work};
+use millstream_types::ErrorKind;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tokio::sync::{Mutex as AsyncMutex, Semaphore};
+
+/// An operator without input has recovered from a death after this time.
+const RECOVERY_TIME: Duration = Duration::from_secs(600);
+
+/// In a worker, the plan of its only deployment.
+static PLANNED: OnceLock<Planned> = OnceLock::new();
+
+/// A plan travels to the node without its operators.
+#[derive(Serialize, Deserialize)]
+enum Planned {
+    Stateless(Plan),
+    Stateful(StatefulPlan),
+}
+
+/// Starts the workers of one run of a deployment, and counts their deaths.
+struct Supervisor {
+    engine: Arc<Engine>,
+    workers: Arc<Workers>,
+    deployment: Deployment,
+    state_bytes: usize,
+    /// The current worker, and its answer with the plan.
+    current: AsyncMutex<Option<(Arc<Worker>, Message)>>,
+    /// Time of the death from which an operator has not recovered, by [`Connection::partition`].
+    deaths: Mutex<BTreeMap<Option<i32>, Duration>>,
+    /// Limits the batches in the worker to its number of threads.
+    calls: Semaphore,
+}
+
+/// The channel to one operator in the worker.
+struct Connection {
+    supervisor: Arc<Supervisor>,
+    /// `None` for an operator with state, which reads all partitions.
+    partition: Option<i32>,
+    /// Name and request of the call that creates the operator.
+    opening: (&'static str, Message),
+    /// `None` before the first call, and after one that failed or was cancelled.
+    open: Option<(Arc<Worker>, Channel)>,
+}
+
+/// Plans a deployment in a new worker, and returns its plan with operators that call that worker.
+pub(crate) async fn work(
+    engine: &Arc<Engine>,
+    workers: &Arc<Workers>,
+    deployment: &Deployment,
+) -> Result<Work, TaskError> {
+    let state = StreamSpec::from_value(&deployment.spec)?.state;
+    let supervisor = Arc::new(Supervisor {
+        engine: engine.clone(),
+        workers: workers.clone(),
+        deployment: Deployment {
+            history: Vec::new(),
+            ..deployment.clone()
+        },
+        state_bytes: state.map_or(0, |state| state.options.state_bytes),
+        current: AsyncMutex::default(),
+        deaths: Mutex::default(),
+        calls: Semaphore::new(crate::engine::threads_max()),
+    });
+    let mut started = supervisor.worker(None).await;
+    // A retry by the caller would get a new supervisor, which knows of no death.
+    let has_died = !supervisor.deaths.lock().is_empty();
+    if has_died {
+        started = supervisor.worker(None).await;
+    }
+    Ok(match started?.1.head()? {
+        Planned::Stateless(plan) => Work::Operator(stateless::connect(plan, supervisor)),
+        Planned::Stateful(plan) => Work::Stateful(stateful::connect(plan, supervisor)),
+    })
+}
+
+pub(super) async fn serve_plan(
+    session: &Session,
+    request: Message,
+    channel: &Channel,
+) -> Result<(), Error> {
+    let deployment: Deployment = request.head()?;
+    let planned = match StreamKind::new(session.engine.clone())
+        .work(&deployment)
+        .await?
+    {
+        Work::Operator(plan) => Planned::Stateless(plan),
+        Work::Stateful(plan) => Planned::Stateful(plan),
+        _ => return Err(malformed("the deployment is not a stream")),
+    };
+    channel
+        .send(Message::new(PLANNED.get_or_init(|| planned)))
+        .await
+}
+
+impl Supervisor {
+    /// Returns a living worker that has planned the query.
+    async fn worker(&self, partition: Option<i32>) -> Result<(Arc<Worker>, Message), TaskError> {
+        let mut current = self.current.lock().await;
+        if let Some(living) = current
+            .as_ref()
+            .filter(|(worker, _)| worker.death().is_none())
+        {
+            return Ok(living.clone());
+        }
+        let worker = Arc::new(self.workers.dedicated(&self.engine, self.state_bytes)?);
+        let planning = worker.link().call("plan", Message::new(&self.deployment));
+        let plan = self.watch(&worker, partition, planning).await?;
+        Ok(current.insert((worker, plan)).clone())
+    }
+
+    /// Awaits a call. A death is a temporary error, and the second in a row also makes the host stop
+    /// the deployment.
+    async fn watch(
+        &self,
+        worker: &Worker,
+        partition: Option<i32>,
+        call: impl Future<Output = Result<Message, Error>>,
+    ) -> Result<Message, TaskError> {
+        let answer = self.workers.within_cpu_time(worker, call).await;
+        let Some(death) = worker
+            .death()
+            .filter(|death| answer.is_err() && *death != Error::Stopping)
+        else {
+            return Ok(answer?);
+        };
+        let now = self.engine.runtime().clock.elapsed();
+        let is_repeated = self.deaths.lock().insert(partition, now).is_some();
+        if is_repeated && let Some(host) = self.engine.host() {
+            let name = &self.deployment.key.name;
+            let message = format!(
+                "the worker process of {name:?} ended twice in a row: {death}. Replace or drop it, or run `millstream stream resume {name}`"
+            );
+            if let Err(error) = host.fail(&self.deployment, message).await {
+                tracing::warn!(name, %error, "could not store the failure of a stream; it starts again");
+            }
+        }
+        Err(TaskError::new(ErrorKind::Unavailable, death.to_string()))
+    }
+}
+
+impl Connection {
+    /// Calls the operator. After an error, the next call gets a new operator.
+    async fn ask(&mut self, request: Message) -> Result<Message, TaskError> {
+        let (worker, channel) = match self.open.take() {
+            Some(open) => open,
+            None => {
+                let (worker, _) = self.supervisor.worker(self.partition).await?;
+                let channel = worker.link().open(self.opening.0, self.opening.1.clone());
+                (worker, channel)
+            }
+        };
+        let answer = self
+            .supervisor
+            .watch(&worker, self.partition, channel.ask(request))
+            .await?;
+        self.open = Some((worker, channel));
+        Ok(answer)
+    }
+
+    /// Records a success of the operator, which ends a row of deaths.
+    fn recover(&self, has_advanced: bool) {
+        let now = self.supervisor.engine.runtime().clock.elapsed();
+        let mut deaths = self.supervisor.deaths.lock();
+        if has_advanced
+            || deaths
+                .get(&self.partition)
+                .is_some_and(|at| *at + RECOVERY_TIME < now)
+        {
+            deaths.remove(&self.partition);
+        }
+    }
+}

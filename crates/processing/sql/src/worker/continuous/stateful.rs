@@ -1,0 +1,375 @@
+//! Both ends of the calls to an operator with state and without timers. Calls without an answer
+//! travel with the next call that has one.
+
+use super::{Connection, PLANNED, Planned, Supervisor, outcome};
+use crate::Error;
+use crate::worker::message::{encode_range, malformed, put, take};
+use crate::worker::{Channel, Message, decode_columns, encode_columns};
+use async_trait::async_trait;
+use bytes::Bytes;
+use millstream_record::Columns;
+use millstream_task::{
+    Error as TaskError, InputPartition, Outcome, QueryStatus, Rejection, StateSink,
+    StatefulOperator, StatefulPlan,
+};
+use millstream_types::{ErrorKind, TimestampMs};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, VecDeque};
+use std::mem;
+use std::sync::Arc;
+
+/// Size at which a part of a flush is complete.
+const PART_BYTES: usize = 1 << 20;
+/// A limit on the records of a call ends when it has grown to this number.
+const RECORDS_MAX: usize = 1 << 16;
+/// Maximum number of rejected records in an answer. The task passes the others again.
+const REJECTED_MAX: usize = 4_096;
+
+#[derive(Serialize, Deserialize)]
+enum Call {
+    SetIdle(InputPartition, bool),
+    Commit,
+    Abort,
+    Restore,
+    Process(InputPartition, TimestampMs),
+    Flush(TimestampMs),
+}
+
+/// Answer to [`Call::Process`].
+#[derive(Serialize, Deserialize)]
+enum Processed {
+    /// The outcome, and the event time of the partition.
+    Done(outcome::Head, Option<i64>),
+    /// The state contains the records, but their results are too large for the node.
+    TooLarge,
+    Records(Vec<(u32, String)>),
+    Batch(String),
+    Retry(TaskError),
+    Fatal(TaskError),
+}
+
+/// Answer to [`Call::Flush`]. Its parts are output records and state entries.
+#[derive(Default, Serialize, Deserialize)]
+struct Flushed {
+    has_more: bool,
+    state_bytes: usize,
+    status: Option<QueryStatus>,
+}
+
+struct RemoteOperator {
+    connection: Connection,
+    was_opened: bool,
+    /// Error of all calls, while the worker's state does not match the task's position.
+    failure: Option<TaskError>,
+    deferred: Vec<Call>,
+    /// Restored entries that are not sent yet.
+    entries: Vec<u8>,
+    event_times: BTreeMap<(usize, i32), Option<i64>>,
+    flushed: Flushed,
+    has_processed: bool,
+    records_max: Option<usize>,
+    /// Size of the results of the current batch. The task bisects a batch in calls with one time.
+    batch_bytes: (TimestampMs, usize),
+}
+
+pub(super) fn connect(mut plan: StatefulPlan, supervisor: Arc<Supervisor>) -> StatefulPlan {
+    let fingerprint = Message::new(&plan.fingerprint);
+    plan.operator = Box::new(move || {
+        Ok(Box::new(RemoteOperator {
+            connection: Connection {
+                supervisor: supervisor.clone(),
+                partition: None,
+                opening: ("stateful operator", fingerprint.clone()),
+                open: None,
+            },
+            was_opened: false,
+            failure: None,
+            deferred: Vec::new(),
+            entries: Vec::new(),
+            event_times: BTreeMap::new(),
+            flushed: Flushed::default(),
+            has_processed: false,
+            records_max: None,
+            batch_bytes: (TimestampMs(0), 0),
+        }))
+    });
+    plan
+}
+
+impl RemoteOperator {
+    async fn ask(&mut self, call: Call, part: Bytes) -> Result<Message, TaskError> {
+        if self.failure.is_some() || self.is_lost() {
+            let lost = || {
+                TaskError::new(
+                    ErrorKind::Unavailable,
+                    "a call of the SQL worker was cancelled",
+                )
+            };
+            return Err(self.failure.clone().unwrap_or_else(lost));
+        }
+        self.was_opened = true;
+        self.deferred.push(call);
+        let request = Message::new(&mem::take(&mut self.deferred)).with([part]);
+        let answer = self.connection.ask(request).await;
+        self.failure = answer.as_ref().err().cloned();
+        answer
+    }
+
+    /// Makes the task return to its last commit, and continue with smaller batches.
+    fn shrink_batches(&mut self, records: usize) -> Rejection {
+        let error = if self.records_max == Some(1) {
+            TaskError::new(ErrorKind::Invalid, outcome::too_large())
+        } else {
+            TaskError::new(
+                ErrorKind::Unavailable,
+                "the results of a batch were too large, so smaller batches follow",
+            )
+        };
+        self.records_max = Some(records.div_ceil(8));
+        self.failure = Some(error.clone());
+        rejection(error)
+    }
+}
+
+#[async_trait]
+impl StatefulOperator for RemoteOperator {
+    fn restore(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), TaskError> {
+        put(&mut self.entries, Some(key));
+        put(&mut self.entries, value);
+        Ok(())
+    }
+
+    async fn restored(&mut self) -> Result<(), TaskError> {
+        let entries = mem::take(&mut self.entries);
+        self.ask(Call::Restore, entries.into()).await.map(drop)
+    }
+
+    fn is_lost(&self) -> bool {
+        self.was_opened && self.connection.open.is_none()
+    }
+
+    fn set_idle(&mut self, partition: InputPartition, is_idle: bool) {
+        self.deferred.push(Call::SetIdle(partition, is_idle));
+    }
+
+    fn event_time(&self, of: InputPartition) -> Option<i64> {
+        *self.event_times.get(&(of.input, of.partition))?
+    }
+
+    fn records_max(&self) -> Option<usize> {
+        self.records_max
+    }
+
+    async fn process(
+        &mut self,
+        from: InputPartition,
+        records: &Columns,
+        now: TimestampMs,
+    ) -> Result<Outcome, Rejection> {
+        let fatal = |error: Error| Rejection::Fatal(error.into());
+        let answer = self
+            .ask(Call::Process(from, now), encode_columns(records))
+            .await
+            .map_err(rejection)?;
+        let earlier = if self.batch_bytes.0 == now {
+            self.batch_bytes.1
+        } else {
+            0
+        };
+        self.batch_bytes = (now, earlier + answer.bytes());
+        match answer.head().map_err(fatal)? {
+            Processed::Done(head, event_time) if earlier <= outcome::BYTES_MAX => {
+                self.has_processed = true;
+                self.event_times
+                    .insert((from.input, from.partition), event_time);
+                if self.records_max == Some(records.len())
+                    && answer.bytes() < outcome::BYTES_MAX / 4
+                {
+                    self.records_max = Some(records.len() * 2).filter(|count| *count < RECORDS_MAX);
+                }
+                outcome::decode(head, answer.parts)
+                    .map_err(|error| rejection(self.failure.insert(error.into()).clone()))
+            }
+            Processed::Done(..) | Processed::TooLarge => Err(self.shrink_batches(records.len())),
+            Processed::Records(pairs) => Err(Rejection::Records(outcome::failures(pairs))),
+            Processed::Batch(message) => Err(Rejection::Batch(message)),
+            Processed::Retry(error) => Err(Rejection::Retry(error)),
+            Processed::Fatal(error) => Err(Rejection::Fatal(error)),
+        }
+    }
+
+    async fn flush(
+        &mut self,
+        now: TimestampMs,
+        state: &mut StateSink<'_>,
+    ) -> Result<Columns, TaskError> {
+        let answer = self.ask(Call::Flush(now), Bytes::new()).await?;
+        self.flushed = answer.head()?;
+        let entries = answer.part(1)?;
+        let mut rest = &entries[..];
+        while !rest.is_empty() {
+            state(take(&mut rest)?.unwrap_or_default(), take(&mut rest)?);
+        }
+        Ok(decode_columns(answer.part(0)?)?)
+    }
+
+    fn is_flushing(&self) -> bool {
+        self.flushed.has_more
+    }
+
+    fn commit(&mut self) {
+        self.deferred.push(Call::Commit);
+        self.connection.recover(self.has_processed);
+    }
+
+    fn abort(&mut self) {
+        self.deferred.push(Call::Abort);
+        self.event_times.clear();
+        self.failure = None;
+        self.flushed.has_more = false;
+        self.has_processed = false;
+    }
+
+    fn state_bytes(&self) -> usize {
+        self.flushed.state_bytes
+    }
+
+    fn query_status(&self) -> Option<QueryStatus> {
+        self.flushed.status.clone()
+    }
+}
+
+fn rejection(error: TaskError) -> Rejection {
+    if error.kind == ErrorKind::Unavailable {
+        Rejection::Retry(error)
+    } else {
+        Rejection::Fatal(error)
+    }
+}
+
+pub(in crate::worker) async fn serve(request: Message, channel: &Channel) -> Result<(), Error> {
+    let Some(Planned::Stateful(plan)) = PLANNED.get() else {
+        return Err(malformed("the worker has no plan"));
+    };
+    if plan.fingerprint != request.head::<String>()? {
+        let reason = "the plan of the query has changed since its start; resume it".to_owned();
+        return Err(Error::Invalid { reason });
+    }
+    let mut operator = (plan.operator)()?;
+    let mut pending = PendingFlush::default();
+    while let Some(request) = channel.recv().await? {
+        let calls: Vec<Call> = request.head()?;
+        let part = request.part(0)?;
+        let mut answer = Message::default();
+        for call in calls {
+            match call {
+                Call::SetIdle(partition, is_idle) => operator.set_idle(partition, is_idle),
+                Call::Commit => operator.commit(),
+                Call::Abort => {
+                    pending = PendingFlush::default();
+                    operator.abort();
+                }
+                Call::Restore => {
+                    let mut rest = &part[..];
+                    while !rest.is_empty() {
+                        operator.restore(take(&mut rest)?.unwrap_or_default(), take(&mut rest)?)?;
+                    }
+                }
+                Call::Process(from, now) => {
+                    let records = decode_columns(part.clone())?;
+                    let result = operator.process(from, &records, now).await;
+                    answer = processed(result, operator.event_time(from));
+                }
+                Call::Flush(now) => answer = pending.next(operator.as_mut(), now).await?,
+            }
+        }
+        channel.send(answer).await?;
+    }
+    Ok(())
+}
+
+fn processed(result: Result<Outcome, Rejection>, event_time: Option<i64>) -> Message {
+    let short = |error: TaskError| TaskError::new(error.kind, outcome::shorten(error.message));
+    Message::new(&match result.map(outcome::encode) {
+        Ok(Some((head, parts))) => {
+            return Message::new(&Processed::Done(head, event_time)).with(parts);
+        }
+        Ok(None) => Processed::TooLarge,
+        Err(Rejection::Records(failures)) => {
+            let first = failures.into_iter().take(REJECTED_MAX);
+            Processed::Records(
+                first
+                    .map(|one| (one.input, outcome::shorten(one.message)))
+                    .collect(),
+            )
+        }
+        Err(Rejection::Batch(message)) => Processed::Batch(outcome::shorten(message)),
+        Err(Rejection::Retry(error)) => Processed::Retry(short(error)),
+        Err(Rejection::Fatal(error)) => Processed::Fatal(short(error)),
+    })
+}
+
+/// The rest of a flush, which the node fetches in parts.
+#[derive(Default)]
+struct PendingFlush {
+    output: Columns,
+    /// Number of output records that the node has.
+    sent: usize,
+    entries: VecDeque<Vec<u8>>,
+}
+
+impl PendingFlush {
+    fn has_more(&self) -> bool {
+        self.sent < self.output.len() || !self.entries.is_empty()
+    }
+
+    /// Returns the next part, after a new flush if the last one is complete.
+    async fn next(
+        &mut self,
+        operator: &mut dyn StatefulOperator,
+        now: TimestampMs,
+    ) -> Result<Message, Error> {
+        if !self.has_more() {
+            let mut part = Vec::new();
+            let mut sink = |key: &[u8], value: Option<&[u8]>| {
+                if part.len() >= PART_BYTES {
+                    self.entries.push_back(mem::take(&mut part));
+                }
+                put(&mut part, Some(key));
+                put(&mut part, value);
+            };
+            self.output = operator.flush(now, &mut sink).await?;
+            self.entries.push_back(part);
+        }
+        let first = self.sent;
+        let mut bytes = 0;
+        while self.sent < self.output.len() && bytes < PART_BYTES {
+            let fields = [
+                self.output.keys.get(self.sent),
+                self.output.values.get(self.sent),
+            ];
+            bytes += outcome::RECORD_BYTES
+                + fields.into_iter().flatten().map(<[u8]>::len).sum::<usize>();
+            self.sent += 1;
+        }
+        let entries = self.entries.pop_front().unwrap_or_default();
+        if bytes.max(entries.len()) > PART_BYTES + outcome::BYTES_MAX {
+            return Err(Error::Invalid {
+                reason: outcome::too_large(),
+            });
+        }
+        let parts = [
+            encode_range(&self.output, first..self.sent, bytes),
+            entries.into(),
+        ];
+        if !self.has_more() {
+            *self = Self::default();
+        }
+        let head = Flushed {
+            has_more: self.has_more(),
+            state_bytes: operator.state_bytes(),
+            status: operator.query_status(),
+        };
+        Ok(Message::new(&head).with(parts))
+    }
+}
