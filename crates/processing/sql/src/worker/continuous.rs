@@ -116,7 +116,7 @@ impl Supervisor {
         {
             return Ok(living.clone());
         }
-        let worker = Arc::new(self.workers.dedicated(&self.engine, self.state_bytes)?);
+        let worker = Arc::new(self.workers.continuous(&self.engine, self.state_bytes)?);
         let planning = worker.link().call("plan", Message::new(&self.deployment));
         let plan = self.watch(&worker, partition, planning).await?;
         Ok(current.insert((worker, plan)).clone())

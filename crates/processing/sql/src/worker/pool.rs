@@ -35,7 +35,7 @@ pub(crate) struct Workers {
     /// Idle workers with the end of their last statement, oldest first.
     idle: Mutex<Vec<(Duration, Arc<Process>)>>,
     /// Workers of streams and views. A task watches them while there are any.
-    dedicated: Mutex<Vec<Weak<Process>>>,
+    continuous: Mutex<Vec<Weak<Process>>>,
     /// Limits the calls that are not queries, and so have no slot.
     pub(super) calls: Semaphore,
 }
@@ -45,7 +45,7 @@ pub(crate) struct Worker {
     process: Arc<Process>,
     /// Tasks that serve this lease.
     tasks: Tasks,
-    /// `None` for a dedicated worker.
+    /// `None` for a worker outside the pool.
     pool: Option<Arc<Workers>>,
 }
 
@@ -58,7 +58,7 @@ impl Workers {
             limits,
             memory: SharedMemory::default(),
             idle: Mutex::default(),
-            dedicated: Mutex::default(),
+            continuous: Mutex::default(),
         });
         let pool = workers.clone();
         runtime
@@ -102,9 +102,23 @@ impl Workers {
         Ok(worker)
     }
 
+    /// Starts a worker with its own memory limit, which ends with its lease.
+    pub(crate) fn dedicated(
+        &self,
+        engine: &Engine,
+        memory_bytes_max: usize,
+    ) -> Result<Worker, Error> {
+        let _io = self.io.enter();
+        let limits = Limits {
+            memory_bytes_max,
+            ..self.limits.clone()
+        };
+        Worker::new(self.start(limits, false)?, engine, None)
+    }
+
     /// Starts the worker of a stream or view, which ends with its lease. Beyond the memory of a
     /// query, it gets room for the state and for its uncommitted changes.
-    pub(crate) fn dedicated(
+    pub(crate) fn continuous(
         self: &Arc<Self>,
         engine: &Engine,
         state_bytes: usize,
@@ -113,19 +127,15 @@ impl Workers {
         let wanted = state_bytes
             .saturating_mul(2)
             .saturating_add(self.limits.memory_bytes_max);
-        let limits = Limits {
-            memory_bytes_max: wanted.min(self.total_bytes_max()),
-            ..self.limits.clone()
-        };
-        let process = self.start(limits, false)?;
-        let mut dedicated = self.dedicated.lock();
-        if dedicated.is_empty() {
+        let worker = self.dedicated(engine, wanted.min(self.total_bytes_max()))?;
+        let mut continuous = self.continuous.lock();
+        if continuous.is_empty() {
             self.runtime
                 .tasks
-                .spawn_until_stopped("limit the memory of views", self.clone().limit_dedicated());
+                .spawn_until_stopped("limit the memory of views", self.clone().limit_continuous());
         }
-        dedicated.push(Arc::downgrade(&process));
-        Worker::new(process, engine, None)
+        continuous.push(Arc::downgrade(&worker.process));
+        Ok(worker)
     }
 
     /// Awaits a call, and kills its worker at the time limit. Only CPU time counts, so that neither a
@@ -165,19 +175,19 @@ impl Workers {
     }
 
     /// Kills the largest workers of streams and views while all of them together exceed their limit.
-    async fn limit_dedicated(self: Arc<Self>) {
+    async fn limit_continuous(self: Arc<Self>) {
         let limit = self.total_bytes_max();
         loop {
             self.runtime.clock.sleep(WATCH_INTERVAL).await;
-            let mut dedicated = self.dedicated.lock();
-            dedicated.retain(|one| {
+            let mut continuous = self.continuous.lock();
+            continuous.retain(|one| {
                 one.upgrade()
                     .is_some_and(|one| one.link.failure().is_none())
             });
-            if dedicated.is_empty() {
+            if continuous.is_empty() {
                 return;
             }
-            let living = dedicated.iter().filter_map(Weak::upgrade);
+            let living = continuous.iter().filter_map(Weak::upgrade);
             let mut sizes = Vec::from_iter(
                 living.map(|one| (status_bytes(one.id, RESIDENT).unwrap_or(0), one)),
             );

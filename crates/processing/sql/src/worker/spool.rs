@@ -16,7 +16,7 @@ impl Spool {
         let Some(workers) = engine.workers() else {
             return Ok(None);
         };
-        let worker = workers.dedicated(engine, None, bytes_max)?;
+        let worker = workers.dedicated(engine, bytes_max)?;
         let channel = worker.link().open("spool", Message::default());
         Ok(Some(Self {
             channel,
