@@ -163,6 +163,10 @@ pub struct NodeStatus {
     pub answers: bool,
     /// True if the other nodes can take over everything now. Otherwise `at_risk` has the reason.
     pub safe_to_stop: bool,
+    /// True while the node is emptied for its removal.
+    pub leaving: bool,
+    /// On the controller, the work of the balancer or its reason to wait. Empty if it has none.
+    pub balancer: String,
 }
 
 /// Topics and brokers of the cluster.
@@ -196,7 +200,7 @@ pub trait Cluster: Send + Sync + 'static {
     async fn moves(&self) -> Vec<MoveStatus>;
     /// Calls every broker, and describes it.
     async fn node_statuses(&self) -> Vec<NodeStatus>;
-    /// Removes a stopped node from the cluster.
+    /// Removes a stopped node from the cluster, or begins to empty and remove a running one.
     async fn remove_node(&self, node: i32) -> Result<(), Error>;
     /// Elects the running replica with the longest log for each partition that has no leader,
     /// although it may lack committed records.

@@ -11,6 +11,7 @@
 mod appends;
 mod backup;
 mod call;
+mod disks;
 mod error;
 mod fencing;
 mod figures;

@@ -4,6 +4,7 @@ use crate::appends::{Append, Empty};
 use crate::backup::{
     CopyPartition, GetBackupStatus, Pause, Progress, Resume, TakeCuts, WriteCheckpoint,
 };
+use crate::disks::ReportDisks;
 use crate::figures::{Followers, Measure, Traffic};
 use crate::groups::{DeleteGroup, DescribeGroup, ListGroups};
 use crate::moves::CatchUp;
@@ -56,6 +57,7 @@ impl Router {
             Batched::<Followers>::API => self.answer::<Batched<Followers>>(request),
             Batched::<ListSegments>::API => self.answer::<Batched<ListSegments>>(request),
             Batched::<TierStatus>::API => self.answer::<Batched<TierStatus>>(request),
+            ReportDisks::API => self.answer::<ReportDisks>(request),
             Traffic::API => self.answer::<Traffic>(request),
             Offload::API => self.answer::<Offload>(request),
             AcceptLoss::API => self.answer::<AcceptLoss>(request),

@@ -1,6 +1,7 @@
 //! Connections to the other nodes of the cluster: the cluster listener, joining, and the ports that
 //! other nodes serve.
 
+mod balancing;
 mod coordinator_nodes;
 mod credentials;
 mod forming;
@@ -13,6 +14,7 @@ mod ports;
 mod services;
 mod worker_calls;
 
+pub use balancing::start_balancing;
 pub use coordinator_nodes::CoordinatorNodes;
 pub use credentials::{new_token, read_token};
 pub use forming::init_cluster;

@@ -1,20 +1,27 @@
-//! The balancer: spreads leaders evenly over the brokers.
+//! The balancer: keeps replicas and leaders complete and even.
 //!
 //! ```text
-//!   controller:  spread_preferred --> order of the replicas
+//!   controller:  Schedule --> PlanRequest + DiskReport --> planner --> start_moves
 //!   each leader: leader_moves --> holds appends until the successor has them all --> MoveLeaders
 //! ```
 //!
 //! The leader makes each move, because only it knows when no record can be lost, even with `acks=1`.
 
-use crate::election::{Election, changes};
-use crate::{Decision, Image, Partition, Record, Topic, automatic_factor};
-use millstream_types::{BrokerId, LeaderEpoch, TopicPartition};
-use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+mod outages;
+mod plan;
+mod schedule;
 
-/// Limit of the partitions that one decision changes.
-const CHANGES_MAX: usize = 1_000;
+pub use crate::planner::Goal;
+pub use plan::{DiskReport, Plan, PlanRequest, PlannedMove, start_moves};
+pub use schedule::Schedule;
+
+use crate::election::{Election, changes};
+use crate::{Decision, Image, Partition, Topic, automatic_factor};
+use millstream_types::{BROKER_CONFIGS, BrokerId, LeaderEpoch, TopicPartition};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+const ENABLE: &str = "cluster.balancer.enable";
 
 /// Planned change of a partition's leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -29,15 +36,6 @@ pub struct LeaderMove {
 /// the request can be repeated.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MoveLeaders(pub Vec<LeaderMove>);
-
-/// Counts that [`spread_preferred`] evens out.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Scope {
-    /// The leaders of each topic. A new topic then moves no leader of another one.
-    EachTopic,
-    /// Also the sums over all topics, after the brokers have changed.
-    AllTopics,
-}
 
 /// Returns the partitions that `leader` should give up now: all of them if it is draining, and
 /// otherwise those whose preferred replica can lead, or whose move waits for that.
@@ -70,7 +68,7 @@ pub fn leader_moves(image: &Image, leader: BrokerId) -> Vec<LeaderMove> {
     moves
 }
 
-/// Returns whether all brokers run, and all partitions have their replicas in sync.
+/// Returns whether all partitions have their replicas in sync, on brokers that take work.
 #[must_use]
 pub fn is_settled(image: &Image) -> bool {
     let factor = automatic_factor(image);
@@ -82,7 +80,6 @@ pub fn is_settled(image: &Image) -> bool {
                 .all(|one| can_lead(image, state, *one))
     };
     image.is_spread()
-        && image.brokers().all(|broker| image.takes_work(broker.id))
         && image.topics().all(|topic| {
             topic
                 .partitions
@@ -91,41 +88,10 @@ pub fn is_settled(image: &Image) -> bool {
         })
 }
 
-/// Reorders the replicas of a settled cluster, so that the brokers are preferred for equal numbers
-/// of partitions. Topics with a manual assignment keep their order. Repeat it until it returns no
-/// records: each change brings two counts closer, so this ends.
+/// Returns whether an operator has paused the balancer.
 #[must_use]
-pub fn spread_preferred(image: &Image, scope: Scope) -> Vec<Record> {
-    let mut records = Vec::new();
-    if !is_settled(image) {
-        return records;
-    }
-    let mut total = Counts::of(image.topics().flat_map(|topic| &topic.partitions));
-    for topic in image.topics().filter(|topic| !topic.manual_assignment) {
-        let mut own = Counts::of(topic.partitions.iter());
-        for (index, current) in topic.partitions() {
-            let places = current.replicas.iter().copied().enumerate();
-            let Some((place, to)) = places.min_by_key(|(_, one)| (own.get(*one), total.get(*one)))
-            else {
-                continue;
-            };
-            let from = current.replicas[0];
-            let surplus = own.get(from) - own.get(to);
-            let evens_total = scope == Scope::AllTopics && total.get(from) - total.get(to) > 1;
-            if surplus > 1 || surplus == 1 && evens_total {
-                own.transfer(from, to);
-                total.transfer(from, to);
-                let mut replicas = current.replicas.clone();
-                replicas.rotate_left(place);
-                let next = Election::new(image).next(topic, current, replicas, current.isr.clone());
-                records.extend(changes(topic, index, current, next));
-            }
-            if records.len() >= CHANGES_MAX {
-                return records;
-            }
-        }
-    }
-    records
+pub fn is_paused(image: &Image) -> bool {
+    option(image, ENABLE).eq_ignore_ascii_case("false")
 }
 
 pub(crate) fn move_leaders(image: &Image, request: &MoveLeaders) -> Decision<()> {
@@ -160,24 +126,18 @@ fn can_lead(image: &Image, partition: &Partition, broker: BrokerId) -> bool {
         && !partition.offline.contains(&broker)
 }
 
-/// Number of partitions for which each broker is preferred.
-struct Counts(BTreeMap<BrokerId, i64>);
-
-impl Counts {
-    fn of<'a>(partitions: impl Iterator<Item = &'a Partition>) -> Self {
-        let mut counts = BTreeMap::new();
-        for broker in partitions.filter_map(|state| state.replicas.first()) {
-            *counts.entry(*broker).or_default() += 1;
-        }
-        Self(counts)
-    }
-
-    fn get(&self, broker: BrokerId) -> i64 {
-        self.0.get(&broker).copied().unwrap_or(0)
-    }
-
-    fn transfer(&mut self, from: BrokerId, to: BrokerId) {
-        *self.0.entry(from).or_default() -= 1;
-        *self.0.entry(to).or_default() += 1;
-    }
+/// Value of a broker option on the node that holds `image`.
+fn option<'a>(image: &'a Image, name: &str) -> &'a str {
+    let default = || {
+        BROKER_CONFIGS
+            .iter()
+            .find(|one| one.name == name)
+            .map(|one| one.default)
+    };
+    image
+        .broker_option(image.node().unwrap_or(BrokerId::NONE), name)
+        .or(image.static_configs().get(name).map(String::as_str))
+        .or(default())
+        .unwrap_or_default()
+        .trim()
 }

@@ -102,6 +102,14 @@ pub fn register(image: &Image, request: &Register) -> Result<Decision<BrokerEpoc
     check_listeners(request)?;
     features::check_supported(image, request.broker, request.feature_level)?;
     let previous = image.broker(request.broker);
+    if previous.is_none() && image.is_removed(request.broker) {
+        let node = request.broker;
+        return Err(Error::InvalidRequest {
+            reason: format!(
+                "node {node} was removed from its cluster; to add it again, start it with an empty data folder and --join"
+            ),
+        });
+    }
     if let Some(previous) = previous {
         if previous.directory != request.directory && !previous.fenced {
             return Err(Error::DirectoryChanged {

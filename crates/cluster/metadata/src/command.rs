@@ -6,7 +6,7 @@
 
 use crate::{
     Decision, Error, Image, access, balancer, brokers, client_metrics, configs, deployments, isr,
-    join, leaders, partitions, producer_ids, quotas, reassignment, replication, restore, schemas,
+    join, leaders, partitions, producer_ids, quotas, reassignment, removal, restore, schemas,
     scram, topics,
 };
 use millstream_types::{BrokerEpoch, ClusterId, TopicPartition};
@@ -108,7 +108,7 @@ commands! {
     AlterIsr: isr::AlterIsr => Vec<(TopicPartition, Result<(), isr::IsrRefused>)> = isr::alter_isr;
     ReportLogs: crate::ReportLogs => bool = crate::log_reports::report_logs;
     ReportOffline: crate::ReportOffline => () = crate::offline_replicas::report_offline;
-    GrowReplicas: replication::GrowReplicas => usize = |image, _| replication::grow_replicas(image);
+    RemoveNode: removal::RemoveNode => () = removal::remove;
     Reassign: reassignment::Reassign => Vec<Result<(), Error>> = |image, it| Ok(reassignment::reassign(image, it));
     SetReplicas: reassignment::SetReplicas => () = reassignment::set_replicas;
     MoveLeaders: balancer::MoveLeaders => () = |image, it| Ok(balancer::move_leaders(image, it));

@@ -4,6 +4,8 @@
 mod replay;
 mod snapshot;
 
+pub(crate) use snapshot::broker_record;
+
 use crate::access::AccessState;
 use crate::deployments::has_tasks;
 use crate::owners::Owner;
@@ -34,6 +36,7 @@ pub struct Image {
     /// [`Image::legacy_home`], or [`BrokerId::NONE`].
     home: BrokerId,
     nodes: Map<BrokerId, DirectoryId>,
+    removed: Map<BrokerId, ()>,
     /// Options by broker. The key `None` holds the options of all brokers.
     broker_configs: Map<Option<BrokerId>, Arc<BTreeMap<String, String>>>,
     /// Node that holds this image, because its own options affect the image. Not part of records or
@@ -75,6 +78,7 @@ impl Default for Image {
             brokers: Map::default(),
             home: BrokerId::NONE,
             nodes: Map::default(),
+            removed: Map::default(),
             broker_configs: Map::default(),
             node: None,
             group_configs: Map::default(),
@@ -310,6 +314,17 @@ impl Image {
     pub fn takes_work(&self, id: BrokerId) -> bool {
         self.broker(id)
             .is_some_and(|broker| !broker.fenced && !broker.draining)
+            && !self.is_removed(id)
+    }
+
+    /// Returns whether an operator has removed the node. It stays registered until it is empty.
+    #[must_use]
+    pub fn is_removed(&self, id: BrokerId) -> bool {
+        self.removed.contains_key(&id)
+    }
+
+    pub(crate) fn is_owner(&self, id: BrokerId) -> bool {
+        self.owners.values().any(|owner| owner.node == id)
     }
 
     /// Returns whether all nodes may lead partitions and own deployments.

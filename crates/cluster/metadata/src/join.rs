@@ -61,13 +61,31 @@ pub fn join(image: &Image, request: &Join) -> Result<Decision<Joined>, Error> {
         }
         return Ok(Decision::unchanged(joined(node)));
     }
-    let node = free_id(image, request.node)?;
+    let node = replaced_id(image, request).map_or_else(|| free_id(image, request.node), Ok)?;
     let mut records = begin_several_nodes(image);
     records.push(Record::Node {
         node,
         directory: request.directory,
     });
     Ok(Decision::new(records, joined(node)))
+}
+
+/// Returns the id of the node whose place a new data folder takes: a stopped or removed one with the
+/// requested id, or a stopped one with the same address. The address alone is not enough if that
+/// node has the only complete copy of a partition, because its disk may come back.
+fn replaced_id(image: &Image, request: &Join) -> Option<BrokerId> {
+    if let Some(wanted) = request.node {
+        let is_vacant = image
+            .broker(wanted)
+            .map_or(image.is_removed(wanted), |broker| broker.fenced);
+        return is_vacant.then_some(wanted);
+    }
+    let former = image
+        .brokers()
+        .find(|broker| broker.fenced && has_address(broker, request))?;
+    crate::brokers::unregister(image, former.id)
+        .is_ok()
+        .then_some(former.id)
 }
 
 /// Returns the requested id, or the one after the highest. Ids of removed nodes are not assigned
@@ -92,18 +110,16 @@ fn free_id(image: &Image, wanted: Option<BrokerId>) -> Result<BrokerId, Error> {
     Ok(wanted)
 }
 
+fn has_address(broker: &Broker, request: &Join) -> bool {
+    broker.listeners.iter().any(|listener| {
+        listener.name == CLUSTER_LISTENER
+            && format!("{}:{}", listener.host, listener.port) == request.cluster_address
+    })
+}
+
 fn check_address(image: &Image, request: &Join) -> Result<(), Error> {
-    let has_address = |broker: &Broker| {
-        let mut listeners = broker
-            .listeners
-            .iter()
-            .filter(|listener| listener.name == CLUSTER_LISTENER);
-        listeners.any(|listener| {
-            format!("{}:{}", listener.host, listener.port) == request.cluster_address
-        })
-    };
     let other = image.brokers().find(|broker| {
-        !broker.fenced && broker.directory != request.directory && has_address(broker)
+        !broker.fenced && broker.directory != request.directory && has_address(broker, request)
     });
     other.map_or(Ok(()), |other| {
         Err(Error::AddressInUse {

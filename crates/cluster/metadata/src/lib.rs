@@ -31,10 +31,12 @@ pub mod owners;
 mod pages;
 pub mod partitions;
 mod placement;
+mod planner;
 pub mod producer_ids;
 pub mod quotas;
 pub mod reassignment;
 mod record;
+pub mod removal;
 mod replication;
 pub mod restore;
 pub mod schemas;
@@ -64,4 +66,4 @@ pub use record::{
     PartitionRecord, Record, SchemaRecord, SchemaReference, SchemaType, ScramCredentialRecord,
     TopicConfigRecord, TopicRecord, decode, encode,
 };
-pub use replication::{AUTOMATIC, GrowReplicas, automatic_factor};
+pub use replication::{AUTOMATIC, automatic_factor};

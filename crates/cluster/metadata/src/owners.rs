@@ -62,13 +62,25 @@ pub fn replace_fenced(image: &Image) -> Vec<Record> {
 }
 
 /// Returns a deployment that `node` should release: one whose preferred node is back, or a movable
-/// one if another node has at least two fewer.
+/// one if another node has at least two fewer. A node that leaves releases all.
 pub fn next_release(
     image: &Image,
     node: BrokerId,
     is_movable: impl Fn(&DeploymentKey) -> bool,
 ) -> Option<Release> {
     let placement = Placement::of(image);
+    if balancer::is_paused(image) {
+        return None;
+    }
+    if image.is_removed(node) && !placement.counts.is_empty() {
+        return with_tasks(image).find_map(|(key, _)| {
+            let owner = image.owner(key).filter(|owner| owner.node == node)?;
+            Some(Release(Ownership {
+                key: key.clone(),
+                owner,
+            }))
+        });
+    }
     let own = *placement.counts.get(&node).filter(|_| image.is_spread())?;
     let has_surplus =
         placement.counts.values().any(|other| other + 1 < own) && balancer::is_settled(image);

@@ -136,6 +136,9 @@ pub enum Record {
         node: BrokerId,
         directory: DirectoryId,
     },
+    /// Sets [`crate::Image::is_removed`], until a [`Record::Node`] assigns the id again.
+    #[serde(rename = "remove-node.1")]
+    RemoveNode { node: BrokerId },
     /// Sets or unsets a topic option.
     #[serde(rename = "topic-config.1")]
     TopicConfig(TopicConfigRecord),

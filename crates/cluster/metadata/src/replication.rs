@@ -1,11 +1,8 @@
-//! Replicas of existing partitions: growth to the automatic replication factor, and removal of a
-//! broker.
+//! The automatic replication factor, and the replicas of a broker that is unregistered.
 
 use crate::election::{Election, changes};
-use crate::topics::PARTITIONS_MAX;
-use crate::{Decision, Error, Image, Partition, Record, Topic};
+use crate::{Error, Image, Partition, Record, Topic};
 use millstream_types::{BrokerId, PartitionIndex};
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// Replication factor in requests that leave the number of replicas to the cluster:
@@ -14,50 +11,13 @@ pub const AUTOMATIC: i16 = -1;
 /// Replicas per partition if there are enough brokers.
 pub(crate) const REPLICAS: usize = 3;
 
-/// Request to add replicas to partitions of topics with an automatic replication factor. The
-/// controller sends it to itself after brokers were added. Returns the number of changed
-/// partitions, which is limited per request: repeat it until the answer is 0.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct GrowReplicas;
-
 /// Number of replicas of topics with an automatic replication factor.
 #[must_use]
 pub fn automatic_factor(image: &Image) -> usize {
-    image.brokers().count().clamp(1, REPLICAS)
-}
-
-/// Adds replicas to topics whose replication factor is automatic.
-///
-/// # Errors
-/// None. The function returns a `Result` for consistency with the other decisions.
-pub fn grow_replicas(image: &Image) -> Result<Decision<usize>, Error> {
-    let factor = automatic_factor(image);
-    let mut load = Load::new(image);
-    let mut records = Vec::new();
-    let mut count = 0;
-    let election = Election::new(image);
-    let all = image
-        .topics()
-        .filter(|topic| !topic.fixed_replication)
-        .flat_map(|topic| partitions_of(topic));
-    let needs_more = |replicas: &[BrokerId]| replicas.len() < factor;
-    let small = all.filter(|(_, _, current)| needs_more(&current.replicas));
-    for (topic, index, current) in small {
-        let mut replicas = current.replicas.clone();
-        while needs_more(&replicas) && load.add_replica(&mut replicas) {}
-        let change = changes(
-            topic,
-            index,
-            current,
-            election.next(topic, current, replicas, current.isr.clone()),
-        );
-        count += usize::from(!change.is_empty());
-        records.extend(change);
-        if count == usize::try_from(PARTITIONS_MAX).unwrap_or(usize::MAX) {
-            break;
-        }
-    }
-    Ok(Decision::new(records, count))
+    let staying = image
+        .brokers()
+        .filter(|broker| !image.is_removed(broker.id));
+    staying.take(REPLICAS).count().max(1)
 }
 
 /// Removes a fenced broker from all partitions. Another running broker takes over each of its
@@ -113,7 +73,7 @@ struct Load<'a> {
 
 impl<'a> Load<'a> {
     fn new(image: &'a Image) -> Self {
-        let running = image.brokers().filter(|broker| !broker.fenced);
+        let running = image.brokers().filter(|broker| image.takes_work(broker.id));
         let mut replicas: BTreeMap<BrokerId, usize> =
             running.map(|broker| (broker.id, 0)).collect();
         for broker in image

@@ -215,6 +215,7 @@ const fn belongs_to_nodes(record: &Record) -> bool {
         | Record::Controller { .. }
         | Record::RegisterBroker(_)
         | Record::DrainBroker { .. }
+        | Record::RemoveNode { .. }
         | Record::Home { .. }
         | Record::Node { .. }
         | Record::EligibleLeaders(_)

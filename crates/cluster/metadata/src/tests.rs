@@ -13,6 +13,7 @@ mod schemas;
 mod scram;
 mod topics;
 
+use crate::balancer::{DiskReport, Goal, Schedule, start_moves};
 use crate::brokers::tests::cluster;
 use crate::topics::{Create, Layout};
 use crate::{Decision, Error, Image};
@@ -49,4 +50,22 @@ fn create(name: &str, id: u128) -> Create {
 fn assigned(partitions: &[&[i32]]) -> Layout {
     let replicas = |brokers: &&[i32]| brokers.iter().copied().map(BrokerId).collect();
     Layout::Assigned((0..).zip(partitions.iter().map(replicas)).collect())
+}
+
+/// Runs one round of a new controller's balancer, which leaves the leaders alone.
+fn plan_moves(image: &Image) -> Decision<()> {
+    balancer_round(image, &mut Schedule::default(), 0, Goal::Replicas)
+}
+
+fn balancer_round(image: &Image, schedule: &mut Schedule, minute: u64, goal: Goal) -> Decision<()> {
+    let now = std::time::Duration::from_secs(minute * 60);
+    if let Some(request) = schedule.observe(image, now, goal) {
+        let report = DiskReport {
+            free_bytes: 1 << 40,
+            replicas: Vec::new(),
+        };
+        let reports = image.brokers().map(|broker| (broker.id, report.clone()));
+        schedule.accept(request.compute(image, &reports.collect()), now);
+    }
+    start_moves(image, &schedule.next_moves(image))
 }

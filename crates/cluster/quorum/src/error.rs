@@ -56,15 +56,15 @@ pub enum Error {
     #[error("the data folder {path} has data, but the metadata in its folder `metadata` are missing; if the cluster has other nodes, start with --join HOST:PORT of one of them to copy the metadata; otherwise restore that folder from a backup, or start with an empty data folder", path = path.display())]
     MetadataMissing { path: PathBuf },
     /// The node ran alone on a copy of its data folder that was made before the other nodes joined.
-    #[error("the data folder {path} is an old copy from before the cluster had other nodes, and they have newer data. Records that this node has accepted on the copy exist only in this folder, so keep it: to read them, run `millstream cluster accept-copy {path}` and start a node on it without --join and with another cluster.listener. If its partitions are offline, run `millstream cluster accept-loss` on that node. To return to the cluster, start this node with an empty data folder and --join, and then run `millstream cluster remove {node}`", path = path.display())]
+    #[error("the data folder {path} is an old copy from before the cluster had other nodes, and they have newer data. Records that this node has accepted on the copy exist only in this folder, so keep it: to read them, run `millstream cluster accept-copy {path}` and start a node on it without --join and with another cluster.listener. If its partitions are offline, run `millstream cluster accept-loss` on that node. To return to the cluster, start node {node} with an empty data folder and --join", path = path.display())]
     OldCopy { path: PathBuf, node: BrokerId },
     /// A majority that included an undetected disk snapshot has overwritten entries that this node
     /// has committed.
-    #[error("the other nodes have continued without changes that are committed in the data folder {path}, because one of them was restored from a snapshot while this node was away. Some acknowledged records may exist only in this folder, so keep it: Kafka's kafka-dump-log.sh reads its files. To return to the cluster, start this node with an empty data folder and --join, and then run `millstream cluster remove {node}`", path = path.display())]
+    #[error("the other nodes have continued without changes that are committed in the data folder {path}, because one of them was restored from a snapshot while this node was away. Some acknowledged records may exist only in this folder, so keep it: Kafka's kafka-dump-log.sh reads its files. To return to the cluster, start node {node} with an empty data folder and --join", path = path.display())]
     Forked { path: PathBuf, node: BrokerId },
     /// This node was removed or replaced while it was paused or cut off.
     #[error(
-        "node {node} was removed from its cluster, or a copy of its data folder has taken its id, so it stops. If a removed node is started again, it joins without its replicas"
+        "node {node} was removed from its cluster, or a copy of its data folder has taken its id, so it stops. To add it again, start it with an empty data folder and --join"
     )]
     Removed { node: BrokerId },
     /// No address leads to a cluster that this node may join.

@@ -12,7 +12,7 @@ use crate::log::writer::Command;
 use crate::raft_types::{ReplicaId, TypeConfig};
 use crate::restore::member_check::{StartState, forked};
 use crate::rpc::inbound::{Inbound, IncomingSnapshot};
-use crate::{Config, Error};
+use crate::{BalancerState, Config, Error};
 use millstream_metadata::{Decision, Image, brokers};
 use millstream_runtime::{DiskFile, Runtime, Tasks};
 use millstream_types::{BrokerEpoch, BrokerId, ClusterId, DirectoryId, FolderIdentity};
@@ -87,6 +87,7 @@ pub(crate) struct Shared {
     pub is_withdrawn: watch::Sender<bool>,
     /// Heartbeats of the other brokers, if this node is the controller.
     pub sessions: Mutex<Sessions>,
+    pub balancer: Mutex<BalancerState>,
     /// Last time that this node knew of a controller with a majority, by the clock's `elapsed`.
     pub confirmed_at: Mutex<Duration>,
     /// Snapshot that is being received.

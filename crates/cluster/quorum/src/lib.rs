@@ -28,6 +28,7 @@ mod rpc;
 mod tests;
 
 pub use config::{Config, Unfence};
+pub use controller::reconfiguration::BalancerState;
 pub use error::Error;
 pub use handle::{Handle, QuorumState};
 pub use lifecycle::join::join;
@@ -35,7 +36,7 @@ pub use lifecycle::service::Service;
 pub use lifecycle::withdrawal::DiskHealth;
 pub use raft_types::ReplicaId;
 pub use restore::copied_folder::{EarlyCalls, accept_copy, mark_as_copy, mark_restored};
-pub use restore::repair::{ClosedMetadata, FoundTopic};
+pub use restore::repair::{ClosedMetadata, FoundTopic, recover_quorum};
 pub use restore::salvage::MetadataDamage;
 pub use rpc::description::{MemberProgress, NodeHealth, QuorumDescription};
 pub use rpc::inbound::Inbound;

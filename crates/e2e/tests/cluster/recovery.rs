@@ -204,16 +204,9 @@ fn a_wiped_first_node_forms_no_second_cluster() {
     let rows = json_lines(&cluster.nodes[1].ok(&["cluster", "status", "-o", "json"]));
     assert_eq!(
         (rows.len(), &rows[0]["answers"]),
-        (4, &json!(false)),
-        "node 4 has the address of node 1"
+        (3, &json!(true)),
+        "the node has its former id"
     );
-    eventually("the status names the next step", PATIENCE, || {
-        cluster.nodes[1]
-            .ok(&["cluster", "status"])
-            .contains("millstream cluster remove 1")
-            .then_some(())
-    });
-    cluster.nodes[1].ok(&["cluster", "remove", "1"]);
     until_copied(&cluster);
 }
 
@@ -485,7 +478,7 @@ fn a_backup_from_before_the_other_nodes_overwrites_nothing() {
     until_logged(&log, "is an old copy from before");
     assert!(!first.wait_for_success());
     let error = start_error(&["--data-dir", first.data().to_str().unwrap()]);
-    assert!(error.contains("millstream cluster remove 1"), "{error}");
+    assert!(error.contains("start node 1 with an empty"), "{error}");
 
     restore(first);
     let join = format!("cluster.join={}", cluster.nodes[1].cluster);

@@ -123,7 +123,7 @@ pub enum Error {
         second: PathBuf,
     },
     /// A data folder that had content is empty.
-    #[error("{} has no {}, but it had partitions: mount its disk. If the disk is lost, a node of a cluster gets its records back from the others: start it with --join on new, empty data folders, then run `millstream cluster remove` with its old id. Keep the old folders until that has succeeded. On a single node, delete the topics that were in it", path.display(), FolderIdentity::FILE)]
+    #[error("{} has no {}, but it had partitions: mount its disk. If the disk is lost, a node of a cluster gets its records back from the others: start it with --join on new, empty data folders. Keep the old folders until `millstream cluster status --wait` has succeeded. On a single node, delete the topics that were in it", path.display(), FolderIdentity::FILE)]
     FolderEmpty { path: PathBuf },
     /// A data folder was replaced by another one at the same path.
     #[error("{} is not the data folder that was there before: its directory id is {found}, expected {expected}; mount the right disk", path.display())]

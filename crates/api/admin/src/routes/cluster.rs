@@ -16,12 +16,12 @@ use std::sync::Arc;
 pub fn routes() -> Api {
     let row = json!({"node": 1, "address": "127.0.0.1:9092", "epoch": 1, "controller": true, "fenced": false,
         "voter": true, "topics": 4, "leaders": 4, "deployments": 2, "replicas": 12, "out_of_sync": 0, "at_risk": "",
-        "cluster_address": "127.0.0.1:9093", "answers": true, "safe_to_stop": true});
+        "cluster_address": "127.0.0.1:9093", "answers": true, "safe_to_stop": true, "leaving": false, "balancer": ""});
     let token = RouteDoc::new(
         "Get the token with which nodes on other machines join. Only a node whose HTTP listener is on localhost answers.",
     );
     let remove =
-        RouteDoc::new("Remove a stopped node, which must not be needed for any partition.")
+        RouteDoc::new("Remove a node. A running one is listed as leaving until it is empty. A stopped one must not have the only copy of a partition.")
             .status(204);
     let accept = RouteDoc::new(
         "Let the longest running replica lead each partition that has no leader. Committed records can be lost.",

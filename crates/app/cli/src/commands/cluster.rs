@@ -5,7 +5,7 @@ use crate::error::Error;
 use crate::http::{Client, rows};
 use crate::output::{Format, print, print_result};
 use clap::{Args, Subcommand};
-use millstream_runtime::RealDisk;
+use millstream_runtime::{RealDisk, Runtime};
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
@@ -34,7 +34,8 @@ const COLUMNS: [&str; 13] = [
     "at_risk",
 ];
 
-/// The cluster: status, init, join-token, remove, mark-restored, accept-copy, accept-loss.
+/// The cluster: status, init, join-token, remove, mark-restored, accept-copy, accept-loss,
+/// recover-quorum.
 #[derive(Args)]
 pub struct Cluster {
     #[command(flatten)]
@@ -75,7 +76,8 @@ enum Verb {
         #[arg(long, conflicts_with = "data_dir")]
         new: bool,
     },
-    /// Remove a stopped node from the cluster for good.
+    /// Remove a node for good. A running node first gives its replicas, deployments and vote to the
+    /// others, and then exits. That continues if this command is interrupted.
     Remove {
         /// The id of the node.
         #[arg(value_name = "NODE")]
@@ -101,6 +103,14 @@ enum Verb {
     /// Acknowledged records that this replica lacks are lost for good, so first start all nodes
     /// that can still run.
     AcceptLoss,
+    /// Make a stopped node the only node of its cluster, after a majority of the voters is lost for
+    /// good. Records that this node lacks are lost. Never start the other nodes on their old data
+    /// folders afterwards.
+    RecoverQuorum {
+        /// The first data folder of the node, on this machine.
+        #[arg(value_name = "FOLDER")]
+        folder: PathBuf,
+    },
 }
 
 /// Waits until at least `count` nodes run with all replicas in sync and, with three or more nodes,
@@ -237,24 +247,57 @@ pub async fn run(command: Cluster) -> Result<(), Error> {
             }
             print(node.output, &["topic", "partition", "leader"], &elected)
         }
-        Verb::Remove { id } => {
-            client.delete(&format!("/v1/cluster/nodes/{id}")).await?;
-            let sentence = format!("node {id}: removed");
-            print_result(node.output, &sentence, &json!({"node": id}))
+        Verb::Remove { id } => remove(node, &client, id).await,
+        Verb::RecoverQuorum { folder } => recover_quorum(node, &folder).await,
+    }
+}
+
+/// Removes a node, and reports the progress until it has left.
+async fn remove(node: &Node, client: &Client, id: i32) -> Result<(), Error> {
+    client.delete(&format!("/v1/cluster/nodes/{id}")).await?;
+    let mut reported: Option<Instant> = None;
+    let mut is_empty = false;
+    loop {
+        let nodes = match client.get("/v1/cluster").await {
+            // The removed node itself has answered so far, and has exited.
+            Err(_) if is_empty => break,
+            answer => rows(answer?),
+        };
+        let Some(row) = nodes.iter().find(|row| row["node"] == id) else {
+            break;
+        };
+        is_empty = row["replicas"] == 0 && row["deployments"] == 0 && row["voter"] == false;
+        if reported.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL) {
+            report_balancer(&nodes);
+            reported = Some(Instant::now());
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    print_result(node.output, &format!("node {id}: removed"), &json!({"node": id}))
+}
+
+/// Says which nodes leave, and what the balancer does or waits for.
+fn report_balancer(nodes: &[Value]) {
+    for row in nodes {
+        if row["leaving"] == true {
+            let vote = if row["voter"] == true { "its" } else { "no" };
+            eprintln!(
+                "node {} is leaving: it still has {} replicas, {} deployments and {vote} vote",
+                row["node"], row["replicas"], row["deployments"]
+            );
+        }
+        if let Some(activity) = row["balancer"].as_str().filter(|text| !text.is_empty()) {
+            eprintln!("balancer: {activity}");
         }
     }
 }
 
 /// Prints the nodes and, in a table for people, the moves of replicas.
 async fn print_status(node: &Node, client: &Client) -> Result<(), Error> {
-    print(
-        node.output,
-        &COLUMNS,
-        &rows(client.get("/v1/cluster").await?),
-    )?;
-    if node.output != Format::Table {
-        return Ok(());
-    }
+let nodes = rows(client.get("/v1/cluster").await?);
+print(node.output, &COLUMNS, &nodes)?;
+if node.output != Format::Table { return Ok(()); }
+report_balancer(&nodes);
     // An older node does not have this route.
     let moves = client
         .get("/v1/cluster/moves")
@@ -276,6 +319,24 @@ async fn print_status(node: &Node, client: &Client) -> Result<(), Error> {
         "state",
     ];
     print(node.output, &columns, &moves)
+}
+
+async fn recover_quorum(node: &Node, folder: &Path) -> Result<(), Error> {
+    let recovery = millstream_quorum::recover_quorum(&Runtime::real(), folder).await;
+    let recovery = recovery.map_err(|error| Error::Local(error.to_string()))?;
+    let mut lines = vec![format!(
+        "{}: its node is the only one now; start it, and then add nodes with empty data folders",
+        folder.display()
+    )];
+    for (partitions, loss) in [
+        (&recovery.incomplete_partitions, "were not in sync here, and may lack records"),
+        (&recovery.lost_partitions, "had no replica here, and start empty"),
+    ] {
+        if !partitions.is_empty() {
+            lines.push(format!("these partitions {loss}: {}", partitions.join(", ")));
+        }
+    }
+    print_result(node.output, &lines.join("\n"), &json!(recovery))
 }
 
 fn print_folder_outcome(node: &Node, folder: &Path, outcome: &str) -> Result<(), Error> {

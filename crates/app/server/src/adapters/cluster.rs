@@ -7,8 +7,10 @@ use async_trait::async_trait;
 use millstream_broker::{NodeOption, OptionInEffect, node_options, topic_options};
 use millstream_metadata::brokers::Unregister;
 use millstream_metadata::configs::{Alter, IncrementalAlter, Operation, Resource};
+use millstream_metadata::features::LEVEL_MOVES;
 use millstream_metadata::partitions::Grow;
 use millstream_metadata::reassignment::SetReplicas;
+use millstream_metadata::removal::RemoveNode;
 use millstream_metadata::topics::{Delete, TopicRef};
 use millstream_metadata::{AUTOMATIC, Topic, automatic_factor};
 use millstream_operations::{
@@ -345,11 +347,12 @@ impl Cluster for QuorumCluster {
             );
             return Err(Error::new(ErrorKind::Unavailable, message));
         }
-        self.log
-            .quorum
-            .ask(Unregister { broker })
-            .await
-            .map_err(|error| quorum_error(&error))
+        let quorum = &self.log.quorum;
+        let removed = match quorum.image().feature_level() >= LEVEL_MOVES {
+            true => quorum.ask(RemoveNode(broker)).await,
+            false => quorum.ask(Unregister { broker }).await,
+        };
+        removed.map_err(|error| quorum_error(&error))
     }
 
     fn join_token(&self) -> Result<String, Error> {

@@ -15,8 +15,7 @@ use std::sync::Arc;
 const CONCURRENT_ELECTIONS_MAX: usize = 64;
 /// Number of topics that a risk names.
 const NAMED_TOPICS_MAX: usize = 3;
-const NO_MAJORITY: &str =
-    "less than a majority of the voters answers: writes wait until more nodes run";
+const NO_MAJORITY: &str = "less than a majority of the voters answers: writes wait until more nodes run; if their disks are lost for good, stop this node and run `millstream cluster recover-quorum FOLDER`";
 
 /// Describes every registered node.
 pub fn rows(quorum: &Quorum) -> Vec<BrokerRow> {
@@ -38,7 +37,7 @@ pub async fn statuses(quorum: &Quorum) -> Vec<NodeStatus> {
     let status = async |mut row: BrokerRow| {
         let health = quorum.health_of(BrokerId(row.node)).await;
         let answers = health.is_some();
-        let NodeHealth { disks } = health.unwrap_or_default();
+        let NodeHealth { disks, balancer } = health.unwrap_or_default();
         if answers && row.fenced && ![NO_MAJORITY, ""].contains(&row.at_risk.as_str()) {
             "some partitions are offline until this node has finished its start"
                 .clone_into(&mut row.at_risk);
@@ -48,6 +47,8 @@ pub async fn statuses(quorum: &Quorum) -> Vec<NodeStatus> {
         let cluster_address =
             cluster_address(&quorum.image(), BrokerId(row.node)).unwrap_or_default();
         NodeStatus {
+            leaving: quorum.image().is_removed(BrokerId(row.node)),
+            balancer,
             row,
             cluster_address,
             answers,
@@ -222,7 +223,7 @@ fn fenced_risk(image: &Image, broker: &Broker) -> String {
     match describe_partitions(image, |_, one| waits(one)) {
         None => image.brokers().find(has_replaced).map_or_else(String::new, |successor| {
             let successor = successor.id;
-            format!("node {successor} has taken over this address: run `millstream cluster remove {node}`, so that node {successor} gets the replicas and the vote")
+            format!("node {successor} has taken over this address: run `millstream cluster remove {node}`, so that node {successor} gets the replicas and the vote now")
         }),
         Some(offline) if !is_replicated => {
             format!("{offline} are offline now, because they have no other replica: start this node")

@@ -97,7 +97,7 @@ impl FirstNode<'_> {
         .await?;
         finish(disk, data_dir).await?;
         let reason = format!(
-            "the data folder {folder} has no data, but cluster {cluster} has expected a member at {bound}. If this node has lost its disk, start it with --join and the CLUSTER_ADDRESS of a running node, which `millstream cluster status` shows there. It joins under a new id; then run `millstream cluster remove` with the old one. To form a separate cluster, choose another cluster.listener, or stop that cluster and run `millstream cluster init {folder}`",
+            "the data folder {folder} has no data, but cluster {cluster} has expected a member at {bound}. If this node has lost its disk, start it with --join and the CLUSTER_ADDRESS of a running node, which `millstream cluster status` shows there. It then takes its former place. To form a separate cluster, choose another cluster.listener, or stop that cluster and run `millstream cluster init {folder}`",
             folder = data_dir.display()
         );
         Err(Error::Part {

@@ -1,13 +1,12 @@
 //! Runs the balancer's moves of leaders: continuously for balance, and at once before a stop.
 
 use crate::Settings;
-use millstream_metadata::balancer::{self, LeaderMove, MoveLeaders, Scope};
+use millstream_metadata::Command;
+use millstream_metadata::balancer::{self, LeaderMove, MoveLeaders};
 use millstream_metadata::brokers::Drain;
-use millstream_metadata::{Command, Decision, Image};
 use millstream_partition::Partitions;
 use millstream_quorum::{Error as QuorumError, Handle as Quorum};
 use millstream_runtime::Runtime;
-use millstream_types::BrokerId;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -44,24 +43,23 @@ impl Leadership {
             .spawn_until_stopped("leader balancer", balance);
     }
 
-    /// Gives partitions back to their preferred replicas. On the controller it also keeps those
-    /// evenly spread.
+    /// Gives partitions back to their preferred replicas.
     async fn balance(self, balances_leaders: bool) {
         let own = self.quorum.node_id();
         let mut images = self.quorum.watch();
         if images.wait_for(|image| image.is_spread()).await.is_err() {
             return;
         }
-        let mut balanced_brokers = Vec::new();
         loop {
             sleep(BALANCE_INTERVAL).await;
-            if !self.quorum.image().takes_work(own) || !self.quorum.reaches_majority() {
+            let image = self.quorum.image();
+            let is_stopping = image
+                .broker(own)
+                .is_none_or(|own| own.fenced || own.draining);
+            if is_stopping || !self.quorum.reaches_majority() {
                 continue;
             }
-            if balances_leaders && self.quorum.controller() == Some(own) {
-                self.spread_preferred(&mut balanced_brokers).await;
-            }
-            let image = self.quorum.image();
+            let balances_leaders = balances_leaders && !balancer::is_paused(&image);
             let mut moves = balancer::leader_moves(&image, own);
             moves.retain(|planned| {
                 balances_leaders
@@ -121,34 +119,7 @@ impl Leadership {
         let is_alone = image
             .brokers()
             .all(|broker| broker.id == own || broker.fenced);
-        !is_alone && self.quorum.check_majority().is_ok()
-    }
-
-    /// `balanced_brokers` are the brokers over which the leaders were last found to be even.
-    async fn spread_preferred(&self, balanced_brokers: &mut Vec<BrokerId>) {
-        let image = self.quorum.image();
-        if !balancer::is_settled(&image) {
-            return;
-        }
-        let brokers: Vec<BrokerId> = image.brokers().map(|broker| broker.id).collect();
-        let scope = if brokers == *balanced_brokers {
-            Scope::EachTopic
-        } else {
-            Scope::AllTopics
-        };
-        if balancer::spread_preferred(&image, scope).is_empty() {
-            *balanced_brokers = brokers;
-            return;
-        }
-        // A new controller has not fenced its dead predecessor yet.
-        if self.quorum.describe().await.members.len() < brokers.len() {
-            return;
-        }
-        let spread =
-            |image: &Image| Ok(Decision::new(balancer::spread_preferred(image, scope), ()));
-        if let Err(error) = self.quorum.decide(spread).await {
-            tracing::debug!(%error, "the preferred leaders were not spread yet");
-        }
+        !is_alone && image.broker(own).is_some() && self.quorum.check_majority().is_ok()
     }
 
     /// Returns whether the move would hold appends only briefly.

@@ -137,6 +137,7 @@ impl Core {
         let router = Router::new(deps, &links.client);
         links.services.serve_router(router.clone());
         router.spawn_backup();
+        crate::cluster::start_balancing(&router, settings);
         Ok(Self::new(router, deletions, settings, tokens).with_audit(runtime, settings, links))
     }
 

@@ -112,6 +112,10 @@ impl Image {
             Record::Home { broker } => self.home = *broker,
             Record::Node { node, directory } => {
                 self.nodes.insert(*node, *directory);
+                self.removed.remove(node);
+            }
+            Record::RemoveNode { node } => {
+                self.removed.insert(*node, ());
             }
             Record::TopicConfig(record) => self.set_topic_config(record)?,
             Record::BrokerConfig(record) => self.set_broker_config(record)?,

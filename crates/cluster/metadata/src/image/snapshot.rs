@@ -52,7 +52,8 @@ impl Image {
             node: *node,
             directory: *directory,
         });
-        home.into_iter().chain(nodes)
+        let removed = self.removed.keys().map(|&node| Record::RemoveNode { node });
+        home.into_iter().chain(nodes).chain(removed)
     }
 
     fn broker_records(&self) -> impl Iterator<Item = Record> {
@@ -229,7 +230,7 @@ impl Image {
     }
 }
 
-fn broker_record(broker: &Broker) -> BrokerRecord {
+pub(crate) fn broker_record(broker: &Broker) -> BrokerRecord {
     BrokerRecord {
         broker: broker.id,
         incarnation: broker.incarnation,

@@ -9,8 +9,8 @@ use crate::partitions::{Grow, create_partitions};
 use crate::schemas::{self, delete_subject, delete_version, set_compatibility};
 use crate::topics::{Create, Layout, TopicRef};
 use crate::{
-    AlterIsr, Command, Decision, DeploymentRecord, Error, GrowReplicas, Image, IsrChange, Join,
-    Record, Schema, SchemaType, decode, deployments, encode, producer_ids, topics,
+    AlterIsr, Command, Decision, DeploymentRecord, Error, Image, IsrChange, Join, Record, Schema,
+    SchemaType, decode, deployments, encode, producer_ids, topics,
 };
 use millstream_types::{
     BrokerEpoch, BrokerId, ClusterId, DirectoryId, PartitionIndex, TopicId, TopicPartition,
@@ -61,7 +61,7 @@ enum Request {
         name: u8,
         isr: Vec<i32>,
     },
-    GrowReplicas,
+    Balance,
     Producers {
         broker: i32,
     },
@@ -123,7 +123,7 @@ fn requests() -> impl Strategy<Value = Request> {
         (1..4i32).prop_map(|broker| Unregister { broker }),
         (1000u128..1006).prop_map(|directory| Join { directory }),
         (0u8..6, prop::collection::vec(1..4i32, 1..4)).prop_map(|(name, isr)| Isr { name, isr }),
-        Just(GrowReplicas),
+        Just(Balance),
         (1..4i32).prop_map(|broker| Producers { broker }),
         (0u8..3, 1u32..4).prop_map(|(name, generation)| Deploy { name, generation }),
         (0u8..3).prop_map(|name| Undeploy { name }),
@@ -264,7 +264,7 @@ fn decide(image: &Image, request: &Request) -> Result<Vec<Record>, Error> {
         Request::Unregister { broker } => records(unregister(image, BrokerId(broker))),
         Request::Join { directory } => records(joining(directory).decide(image)),
         Request::Isr { name, isr } => records(alter_isr(image, name, isr)?.decide(image)),
-        Request::GrowReplicas => records(GrowReplicas.decide(image)),
+        Request::Balance => records(Ok(super::plan_moves(image))),
         Request::Producers { broker } => records(producer_ids::allocate_block(
             image,
             BrokerId(broker),

@@ -15,9 +15,9 @@ use crate::join::join;
 use crate::leaders::{Elect, elect};
 use crate::topics::{Create, Layout, TopicRef};
 use crate::{
-    AUTOMATIC, AlterIsr, AwaitedBrokers, Command, Error, GrowReplicas, Image, IsrChange,
-    IsrRefused, Join, Listener, LogReport, Partition, Record, ReplicaHealth, ReportLogs,
-    ReportOffline, encode, topics,
+    AUTOMATIC, AlterIsr, AwaitedBrokers, Command, Error, Image, IsrChange, IsrRefused, Join,
+    Listener, LogReport, Partition, Record, ReplicaHealth, ReportLogs, ReportOffline, encode,
+    topics,
 };
 use millstream_types::{
     BrokerEpoch, BrokerId, ClusterId, DirectoryId, LeaderEpoch, Offset, PartitionIndex, TopicId,
@@ -247,8 +247,7 @@ fn a_single_node_writes_only_records_that_older_versions_know() {
         &[],
     );
     restart(&mut image, 1, |request| request.lost_writes = true);
-    let grown = GrowReplicas.decide(&image);
-    assert_eq!(commit(&mut image, grown), 0);
+    assert_eq!(crate::tests::plan_moves(&image).records, []);
     assert_eq!(leadership(&image), (1, vec![1], vec![]));
     let text = String::from_utf8(encode(&image.records().collect::<Vec<_>>())).unwrap();
     for tag in [
@@ -534,16 +533,10 @@ fn topics_grow_with_the_cluster_unless_their_factor_is_fixed() {
             let created = topics::create(&image, &fixed);
             commit(&mut image, created);
         }
-        let grown = GrowReplicas.decide(&image);
-        assert_eq!(commit(&mut image, grown), if id == 4 { 0 } else { 2 });
+        balancer::balance(&mut image);
         assert_eq!(
             state(&image).replicas.len(),
             usize::try_from(id.min(3)).unwrap()
-        );
-        assert_eq!(
-            leadership(&image),
-            (1, vec![1], vec![]),
-            "new replicas have to catch up"
         );
     }
     assert_eq!(

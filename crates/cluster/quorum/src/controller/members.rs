@@ -6,6 +6,7 @@
 //! less available than one, because both would be needed for every decision.
 
 use crate::raft_types::ReplicaId;
+use millstream_types::BrokerId;
 use std::collections::BTreeMap;
 
 /// Maximum number of voters. Each decision waits for a majority of them.
@@ -28,6 +29,19 @@ pub(crate) enum Change {
     /// Removes a member whose broker is not registered any more, or registered with another data
     /// folder.
     Remove(ReplicaId),
+    /// Makes a voter a learner.
+    Demote(ReplicaId),
+    /// Lets another voter lead, which can then demote this one.
+    Resign,
+}
+
+/// Nodes that should not vote.
+#[derive(Debug, Default)]
+pub(crate) struct Retiring {
+    /// Nodes that an operator removes.
+    pub leaving: Vec<BrokerId>,
+    /// Nodes that stay down. They keep their votes until a learner can take them.
+    pub lost: Vec<BrokerId>,
 }
 
 /// Returns the next change, or `None` if the members are as they should be. `own` is the leader.
@@ -35,6 +49,7 @@ pub(crate) fn next_change(
     own: ReplicaId,
     members: &BTreeMap<ReplicaId, Member>,
     registered: &[ReplicaId],
+    retiring: &Retiring,
 ) -> Option<Change> {
     let gone = members
         .keys()
@@ -45,14 +60,26 @@ pub(crate) fn next_change(
     if let Some(new) = registered.iter().find(|id| !members.contains_key(id)) {
         return Some(Change::Add(*new));
     }
-    let voters = members.values().filter(|member| member.is_voter).count();
-    let mut ready = members
-        .iter()
-        .filter(|(_, member)| !member.is_voter && member.is_ready)
-        .map(|(id, _)| *id);
-    let first = ready.next()?;
-    let makes_odd = voters % 2 == 0 || ready.next().is_some();
-    (makes_odd && voters < VOTERS_MAX).then_some(Change::Promote(first))
+    let leaves = |id: &ReplicaId| retiring.leaving.contains(&id.node);
+    let is_ready = |id: &ReplicaId| *id == own || members[id].is_ready;
+    let (voters, mut spare): (Vec<ReplicaId>, Vec<ReplicaId>) =
+        members.keys().copied().partition(|id| members[id].is_voter);
+    spare.retain(|id| is_ready(id) && !leaves(id));
+    let promotion = spare.first().copied().map(Change::Promote);
+    let retires =
+        |id: &ReplicaId| leaves(id) || !spare.is_empty() && retiring.lost.contains(&id.node);
+    let retirees = voters.iter().copied().filter(retires);
+    let Some(retiree) = retirees.min_by_key(|id| (*id == own, is_ready(id))) else {
+        let makes_odd = voters.len() % 2 == 0 || spare.len() > 1;
+        return promotion.filter(|_| makes_odd && voters.len() < VOTERS_MAX);
+    };
+    let remaining = voters.iter().filter(|id| **id != retiree && is_ready(id));
+    match remaining.count() * 2 >= voters.len() {
+        true if retiree == own => Some(Change::Resign),
+        true => Some(Change::Demote(retiree)),
+        // The remaining voters would have no majority.
+        false => promotion,
+    }
 }
 
 #[cfg(test)]
@@ -67,7 +94,7 @@ mod tests {
     fn settle(members: &mut BTreeMap<ReplicaId, Member>, registered: &[u64]) -> Vec<Change> {
         let registered: Vec<_> = registered.iter().copied().map(id).collect();
         let mut changes = Vec::new();
-        while let Some(change) = next_change(id(1), members, &registered) {
+        while let Some(change) = next_change(id(1), members, &registered, &Retiring::default()) {
             changes.push(change);
             match change {
                 Change::Add(id) => drop(members.insert(
@@ -85,6 +112,7 @@ mod tests {
                     },
                 )),
                 Change::Remove(id) => drop(members.remove(&id)),
+                Change::Demote(_) | Change::Resign => panic!("no node retires"),
             }
             assert!(changes.len() < 50, "{changes:?}");
         }
@@ -136,12 +164,47 @@ mod tests {
             ),
         ]);
         let registered = [id(1), id(2), id(3)];
-        assert_eq!(next_change(id(1), &members, &registered), None);
+        assert_eq!(
+            next_change(id(1), &members, &registered, &Retiring::default()),
+            None
+        );
         members.insert(id(3), learner);
         assert_eq!(
-            next_change(id(1), &members, &registered),
+            next_change(id(1), &members, &registered, &Retiring::default()),
             Some(Change::Promote(id(2)))
         );
+    }
+
+    #[test]
+    fn a_vote_is_taken_only_if_a_majority_remains() {
+        // V is a voter, D a dead voter and L a learner. The first member leads.
+        for (kinds, leaving, lost, expected) in [
+            ("VVV", 3, 0, Some(Change::Demote(id(3)))),
+            ("VV", 1, 0, Some(Change::Resign)),
+            ("VL", 1, 0, Some(Change::Promote(id(2)))),
+            ("VVL", 3, 0, None),
+            ("VDV", 3, 0, None),
+            ("VDVL", 3, 0, Some(Change::Promote(id(4)))),
+            ("VDV", 0, 2, None),
+            ("VDVL", 0, 0, None),
+            ("VDVL", 0, 2, Some(Change::Demote(id(2)))),
+        ] {
+            let member = |kind| Member {
+                is_voter: kind != 'L',
+                is_ready: kind != 'D',
+            };
+            let members: BTreeMap<_, _> = (1..).map(id).zip(kinds.chars().map(member)).collect();
+            let registered: Vec<_> = members.keys().copied().collect();
+            let retiring = Retiring {
+                leaving: vec![BrokerId(leaving)],
+                lost: vec![BrokerId(lost)],
+            };
+            assert_eq!(
+                next_change(id(1), &members, &registered, &retiring),
+                expected,
+                "{kinds} {retiring:?}"
+            );
+        }
     }
 
     #[test]

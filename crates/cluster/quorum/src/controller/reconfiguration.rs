@@ -1,12 +1,12 @@
-//! Background work of the controller that keeps the quorum's members, and the replicas of topics,
-//! in line with the registered brokers.
+//! Background work of the controller that keeps the quorum's members in line with the registered
+//! brokers.
 
 use crate::Handle;
-use crate::controller::members::{Change, Member, next_change};
+use crate::controller::members::{Change, Member, Retiring, next_change};
 use crate::controller::sessions::SUSPICIOUS_AFTER;
 use crate::raft_types::{Peer, ReplicaId};
 use crate::rpc::network::address_of;
-use millstream_metadata::{Broker, Command, GrowReplicas};
+use millstream_metadata::Broker;
 use millstream_types::BrokerId;
 use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
@@ -19,19 +19,22 @@ const MEMBERS_RETRY: Duration = Duration::from_secs(1);
 /// Number of missing log entries up to which a learner counts as caught up.
 const LAG_MAX: u64 = 100;
 
+/// State of the balancer on this node. It is empty unless the node is the controller.
+#[derive(Debug, Clone, Default)]
+pub struct BalancerState {
+    /// The balancer's work or its reason to wait, for operators.
+    pub activity: String,
+    /// Nodes whose votes go to spare nodes, because they stay down.
+    pub lost_nodes: Vec<BrokerId>,
+}
+
 /// Changes the quorum's members while this node is the controller.
 pub(crate) async fn reconcile_members(quorum: Handle) {
     let shared = quorum.shared();
     let mut images = quorum.watch();
     let mut metrics = shared.raft.metrics();
-    // Brokers, each with its fenced flag, as of the last time that the topics had enough replicas.
-    let mut grown: Vec<(BrokerId, bool)> = Vec::new();
     loop {
-        let brokers: Vec<_> = images
-            .borrow_and_update()
-            .brokers()
-            .map(|broker| (broker.id, broker.fenced))
-            .collect();
+        images.borrow_and_update();
         match quorum.change_members().await {
             Ok(true) => continue,
             Ok(false) => {}
@@ -44,9 +47,6 @@ pub(crate) async fn reconcile_members(quorum: Handle) {
                 continue;
             }
         }
-        if grown != brokers && quorum.grow_replicas(brokers.len()).await {
-            grown = brokers;
-        }
         tokio::select! {
             biased;
             changed = images.changed() => if changed.is_err() { return },
@@ -56,22 +56,9 @@ pub(crate) async fn reconcile_members(quorum: Handle) {
 }
 
 impl Handle {
-    /// Adds replicas to topics whose replication factor can grow now. Returns whether the growth is
-    /// complete.
-    async fn grow_replicas(&self, brokers: usize) -> bool {
-        if brokers < 2 || self.leader_term().is_none() {
-            return false;
-        }
-        loop {
-            match self.decide(|image| GrowReplicas.decide(image)).await {
-                Ok(0) => return true,
-                Ok(partitions) => tracing::info!(partitions, "added replicas for new brokers"),
-                Err(error) => {
-                    tracing::debug!(%error, "replicas for new brokers were not added yet");
-                    return false;
-                }
-            }
-        }
+    /// Publishes the state of the balancer.
+    pub fn set_balancer_state(&self, state: BalancerState) {
+        *self.shared().balancer.lock() = state;
     }
 
     /// Makes the next change of members. Returns whether there was one.
@@ -85,7 +72,16 @@ impl Handle {
             directory: broker.directory,
         };
         let registered: Vec<ReplicaId> = image.brokers().map(id).collect();
-        let Some(change) = next_change(self.replica_id(), &self.members(), &registered) else {
+        let retiring = Retiring {
+            leaving: registered
+                .iter()
+                .map(|id| id.node)
+                .filter(|node| image.is_removed(*node))
+                .collect(),
+            lost: self.shared().balancer.lock().lost_nodes.clone(),
+        };
+        let Some(change) = next_change(self.replica_id(), &self.members(), &registered, &retiring)
+        else {
             return Ok(false);
         };
         let members = match change {
@@ -93,6 +89,12 @@ impl Handle {
                 let address = address_of(&image, id, &Peer::default()).unwrap_or_default();
                 ChangeMembers::AddNodes(BTreeMap::from([(id, Peer { address })]))
             }
+            Change::Resign => {
+                self.transfer_leadership().await;
+                self.shared().runtime.clock.sleep(MEMBERS_RETRY).await;
+                return Ok(true);
+            }
+            Change::Demote(id) => ChangeMembers::RemoveVoters(BTreeSet::from([id])),
             Change::Promote(id) => ChangeMembers::AddVoterIds(BTreeSet::from([id])),
             Change::Remove(id)
                 if self
@@ -106,7 +108,7 @@ impl Handle {
         };
         self.shared()
             .raft
-            .change_membership(members, false)
+            .change_membership(members, matches!(change, Change::Demote(_)))
             .await
             .map_err(|error| error.to_string())?;
         tracing::info!(?change, "changed the members of the metadata quorum");

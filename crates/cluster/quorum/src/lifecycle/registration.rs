@@ -207,7 +207,7 @@ impl Handle {
                 tracing::info!(
                     asked,
                     voters,
-                    "waiting for the cluster's controller; a majority of the voters must run"
+                    "waiting for the cluster's controller; a majority of the voters must run. If their disks are lost for good, see `millstream cluster recover-quorum --help`"
                 )
             }
         }

@@ -161,6 +161,7 @@ async fn build(
         disk_check: Mutex::default(),
         is_withdrawn: watch::Sender::new(false),
         sessions: Mutex::default(),
+        balancer: Mutex::default(),
         confirmed_at: Mutex::new(runtime.clock.elapsed()),
         incoming: Mutex::default(),
         broker_epoch: watch::Sender::new(None),

@@ -84,7 +84,7 @@ pub async fn mark_restored(disk: Arc<dyn Disk>, data_dir: &Path) -> Result<(), E
     mark_as_copy(disk, data_dir).await
 }
 
-async fn check_has_metadata(disk: &dyn Disk, data_dir: &Path) -> Result<(), Error> {
+pub(super) async fn check_has_metadata(disk: &dyn Disk, data_dir: &Path) -> Result<(), Error> {
     let state = data_dir.join(FOLDER).join(hard_state::FILE);
     if disk.exists(&state).await.disk_context("look for", &state)? {
         return Ok(());

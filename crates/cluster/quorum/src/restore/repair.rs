@@ -3,6 +3,7 @@
 
 use crate::Error;
 use crate::error::DiskContext;
+use crate::lifecycle::identity::lock;
 use crate::lifecycle::service::FOLDER;
 use crate::log::entry_codec::{encode_entries, encode_entry};
 use crate::log::frame::{frame, header};
@@ -12,8 +13,10 @@ use crate::log::snapshot_file;
 use crate::raft_types::{
     Entry, LogId, Payload, Peer, Proposal, ReplicaId, SnapshotMeta, StoredMembership, Vote, log_id,
 };
+use crate::restore::copied_folder::check_has_metadata;
 use crate::restore::salvage::{File, MetadataDamage, Salvaged, Scanned};
 use bytes::BytesMut;
+use millstream_metadata::removal::{self, Recovery};
 use millstream_metadata::{Image, PartitionRecord, Record, TopicConfigRecord, TopicRecord};
 use millstream_runtime::Runtime;
 use millstream_types::{FolderIdentity, LeaderEpoch, PartitionIndex, TopicId};
@@ -24,6 +27,65 @@ use std::sync::Arc;
 
 /// Number of entries per frame of a repaired log.
 const ENTRIES_PER_FRAME: usize = 1_000;
+
+/// Terms that a recovered quorum skips, because the lost voters may have used the next ones.
+const RECOVERY_TERMS: u64 = 1_000;
+
+/// Makes the stopped node of this data folder a cluster of its own, with all that the folder has.
+///
+/// # Errors
+/// The folder is in use, has no metadata or damaged ones, or can't be written. The call can be
+/// repeated.
+pub async fn recover_quorum(runtime: &Runtime, data_dir: &Path) -> Result<Recovery, Error> {
+    check_has_metadata(&*runtime.disk, data_dir).await?;
+    let _lock = lock(&*runtime.disk, data_dir).await?;
+    let unusable = || Error::Unrepairable {
+        path: data_dir.join(FOLDER),
+        reason: "they are damaged or empty; recover from the data folder of another node",
+    };
+    let closed = ClosedMetadata::open(runtime, data_dir).await?;
+    let closed = closed
+        .filter(|closed| closed.damages().is_empty())
+        .ok_or_else(unusable)?;
+    let own = closed.identity;
+    let Salvaged {
+        mut entries, image, ..
+    } = closed.read_entries()?;
+    let decision = removal::keep_only(&image, own.node)?;
+    let last = entries
+        .last()
+        .map(|entry| entry.log_id)
+        .or(closed.purged())
+        .ok_or_else(unusable)?;
+    let vote = closed.stored.as_ref().and_then(|stored| stored.vote);
+    let term = vote
+        .map_or(0, |vote| vote.leader_id.term)
+        .max(last.leader_id.term)
+        + RECOVERY_TERMS;
+    let members =
+        openraft::Membership::new(vec![[own].into()], BTreeMap::from([(own, Peer::default())]));
+    let members = Payload::Membership(members.map_err(|_| unusable())?);
+    let records = Payload::Normal(Proposal {
+        term,
+        records: Arc::new(decision.records),
+    });
+    entries.push(Entry::new(log_id(term, last.index + 1), members));
+    entries.push(Entry::new(log_id(term, last.index + 2), records));
+    closed
+        .replace_log(runtime, &entries, ".before-recovery")
+        .await?;
+    let state = HardState::open(runtime.disk.clone(), &closed.dir).await?;
+    let update = state.update(|stored| {
+        stored.vote = Some(Vote::new(term, own));
+        stored.purged = closed.purged();
+        stored.clean_end = None;
+        stored.copied = None;
+        stored.forked = false;
+        stored.diverged = false;
+    });
+    update.await.disk_context("write", &closed.dir)?;
+    Ok(decision.answer)
+}
 
 /// A topic whose partitions are in the data folder. If the metadata have lost it, a repair creates
 /// it again.
@@ -160,40 +222,16 @@ impl ClosedMetadata {
         found: &[FoundTopic],
     ) -> Result<Vec<PathBuf>, Error> {
         let mut salvaged = self.salvage()?;
-        let purged = self
-            .snapshot
-            .as_ref()
-            .and_then(|(meta, _)| meta.last_log_id);
+        let purged = self.purged();
         self.restore_membership(&mut salvaged);
         let last = salvaged.entries.last().map(|entry| entry.log_id).or(purged);
         if let Some(last) = last {
             let created = self.recreation_entry(last, lost(found, &salvaged.image));
             salvaged.entries.extend(created);
         }
-        let disk = &*runtime.disk;
-        let number = self.numbers.last().map_or(1, |last| last + 1);
-        let path = segment_path(&self.dir, number);
-        let content = file(number, &salvaged.entries).disk_context("encode", &path)?;
-        disk.write_atomic(&path, content.freeze())
-            .await
-            .disk_context("write", &path)?;
-        let old = self
-            .numbers
-            .iter()
-            .map(|number| segment_path(&self.dir, *number));
-        let mut kept = Vec::new();
-        for path in old.chain(self.others.iter().map(|damage| damage.path.clone())) {
-            let mut copy = path.clone().into_os_string();
-            copy.push(".damaged");
-            let copy = PathBuf::from(copy);
-            disk.rename(&path, &copy)
-                .await
-                .disk_context("rename", &path)?;
-            kept.push(copy);
-        }
-        disk.sync_dir(&self.dir)
-            .await
-            .disk_context("sync", &self.dir)?;
+        let kept = self
+            .replace_log(runtime, &salvaged.entries, ".damaged")
+            .await?;
         let term = last.map_or(0, |last| last.leader_id.term);
         let vote = self.stored.as_ref().and_then(|stored| stored.vote);
         let state = HardState::open(runtime.disk.clone(), &self.dir).await?;
@@ -205,7 +243,60 @@ impl ClosedMetadata {
         Ok(kept)
     }
 
+    /// Writes a log with `entries`, and gives the old files the `ending`. Returns their new paths.
+    async fn replace_log(
+        &self,
+        runtime: &Runtime,
+        entries: &[Entry],
+        ending: &str,
+    ) -> Result<Vec<PathBuf>, Error> {
+        let disk = &*runtime.disk;
+        let number = self.numbers.last().map_or(1, |last| last + 1);
+        let path = segment_path(&self.dir, number);
+        let content = file(number, entries).disk_context("encode", &path)?;
+        disk.write_atomic(&path, content.freeze())
+            .await
+            .disk_context("write", &path)?;
+        let old = self
+            .numbers
+            .iter()
+            .map(|number| segment_path(&self.dir, *number));
+        let mut kept = Vec::new();
+        for path in old.chain(self.others.iter().map(|damage| damage.path.clone())) {
+            let mut copy = path.clone().into_os_string();
+            copy.push(ending);
+            let copy = PathBuf::from(copy);
+            disk.rename(&path, &copy)
+                .await
+                .disk_context("rename", &path)?;
+            kept.push(copy);
+        }
+        disk.sync_dir(&self.dir)
+            .await
+            .disk_context("sync", &self.dir)?;
+        Ok(kept)
+    }
+
+    /// Last entry of the snapshot.
+    fn purged(&self) -> Option<LogId> {
+        self.snapshot.as_ref()?.0.last_log_id
+    }
+
     fn salvage(&self) -> Result<Salvaged, Error> {
+        let salvaged = self.read_entries()?;
+        if self
+            .membership(&salvaged)
+            .is_some_and(|members| members.voter_ids().count() > 1)
+        {
+            return Err(Error::Unrepairable {
+                path: self.dir.clone(),
+                reason: "the quorum has other nodes, which have the metadata: remove this node and add it again",
+            });
+        }
+        Ok(salvaged)
+    }
+
+    fn read_entries(&self) -> Result<Salvaged, Error> {
         let unrepairable = |reason: &'static str| Error::Unrepairable {
             path: self.dir.clone(),
             reason,
@@ -238,16 +329,11 @@ impl ClosedMetadata {
             .as_ref()
             .map(|(_, image)| image.clone())
             .unwrap_or_default();
-        let salvaged = Salvaged::of(self.scanned.entries.clone(), (first, term), image);
-        if self
-            .membership(&salvaged)
-            .is_some_and(|members| members.voter_ids().count() > 1)
-        {
-            return Err(unrepairable(
-                "the quorum has other nodes, which have the metadata: remove this node and add it again",
-            ));
-        }
-        Ok(salvaged)
+        Ok(Salvaged::of(
+            self.scanned.entries.clone(),
+            (first, term),
+            image,
+        ))
     }
 
     /// Last known members of the quorum.

@@ -52,6 +52,9 @@ pub struct QuorumDescription {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeHealth {
     pub disks: DiskHealth,
+    /// [`crate::BalancerState::activity`].
+    #[serde(default)]
+    pub balancer: String,
 }
 
 impl QuorumDescription {
@@ -246,6 +249,7 @@ impl Handle {
             feature_level: LEVEL_SUPPORTED,
             health: NodeHealth {
                 disks: self.disk_health(),
+                balancer: self.shared().balancer.lock().activity.clone(),
             },
         }
     }

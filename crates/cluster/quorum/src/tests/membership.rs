@@ -147,43 +147,6 @@ fn a_node_that_joins_while_the_cluster_forms_waits_for_an_id_of_its_own() {
 }
 
 #[test]
-fn topics_grow_with_the_cluster() {
-    let disks = disks();
-    run_process(1, &disks[0], async |runtime| {
-        let net = Arc::new(Net::default());
-        let first = start_node(&runtime, &net, settings(&net, 1), &disks[0]).await;
-        let automatic = topics::Layout::Counts {
-            partitions: 2,
-            replication_factor: AUTOMATIC,
-            draw: 0,
-        };
-        first
-            .ask(topics::Create {
-                layout: automatic,
-                ..topic("grows", 1)
-            })
-            .await
-            .unwrap();
-        for node in [2, 3] {
-            start_node(
-                &runtime,
-                &net,
-                settings(&net, node),
-                &disks[usize::try_from(node).unwrap() - 1],
-            )
-            .await;
-            until(&runtime, &first, |image| {
-                let partitions = &image.topic_named("grows").unwrap().partitions;
-                partitions
-                    .iter()
-                    .all(|partition| partition.replicas.len() == usize::try_from(node).unwrap())
-            })
-            .await;
-        }
-    });
-}
-
-#[test]
 fn a_removed_node_leaves_the_quorum() {
     let disks = disks();
     run_process(1, &disks[0], async |runtime| {

@@ -1,9 +1,11 @@
 //! Leaders on all nodes: balance, drains, and the upgrade from one leading node.
 
 use super::*;
-use crate::balancer::{MoveLeaders, Scope, leader_moves, spread_preferred};
+use crate::balancer::{Goal, MoveLeaders, Schedule, leader_moves};
 use crate::brokers::Drain;
 use crate::features;
+use crate::removal::{self, RemoveNode};
+use crate::tests::balancer_round;
 
 fn automatic(partitions: i32) -> Layout {
     Layout::Counts {
@@ -42,6 +44,7 @@ fn catch_up(image: &mut Image) {
                 isr: state
                     .replicas
                     .iter()
+                    .filter(|id| image.is_alive(**id))
                     .map(|id| (*id, BrokerEpoch::NONE))
                     .collect(),
             };
@@ -56,10 +59,17 @@ fn catch_up(image: &mut Image) {
 }
 
 /// Runs the balancer, and checks that it comes to rest.
-fn balance(image: &mut Image) {
+pub(super) fn balance(image: &mut Image) {
+    balance_at(image, &mut Schedule::default(), 0);
+}
+
+fn balance_at(image: &mut Image, schedule: &mut Schedule, minute: u64) {
     for _ in 0..10 {
-        let records = spread_preferred(image, Scope::AllTopics);
+        let records = balancer_round(image, schedule, minute, Goal::Leaders).records;
         image.replay_all(&records).unwrap();
+        if !records.is_empty() {
+            catch_up(image);
+        }
         let moves = image
             .brokers()
             .flat_map(|broker| leader_moves(image, broker.id));
@@ -110,9 +120,6 @@ fn topics_of_a_single_node_spread_when_the_cluster_grows() {
     }
     for id in [2, 3] {
         add_node(&mut image, id);
-        run(&mut image, &GrowReplicas);
-        assert_eq!(spread_preferred(&image, Scope::AllTopics), []);
-        catch_up(&mut image);
         balance(&mut image);
     }
     assert_eq!(leaders(&image, "t"), [4, 4, 4]);
@@ -200,4 +207,91 @@ fn one_node_leads_until_all_nodes_are_upgraded() {
     };
     let refused = register(&image, &old).unwrap_err().to_string();
     assert!(refused.contains("its cluster uses level 3"), "{refused}");
+}
+
+fn replicas(image: &Image) -> Vec<usize> {
+    let partitions = || image.topics().flat_map(|topic| &topic.partitions);
+    let held = |node| {
+        partitions()
+            .filter(|one| one.replicas.contains(&node))
+            .count()
+    };
+    image.brokers().map(|broker| held(broker.id)).collect()
+}
+
+#[test]
+fn a_flapping_node_moves_no_replica_until_it_stays_down() {
+    let mut image = cluster(4);
+    topic(&mut image, automatic(12), &[]);
+    let schedule = &mut Schedule::default();
+    for minute in 0..55 {
+        if minute == 10 {
+            add_node(&mut image, 5);
+        }
+        match minute % 2 {
+            _ if minute > 40 => {}
+            0 => stop(&mut image, 4),
+            _ => restart(&mut image, 4, |_| {}),
+        }
+        catch_up(&mut image);
+        let round = balancer_round(&image, schedule, minute, Goal::Leaders);
+        assert_eq!(round.records, [], "minute {minute}");
+    }
+    assert!(schedule.activity().contains("cluster remove 4"));
+    balance_at(&mut image, schedule, 55);
+    assert_eq!(schedule.lost_nodes(&image), [BrokerId(4)]);
+    assert_eq!(replicas(&image), [9, 9, 9, 0, 9]);
+    assert_eq!(leaders(&image, "t"), [3, 3, 3, 0, 3]);
+}
+
+#[test]
+fn a_fixed_factor_returns_after_a_node_was_removed_and_another_added() {
+    let mut image = cluster(3);
+    topic(
+        &mut image,
+        Layout::Counts {
+            partitions: 6,
+            replication_factor: 3,
+            draw: 0,
+        },
+        &[],
+    );
+    run(&mut image, &RemoveNode(ONE));
+    let mut restored = Image::default();
+    restored
+        .replay_all(&image.records().collect::<Vec<_>>())
+        .unwrap();
+    assert_eq!(restored, image);
+    assert_eq!(removal::finish(&image, &[]).records, [], "it has replicas");
+    balance(&mut image);
+    assert_eq!(removal::finish(&image, &[ONE]).records, [], "it votes");
+    let finished = removal::finish(&image, &[]);
+    commit(&mut image, Ok(finished));
+    assert_eq!(replicas(&image), [6, 6]);
+    let refused = register(&image, &registration(1, 2, None)).unwrap_err();
+    assert!(refused.to_string().contains("was removed"), "{refused}");
+    add_node(&mut image, 4);
+    balance(&mut image);
+    assert_eq!(replicas(&image), [6, 6, 6]);
+}
+
+#[test]
+fn an_address_alone_does_not_replace_an_only_replica() {
+    for (replicas, node, expected) in [
+        (&[1, 2][..], None, 2),
+        (&[2], None, 3),
+        (&[2], Some(BrokerId(2)), 2),
+    ] {
+        let mut image = cluster(2);
+        let listener = Listener {
+            name: crate::CLUSTER_LISTENER.into(),
+            host: "node9".into(),
+            port: 9093,
+        };
+        restart(&mut image, 2, |request| request.listeners.push(listener));
+        topic(&mut image, assigned(&[replicas]), &[]);
+        stop(&mut image, 2);
+        let joined = join(&image, &Join { node, ..joining(9) }).unwrap();
+        assert_eq!(joined.answer.node, BrokerId(expected));
+    }
 }

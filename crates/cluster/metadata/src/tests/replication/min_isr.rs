@@ -23,7 +23,7 @@ fn growing(options: &[(&str, &str)]) -> Image {
         options,
     );
     [2, 3].into_iter().for_each(|id| add_node(&mut image, id));
-    let grown = GrowReplicas.decide(&image);
+    let grown = Ok(crate::tests::plan_moves(&image));
     commit(&mut image, grown);
     image
 }
