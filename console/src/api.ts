@@ -272,6 +272,8 @@ export interface Broker {
   leaders: number
   deployments: number
   safe_to_stop: boolean
+  leaving: boolean
+  balancer: string
   replicas: number
   out_of_sync: number
   /** Loss to the cluster if the node died now. */

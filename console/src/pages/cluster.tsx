@@ -105,12 +105,13 @@ export default function Cluster() {
           <DataTable rows={brokers.data} id={(one) => String(one.node)} empty={null} columns={[
             { title: 'Node', cell: (one) => one.node, by: (one) => one.node },
             { title: 'Address', cell: (one) => <span className="mono">{one.address}</span>, by: (one) => one.address },
-            { title: 'State', cell: (one) => <Group gap={5}><Badge variant="light" size="sm" color={one.fenced ? 'red' : 'teal'}>{one.fenced ? 'away' : 'ready'}</Badge>{one.controller && <Badge variant="light" size="sm" color="gray">controller</Badge>}</Group> },
+            { title: 'State', cell: (one) => <Group gap={5}><Badge variant="light" size="sm" color={one.fenced ? 'red' : 'teal'}>{one.leaving ? 'leaving' : one.fenced ? 'away' : 'ready'}</Badge>{one.controller && <Badge variant="light" size="sm" color="gray">controller</Badge>}</Group> },
             { title: 'Leads', cell: (one) => many(one.leaders, 'partition'), by: (one) => one.leaders, right: true, optional: true },
             { title: 'Runs', cell: (one) => many(one.deployments, 'deployment'), by: (one) => one.deployments, right: true, optional: true },
             { title: 'Replicas', cell: (one) => <>{count(one.replicas)}{one.out_of_sync > 0 && <Text span size="sm" c="red">, {count(one.out_of_sync)} out of sync</Text>}</>, by: (one) => one.replicas, right: true, optional: true },
             { title: 'Safe to stop', cell: (one) => <Text size="sm" c="dimmed">{one.safe_to_stop ? 'Yes' : 'No'}, {one.at_risk || 'other nodes take over'}</Text>, optional: true, width: '34%' },
           ]} />
+          {brokers.data?.map((one) => one.balancer && <Text key={one.node} size="sm" c="dimmed" p="sm">Balancer: {one.balancer}</Text>)}
         </Card>
         <Moves />
         <Backup />

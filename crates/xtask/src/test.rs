@@ -178,6 +178,15 @@ const LONG: &[Check] = &[
         "MILLSTREAM_ROLLING_RESTARTS=10 cargo test --workspace --test e2e cluster::rolling_restart::",
     ),
     Check(
+        "all-planner",
+        "MILLSTREAM_CLUSTERS=10000 cargo test --package=millstream-metadata --lib \
+         --config=profile.dev.package.millstream-metadata.opt-level=2 planner:: -- --include-ignored --nocapture",
+    ),
+    Check(
+        "all-balance",
+        "cargo test --workspace --test e2e cluster::balance:: -- --ignored --nocapture --test-threads=1",
+    ),
+    Check(
         "all-containers",
         "MILLSTREAM_TEST_CONTAINER_TOOLS={containers} \
          cargo test --workspace --test e2e cluster::containers:: -- --ignored",

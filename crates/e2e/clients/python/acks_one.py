@@ -1,6 +1,6 @@
 """Produces ascending numbers with librdkafka and acks=1 until standard input ends.
 
-    acks_one.py BOOTSTRAP TOPIC PARTITIONS
+    acks_one.py BOOTSTRAP TOPIC PARTITIONS [ACKS]
 
 Prints its progress, and at the end the counts, the errors and the longest wait for an acknowledgement.
 """
@@ -10,8 +10,8 @@ import confluent_kafka
 
 import lines
 
-bootstrap, topic, partitions = sys.argv[1:]
-producer = confluent_kafka.Producer({"bootstrap.servers": bootstrap, "acks": 1, "log_level": 0})
+bootstrap, topic, partitions, *acks = sys.argv[1:]
+producer = confluent_kafka.Producer({"bootstrap.servers": bootstrap, "acks": acks[0] if acks else 1, "log_level": 0})
 producer.list_topics(topic)
 waits, errors = [], set()
 
@@ -22,7 +22,7 @@ def delivered(error, message):
         return
     waits.append(message.latency())
     if len(waits) % 20 == 0:
-        lines.write(acked=len(waits))
+        lines.write(acked=len(waits), waits_us=[round(wait * 1e6) for wait in waits[-20:]])
 
 
 sent, ended = 0, lines.until_input_ends()

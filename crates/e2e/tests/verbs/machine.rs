@@ -135,13 +135,7 @@ pub fn cluster(line: &CommandLine, folder: &Path) {
     let wait = ["cluster", "status", "--wait", "2", "--timeout", "300"];
     assert_eq!(shell.rows(&wait).len(), 2);
     second.stop();
-    eventually("the stopped node can be removed", TIMEOUT, || {
-        shell
-            .run_with_input(&["cluster", "remove", "2"], "")
-            .status
-            .success()
-            .then_some(())
-    });
+    shell.ok(&["cluster", "remove", "2"]);
     assert_eq!(shell.rows(&["cluster", "status"]).len(), 1);
     assert_eq!(
         shell.rows(&["cluster", "accept-loss"]).len(),
@@ -166,6 +160,7 @@ pub fn cluster(line: &CommandLine, folder: &Path) {
             .ok(&["cluster", "accept-copy", &newcomer])
             .contains("accepted")
     );
+assert!(shell.ok(&["cluster", "recover-quorum", &member]).contains("the only one now"));
 }
 
 /// Starts a node with every option of `serve`, and checks the effect of each.

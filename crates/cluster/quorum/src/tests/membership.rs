@@ -4,7 +4,7 @@ use super::cluster::{Cluster, disks, three_nodes, until};
 use super::network::{Net, address, kill, settings, start_node};
 use super::{create, run_process, topic, topic_names};
 use crate::Config;
-use millstream_metadata::{AUTOMATIC, Join, brokers, topics};
+use millstream_metadata::{Join, brokers};
 use millstream_runtime::SimDisk;
 use millstream_types::{BrokerId, DirectoryId};
 use std::sync::Arc;
