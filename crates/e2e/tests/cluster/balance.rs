@@ -153,7 +153,12 @@ fn a_paused_balancer_repairs_once_it_is_resumed() {
     cluster.grow(4, &settings);
     cluster.nodes[2].kill();
     cluster.until_fenced(2);
-    let notes = String::from_utf8(cluster.nodes[1].run(&["cluster", "status"]).stderr).unwrap();
+    let notes = String::from_utf8(
+        cluster.nodes[1]
+            .run(&["cluster", "status", "-o", "table"])
+            .stderr,
+    )
+    .unwrap();
     assert!(notes.contains("balancer: paused"), "{notes}");
     assert_eq!(cluster.status(0)[3]["replicas"], 0);
     enable(true);

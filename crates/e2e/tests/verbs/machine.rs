@@ -2,8 +2,7 @@
 //! version, help.
 
 use crate::verbs::command_line::CommandLine;
-use crate::verbs::shell::{Running, Shell, TIMEOUT};
-use millstream_e2e::eventually;
+use crate::verbs::shell::{Running, Shell};
 use serde_json::Value;
 use std::fs::File;
 use std::net::TcpListener;
@@ -160,7 +159,11 @@ pub fn cluster(line: &CommandLine, folder: &Path) {
             .ok(&["cluster", "accept-copy", &newcomer])
             .contains("accepted")
     );
-assert!(shell.ok(&["cluster", "recover-quorum", &member]).contains("the only one now"));
+    assert!(
+        shell
+            .ok(&["cluster", "recover-quorum", &member])
+            .contains("the only one now")
+    );
 }
 
 /// Starts a node with every option of `serve`, and checks the effect of each.

@@ -273,7 +273,11 @@ async fn remove(node: &Node, client: &Client, id: i32) -> Result<(), Error> {
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    print_result(node.output, &format!("node {id}: removed"), &json!({"node": id}))
+    print_result(
+        node.output,
+        &format!("node {id}: removed"),
+        &json!({"node": id}),
+    )
 }
 
 /// Says which nodes leave, and what the balancer does or waits for.
@@ -294,10 +298,12 @@ fn report_balancer(nodes: &[Value]) {
 
 /// Prints the nodes and, in a table for people, the moves of replicas.
 async fn print_status(node: &Node, client: &Client) -> Result<(), Error> {
-let nodes = rows(client.get("/v1/cluster").await?);
-print(node.output, &COLUMNS, &nodes)?;
-if node.output != Format::Table { return Ok(()); }
-report_balancer(&nodes);
+    let nodes = rows(client.get("/v1/cluster").await?);
+    print(node.output, &COLUMNS, &nodes)?;
+    if node.output != Format::Table {
+        return Ok(());
+    }
+    report_balancer(&nodes);
     // An older node does not have this route.
     let moves = client
         .get("/v1/cluster/moves")
@@ -329,11 +335,20 @@ async fn recover_quorum(node: &Node, folder: &Path) -> Result<(), Error> {
         folder.display()
     )];
     for (partitions, loss) in [
-        (&recovery.incomplete_partitions, "were not in sync here, and may lack records"),
-        (&recovery.lost_partitions, "had no replica here, and start empty"),
+        (
+            &recovery.incomplete_partitions,
+            "were not in sync here, and may lack records",
+        ),
+        (
+            &recovery.lost_partitions,
+            "had no replica here, and start empty",
+        ),
     ] {
         if !partitions.is_empty() {
-            lines.push(format!("these partitions {loss}: {}", partitions.join(", ")));
+            lines.push(format!(
+                "these partitions {loss}: {}",
+                partitions.join(", ")
+            ));
         }
     }
     print_result(node.output, &lines.join("\n"), &json!(recovery))
