@@ -9,6 +9,7 @@ mod history;
 mod hosts;
 mod leaders;
 mod local_reads;
+mod moves;
 mod owners;
 mod pipeline;
 mod power_failure;

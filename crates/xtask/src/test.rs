@@ -67,6 +67,10 @@ const LONG: &[Check] = &[
          --config=profile.dev.package.millstream-replica.opt-level=2",
     ),
     Check(
+        "all-moves",
+        "cargo test --workspace --test e2e cluster::moves:: -- --ignored",
+    ),
+    Check(
         "all-clusters",
         "MILLSTREAM_CLUSTERS=2000 cargo test --workspace --test coordinator cluster_simulation::",
     ),

@@ -99,7 +99,7 @@ fn step(image: &Image, state: &Partition) -> String {
 }
 
 impl Probe for CatchUp {
-    const API: u16 = 500;
+    const API: u16 = 447;
     type Answer = Progress;
 
     fn partition(&self) -> TopicPartition {

@@ -22,7 +22,7 @@ fn start(settings: &[&str], others: &[Value]) -> Cluster {
 }
 
 /// Writes the values to each of the three partitions.
-fn produce(bootstrap: &str, topic: &str, values: &[String]) {
+pub fn produce(bootstrap: &str, topic: &str, values: &[String]) {
     let record = |partition, value| json!({"partition": partition, "key": null, "value": STANDARD.encode(value), "headers": [], "timestamp": 1_700_000_000_000_i64});
     let records: Vec<Value> = (0..3)
         .flat_map(|partition| values.iter().map(move |value| record(partition, value)))
@@ -30,7 +30,7 @@ fn produce(bootstrap: &str, topic: &str, values: &[String]) {
     Family::Librdkafka.produce(bootstrap, topic, "none", &records);
 }
 
-fn committed(bootstrap: &str, topic: &str) -> Vec<String> {
+pub fn committed(bootstrap: &str, topic: &str) -> Vec<String> {
     let words = ["read", bootstrap, topic, "read_committed", "3"];
     let lines = run_script("transactional.py", &words, &[]);
     let value = |line: &Value| line["value"].as_str().unwrap().to_owned();

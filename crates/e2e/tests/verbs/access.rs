@@ -116,7 +116,7 @@ const STEPS: &[(&str, &str, &str)] = &[
         "third password",
         "as ann",
     ),
-    ("topic create a-1", "", "created"),
+    ("topic create a-1 --replicas 1", "", "created"),
     ("!topic create b-1", "", "lacks the permission create"),
     ("token list -o csv", "", "ci,ann,"),
     ("token delete ci", "", "deleted"),

@@ -86,6 +86,8 @@ fn alter_topic(shell: &Shell<'_>) {
         "topic",
         "alter",
         "orders",
+        "--replicas",
+        "auto",
         "--partitions",
         "3",
         "--config",

@@ -314,12 +314,17 @@ impl PartitionHandle {
     /// # Errors
     /// `Storage`.
     pub async fn roll(&self) -> Result<(), Error> {
-        self.0
-            .log
-            .roll()
-            .await
-            .map_err(|error| self.0.failed(error))?;
-        Ok(())
+        let log = &self.0.log;
+        let turn = crate::writer::pause(&self.0).await;
+        let rolled = async {
+            log.roll().await?;
+            // A new replica starts from the snapshot that is uploaded with the segment.
+            let snapshot = crate::producers::snapshot(&self.0.producers.lock());
+            log.write_producer_snapshot(log.log_end(), snapshot).await
+        };
+        let rolled = rolled.await;
+        turn.drain();
+        rolled.map_err(|error| self.0.failed(error))
     }
 
     /// Deletes local segments that end before `offset` and have been offloaded. Returns the number

@@ -5,6 +5,7 @@ mod cluster;
 mod compaction;
 mod history;
 mod lanes;
+mod moves;
 mod restarts;
 mod stuck_disk;
 

@@ -210,6 +210,24 @@ impl Cluster {
         self.change(id, None, Some(replicas), Some(replicas));
     }
 
+    /// Adds an empty replica, which may receive `rate` bytes per second.
+    pub fn add_replica(&self, id: TopicPartition, broker: BrokerId, rate: u64) {
+        let option = millstream_metadata::BrokerConfigRecord {
+            broker: Some(broker),
+            name: millstream_metadata::throttles::FOLLOWER_RATE.to_owned(),
+            value: Some(rate.to_string()),
+        };
+        let adding = Record::AddingReplicas {
+            topic: id.topic,
+            partition: id.partition,
+            replicas: vec![broker],
+        };
+        self.world.decide(&[Record::BrokerConfig(option), adding]);
+        let mut replicas = self.state(id).replicas;
+        replicas.push(broker);
+        self.change(id, None, None, Some(&replicas));
+    }
+
     /// Makes a broker the leader, without waiting for it. Returns the new epoch.
     pub fn change_leader(
         &self,
