@@ -78,6 +78,39 @@ def rss_mib(pid):
     return int(re.search(r"VmRSS:\s+(\d+)", status)[1]) / 1024
 
 
+def family(pid):
+    """Returns the fields of /proc/PID/stat after the name, by id, for a process and its children, such as SQL workers."""
+    found = {}
+    for path in pathlib.Path("/proc").glob("[0-9]*"):
+        try:
+            fields = (path / "stat").read_text().rsplit(") ", 1)[1].split()
+        except OSError:
+            continue
+        if str(pid) in (path.name, fields[1]):
+            found[int(path.name)] = fields
+    return found
+
+
+def family_cpu_s(pid):
+    """Returns the CPU seconds of a process with its living and ended children."""
+    while True:
+        first, second = family(pid), family(pid)
+        # A child that ends between two reads would be missed.
+        if first.keys() == second.keys() and first[pid][13:15] == second[pid][13:15]:
+            return sum(int(ticks) for fields in second.values() for ticks in fields[11:15]) / HZ
+
+
+def family_mib(pid):
+    """Returns the memory of a process and its children. Shared pages count once."""
+    kib = 0
+    for member in family(pid):
+        try:
+            kib += sum(map(int, re.findall(r"^Pss:\s+(\d+)", pathlib.Path(f"/proc/{member}/smaps_rollup").read_text(), re.M)))
+        except OSError:
+            continue
+    return kib / 1024
+
+
 def settle():
     """Waits up to a minute for the disk to finish pending writeback and discards."""
     busy_ms = lambda: sum(int(line.split()[12]) for line in pathlib.Path("/proc/diskstats").read_text().splitlines())

@@ -3,11 +3,12 @@
 
     MILLSTREAM_BINARY=... nexmark.py [--events N] [--queries q0,q5] [--passes N]
 
-Both read the same JSON topics of one node, query by query in turn. For a view, CPU time covers the whole node, including
+Both read the same JSON topics of one node, query by query in turn. For a view, CPU time covers the node and its workers, including
 planning and the exactly-once writes of changelog and results. For Flink, it covers Flink's process from the first record on, plus the node
 as its broker. Flink takes a checkpoint every second and writes its results at least once, or discards them if they are updates (q15 to
 q17). The table shows Flink's best pass. Short runs favor the views, because the JVM is still compiling.
 
+The memory is the largest sample of node and workers. To compare two binaries quickly: --passes 0 --queries q0,q3,q5,q17.
 The last column compares the numbers of result rows: the view's with those of the batch query and of Flink.
 
 Environment: BENCH_DIR as for broker.py. Needs Java 17 or later, and Maven for the first run. Nothing else should run meanwhile.
@@ -70,32 +71,33 @@ def load(node, lines, events):
 
 
 def run_view(node, name, words, query, records):
-    """Returns the CPU seconds until the view has caught up and the node is quiet, and the number of rows."""
+    """Returns the CPU seconds until the view has caught up and the node is quiet, the memory, and the number of rows."""
     options = [f"state_bytes = {STATE_BYTES}"] + ["emit = 'final'"] * ("final" in words)
     if lateness := re.search(r"lateness=(\d+)", words):
         options += [f"lateness = '{lateness[1]} ms'", "follow_clock = true", f"idle_timeout = '{IDLE_MS} ms'"]
-    pid = node.pid()
-    begin, deadline = broker.cpu_s(pid), time.monotonic() + broker.LIMIT_S
+    pid, mib = node.pid(), 0
+    begin, deadline = broker.family_cpu_s(pid), time.monotonic() + broker.LIMIT_S
     node.sql(f"CREATE MATERIALIZED VIEW {name} WITH ({', '.join(options)}) AS {query}")
     while True:
-        status, before = node.call("GET", f"/v1/streams/{name}"), broker.cpu_s(pid)
+        status, before = node.call("GET", f"/v1/streams/{name}"), broker.family_cpu_s(pid)
         if status["state"] == "failed" or time.monotonic() > deadline:
             sys.exit(f"nexmark.py: {name} did not catch up: {json.dumps(status)}")
+        mib = max(mib, broker.family_mib(pid))
         time.sleep(1.5)
-        if status["records_in"] >= records and broker.cpu_s(pid) - before < 0.05:
+        if status["records_in"] >= records and broker.family_cpu_s(pid) - before < 0.05:
             break
-    seconds, rows = broker.cpu_s(pid) - begin, node.count(name)
+    seconds, rows = broker.family_cpu_s(pid) - begin, node.count(name)
     node.sql(f"DROP MATERIALIZED VIEW {name}")
-    return seconds, rows
+    return seconds, mib, rows
 
 
 def run_flink(node, flink, name, number):
     """Returns the CPU seconds of one pass, and the number of rows if they are written."""
     topic, pid = f"flink_{name}_{number}", node.pid()
     node.create_topic(topic)
-    begin = broker.cpu_s(pid)
+    begin = broker.family_cpu_s(pid)
     print(name, topic, file=flink.stdin, flush=True)
-    seconds = float(flink.stdout.readline() or sys.exit(f"nexmark.py: Flink failed in {name}")) + broker.cpu_s(pid) - begin
+    seconds = float(flink.stdout.readline() or sys.exit(f"nexmark.py: Flink failed in {name}")) + broker.family_cpu_s(pid) - begin
     rows = None if name in DISCARDED else node.count(topic)
     node.call("DELETE", f"/v1/topics/{topic}")
     return seconds, rows
@@ -105,18 +107,18 @@ def compare(node, flink, args):
     """Prints the table. Returns whether all views have as many rows as their batch queries."""
     lines = [line for line in (broker.HERE / "nexmark.txt").read_text().replace("\n ", " ").splitlines() if not line.startswith("#")]
     sizes, is_right = load(node, lines, args.events), True
-    print("| query | records | Flink, records per CPU s | Millstream | ratio | result rows |\n|---|---:|---:|---:|---:|---|")
+    print("| query | records | Flink, records per CPU s | Millstream | ratio | CPU s | MiB | result rows |\n|---|---:|---:|---:|---:|---:|---:|---|")
     for words, query in (line.split(";") for line in lines if ";" in line):
         name = words.split()[0]
         if args.queries and name not in args.queries.split(","):
             continue
         records = sum(count for topic, count in sizes.items() if re.search(rf"(FROM|JOIN) (\w+\()?{topic}\b", query))
-        ours, rows = run_view(node, name, words, query, records)
+        ours, mib, rows = run_view(node, name, words, query, records)
         theirs, flink_rows = min((run_flink(node, flink, name, number) for number in range(args.passes)), default=(float("nan"), None))
         others = {"batch": node.count(f"({query})"), "Flink": flink_rows}
         differences = "".join(f", but {engine} has {count:,}" for engine, count in others.items() if count not in (None, rows))
         ours, theirs = max(ours, 1 / broker.HZ), max(theirs, 1 / broker.HZ)
-        print(f"| {name} | {records:,} | {records / theirs:,.0f} | {records / ours:,.0f} | {theirs / ours:.1f} | {rows:,}{differences} |", flush=True)
+        print(f"| {name} | {records:,} | {records / theirs:,.0f} | {records / ours:,.0f} | {theirs / ours:.1f} | {ours:.2f} | {mib:.0f} | {rows:,}{differences} |", flush=True)
         is_right &= others["batch"] == rows
     return is_right
 
@@ -130,6 +132,8 @@ def main():
     install()
     try:
         node.start()
+        if not args.passes:
+            return 0 if compare(node, None, args) else 1
         with tempfile.TemporaryDirectory() as checkpoints:
             command = [*JAVA, "Run", SOURCES / "queries.sql", node.bootstrap, checkpoints, str(PARTITIONS)]
             with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as flink:

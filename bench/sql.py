@@ -4,6 +4,8 @@
     sql.py [--records 1000000] [--runs 5]
 
 Both engines use all cores and run in turn; the table has the medians after one warm-up. The topic is queried with a schema and without one.
+CPU time is that of one run on both topics. It and the memory after the runs include the workers. The last line has the latency of a lookup
+in a materialized view over HTTP. To compare two binaries quickly: --records 300000 --runs 3.
 
 Environment: MILLSTREAM_BINARY (built with --release) and BENCH_DIR as for broker.py. Needs `pip install duckdb`.
 """
@@ -76,6 +78,23 @@ def measure(engines, runs):
     return [statistics.median(times[1:]) for times in seconds]
 
 
+def measure_lookups(node, count=500):
+    """Returns the median and the 99th percentile of the milliseconds of a lookup by key."""
+    node.call("POST", "/v1/sql", {"query": "CREATE MATERIALIZED VIEW totals AS SELECT who, count(*) AS n FROM typed GROUP BY who"})
+    expected = [list(row) for row in ask(node, f"SELECT who, count(*) FROM typed GROUP BY who LIMIT {count}")]
+    deadline = time.monotonic() + broker.LIMIT_S
+    while not node.call("GET", "/v1/streams/totals")["caught_up"]:
+        assert time.monotonic() < deadline, "the view did not catch up"
+        time.sleep(0.2)
+    times = []
+    for row in expected:
+        start = time.perf_counter()
+        (found,) = ask(node, f"SELECT who, n FROM totals WHERE who = '{row[0]}'")
+        times.append(1000 * (time.perf_counter() - start))
+        assert list(found) == row, (found, row)
+    return statistics.median(times[1:]), statistics.quantiles(times[1:], n=100)[-1]
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--records", type=int, default=1_000_000)
@@ -86,12 +105,16 @@ def main():
     try:
         write_events(path, args.records)
         load(node, path)
+        pid = node.pid()
         peer.execute(f"CREATE VIEW typed AS SELECT * FROM read_json('{path}', format = 'newline_delimited', columns = {COLUMNS})")
-        print(f"| query | DuckDB {duckdb.__version__}, s | with a schema, s | ratio | without a schema, s | ratio |\n" + "|---" * 6 + "|")
+        print(f"| query | DuckDB {duckdb.__version__}, s | with a schema, s | ratio | without a schema, s | ratio | CPU s | MiB |\n" + "|---" * 8 + "|")
         for name, query in QUERIES.items():
             typed, plain = query.format(**TYPED), query.format(**PLAIN)
+            begin = broker.family_cpu_s(pid)
             theirs, *ours = measure([lambda: peer.execute(typed).fetchall(), lambda: ask(node, typed), lambda: ask(node, plain)], args.runs)
-            print(f"| {name} | {theirs:.3f} |" + "".join(f" {seconds:.3f} | {seconds / theirs:.2f} |" for seconds in ours))
+            cost = f" {(broker.family_cpu_s(pid) - begin) / (args.runs + 1):.3f} | {broker.family_mib(pid):.0f} |"
+            print(f"| {name} | {theirs:.3f} |" + "".join(f" {seconds:.3f} | {seconds / theirs:.2f} |" for seconds in ours) + cost)
+        print("\nLookup in a view: median {:.2f} ms, 99th percentile {:.2f} ms".format(*measure_lookups(node)))
     finally:
         node.wipe()
         path.unlink(missing_ok=True)

@@ -2,7 +2,9 @@
 
 mod bad_input;
 mod changes;
+mod hostile;
 mod kills;
 mod results;
 pub mod shop;
 mod streams;
+mod workers;

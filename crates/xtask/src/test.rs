@@ -204,6 +204,10 @@ const LONG: &[Check] = &[
         "MILLSTREAM_HOSTILE_FRAMES=1000000 cargo test --workspace --test e2e bad_input::hostile::",
     ),
     Check(
+        "all-hostile-sql",
+        "MILLSTREAM_HOSTILE_SQL=all cargo test --workspace --test e2e views::hostile::",
+    ),
+    Check(
         "all-differential",
         "MILLSTREAM_DIFFERENTIAL_SEED=2 MILLSTREAM_DIFFERENTIAL=6 cargo test --workspace --test e2e differential::",
     ),

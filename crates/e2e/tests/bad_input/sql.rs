@@ -1,4 +1,4 @@
-//! SQL statements with syntax errors, endless nesting or unknown names, and queries that fail
+//! SQL statements with syntax errors or unknown names, and queries that fail
 //! during execution.
 
 use crate::bad_input::harness::{assert_contains, assert_refused, file, post, rows};
@@ -124,65 +124,6 @@ fn a_statement_that_runs_for_too_long_is_stopped() {
     let bystander = Bystander::start(&node);
     let statement = "SELECT sum(value % 7) FROM generate_series(1, 100000000000)";
     fails(&node, statement, &["1000 ms", "sql.time.ms"]);
-    bystander.assert_unaffected(&node);
-}
-
-#[test]
-fn deeply_nested_statement_is_refused() {
-    let node = Node::start(&[]);
-    let mut bystander = Bystander::start(&node);
-    node.ok(&["topic", "create", "raw"]);
-    let n = 10_000;
-    let around = |open: &str, inner: &str, close: &str| {
-        format!("{}{inner}{}", open.repeat(n), close.repeat(n))
-    };
-    let statements = [
-        format!("SELECT {}", around("(", "1", ")")),
-        format!("SELECT {}1", "- ".repeat(n)),
-        format!("SELECT {}true", "NOT ".repeat(n)),
-        format!("SELECT 1{}", " + 1".repeat(n)),
-        format!("SELECT true{}", " OR true".repeat(n)),
-        format!("SELECT {}", around("abs(", "1", ")")),
-        format!("SELECT {}", around("CAST(", "1", " AS INT)")),
-        format!("SELECT 1{}", "::int".repeat(n)),
-        format!("SELECT {}", around("CASE WHEN true THEN ", "1", " END")),
-        format!("SELECT {}", around("[", "1", "]")),
-        format!("SELECT * FROM {}", around("(SELECT * FROM ", "raw", ")")),
-        format!(
-            "SELECT 1 WHERE {}",
-            around("EXISTS(SELECT 1 WHERE ", "true", ")")
-        ),
-        format!("SELECT 1{}", " UNION ALL SELECT 1".repeat(n)),
-        format!("SELECT * FROM raw{}", " JOIN raw USING (_offset)".repeat(n)),
-        format!("SELECT _value{} FROM raw", "[0]".repeat(n)),
-        format!("SELECT _value{} FROM raw", "->'a'".repeat(n)),
-        format!("SELECT {}a FROM raw", "a.".repeat(n)),
-        format!("{}SELECT 1", "EXPLAIN ".repeat(n)),
-        format!("SELECT {}1", "INTERVAL ".repeat(900)),
-        format!("SELECT 1::int{}", "[]".repeat(900)),
-        "IF 1 THEN ".repeat(900),
-        format!("SELECT {}", "(".repeat(n)),
-    ];
-    for (index, statement) in statements.iter().enumerate() {
-        let path = file(&node, "deep.sql", statement);
-        let output = node.run(&["sql", "-f", &path]);
-        let error = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(output.status.code(), Some(1), "statement {index}: {error}");
-        let is_explained =
-            error.contains("simplify it or split it") || error.contains("can't be parsed");
-        assert!(is_explained, "statement {index}: {error}");
-        bystander.wait_for_progress();
-    }
-    let stream = format!(
-        "CREATE STREAM s AS SELECT {} FROM raw",
-        around("(", "1", ")")
-    );
-    assert_refused(
-        &node,
-        &["stream", "create", &stream],
-        1,
-        &["nesting depth of 10000", "the limit is 64"],
-    );
     bystander.assert_unaffected(&node);
 }
 

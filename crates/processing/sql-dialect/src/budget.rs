@@ -13,7 +13,7 @@ thread_local! {
     static CURRENT: RefCell<Option<Arc<QueryBudget>>> = const { RefCell::new(None) };
 }
 
-/// Cancellation flag and memory counter of one query.
+/// Cancellation flag and memory limit of one query.
 #[derive(Debug)]
 pub struct QueryBudget {
     is_cancelled: AtomicBool,

@@ -134,8 +134,8 @@ const NODE_CONFIGS: &[ConfigDef] = &[
         "Maximum memory of one query in bytes; its worker process may allocate 1.5 times as much plus 128 MiB. A higher value allows larger joins and sorts.",
     )
     .min(1_048_576),
-    ConfigDef::new("sql.memory.total.bytes", Long, "2147483648", "Maximum memory of all queries together in bytes, without the first 96 MiB of each; at least sql.memory.bytes. Beyond it, large queries fail.").min(1_048_576),
-    ConfigDef::new("sql.time.ms", Long, "300000", "Queries are cancelled after this many milliseconds.").min(1),
+    ConfigDef::new("sql.memory.total.bytes", Long, "2147483648", "Maximum memory of all queries together in bytes, without the first 96 MiB of each; at least sql.memory.bytes. Beyond it, large queries fail. All streams and materialized views of a node together get the same amount again.").min(1_048_576),
+    ConfigDef::new("sql.time.ms", Long, "300000", "Queries are cancelled after this many milliseconds. A stream or materialized view gets as much CPU time for each batch.").min(1),
     ConfigDef::new(
         "ssl.client.auth",
         Text,

@@ -1,0 +1,129 @@
+//! Hostile statements beside a producer and a healthy view. `MILLSTREAM_HOSTILE_SQL=all` runs all
+//! of `hostile.txt`.
+
+use crate::bad_input::harness::{file, resident_bytes};
+use crate::views::shop::{Shop, TIMEOUT};
+use crate::views::workers::{ROWS, failure};
+use millstream_e2e::{Bystander, Node, eventually};
+
+/// Each error must have one of these texts.
+const LIMITS: [&str; 7] = [
+    "sql.memory.bytes",
+    "sql.memory.total.bytes",
+    "sql.time.ms",
+    "state_bytes",
+    "nested too deeply",
+    "the limit is",
+    "the limit of",
+];
+const FOLLOW: &str = "/* follow */";
+const HEALTHY: &str = "SELECT count(*) AS n, sum(_value::bigint) AS total FROM bystander";
+
+#[test]
+fn hostile_statements_harm_only_themselves() {
+    let is_long = std::env::var_os("MILLSTREAM_HOSTILE_SQL").is_some();
+    let statements = statements(is_long);
+    assert_eq!(statements.len(), if is_long { 200 } else { 20 });
+    let mut node = Node::start(&[
+        "sql.memory.bytes=32000000",
+        "sql.memory.total.bytes=128000000",
+    ]);
+    Shop::create(&node).sql(&format!(
+        "CREATE TABLE t AS {ROWS}; CREATE TABLE sink (s text)"
+    ));
+    node.kill();
+    node.restart_with("sql.time.ms=1000");
+    let bystander = Bystander::start(&node);
+    patiently(
+        &node,
+        &format!("CREATE MATERIALIZED VIEW IF NOT EXISTS healthy AS {HEALTHY}"),
+    );
+    let before = resident_bytes(&node);
+    let mut unexplained = Vec::new();
+    for (index, statement) in statements.iter().enumerate() {
+        let error = error_of(&node, statement, &format!("h{index}"));
+        let growth = peak_bytes(&node).saturating_sub(before) >> 20;
+        println!(
+            "{index}, {growth} MiB: {statement:.150}\n    {:.300}",
+            error.trim()
+        );
+        if !LIMITS.iter().any(|limit| error.contains(limit)) {
+            unexplained.push(index);
+        }
+    }
+    assert!(unexplained.is_empty(), "no limit is named: {unexplained:?}");
+    assert!(peak_bytes(&node) < before + (100 << 20));
+    bystander.assert_unaffected(&node);
+    let expected = patiently(&node, HEALTHY);
+    eventually("the healthy view is exact", TIMEOUT, || {
+        (patiently(&node, "SELECT * FROM healthy") == expected).then_some(())
+    });
+}
+
+/// Runs a harmless statement, which can miss the low time limit on a loaded machine.
+fn patiently(node: &Node, sql: &str) -> Vec<u8> {
+    eventually(sql, TIMEOUT, || {
+        let output = node.run(&["sql", "-o", "csv", "-c", sql]);
+        output.status.success().then_some(output.stdout)
+    })
+}
+
+/// Returns the error of a statement, or of the stream or view that it creates as `name`.
+fn error_of(node: &Node, statement: &str, name: &str) -> String {
+    let named = statement.replacen(" h ", &format!(" {name} "), 1);
+    let path = file(node, "hostile.sql", &named);
+    let mut args = vec!["sql", "-f", &path];
+    args.extend(statement.starts_with(FOLLOW).then_some("--follow"));
+    let output = node.run(&args);
+    if output.status.success() && named != statement {
+        return failure(node, name);
+    }
+    String::from_utf8_lossy(&output.stderr).into()
+}
+
+fn peak_bytes(node: &Node) -> u64 {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", node.pid())).unwrap();
+    let mut words = status.split_once("VmHWM:").unwrap().1.split_whitespace();
+    words.next().unwrap().parse::<u64>().unwrap() << 10
+}
+
+fn statements(is_long: bool) -> Vec<String> {
+    let table = std::fs::read_to_string(concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/tests/views/hostile.txt"
+    ))
+    .unwrap();
+    let lines = table
+        .lines()
+        .filter(|line| !line.is_empty() && !line.starts_with('#'));
+    let mut statements = Vec::new();
+    for line in lines.filter(|line| is_long || line.starts_with('*')) {
+        let text = expand(line.trim_start_matches(['*', ' ']));
+        let view = "CREATE MATERIALIZED VIEW h WITH (state_bytes = 10000000) AS";
+        match text.strip_prefix("= ") {
+            Some(expression) => statements.extend(
+                ["", view, "CREATE STREAM h AS", FOLLOW]
+                    .map(|head| format!("{head} SELECT {expression} AS x FROM t")),
+            ),
+            None => statements.push(text),
+        }
+    }
+    statements
+}
+
+fn expand(line: &str) -> String {
+    let mut text = String::new();
+    for (index, piece) in line.split('`').enumerate() {
+        match piece.split_once(':').filter(|_| index % 2 == 1) {
+            Some((count, unit)) if !unit.contains('@') => {
+                text += &unit.repeat(count.parse().unwrap())
+            }
+            Some((count, unit)) => text.extend((0..count.parse::<u32>().unwrap()).map(|at| {
+                unit.replace('@', &at.to_string())
+                    .replace('%', &(at + 1).to_string())
+            })),
+            None => text += piece,
+        }
+    }
+    text
+}

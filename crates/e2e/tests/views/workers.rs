@@ -1,0 +1,125 @@
+//! Streams and views whose worker processes die or return much.
+
+use crate::bad_input::harness::{assert_contains, deployment};
+use crate::views::shop::Shop;
+use millstream_e2e::Node;
+use std::process::Command;
+
+pub const ROWS: &str =
+    "SELECT 'some text ' || value AS s, value AS n FROM generate_series(1, 4000)";
+
+/// Waits until a stream or view has failed, and returns its error.
+pub fn failure(node: &Node, name: &str) -> String {
+    deployment(node, "stream", name, |row| row["state"] == "failed")["error"].to_string()
+}
+
+/// Returns the process ids of the workers of streams and views.
+fn workers(node: &Node) -> Vec<String> {
+    let parent = format!("PPid:\t{}\n", node.pid());
+    let read = |id: &str, file: &str| {
+        std::fs::read_to_string(format!("/proc/{id}/{file}")).unwrap_or_default()
+    };
+    let entries = std::fs::read_dir("/proc").unwrap().flatten();
+    entries
+        .map(|entry| entry.file_name().to_string_lossy().into_owned())
+        .filter(|id| {
+            read(id, "status").contains(&parent)
+                && read(id, "cmdline").contains("\"is_pooled\":false")
+        })
+        .collect()
+}
+
+#[test]
+fn each_record_counts_once_although_workers_are_killed() {
+    let node = Node::start(&[]);
+    let shop = Shop::create(&node);
+    // The long commit interval leaves results in open transactions at the kills.
+    shop.sql(&format!("CREATE TABLE t AS {ROWS};
+        CREATE MATERIALIZED VIEW total AS SELECT count(*) AS n FROM t;
+        CREATE STREAM copied AS SELECT n FROM t;
+        CREATE STREAM joined WITH (commit_interval_ms = 500) AS SELECT n, country FROM t JOIN latest(customers) c ON c._key = (n % 2 + 1)::text"));
+    let counts = "SELECT n, (SELECT count(*) FROM copied) AS a, (SELECT count(*) FROM joined) AS b FROM total";
+    for rows in [12_000, 20_000] {
+        let ids = workers(&node);
+        assert!(ids.len() >= 3, "{ids:?}");
+        shop.sql(&format!("INSERT INTO t (s, n) {ROWS}"));
+        Command::new("kill")
+            .arg("-KILL")
+            .args(ids)
+            .status()
+            .unwrap();
+        shop.sql(&format!("INSERT INTO t (s, n) {ROWS}"));
+        shop.expect(counts, &[format!("{rows},{rows},{rows}")]);
+    }
+}
+
+#[test]
+fn a_view_that_kills_its_worker_stays_failed() {
+    let mut node = Node::start(&["sql.memory.bytes=16000000"]);
+    let view = "MATERIALIZED VIEW v WITH (state_bytes = 1000000) AS SELECT";
+    let large = "sum(octet_length(repeat(s, 5000))) AS x FROM t";
+    Shop(&node).sql(&format!(
+        "CREATE TABLE t (s text, n bigint); CREATE {view} {large};
+        CREATE STREAM dropped AS SELECT repeat(s, 900000) AS x FROM t;
+        CREATE STREAM replaced AS SELECT repeat(s, 900000) AS x FROM t;
+        INSERT INTO t (s, n) {ROWS}"
+    ));
+    let assert_failed = |node: &Node| {
+        for name in ["v", "dropped", "replaced"] {
+            assert_contains(
+                &failure(node, name),
+                &["twice in a row", "sql.memory.bytes"],
+            );
+        }
+    };
+    assert_failed(&node);
+    // With this limit the view would succeed if it started.
+    node.kill();
+    node.restart_with("sql.memory.bytes=1000000000");
+    assert_failed(&node);
+    assert_eq!(workers(&node), [""; 0]);
+    let shop = Shop(&node);
+    shop.refuses("SELECT * FROM v", "has failed");
+    node.ok(&["stream", "resume", "v"]);
+    shop.sql("DROP STREAM dropped; CREATE OR REPLACE STREAM replaced AS SELECT s AS x FROM t");
+    shop.expect("SELECT count(*) FROM replaced", &["4000"]);
+    shop.expect(
+        "SELECT * FROM v",
+        &shop.rows("SELECT sum(octet_length(s)) * 5000 FROM t"),
+    );
+}
+
+#[test]
+fn the_largest_view_fails_at_the_common_limit() {
+    let node = Node::start(&[
+        "sql.memory.bytes=16000000",
+        "sql.memory.total.bytes=60000000",
+    ]);
+    let shop = Shop(&node);
+    shop.sql(&format!(
+        "CREATE TABLE t AS {ROWS}; CREATE MATERIALIZED VIEW small AS SELECT count(*) AS n FROM t"
+    ));
+    // The arguments fit the limit of a single worker, and stay in memory for minutes.
+    let large = "CREATE MATERIALIZED VIEW large AS SELECT levenshtein(repeat(s, 700), repeat(s, 701)) AS x FROM t";
+    let _ = node.run(&["sql", "-c", large]);
+    assert_contains(&failure(&node, "large"), &["sql.memory.total.bytes"]);
+    shop.sql(&format!("INSERT INTO t (s, n) {ROWS}"));
+    shop.expect("SELECT * FROM small", &["8000"]);
+}
+
+#[test]
+fn large_results_return_in_parts() {
+    let node = Node::start(&[]);
+    let shop = Shop::create(&node);
+    shop.sql(&format!("CREATE TABLE t AS {ROWS};
+        CREATE MATERIALIZED VIEW v AS SELECT n, max(repeat(s, 50)) AS x FROM t GROUP BY n;
+        CREATE STREAM wide AS SELECT repeat(s, 320) AS x FROM t;
+        CREATE STREAM joined AS SELECT repeat(s, 320) AS x, country FROM t JOIN latest(customers) c ON c._key = (n % 2 + 1)::text"));
+    for name in ["v", "wide", "joined"] {
+        shop.expect(&format!("SELECT count(*) FROM {name}"), &["4000"]);
+    }
+    // A lost part of the state would let the smaller value win.
+    node.ok(&["stream", "restart", "v"]);
+    shop.sql("INSERT INTO t (s, n) SELECT 'a' AS s, value FROM generate_series(1, 4001)");
+    shop.expect("SELECT n FROM v WHERE x < 'b'", &["4001"]);
+}
