@@ -31,6 +31,12 @@ pub struct Statements {
 }
 
 impl Statements {
+    /// Returns the engine of this node.
+    #[must_use]
+    pub fn engine(&self) -> Arc<Engine> {
+        self.engine.clone()
+    }
+
     /// Starts the SQL engine and registers streams with the task host.
     ///
     /// # Errors

@@ -11,6 +11,8 @@ mod leadership;
 mod links;
 mod ownership;
 mod ports;
+#[cfg(feature = "sql")]
+mod query_nodes;
 mod services;
 mod worker_calls;
 
@@ -24,4 +26,6 @@ pub use links::Links;
 pub use millstream_router::cluster_address;
 pub use ownership::{NodeOwners, is_cluster};
 pub use ports::cluster_ports;
+#[cfg(feature = "sql")]
+pub use query_nodes::share_queries;
 pub use worker_calls::{WorkerCalls, WorkerService};

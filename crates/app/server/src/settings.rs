@@ -121,6 +121,8 @@ pub struct Settings {
     pub sql_total_memory_bytes: usize,
     /// Time limit of one query.
     pub sql_time: Duration,
+    /// Number of scanned records from which a query runs on all nodes.
+    pub sql_distributed_records: u64,
     /// Maximum number of concurrent queries.
     pub sql_concurrency: usize,
     /// Interval between commits of a task's progress.
@@ -247,6 +249,7 @@ impl Settings {
             tier_interval: Duration::from_millis(values.number("tier.interval.ms")?),
             sql_memory_bytes: values.number("sql.memory.bytes")?,
             sql_total_memory_bytes: values.number("sql.memory.total.bytes")?,
+            sql_distributed_records: values.number("sql.distributed.min.records")?,
             sql_time: Duration::from_millis(values.number("sql.time.ms")?),
             sql_concurrency: values.number("sql.concurrency")?,
             task_commit_interval: Duration::from_millis(values.number("task.commit.interval.ms")?),

@@ -241,6 +241,8 @@ fn starts_at_latest(shell: &Shell<'_>, component: &str) {
         "--on-error",
         "skip",
         "--at-least-once",
+        "--shards",
+        "2",
         "--commit-interval-ms",
         "20",
         "--cpu-ms",

@@ -8,6 +8,7 @@ mod decimal_text;
 mod difference;
 mod finite;
 mod integer_operands;
+pub(crate) mod internal;
 mod interval_product;
 mod json_build;
 mod json_members;

@@ -31,6 +31,7 @@ mod tokens;
 pub use budget::QueryBudget;
 pub use error::Error;
 pub use error_messages::{ErrorContext, explain_error};
+pub use functions::internal::{function_parameters, internal_function};
 pub use grammar::Postgres;
 pub use plan::{build_session, logical_plan, optimize};
 pub use semantics::Semantics;

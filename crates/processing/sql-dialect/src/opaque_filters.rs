@@ -19,7 +19,7 @@ struct Opaque {
     signature: Signature,
 }
 
-static OPAQUE: LazyLock<Arc<ScalarUDF>> = LazyLock::new(|| {
+pub(crate) static OPAQUE: LazyLock<Arc<ScalarUDF>> = LazyLock::new(|| {
     Arc::new(ScalarUDF::new_from_impl(Opaque {
         signature: Signature::any(1, Volatility::Immutable),
     }))

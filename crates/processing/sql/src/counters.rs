@@ -1,5 +1,6 @@
 //! Statistics of a running query.
 
+use crate::Error;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,6 +16,15 @@ pub(crate) struct Counters {
     /// Maximum number of skipped records in a single scan, by topic and partition. A self-join
     /// scans a partition twice and skips the same records.
     left_out: Mutex<BTreeMap<(String, i32), u64>>,
+    /// Error of a scan. An exchange between nodes would keep only its text.
+    pub(crate) scan_error: Mutex<Option<Error>>,
+}
+
+/// Counters of one node's part of a distributed query.
+#[derive(serde::Serialize, serde::Deserialize)]
+pub(crate) struct PartReport {
+    stats: Stats,
+    left_out: Vec<((String, i32), u64)>,
 }
 
 /// Number of records that a query skipped because they do not match the schema of their topic. The
@@ -81,6 +91,35 @@ impl Counters {
             }
         }
         topics
+    }
+
+    pub(crate) fn part_report(&self) -> Result<PartReport, Error> {
+        self.scan_error.lock().clone().map_or(Ok(()), Err)?;
+        let left_out = self.left_out.lock().clone().into_iter().collect();
+        Ok(PartReport {
+            stats: self.stats(),
+            left_out,
+        })
+    }
+
+    /// Adds the progress of a part since `counted`, and updates that.
+    pub(crate) fn add_part(&self, PartReport { stats, left_out }: PartReport, counted: &mut Stats) {
+        for (counter, now, before) in [
+            (&self.rows_read, stats.rows_read, counted.rows_read),
+            (&self.bad_rows, stats.bad_rows, counted.bad_rows),
+            (&self.bytes_read, stats.bytes_read, counted.bytes_read),
+            (
+                &self.batches_skipped,
+                stats.batches_skipped,
+                counted.batches_skipped,
+            ),
+        ] {
+            counter.fetch_add(now.saturating_sub(before), Ordering::Relaxed);
+        }
+        *counted = stats;
+        for ((topic, partition), records) in left_out {
+            self.set_left_out(&topic, partition, records);
+        }
     }
 
     pub(crate) fn add_read(&self, bytes: usize) {

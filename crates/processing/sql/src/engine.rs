@@ -4,6 +4,7 @@
 use crate::admission::Admission;
 use crate::catalog::{CATALOG, Catalog, PUBLIC};
 use crate::counters::Counters;
+use crate::distributed::{self, Distribution};
 use crate::limits::{BATCH_ROWS_MAX, CONSTANTS_BYTES_MAX, SMALL_BATCH_ROWS_MAX, THREADS_MAX};
 use crate::log::{Log, SharedSystem};
 use crate::memory_pool::{QueryPool, SharedMemory};
@@ -28,7 +29,6 @@ use datafusion::execution::disk_manager::{DiskManagerBuilder, DiskManagerMode};
 use datafusion::execution::runtime_env::RuntimeEnvBuilder;
 use datafusion::execution::{SendableRecordBatchStream, SessionState, SessionStateBuilder};
 use datafusion::logical_expr::LogicalPlan;
-use datafusion::physical_plan::execute_stream;
 use datafusion::prelude::SessionConfig;
 use futures::future::BoxFuture;
 use futures::future::{FutureExt, select};
@@ -58,6 +58,7 @@ pub struct Engine {
     /// Functions, rules and options that all queries share.
     base: SessionState,
     admission: Admission,
+    pub(crate) distribution: Distribution,
     memory: SharedMemory,
     functions: OnceLock<FunctionPorts>,
     /// The worker processes, and this engine for their calls.
@@ -84,6 +85,7 @@ impl Engine {
             materialized,
             base,
             admission,
+            distribution: Distribution::default(),
             memory: SharedMemory::default(),
             functions: OnceLock::new(),
             workers: OnceLock::new(),
@@ -394,7 +396,7 @@ pub(crate) fn threads_max() -> usize {
         .min(THREADS_MAX)
 }
 
-fn base_session() -> Result<SessionState, DataFusionError> {
+pub(crate) fn base_session() -> Result<SessionState, DataFusionError> {
     let mut session = SessionConfig::new()
         .with_default_catalog_and_schema(CATALOG, PUBLIC)
         .with_create_default_catalog_and_schema(false)
@@ -441,7 +443,7 @@ async fn start(
         .plan(&state, parse_query(sql)?)
         .await
         .map_err(|error| context.explain(error))?;
-    execute_plan(state, plan)
+    execute_plan(state, context, plan)
         .await
         .map_err(|error| context.explain(error))
 }
@@ -449,6 +451,7 @@ async fn start(
 /// Optimizes a plan and starts it.
 pub(crate) async fn execute_plan(
     mut state: SessionState,
+    context: &Arc<Context>,
     logical: LogicalPlan,
 ) -> Result<SendableRecordBatchStream, DataFusionError> {
     let optimized = optimize(&state, &logical)?;
@@ -467,5 +470,7 @@ pub(crate) async fn execute_plan(
     if rows == BATCH_ROWS_MAX && is_two_ended(&physical)? {
         *state.config_mut() = state.config().clone().with_batch_size(TWO_ENDED_BATCH_ROWS);
     }
-    execute_stream(shrink_filters(physical)?, state.task_ctx())
+    distributed::execute(&state, context, &optimized, shrink_filters(physical)?)
+        .boxed()
+        .await
 }

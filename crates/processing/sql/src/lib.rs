@@ -15,6 +15,7 @@ mod catalog;
 mod condition;
 mod counters;
 mod dataflow;
+mod distributed;
 mod engine;
 mod limits;
 mod log;
@@ -32,6 +33,7 @@ mod worker;
 
 pub use condition::{Condition, Matches};
 pub use counters::{LeftOut, Stats};
+pub use distributed::{NodeStream, Nodes};
 pub use engine::{Engine, EngineConfig};
 pub use limits::Limits;
 pub use millstream_sql_dialect::{Error, split_statements};

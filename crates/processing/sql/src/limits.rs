@@ -18,6 +18,8 @@ pub struct Limits {
     pub queries_max: usize,
     /// Size limit of one read from the log. Each partition of a query has one read at a time.
     pub read_bytes_max: usize,
+    /// A query that scans at least this many records runs on all nodes.
+    pub distributed_records_min: u64,
 }
 
 impl Default for Limits {
@@ -29,6 +31,7 @@ impl Default for Limits {
             time_max: Duration::from_secs(300),
             queries_max: 16,
             read_bytes_max: 1 << 20,
+            distributed_records_min: 1_000_000,
         }
     }
 }

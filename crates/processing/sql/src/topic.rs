@@ -9,6 +9,7 @@ mod preimage;
 pub(crate) mod primary_key;
 pub(crate) mod prune;
 pub(crate) mod rows;
+pub(crate) mod saved_scan;
 mod scan;
 pub(crate) mod table;
 pub(crate) mod two_ended;

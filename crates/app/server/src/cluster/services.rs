@@ -31,6 +31,7 @@ pub struct NodeServices {
     broker: OnceLock<Arc<Broker>>,
     kafka: OnceLock<ExternalConnections>,
     http: OnceLock<StreamService>,
+    sql: OnceLock<StreamService>,
     workers: OnceLock<WorkerService>,
 }
 
@@ -69,6 +70,11 @@ impl NodeServices {
 
     pub fn serve_workers(&self, workers: WorkerService) {
         self.workers.get_or_init(|| workers);
+    }
+
+    #[cfg(feature = "sql")]
+    pub fn serve_sql(&self, sql: StreamService) {
+        self.sql.get_or_init(|| sql);
     }
 
     pub fn serve_http(&self, http: StreamService) {
@@ -141,6 +147,12 @@ impl Services for NodeServices {
                 TlsStream::Server(stream) => kafka.serve_tls(stream, from),
                 TlsStream::Client(_) => {}
             },
+        }
+    }
+
+    fn sql(&self, stream: Stream) {
+        if let Some(sql) = self.sql.get() {
+            sql(stream);
         }
     }
 

@@ -19,6 +19,7 @@ pub fn start(settings: &Settings, ports: Ports) -> Result<Arc<Statements>, Error
         memory_bytes_max: settings.sql_memory_bytes,
         total_memory_bytes_max: settings.sql_total_memory_bytes,
         time_max: settings.sql_time,
+        distributed_records_min: settings.sql_distributed_records,
         queries_max: settings.sql_concurrency,
         ..Limits::default()
     };

@@ -267,6 +267,13 @@ impl Workers {
     /// Runs the deployments of this node, and answers other nodes.
     fn run(&self, calls: Arc<WorkerCalls>, links: &Links) {
         self.host.start();
+        #[cfg(feature = "sql")]
+        crate::cluster::share_queries(
+            self.postgres.statements().engine(),
+            calls.clone(),
+            links,
+            self.queries.clone(),
+        );
         links.services.serve_workers(WorkerService {
             calls,
             components: self.components.clone(),

@@ -127,7 +127,7 @@ fn as_checked(expr: &Expr) -> Option<(&Checked, &Vec<Expr>)> {
 /// A whole formula. A sum of a thousand terms is one function call instead of a thousand nested
 /// ones.
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct Checked {
+pub(super) struct Checked {
     /// Formula in postfix notation.
     steps: Vec<Step>,
     result: DataType,
@@ -169,6 +169,38 @@ impl Checked {
             Arc::new(ScalarUDF::new_from_impl(function)),
             args,
         ))
+    }
+
+    /// Returns the result type and the steps as text.
+    pub(super) fn parameters(&self) -> Vec<String> {
+        let steps = self.steps.iter().map(|step| match step {
+            Step::Argument => String::new(),
+            Step::Operator(op) => op.to_string(),
+        });
+        std::iter::once(self.result.to_string())
+            .chain(steps)
+            .collect()
+    }
+
+    /// Reverses [`Self::parameters`].
+    pub(super) fn from_parameters(parameters: &[String]) -> Option<Self> {
+        let (result, steps) = parameters.split_first()?;
+        let steps = steps.iter().map(|step| {
+            Some(match step.as_str() {
+                "" => Step::Argument,
+                "+" => Step::Operator(Operator::Plus),
+                "-" => Step::Operator(Operator::Minus),
+                "*" => Step::Operator(Operator::Multiply),
+                "/" => Step::Operator(Operator::Divide),
+                "%" => Step::Operator(Operator::Modulo),
+                _ => return None,
+            })
+        });
+        Some(Self {
+            steps: steps.collect::<Option<_>>()?,
+            result: result.parse().ok()?,
+            signature: Signature::variadic_any(Volatility::Immutable),
+        })
     }
 
     /// Evaluates the formula with the given values and operation.

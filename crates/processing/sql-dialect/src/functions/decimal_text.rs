@@ -15,12 +15,20 @@ const MAGNITUDE_MIN: f64 = 1e-39;
 
 /// Returns the digits of a float, without an exponent.
 pub(super) fn decimal_text(float: Expr) -> Expr {
-    let signature = Signature::exact(vec![DataType::Float64], Volatility::Immutable);
-    ScalarUDF::new_from_impl(DecimalText(signature)).call(vec![float])
+    ScalarUDF::new_from_impl(DecimalText::new()).call(vec![float])
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct DecimalText(Signature);
+pub(super) struct DecimalText(Signature);
+
+impl DecimalText {
+    pub(super) fn new() -> Self {
+        Self(Signature::exact(
+            vec![DataType::Float64],
+            Volatility::Immutable,
+        ))
+    }
+}
 
 impl ScalarUDFImpl for DecimalText {
     fn name(&self) -> &'static str {

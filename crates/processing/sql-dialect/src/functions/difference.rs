@@ -82,12 +82,12 @@ pub(super) fn length(interval: Expr) -> Expr {
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct Length {
+pub(super) struct Length {
     signature: Signature,
 }
 
 impl Length {
-    fn new() -> Self {
+    pub(super) fn new() -> Self {
         let interval = DataType::Interval(IntervalUnit::MonthDayNano);
         Self {
             signature: Signature::uniform(1, vec![interval], Volatility::Immutable),

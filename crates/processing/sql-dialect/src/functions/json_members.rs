@@ -70,15 +70,7 @@ fn member(expr: &Expr) -> Option<(&Column, &str)> {
 fn rewrite(projection: &Projection, keys: &Keys) -> Result<LogicalPlan> {
     let name_of = |column: &Column| format!("members of {column}");
     let parsed = keys.iter().map(|(column, keys)| {
-        let fields = keys
-            .iter()
-            .map(|key| Field::new(key, DataType::Utf8, true))
-            .collect();
-        let function = JsonMembers {
-            fields,
-            signature: Signature::exact(vec![DataType::Utf8], Volatility::Immutable),
-        };
-        ScalarUDF::new_from_impl(function)
+        ScalarUDF::new_from_impl(JsonMembers::new(keys))
             .call(vec![Expr::Column(column.clone())])
             .alias(name_of(column))
     });
@@ -108,7 +100,7 @@ fn rewrite(projection: &Projection, keys: &Keys) -> Result<LogicalPlan> {
 
 /// Returns a struct with the result of `->>` for each of `fields`.
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct JsonMembers {
+pub(super) struct JsonMembers {
     fields: Fields,
     signature: Signature,
 }
@@ -154,6 +146,25 @@ fn append_text(json: &str, parser: &mut Jiter<'_>, column: &mut StringBuilder) -
         );
     }
     Some(())
+}
+
+impl JsonMembers {
+    pub(super) fn new<'a>(keys: impl IntoIterator<Item = &'a String>) -> Self {
+        Self {
+            fields: keys
+                .into_iter()
+                .map(|key| Field::new(key, DataType::Utf8, true))
+                .collect(),
+            signature: Signature::exact(vec![DataType::Utf8], Volatility::Immutable),
+        }
+    }
+
+    pub(super) fn keys(&self) -> Vec<String> {
+        self.fields
+            .iter()
+            .map(|field| field.name().clone())
+            .collect()
+    }
 }
 
 impl ScalarUDFImpl for JsonMembers {

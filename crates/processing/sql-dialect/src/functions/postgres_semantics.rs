@@ -383,12 +383,12 @@ fn json_integer(expr: &Expr, to: &DataType) -> Option<Expr> {
 
 /// Rounds to the nearest integer, with halves to even.
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct RoundEven {
+pub(super) struct RoundEven {
     signature: Signature,
 }
 
 impl RoundEven {
-    fn new() -> Self {
+    pub(super) fn new() -> Self {
         Self {
             signature: Signature::uniform(1, vec![DataType::Float64], Volatility::Immutable),
         }

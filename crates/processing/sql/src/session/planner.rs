@@ -135,7 +135,7 @@ impl Planner {
         };
         if goal == Goal::Rows {
             self.is_planned.store(true, Ordering::Relaxed);
-            return execute_plan(state, plan).await;
+            return execute_plan(state, &self.context, plan).await;
         }
         let analyzed =
             state

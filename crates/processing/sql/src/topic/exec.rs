@@ -23,7 +23,7 @@ use std::sync::Arc;
 /// Scan of the partitions of a topic.
 #[derive(Debug, Clone)]
 pub(crate) struct TopicExec {
-    scans: Vec<Scan>,
+    pub(crate) scans: Vec<Scan>,
     properties: Arc<PlanProperties>,
     /// Dynamic filters: they become narrower while the query runs.
     dynamic_filters: Vec<Arc<dyn PhysicalExpr>>,
@@ -62,7 +62,7 @@ impl DisplayAs for TopicExec {
         write!(
             f,
             "TopicExec: partitions={:?}, projection=[{}]",
-            self.scans,
+            Vec::from_iter(self.scans.iter().filter(|scan| scan.range.0 < scan.range.1)),
             columns.join(", ")
         )?;
         self.dynamic_filters

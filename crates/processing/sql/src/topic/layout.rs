@@ -49,7 +49,7 @@ pub(crate) enum Part {
 }
 
 /// Selection of the records of a topic.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(crate) enum Rows {
     /// Records that match the schema.
     Valid,
@@ -83,6 +83,17 @@ impl Layout {
                 })?))
             }
         };
+        let keys = key_schema(topic, schemas).map(Arc::new);
+        Ok(Self::with_schemas(topic, rows, values, keys))
+    }
+
+    /// Creates the columns for given schemas of the values and keys.
+    pub(crate) fn with_schemas(
+        topic: &str,
+        rows: Rows,
+        values: Option<Arc<TableSchema>>,
+        keys: Option<Arc<TableSchema>>,
+    ) -> Self {
         let mut columns: Vec<(FieldRef, Part)> = Vec::new();
         match (rows, &values) {
             (Rows::Valid, Some(table)) => {
@@ -99,7 +110,6 @@ impl Layout {
             columns.push((new_field(REASON, DataType::Utf8, false), Part::Reason));
         }
         columns.extend(metadata_columns());
-        let keys = key_schema(topic, schemas).map(Arc::new);
         columns.extend(keys.iter().map(|keys| {
             (
                 new_field(TYPED_KEY, typed_key::data_type(keys), true),
@@ -107,14 +117,14 @@ impl Layout {
             )
         }));
         let (fields, parts): (Vec<FieldRef>, Vec<Part>) = columns.into_iter().unzip();
-        Ok(Self {
+        Self {
             topic: topic.to_owned(),
             rows,
             schema: Arc::new(Schema::new(fields)),
             parts,
             values,
             keys,
-        })
+        }
     }
 }
 

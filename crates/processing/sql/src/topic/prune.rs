@@ -9,7 +9,7 @@ use datafusion::scalar::ScalarValue;
 use std::collections::BTreeSet;
 
 /// Positions of the records that a query may need. Bounds are inclusive.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(crate) struct Scope {
     /// Partitions; `None` for all.
     pub(crate) partitions: Option<BTreeSet<i32>>,

@@ -63,6 +63,13 @@ impl std::fmt::Debug for Scan {
 }
 
 impl Scan {
+    /// Returns an estimate of the records that the scan reads at most.
+    pub(crate) fn records_max(&self) -> u64 {
+        let offsets = self.range.1.0.abs_diff(self.range.0.0);
+        self.rows_max
+            .map_or(offsets, |rows| offsets.min(rows as u64))
+    }
+
     /// Returns the rows. With `dynamic_filters`, the scan alternates between both ends of the
     /// partition until no remaining record matches.
     pub(super) fn execute(
@@ -369,7 +376,8 @@ impl ScanState {
         let fetched = scan
             .log
             .read(scan.partition, self.chunk.next, scan.read_bytes_max)
-            .await?;
+            .await
+            .inspect_err(|error| *scan.counters.scan_error.lock() = Some(error.clone()))?;
         // Retention can delete records during the query. The scan then continues at the new log
         // start offset.
         self.chunk.next = self.chunk.next.max(fetched.bounds.log_start);

@@ -38,6 +38,8 @@ pub(crate) struct Workers {
     continuous: Mutex<Vec<Weak<Process>>>,
     /// Limits the calls that are not queries, and so have no slot.
     pub(super) calls: Semaphore,
+    /// Limits the parts of distributed queries.
+    pub(crate) parts: Semaphore,
 }
 
 /// Exclusive use of a worker. Dropping it cancels the worker's statement.
@@ -54,6 +56,7 @@ impl Workers {
         let workers = Arc::new(Self {
             runtime: runtime.clone(),
             io: Handle::current(),
+            parts: Semaphore::new(limits.queries_max),
             calls: Semaphore::new(limits.queries_max),
             limits,
             memory: SharedMemory::default(),

@@ -47,7 +47,7 @@ impl Proxy {
     }
 
     /// Forgets all answers, and sets whether new ones are kept.
-    pub(super) fn set_caching(&self, is_caching: bool) {
+    pub(crate) fn set_caching(&self, is_caching: bool) {
         *self.cache.lock() = is_caching.then(HashMap::new);
     }
 

@@ -76,6 +76,10 @@ impl Services {
             }
             "view rows" => self.view_rows(request, channel).await,
             "guest" => guest::serve(&self.engine, request, channel).await,
+            "placement" => {
+                crate::distributed::serve_placement(&self.engine, request, channel).await
+            }
+            "tunnel" => crate::distributed::serve_tunnel(&self.engine, request, channel).await,
             _ => Err(malformed(name)),
         }
     }

@@ -1,0 +1,66 @@
+//! Connects the SQL engines of the nodes, for distributed queries.
+
+use super::{Links, WorkerCalls, cluster_address};
+use async_trait::async_trait;
+use millstream_metadata::features::LEVEL_MOVES;
+use millstream_peer::Channel;
+use millstream_runtime::Tasks;
+use millstream_sql::{Engine, NodeStream, Nodes};
+use millstream_types::{BrokerId, TopicPartition};
+use std::sync::Arc;
+
+/// Lets `engine` use the other nodes, and serves their streams until `tasks` stop.
+pub fn share_queries(engine: Arc<Engine>, calls: Arc<WorkerCalls>, links: &Links, tasks: Tasks) {
+    engine.use_nodes(calls);
+    links.services.serve_sql(Box::new(move |stream| {
+        let engine = engine.clone();
+        tasks.spawn_until_stopped("part of a query", async move {
+            engine.serve_node(Box::new(stream)).await;
+        });
+    }));
+}
+
+#[async_trait]
+impl Nodes for WorkerCalls {
+    fn local(&self) -> BrokerId {
+        self.quorum.node_id()
+    }
+
+    fn available(&self) -> Vec<BrokerId> {
+        let image = self.quorum.image();
+        if image.feature_level() < LEVEL_MOVES || !self.quorum.reaches_majority() {
+            return Vec::new();
+        }
+        image
+            .brokers()
+            .map(|node| node.id)
+            .filter(|id| image.takes_work(*id))
+            .collect()
+    }
+
+    fn replicas(&self, partition: TopicPartition) -> Vec<BrokerId> {
+        let image = self.quorum.image();
+        let state = image
+            .topic(partition.topic)
+            .and_then(|topic| topic.partition(partition.partition));
+        state.map(|state| state.isr.to_vec()).unwrap_or_default()
+    }
+
+    async fn connect(&self, node: BrokerId) -> Result<Box<dyn NodeStream>, String> {
+        let address =
+            cluster_address(&self.quorum.image(), node).ok_or("its address is unknown")?;
+        Ok(Box::new(self.client.open(&address, Channel::Sql).await?))
+    }
+
+    async fn fenced(&self, node: BrokerId) {
+        let mut images = self.quorum.watch();
+        let _ = images
+            .wait_for(|image| !image.is_alive(node))
+            .await
+            .map(drop);
+    }
+
+    async fn catch_up(&self) -> Result<(), String> {
+        self.quorum.catch_up().await
+    }
+}

@@ -1,0 +1,148 @@
+//! Encoding of our scans and functions in plans that travel to other nodes.
+
+use crate::query::Context;
+use crate::topic::exec::TopicExec;
+use crate::topic::saved_scan::SavedScan;
+use datafusion::common::{Result, internal_datafusion_err, not_impl_err};
+use datafusion::error::DataFusionError;
+use datafusion::execution::{FunctionRegistry, TaskContext};
+use datafusion::logical_expr::{AggregateUDF, ScalarUDF};
+use datafusion::physical_plan::ExecutionPlan;
+use datafusion_distributed::DistributedCodec;
+use datafusion_proto::bytes::{
+    physical_plan_from_bytes_with_proto_converter, physical_plan_to_bytes_with_proto_converter,
+};
+use datafusion_proto::physical_plan::{
+    ComposedPhysicalExtensionCodec, DeduplicatingProtoConverter, PhysicalExtensionCodec,
+    PhysicalProtoConverterExtension,
+};
+use millstream_sql_dialect::{function_parameters, internal_function};
+use std::sync::Arc;
+
+type Plan = Arc<dyn ExecutionPlan>;
+
+/// Refuses to encode a function that would be decoded as another one.
+#[derive(Debug, Clone)]
+pub(super) struct Codec {
+    pub context: Arc<Context>,
+    /// The functions that every worker has.
+    pub functions: Arc<TaskContext>,
+}
+
+impl Codec {
+    pub fn encode(&self, plan: Plan) -> Result<Vec<u8>> {
+        let converter = DeduplicatingProtoConverter::default();
+        Ok(
+            physical_plan_to_bytes_with_proto_converter(plan, &self.composed(), &converter)?
+                .to_vec(),
+        )
+    }
+
+    pub fn decode(&self, bytes: &[u8]) -> Result<Plan> {
+        let converter = DeduplicatingProtoConverter::default();
+        physical_plan_from_bytes_with_proto_converter(
+            bytes,
+            &self.functions,
+            &self.composed(),
+            &converter,
+        )
+    }
+
+    /// The codecs have the same positions as in the library's decoder.
+    fn composed(&self) -> ComposedPhysicalExtensionCodec {
+        ComposedPhysicalExtensionCodec::new(vec![Arc::new(Exchanges), Arc::new(self.clone())])
+    }
+}
+
+impl PhysicalExtensionCodec for Codec {
+    fn try_decode(
+        &self,
+        bytes: &[u8],
+        _: &[Plan],
+        _: &TaskContext,
+        _: &dyn PhysicalProtoConverterExtension,
+    ) -> Result<Plan> {
+        let saved: SavedScan = serde_json::from_slice(bytes).map_err(malformed)?;
+        Ok(Arc::new(saved.load(&self.context)?))
+    }
+
+    fn try_encode(
+        &self,
+        plan: Plan,
+        bytes: &mut Vec<u8>,
+        _: &dyn PhysicalProtoConverterExtension,
+    ) -> Result<()> {
+        match plan.downcast_ref::<TopicExec>().and_then(SavedScan::of) {
+            Some(saved) => serde_json::to_writer(bytes, &saved).map_err(malformed),
+            None => local_only(plan.name()),
+        }
+    }
+
+    fn try_decode_udf(&self, name: &str, bytes: &[u8]) -> Result<Arc<ScalarUDF>> {
+        let parameters: Vec<String> = serde_json::from_slice(bytes).map_err(malformed)?;
+        match internal_function(name, &parameters) {
+            Some(function) => Ok(Arc::new(function)),
+            None => self.functions.udf(name),
+        }
+    }
+
+    fn try_encode_udf(&self, function: &ScalarUDF, bytes: &mut Vec<u8>) -> Result<()> {
+        serde_json::to_writer(&mut *bytes, &function_parameters(function)).map_err(malformed)?;
+        match self.try_decode_udf(function.name(), bytes) {
+            Ok(decoded) if *decoded == *function => Ok(()),
+            _ => local_only(function.name()),
+        }
+    }
+
+    fn try_decode_udaf(&self, name: &str, _: &[u8]) -> Result<Arc<AggregateUDF>> {
+        self.functions.udaf(name)
+    }
+
+    fn try_encode_udaf(&self, function: &AggregateUDF, _: &mut Vec<u8>) -> Result<()> {
+        match self.functions.udaf(function.name()) {
+            Ok(decoded) if *decoded == *function => Ok(()),
+            _ => local_only(function.name()),
+        }
+    }
+}
+
+/// The library's codec of its operators, which leaves functions to the next codec.
+#[derive(Debug)]
+struct Exchanges;
+
+impl PhysicalExtensionCodec for Exchanges {
+    fn try_decode(
+        &self,
+        bytes: &[u8],
+        inputs: &[Plan],
+        context: &TaskContext,
+        converter: &dyn PhysicalProtoConverterExtension,
+    ) -> Result<Plan> {
+        DistributedCodec.try_decode(bytes, inputs, context, converter)
+    }
+
+    fn try_encode(
+        &self,
+        plan: Plan,
+        bytes: &mut Vec<u8>,
+        converter: &dyn PhysicalProtoConverterExtension,
+    ) -> Result<()> {
+        DistributedCodec.try_encode(plan, bytes, converter)
+    }
+
+    fn try_encode_udf(&self, function: &ScalarUDF, _: &mut Vec<u8>) -> Result<()> {
+        local_only(function.name())
+    }
+
+    fn try_encode_udaf(&self, function: &AggregateUDF, _: &mut Vec<u8>) -> Result<()> {
+        local_only(function.name())
+    }
+}
+
+pub(super) fn local_only(name: &str) -> Result<()> {
+    not_impl_err!("{name} can't be sent to other nodes")
+}
+
+fn malformed(error: serde_json::Error) -> DataFusionError {
+    internal_datafusion_err!("a plan for another node is malformed: {error}")
+}

@@ -1,0 +1,254 @@
+//! Starts the parts of a query, adds up their statistics, and fails if one of them fails.
+
+use super::OnDrop;
+use super::codec::Codec;
+use super::connections::Connections;
+use super::planner::{Placement, check_portable, large_scans};
+use super::wire::{Purpose, read_frame, unavailable, write_frame};
+use crate::counters::PartReport;
+use crate::engine::base_session;
+use crate::query::Context;
+use crate::worker::{Link, Message};
+use crate::{Error, Stats};
+use arrow::record_batch::RecordBatch;
+use datafusion::common::Result;
+use datafusion::execution::{SendableRecordBatchStream, SessionState};
+use datafusion::logical_expr::{LogicalPlan, PlanType, StringifiedPlan};
+use datafusion::physical_plan::explain::ExplainExec;
+use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
+use datafusion::physical_plan::{ExecutionPlan, execute_stream};
+use datafusion_distributed::{DistributedExt, display_plan_ascii};
+use futures::StreamExt;
+use futures::future::{join_all, try_join_all};
+use millstream_runtime::Tasks;
+use millstream_types::BrokerId;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::DuplexStream;
+use tokio::time::timeout;
+
+type Plan = Arc<dyn ExecutionPlan>;
+
+/// A query runs without the nodes that have not started their parts after this time.
+const START_TIME_MAX: Duration = Duration::from_secs(5);
+/// Time without rows after which the parts are asked for their statistics.
+const REPORT_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Starts `plan`, the physical form of `logical`: on all nodes if it is large, and otherwise here.
+pub(crate) async fn execute(
+    state: &SessionState,
+    context: &Arc<Context>,
+    logical: &LogicalPlan,
+    mut plan: Plan,
+) -> Result<SendableRecordBatchStream> {
+    if let Some(node) = context.materialized.node.get() {
+        let coordinator = Coordinator {
+            state,
+            context,
+            link: &node.link,
+        };
+        if let LogicalPlan::Explain(explain) = logical {
+            // The explanation already contains the errors of planning.
+            if let Ok(Some(text)) = coordinator.explain(&explain.plan).await {
+                plan = with_explanation(plan, text);
+            }
+        } else if let Some(rows) = coordinator.start(&plan).await? {
+            return Ok(rows);
+        }
+    }
+    execute_stream(plan, state.task_ctx())
+}
+
+struct Coordinator<'a> {
+    state: &'a SessionState,
+    context: &'a Arc<Context>,
+    link: &'a Link,
+}
+
+impl Coordinator<'_> {
+    /// Returns `None` for a small query, and without other nodes.
+    async fn place(&self, plan: &Plan) -> Result<Option<(Placement, Codec)>> {
+        let Some(partitions) = large_scans(plan, self.context.limits.distributed_records_min)?
+        else {
+            return Ok(None);
+        };
+        let placement: Placement = self
+            .link
+            .call("placement", Message::new(&partitions))
+            .await?
+            .head()?;
+        if placement.nodes.len() < 2 {
+            return Ok(None);
+        }
+        let codec = Codec {
+            context: self.context.clone(),
+            functions: base_session()?.task_ctx(),
+        };
+        Ok(Some((placement, codec)))
+    }
+
+    async fn explain(&self, logical: &LogicalPlan) -> Result<Option<String>> {
+        let plan = self
+            .state
+            .query_planner()
+            .create_physical_plan(logical, self.state)
+            .await?;
+        let Some((placement, codec)) = self.place(&plan).await? else {
+            return Ok(None);
+        };
+        if let Err(error) = check_portable(&plan, &codec) {
+            return Ok(Some(format!("Runs on one node: {}", error.message())));
+        }
+        let (_, plan) = placement.distribute(self.state, plan).await?;
+        let nodes: Vec<_> = placement.nodes.iter().map(ToString::to_string).collect();
+        let stages = display_plan_ascii(plan.as_ref(), false);
+        Ok(Some(format!(
+            "Runs on nodes {}:\n{stages}",
+            nodes.join(", ")
+        )))
+    }
+
+    async fn start(&self, plan: &Plan) -> Result<Option<SendableRecordBatchStream>> {
+        let placed = self.place(plan).await?;
+        let Some((mut placement, codec)) =
+            placed.filter(|(_, codec)| check_portable(plan, codec).is_ok())
+        else {
+            return Ok(None);
+        };
+        let tasks = Tasks::new();
+        let connections = Connections {
+            link: self.link.clone(),
+            query: placement.query,
+            tasks: tasks.clone(),
+            codec,
+        };
+        let open = OnDrop(move || tasks.stop());
+        let mut starts = Vec::new();
+        for node in &placement.nodes {
+            starts.push(self.start_part(&connections, *node));
+        }
+        let parts: Vec<Part> = join_all(starts).await.into_iter().flatten().collect();
+        placement.nodes = parts.iter().map(|part| part.node).collect();
+        if parts.len() < 2 {
+            return Ok(None);
+        }
+        let Ok((mut state, plan)) = placement.distribute(self.state, plan.clone()).await else {
+            return Ok(None);
+        };
+        state
+            .config_mut()
+            .set_distributed_channel_resolver(connections);
+        let schema = plan.schema();
+        let running = Running {
+            rows: execute_stream(plan, state.task_ctx())?,
+            parts,
+            context: self.context.clone(),
+        };
+        let rows = futures::stream::try_unfold((running, open), |(mut running, open)| async move {
+            let batch = running.next().await;
+            batch.map(|batch| batch.map(|batch| (batch, (running, open))))
+        });
+        Ok(Some(Box::pin(RecordBatchStreamAdapter::new(schema, rows))))
+    }
+
+    async fn start_part(&self, connections: &Connections, node: BrokerId) -> Option<Part> {
+        let defaults = connections
+            .codec
+            .functions
+            .session_config()
+            .options()
+            .entries();
+        let mut options = Vec::new();
+        for entry in self.state.config_options().entries() {
+            if defaults
+                .iter()
+                .any(|one| one.key == entry.key && one.value != entry.value)
+            {
+                options.extend(entry.value.map(|value| (entry.key, value)));
+            }
+        }
+        let mut part = Part {
+            node,
+            control: connections.open(node, Purpose::Control),
+            counted: Stats::default(),
+        };
+        timeout(START_TIME_MAX, part.report(options, self.context))
+            .await
+            .ok()?
+            .ok()?;
+        Some(part)
+    }
+}
+
+/// Adds text to the physical plan that EXPLAIN shows.
+fn with_explanation(plan: Plan, text: String) -> Plan {
+    let Some(explain) = plan.downcast_ref::<ExplainExec>() else {
+        return plan;
+    };
+    let mut rows = explain.stringified_plans().to_vec();
+    for row in rows
+        .iter_mut()
+        .filter(|row| row.plan_type == PlanType::FinalPhysicalPlan)
+    {
+        *row = StringifiedPlan::new(PlanType::FinalPhysicalPlan, format!("{}\n{text}", row.plan));
+    }
+    Arc::new(ExplainExec::new(plan.schema(), rows, explain.verbose()))
+}
+
+/// The tasks of a query on one node.
+struct Part {
+    node: BrokerId,
+    control: DuplexStream,
+    /// Statistics that the query's counters already contain.
+    counted: Stats,
+}
+
+impl Part {
+    /// Counts the part's progress. Only the first call has `options`.
+    async fn report(
+        &mut self,
+        options: Vec<(String, String)>,
+        context: &Context,
+    ) -> Result<(), Error> {
+        let node = self.node;
+        let lost = move |_: Error| {
+            unavailable(format!(
+                "node {node} ran a part of this query, and has stopped or can't be reached: run the query again"
+            ))
+        };
+        write_frame(&mut self.control, &options)
+            .await
+            .map_err(lost)?;
+        let report: Result<PartReport, Error> =
+            read_frame(&mut self.control).await.map_err(lost)?;
+        context.counters.add_part(report?, &mut self.counted);
+        Ok(())
+    }
+}
+
+struct Running {
+    rows: SendableRecordBatchStream,
+    parts: Vec<Part>,
+    context: Arc<Context>,
+}
+
+impl Running {
+    /// Returns the next rows. The result ends only after every part has confirmed that it is intact.
+    async fn next(&mut self) -> Result<Option<RecordBatch>> {
+        loop {
+            let next = timeout(REPORT_INTERVAL, self.rows.next()).await;
+            if let Ok(Some(Ok(batch))) = next {
+                return Ok(Some(batch));
+            }
+            // The error of a part says more than the broken exchange that it causes.
+            let mut reports = Vec::new();
+            for part in &mut self.parts {
+                reports.push(part.report(Vec::new(), &self.context));
+            }
+            try_join_all(reports).await?;
+            if let Ok(last) = next {
+                return last.transpose();
+            }
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! The scan of a topic in a form for other nodes. Its offsets and schemas are those of the planning.
+
+use super::exec::TopicExec;
+use super::layout::{Layout, Rows};
+use super::prune::Scope;
+use super::scan::Scan;
+use crate::Error;
+use crate::query::Context;
+use datafusion::common::Result;
+use millstream_schema::TableSchema;
+use millstream_types::{Offset, TopicPartition};
+use serde::{Deserialize, Serialize};
+use std::ops::Range;
+use std::sync::Arc;
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct SavedScan {
+    topic: String,
+    rows: Rows,
+    value_schema: Option<i32>,
+    key_schema: Option<i32>,
+    projection: Vec<usize>,
+    scope: Scope,
+    rows_max: Option<usize>,
+    partitions: Vec<SavedPartition>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct SavedPartition {
+    partition: TopicPartition,
+    range: (Offset, Offset),
+    skipped: Vec<Range<Offset>>,
+}
+
+impl SavedScan {
+    pub(crate) fn of(exec: &TopicExec) -> Option<Self> {
+        let first = exec.scans.first()?;
+        let save = |scan: &Scan| SavedPartition {
+            partition: scan.partition,
+            range: scan.range,
+            skipped: scan.skipped.to_vec(),
+        };
+        Some(Self {
+            topic: first.layout.topic.clone(),
+            rows: first.layout.rows,
+            value_schema: first.layout.values.as_ref().map(|schema| schema.id()),
+            key_schema: first.layout.keys.as_ref().map(|schema| schema.id()),
+            projection: first.projection.clone(),
+            scope: first.scope.clone(),
+            rows_max: first.rows_max,
+            partitions: exec.scans.iter().map(save).collect(),
+        })
+    }
+
+    pub(crate) fn load(&self, context: &Context) -> Result<TopicExec> {
+        let values = self
+            .value_schema
+            .map(|id| self.schema(id, context))
+            .transpose()?;
+        let keys = self
+            .key_schema
+            .map(|id| self.schema(id, context))
+            .transpose()?;
+        let layout = Arc::new(Layout::with_schemas(&self.topic, self.rows, values, keys));
+        let schema = Arc::new(layout.schema.project(&self.projection)?);
+        let load = |saved: &SavedPartition| Scan {
+            log: context.log.clone(),
+            schemas: context.schemas.clone(),
+            counters: context.counters.clone(),
+            layout: layout.clone(),
+            projection: self.projection.clone(),
+            schema: schema.clone(),
+            scope: self.scope.clone(),
+            partition: saved.partition,
+            range: saved.range,
+            skipped: saved.skipped.clone().into(),
+            rows_max: self.rows_max,
+            read_bytes_max: context.limits.read_bytes_max,
+        };
+        Ok(TopicExec::new(
+            schema.clone(),
+            self.partitions.iter().map(load).collect(),
+        ))
+    }
+
+    fn schema(&self, id: i32, context: &Context) -> Result<Arc<TableSchema>, Error> {
+        let unusable = |reason: String| Error::Schema {
+            topic: self.topic.clone(),
+            reason,
+        };
+        let registered = context
+            .schemas
+            .by_id(id)
+            .ok_or_else(|| unusable(format!("schema {id} was deleted")))?;
+        let schema = TableSchema::of(&registered, context.schemas.as_ref());
+        schema
+            .map(Arc::new)
+            .map_err(|error| unusable(error.to_string()))
+    }
+}
