@@ -14,6 +14,7 @@ pub(crate) mod code {
     pub const INVALID_PARAMETER_VALUE: &str = "22023";
     pub const INVALID_TEXT: &str = "22P02";
     pub const INVALID_BINARY: &str = "22P03";
+    pub const BAD_COPY_FORMAT: &str = "22P04";
     pub const READ_ONLY_TRANSACTION: &str = "25006";
     pub const FAILED_TRANSACTION: &str = "25P02";
     pub const UNKNOWN_STATEMENT: &str = "26000";

@@ -8,6 +8,7 @@
 //! messages itself, because `pgwire` panics on short ones and buffers up to 1 GiB of one.
 
 mod catalog;
+mod copy;
 mod error;
 mod login;
 mod message;

@@ -21,6 +21,9 @@ pub(crate) enum Message {
     Close(Target),
     Flush,
     Sync,
+    CopyData(Bytes),
+    CopyDone,
+    CopyFail(String),
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -44,6 +47,10 @@ pub(crate) enum Target {
 pub(crate) struct Formats(Vec<bool>);
 
 impl Formats {
+    pub(crate) fn all(is_binary: bool) -> Self {
+        Self(vec![is_binary])
+    }
+
     pub(crate) fn is_binary(&self, index: usize) -> bool {
         self.0
             .get(index)
@@ -90,6 +97,9 @@ impl Message {
                 rows_max: body.int32()?.try_into().unwrap_or(0),
             },
             b'C' => Self::Close(body.target()?),
+            b'd' => Self::CopyData(body.0.clone()),
+            b'c' => Self::CopyDone,
+            b'f' => Self::CopyFail(body.text()?),
             b'H' => Self::Flush,
             Self::SYNC => Self::Sync,
             _ => {

@@ -1,23 +1,30 @@
 //! State of one connection after its login, and the simple query protocol.
 
+mod asyncpg;
 mod control;
 mod cursor;
+mod declared;
 mod extended;
 mod registry;
 mod statement;
+mod transfer;
 
 use self::cursor::Cursor;
+use self::declared::{Declared, Fetch};
 use self::extended::{Portal, Prepared};
 use self::registry::Registry;
 use self::statement::Statement;
+use self::transfer::Upload;
 use crate::catalog::PostgresFrontend;
 use crate::error::{Error, code};
 use crate::message::{Formats, Message};
 use crate::settings::Settings;
+use crate::values::Column;
 use crate::wire::Writer;
 use bytes::Bytes;
 use millstream_sql::{Outcome, Parameter, Request, split_statements};
 use millstream_statements::Connection;
+use pgwire::messages::extendedquery::PortalSuspended;
 use pgwire::messages::response::{
     CommandComplete, EmptyQueryResponse, ReadyForQuery, TransactionStatus,
 };
@@ -43,12 +50,19 @@ pub(crate) struct Session<'a> {
     is_skipping: bool,
     prepared: Registry<Arc<Prepared>>,
     portals: Registry<Portal>,
+    cursors: Registry<Declared>,
+    upload: Option<Upload>,
+    /// Remaining statements of the current simple query, which `COPY FROM` interrupts.
+    script: Option<std::vec::IntoIter<String>>,
 }
 
 /// Result of a statement that has started.
 enum Response {
     Empty,
     Rows(Box<Cursor>),
+    Fetch(Fetch),
+    /// `COPY FROM` waits for data.
+    Upload,
     /// Command tag.
     Done(String),
 }
@@ -67,6 +81,13 @@ impl<'a> Session<'a> {
             transaction: TransactionStatus::Idle,
             has_changed: false,
             is_skipping: false,
+            upload: None,
+            script: None,
+            cursors: Registry::new(
+                "cursor",
+                PORTALS_MAX,
+                [code::UNKNOWN_PORTAL, code::DUPLICATE_PORTAL],
+            ),
             prepared: Registry::new(
                 "prepared statement",
                 PREPARED_MAX,
@@ -92,7 +113,11 @@ impl<'a> Session<'a> {
         if self.is_skipping {
             return Ok(());
         }
-        match Message::decode(tag, body)? {
+        let message = Message::decode(tag, body)?;
+        if let Some(upload) = self.upload.take() {
+            return self.receive(upload, message).await;
+        }
+        match message {
             Message::Query(text) => self.query(&text).await,
             Message::Parse { name, sql, types } => self.parse(name, &sql, &types).await,
             Message::Bind(bind) => self.bind(bind),
@@ -100,7 +125,10 @@ impl<'a> Session<'a> {
             Message::Execute { portal, rows_max } => self.execute(portal, rows_max).await,
             Message::Close(target) => self.close(&target),
             Message::Flush => self.writer.flush().await,
-            Message::Sync => Ok(()),
+            // A client goes on sending the data of a failed COPY.
+            Message::Sync | Message::CopyData(_) | Message::CopyDone | Message::CopyFail(_) => {
+                Ok(())
+            }
         }
     }
 
@@ -110,11 +138,13 @@ impl<'a> Session<'a> {
         tag: u8,
         handled: Result<(), Error>,
     ) -> Result<(), Error> {
+        let is_simple = tag == Message::QUERY || self.script.is_some();
         match handled {
             Ok(()) => {}
             Err(error) if error.is_fatal => return Err(error),
             Err(error) => {
-                self.is_skipping |= tag != Message::QUERY;
+                self.is_skipping |= !is_simple;
+                self.upload = None;
                 self.portals.clear();
                 if self.transaction != TransactionStatus::Idle {
                     self.transaction = TransactionStatus::Error;
@@ -123,7 +153,11 @@ impl<'a> Session<'a> {
                 self.writer.flush().await?;
             }
         }
-        if tag == Message::SYNC || (tag == Message::QUERY && !self.is_skipping) {
+        if self.upload.is_some() {
+            return self.writer.flush().await;
+        }
+        self.script = None;
+        if tag == Message::SYNC || (is_simple && !self.is_skipping) {
             self.is_skipping = false;
             return self.ready().await;
         }
@@ -148,6 +182,7 @@ impl<'a> Session<'a> {
     fn end_transaction(&mut self) {
         (self.transaction, self.has_changed) = (TransactionStatus::Idle, false);
         self.portals.clear();
+        self.cursors.retain(|declared| declared.is_held);
         self.settings.end_transaction();
     }
 
@@ -156,11 +191,18 @@ impl<'a> Session<'a> {
         if statements.is_empty() {
             return self.writer.send(&EmptyQueryResponse::new());
         }
-        for sql in statements {
+        self.script = Some(statements.into_iter());
+        self.continue_query().await
+    }
+
+    async fn continue_query(&mut self) -> Result<(), Error> {
+        while self.upload.is_none()
+            && let Some(sql) = self.script.as_mut().and_then(Iterator::next)
+        {
             let mut response = self.run(&Statement::parse(sql)?, Vec::new()).await?;
-            if let Response::Rows(cursor) = &response {
+            if let Some(columns) = self.columns(&response)? {
                 self.writer
-                    .send(&cursor::description(&cursor.columns, &Formats::default())?)?;
+                    .send(&cursor::description(&columns, &Formats::default())?)?;
             }
             self.respond(&mut response, &Formats::default(), 0).await?;
             self.writer.flush_if_full().await?;
@@ -187,18 +229,46 @@ impl<'a> Session<'a> {
                     .map(|tag| Response::Done(tag.to_owned()));
             }
             Statement::Show(name) => return Ok(Response::Rows(Box::new(self.show(name)?))),
-            Statement::Change(_) if self.settings.is_read_only() => {
+            Statement::Change(_) | Statement::Copy(crate::copy::Transfer::TableIn(_), _)
+                if self.settings.is_read_only() =>
+            {
                 let message =
                     "the transaction is read-only; run this statement after BEGIN READ WRITE";
                 return Err(Error::new(code::READ_ONLY_TRANSACTION, message));
             }
+            Statement::Copy(transfer, options) => return self.copy(transfer, options).await,
+            Statement::Declare(declare) => return self.declare(declare, parameters).await,
+            Statement::Fetch(fetch) => return Ok(Response::Fetch(fetch.clone())),
             Statement::Query(sql) | Statement::Change(sql) => sql,
         };
+        self.submit(sql, parameters).await
+    }
+
+    /// Starts the query of another statement.
+    async fn open(&mut self, query: &str, parameters: Vec<Parameter>) -> Result<Cursor, Error> {
+        match self.submit(query, parameters).await? {
+            Response::Rows(cursor) => Ok(*cursor),
+            _ => Err(Error::new(code::INTERNAL, "a query has no result")),
+        }
+    }
+
+    fn columns(&mut self, response: &Response) -> Result<Option<Vec<Column>>, Error> {
+        Ok(match response {
+            Response::Rows(cursor) => Some(cursor.columns.clone()),
+            Response::Fetch(fetch) if !fetch.is_move => {
+                Some(self.cursors.get(&fetch.name)?.cursor.columns.clone())
+            }
+            _ => None,
+        })
+    }
+
+    async fn submit(&mut self, sql: &str, parameters: Vec<Parameter>) -> Result<Response, Error> {
         let (request, frontend) = self.request(sql, parameters);
         match self.connection.execute(request).await? {
             Outcome::Rows(rows) => Ok(Response::Rows(Box::new(Cursor::new(
                 frontend.columns(&rows.schema),
                 rows,
+                self.settings.time_zone(),
             )))),
             Outcome::Done {
                 tag,
@@ -221,6 +291,7 @@ impl<'a> Session<'a> {
         (
             Request {
                 sql: sql.to_owned(),
+                time_zone: self.settings.time_zone().map(str::to_owned),
                 parameters,
                 frontend: Some(frontend.clone()),
             },
@@ -234,9 +305,17 @@ impl<'a> Session<'a> {
         formats: &Formats,
         rows_max: u64,
     ) -> Result<(), Error> {
+        let rows_max = if rows_max == 0 { u64::MAX } else { rows_max };
         match response {
             Response::Empty => self.writer.send(&EmptyQueryResponse::new()),
-            Response::Rows(cursor) => cursor.send(self.writer, formats, rows_max).await,
+            Response::Rows(cursor) => match cursor.send(self.writer, formats, rows_max).await? {
+                sent if sent == rows_max => self.writer.send(&PortalSuspended::new()),
+                sent => self
+                    .writer
+                    .send(&CommandComplete::new(format!("SELECT {sent}"))),
+            },
+            Response::Fetch(fetch) => self.fetch(fetch, formats, rows_max).await,
+            Response::Upload => Ok(()),
             Response::Done(tag) => self.writer.send(&CommandComplete::new(tag.clone())),
         }
     }

@@ -2,6 +2,7 @@
 
 use crate::error::{Error, code};
 use crate::login::Client;
+use arrow::array::timezone::Tz;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use std::time::Duration;
 pub(crate) const VERSION: &str = "15.0";
 /// Name of the only database. Clients may connect with any name.
 pub(crate) const DATABASE: &str = "millstream";
+const UTC_SPELLINGS: [&str; 6] = ["utc", "etc/utc", "gmt", "z", "0", "+00:00"];
 const VALUE_BYTES_MAX: usize = 256;
 
 #[derive(Clone, Copy)]
@@ -52,11 +54,7 @@ const DEFINITIONS: &[(&str, &str, Rule)] = &[
     ("server_version_num", "150000", Fixed(&[])),
     ("standard_conforming_strings", "on", Fixed(&["true"])),
     ("statement_timeout", "0", Any),
-    (
-        "TimeZone",
-        "UTC",
-        Fixed(&["etc/utc", "gmt", "z", "0", "+00:00"]),
-    ),
+    ("TimeZone", "UTC", Any),
     ("transaction_isolation", "read committed", Fixed(&[])),
     ("transaction_read_only", "off", Any),
 ];
@@ -219,6 +217,11 @@ impl Settings {
         self.local.clear();
     }
 
+    /// Returns the name of the time zone, or `None` for UTC.
+    pub(crate) fn time_zone(&self) -> Option<&str> {
+        Some(self.get("TimeZone").ok()?.1).filter(|name| *name != "UTC")
+    }
+
     pub(crate) fn is_read_only(&self) -> bool {
         matches!(self.get("transaction_read_only"), Ok((_, "on")))
     }
@@ -245,6 +248,11 @@ fn definition(name: &str) -> Result<(&'static str, &'static str, Rule), Error> {
 fn check_value<'a>(name: &str, value: &'a str) -> Result<&'a str, &'static str> {
     match name {
         _ if value.len() > VALUE_BYTES_MAX || value.contains('\0') => Err("a short text"),
+        "TimeZone" if UTC_SPELLINGS.contains(&value.to_ascii_lowercase().as_str()) => Ok("UTC"),
+        // PostgreSQL and Arrow give the sign of an offset opposite meanings.
+        "TimeZone" if value.starts_with(['+', '-']) || value.parse::<Tz>().is_err() => {
+            Err("a name such as 'Europe/Oslo'")
+        }
         "statement_timeout" => duration(value)
             .map(|_| value)
             .ok_or("a duration such as 500ms, 30s or 5min"),

@@ -8,6 +8,7 @@ mod text;
 pub(crate) mod types;
 
 use crate::error::{Error, code};
+use arrow::array::timezone::Tz;
 use arrow::array::{Array, ArrayRef, AsArray, ListArray};
 use arrow::buffer::NullBuffer;
 use arrow::compute::{CastOptions, cast_with_options};
@@ -54,10 +55,12 @@ pub(crate) struct Values {
     nulls: Option<NullBuffer>,
     /// Elements of all lists, if the type is an array.
     elements: Option<Box<Self>>,
+    /// Time zone of the text format; `None` for UTC.
+    zone: Option<Tz>,
 }
 
 impl Values {
-    pub(crate) fn new(field: &FieldRef, array: &ArrayRef) -> Result<Self, Error> {
+    pub(crate) fn new(field: &FieldRef, array: &ArrayRef, zone: Option<Tz>) -> Result<Self, Error> {
         let failed = |error: &dyn Display| {
             Error::new(
                 code::DATA_EXCEPTION,
@@ -79,11 +82,12 @@ impl Values {
             types::list_item(array.data_type()).filter(|_| types::element(&data_type).is_some())
         {
             let array = cast(&DataType::List(item.clone()))?;
-            let elements = Self::new(item, array.as_list::<i32>().values())?;
+            let elements = Self::new(item, array.as_list::<i32>().values(), zone)?;
             return Ok(Self {
                 data_type,
                 array,
                 nulls,
+                zone,
                 elements: Some(Box::new(elements)),
             });
         }
@@ -99,6 +103,7 @@ impl Values {
             data_type,
             array,
             nulls,
+            zone,
             elements: None,
         })
     }
@@ -178,7 +183,7 @@ impl Values {
                 text::time(array.as_primitive::<Time64MicrosecondType>().value(row)).into()
             }
             Type::TIMESTAMP => text::timestamp(self.micros(row))?.into(),
-            Type::TIMESTAMPTZ => (text::timestamp(self.micros(row))? + "+00").into(),
+            Type::TIMESTAMPTZ => text::instant(self.micros(row), self.zone)?.into(),
             Type::INTERVAL => {
                 text::interval(array.as_primitive::<IntervalMonthDayNanoType>().value(row)).into()
             }

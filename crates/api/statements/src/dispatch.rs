@@ -171,7 +171,7 @@ impl Statements {
                     self.drop_function(client, &name, if_exists).await
                 }
                 Command::CreateStream => {
-                    let created = self.deploy(client, &request.sql).await?;
+                    let created = self.deploy(client, &request).await?;
                     if !is_last || created.is_view {
                         self.streams
                             .wait_for_results(&created.name, created.generation)
@@ -201,9 +201,13 @@ impl Statements {
     }
 
     /// Creates a stream or a materialized view.
-    pub(crate) async fn deploy(&self, client: &Client, sql: &str) -> Result<Created, Error> {
-        let spec = client.session.create_stream_spec(sql).await?;
-        let created = self.streams.create(client, sql, spec).await?;
+    pub(crate) async fn deploy(
+        &self,
+        client: &Client,
+        request: &Request,
+    ) -> Result<Created, Error> {
+        let spec = client.session.create_stream_spec(request).await?;
+        let created = self.streams.create(client, &request.sql, spec).await?;
         if !created.existed {
             client.caller.audit_change(
                 &stream_tag("CREATE", created.is_view),

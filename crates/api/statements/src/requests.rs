@@ -114,6 +114,7 @@ impl Statements {
             sql,
             parameters: parameters.clone(),
             frontend: None,
+            time_zone: None,
         };
         let content_type = engine_format(format).media_type();
         // Each statement starts only after the previous one has returned its last row.
@@ -159,7 +160,9 @@ impl Statements {
         caller: &Caller,
         sql: &str,
     ) -> Result<CreatedStream, TaskError> {
-        let created = self.deploy(&self.client(caller.clone()), sql).await?;
+        let created = self
+            .deploy(&self.client(caller.clone()), &Request::new(sql))
+            .await?;
         Ok(CreatedStream {
             name: created.name,
             generation: created.generation,

@@ -43,6 +43,8 @@ pub struct Request {
     pub sql: String,
     /// Values of `$1`, `$2` and so on.
     pub parameters: Vec<Parameter>,
+    /// Name in the IANA database; `None` for UTC.
+    pub time_zone: Option<String>,
     #[serde(skip)]
     pub frontend: Option<Arc<dyn Frontend>>,
 }
@@ -91,6 +93,9 @@ impl Session {
         let insert = match Command::parse(&request.sql)? {
             // A worker gets the whole statement.
             Command::Insert(insert) if self.engine.workers().is_none() => Some(insert),
+            Command::Modify(modify) if self.access.may(Right::Write, &modify.table) => {
+                modify.to_insert(self.engine.schemas().as_ref()).ok()
+            }
             _ => None,
         };
         let sql = insert
@@ -150,18 +155,18 @@ impl Session {
     ///
     /// # Errors
     /// Those of [`Engine::create_stream_spec`], or a missing right.
-    pub async fn create_stream_spec(&self, sql: &str) -> Result<StreamSpec, Error> {
+    pub async fn create_stream_spec(&self, request: &Request) -> Result<StreamSpec, Error> {
         if let Some(workers) = self.engine.workers() {
-            let call = Call::StreamSpec(sql.to_owned());
+            let call = Call::StreamSpec(request.clone());
             return workers
                 .call(&self.engine, Some(self), call, None)
                 .await?
                 .head();
         }
-        let context = self.context();
+        let context = self.context_in(request.time_zone.clone());
         let spec = self
             .engine
-            .stream_spec_in(context.clone(), sql)
+            .stream_spec_in(context.clone(), &request.sql)
             .await
             .map_err(|error| self.without_views(error))?;
         context
@@ -213,7 +218,7 @@ impl Session {
         goal: Goal,
     ) -> BoxFuture<'_, Result<QueryStream, Error>> {
         Box::pin(async move {
-            let context = self.context();
+            let context = self.context_in(request.time_zone.clone());
             if let Some(workers) = self.engine.workers() {
                 let plan = workers
                     .clone()
@@ -230,7 +235,12 @@ impl Session {
     /// Creates the context of one query, without the topics and system rows that the caller may not
     /// see.
     pub(crate) fn context(&self) -> Arc<Context> {
+        self.context_in(None)
+    }
+
+    fn context_in(&self, time_zone: Option<String>) -> Arc<Context> {
         let mut context = self.engine.unshared_context();
+        context.semantics.time_zone = time_zone;
         context.log.restrict(self.access.clone());
         context.functions.access = Some(self.access.clone());
         context.bindings.saved = Some((self.views.clone(), self.access.clone()));

@@ -54,11 +54,18 @@ impl Session<'_> {
                 self.prepared.remove(name);
                 Ok("DEALLOCATE")
             }
+            Control::Close(name) => {
+                self.cursors.get(name)?;
+                self.cursors.remove(name);
+                Ok("CLOSE CURSOR")
+            }
             Control::CloseAll => {
+                self.cursors.clear();
                 self.portals.clear();
                 Ok("CLOSE CURSOR ALL")
             }
             Control::DiscardAll => {
+                self.cursors.clear();
                 self.prepared.clear();
                 self.settings.reset();
                 Ok("DISCARD ALL")
@@ -85,7 +92,7 @@ impl Session<'_> {
             batches: futures::stream::iter([Ok(batch)]).boxed(),
             left_out: Box::new(Vec::new),
         };
-        Ok(Cursor::new(Column::all(&rows.schema), rows))
+        Ok(Cursor::new(Column::all(&rows.schema), rows, None))
     }
 
     fn roll_back(&mut self) -> Result<&'static str, Error> {

@@ -4,12 +4,11 @@ use crate::error::{Error, code};
 use crate::message::Formats;
 use crate::values::{Column, Values, types};
 use crate::wire::{Writer, replace_nul_bytes};
+use arrow::array::timezone::Tz;
 use bytes::BytesMut;
 use futures::StreamExt;
 use millstream_sql::{LeftOut, Rows};
 use pgwire::messages::data::{DataRow, FieldDescription, RowDescription};
-use pgwire::messages::extendedquery::PortalSuspended;
-use pgwire::messages::response::CommandComplete;
 use std::ops::Range;
 
 pub(super) struct Cursor {
@@ -19,43 +18,76 @@ pub(super) struct Cursor {
     /// Columns of the current batch.
     batch: Vec<Values>,
     unsent: Range<usize>,
+    zone: Option<Tz>,
+    /// Error of the query. A held cursor repeats it, so that its rows do not seem complete.
+    failure: Option<Error>,
 }
 
 impl Cursor {
-    pub(super) fn new(columns: Vec<Column>, rows: Rows) -> Self {
+    pub(super) fn new(columns: Vec<Column>, rows: Rows, zone: Option<&str>) -> Self {
         Self {
             columns,
             rows: Some(rows),
             batch: Vec::new(),
             unsent: 0..0,
+            zone: zone.and_then(|name| name.parse().ok()),
+            failure: None,
         }
     }
 
-    /// Sends the next `rows_max` rows, or all rows if `rows_max` is zero.
+    /// Sends at most `rows_max` rows, and returns their number.
     pub(super) async fn send(
         &mut self,
         writer: &mut Writer,
         formats: &Formats,
         rows_max: u64,
-    ) -> Result<(), Error> {
-        let mut message = DataRow::new(BytesMut::new(), width(&self.columns, formats)?);
+    ) -> Result<u64, Error> {
+        let mut message = DataRow::new(BytesMut::new(), width(self.columns.len(), formats)?);
         let mut sent = 0;
-        while rows_max == 0 || sent < rows_max {
-            let Some(row) = self.next_row(writer).await? else {
-                return writer.send(&CommandComplete::new(format!("SELECT {sent}")));
-            };
-            message.data.clear();
-            for (index, values) in self.batch.iter().enumerate() {
-                values.write(row, formats.is_binary(index), &mut message.data)?;
-            }
+        while sent < rows_max && self.read(writer, formats, &mut message.data).await? {
             writer.send(&message)?;
             writer.flush_if_full().await?;
             sent += 1;
         }
-        writer.send(&PortalSuspended::new())
+        Ok(sent)
+    }
+
+    /// Skips at most `rows_max` rows, and returns their number.
+    pub(super) async fn skip(&mut self, writer: &mut Writer, rows_max: u64) -> Result<u64, Error> {
+        let mut skipped = 0;
+        while skipped < rows_max && self.next_row(writer).await?.is_some() {
+            skipped += 1;
+        }
+        Ok(skipped)
+    }
+
+    /// Replaces `out` by the values of the next row. Returns whether there is one.
+    pub(super) async fn read(
+        &mut self,
+        writer: &mut Writer,
+        formats: &Formats,
+        out: &mut BytesMut,
+    ) -> Result<bool, Error> {
+        let Some(row) = self.next_row(writer).await? else {
+            return Ok(false);
+        };
+        out.clear();
+        for (index, values) in self.batch.iter().enumerate() {
+            values.write(row, formats.is_binary(index), out)?;
+        }
+        Ok(true)
     }
 
     async fn next_row(&mut self, writer: &mut Writer) -> Result<Option<usize>, Error> {
+        if self.failure.is_none() {
+            self.failure = self.fill(writer).await.err();
+        }
+        self.failure
+            .clone()
+            .map_or_else(|| Ok(self.unsent.next()), Err)
+    }
+
+    async fn fill(&mut self, writer: &mut Writer) -> Result<(), Error> {
         while self.unsent.is_empty()
             && let Some(rows) = &mut self.rows
         {
@@ -65,7 +97,8 @@ impl Cursor {
             if let Some(batch) = rows.batches.next().await.transpose()? {
                 let columns = rows.schema.fields().iter().zip(batch.columns());
                 self.batch = columns
-                    .map(|(field, array)| Values::new(field, array))
+                    .take(self.columns.len())
+                    .map(|(field, array)| Values::new(field, array, self.zone))
                     .collect::<Result<_, _>>()?;
                 self.unsent = 0..batch.num_rows();
                 continue;
@@ -73,7 +106,7 @@ impl Cursor {
             warn_left_out(&(rows.left_out)(), writer)?;
             (self.rows, self.batch) = (None, Vec::new());
         }
-        Ok(self.unsent.next())
+        Ok(())
     }
 }
 
@@ -87,7 +120,7 @@ pub(super) fn warn_left_out(left_out: &[LeftOut], writer: &mut Writer) -> Result
 }
 
 pub(super) fn description(columns: &[Column], formats: &Formats) -> Result<RowDescription, Error> {
-    width(columns, formats)?;
+    width(columns.len(), formats)?;
     let field = |(
         index,
         Column {
@@ -113,14 +146,14 @@ pub(super) fn description(columns: &[Column], formats: &Formats) -> Result<RowDe
 }
 
 /// Checks and returns the number of columns.
-fn width(columns: &[Column], formats: &Formats) -> Result<i16, Error> {
-    formats.check(columns.len())?;
-    i16::try_from(columns.len()).map_err(|_| {
+pub(super) fn width(columns: usize, formats: &Formats) -> Result<i16, Error> {
+    formats.check(columns)?;
+    i16::try_from(columns).map_err(|_| {
         Error::new(
             code::LIMIT_EXCEEDED,
             format!(
                 "the result has {} columns, and the limit is {}",
-                columns.len(),
+                columns,
                 i16::MAX
             ),
         )

@@ -41,6 +41,10 @@ impl Session<'_> {
         text: &str,
         declared: &[u32],
     ) -> Result<(), Error> {
+        let equivalent = super::asyncpg::equivalent(text);
+        let (text, declared) = equivalent
+            .as_ref()
+            .map_or((text, declared), |(sql, types)| (*sql, types.as_slice()));
         let mut statements = split_statements(text)?;
         if statements.len() > 1 {
             return Err(millstream_sql::Error::MultipleStatements {
@@ -49,10 +53,15 @@ impl Session<'_> {
             .into());
         }
         let sql = statements.pop().unwrap_or_default();
-        let types = self.parameter_types(&sql, declared).await?;
+        let statement = Statement::parse(sql.clone())?;
+        let query = match &statement {
+            Statement::Declare(declare) => &declare.query,
+            _ => &sql,
+        };
+        let types = self.parameter_types(query, declared).await?;
         let bytes = sql.len() + size_of_val(types.as_slice());
         let prepared = Prepared {
-            statement: Statement::parse(sql)?,
+            statement,
             types,
             bytes,
             described: Mutex::default(),
@@ -110,6 +119,11 @@ impl Session<'_> {
                 (prepared, columns, Formats::default())
             }
             Target::Portal(name) => {
+                if let Ok(declared) = self.cursors.get(&name) {
+                    return self
+                        .writer
+                        .send(&description(&declared.cursor.columns, &Formats::default())?);
+                }
                 let columns = self.portal_columns(&name).await?;
                 let portal = self.portals.get(&name)?;
                 (
@@ -200,7 +214,12 @@ impl Session<'_> {
                 Ok(Some(frontend.columns(&schema)))
             }
             Statement::Show(name) => Ok(Some(self.show(name)?.columns)),
-            Statement::Empty | Statement::Change(_) | Statement::Control(_) => Ok(None),
+            Statement::Fetch(fetch) => self.columns(&Response::Fetch(fetch.clone())),
+            Statement::Empty
+            | Statement::Change(_)
+            | Statement::Copy(..)
+            | Statement::Declare(_)
+            | Statement::Control(_) => Ok(None),
         }
     }
 
@@ -208,16 +227,12 @@ impl Session<'_> {
     async fn portal_columns(&mut self, name: &str) -> Result<Option<Vec<Column>>, Error> {
         if !matches!(
             self.portals.get(name)?.prepared.statement,
-            Statement::Query(_) | Statement::Show(_)
+            Statement::Query(_) | Statement::Show(_) | Statement::Fetch(_)
         ) {
             return Ok(None);
         }
         let response = self.take_response(name).await?;
-        let columns = if let Response::Rows(cursor) = &response {
-            Some(cursor.columns.clone())
-        } else {
-            None
-        };
+        let columns = self.columns(&response)?;
         self.portals.get(name)?.response = Some(response);
         Ok(columns)
     }

@@ -72,6 +72,10 @@ impl<T> Registry<T> {
         self.entries.remove(name);
     }
 
+    pub(super) fn retain(&mut self, keeps: fn(&T) -> bool) {
+        self.entries.retain(|_, (entry, _)| keeps(entry));
+    }
+
     pub(super) fn clear(&mut self) {
         self.entries.clear();
     }

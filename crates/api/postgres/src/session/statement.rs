@@ -1,5 +1,7 @@
 //! Separates the statements about the session from those for the engine.
 
+use super::declared::{Declare, Fetch};
+use crate::copy::{self, Options, Transfer};
 use crate::error::Error;
 use millstream_sql::{Command, Words};
 
@@ -35,6 +37,9 @@ pub(super) enum Statement {
     /// Returns a setting.
     Show(String),
     Control(Control),
+    Copy(Transfer, Options),
+    Declare(Declare),
+    Fetch(Fetch),
 }
 
 /// A statement that changes only the session.
@@ -55,6 +60,7 @@ pub(super) enum Control {
     },
     Reset(String),
     Deallocate(String),
+    Close(String),
     CloseAll,
     DiscardAll,
     /// Has a command tag and no effect.
@@ -81,6 +87,11 @@ impl Statement {
             Some("SHOW") if !SHOWN_BY_ENGINE.iter().any(|object| words.follows(object)) => {
                 Self::Show(name(words)?)
             }
+            Some("COPY") => {
+                copy::parse(words).map(|(transfer, options)| Self::Copy(transfer, options))?
+            }
+            Some("DECLARE") => return Declare::parse(words).map(Self::Declare),
+            Some(verb @ ("FETCH" | "MOVE")) => Self::Fetch(Fetch::parse(words, verb == "MOVE")?),
             Some(verb) => match control(verb, words)? {
                 Some(control) => Self::Control(control),
                 None if Command::parse(&sql)? == Command::Query => {
@@ -127,6 +138,7 @@ fn control(verb: &str, words: &mut Words<'_>) -> Result<Option<Control>, Error> 
         "RESET" => Control::Reset(name(words)?),
         "DEALLOCATE" => Control::Deallocate(object(words, "PREPARE")?),
         "CLOSE" if words.skip_over("ALL") => Control::CloseAll,
+        "CLOSE" => Control::Close(words.name()?),
         "DISCARD" if words.skip_over("ALL") => Control::DiscardAll,
         _ => return Ok(None),
     }))

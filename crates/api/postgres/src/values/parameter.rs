@@ -20,14 +20,19 @@ pub(crate) fn null(data_type: &Type) -> Parameter {
 }
 
 /// Returns `None` for a malformed value, and for the binary format of a type that is not supported.
-pub(crate) fn decode(data_type: &Type, bytes: &Bytes, is_binary: bool) -> Option<Parameter> {
-    let value: Value = match (types::element(data_type), is_binary) {
+pub(crate) fn value(data_type: &Type, bytes: &Bytes, is_binary: bool) -> Option<Value> {
+    Some(match (types::element(data_type), is_binary) {
         (Some(&Type::BYTEA), _) => return None,
         (Some(element), true) => binary_array(element, Fields(bytes.clone()))?.into(),
         (Some(_), false) => text_array(std::str::from_utf8(bytes).ok()?)?.into(),
         (None, true) => binary(data_type, bytes.clone())?.into(),
         (None, false) => normalize_text(data_type, std::str::from_utf8(bytes).ok()?)?.into(),
-    };
+    })
+}
+
+/// Returns the [`value`] with its type in the engine.
+pub(crate) fn decode(data_type: &Type, bytes: &Bytes, is_binary: bool) -> Option<Parameter> {
+    let value = value(data_type, bytes, is_binary)?;
     let sql_type = match (data_type, &value) {
         (&Type::NUMERIC, value) => exact_numeric(std::slice::from_ref(value)),
         (&Type::NUMERIC_ARRAY, Value::Array(values)) => exact_numeric(values) + "[]",
@@ -181,9 +186,10 @@ fn binary(data_type: &Type, mut bytes: Bytes) -> Option<String> {
         Type::NUMERIC => numeric::decode(&mut bytes)?,
         Type::DATE => text::date(bytes.try_get_i32().ok()?.checked_add(EPOCH_DAYS)?)?,
         Type::TIME => text::time(bytes.try_get_i64().ok()?),
-        Type::TIMESTAMP | Type::TIMESTAMPTZ => {
-            text::timestamp(bytes.try_get_i64().ok()?.checked_add(EPOCH_MICROS)?)?
+        Type::TIMESTAMPTZ => {
+            text::instant(bytes.try_get_i64().ok()?.checked_add(EPOCH_MICROS)?, None)?
         }
+        Type::TIMESTAMP => text::timestamp(bytes.try_get_i64().ok()?.checked_add(EPOCH_MICROS)?)?,
         Type::INTERVAL => {
             let micros = bytes.try_get_i64().ok()?;
             let days = bytes.try_get_i32().ok()?;

@@ -1,7 +1,8 @@
 //! PostgreSQL's text forms of floats, times and the elements of arrays.
 
+use arrow::array::timezone::Tz;
 use arrow::datatypes::IntervalMonthDayNano;
-use chrono::DateTime;
+use chrono::{DateTime, Offset};
 use std::fmt::{Display, LowerExp};
 
 const DAY_MICROS: i64 = 86_400_000_000;
@@ -47,6 +48,19 @@ pub(super) fn timestamp(micros: i64) -> Option<String> {
         date(micros.div_euclid(DAY_MICROS).try_into().ok()?)?,
         time(micros.rem_euclid(DAY_MICROS))
     ))
+}
+
+/// Writes the local time of an instant with its offset, such as `+01` or `+05:30`.
+pub(super) fn instant(micros: i64, zone: Option<Tz>) -> Option<String> {
+    let Some(zone) = zone else {
+        return Some(timestamp(micros)? + "+00");
+    };
+    let offset = DateTime::from_timestamp_micros(micros)?
+        .with_timezone(&zone)
+        .offset()
+        .fix();
+    let local = timestamp(micros + i64::from(offset.local_minus_utc()) * 1_000_000)?;
+    Some(local + offset.to_string().trim_end_matches(":00"))
 }
 
 /// Writes an interval in the style `postgres`, in which a positive part after a negative one has a

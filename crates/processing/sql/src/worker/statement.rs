@@ -25,7 +25,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 /// A call with one answer.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Call {
-    StreamSpec(String),
+    StreamSpec(Request),
     ValidateStream(Box<Deployment>),
     InsertQuery(Insert),
     CheckFunction(SqlFunction),
@@ -137,7 +137,7 @@ pub(super) async fn serve_call(
 ) -> Result<(), Error> {
     let call: Call = request.head()?;
     let answer = match call {
-        Call::StreamSpec(sql) => Message::new(&session.create_stream_spec(&sql).await?),
+        Call::StreamSpec(request) => Message::new(&session.create_stream_spec(&request).await?),
         Call::ValidateStream(deployment) => {
             StreamKind::new(session.engine.clone())
                 .validate(&deployment)

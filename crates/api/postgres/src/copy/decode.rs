@@ -1,0 +1,204 @@
+//! Splits the data of `COPY FROM` into rows. A message can end anywhere in a row.
+
+use super::{END_MARK, ESCAPES, Format, Options, SIGNATURE, malformed};
+use crate::error::Error;
+use bytes::{Buf, Bytes, BytesMut};
+
+const ROW_BYTES_MAX: usize = 4 << 20;
+/// Size at which buffered data is decoded, so that tiny messages do not each rescan a long row.
+const CHUNK_BYTES: usize = 64 << 10;
+
+pub(super) type Row = Vec<Option<Bytes>>;
+
+pub(crate) struct Decoder {
+    options: Options,
+    width: usize,
+    buffer: BytesMut,
+    /// Bytes that have arrived since the last scan.
+    new_bytes: usize,
+    expects_header: bool,
+    has_ended: bool,
+    rows: usize,
+}
+
+impl Decoder {
+    pub(crate) fn new(options: Options, width: usize) -> Self {
+        Self {
+            expects_header: options.has_header || options.is_binary(),
+            options,
+            width,
+            buffer: BytesMut::new(),
+            new_bytes: 0,
+            has_ended: false,
+            rows: 0,
+        }
+    }
+
+    /// Adds data, and returns complete rows if enough has arrived.
+    pub(crate) fn push(&mut self, data: &[u8]) -> Result<Vec<Row>, Error> {
+        self.buffer.extend_from_slice(data);
+        self.new_bytes += data.len();
+        if self.new_bytes < CHUNK_BYTES {
+            Ok(Vec::new())
+        } else {
+            self.scan()
+        }
+    }
+
+    /// Returns the remaining rows.
+    pub(crate) fn finish(&mut self) -> Result<Vec<Row>, Error> {
+        if !self.options.is_binary() && self.buffer.last().is_some_and(|last| *last != b'\n') {
+            self.buffer.extend_from_slice(b"\n");
+        }
+        let rows = self.scan()?;
+        if !self.buffer.is_empty() {
+            return Err(malformed(&format!(
+                "the data ends inside of row {}",
+                self.rows + 1
+            )));
+        }
+        Ok(rows)
+    }
+
+    fn scan(&mut self) -> Result<Vec<Row>, Error> {
+        self.new_bytes = 0;
+        let mut rows = Vec::new();
+        while !self.has_ended
+            && let Some((row, rest)) = self.next_row()?
+        {
+            self.buffer.advance(self.buffer.len() - rest);
+            if std::mem::take(&mut self.expects_header) {
+                continue;
+            }
+            self.rows += 1;
+            if row.len() != self.width {
+                let amount = if row.len() < self.width {
+                    "fewer"
+                } else {
+                    "more"
+                };
+                return Err(malformed(&format!(
+                    "row {} has {amount} than {} values",
+                    self.rows, self.width
+                )));
+            }
+            rows.push(row);
+        }
+        if self.has_ended {
+            self.buffer.clear();
+        }
+        if self.buffer.len() > ROW_BYTES_MAX {
+            return Err(malformed(&format!(
+                "row {} has more than {ROW_BYTES_MAX} bytes",
+                self.rows + 1
+            )));
+        }
+        Ok(rows)
+    }
+
+    /// Returns the first row or header if it is complete, with the number of bytes after it.
+    fn next_row(&mut self) -> Result<Option<(Row, usize)>, Error> {
+        let mut data = &self.buffer[..];
+        let is_binary = self.options.is_binary();
+        if is_binary && self.expects_header && !data.starts_with(SIGNATURE) {
+            return Err(malformed(
+                "the data lacks the signature of the binary format",
+            ));
+        }
+        self.has_ended = match is_binary {
+            true => data.starts_with(&[0xff, 0xff]),
+            false => matches!(data.strip_prefix(END_MARK), Some([b'\r' | b'\n', ..])),
+        };
+        let row = match is_binary {
+            _ if self.has_ended => None,
+            true if self.expects_header => binary_header(&mut data),
+            true => binary_row(&mut data),
+            false => self.line(&mut data),
+        };
+        Ok(row.map(|row| (row, data.len())))
+    }
+
+    fn line(&self, data: &mut &[u8]) -> Option<Row> {
+        let Options {
+            format,
+            delimiter,
+            quote,
+            ..
+        } = self.options;
+        let mut row = Vec::new();
+        let mut start = *data;
+        let mut value = Vec::new();
+        loop {
+            let raw = &start[..start.len() - data.len()];
+            let mut byte = data.try_get_u8().ok()?;
+            if byte == b'\r' && *data.first()? == b'\n' {
+                byte = data.get_u8();
+            }
+            match byte {
+                _ if byte == delimiter || byte == b'\n' => {
+                    let value = Bytes::from(std::mem::take(&mut value));
+                    // One surplus value is enough to refuse the row.
+                    row.truncate(self.width);
+                    row.push((raw != self.options.null).then_some(value));
+                    if byte == b'\n' {
+                        return Some(row);
+                    }
+                    start = *data;
+                }
+                b'\\' if format == Format::Text => value.push(unescape(data)?),
+                _ if format == Format::Csv && byte == quote => self.unquote(data, &mut value)?,
+                _ => value.push(byte),
+            }
+        }
+    }
+
+    /// Reads up to the closing quote.
+    fn unquote(&self, data: &mut &[u8], value: &mut Vec<u8>) -> Option<()> {
+        let Options { quote, escape, .. } = self.options;
+        loop {
+            match data.try_get_u8().ok()? {
+                byte if byte == escape && [quote, escape].contains(data.first()?) => {
+                    value.push(data.get_u8())
+                }
+                byte if byte == quote => return Some(()),
+                byte => value.push(byte),
+            }
+        }
+    }
+}
+
+/// Reads the sequence after a backslash.
+fn unescape(data: &mut &[u8]) -> Option<u8> {
+    let (radix, mut number) = match data.try_get_u8().ok()? {
+        digit @ b'0'..=b'7' => (8, u32::from(digit - b'0')),
+        b'x' if data.first()?.is_ascii_hexdigit() => (16, 0),
+        other => {
+            let known = ESCAPES.iter().find(|(_, letter)| *letter == other);
+            return Some(known.map_or(other, |(control, _)| *control));
+        }
+    };
+    for _ in 0..2 {
+        if let Some(digit) = char::from(*data.first()?).to_digit(radix) {
+            number = number * radix + digit;
+            data.advance(1);
+        }
+    }
+    Some(number.to_le_bytes()[0])
+}
+
+fn binary_header(data: &mut &[u8]) -> Option<Row> {
+    data.split_off(..SIGNATURE.len() + size_of::<u32>())?;
+    let extension = data.try_get_u32().ok()? as usize;
+    data.split_off(..extension).map(|_| Vec::new())
+}
+
+fn binary_row(data: &mut &[u8]) -> Option<Row> {
+    let mut row = Vec::new();
+    for _ in 0..data.try_get_u16().ok()? {
+        row.push(match usize::try_from(data.try_get_i32().ok()?) {
+            Ok(length) => Some(Bytes::copy_from_slice(data.split_off(..length)?)),
+            Err(_) => None,
+        });
+    }
+    Some(row)
+}
