@@ -259,6 +259,8 @@ export interface DeploymentDetail extends Deployment {
   last_error: unknown
   may_change: boolean
   may_take_over: boolean
+  /** The node of each shard, if there are several. */
+  shards?: number[]
   uses?: FunctionUse[]
   status: { state_bytes?: number; recomputing?: boolean; query?: { watermark: string | null; late_rows: number | null; failed_rows: number; row_error: string | null }; progress?: Progress | null; tasks: TaskStatus[]; dead_letter_topic: string | null; dead_letters: number; lag: { amount: number; unit: string } | null }
 }

@@ -182,7 +182,7 @@ function Detail({ kind, name }: { kind: Kind; name: string }) {
   ].filter(Boolean).join(', ')
   return (
     <>
-      <Heading title={name} parent={[words.title, link([kind])]} state={data.state} about={<>{about}, on node {data.node}{data.author && <>, by {user.is_admin ? <a className="name-link" href={link(['access', data.author])}>{data.author}</a> : data.author}</>}</>}>
+      <Heading title={name} parent={[words.title, link([kind])]} state={data.state} about={<>{about}, {data.shards ? `${data.shards.length} shards on nodes ${[...new Set(data.shards)].join(', ')}` : `on node ${data.node}`}{data.author && <>, by {user.is_admin ? <a className="name-link" href={link(['access', data.author])}>{data.author}</a> : data.author}</>}</>}>
         <Button size="xs" variant="default" component="a" leftSection={<IconBinaryTree2 size={14} />} href={link(['flow'], { focus: `${kind}/${name}` })}>Flow</Button>
         {data.may_take_over && data.pause_reason && <Button size="xs" onClick={takeOver}>Take over</Button>}
         {data.may_change && (data.state === 'paused' ? <Button size="xs" onClick={act('resume', `${name} runs again.`)}>Resume</Button> : <Button size="xs" variant="default" onClick={act('pause', `${name} is paused.`)}>Pause</Button>)}

@@ -87,6 +87,7 @@ export default function FunctionForm({ name: edited, spec = {}, close }: { name?
     policy: String(spec.on_error ?? 'fail'),
     deadLetters: String(spec.dead_letter_topic ?? ''),
     from: String(spec.from ?? 'earliest'),
+    shards: String(spec.shards ?? ''),
     time: stored ? (stored.time ?? 'wall-clock') : '',
     keyBy: stored?.key_by ?? '',
     tables: (spec.tables ?? []) as string[],
@@ -105,6 +106,7 @@ export default function FunctionForm({ name: edited, spec = {}, close }: { name?
     setFile(chosen)
     change({ name: form.name || (chosen?.name.replace(/\.wasm$/, '') ?? '') })
   }
+  const canShard = !form.time && form.tables.length === 0 && form.inputs.length > 0
   const draft = async () => {
     const settings = parseObject(form.settings || '{}')
     if (!settings) throw new ApiError('invalid', 'The settings are not a JSON object.', 400)
@@ -113,8 +115,9 @@ export default function FunctionForm({ name: edited, spec = {}, close }: { name?
     const { name, inputs, outputs, policy, deadLetters, from, time, keyBy, tables, http } = form
     const state = time ? { ...stored, time, key_by: keyBy || null } : undefined
     const dead_letter_topic = policy === 'dead-letter' ? deadLetters || `${name}-dead-letters` : null
+    const shards = canShard && form.shards ? Number(form.shards) : undefined
     // Fields that this form does not show, such as the limits, stay as they are.
-    return { name, spec: { ...spec, component: file ? uploads.current.get(file) : spec.component, inputs, outputs, settings, on_error: policy, dead_letter_topic, from, state, tables, http } }
+    return { name, spec: { ...spec, component: file ? uploads.current.get(file) : spec.component, inputs, outputs, settings, on_error: policy, dead_letter_topic, from, state, tables, http, shards } }
   }
   const run = (verb: 'try' | 'deploy', action: () => Promise<void>) => {
     if (!frame.current?.reportValidity()) return
@@ -145,6 +148,7 @@ export default function FunctionForm({ name: edited, spec = {}, close }: { name?
           <TagsInput label="Sends requests to" placeholder="https://api.example.com" value={form.http} onChange={(http) => change({ http })} />
           <NativeSelect label="State" data={STATES} value={form.time} onChange={(event) => change({ time: event.currentTarget.value })} />
           {form.time && <TextInput label="Field with the key" placeholder="The key of the record" value={form.keyBy} onChange={(event) => change({ keyBy: event.currentTarget.value })} />}
+          {canShard && <TextInput label="Shards" type="number" min={1} max={64} placeholder="1; more run on several nodes" value={form.shards} onChange={(event) => change({ shards: event.currentTarget.value })} />}
           <NativeSelect label="If a record fails" data={POLICIES} value={form.policy} onChange={(event) => change({ policy: event.currentTarget.value })} />
           {form.policy === 'dead-letter' && <Autocomplete label="Dead-letter topic" placeholder={`${form.name}-dead-letters`} data={topics} limit={50} value={form.deadLetters} onChange={(deadLetters) => change({ deadLetters })} />}
           {!edited && <NativeSelect label="Start at" data={[{ value: 'earliest', label: 'The first record' }, { value: 'latest', label: 'The next new record' }]} value={form.from} onChange={(event) => change({ from: event.currentTarget.value })} />}

@@ -3,6 +3,7 @@
 mod balance;
 mod containers;
 mod coordinators;
+mod distributed;
 mod faults;
 mod follow;
 mod history;
@@ -18,6 +19,7 @@ mod recovery;
 mod rolling_restart;
 mod router;
 mod rules;
+mod shards;
 mod workload;
 
 use crate::crash::driver::{Driver, Sent};

@@ -187,6 +187,10 @@ const LONG: &[Check] = &[
          --config=profile.dev.package.millstream-metadata.opt-level=2 planner:: -- --include-ignored --nocapture",
     ),
     Check(
+        "all-shards-and-distributed-queries",
+        "cargo test --workspace --test e2e -- cluster::shards:: cluster::distributed:: --ignored --nocapture --test-threads=1",
+    ),
+    Check(
         "all-balance",
         "cargo test --workspace --test e2e cluster::balance:: -- --ignored --nocapture --test-threads=1",
     ),
