@@ -1,4 +1,5 @@
-//! PostgreSQL's clients against a node: psql, the JDBC driver, psycopg and SQLAlchemy.
+//! PostgreSQL's clients against a node: psql, the JDBC driver, psycopg, SQLAlchemy, asyncpg, pgx,
+//! pandas, polars and dbt.
 
 use millstream_e2e::{Cluster, Node, binary, clients_folder, eventually, run_program};
 use std::ffi::OsStr;
@@ -36,11 +37,15 @@ pub fn psql(node: &Node, options: &str) -> Command {
 }
 
 fn script(node: &Node, name: &str) {
+    script_in(&clients_folder().join("python"), node, name);
+}
+
+fn script_in(environment: &Path, node: &Node, name: &str) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("clients/python/postgres")
         .join(name);
     run_program(
-        client(clients_folder().join("python/bin/python"), node)
+        client(environment.join("bin/python"), node)
             .arg("-B")
             .arg(path),
         "",
@@ -239,5 +244,41 @@ fn only_the_default_port_falls_back_and_remote_clients_need_users() {
             refusal(serve.arg(nodes[0].folder().join("other"))).contains(words),
             "{address}"
         );
+    }
+}
+
+#[test]
+fn clients_copy_rows_and_use_cursors_and_arrays() {
+    let node = Node::start(&[]);
+    assert_eq!(
+        run_program(&mut client(clients_folder().join("go/pgx"), &node), ""),
+        "1,Oslo,12.50,2026-01-02 03:04:05+00,\"{4,5}\"\n2,,,,\n"
+    );
+    let typed = "\\copy trips (id, city) from stdin csv header\nid,city\n3,\"a\tb\"\n\\.\n\
+        \\copy (SELECT id, city FROM trips ORDER BY id) to stdout\n";
+    assert_eq!(
+        run_program(&mut psql(&node, ""), typed),
+        "COPY 1\n1\tOslo\n2\t\\N\n3\ta\\tb\n"
+    );
+    script(&node, "transfers.py");
+}
+
+#[test]
+fn tables_with_a_primary_key_change_and_drop() {
+    script(&Node::start(&[]), "tables.py");
+}
+
+#[test]
+fn queries_and_views_use_their_time_zones() {
+    script(&Node::start(&[]), "time_zones.py");
+}
+
+#[test]
+#[ignore = "needs the Python environment that MILLSTREAM_TEST_SQL_TOOLS names"]
+fn pandas_polars_and_dbt_write_and_read() {
+    let environment = std::env::var("MILLSTREAM_TEST_SQL_TOOLS").unwrap();
+    let node = Node::start(&[]);
+    for name in ["data_frames.py", "dbt_project.py"] {
+        script_in(Path::new(&environment), &node, name);
     }
 }

@@ -18,24 +18,7 @@ const KCAT: [&str; 3] = ["kcat", "librdkafka1", "libyajl2"];
 pub fn install(root: &Path) -> Result<PathBuf, String> {
     let sources = root.join("crates/e2e/clients");
     let cache = folder()?;
-    step(
-        &cache,
-        "python",
-        &read(&sources.join("python/requirements.txt"))?,
-        || {
-            let python = cache.join("python");
-            passes(
-                Command::new("python3")
-                    .args(["-m", "venv", "--clear"])
-                    .arg(&python),
-            )?;
-            passes(
-                Command::new(python.join("bin/pip"))
-                    .args(["install", "-q", "-r"])
-                    .arg(sources.join("python/requirements.txt")),
-            )
-        },
-    )?;
+    install_python(root, "python", "python")?;
     step(
         &cache,
         "node",
@@ -53,6 +36,7 @@ pub fn install(root: &Path) -> Result<PathBuf, String> {
         },
     )?;
     install_go(&cache, &sources.join("go"))?;
+    install_pgx(&cache, &sources.join("pgx"))?;
     install_java(root)?;
     install_programs(&cache, &sources.join("java"))?;
     install_kafka_tests(&cache, &sources.join("java/kafka-tests"))?;
@@ -64,6 +48,39 @@ pub fn install(root: &Path) -> Result<PathBuf, String> {
     install_iproute()?;
     install_chromium()?;
     Ok(cache)
+}
+
+/// Creates a Python environment with the `requirements.txt` of a folder of the clients, and
+/// returns its path.
+pub fn install_python(root: &Path, name: &str, source: &str) -> Result<PathBuf, String> {
+    let cache = folder()?;
+    let python = cache.join(name);
+    let requirements = root.join(format!("crates/e2e/clients/{source}/requirements.txt"));
+    step(&cache, name, &read(&requirements)?, || {
+        passes(
+            Command::new("python3")
+                .args(["-m", "venv", "--clear"])
+                .arg(&python),
+        )?;
+        passes(
+            Command::new(python.join("bin/pip"))
+                .args(["install", "-q", "-r"])
+                .arg(&requirements),
+        )
+    })?;
+    Ok(python)
+}
+
+fn install_pgx(cache: &Path, source: &Path) -> Result<(), String> {
+    let wanted = read(&source.join("main.go"))? + &read(&source.join("go.mod"))?;
+    step(cache, "pgx", &wanted, || {
+        passes(
+            Command::new("go")
+                .args(["build", "-o"])
+                .arg(cache.join("go/pgx"))
+                .current_dir(source),
+        )
+    })
 }
 
 /// Builds the Go client programs and the tests of franz-go.

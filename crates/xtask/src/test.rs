@@ -93,6 +93,10 @@ const LONG: &[Check] = &[
          cargo test --workspace --test e2e backup:: -- --include-ignored --nocapture",
     ),
     Check(
+        "all-sql-tools",
+        "MILLSTREAM_TEST_SQL_TOOLS={sql-tools} cargo test --workspace --test e2e pandas_polars_and_dbt -- --ignored",
+    ),
+    Check(
         "all-dataflow",
         "MILLSTREAM_SEEDS=2000 cargo test --workspace --lib view_equals_query",
     ),
@@ -261,6 +265,10 @@ impl Check {
         for word in words.iter_mut().filter(|word| word.contains("{debezium}")) {
             let folder = clients::install_debezium(root)?;
             *word = word.replace("{debezium}", &folder.to_string_lossy());
+        }
+        for word in words.iter_mut().filter(|word| word.contains("{sql-tools}")) {
+            let folder = clients::install_python(root, "sql-tools", "python/postgres")?;
+            *word = word.replace("{sql-tools}", &folder.to_string_lossy());
         }
         let status = plain("env")
             .args(words)

@@ -69,6 +69,9 @@ pub(crate) fn rewrite(plan: LogicalPlan, state: &SessionState) -> Result<Logical
         .transpose()?;
     let mut is_changed = false;
     let rewritten = plan.transform_up_with_subqueries(|node| {
+        let node = decimals::rewrite_values(node)?;
+        is_changed |= node.transformed;
+        let node = node.data;
         let schema = merge_schema(&node.inputs());
         let names = NamePreserver::new(&node);
         let rewritten = node.map_expressions(|expr| {
@@ -85,7 +88,7 @@ pub(crate) fn rewrite(plan: LogicalPlan, state: &SessionState) -> Result<Logical
         let rewritten = rewritten.transform_data(decimals::rewrite_union)?;
         is_changed |= rewritten.transformed;
         match is_changed {
-            true => rewritten.map_data(LogicalPlan::recompute_schema),
+            true => rewritten.data.recompute_schema().map(Transformed::yes),
             false => Ok(rewritten),
         }
     })?;

@@ -25,7 +25,7 @@ STARTUP = message(b"", struct.pack(">I", 3 << 16) + b"user\0ada\0\0")
 db, other = Client(), Client(max_protocol_version="latest")
 
 for sql, state in [("SELEC 1", "42601"), ("SELECT * FROM nope", "42P01"), ("SELECT nope", "42703"), ("SELECT nope()", "42883"),
-                   ("SELECT 1 / 0", "22012"), ("DELETE FROM t", "0A000"), ("SET TIME ZONE 'Asia/Tokyo'", "0A000"), ("SHOW nope", "42704")]:
+                   ("SELECT 1 / 0", "22012"), ("TRUNCATE t", "0A000"), ("SET TIME ZONE 'Asia/Nowhere'", "22023"), ("SHOW nope", "42704")]:
     db.fails(sql, state)
 
 db.run("SET application_name TO 'report'; BEGIN READ ONLY; SET LOCAL application_name = part")

@@ -6,7 +6,7 @@ use arrow::datatypes::{DECIMAL128_MAX_PRECISION, DECIMAL256_MAX_PRECISION, DataT
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::{
-    Expr, LogicalPlan, Operator, Projection, Union, binary_expr, cast, lit,
+    Expr, LogicalPlan, LogicalPlanBuilder, Operator, Projection, Union, binary_expr, cast, lit,
 };
 use std::sync::Arc;
 
@@ -16,6 +16,8 @@ const SCALE: i8 = 16;
 const PRODUCT_SCALE_MAX: i8 = 20;
 /// Decimal places that `avg` adds to those of its argument.
 const AVERAGE_PLACES: i8 = 4;
+/// Least scale of the decimal to which DataFusion coerces a float.
+const COERCED_FLOAT_SCALE: i8 = 15;
 /// Functions that would cut their result to the scale of a decimal argument.
 const INEXACT: [&str; 3] = ["power", "log", "to_timestamp"];
 
@@ -69,6 +71,47 @@ pub(super) fn rewrite_union(plan: LogicalPlan) -> Result<Transformed<LogicalPlan
     Ok(Transformed::yes(LogicalPlan::Union(
         Union::try_new_with_loose_types(inputs)?,
     )))
+}
+
+/// Makes a column of `VALUES` a float where the planner has cast its floats to decimals.
+pub(super) fn rewrite_values(mut plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
+    let LogicalPlan::Values(rows) = &mut plan else {
+        return Ok(Transformed::no(plan));
+    };
+    let empty = DFSchema::empty();
+    let uncast = |cell: &Expr| match cell {
+        Expr::Cast(cast)
+            if matches!(
+                cast.field.data_type(),
+                DataType::Decimal128(_, COERCED_FLOAT_SCALE..)
+            ) =>
+        {
+            Some(cast.expr.as_ref().clone())
+        }
+        _ => None,
+    };
+    let mut is_changed = false;
+    for index in 0..rows.schema.fields().len() {
+        if rows
+            .values
+            .iter()
+            .filter_map(|row| uncast(&row[index]))
+            .any(|cell| type_of(&cell, &empty).is_floating())
+        {
+            is_changed = replace(rows.values.iter_mut().map(|row| &mut row[index]), |cell| {
+                Some(cast(
+                    uncast(cell).unwrap_or_else(|| cell.clone()),
+                    DataType::Float64,
+                ))
+            });
+        }
+    }
+    match is_changed {
+        true => LogicalPlanBuilder::values(std::mem::take(&mut rows.values))?
+            .build()
+            .map(Transformed::yes),
+        false => Ok(Transformed::no(plan)),
+    }
 }
 
 fn unify(sides: Vec<&mut Expr>, schema: &DFSchema) -> bool {

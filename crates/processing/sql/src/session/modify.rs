@@ -126,7 +126,16 @@ impl Modify {
 /// Gives a value the type of its column, from which a parameter takes its type too. The line break
 /// ends a comment.
 fn typed(value: &str, column: &DataType) -> String {
-    let sql_type = match column {
+    match sql_type(column, value) {
+        Some(sql_type) => format!("CAST({value}\n AS {sql_type})"),
+        None => format!("({value}\n)"),
+    }
+}
+
+fn sql_type(column: &DataType, value: &str) -> Option<String> {
+    Some(match column {
+        DataType::List(item) if value.starts_with('$') => sql_type(item.data_type(), value)? + "[]",
+        DataType::Utf8 if value.starts_with('$') => "text".to_owned(),
         DataType::Boolean => "boolean".to_owned(),
         DataType::Int64 => "bigint".to_owned(),
         DataType::Float64 => "float8".to_owned(),
@@ -134,7 +143,6 @@ fn typed(value: &str, column: &DataType) -> String {
         // A cast would also accept a number, which the writer refuses as a time.
         DataType::Date32 if value.starts_with('$') => "date".to_owned(),
         DataType::Timestamp(..) if value.starts_with(['$', '\'']) => "timestamptz(6)".to_owned(),
-        _ => return format!("({value}\n)"),
-    };
-    format!("CAST({value}\n AS {sql_type})")
+        _ => return None,
+    })
 }

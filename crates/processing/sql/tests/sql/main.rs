@@ -15,6 +15,7 @@ mod functions;
 mod harness;
 mod json;
 mod limits;
+mod literals;
 mod materialized;
 mod memory;
 mod outputs;
