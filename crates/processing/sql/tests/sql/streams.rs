@@ -300,7 +300,7 @@ async fn deep_and_circular_streams_are_refused() {
     );
     assert!(matches!(
         harness.engine.create_stream_spec(&deep).await,
-        Err(Error::TooComplex { .. })
+        Err(Error::Syntax { .. })
     ));
     let itself = harness
         .engine
