@@ -2,6 +2,7 @@
 //! be.
 
 use super::Compiler;
+use super::temporal::REPEATED_MS_MAX;
 use super::time::{Time, TimeFunction, time_function};
 use datafusion::common::DFSchema;
 use datafusion::logical_expr::utils::split_conjunction;
@@ -104,8 +105,8 @@ impl Compiler<'_> {
             Operator::Gt | Operator::GtEq => (&comparison.right, &comparison.left),
             _ => return None,
         };
-        let (earlier, earlier_ms) = split_shift(earlier, pair);
-        let (later, later_ms) = split_shift(later, pair);
+        let (earlier, earlier_ms) = split_local_shift(earlier, pair, -REPEATED_MS_MAX);
+        let (later, later_ms) = split_local_shift(later, pair, REPEATED_MS_MAX);
         match (self.side_of(earlier, inputs)?, self.side_of(later, inputs)?) {
             (0, 1) => Some(Limit {
                 times: [earlier, later],
@@ -120,6 +121,21 @@ impl Compiler<'_> {
             _ => None,
         }
     }
+}
+
+/// Like [`split_shift`], but also accepts days that are added on a wall clock. Their length varies,
+/// so they count with a margin.
+fn split_local_shift<'a>(expr: &'a Expr, schema: &DFSchema, margin_ms: i64) -> (&'a Expr, i64) {
+    let (time, outer_ms) = split_shift(expr, schema);
+    if let Some((TimeFunction::FromLocal(zone), sum)) = time_function(time, schema)
+        && let (wall_time, local_ms) = split_shift(sum, schema)
+        && let Some((TimeFunction::ToLocal(other), instant)) = time_function(wall_time, schema)
+        && zone == other
+    {
+        let (time, inner_ms) = split_shift(instant, schema);
+        return (time, outer_ms + local_ms + inner_ms + margin_ms);
+    }
+    (time, outer_ms)
 }
 
 /// Splits an expression into a time and the milliseconds that are added to it.
