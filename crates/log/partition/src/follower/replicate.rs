@@ -84,10 +84,8 @@ async fn cold_prefix(
     };
     // The snapshot is written last, so a start that was interrupted is repeated.
     let snapshot = log.producer_snapshot(position.offset).await;
-    if snapshot
-        .map_err(|error| failed(partition, error, 0))?
-        .is_some()
-    {
+    let snapshot = snapshot.map_err(|error| failed(partition, error, 0))?;
+    if snapshot.is_some_and(|(at, _)| at > offsets.start) {
         return Ok(None);
     }
     let found = cold.prefix(&partition.topic, partition.id, offsets).await;
