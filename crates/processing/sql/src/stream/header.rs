@@ -149,7 +149,8 @@ impl Header {
             let option = rest.name()?.to_ascii_lowercase();
             rest.token(&Token::Eq)?;
             let value = rest.value()?;
-            if self.is_view && !VIEW_OPTIONS.contains(&option.as_str()) {
+            // `StreamSpec::check_shards` explains why a view has no shards.
+            if self.is_view && option != "shards" && !VIEW_OPTIONS.contains(&option.as_str()) {
                 let reason = format!(
                     "unknown view option {option:?}; the options are {}",
                     VIEW_OPTIONS.join(", ")
