@@ -123,7 +123,7 @@ fn a_new_replica_of_a_tiered_topic_copies_only_the_local_part() {
     let node = &cluster.nodes[0];
     let config = json!({"remote.storage.enable": "true", "retention.ms": "-1"});
     let mut values = fill(&cluster, 1, &config);
-    run_script(
+    let _ = run_script(
         "transactional.py",
         &["abort", &node.kafka, "big", "writer"],
         &[],
