@@ -4,7 +4,7 @@ use crate::column_names::{is_repeated_name, label_expressions, needs_labels, num
 use crate::moving_frames::MovingFrames;
 use crate::{functions, lateral, opaque_filters, result_types, semantics, subqueries, syntax};
 use datafusion::common::Result;
-use datafusion::execution::{FunctionRegistry, SessionState, SessionStateBuilder};
+use datafusion::execution::{SessionState, SessionStateBuilder};
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::sql::parser::Statement;
 use std::sync::Arc;
