@@ -110,7 +110,7 @@ fn one_of_three_disks_brings_the_cluster_back() {
     });
     let data = survivor.data();
     let recover = ["cluster", "recover-quorum", data.to_str().unwrap()];
-    survivor.fails(&recover);
+    assert!(!survivor.run(&recover).status.success(), "its node runs");
     survivor.kill();
     survivor.ok(&recover);
     survivor.restart();
@@ -144,7 +144,7 @@ fn a_paused_balancer_repairs_once_it_is_resumed() {
         let args = format!(
             "--bootstrap-server {server} --alter --broker-defaults --add-config cluster.balancer.enable={value}"
         );
-        kafka_tool(
+        let _ = kafka_tool(
             "kafka.admin.ConfigCommand",
             &Vec::from_iter(args.split(' ')),
         );
@@ -211,7 +211,7 @@ fn until_even(observer: &Node, nodes: &[i32]) {
 
 /// Prints the duration of a phase, and the latency of the producer in it.
 fn measure(name: &str, producer: &mut Interactive, phase: impl FnOnce(&Interactive)) {
-    producer.take_seen();
+    drop(producer.take_seen());
     let begun = Instant::now();
     phase(producer);
     let lines = producer.take_seen();

@@ -23,8 +23,13 @@ fn growing(options: &[(&str, &str)]) -> Image {
         options,
     );
     [2, 3].into_iter().for_each(|id| add_node(&mut image, id));
-    let grown = Ok(crate::tests::plan_moves(&image));
-    commit(&mut image, grown);
+    // Earlier versions have added replicas without a move, and their metadata can still have those.
+    let grown = image.topic_named("t").unwrap();
+    let (index, current) = grown.partitions().next().unwrap();
+    let replicas = [1, 2, 3].map(BrokerId).to_vec();
+    let next = crate::election::Election::new(&image).next(grown, current, replicas, vec![ONE]);
+    let records = crate::election::changes(grown, index, current, next);
+    image.replay_all(&records).unwrap();
     image
 }
 
