@@ -83,7 +83,7 @@ fn routes_of_kind(path: &str, kind: DeploymentKind) -> Api {
     let logs =
         move |State(node): State<Arc<Node>>,
               Extension(caller): Extension<Caller>,
-              Path(name): Path<String>| async move { logs(&node, &caller, &key(name)) };
+              Path(name): Path<String>| async move { logs(&node, &caller, &key(name)).await };
     let doc = KindDocs {
         kind: kind.as_str(),
     };
@@ -134,9 +134,6 @@ impl KindDocs {
         described["spec"] = json!({});
         described["group"] = json!(format!("millstream-{}-large", self.kind));
         described["last_error"] = json!({"time": "2026-01-31T12:00:00.000Z", "kind": "unavailable", "message": "the receiver responded with 503"});
-        if !status.shards.is_empty() {
-            described["shards"] = json!(status.shards);
-        }
         described["may_change"] = json!(true);
         described["may_take_over"] = json!(false);
         described["warning"] = Value::Null;
@@ -410,6 +407,9 @@ async fn describe(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResul
     described["may_take_over"] =
         json!(is_new_author && caller.may(Right::Admin) && caller.may_change(&stored));
     described["warning"] = json!(cycle_warning(node, caller, &status).await);
+    if !status.shards.is_empty() {
+        described["shards"] = json!(status.shards);
+    }
     described["status"] = json!(status);
     if key.kind == DeploymentKind::Function {
         described["uses"] = json!(uses::visible(node, caller, &stored));
@@ -443,7 +443,7 @@ async fn cycle_warning(node: &Node, caller: &Caller, status: &DeploymentStatus) 
 }
 
 /// Returns the recent log lines and errors of a deployment.
-fn logs(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResult<Json<Vec<Value>>> {
+async fn logs(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResult<Json<Vec<Value>>> {
     let missing = || {
         not_found(format!(
             "{} {:?} does not exist",
