@@ -154,6 +154,9 @@ impl Writes {
         if collector.bytes > GUARANTEED_BYTES {
             collector.records.memory.push(self.reserve(bytes)?);
         }
+        if collector.records.local_bytes > LOCAL_BYTES_MAX {
+            self.move_to_spool(&mut collector.records).await?;
+        }
         caller.pace(Transfer::Produce, bytes).await;
         Ok(())
     }

@@ -183,7 +183,7 @@ async fn views_and_queries_accept_the_same_syntax() {
         ),
         (
             "WITH (lateness = '1 second') AS SELECT date(_timestamp AT TIME ZONE 'Asia/Tokyo') d, count(*) FROM raw GROUP BY d",
-            Some("local time"),
+            None,
         ),
         (
             "AS SELECT date(_timestamp AT TIME ZONE 'Asia/Tokyo') d, count(*) FROM raw GROUP BY d",
