@@ -206,7 +206,7 @@ fn one_node_leads_until_all_nodes_are_upgraded() {
         ..registration(1, 999, None)
     };
     let refused = register(&image, &old).unwrap_err().to_string();
-    assert!(refused.contains("its cluster uses level 3"), "{refused}");
+    assert!(refused.contains("its cluster uses level 4"), "{refused}");
 }
 
 fn replicas(image: &Image) -> Vec<usize> {
