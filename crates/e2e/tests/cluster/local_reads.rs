@@ -14,7 +14,7 @@ fn followers_serve_their_node_and_their_rack() {
     };
     cluster.grow(3, &["broker.rack=1"]);
     let topic = json!({"topic": "t", "nodes": [[1, 2]]});
-    run_script("placed.py", &[&cluster.bootstrap()], &[topic]);
+    assert!(run_script("placed.py", &[&cluster.bootstrap()], &[topic]).is_empty());
     cluster.until_in_sync(3);
     let leader = &cluster.nodes[0];
     let follower = &cluster.nodes[1];
