@@ -55,8 +55,10 @@ pub struct EngineConfig {
 pub struct Engine {
     config: EngineConfig,
     materialized: Arc<MaterializedViews>,
-    /// Functions, rules and options that all queries share.
-    base: SessionState,
+    /// Returns the functions, rules and options that all queries share. The closure hides their
+    /// type: the compiler would walk the whole syntax tree for each future that holds an engine, to
+    /// prove that it is `Send`.
+    base: Box<dyn Fn() -> SessionState + Send + Sync>,
     admission: Admission,
     pub(crate) distribution: Distribution,
     memory: SharedMemory,
@@ -83,7 +85,7 @@ impl Engine {
         Ok(Self {
             config,
             materialized,
-            base,
+            base: Box::new(move || base.clone()),
             admission,
             distribution: Distribution::default(),
             memory: SharedMemory::default(),
@@ -377,7 +379,7 @@ impl Engine {
             .map_err(internal)?;
         let catalogs = MemoryCatalogProviderList::new();
         catalogs.register_catalog(CATALOG.to_owned(), Arc::new(Catalog(context.clone())));
-        let builder = SessionStateBuilder::new_from_existing(self.base.clone());
+        let builder = SessionStateBuilder::new_from_existing((self.base)());
         let mut state = builder
             .with_runtime_env(env)
             .with_catalog_list(Arc::new(catalogs))
