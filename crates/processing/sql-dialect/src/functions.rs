@@ -30,6 +30,8 @@ mod widened;
 pub(crate) use json_members::parse_json_once;
 pub(crate) use label::LABEL;
 
+pub use arithmetic::unchecked_formula;
+
 use arrow::datatypes::{DataType, Field, FieldRef};
 use datafusion::common::Result;
 use datafusion::execution::{FunctionRegistry, SessionState};

@@ -32,6 +32,7 @@ pub use budget::QueryBudget;
 pub use error::Error;
 pub use error_messages::{ErrorContext, explain_error};
 pub use functions::internal::{function_parameters, internal_function};
+pub use functions::unchecked_formula;
 pub use grammar::Postgres;
 pub use plan::{build_session, logical_plan, optimize};
 pub use semantics::Semantics;

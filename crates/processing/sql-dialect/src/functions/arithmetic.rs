@@ -17,7 +17,7 @@ use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{
     BinaryExpr, ColumnarValue, Expr, ExprSchemable, LogicalPlan, Operator, ReturnFieldArgs,
-    ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
+    ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility, binary_expr,
 };
 use datafusion::optimizer::AnalyzerRule;
 use datafusion::physical_expr_common::datum::apply;
@@ -113,6 +113,13 @@ fn is_exact(data_type: &DataType) -> bool {
             data_type,
             DataType::Decimal128(..) | DataType::Decimal256(..)
         )
+}
+
+/// Returns the operators of a checked formula, for analysis, or `None` for any other expression.
+pub fn unchecked_formula(expr: &Expr) -> Option<Expr> {
+    let (formula, args) = as_checked(expr)?;
+    let join = |left, op, right| Ok(binary_expr(left, op, right));
+    formula.evaluate(args.iter().cloned(), join).ok()
 }
 
 fn as_checked(expr: &Expr) -> Option<(&Checked, &Vec<Expr>)> {

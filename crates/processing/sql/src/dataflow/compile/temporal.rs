@@ -13,6 +13,7 @@ use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{DFSchema, DataFusionError, Result, ScalarValue};
 use datafusion::logical_expr::utils::split_conjunction;
 use datafusion::logical_expr::{Expr, ExprSchemable, Operator as Sign, binary_expr, col, lit};
+use millstream_sql_dialect::unchecked_formula;
 
 const CLOCK: &str = "clock";
 /// Longest period that a local time repeats when summer time ends.
@@ -171,6 +172,9 @@ fn over_column(threshold: &Expr) -> Result<Expr> {
 
 /// If a threshold rises with the clock, returns the period within which it can also go back.
 fn rises_within_ms(expr: &Expr) -> Option<i64> {
+    if let Some(formula) = unchecked_formula(expr) {
+        return rises_within_ms(&formula);
+    }
     let schema = DFSchema::empty();
     let own_ms = match expr.get_type(&schema).ok()? {
         DataType::Timestamp(..) if utc_unit(expr, &schema).is_none() => REPEATED_MS_MAX,
@@ -205,7 +209,12 @@ fn rises_within_ms(expr: &Expr) -> Option<i64> {
 }
 
 fn delay_of_arithmetic(sign: Sign, constant: &Expr) -> Option<i64> {
-    let value = constant.as_literal()?;
+    let Some(value) = constant.as_literal() else {
+        // The optimizer does not compute the constant parts of a formula.
+        let is_number = constant.get_type(&DFSchema::empty()).ok()?.is_numeric();
+        return (is_number && matches!(sign, Sign::Plus | Sign::Minus) && !reads_clock(constant))
+            .then_some(0);
+    };
     let has_months =
         matches!(value.data_type(), DataType::Interval(_)) && interval_ms(constant).is_none();
     match sign {

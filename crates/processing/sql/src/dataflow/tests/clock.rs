@@ -47,6 +47,10 @@ async fn rows_leave_without_input_and_free_their_state() {
             "01-11T12:00",
         ),
         ("_timestamp > now() - INTERVAL '1 month'", "02-10T12:00"),
+        (
+            "extract(epoch FROM _timestamp) * 1000 > extract(epoch FROM now()) * 1000 - 60 * 60000",
+            "01-10T13:00",
+        ),
         ("_timestamp::date = current_date", "01-11T00:00"),
         ("_timestamp::date >= current_date - 7", "01-18T00:00"),
         ("_timestamp >= date_trunc('day', now())", "01-11T00:00"),
