@@ -30,7 +30,7 @@ fn pass_orders(node: &Node, ids: Range<usize>) {
         ids.clone().map(|id| json!({"id": id}).to_string()),
     );
     if ids.start == 0 {
-        node.ok(&["sql", "CREATE STREAM copies AS SELECT id FROM orders"]);
+        node.ok(&["sql", "-c", "CREATE STREAM copies AS SELECT id FROM orders"]);
     }
     for topic in ["orders", "copies"] {
         eventually(
