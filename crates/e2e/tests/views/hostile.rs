@@ -20,10 +20,16 @@ const FOLLOW: &str = "/* follow */";
 const HEALTHY: &str = "SELECT count(*) AS n, sum(_value::bigint) AS total FROM bystander";
 
 #[test]
-fn hostile_statements_harm_only_themselves() {
-    let is_long = std::env::var_os("MILLSTREAM_HOSTILE_SQL").is_some();
-    let statements = statements(is_long);
-    assert_eq!(statements.len(), if is_long { 200 } else { 20 });
+fn huge_statements_harm_only_themselves() {
+    run(&statements()[0], "sql.time.ms=30000");
+}
+
+#[test]
+fn deep_and_endless_statements_harm_only_themselves() {
+    run(&statements()[1], "sql.time.ms=1000");
+}
+
+fn run(statements: &[String], time_limit: &str) {
     let mut node = Node::start(&[
         "sql.memory.bytes=32000000",
         "sql.memory.total.bytes=128000000",
@@ -32,7 +38,7 @@ fn hostile_statements_harm_only_themselves() {
         "CREATE TABLE t AS {ROWS}; CREATE TABLE sink (s text)"
     ));
     node.kill();
-    node.restart_with("sql.time.ms=1000");
+    node.restart_with(time_limit);
     let bystander = Bystander::start(&node);
     patiently(
         &node,
@@ -75,10 +81,11 @@ fn error_of(node: &Node, statement: &str, name: &str) -> String {
     let mut args = vec!["sql", "-f", &path];
     args.extend(statement.starts_with(FOLLOW).then_some("--follow"));
     let output = node.run(&args);
-    if output.status.success() && named != statement {
+    let error = String::from_utf8_lossy(&output.stderr);
+    if named != statement && (output.status.success() || error.contains("was created")) {
         return failure(node, name);
     }
-    String::from_utf8_lossy(&output.stderr).into()
+    error.into()
 }
 
 fn peak_bytes(node: &Node) -> u64 {
@@ -87,12 +94,26 @@ fn peak_bytes(node: &Node) -> u64 {
     words.next().unwrap().parse::<u64>().unwrap() << 10
 }
 
-fn statements(is_long: bool) -> Vec<String> {
+/// Returns the statements for a high and for a low time limit.
+fn statements() -> [Vec<String>; 2] {
+    let is_long = std::env::var_os("MILLSTREAM_HOSTILE_SQL").is_some();
     let table = std::fs::read_to_string(concat!(
         env!("CARGO_MANIFEST_DIR"),
         "/tests/views/hostile.txt"
     ))
     .unwrap();
+    let (huge, endless) = table
+        .split_once("# With a time limit of one second")
+        .unwrap();
+    let parts = [huge, endless].map(|part| parse(part, is_long));
+    assert_eq!(
+        parts[0].len() + parts[1].len(),
+        if is_long { 200 } else { 20 }
+    );
+    parts
+}
+
+fn parse(table: &str, is_long: bool) -> Vec<String> {
     let lines = table
         .lines()
         .filter(|line| !line.is_empty() && !line.starts_with('#'));

@@ -37,7 +37,7 @@ fn each_record_counts_once_although_workers_are_killed() {
     shop.sql(&format!("CREATE TABLE t AS {ROWS};
         CREATE MATERIALIZED VIEW total AS SELECT count(*) AS n FROM t;
         CREATE STREAM copied AS SELECT n FROM t;
-        CREATE STREAM joined WITH (commit_interval_ms = 500) AS SELECT n, country FROM t JOIN latest(customers) c ON c._key = (n % 2 + 1)::text"));
+        CREATE STREAM joined WITH (commit_interval_ms = 500) AS SELECT n, country FROM t JOIN latest(customers) c ON c._key = (n % 2 + 1)::text; SELECT 1"));
     let counts = "SELECT n, (SELECT count(*) FROM copied) AS a, (SELECT count(*) FROM joined) AS b FROM total";
     for rows in [12_000, 20_000] {
         let ids = workers(&node);
@@ -108,13 +108,25 @@ fn the_largest_view_fails_at_the_common_limit() {
 }
 
 #[test]
+fn an_endless_batch_fails_at_the_time_limit() {
+    let mut node = Node::start(&[]);
+    let endless = "SELECT levenshtein(repeat(_value, 1000000), repeat(_key, 1000000)) AS x FROM t";
+    node.ok(&["topic", "create", "t"]);
+    Shop(&node).sql(&format!("CREATE MATERIALIZED VIEW v AS {endless}"));
+    node.kill();
+    node.restart_with("sql.time.ms=300");
+    Shop(&node).produce("t", "a|b\n");
+    assert_contains(&failure(&node, "v"), &["twice in a row", "sql.time.ms"]);
+}
+
+#[test]
 fn large_results_return_in_parts() {
     let node = Node::start(&[]);
     let shop = Shop::create(&node);
     shop.sql(&format!("CREATE TABLE t AS {ROWS};
         CREATE MATERIALIZED VIEW v AS SELECT n, max(repeat(s, 50)) AS x FROM t GROUP BY n;
         CREATE STREAM wide AS SELECT repeat(s, 320) AS x FROM t;
-        CREATE STREAM joined AS SELECT repeat(s, 320) AS x, country FROM t JOIN latest(customers) c ON c._key = (n % 2 + 1)::text"));
+        CREATE STREAM joined AS SELECT repeat(s, 320) AS x, country FROM t JOIN latest(customers) c ON c._key = (n % 2 + 1)::text; SELECT 1"));
     for name in ["v", "wide", "joined"] {
         shop.expect(&format!("SELECT count(*) FROM {name}"), &["4000"]);
     }

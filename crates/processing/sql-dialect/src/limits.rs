@@ -2,6 +2,8 @@
 
 /// Size limit of one statement.
 pub(crate) const STATEMENT_BYTES_MAX: usize = 1 << 20;
+/// Maximum number of tokens of one statement, with white space. Each takes 64 bytes in the node.
+pub(crate) const TOKENS_MAX: usize = 400_000;
 /// Maximum nesting depth of the types of a result.
 pub(crate) const RESULT_DEPTH_MAX: usize = 128;
 /// Maximum number of columns of a result, including nested ones.

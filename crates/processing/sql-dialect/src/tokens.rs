@@ -2,9 +2,14 @@
 //! recursive, and the size of the text is limited.
 
 use crate::Error;
-use crate::limits::STATEMENT_BYTES_MAX;
+use crate::limits::{STATEMENT_BYTES_MAX, TOKENS_MAX};
 use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
-use datafusion::sql::sqlparser::tokenizer::{Token, Tokenizer};
+use datafusion::sql::sqlparser::tokenizer::{Location, Token, TokenWithSpan, Tokenizer};
+
+/// Size of the text that the tokenizer reads at once. It needs over 100 bytes for each token.
+const WINDOW_BYTES: usize = 16 << 10;
+/// Number of tokens at the end of a window that the following text can change.
+const LOOKAHEAD_TOKENS: usize = 8;
 
 /// A token with the byte offset of its start.
 pub struct PositionedToken {
@@ -14,6 +19,56 @@ pub struct PositionedToken {
 
 /// Splits a text into tokens, including white space and comments.
 pub fn tokens(text: &str) -> Result<Vec<PositionedToken>, Error> {
+    let mut all = Vec::with_capacity(text.len().min(TOKENS_MAX));
+    let mut count = 0;
+    visit_tokens(text, WINDOW_BYTES, |token| {
+        count += 1;
+        if count <= TOKENS_MAX {
+            all.push(token);
+        }
+    })?;
+    if count > TOKENS_MAX {
+        return Err(Error::TooComplex {
+            what: "a count of words, symbols and spaces of",
+            value: count,
+            limit: TOKENS_MAX,
+        });
+    }
+    Ok(all)
+}
+
+/// Splits a text at its semicolons and omits empty statements.
+///
+/// # Errors
+/// The text is too large, or a string or comment is not terminated.
+pub fn split_statements(text: &str) -> Result<Vec<String>, Error> {
+    let mut statements = Vec::new();
+    let mut from = 0;
+    let mut has_words = false;
+    visit_tokens(
+        text,
+        WINDOW_BYTES,
+        |PositionedToken { token, offset }| match token {
+            Token::SemiColon => {
+                if std::mem::take(&mut has_words) {
+                    statements.push(text[from..offset].trim().to_owned());
+                }
+                from = offset + 1;
+            }
+            Token::Whitespace(_) => {}
+            _ => has_words = true,
+        },
+    )?;
+    statements.extend(has_words.then(|| text[from..].trim().to_owned()));
+    Ok(statements)
+}
+
+/// Passes the tokens of a text to `visit`, window by window.
+fn visit_tokens(
+    text: &str,
+    window_bytes: usize,
+    mut visit: impl FnMut(PositionedToken),
+) -> Result<(), Error> {
     if text.len() > STATEMENT_BYTES_MAX {
         return Err(Error::TooComplex {
             what: "a size in bytes of",
@@ -21,11 +76,54 @@ pub fn tokens(text: &str) -> Result<Vec<PositionedToken>, Error> {
             limit: STATEMENT_BYTES_MAX,
         });
     }
-    let found = Tokenizer::new(&PostgreSqlDialect {}, text)
-        .tokenize_with_location()
-        .map_err(|error| Error::Syntax {
-            reason: error.to_string(),
-        })?;
+    let mut start = 0;
+    let mut end = 0;
+    while end < text.len() {
+        end = text.floor_char_boundary(end + window_bytes);
+        let window = &text[start..end];
+        let mut found = Vec::new();
+        let result = Tokenizer::new(&PostgreSqlDialect {}, window)
+            .tokenize_with_location_into_buf(&mut found);
+        let mut found = with_offsets(window, found)?;
+        let base = start;
+        if end < text.len() {
+            let settled = &found[..found.len().saturating_sub(LOOKAHEAD_TOKENS)];
+            // The meaning of a period depends on the word before it.
+            let next = settled.windows(2).rposition(|pair| {
+                !matches!(
+                    (&pair[0].token, &pair[1].token),
+                    (Token::Word(_), Token::Period)
+                )
+            });
+            let Some(next) = next.map(|before| before + 1) else {
+                continue;
+            };
+            start += found[next].offset;
+            found.truncate(next);
+        } else if let Err(mut error) = result {
+            error.location = after(&text[..start], error.location);
+            return Err(Error::Syntax {
+                reason: error.to_string(),
+            });
+        }
+        for mut token in found {
+            token.offset += base;
+            visit(token);
+        }
+    }
+    Ok(())
+}
+
+/// Converts a location in a window to one in the text, which has `before` in front of the window.
+fn after(before: &str, mut location: Location) -> Location {
+    if location.line == 1 {
+        location.column += before.chars().rev().take_while(|one| *one != '\n').count() as u64;
+    }
+    location.line += before.matches('\n').count() as u64;
+    location
+}
+
+fn with_offsets(text: &str, found: Vec<TokenWithSpan>) -> Result<Vec<PositionedToken>, Error> {
     // The tokenizer returns lines and columns, both starting at 1. This converts them to byte
     // offsets.
     let mut places = text.char_indices().chain([(text.len(), '\n')]).scan(
@@ -56,33 +154,28 @@ pub fn tokens(text: &str) -> Result<Vec<PositionedToken>, Error> {
     Ok(positioned)
 }
 
-/// Splits a text at its semicolons and omits empty statements.
-///
-/// # Errors
-/// The text is too large, or a string or comment is not terminated.
-pub fn split_statements(text: &str) -> Result<Vec<String>, Error> {
-    let tokens = tokens(text)?;
-    let mut statements = Vec::new();
-    let mut from = 0;
-    for statement in tokens.split_inclusive(|positioned| positioned.token == Token::SemiColon) {
-        let last = statement
-            .last()
-            .filter(|positioned| positioned.token == Token::SemiColon);
-        let to = last.map_or(text.len(), |positioned| positioned.offset);
-        if statement
-            .iter()
-            .any(|positioned| !matches!(positioned.token, Token::Whitespace(_) | Token::SemiColon))
-        {
-            statements.push(text[from..to].trim().to_owned());
-        }
-        from = to + usize::from(last.is_some());
-    }
-    Ok(statements)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn windows_change_neither_tokens_nor_errors() {
+        let line = "SELECT t._a, 1.5e-3, 'it''s; é', $x$ a, b $x$, a->>'b' /* c, d */ FROM \"t;\"; -- e, f\n";
+        let read = |text: &str, window_bytes| {
+            let mut all = Vec::new();
+            visit_tokens(text, window_bytes, |one| all.push((one.offset, one.token))).map(|()| all)
+        };
+        for (text, is_valid) in [
+            (line.repeat(4), true),
+            (line.repeat(4) + "a, b, c, d, e, f, g, 'open", false),
+        ] {
+            let whole = read(&text, WINDOW_BYTES);
+            assert_eq!(whole.is_ok(), is_valid);
+            for window_bytes in 4..100 {
+                assert_eq!(read(&text, window_bytes), whole, "{window_bytes}");
+            }
+        }
+    }
 
     #[test]
     fn statements_split_outside_strings_and_comments() {
