@@ -278,7 +278,7 @@ fn queries_and_views_use_their_time_zones() {
 fn pandas_polars_and_dbt_write_and_read() {
     let environment = std::env::var("MILLSTREAM_TEST_SQL_TOOLS").unwrap();
     let node = Node::start(&[]);
-    for name in ["data_frames.py", "dbt_project.py"] {
+    for name in ["data_frames.py", "with_dbt.py"] {
         script_in(Path::new(&environment), &node, name);
     }
 }

@@ -26,6 +26,13 @@ pub async fn logical_plan(state: &SessionState, mut statement: Statement) -> Res
         state.config_options().sql_parser.parse_float_as_decimal,
     )?;
     let mut planned = state.statement_to_plan(statement.clone()).await;
+    if planned
+        .as_ref()
+        .is_err_and(|error| error.to_string().contains("List("))
+    {
+        syntax::float_literals::in_array_operations(&mut statement);
+        planned = state.statement_to_plan(statement.clone()).await;
+    }
     if planned.as_ref().is_err_and(is_repeated_name) {
         number_columns(&mut statement);
         planned = state.statement_to_plan(statement.clone()).await;

@@ -74,7 +74,7 @@ pub(crate) fn rewrite(plan: LogicalPlan, state: &SessionState) -> Result<Logical
         let node = node.data;
         let schema = merge_schema(&node.inputs());
         let names = NamePreserver::new(&node);
-        let rewritten = node.map_expressions(|expr| {
+        let keeping_name = |expr: Expr| -> Result<Transformed<Expr>> {
             let name = names.save(&expr);
             let rewritten = expr.transform_up(|mut expr| {
                 let changed = decimals::rewrite(&mut expr, &schema)
@@ -84,6 +84,10 @@ pub(crate) fn rewrite(plan: LogicalPlan, state: &SessionState) -> Result<Logical
                 Ok(Transformed::new_transformed(expr, changed))
             })?;
             Ok(rewritten.update_data(|expr| name.restore(expr)))
+        };
+        let rewritten = node.map_expressions(|expr| match expr {
+            Expr::GroupingSet(_) => expr.map_children(keeping_name),
+            _ => keeping_name(expr),
         })?;
         let rewritten = rewritten.transform_data(decimals::rewrite_union)?;
         is_changed |= rewritten.transformed;

@@ -2,6 +2,7 @@
 //! differently.
 
 mod calls;
+pub(crate) mod float_literals;
 mod json_calls;
 pub(crate) mod latest;
 mod named_windows;
@@ -73,6 +74,9 @@ impl VisitorMut for Rewriter {
 
     /// `FETCH FIRST n ROWS ONLY` is `LIMIT n`. DataFusion refuses the other forms.
     fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<Error> {
+        if self.has_exact_literals {
+            float_literals::in_recursion(query);
+        }
         let unlimited = || LimitClause::LimitOffset {
             limit: None,
             offset: None,

@@ -34,7 +34,7 @@ for options in ["", "CSV HEADER", "(FORMAT binary)", r"(FORMAT csv, DELIMITER ';
 # Rows span the decoder's chunks, and a failure after them writes nothing.
 MANY = "".join(f'{n},"{"x" * 99}""\n"\r\n' for n in range(1500))
 INTO = "COPY target (id, s) FROM STDIN CSV"
-for last, error in [("1\n", psycopg.errors.BadCopyFileFormat), ('1,"a', psycopg.errors.BadCopyFileFormat), ("one,a\n" + MANY, psycopg.DataError), (None, TypeError)]:
+for last, error in [("1\n", psycopg.errors.BadCopyFileFormat), ('1,"a', psycopg.errors.BadCopyFileFormat), ("one,a\n" + MANY, psycopg.DataError), (1, TypeError)]:
     try:
         upload(INTO, MANY, last)
         raise AssertionError(f"COPY accepted {last!r}")

@@ -29,6 +29,33 @@ pub(super) fn rewrite(expr: &mut Expr, schema: &DFSchema) -> bool {
         Expr::ScalarFunction(call) if takes_floats => {
             replace(&mut call.args, |arg| to_float(arg, schema))
         }
+        Expr::ScalarFunction(call) if matches!(call.name(), "ceil" | "floor") => {
+            // The result can have one more whole digit.
+            let is_decimal = replace(&mut call.args, |arg| match type_of(arg, schema) {
+                DataType::Decimal128(_, scale) => Some(cast(arg.clone(), decimal(scale))),
+                _ => None,
+            });
+            is_decimal && replace([expr], |whole| Some(cast(whole.clone(), decimal(0))))
+        }
+        Expr::Case(case) => {
+            let tests = case
+                .when_then_expr
+                .iter_mut()
+                .map(|(test, _)| test.as_mut());
+            let is_changed = unify(tests.chain(case.expr.as_deref_mut()).collect(), schema);
+            let results = operands(expr);
+            // Before coercion, CASE has the type of its first result, which would hide a float.
+            let has_float = results
+                .iter()
+                .any(|result| type_of(result, schema) == DataType::Float64);
+            let is_widened = has_float
+                && replace(results, |result| {
+                    type_of(result, schema)
+                        .is_integer()
+                        .then(|| cast(result.clone(), DataType::Float64))
+                });
+            unify(operands(expr), schema) || is_changed || is_widened
+        }
         Expr::Cast(cast) if cast.field.data_type().is_floating() => {
             replace([cast.expr.as_mut()], float_literal)
         }

@@ -23,6 +23,7 @@ async fn literals_with_a_point_are_exact() {
     assert_all(&[
         "round(2.50::numeric(12,2) * 1.19, 2)::text = '2.98'",
         "0.1 + 0.2 = 0.3",
+        "ceil(9.5)::text = '10' AND floor(-0.5) = -1",
         "(2 / 3.0)::text = '0.6666666666666667'",
         "(n / 60.0) / (n / 1200.0) = 20",
         "(n / 2.0) * (1000 / 4.0) * (1 / 2.0) = 562500000000000",
@@ -34,7 +35,9 @@ async fn literals_with_a_point_are_exact() {
 #[tokio::test(flavor = "multi_thread")]
 async fn literals_become_floats_beside_floats_and_json() {
     assert_all(&[
-        "x * 0.5 = 5e299",
+        "x * 0.5 = 5e299", "coalesce(CASE x WHEN 0.5 THEN 0 ELSE x END, 0.5) = x",
+"(SELECT max(g) FROM (SELECT v * 0.5 AS g FROM (VALUES (1e1)) AS s(v) GROUP BY ROLLUP (v * 0.5)) AS r) = 5",
+"(WITH RECURSIVE r AS (SELECT 1.0 AS v UNION ALL SELECT v * 1.5 FROM r WHERE v < 9) SELECT max(v) FROM r) = 11.390625",
         "coalesce(x, 0.0) = greatest(0.5, x)",
         "CASE WHEN n < 0 THEN 0.5 ELSE x END = x",
         "x NOT IN (0.5, 1.5) AND NOT (x = ANY(ARRAY[0.5]))",
