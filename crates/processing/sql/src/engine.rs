@@ -18,7 +18,7 @@ use crate::user_function::{FunctionPorts, FunctionScope};
 use crate::view::index::MaterializedViews;
 use crate::view::table::ViewTable;
 use crate::worker::statement::Call;
-use crate::worker::{Link, Proxy, Workers};
+use crate::worker::{Proxy, Workers};
 use crate::{Error, Limits, SqlFunction, SqlFunctions, SystemTables};
 use datafusion::catalog::{CatalogProviderList, MemoryCatalogProviderList};
 use datafusion::common::tree_node::TreeNodeRecursion;
@@ -288,11 +288,6 @@ impl Engine {
     /// Returns the node's services, in a worker.
     pub(crate) fn proxy(&self) -> Option<&Arc<Proxy>> {
         self.materialized.node.get()
-    }
-
-    /// Returns the link to the node, in a worker.
-    pub(crate) fn node(&self) -> Option<&Link> {
-        self.proxy().map(|proxy| &proxy.link)
     }
 
     pub(crate) fn function_ports(&self) -> Result<&FunctionPorts, Error> {
