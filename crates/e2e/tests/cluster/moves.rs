@@ -101,7 +101,7 @@ fn kafkas_tool_raises_and_lowers_a_replication_factor() {
         "SELECT adding, manual FROM system.moves WHERE percent <= 50 AND bytes_left > 1000000";
     let expected = vec![json!({"adding": [2, 3], "manual": true}); 3];
     eventually("the throttled moves are shown", PATIENCE, || {
-        (json_lines(&node.ok(&["sql", query, "-o", "json"])) == expected).then_some(())
+        (json_lines(&node.ok(&["sql", "-c", query, "-o", "json"])) == expected).then_some(())
     });
     let status = cli(node, "cluster status");
     assert!(status.contains("node 1, which shares 1 KiB/s"), "{status}");

@@ -7,7 +7,7 @@ use crate::producer_checkpoint;
 use crate::producers::{aborted, expiry_timestamp, marker, sequenced, snapshot};
 use bytes::Bytes;
 use millstream_record::Batch;
-use millstream_storage::{AbortedTxn, Appended as Placed};
+use millstream_storage::{AbortedTxn, Appended as Placed, Log};
 use millstream_txn::{Completed, Producers};
 use millstream_types::{Offset, TimestampMs};
 use std::sync::Arc;
@@ -100,9 +100,29 @@ pub(crate) fn apply_batch(
 }
 
 /// Producer state at one offset, as a Kafka snapshot and in full.
-struct ProducerSnapshots {
+pub(crate) struct ProducerSnapshots {
     snapshot: Bytes,
     full_state: Bytes,
+}
+
+impl ProducerSnapshots {
+    pub(crate) fn of(producers: &Producers) -> Self {
+        Self {
+            snapshot: snapshot(producers),
+            full_state: producer_checkpoint::encode(&producers.memory()),
+        }
+    }
+
+    /// Writes the full state before Kafka's snapshot, so that a snapshot implies a full state at its
+    /// offset or a later one.
+    pub(crate) async fn write(
+        self,
+        log: &Log,
+        at: Offset,
+    ) -> Result<(), millstream_storage::Error> {
+        log.store_producer_state(at, self.full_state).await?;
+        log.write_producer_snapshot(at, self.snapshot).await
+    }
 }
 
 /// Effects of batches on the producer state.
@@ -126,10 +146,7 @@ fn apply_to_producers(partition: &Partition, written: &Written<'_>) -> ProducerE
     let mut is_transactional = false;
     for (base, batch) in written.iter() {
         if bases.contains(&base) {
-            let known = ProducerSnapshots {
-                snapshot: snapshot(&producers),
-                full_state: producer_checkpoint::encode(&producers.memory()),
-            };
+            let known = ProducerSnapshots::of(&producers);
             effects.snapshots.push((base, known));
         }
         let completed = apply_batch(
@@ -155,8 +172,7 @@ fn apply_to_producers(partition: &Partition, written: &Written<'_>) -> ProducerE
     effects
 }
 
-/// Writes the full state before Kafka's snapshot, so that a snapshot implies a full state at its
-/// offset or a later one.
+/// Writes the producer state in the background.
 fn write_snapshot(partition: &Partition, at: Offset, producers: ProducerSnapshots) {
     let log = partition.log.clone();
     // No truncation can be running: it needs the writer's `Turn`, which the caller holds.
@@ -165,11 +181,7 @@ fn write_snapshot(partition: &Partition, at: Offset, producers: ProducerSnapshot
     };
     partition.runtime.tasks.spawn("producer snapshot", async move {
         let _truncation_guard = truncation_guard;
-        let written = async {
-            log.store_producer_state(at, producers.full_state).await?;
-            log.write_producer_snapshot(at, producers.snapshot).await
-        };
-        if let Err(error) = written.await {
+        if let Err(error) = producers.write(&log, at).await {
             tracing::warn!(folder = %log.folder().display(), %at, %error, "a producer snapshot was not written; recovery reads more of the log instead");
         }
     });

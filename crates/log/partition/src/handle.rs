@@ -1,5 +1,6 @@
 //! Handle through which other crates use a partition.
 
+use crate::after_append::ProducerSnapshots;
 use crate::partition::Partition;
 use crate::writer::Appending;
 use crate::{
@@ -319,8 +320,8 @@ impl PartitionHandle {
         let rolled = async {
             log.roll().await?;
             // A new replica starts from the snapshot that is uploaded with the segment.
-            let snapshot = crate::producers::snapshot(&self.0.producers.lock());
-            log.write_producer_snapshot(log.log_end(), snapshot).await
+            let producers = ProducerSnapshots::of(&self.0.producers.lock());
+            producers.write(log, log.log_end()).await
         };
         let rolled = rolled.await;
         turn.drain();
