@@ -37,10 +37,7 @@ fn an_invalid_statement_is_refused_with_a_reason() {
             ],
         ),
         ("SELECT nope(1)", &["nope"]),
-        (
-            "DROP TABLE raw",
-            &["DROP is not supported", "millstream topic delete"],
-        ),
+        ("DROP SCHEMA raw", &["DROP is not supported", "DROP TABLE"]),
         (
             "INSERT INTO raw VALUES (1, 2)",
             &["2 values for 1 columns of \"raw\"", "one value per column"],

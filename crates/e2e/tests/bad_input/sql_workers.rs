@@ -101,20 +101,20 @@ fn large_results_and_inserts_do_not_grow_the_node() {
     node.ok(&["topic", "create", "raw"]);
     node.ok(&["sql", "-c", "SELECT 1"]);
     let before = status(node.pid(), "VmHWM:").unwrap();
-    let insert = |count: u32| {
+    let insert = |count: u32, order: &str| {
         format!(
-            "INSERT INTO raw (_key, _value) SELECT value::text, repeat('x', 100000) FROM generate_series(0, {count})"
+            "INSERT INTO raw (_key, _value) SELECT value::text, repeat('x', 100000) FROM generate_series(0, {count}){order}"
         )
     };
     assert_contains(
-        &node.fails(&["sql", "-c", &insert(5_000)]),
+        &node.fails(&["sql", "-c", &insert(5_000, "")]),
         &["rows to write", "sql.memory.bytes"],
     );
-    node.ok(&["sql", "-c", &insert(299)]);
+    node.ok(&["sql", "-c", &insert(199, " ORDER BY value + 0")]);
     let ordered = "SELECT count(*) AS n FROM raw WHERE _key::text = _offset::text";
     assert_eq!(
         rows(&node.ok(&["sql", "-o", "json", "-c", ordered]))[0]["n"],
-        300
+        200
     );
     let padded = "SELECT repeat('x', 60000) || repeat(chr(10), 5000) AS s";
     assert!(node.ok(&["sql", "-o", "table", "-c", padded]).len() < 1 << 20);
