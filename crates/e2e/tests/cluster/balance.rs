@@ -53,7 +53,11 @@ fn cluster_with_orders() -> Cluster {
             "transaction.state.log.num.partitions=3",
         ],
     );
-    cluster.nodes[0].ok(&["topic", "create", "orders", "--partitions", "3"]);
+    cluster.nodes[0].ok(&[
+        "sql",
+        "-c",
+        "CREATE TABLE orders (id bigint) WITH (partitions = 3)",
+    ]);
     pass_orders(&cluster.nodes[0], 0..30);
     cluster
 }
