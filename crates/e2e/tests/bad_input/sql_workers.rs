@@ -100,10 +100,12 @@ fn large_results_and_inserts_do_not_grow_the_node() {
     let node = Node::start(&["sql.memory.bytes=150000000"]);
     node.ok(&["topic", "create", "raw"]);
     node.ok(&["sql", "-c", "SELECT 1"]);
-    let before = status(node.pid(), "VmHWM:").unwrap();
+    // Pages of the binary are resident too.
+    let peak = || status(node.pid(), "VmHWM:").unwrap() - status(node.pid(), "RssFile:").unwrap();
+    let before = peak();
     let insert = |count: u32, order: &str| {
         format!(
-            "INSERT INTO raw (_key, _value) SELECT value::text, repeat('x', 100000) FROM generate_series(0, {count}){order}"
+            "INSERT INTO raw (_key, _value) SELECT value::text AS k, repeat('x', 100000) FROM generate_series(0, {count}){order}"
         )
     };
     assert_contains(
@@ -126,6 +128,6 @@ fn large_results_and_inserts_do_not_grow_the_node() {
         ]),
         &["a single row"],
     );
-    let grown = status(node.pid(), "VmHWM:").unwrap() - before;
+    let grown = peak().saturating_sub(before);
     assert!(grown < 100 << 10, "{grown} KiB");
 }
