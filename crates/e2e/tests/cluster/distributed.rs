@@ -60,11 +60,15 @@ fn answer(node: &Node, query: &str) -> (bool, Vec<String>, String) {
 fn three_nodes_give_the_answers_of_one() {
     let cluster = start(&[("a", 4)], 200);
     let [alone, shared] = [&cluster.nodes[0], &cluster.nodes[1]];
+    let file = alone.folder().join("bad");
+    std::fs::write(&file, "no JSON").unwrap();
+    alone.ok(&["topic", "produce", "a", "--raw", file.to_str().unwrap()]);
     let grouped =
         "SELECT k, sum(n * 2 + 1) AS x, count(DISTINCT s) AS y FROM a WHERE id % 3 > 0 GROUP BY k";
     for query in [
         grouped,
         "SELECT x.id, y.s FROM a x LEFT JOIN a y ON x.n = y.k AND x.id < y.id ORDER BY 1, 2 LIMIT 50",
+        "SELECT id, avg(n) OVER (PARTITION BY k ORDER BY id ROWS 2 PRECEDING) AS x FROM a",
         "SELECT sum(100 / n) FROM a",
     ] {
         let plan = explain(shared, query);
@@ -74,6 +78,7 @@ fn three_nodes_give_the_answers_of_one() {
         );
         assert_eq!(answer(shared, query), answer(alone, query), "{query}");
     }
+    assert!(answer(shared, grouped).2.contains("1 record does not fit"));
     assert!(!workers(&cluster.nodes[2]).is_empty());
     assert!(!explain(alone, grouped).contains("Runs on"));
     let mixed = "SELECT count(*) AS n FROM a JOIN latest(a) l USING (id)";

@@ -34,6 +34,7 @@ pub use error_messages::{ErrorContext, explain_error};
 pub use functions::internal::{function_parameters, internal_function};
 pub use functions::unchecked_formula;
 pub use grammar::Postgres;
+pub use moving_frames::window_aggregate;
 pub use plan::{build_session, logical_plan, optimize};
 pub use semantics::Semantics;
 pub use sizes::{array_bytes, constant_bytes_max};

@@ -36,7 +36,7 @@ impl AnalyzerRule for MovingFrames {
             if let Expr::WindowFunction(window) = &mut expr
                 && let WindowFunctionDefinition::AggregateUDF(function) = &mut window.fun
             {
-                *function = wrap(function.clone());
+                *function = window_aggregate(function.clone());
                 return Ok(Transformed::yes(expr));
             }
             Ok(Transformed::no(expr))
@@ -53,7 +53,9 @@ struct WindowAggregate {
     inner: Arc<AggregateUDF>,
 }
 
-fn wrap(inner: Arc<AggregateUDF>) -> Arc<AggregateUDF> {
+/// Returns an aggregate in the form that plans use for window frames.
+#[must_use]
+pub fn window_aggregate(inner: Arc<AggregateUDF>) -> Arc<AggregateUDF> {
     match inner.inner().is::<WindowAggregate>() {
         true => inner,
         false => Arc::new(AggregateUDF::new_from_impl(WindowAggregate { inner })),
@@ -80,7 +82,7 @@ impl AggregateUDFImpl for WindowAggregate {
 
     fn reverse_expr(&self) -> ReversedUDAF {
         match self.inner.reverse_udf() {
-            ReversedUDAF::Reversed(other) => ReversedUDAF::Reversed(wrap(other)),
+            ReversedUDAF::Reversed(other) => ReversedUDAF::Reversed(window_aggregate(other)),
             other => other,
         }
     }

@@ -16,10 +16,13 @@ use datafusion_proto::physical_plan::{
     ComposedPhysicalExtensionCodec, DeduplicatingProtoConverter, PhysicalExtensionCodec,
     PhysicalProtoConverterExtension,
 };
-use millstream_sql_dialect::{function_parameters, internal_function};
+use millstream_sql_dialect::{function_parameters, internal_function, window_aggregate};
 use std::sync::Arc;
 
 type Plan = Arc<dyn ExecutionPlan>;
+
+/// Marks an aggregate in its form for window frames.
+const IN_WINDOW: &[u8] = b"window";
 
 /// Refuses to encode a function that would be decoded as another one.
 #[derive(Debug, Clone)]
@@ -94,13 +97,22 @@ impl PhysicalExtensionCodec for Codec {
         }
     }
 
-    fn try_decode_udaf(&self, name: &str, _: &[u8]) -> Result<Arc<AggregateUDF>> {
-        self.functions.udaf(name)
+    fn try_decode_udaf(&self, name: &str, bytes: &[u8]) -> Result<Arc<AggregateUDF>> {
+        let function = self.functions.udaf(name)?;
+        Ok(if bytes == IN_WINDOW {
+            window_aggregate(function)
+        } else {
+            function
+        })
     }
 
-    fn try_encode_udaf(&self, function: &AggregateUDF, _: &mut Vec<u8>) -> Result<()> {
+    fn try_encode_udaf(&self, function: &AggregateUDF, bytes: &mut Vec<u8>) -> Result<()> {
         match self.functions.udaf(function.name()) {
             Ok(decoded) if *decoded == *function => Ok(()),
+            Ok(decoded) if *window_aggregate(decoded.clone()) == *function => {
+                bytes.extend_from_slice(IN_WINDOW);
+                Ok(())
+            }
             _ => local_only(function.name()),
         }
     }

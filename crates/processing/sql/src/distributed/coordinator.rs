@@ -29,8 +29,9 @@ use tokio::time::timeout;
 
 type Plan = Arc<dyn ExecutionPlan>;
 
-/// A query runs without the nodes that have not started their parts after this time.
-const START_TIME_MAX: Duration = Duration::from_secs(5);
+/// A query runs without the nodes that have not started their parts after this time. A busy node
+/// needs seconds to start a worker, and the wait for a dead one ends when it is fenced.
+const START_TIME_MAX: Duration = Duration::from_secs(30);
 /// Time without rows after which the parts are asked for their statistics.
 const REPORT_INTERVAL: Duration = Duration::from_millis(250);
 

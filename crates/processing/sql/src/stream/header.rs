@@ -222,10 +222,7 @@ impl Header {
                 };
             }
             "shards" => {
-                let count = value
-                    .parse()
-                    .ok()
-                    .filter(|count| (1..=SHARDS_MAX).contains(count));
+                let count = value.parse().ok().filter(|n| (1..=SHARDS_MAX).contains(n));
                 self.shards = Some(count.ok_or_else(|| invalid("a number from 1 to 64"))?);
             }
             "commit_interval_ms" => {
