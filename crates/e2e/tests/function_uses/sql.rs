@@ -63,11 +63,13 @@ fn cancellation_interrupts_the_guest(node: &Node) {
         node,
         &format!(r#"function deploy keep {GUEST} --settings {{"faults":true}} --cpu-ms 60000"#),
     );
-    let query_threads = || {
+    let running_guests = || {
         let threads = std::fs::read_dir(format!("/proc/{}/task", node.pid())).unwrap();
-        let names =
-            threads.filter_map(|thread| std::fs::read(thread.ok()?.path().join("comm")).ok());
-        names.filter(|name| name == b"query\n").count()
+        let states = threads
+            .filter_map(|thread| std::fs::read_to_string(thread.ok()?.path().join("stat")).ok());
+        states
+            .filter(|state| state.contains("(sql-guest) R"))
+            .count()
     };
     assert_eq!(shop.rows("SELECT shout('ready')"), ["ready"]);
     std::thread::scope(|scope| {
@@ -77,11 +79,13 @@ fn cancellation_interrupts_the_guest(node: &Node) {
                 .pop()
         });
         assert_eq!(shop.rows("SELECT count(*) FROM items('[{}]')"), ["1"]);
-        assert!(query_threads() > 0);
+        eventually("the guest runs", TIMEOUT, || {
+            (running_guests() > 0).then_some(())
+        });
         shop.sql(&format!("CANCEL QUERY {id}"));
     });
     eventually("the guest has ended", TIMEOUT / 3, || {
-        (query_threads() == 0).then_some(())
+        (running_guests() == 0).then_some(())
     });
 }
 

@@ -42,7 +42,13 @@ pub fn run_worker(setup: &str, load_frontend: LoadFrontend) -> io::Result<()> {
         })
         .thread_name("query")
         .thread_stack_size(STACK_BYTES)
-        .on_thread_start(move || budget.iter().for_each(|budget| budget.clone().enter()))
+        .on_thread_start(move || {
+            // The main thread keeps its priority, because every call to the node waits for it.
+            let _ = rustix::process::nice(NICENESS);
+            if let Some(budget) = &budget {
+                budget.clone().enter();
+            }
+        })
         .enable_time()
         .build()?;
     let main = Builder::new_current_thread().enable_all().build()?;
@@ -124,9 +130,8 @@ async fn reset(proxy: Arc<Proxy>, runtime: Runtime, compute: Handle, channel: Ch
     channel.serve(channel.send(Message::default())).await;
 }
 
-/// Makes this process the first to lose the CPU and to be killed. A sandbox may forbid each step.
+/// Makes this process the first to be killed. A sandbox may forbid each step.
 fn yield_to_node() {
-    let _ = rustix::process::nice(NICENESS);
     let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
     let _ = std::fs::write("/proc/self/comm", "millstream-sql");
     // With 1, unlike 0, Linux also pipes no core dump to a program.
