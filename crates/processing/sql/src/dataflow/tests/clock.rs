@@ -88,6 +88,17 @@ async fn row_returns_when_the_threshold_goes_back() {
 }
 
 #[tokio::test]
+async fn year_9999_is_later_than_now() {
+    let mut view = view(
+        "",
+        "SELECT n FROM a WHERE now() < _timestamp",
+        "01-10T12:00",
+    )
+    .await;
+    assert_eq!(insert(&mut view, 253_402_214_400_000), ["1"]);
+}
+
+#[tokio::test]
 async fn tick_that_affects_no_row_writes_nothing() {
     let sql = "SELECT count(*) FROM a WHERE _timestamp > now() - INTERVAL '1 hour'";
     let mut view = view("", sql, "01-10T12:00").await;
@@ -109,6 +120,7 @@ async fn local_day_closes_at_local_midnight() {
         let local = format!("(_timestamp AT TIME ZONE '{zone}')");
         for day in [
             format!("{local}::date"),
+            format!("date_trunc('day', _timestamp, '{zone}')"),
             format!("date_trunc('day', {local})"),
             format!("date_trunc('day', {local}) AT TIME ZONE '{zone}'"),
         ] {
