@@ -59,6 +59,15 @@ fn explain_ref(error: &DataFusionError, context: &ErrorContext<'_>) -> Error {
         DataFusionError::SQL(..) => syntax_error(error),
         DataFusionError::SchemaError(schema, _) => schema_error(schema),
         DataFusionError::Plan(reason) => plan_error(reason, context),
+        // `range` reports a failed allocation instead of ending its worker.
+        DataFusionError::Execution(reason)
+            if reason.starts_with("Range too large to materialize") =>
+        {
+            Error::MemoryLimit {
+                limit: context.memory_bytes_max,
+                reason: "a range is too large".to_owned(),
+            }
+        }
         DataFusionError::ResourcesExhausted(reason) => {
             let reason = reason.lines().next().unwrap_or_default().to_owned();
             Error::MemoryLimit {
