@@ -75,6 +75,9 @@ pub(crate) fn rewrite(plan: LogicalPlan, state: &SessionState) -> Result<Logical
         let schema = merge_schema(&node.inputs());
         let names = NamePreserver::new(&node);
         let keeping_name = |expr: Expr| -> Result<Transformed<Expr>> {
+            if zone.is_none() && !decimals::may_change(&expr, &schema)? {
+                return Ok(Transformed::no(expr));
+            }
             let name = names.save(&expr);
             let rewritten = expr.transform_up(|mut expr| {
                 let changed = decimals::rewrite(&mut expr, &schema)
