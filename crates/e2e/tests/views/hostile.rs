@@ -1,10 +1,10 @@
 //! Hostile statements beside a producer and a healthy view. `MILLSTREAM_HOSTILE_SQL=all` runs all
 //! of `hostile.txt`.
 
-use crate::bad_input::harness::{file, resident_bytes};
-use crate::views::shop::{Shop, TIMEOUT};
+use crate::bad_input::harness::{deployment, file, resident_bytes};
+use crate::views::shop::Shop;
 use crate::views::workers::{ROWS, failure};
-use millstream_e2e::{Bystander, Node, eventually};
+use millstream_e2e::{Bystander, Node};
 
 /// Each error must have one of these texts.
 const LIMITS: [&str; 7] = [
@@ -17,7 +17,7 @@ const LIMITS: [&str; 7] = [
     "the limit of",
 ];
 const FOLLOW: &str = "/* follow */";
-const HEALTHY: &str = "SELECT count(*) AS n, sum(_value::bigint) AS total FROM bystander";
+const HEALTHY: &str = "SELECT count(*) AS n, sum(_value::bigint) AS total FROM numbers";
 
 #[test]
 fn huge_statements_harm_only_themselves() {
@@ -37,16 +37,15 @@ fn run(statements: &[String], time_limit: &str) {
     Shop::create(&node).sql(&format!(
         "CREATE TABLE t AS {ROWS}; CREATE TABLE sink (s text)"
     ));
+    node.ok(&["topic", "create", "numbers"]);
+    Shop(&node).sql(&format!("CREATE MATERIALIZED VIEW healthy AS {HEALTHY}"));
     node.kill();
     node.restart_with(time_limit);
     let bystander = Bystander::start(&node);
-    patiently(
-        &node,
-        &format!("CREATE MATERIALIZED VIEW IF NOT EXISTS healthy AS {HEALTHY}"),
-    );
     let before = resident_bytes(&node);
     let mut unexplained = Vec::new();
     for (index, statement) in statements.iter().enumerate() {
+        Shop(&node).produce("numbers", &format!("k|{index}\n"));
         let error = error_of(&node, statement, &format!("h{index}"));
         let growth = peak_bytes(&node).saturating_sub(before) >> 20;
         println!(
@@ -60,18 +59,17 @@ fn run(statements: &[String], time_limit: &str) {
     assert!(unexplained.is_empty(), "no limit is named: {unexplained:?}");
     assert!(peak_bytes(&node) < before + (100 << 20));
     bystander.assert_unaffected(&node);
-    let expected = patiently(&node, HEALTHY);
-    eventually("the healthy view is exact", TIMEOUT, || {
-        (patiently(&node, "SELECT * FROM healthy") == expected).then_some(())
+    let count = statements.len();
+    deployment(&node, "stream", "healthy", |row| {
+        row["lag"] == 0 && row["records_in"].as_u64() >= Some(count as u64)
     });
-}
-
-/// Runs a harmless statement, which can miss the low time limit on a loaded machine.
-fn patiently(node: &Node, sql: &str) -> Vec<u8> {
-    eventually(sql, TIMEOUT, || {
-        let output = node.run(&["sql", "-o", "csv", "-c", sql]);
-        output.status.success().then_some(output.stdout)
-    })
+    // On a loaded machine, even this query can miss the low time limit.
+    node.kill();
+    node.restart_with("sql.time.ms=300000");
+    Shop(&node).expect(
+        "SELECT * FROM healthy",
+        &[format!("{count},{}", (0..count).sum::<usize>())],
+    );
 }
 
 /// Returns the error of a statement, or of the stream or view that it creates as `name`.
