@@ -79,7 +79,8 @@ fn three_nodes_give_the_answers_of_one() {
         assert_eq!(answer(shared, query), answer(alone, query), "{query}");
     }
     assert!(answer(shared, grouped).2.contains("1 record does not fit"));
-    assert!(!workers(&cluster.nodes[2]).is_empty());
+    let ran = explain(shared, &format!("ANALYZE {grouped}"));
+    assert!(ran.contains("input_tasks=3"), "{ran}");
     assert!(!explain(alone, grouped).contains("Runs on"));
     let mixed = "SELECT count(*) AS n FROM a JOIN latest(a) l USING (id)";
     assert!(explain(shared, mixed).contains("Runs on one node"));

@@ -2,7 +2,7 @@
 
 use super::OnDrop;
 use super::planner::Placement;
-use super::wire::{Hello, Purpose, read_frame, relay, unavailable, write_frame};
+use super::wire::{BUFFER_BYTES, Hello, Purpose, read_frame, relay, unavailable, write_frame};
 use crate::worker::{Channel, Message};
 use crate::{Engine, Error};
 use async_trait::async_trait;
@@ -152,6 +152,12 @@ pub(crate) async fn serve_tunnel(
         query,
         purpose,
     };
+    if node == hello.from {
+        // A node accepts no connection from itself.
+        let (mut near, far) = tokio::io::duplex(BUFFER_BYTES);
+        write_frame(&mut near, &hello).await?;
+        return tokio::join!(relay(near, channel), engine.serve_node(Box::new(far))).0;
+    }
     let relayed = async {
         let mut stream = nodes.connect(node).await.map_err(unavailable)?;
         write_frame(&mut stream, &hello).await?;
