@@ -103,7 +103,7 @@ fn a_new_node_gets_the_address_of_another_only_after_that_one_is_fenced() {
         let joined = crate::join(&*runtime.clock, &*peers, &seeds, request)
             .await
             .unwrap();
-        assert_eq!(joined.unwrap().node, BrokerId(4));
+        assert_eq!(joined.unwrap().node, BrokerId(3), "it replaces that node");
     });
 }
 
