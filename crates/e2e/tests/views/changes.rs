@@ -56,7 +56,10 @@ fn readers_keep_the_old_rows_and_then_get_only_the_difference() {
     shop.sql(&format!(
         "{REPLACE} v AS SELECT k, sum(n) AS n FROM t GROUP BY k"
     ));
-    let records = || node.ok(&["topic", "consume", "v", "-f", "%k=%v "]);
+    let records = || {
+        node.ok(&["topic", "consume", "v", "-f", "%k=%v"])
+            .replace('\n', " ")
+    };
     let old = records();
     // The new generation stops halfway, and the next one continues with its state.
     let query = "AS SELECT k, sum(4 / n) AS n FROM t WHERE k < 3 GROUP BY k";

@@ -64,7 +64,12 @@ impl<'a> Shop<'a> {
     }
 
     pub fn register(&self, subject: &str, schema: &Value) {
-        let path = self.0.folder().join("schema.json");
+        let name = if schema["type"] == "record" {
+            "schema.avsc"
+        } else {
+            "schema.json"
+        };
+        let path = self.0.folder().join(name);
         std::fs::write(&path, schema.to_string()).unwrap();
         self.0
             .ok(&["schema", "register", subject, path.to_str().unwrap()]);
