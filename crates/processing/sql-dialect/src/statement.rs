@@ -4,7 +4,7 @@
 use crate::grammar::Postgres;
 use crate::limits::PARSER_DEPTH_MAX;
 use crate::syntax::{latest, time_windows};
-use crate::tokens::{PositionedToken, split_statements, tokens};
+use crate::tokens::{PositionedToken, first_tokens, split_statements, tokens};
 use crate::{Error, set_returning};
 use datafusion::sql::parser::{DFParserBuilder, Statement};
 use datafusion::sql::sqlparser::ast::Statement as Sql;
@@ -27,8 +27,7 @@ pub enum StatementKind {
 /// # Errors
 /// The statement is too large, or a string in it is not terminated.
 pub fn statement_kind(sql: &str) -> Result<StatementKind, Error> {
-    let tokens = tokens(sql)?;
-    let words = first_words(&tokens);
+    let words = first_words(&first_tokens(sql, 4)?);
     Ok(
         match words
             .iter()

@@ -37,6 +37,17 @@ pub fn tokens(text: &str) -> Result<Vec<PositionedToken>, Error> {
     Ok(all)
 }
 
+/// Returns the first tokens of a text that are not white space or comments.
+pub(crate) fn first_tokens(text: &str, count: usize) -> Result<Vec<PositionedToken>, Error> {
+    let mut first = Vec::new();
+    visit_tokens(text, WINDOW_BYTES, |one| {
+        if first.len() < count && !matches!(one.token, Token::Whitespace(_)) {
+            first.push(one);
+        }
+    })?;
+    Ok(first)
+}
+
 /// Splits a text at its semicolons and omits empty statements.
 ///
 /// # Errors
