@@ -156,8 +156,16 @@ impl Node {
     }
 
     /// Returns once the node has found that it must not serve any more. The caller then stops it.
-    pub async fn failure(&self) -> Error {
-        self.core.quorum.until_excluded().await.into()
+    /// There is no error if the node has left its cluster at an operator's request.
+    pub async fn failure(&self) -> Option<Error> {
+        let quorum = &self.core.quorum;
+        match quorum.until_excluded().await {
+            millstream_quorum::Error::Removed { node } if quorum.image().is_removed(node) => {
+                tracing::info!(%node, "the node has left its cluster; to add it again, start it with an empty data folder and --join");
+                None
+            }
+            error => Some(error.into()),
+        }
     }
 
     /// Stops connections, tasks, logs and metadata, in this order. Afterwards all acknowledged

@@ -85,7 +85,7 @@ fn running_nodes_are_removed_down_to_one() {
     // The first node is the controller, and answers the command itself.
     cluster.nodes[0].ok(&["cluster", "remove", "1"]);
     let data = cluster.nodes[0].data();
-    cluster.nodes[0].wait_for_success();
+    assert!(cluster.nodes[0].wait_for_success());
     let error = start_error(&["--data-dir", data.to_str().unwrap()]);
     assert!(error.contains("node 1 was removed"), "{error}");
     let last = &cluster.nodes[2];

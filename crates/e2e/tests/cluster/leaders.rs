@@ -38,6 +38,8 @@ fn each_node_leads_a_third_also_after_growth_and_a_kill() {
     );
 
     cluster.nodes[0].kill();
+    // This holds even before the dead node is fenced.
+    assert_eq!(cluster.status(1)[1]["safe_to_stop"], false);
     cluster.until_fenced(0);
     let rows = cluster.status(1);
     assert_eq!(rows[0]["leaders"], 0);

@@ -284,9 +284,9 @@ async fn remove(node: &Node, client: &Client, id: i32) -> Result<(), Error> {
 fn report_balancer(nodes: &[Value]) {
     for row in nodes {
         if row["leaving"] == true {
-            let vote = if row["voter"] == true { "its" } else { "no" };
+            let vote = if row["voter"] == true { "yes" } else { "no" };
             eprintln!(
-                "node {} is leaving: it still has {} replicas, {} deployments and {vote} vote",
+                "node {} is leaving (replicas: {}, deployments: {}, voter: {vote})",
                 row["node"], row["replicas"], row["deployments"]
             );
         }

@@ -182,7 +182,7 @@ pub async fn run(command: Serve) -> Result<(), Error> {
     let failure = tokio::select! {
         biased;
         () = interrupted => None,
-        failure = node.failure() => Some(failure.to_string()),
+        failure = node.failure() => failure.map(|error| error.to_string()),
     };
     tracing::info!("stopping");
     let unclean = node

@@ -55,7 +55,24 @@ pub async fn statuses(quorum: &Quorum) -> Vec<NodeStatus> {
             safe_to_stop,
         }
     };
-    join_all(rows(quorum).into_iter().map(status)).await
+    let mut nodes = join_all(rows(quorum).into_iter().map(status)).await;
+    add_risk_of_silent_node(&mut nodes);
+    nodes
+}
+
+/// The metadata count a node as running until it is fenced. While such a node does not answer, they
+/// cannot show that another one is safe to stop.
+fn add_risk_of_silent_node(nodes: &mut [NodeStatus]) {
+    let silent = nodes.iter().find(|one| !one.answers && !one.row.fenced);
+    let Some(silent) = silent.map(|one| one.row.node) else {
+        return;
+    };
+    for one in nodes.iter_mut().filter(|one| one.answers) {
+        one.safe_to_stop = false;
+        if one.row.at_risk.is_empty() {
+            one.row.at_risk = format!("node {silent} does not answer, so it may not take over");
+        }
+    }
 }
 
 /// Holds an unclean election for each partition that has no leader.
