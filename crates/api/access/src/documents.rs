@@ -71,7 +71,7 @@ impl Access {
         let image = self.image();
         let stored = image.deployment(&kind::<T>(), name);
         stored
-            .and_then(|stored| Document::deserialize(&stored.value).ok())
+            .and_then(|stored| Document::deserialize(&*stored.value).ok())
             .ok_or_else(|| {
                 let noun = T::NOUN;
                 let message =
@@ -116,7 +116,7 @@ impl Access {
             kind: kind::<T>(),
             name,
             generation: document.generation,
-            value,
+            value: value.into(),
         };
         self.ask(Put(record)).await
     }

@@ -26,7 +26,7 @@ impl QuorumFunctions {
         let image = self.0.image();
         let all = image.deployments().iter();
         all.filter(|(key, _)| key.kind == SQL_FUNCTION)
-            .filter_map(|(_, stored)| SqlFunction::deserialize(&stored.value).ok())
+            .filter_map(|(_, stored)| SqlFunction::deserialize(&*stored.value).ok())
             .map(row)
             .collect()
     }
@@ -54,7 +54,7 @@ impl QuorumFunctions {
             kind: SQL_FUNCTION.to_owned(),
             name: function.name.clone(),
             generation,
-            value,
+            value: value.into(),
         };
         self.0
             .ask(Put(record))
@@ -65,7 +65,7 @@ impl QuorumFunctions {
 
 impl SqlFunctions for QuorumFunctions {
     fn get(&self, name: &str) -> Option<SqlFunction> {
-        SqlFunction::deserialize(&self.0.image().deployment(SQL_FUNCTION, name)?.value).ok()
+        SqlFunction::deserialize(&*self.0.image().deployment(SQL_FUNCTION, name)?.value).ok()
     }
 }
 

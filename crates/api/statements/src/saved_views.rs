@@ -55,7 +55,7 @@ impl QuorumViews {
             kind: SAVED_VIEW.to_owned(),
             name: name.clone(),
             generation,
-            value: json!({"query": query}),
+            value: json!({"query": query}).into(),
         };
         self.0
             .ask(Put(record))

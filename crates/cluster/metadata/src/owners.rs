@@ -153,7 +153,7 @@ fn with_tasks(image: &Image) -> impl Iterator<Item = (&DeploymentKey, &Value)> {
     });
     all.filter(|(key, _)| has_tasks(&key.kind))
         .chain(shards)
-        .map(|(key, stored)| (key, &stored.value))
+        .map(|(key, stored)| (key, &*stored.value))
 }
 
 /// Returns the name of the bus or topic that a rule reads.

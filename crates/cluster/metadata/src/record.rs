@@ -17,6 +17,7 @@ use millstream_types::{
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use uuid::Uuid;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -427,8 +428,8 @@ pub struct DeploymentRecord {
     pub name: String,
     /// Number of deploys under this name, starting at 1.
     pub generation: u32,
-    /// Content, which this crate does not interpret.
-    pub value: serde_json::Value,
+    /// Content, which this crate does not interpret. The log and all images share it.
+    pub value: Arc<serde_json::Value>,
 }
 
 /// Schema languages.

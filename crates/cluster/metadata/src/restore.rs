@@ -179,7 +179,7 @@ fn paused(mut record: Record) -> Record {
     if let Record::Deployment(deployment) = &mut record
         && deployment.value["state"] == "running"
     {
-        deployment.value["state"] = "paused".into();
+        std::sync::Arc::make_mut(&mut deployment.value)["state"] = "paused".into();
     }
     record
 }

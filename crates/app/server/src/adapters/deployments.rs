@@ -76,7 +76,7 @@ fn stored_deployment(image: &Image, key: &StoredKey) -> Option<Deployment> {
         .deployments()
         .get(key)
         .filter(|_| has_tasks(&key.kind))?;
-    let deployment = serde_json::from_value(stored.value.clone());
+    let deployment = serde_json::from_value((*stored.value).clone());
     if let Err(error) = &deployment {
         tracing::error!(kind = key.kind, name = key.name, %error, "a stored deployment can't be read and does not run; deploy it again");
     }
@@ -100,7 +100,7 @@ impl DeploymentStore for QuorumDeployments {
             kind: deployment.key.kind.as_str().to_owned(),
             name: deployment.key.name.clone(),
             generation: deployment.generation,
-            value,
+            value: value.into(),
         };
         self.quorum
             .ask(Put(record))

@@ -9,7 +9,7 @@ fn deployment(generation: u32, value: i32) -> DeploymentRecord {
         kind: "function".into(),
         name: "f".into(),
         generation,
-        value: serde_json::json!({ "value": value }),
+        value: serde_json::json!({ "value": value }).into(),
     }
 }
 
@@ -21,7 +21,7 @@ fn only_a_deploy_raises_the_generation() {
         commit(&mut image, stored);
         let now = image.deployment("function", "f").unwrap();
         assert_eq!(
-            (now.generation, &now.value),
+            (now.generation, &*now.value),
             (generation, &serde_json::json!({ "value": value }))
         );
     }
@@ -55,7 +55,7 @@ fn a_first_deploy_is_generation_one() {
         Err(Error::InvalidRequest { .. })
     ));
     let huge = DeploymentRecord {
-        value: "x".repeat(VALUE_LEN_MAX).into(),
+        value: serde_json::json!("x".repeat(VALUE_LEN_MAX)).into(),
         ..deployment(1, 1)
     };
     assert!(matches!(
@@ -83,7 +83,7 @@ fn a_deleted_deployment_starts_over() {
 #[test]
 fn the_second_of_two_concurrent_deploys_is_refused() {
     let deploy = |spec: i32| DeploymentRecord {
-        value: serde_json::json!({ "spec": spec }),
+        value: serde_json::json!({ "spec": spec }).into(),
         ..deployment(1, 0)
     };
     let mut image = Image::default();

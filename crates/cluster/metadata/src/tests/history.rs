@@ -276,7 +276,7 @@ fn decide(image: &Image, request: &Request) -> Result<Vec<Record>, Error> {
                 kind: "rule".into(),
                 name: format!("{name}"),
                 generation,
-                value: serde_json::json!({ "n": generation }),
+                value: serde_json::json!({ "n": generation }).into(),
             },
         )),
         Request::Undeploy { name } => {

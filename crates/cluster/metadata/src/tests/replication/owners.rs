@@ -15,7 +15,7 @@ fn deploy(image: &mut Image, kind: &str, name: &str, value: Value) -> Deployment
         kind: key.kind.clone(),
         name: key.name.clone(),
         generation: 1,
-        value,
+        value: value.into(),
     };
     let decided = deployments::put(image, record);
     commit(image, decided);
