@@ -121,7 +121,15 @@ pub(crate) fn move_leaders(image: &Image, request: &MoveLeaders) -> Decision<()>
 }
 
 fn can_lead(image: &Image, partition: &Partition, broker: BrokerId) -> bool {
-    image.takes_work(broker)
+    // A move to nodes that were removed meanwhile has to end before the next one can empty them.
+    let ends_move = || {
+        let target = partition.target();
+        image.is_alive(broker)
+            && partition.awaits_handover()
+            && target.contains(&broker)
+            && target.iter().all(|one| image.is_removed(*one))
+    };
+    (image.takes_work(broker) || ends_move())
         && partition.isr.contains(&broker)
         && !partition.offline.contains(&broker)
 }

@@ -1,6 +1,7 @@
 //! The automatic replication factor, and the replicas of a broker that is unregistered.
 
 use crate::election::{Election, changes};
+use crate::reassignment::Origin;
 use crate::{Error, Image, Partition, Record, Topic};
 use millstream_types::{BrokerId, PartitionIndex};
 use std::collections::BTreeMap;
@@ -48,15 +49,28 @@ pub(crate) fn remove_replicas(image: &Image, broker: BrokerId) -> Result<Vec<Rec
                 .collect::<Vec<_>>()
         };
         let mut replicas = without(&current.replicas);
-        load.add_replica(&mut replicas);
+        let mut before = current.clone();
+        if is_being_replaced(current, broker) {
+            // The new replica counts at once, so that `min.insync.replicas` does not drop.
+            before.reassignment = None;
+        } else {
+            load.add_replica(&mut replicas);
+        }
         records.extend(changes(
             topic,
             index,
             current,
-            election.next(topic, current, replicas, without(&current.isr)),
+            election.next(topic, &before, replicas, without(&current.isr)),
         ));
     }
     Ok(records)
+}
+
+/// Returns whether the balancer is moving the replica of `broker`, and no other one.
+fn is_being_replaced(partition: &Partition, broker: BrokerId) -> bool {
+    let moving = partition.reassignment.as_ref();
+    moving.is_some_and(|one| one.origin == Origin::Balancer && one.adding().count() == 1)
+        && partition.removing().eq([broker])
 }
 
 fn partitions_of(topic: &Topic) -> impl Iterator<Item = (&Topic, PartitionIndex, &Partition)> {

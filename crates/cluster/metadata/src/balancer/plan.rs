@@ -1,7 +1,7 @@
 //! Translates between the metadata and the planner.
 
 use crate::planner::{self, Assignment, Goal, Layout, Mobility, Node, State};
-use crate::reassignment::{self, Origin, wanted_factor};
+use crate::reassignment::{self, Origin, Reassignment, wanted_factor};
 use crate::replication::REPLICAS;
 use crate::{Decision, Image, Partition, Topic};
 use millstream_types::{BrokerId, TopicPartition};
@@ -27,6 +27,8 @@ pub struct PlannedMove {
     pub(super) bytes: u64,
     from: Vec<BrokerId>,
     to: Vec<BrokerId>,
+    /// The move in progress that gets `to` as its new target.
+    replaces: Option<Box<Reassignment>>,
 }
 
 impl PlannedMove {
@@ -80,6 +82,7 @@ impl PlanRequest {
                 bytes: next.bytes,
                 from: current.replicas.clone(),
                 to,
+                replaces: None,
             };
             if needs_repair(image, &self.states, topic, current) {
                 repairs.push(one);
@@ -153,6 +156,7 @@ pub fn start_moves(image: &Image, moves: &[PlannedMove]) -> Decision<()> {
         let topic = image.topic(one.partition.topic)?;
         let current = image.partition(one.partition)?;
         let may_move = match mobility(topic, current) {
+            _ if one.replaces.is_some() => one.replaces == current.reassignment,
             Mobility::Frozen => false,
             Mobility::RepairOnly => one.from.iter().any(|node| !image.takes_work(*node)),
             Mobility::Free => true,
@@ -163,6 +167,49 @@ pub fn start_moves(image: &Image, moves: &[PlannedMove]) -> Decision<()> {
         reassignment::start(image, one.partition, one.to.clone(), Origin::Balancer).ok()
     };
     Decision::new(moves.iter().filter_map(start).flatten().collect(), ())
+}
+
+/// Returns new targets for the balancer's moves that wait for a replica that is lost or has a disk
+/// fault. Such a move gives up that replica, and keeps an in-sync one that it was going to remove.
+pub(super) fn redirections(image: &Image, states: &BTreeMap<BrokerId, State>) -> Vec<PlannedMove> {
+    partitions(image)
+        .filter_map(|(partition, _, current)| {
+            let to = reachable_target(image, states, current)?;
+            Some(PlannedMove {
+                partition,
+                bytes: 0,
+                from: current.replicas.clone(),
+                to,
+                replaces: current.reassignment.clone(),
+            })
+        })
+        .collect()
+}
+
+fn reachable_target(
+    image: &Image,
+    states: &BTreeMap<BrokerId, State>,
+    current: &Partition,
+) -> Option<Vec<BrokerId>> {
+    if current.reassignment.as_ref()?.origin != Origin::Balancer {
+        return None;
+    }
+    let is_gone = |node: BrokerId| {
+        !image.is_alive(node) && matches!(states.get(&node), Some(State::Lost | State::Leaving))
+    };
+    let failed = current
+        .awaited()
+        .find(|node| is_gone(*node) || current.offline.contains(node))?;
+    let kept = current.removing().find(|node| {
+        current.isr.contains(node)
+            && !current.offline.contains(node)
+            && image.is_alive(*node)
+            && (is_gone(failed) || image.takes_work(*node))
+    })?;
+    let mut target = current.target().to_vec();
+    target.retain(|node| *node != failed);
+    target.push(kept);
+    Some(target)
 }
 
 /// Returns whether a partition that is not moving has the wrong number of replicas, or one on a

@@ -1,11 +1,11 @@
 //! Decides when the controller plans, and starts the moves of a plan a few at a time.
 
 use super::outages::Outages;
-use super::plan::{Plan, PlanRequest, PlannedMove, needs_repair, partitions};
+use super::plan::{Plan, PlanRequest, PlannedMove, needs_repair, partitions, redirections};
 use super::{ENABLE, is_paused, option};
-use crate::Image;
 use crate::features::LEVEL_MOVES;
 use crate::planner::{Goal, State};
+use crate::{Image, Partition};
 use millstream_types::BrokerId;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -86,11 +86,8 @@ impl Schedule {
 
     /// Returns the moves to start now.
     pub fn next_moves(&mut self, image: &Image) -> Vec<PlannedMove> {
-        self.running.retain(|one| {
-            image
-                .partition(one.partition)
-                .is_some_and(|current| current.reassignment.is_some())
-        });
+        self.running
+            .retain(|one| image.partition(one.partition).is_some_and(is_moving));
         let mut incoming: BTreeMap<BrokerId, u64> = BTreeMap::new();
         for one in &self.running {
             one.receivers()
@@ -106,10 +103,13 @@ impl Schedule {
             }
             has_room
         });
-        let next: Vec<PlannedMove> = admitted
+        let mut next: Vec<PlannedMove> = admitted
             .take(MOVES_MAX.saturating_sub(self.running.len()))
             .collect();
         self.running.extend_from_slice(&next);
+        if halt_reason(image).is_none() {
+            next.extend(redirections(image, &self.states));
+        }
         next
     }
 
@@ -142,7 +142,7 @@ impl Schedule {
             ));
         }
         let all = || partitions(image).map(|(_, _, current)| current);
-        let moving = all().filter(|one| one.reassignment.is_some()).count();
+        let moving = all().filter(|one| is_moving(one)).count();
         if moving > 0 {
             return Some(format!("{moving} partitions are moving"));
         }
@@ -160,6 +160,11 @@ impl Schedule {
         let lagging = lagging.count();
         (lagging > 0).then(|| format!("waiting until {lagging} partitions are in sync"))
     }
+}
+
+/// A move without a leader copies nothing and may never end, so it must not delay others.
+fn is_moving(partition: &Partition) -> bool {
+    partition.reassignment.is_some() && partition.leader != BrokerId::NONE
 }
 
 /// Returns the reason why nothing may move at all.

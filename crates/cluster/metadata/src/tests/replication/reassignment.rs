@@ -2,8 +2,10 @@
 
 use super::offline_replicas::report_disk;
 use super::*;
-use crate::balancer::{MoveLeaders, leader_moves};
+use crate::balancer::{Goal, MoveLeaders, Schedule, leader_moves};
 use crate::reassignment::{Origin, Reassign, SetReplicas, cancel, start, wanted_factor};
+use crate::removal::RemoveNode;
+use crate::tests::balancer_round;
 
 fn ids(list: &[i32]) -> Vec<BrokerId> {
     list.iter().copied().map(BrokerId).collect()
@@ -148,4 +150,59 @@ fn a_manual_move_pins_its_topic_until_the_replicas_are_set() {
     run(&mut image, &set(AUTOMATIC));
     assert_eq!(wanted(&image), (3, false));
     assert!(set(6).decide(&image).is_err() && set(0).decide(&image).is_err());
+}
+
+fn run_balancer(image: &mut Image, schedule: &mut Schedule, minute: u64) {
+    let records = balancer_round(image, schedule, minute, Goal::Leaders).records;
+    image.replay_all(&records).unwrap();
+}
+
+#[test]
+fn a_move_gives_up_a_remaining_replica_that_is_lost() {
+    let mut image = moving(&[1, 2, 4], Origin::Balancer);
+    let mut schedule = Schedule::default();
+    stop(&mut image, 2);
+    sync(&mut image, &[1, 3, 4]);
+    run_balancer(&mut image, &mut schedule, 0);
+    assert_eq!(state(&image).replicas, ids(&[1, 2, 4, 3]));
+    run_balancer(&mut image, &mut schedule, 15);
+    assert_ended_with(&image, &[1, 4, 3]);
+}
+
+#[test]
+fn a_move_gives_up_a_remaining_replica_whose_disk_is_full() {
+    let mut image = moving(&[1, 2, 4], Origin::Balancer);
+    report_disk(&mut image, 2, ReplicaHealth::ReadOnly);
+    sync(&mut image, &[1, 3, 4]);
+    run_balancer(&mut image, &mut Schedule::default(), 0);
+    assert_ended_with(&image, &[1, 4, 3]);
+}
+
+#[test]
+fn a_move_ends_although_its_target_is_being_removed() {
+    let mut image = moving(&[4], Origin::Balancer);
+    run(&mut image, &RemoveNode(BrokerId(4)));
+    sync(&mut image, &[1, 2, 3, 4]);
+    hand_over(&mut image);
+    assert_ended_with(&image, &[4]);
+}
+
+#[test]
+fn a_move_without_a_leader_does_not_stop_the_balancer() {
+    let mut image = moving(&[4], Origin::Balancer);
+    let mut schedule = Schedule::default();
+    (1..=3).for_each(|id| stop(&mut image, id));
+    run_balancer(&mut image, &mut schedule, 0);
+    run_balancer(&mut image, &mut schedule, 15);
+    assert_eq!(schedule.activity(), "planning");
+}
+
+#[test]
+fn removing_a_dead_node_during_its_repair_keeps_the_minimum() {
+    let mut image = moving(&[1, 2, 4], Origin::Balancer);
+    stop(&mut image, 3);
+    run(&mut image, &RemoveNode(BrokerId(3)));
+    assert_ended_with(&image, &[1, 2, 4]);
+    let topic = image.topic(first().topic).unwrap();
+    assert_eq!(topic.min_isr(state(&image)), 2);
 }
