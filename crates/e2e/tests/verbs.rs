@@ -83,6 +83,9 @@ fn every_command_and_option_is_run() {
         records::cold(&line, &third);
         machine::serve_takes_its_options(&line, &third, |shell| {
             records::topics(shell);
+            shell.ok(&["topic", "create", "moved"]);
+            shell.ok(&["topic", "alter", "moved", "--replicas", "auto"]);
+            shell.ok(&["topic", "delete", "moved"]);
             produce_consume::reading(shell);
             produce_consume::conditions(shell);
             produce_consume::writing(shell);

@@ -86,8 +86,6 @@ fn alter_topic(shell: &Shell<'_>) {
         "topic",
         "alter",
         "orders",
-        "--replicas",
-        "auto",
         "--partitions",
         "3",
         "--config",
