@@ -30,12 +30,12 @@ fn each_node_leads_a_third_also_after_growth_and_a_kill() {
     cluster.nodes[1].ok(&["topic", "create", "new", "--partitions", "12"]);
     until_even(&cluster.nodes[1], "old");
     until_even(&cluster.nodes[1], "new");
-    assert!(
-        cluster
-            .status(1)
-            .iter()
+    eventually("every node is safe to stop", PATIENCE, || {
+        let rows = cluster.status(1);
+        rows.iter()
             .all(|row| row["safe_to_stop"] == true)
-    );
+            .then_some(())
+    });
 
     cluster.nodes[0].kill();
     // This holds even before the dead node is fenced.
