@@ -169,7 +169,7 @@ pub(super) fn position(expr: &Expr) -> Option<Position> {
 const fn widens(position: Position, to: &DataType) -> bool {
     match position {
         Position::Partition => matches!(to, DataType::Int64),
-        Position::Offset => matches!(to, DataType::Float64),
+        Position::Offset => matches!(to, DataType::Float64 | DataType::Decimal128(_, 0..)),
         Position::Timestamp => {
             matches!(
                 to,
@@ -230,6 +230,10 @@ pub(super) fn bound(value: &ScalarValue) -> Option<Bound> {
             floor: value.floor() as i64,
             ceiling: value.ceil() as i64,
         }),
+        ScalarValue::Decimal128(Some(value), _, scale @ 0..=18) => scaled(
+            i64::try_from(*value).ok()?,
+            10_i64.pow(scale.unsigned_abs().into()),
+        ),
         ScalarValue::Date32(Some(days)) => exact(i64::from(*days) * DAY_MS),
         ScalarValue::DurationMicrosecond(Some(value)) => scaled(*value, 1000),
         ScalarValue::TimestampSecond(Some(value), _) => exact(value.checked_mul(1000)?),
