@@ -203,9 +203,9 @@ def run_sql(java, node, args):
     node.sql("CREATE FUNCTION shout(word text) RETURNS text AS 'shout'")
     seconds, answers, pid = {"upper": [], "shout": []}, [], node.pid()
     for name in list(seconds) * 4:
-        before = broker.cpu_s(pid)
+        before = broker.family_cpu_s(pid)
         answers.append(node.sql(f"SELECT count(*) AS n FROM {INPUT} WHERE {name}(kind) = 'VIEW'"))
-        seconds[name].append(broker.cpu_s(pid) - before)
+        seconds[name].append(broker.family_cpu_s(pid) - before)
     assert all(answer == answers[0] and answer[0]["n"] > 0 for answer in answers), answers
     built_in, guest = (statistics.median(runs[1:]) * 1e6 / args.records for runs in seconds.values())
     return f"{guest - built_in:+.2f} us a row, on {built_in:.2f}"
