@@ -69,6 +69,7 @@ pub fn leader_moves(image: &Image, leader: BrokerId) -> Vec<LeaderMove> {
 }
 
 /// Returns whether all partitions have their replicas in sync, on brokers that take work.
+/// Stalled moves do not count.
 #[must_use]
 pub fn is_settled(image: &Image) -> bool {
     let factor = automatic_factor(image);
@@ -84,7 +85,7 @@ pub fn is_settled(image: &Image) -> bool {
             topic
                 .partitions
                 .iter()
-                .all(|state| is_complete(topic, state))
+                .all(|state| is_complete(topic, state) || state.is_stalled(image))
         })
 }
 

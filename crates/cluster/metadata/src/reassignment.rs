@@ -88,6 +88,14 @@ impl Partition {
         needed.filter(|one| !self.isr.contains(one) || self.offline.contains(one))
     }
 
+    /// Returns whether a manual move waits for a replica that is down or has a disk fault, which
+    /// can last until an operator cancels it.
+    pub(crate) fn is_stalled(&self, image: &Image) -> bool {
+        let is_faulty = |one| !image.is_alive(one) || self.offline.contains(&one);
+        let moving = self.reassignment.as_ref();
+        moving.is_some_and(|one| one.origin == Origin::Manual) && self.awaited().any(is_faulty)
+    }
+
     /// Returns whether a move only waits for its leader to hand over.
     #[must_use]
     pub fn awaits_handover(&self) -> bool {

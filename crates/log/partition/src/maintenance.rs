@@ -331,6 +331,7 @@ pub(crate) async fn checkpoint_now(shared: &Arc<Shared>, folder: &Arc<Folder>) {
                     Ordering::Release,
                 );
             }
+            Err(LogError::Deleted { .. }) => {}
             Err(error) => {
                 tracing::warn!(%error, "could not write a recovery point; recovery will take longer")
             }

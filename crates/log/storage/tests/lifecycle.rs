@@ -552,10 +552,11 @@ async fn a_deleted_log_frees_its_name_and_readers_end_cleanly() {
 }
 
 #[tokio::test]
-async fn a_flush_reports_a_concurrent_deletion() {
+async fn a_deletion_waits_for_a_running_flush_and_ends_later_ones() {
     let (_, _, log) = open_on(SimDisk::slow(), config()).await;
     append(&log, 0..5).await;
-    let (flushed, deleted) = tokio::join!(log.flush(), log.delete());
+    let (running, deleted, flushed) = tokio::join!(biased; log.flush(), log.delete(), log.flush());
+    running.unwrap();
     deleted.unwrap();
     assert!(matches!(flushed, Err(Error::Deleted { .. })), "{flushed:?}");
 }

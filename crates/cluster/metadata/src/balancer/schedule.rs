@@ -86,8 +86,11 @@ impl Schedule {
 
     /// Returns the moves to start now.
     pub fn next_moves(&mut self, image: &Image) -> Vec<PlannedMove> {
-        self.running
-            .retain(|one| image.partition(one.partition).is_some_and(is_moving));
+        self.running.retain(|one| {
+            image
+                .partition(one.partition)
+                .is_some_and(|state| is_moving(image, state))
+        });
         let mut incoming: BTreeMap<BrokerId, u64> = BTreeMap::new();
         for one in &self.running {
             one.receivers()
@@ -142,7 +145,7 @@ impl Schedule {
             ));
         }
         let all = || partitions(image).map(|(_, _, current)| current);
-        let moving = all().filter(|one| is_moving(one)).count();
+        let moving = all().filter(|one| is_moving(image, one)).count();
         if moving > 0 {
             return Some(format!("{moving} partitions are moving"));
         }
@@ -162,9 +165,11 @@ impl Schedule {
     }
 }
 
-/// A move without a leader copies nothing and may never end, so it must not delay others.
-fn is_moving(partition: &Partition) -> bool {
-    partition.reassignment.is_some() && partition.leader != BrokerId::NONE
+/// A move that is stalled or has no leader may never end, so it must not delay others.
+fn is_moving(image: &Image, partition: &Partition) -> bool {
+    partition.reassignment.is_some()
+        && partition.leader != BrokerId::NONE
+        && !partition.is_stalled(image)
 }
 
 /// Returns the reason why nothing may move at all.

@@ -2,7 +2,7 @@
 
 use super::offline_replicas::report_disk;
 use super::*;
-use crate::balancer::{Goal, MoveLeaders, Schedule, leader_moves};
+use crate::balancer::{Goal, MoveLeaders, Schedule, is_settled, leader_moves};
 use crate::reassignment::{Origin, Reassign, SetReplicas, cancel, start, wanted_factor};
 use crate::removal::RemoveNode;
 use crate::tests::balancer_round;
@@ -195,6 +195,18 @@ fn a_move_without_a_leader_does_not_stop_the_balancer() {
     run_balancer(&mut image, &mut schedule, 0);
     run_balancer(&mut image, &mut schedule, 15);
     assert_eq!(schedule.activity(), "planning");
+}
+
+#[test]
+fn a_manual_move_to_a_lost_node_does_not_stop_the_balancer() {
+    let mut image = moving(&[1, 2, 4], Origin::Manual);
+    let mut schedule = Schedule::default();
+    stop(&mut image, 4);
+    run_balancer(&mut image, &mut schedule, 0);
+    run_balancer(&mut image, &mut schedule, 15);
+    assert_eq!(schedule.activity(), "planning");
+    assert!(is_settled(&image));
+    assert_eq!(state(&image).target(), ids(&[1, 2, 4]));
 }
 
 #[test]
