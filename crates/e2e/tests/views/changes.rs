@@ -1,7 +1,7 @@
 //! Views that stay right when their statements, their inputs or their rows change.
 
-use crate::views::shop::{Shop, customer, order};
-use millstream_e2e::{Node, binary, clients_folder};
+use crate::views::shop::{Shop, TIMEOUT, customer, order};
+use millstream_e2e::{Node, binary, clients_folder, eventually};
 use serde_json::json;
 use std::process::Command;
 
@@ -41,11 +41,63 @@ fn the_same_plan_keeps_history_and_another_asks_first() {
     shop.sql("INSERT INTO t VALUES (4)");
     let other = "AS SELECT max(n) AS n FROM t";
     shop.refuses(&format!("{REPLACE} v {other}"), "allow_history_loss");
+    node.ok(&["stream", "rollback", "v"]);
+    let reset = ["stream", "reset", "v", "--to", "earliest"];
+    assert!(node.fails(&reset).contains("allow_history_loss"));
     shop.expect("SELECT * FROM v", &["7"]);
     shop.sql(&format!(
         "{REPLACE} v WITH (allow_history_loss = true) {other}"
     ));
     assert_eq!(shop.rows("SELECT * FROM v"), ["4"]);
+    assert!(
+        node.fails(&["stream", "rollback", "v"])
+            .contains("allow_history_loss")
+    );
+    node.ok(&reset);
+}
+
+#[test]
+fn a_view_without_old_rows_gives_no_partial_answer() {
+    let node = Node::start(&[]);
+    let shop = Shop(&node);
+    shop.sql("CREATE TABLE t AS SELECT 'a' AS s");
+    // Another column makes the statement drop the view first.
+    for (name, column) in [("v", "n"), ("w", "other")] {
+        shop.sql(&format!(
+            "{REPLACE} {name} AS SELECT length(s)::bigint AS n FROM t"
+        ));
+        let count = format!("SELECT count(*) AS n FROM {name}");
+        let endless = format!(
+            "{REPLACE} {name} AS SELECT levenshtein(repeat(s, 1000000), repeat(upper(s), 1000000))::bigint AS {column} FROM t"
+        );
+        node.ok(&["stream", "create", "--no-wait", &endless]);
+        eventually("queries are refused", TIMEOUT, || {
+            let ended = node.run(&["sql", "-o", "csv", "-c", &count]);
+            assert!(
+                !ended.status.success() || ended.stdout == b"n\n1\n",
+                "{ended:?}"
+            );
+            String::from_utf8_lossy(&ended.stderr)
+                .contains("still being computed")
+                .then_some(())
+        });
+    }
+}
+
+#[test]
+fn the_comparison_of_old_and_new_rows_has_a_limit() {
+    let node = Node::start(&["sql.memory.bytes=16000000"]);
+    let shop = Shop(&node);
+    let view = |state_bytes: u32, length: u32| {
+        format!(
+            "{REPLACE} v WITH (state_bytes = {state_bytes}) AS SELECT n, repeat('x', count(*) * {length}) AS x FROM t GROUP BY n"
+        )
+    };
+    shop.sql("CREATE TABLE t AS SELECT value AS n FROM generate_series(1, 170)");
+    shop.sql(&view(16_000_000, 1));
+    shop.refuses(&view(16_000_000, 100_000), "for their comparison");
+    shop.sql(&view(32_000_000, 100_000));
+    assert_eq!(shop.rows("SELECT length(x) FROM v WHERE n = 1"), ["100000"]);
 }
 
 #[test]
@@ -92,6 +144,10 @@ fn a_view_with_readers_gets_another_column() {
         shop.sql(&insert);
         shop.expect(&format!("SELECT * FROM {reader}"), &["1,10"]);
         shop.refuses(&view("count(*) AS added"), "is read by");
+        assert!(
+            node.fails(&["stream", "rollback", &format!("v_{format}")])
+                .contains("can't remove")
+        );
     }
 }
 

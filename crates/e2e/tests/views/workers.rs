@@ -103,6 +103,8 @@ fn the_largest_view_fails_at_the_common_limit() {
     let large = "CREATE MATERIALIZED VIEW large AS SELECT levenshtein(repeat(s, 700), repeat(s, 701)) AS x FROM t";
     let _ = node.run(&["sql", "-c", large]);
     assert_contains(&failure(&node, "large"), &["sql.memory.total.bytes"]);
+    let huge = "CREATE MATERIALIZED VIEW huge AS SELECT repeat(s, 20000) AS x FROM t";
+    shop.refuses(huge, "raise sql.memory.total.bytes");
     shop.sql(&format!("INSERT INTO t (s, n) {ROWS}"));
     shop.expect("SELECT * FROM small", &["8000"]);
 }

@@ -271,6 +271,16 @@ pub trait Kind: Send + Sync + 'static {
         Ok(Work::Operator(self.plan(deployment).await?))
     }
 
+    /// Called before a reset, or before a rollback to `earlier`. An error refuses it.
+    async fn check_rewind(
+        &self,
+        current: &Deployment,
+        earlier: Option<&Deployment>,
+    ) -> Result<(), Error> {
+        let _ = (current, earlier);
+        Ok(())
+    }
+
     /// Called before a generation without state deletes the state of an earlier one. An error stops
     /// the deployment and keeps the state.
     async fn check_state_unneeded(&self, key: &DeploymentKey) -> Result<(), Error> {

@@ -140,6 +140,12 @@ pub trait StatefulOperator: Send {
     /// Returns the memory that the state uses.
     fn state_bytes(&self) -> usize;
 
+    /// Limits the old results, and the new ones, that the task compares in memory after a view was
+    /// computed again.
+    fn results_bytes_max(&self) -> usize {
+        usize::MAX
+    }
+
     /// Describes the state of a continuous query. The task calls it after each [`Self::flush`].
     fn query_status(&self) -> Option<QueryStatus> {
         None

@@ -224,6 +224,9 @@ pub struct DeploymentStatus {
     /// Set while a view is computed again and its topic still has the old rows.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub recomputing: bool,
+    /// Set while a view without old rows is computed, so that its topic has only a part of its rows.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub partial: bool,
     /// Progress that a source has reported.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub progress: Option<SourceProgress>,
@@ -433,6 +436,7 @@ impl StatusBoard {
             state_bytes: None,
             query: None,
             recomputing: false,
+            partial: false,
             progress: None,
             tasks: Vec::new(),
         };
@@ -529,6 +533,7 @@ impl StatusBoard {
         status.last_error = self.errors.last();
         status.caught_up = matches!(status.state, State::Running | State::Finished)
             && !status.recomputing
+            && !status.partial
             && (status.caught_up || !status.tasks.is_empty())
             && status.tasks.iter().all(|task| task.caught_up);
         if status.state == State::Running {

@@ -54,6 +54,21 @@ impl Kind for StreamKind {
         Ok(())
     }
 
+    async fn check_rewind(
+        &self,
+        current: &Deployment,
+        earlier: Option<&Deployment>,
+    ) -> Result<(), TaskError> {
+        let Some(view) = StreamSpec::of(current).filter(|spec| spec.view.is_some()) else {
+            return Ok(());
+        };
+        let topics = self.0.topics();
+        Ok(match earlier.and_then(StreamSpec::of) {
+            Some(earlier) => earlier.check_rollback(&view, topics.as_ref()).await,
+            None => view.check_history(&view, topics.as_ref()).await,
+        }?)
+    }
+
     fn functions(&self, deployment: &Deployment) -> Vec<FunctionReference> {
         let spec = StreamSpec::of(deployment).unwrap_or_default();
         spec.functions.iter().map(SqlFunction::reference).collect()

@@ -244,7 +244,10 @@ impl Engine {
         let state = self.session(&context)?;
         let query = spec.query.clone();
         let is_view = spec.view.is_some();
-        let options = stored.options.dataflow_options(&spec.name);
+        let options = Options {
+            has_legacy_state: spec.semantics == Default::default(),
+            ..stored.options.dataflow_options(&spec.name)
+        };
         let compiled = self.runtime().compute.run(async move {
             program(
                 &state,

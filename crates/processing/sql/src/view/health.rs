@@ -1,4 +1,4 @@
-//! Refuses reads of a view whose rows no longer follow its inputs because of a failure.
+//! Refuses reads of a view whose rows are incomplete, or no longer follow its inputs.
 
 use super::index::MaterializedViews;
 use crate::{Error, StreamSpec};
@@ -21,6 +21,14 @@ impl MaterializedViews {
         } else {
             format!("its input {failed:?}")
         };
+        if matches!(failure, Failure::Partial) {
+            let message = format!(
+                "the materialized view {name:?} has no result yet, because {cause} is still being computed; \
+                 run the query again when `millstream stream describe {failed}` shows no lag"
+            );
+            let kind = ErrorKind::Unavailable;
+            return Err(Error::Service { kind, message });
+        }
         // The error itself can quote records that the reader of the view may not read.
         if let Failure::Rows(count) = failure {
             let reason = format!(
@@ -95,6 +103,8 @@ async fn find_failed(host: Option<&Host>, name: &str) -> Option<(String, Failure
 
 enum Failure {
     Task,
+    /// The view has neither caught up nor rows of an earlier computation.
+    Partial,
     /// The task runs, but the query fails on this number of rows.
     Rows(u64),
 }
@@ -103,8 +113,9 @@ async fn failure(host: &Host, stored: &Deployment) -> Option<Failure> {
     let status = host.cluster_status_of(&stored.key).await?;
     let rows = status.query.map_or(0, |query| query.failed_rows);
     match status.state {
-        _ if status.generation != stored.generation => None,
+        _ if status.generation != stored.generation => status.partial.then_some(Failure::Partial),
         State::Failed => Some(Failure::Task),
+        _ if status.partial => Some(Failure::Partial),
         _ => (rows > 0 && !status.recomputing).then_some(Failure::Rows(rows)),
     }
 }

@@ -44,7 +44,7 @@ pub(crate) struct StateOptions {
     pub(crate) state_bytes: usize,
     /// Columns of the declared key of a view.
     pub(crate) key: Vec<String>,
-    /// Set if `OR REPLACE` may compute a view again from inputs that have lost records.
+    /// Set if a view may be computed again from inputs that have lost records.
     pub(crate) allows_history_loss: bool,
 }
 

@@ -69,8 +69,9 @@ impl StreamSpec {
                 }
                 if lost_before > Offset::ZERO {
                     let reason = format!(
-                        "the statement would compute the materialized view {:?} again, but partition {} of {name:?} has lost records before offset {lost_before}, \
-                         which the new rows would lack. Nothing was changed. To accept that, add WITH (allow_history_loss = true); to keep the old rows, choose another name",
+                        "this would compute the materialized view {:?} again, but partition {} of {name:?} has lost records before offset {lost_before}, \
+                         which the new rows would lack. Nothing was changed. To accept that, run its statement with OR REPLACE and WITH (allow_history_loss = true), which also permits a reset; \
+                         to keep the old rows, create a view with another name",
                         self.name, partition.partition.0
                     );
                     return Err(Error::Invalid { reason });
@@ -78,6 +79,34 @@ impl StreamSpec {
             }
         }
         Ok(())
+    }
+
+    /// Refuses a rollback from `current` to this view that would lose history, or columns that
+    /// others may read.
+    pub(crate) async fn check_rollback(
+        &self,
+        current: &Self,
+        topics: &dyn Topics,
+    ) -> Result<(), Error> {
+        let identity = |spec: &Self| {
+            let state = spec.state.as_ref()?;
+            Some((definition(spec, state), state.schema_ids.clone()))
+        };
+        if identity(self) == identity(current) {
+            return Ok(());
+        }
+        if let ViewCreation::Recreate
+        | ViewCreation::Recompute {
+            drops_columns: true,
+        } = compare(current, self)
+        {
+            let reason = format!(
+                "a rollback can't remove or change columns of the materialized view {:?}; run the earlier statement with OR REPLACE",
+                self.name
+            );
+            return Err(Error::Invalid { reason });
+        }
+        self.check_history(current, topics).await
     }
 }
 

@@ -39,6 +39,23 @@ pub(super) struct Setup {
     pub(super) is_pooled: bool,
 }
 
+impl Setup {
+    /// Returns the error of a worker that runs out of memory, with the setting that limits it.
+    fn memory_error(&self) -> Error {
+        let limit = self.limits.memory_bytes_max;
+        if self.is_pooled || limit < self.limits.total_memory_bytes_max {
+            let reason = "its worker process reached the memory limit".to_owned();
+            return Error::MemoryLimit { limit, reason };
+        }
+        Error::Service {
+            kind: ErrorKind::Exhausted,
+            message: format!(
+                "the query needs more than the {limit} bytes of memory that all streams and views of the node may use; narrow it, or raise sql.memory.total.bytes"
+            ),
+        }
+    }
+}
+
 /// A running worker. Dropping it kills the process.
 pub(super) struct Process {
     pub(super) link: Link,
@@ -91,9 +108,9 @@ impl Process {
             }
         };
         let stop = process.tasks.shutdown();
-        let limit = setup.limits.memory_bytes_max;
+        let memory_error = setup.memory_error();
         process.tasks.spawn("SQL worker", async move {
-            link.fail(supervise(child, link.run(socket, accept), stop, limit).await);
+            link.fail(supervise(child, link.run(socket, accept), stop, memory_error).await);
         });
         Ok(process)
     }
@@ -125,9 +142,9 @@ async fn supervise(
     mut child: Child,
     connection: impl Future<Output = ()>,
     stop: Shutdown,
-    limit: usize,
+    memory_error: Error,
 ) -> Error {
-    let exceeded = exceeded_limit(child.stderr.take(), limit);
+    let exceeded = exceeded_limit(child.stderr.take(), memory_error);
     let ended = async {
         tokio::select! {
             () = connection => {}
@@ -148,7 +165,7 @@ async fn supervise(
 }
 
 /// Reads the standard error of a worker to its end, and returns the limit that it names.
-async fn exceeded_limit(stderr: Option<ChildStderr>, limit: usize) -> Option<Error> {
+async fn exceeded_limit(stderr: Option<ChildStderr>, memory_error: Error) -> Option<Error> {
     let mut stderr = BufReader::new(stderr?).take(0);
     let mut exceeded = None;
     loop {
@@ -159,8 +176,7 @@ async fn exceeded_limit(stderr: Option<ChildStderr>, limit: usize) -> Option<Err
         }
         let line = String::from_utf8_lossy(&line);
         if line.contains(OUT_OF_MEMORY) {
-            let reason = "its worker process reached the memory limit".to_owned();
-            exceeded = Some(Error::MemoryLimit { limit, reason });
+            exceeded = Some(memory_error.clone());
         } else if line.contains(OUT_OF_STACK) {
             exceeded = Some(Error::Service {
                 kind: ErrorKind::Exhausted,

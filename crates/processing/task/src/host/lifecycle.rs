@@ -88,7 +88,11 @@ impl Host {
         to: Option<u32>,
         author: Option<Author>,
     ) -> Result<Deployment, Error> {
-        let next = lifecycle::rollback(&self.existing(key)?, to)?;
+        let current = self.existing(key)?;
+        let next = lifecycle::rollback(&current, to)?;
+        self.kind(key.kind)?
+            .check_rewind(&current, Some(&next))
+            .await?;
         self.put_generation(next, author).await
     }
 
@@ -338,6 +342,7 @@ impl Host {
             }
         };
         let kind = self.kind(key.kind)?;
+        kind.check_rewind(&current, None).await?;
         self.restart_after(&current, async {
             let Some(offsets) = offsets else {
                 kind.release(&current).await?;

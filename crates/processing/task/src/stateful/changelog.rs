@@ -64,6 +64,9 @@ pub(super) struct Checkpoint {
     /// Set if the results are in the changelog, and the output topic has those of an earlier state.
     #[serde(default)]
     pub is_staging: bool,
+    /// Set if a view without earlier results has not caught up yet.
+    #[serde(default)]
+    pub is_partial: bool,
 }
 
 fn topic_name(key: &DeploymentKey) -> String {

@@ -4,8 +4,51 @@
 use super::changelog::Checkpoint;
 use super::{StatefulMode, StatefulOutput, StatefulPlan};
 use crate::context::Context;
-use crate::{Error, TopicView, check_not_internal};
+use crate::{DeploymentStatus, Error, TopicView, check_not_internal};
 use millstream_types::{ErrorKind, Offset, TopicId};
+
+/// Content of the topic of a view.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Results {
+    Current,
+    /// The results of an earlier state. New ones go to the changelog; see [`super::staging`].
+    Old,
+    /// The first results of a computation that has not caught up.
+    Partial,
+}
+
+impl Results {
+    /// Returns the content that the first output has after [`prepare`].
+    pub(super) async fn of(
+        context: &Context,
+        plan: &StatefulPlan,
+        checkpoint: Option<&Checkpoint>,
+    ) -> Result<Self, Error> {
+        let view = plan
+            .outputs
+            .first()
+            .filter(|_| plan.mode == StatefulMode::View);
+        Ok(match (checkpoint, view) {
+            (Some(checkpoint), _) if checkpoint.is_staging => Self::Old,
+            (Some(checkpoint), _) if checkpoint.is_partial => Self::Partial,
+            (None, Some(output)) => match context.topics.topic(&output.topic) {
+                Some(topic)
+                    if is_kept(context, output, &topic).await?
+                        && has_records(context, &topic).await? =>
+                {
+                    Self::Old
+                }
+                _ => Self::Partial,
+            },
+            _ => Self::Current,
+        })
+    }
+
+    pub(super) fn report(self, status: &mut DeploymentStatus) {
+        status.recomputing = self == Self::Old;
+        status.partial = self == Self::Partial;
+    }
+}
 
 /// Makes the outputs match the state of `checkpoint`. Returns the id of the first output topic.
 pub(super) async fn prepare(
@@ -78,8 +121,7 @@ async fn clear(
     output: &StatefulOutput,
     topic: &TopicView,
 ) -> Result<TopicId, Error> {
-    let is_usable = topic.partitions == output.partitions && !is_truncated(context, topic).await?;
-    if is_usable && (is_compacted(output) || !has_records(context, topic).await?) {
+    if is_kept(context, output, topic).await? {
         return Ok(topic.id);
     }
     context.topics.delete(topic).await?;
@@ -91,14 +133,23 @@ async fn clear(
     Ok(created.await?.id)
 }
 
-pub(super) fn is_compacted(output: &StatefulOutput) -> bool {
+async fn is_kept(
+    context: &Context,
+    output: &StatefulOutput,
+    topic: &TopicView,
+) -> Result<bool, Error> {
+    let is_usable = topic.partitions == output.partitions && !is_truncated(context, topic).await?;
+    Ok(is_usable && (is_compacted(output) || !has_records(context, topic).await?))
+}
+
+fn is_compacted(output: &StatefulOutput) -> bool {
     output
         .configs
         .get("cleanup.policy")
         .is_some_and(|policy| policy == "compact")
 }
 
-pub(super) async fn has_records(context: &Context, topic: &TopicView) -> Result<bool, Error> {
+async fn has_records(context: &Context, topic: &TopicView) -> Result<bool, Error> {
     for partition in topic.topic_partitions() {
         if context.topics.bounds(partition).await?.high_watermark > Offset::ZERO {
             return Ok(true);

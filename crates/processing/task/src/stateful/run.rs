@@ -2,6 +2,7 @@
 //! or fails.
 
 use super::changelog::Checkpoint;
+use super::outputs::Results;
 use super::store::Store;
 use super::task::StatefulTask;
 use super::{StatefulMode, StatefulPlan, halt, outputs};
@@ -152,6 +153,7 @@ impl Runner {
         };
         let now = self.context.runtime.clock.now();
         store.call(move |operator| operator.start(now)).await??;
+        let results = self.report_results(plan, store).await.map_err(halt)?;
         let output = if plan.is_function() {
             let streams = inputs
                 .iter()
@@ -187,10 +189,17 @@ impl Runner {
             cursors: Vec::new(),
             timers: None,
             is_dirty: false,
-            is_staging: false,
+            results,
         }
         .run()
         .await
+    }
+
+    /// Must precede [`outputs::prepare`], so that queries fail before they can see an empty topic.
+    async fn report_results(&self, plan: &StatefulPlan, store: &Store) -> Result<Results, Error> {
+        let results = Results::of(&self.context, plan, store.committed.as_ref()).await?;
+        self.board.update(|head| results.report(head));
+        Ok(results)
     }
 }
 

@@ -3,35 +3,36 @@
 //! results, so that readers never see a partial result.
 
 use super::changelog::{self, Changes, RangeReader, STAGED};
-use super::outputs::{has_records, is_compacted};
+use super::halt;
 use super::task::StatefulTask;
-use super::{StatefulMode, halt};
-use crate::context::{Context, Halt};
-use crate::{Error, TopicView};
+use crate::Error;
+use crate::context::Halt;
 use millstream_record::Columns;
+use millstream_types::ErrorKind;
 use std::collections::BTreeMap;
 
 /// Size at which a part of the difference is written.
 const WRITE_BYTES: usize = 4 << 20;
+/// Estimated memory of a row without its key and value.
+const ROW_BYTES: usize = 96;
 
-/// Values by key.
-type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
+/// Results in the memory of the node.
+#[derive(Default)]
+struct Rows {
+    by_key: BTreeMap<Vec<u8>, Vec<u8>>,
+    bytes: usize,
+}
 
 impl StatefulTask<'_> {
-    /// Returns whether the output topic has the results of an earlier state.
-    pub(super) async fn must_stage(&self) -> Result<bool, Error> {
-        match (&self.store.committed, self.view_topic()) {
-            (Some(checkpoint), _) => Ok(checkpoint.is_staging),
-            (None, Some(topic)) => has_records(&self.job.context, &topic).await,
-            (None, None) => Ok(false),
-        }
-    }
-
     /// Writes the difference between the committed staged results and the output topic. Returns the
     /// changes that delete the staged results.
     pub(super) async fn write_difference(&self) -> Result<Changes, Halt> {
         let now = self.job.context.runtime.clock.now();
-        let (old, new) = self.old_and_new_rows().await.map_err(halt)?;
+        let [old, new] = self
+            .old_and_new_rows()
+            .await
+            .map_err(halt)?
+            .map(|rows| rows.by_key);
         let deleted = old.keys().filter(|key| !new.contains_key(*key));
         let changed = new.keys().filter(|key| old.get(*key) != new.get(*key));
         let keys: Vec<&Vec<u8>> = deleted.chain(changed).collect();
@@ -53,28 +54,56 @@ impl StatefulTask<'_> {
         Ok(changes)
     }
 
-    async fn old_and_new_rows(&self) -> Result<(Rows, Rows), Error> {
+    async fn old_and_new_rows(&self) -> Result<[Rows; 2], Error> {
         let context = &self.job.context;
-        let mut new = Rows::new();
+        let mut new = Rows::default();
         let reader = changelog::open(context, &self.job.key).await?;
-        read_rows(context, reader, STAGED, &mut new).await?;
-        let mut old = Rows::new();
-        if let Some(topic) = self.view_topic() {
+        self.read_rows(reader, STAGED, &mut new).await?;
+        let mut old = Rows::default();
+        if let Some(topic) = context.topics.topic(&self.plan.outputs[0].topic) {
             for partition in topic.topic_partitions() {
                 let bounds = context.topics.bounds(partition).await?;
                 let range = bounds.log_start..bounds.high_watermark;
                 let reader = RangeReader::new(topic.name.clone(), partition, range);
-                read_rows(context, reader, &[], &mut old).await?;
+                self.read_rows(reader, &[], &mut old).await?;
             }
         }
-        Ok((old, new))
+        Ok([old, new])
     }
 
-    /// Returns the output topic of a view whose results have keys.
-    fn view_topic(&self) -> Option<TopicView> {
-        let output = self.plan.outputs.first()?;
-        let topic = self.job.context.topics.topic(&output.topic);
-        topic.filter(|_| self.plan.mode == StatefulMode::View && is_compacted(output))
+    /// Applies the records whose key starts with `prefix` to `rows`.
+    async fn read_rows(
+        &self,
+        mut reader: RangeReader,
+        prefix: &[u8],
+        rows: &mut Rows,
+    ) -> Result<(), Error> {
+        let limit = self
+            .store
+            .call(|operator| operator.results_bytes_max())
+            .await?;
+        while let Some(records) = reader.read(&self.job.context).await? {
+            for (key, value) in records.keys.iter().zip(records.values.iter()) {
+                let Some(key) = key.and_then(|key| key.strip_prefix(prefix)) else {
+                    continue;
+                };
+                let old = match value {
+                    Some(value) => rows.by_key.insert(key.to_vec(), value.to_vec()),
+                    None => rows.by_key.remove(key),
+                };
+                let size = |value: &[u8]| key.len() + value.len() + ROW_BYTES;
+                rows.bytes = rows.bytes + value.map_or(0, size) - old.as_deref().map_or(0, size);
+            }
+            if rows.bytes > limit {
+                let message = format!(
+                    "the old or the new rows of {:?} need more than {limit} bytes of memory for their comparison; raise its option state_bytes, or drop it and create it again",
+                    self.job.key.name
+                );
+                return Err(Error::new(ErrorKind::Invalid, message));
+            }
+            tokio::task::yield_now().await;
+        }
+        Ok(())
     }
 }
 
@@ -83,26 +112,4 @@ pub(super) fn stage(results: &Columns, changes: &mut Changes) {
     for (key, value) in results.keys.iter().zip(results.values.iter()) {
         changes.push(STAGED, key.unwrap_or_default(), value);
     }
-}
-
-/// Applies the records whose key starts with `prefix` to `rows`.
-async fn read_rows(
-    context: &Context,
-    mut reader: RangeReader,
-    prefix: &[u8],
-    rows: &mut Rows,
-) -> Result<(), Error> {
-    while let Some(records) = reader.read(context).await? {
-        for (key, value) in records.keys.iter().zip(records.values.iter()) {
-            let Some(key) = key.and_then(|key| key.strip_prefix(prefix)) else {
-                continue;
-            };
-            match value {
-                Some(value) => rows.insert(key.to_vec(), value.to_vec()),
-                None => rows.remove(key),
-            };
-        }
-        tokio::task::yield_now().await;
-    }
-    Ok(())
 }

@@ -4,7 +4,7 @@
 use super::bisect::BatchResult;
 use super::changelog::{Changes, Checkpoint};
 use super::cursors::{Cursor, reset_idle_timers, take_oldest};
-use super::outputs::check_results;
+use super::outputs::{Results, check_results};
 use super::store::Store;
 use super::tombstones::TombstoneWatch;
 use super::{InputPartition, StatefulMode, StatefulPlan, halt, staging};
@@ -50,8 +50,7 @@ pub(super) struct StatefulTask<'a> {
     pub timers: Option<TaskHandle>,
     /// Set if records or timers were processed since the last commit.
     pub is_dirty: bool,
-    /// Set while results go to the changelog; see [`staging`].
-    pub is_staging: bool,
+    pub results: Results,
 }
 
 /// Record of a batch at which an attempt ends.
@@ -65,10 +64,6 @@ impl StatefulTask<'_> {
     /// Runs until the task is stopped or has an error.
     pub async fn run(mut self) -> Result<Infallible, Halt> {
         let clock = self.job.context.runtime.clock.clone();
-        self.is_staging = self.must_stage().await.map_err(halt)?;
-        self.runner
-            .board
-            .update(|head| head.recomputing = self.is_staging);
         self.add_partitions().await.map_err(halt)?;
         if let StatefulMode::Function {
             has_timers: true, ..
@@ -406,7 +401,7 @@ impl StatefulTask<'_> {
                     .board
                     .update(|head| head.query.clone_from(&query));
             }
-            if self.is_staging {
+            if self.results == Results::Old {
                 staging::stage(&output, &mut changes);
             } else {
                 self.write(&output).await?;
@@ -417,6 +412,10 @@ impl StatefulTask<'_> {
             self.store.append(&self.transaction, changes).await?;
             self.is_dirty = true;
         };
+        if self.results == Results::Partial && self.has_caught_up(false) {
+            self.results = Results::Current;
+            self.is_dirty = true;
+        }
         let is_dirty = self.needs_commit()
             || self
                 .cursors
@@ -428,18 +427,19 @@ impl StatefulTask<'_> {
             self.commit_changes(changes).await?;
         }
         let emits_final = query.as_ref().is_some_and(|query| query.emits_final);
-        if self.is_staging
-            && self
-                .cursors
-                .iter()
-                .all(|cursor| cursor.has_caught_up(emits_final))
-        {
+        if self.results == Results::Old && self.has_caught_up(emits_final) {
             let changes = self.write_difference().await?;
-            self.is_staging = false;
+            self.results = Results::Current;
             self.commit_changes(changes).await?;
         }
         self.runner.board.update(|head| head.query = query);
         Ok(())
+    }
+
+    fn has_caught_up(&self, emits_final: bool) -> bool {
+        self.cursors
+            .iter()
+            .all(|cursor| cursor.has_caught_up(emits_final))
     }
 
     /// Commits the open transaction with these changes of the state.
@@ -474,7 +474,7 @@ impl StatefulTask<'_> {
         });
         self.runner.board.update(|head| {
             head.state_bytes = Some(state_bytes as u64);
-            head.recomputing = self.is_staging;
+            self.results.report(head);
         });
         self.is_dirty = false;
         self.runner.board.state(State::Running);
@@ -501,7 +501,8 @@ impl StatefulTask<'_> {
             tables: tables.collect(),
             output: self.output,
             tombstones,
-            is_staging: self.is_staging,
+            is_staging: self.results == Results::Old,
+            is_partial: self.results == Results::Partial,
         }
     }
 

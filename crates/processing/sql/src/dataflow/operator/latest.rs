@@ -3,7 +3,7 @@
 //! A key has one item for each partition in which it occurs. The value is the timestamp of the last
 //! record there, a flag that is 0 for a tombstone, and the row. A tombstone stays while an older
 //! record of its key can be unread; panes of the same table index the tombstones by time. Earlier
-//! versions stored only the row, under an empty item.
+//! versions stored only the row, under an empty item, and their queries still do.
 
 use super::Step;
 use super::scan::column;
@@ -45,12 +45,16 @@ impl Latest {
             let slot = Slot::permanent(self.table, keys.get(at));
             let row = (!input.tombstones[at]).then(|| rows.get(at));
             let old = newest(step.store, slot).map(Blob::from_slice);
-            put(
-                step.store,
-                slot,
-                (input.partition, input.timestamps[at]),
-                row,
-            );
+            if step.program.options.has_legacy_state {
+                put_legacy(step.store, slot, row);
+            } else {
+                put(
+                    step.store,
+                    slot,
+                    (input.partition, input.timestamps[at]),
+                    row,
+                );
+            }
             let new = newest(step.store, slot);
             if old.as_deref() == new {
                 continue;
@@ -142,6 +146,21 @@ fn put(store: &mut Store, slot: Slot<'_>, (partition, time_ms): (i32, i64), row:
     if row.is_none() {
         let expiry = (time_ms | PANE_MASK_MS).min(NEVER - 1);
         store.set(Slot { expiry, ..slot }, &[], Some(&[]));
+    }
+}
+
+/// Stores the record that was read last. After a rollback, a key can have items of partitions.
+fn put_legacy(store: &mut Store, slot: Slot<'_>, row: Option<&[u8]>) {
+    let items = store
+        .bucket(slot)
+        .into_iter()
+        .flat_map(|bucket| bucket.iter());
+    let partitions = items.filter(|(item, _)| !item.is_empty());
+    for item in Vec::from_iter(partitions.map(|(item, _)| Blob::from_slice(item))) {
+        store.set(slot, &item, None);
+    }
+    if store.get(slot, &[]) != row {
+        store.set(slot, &[], row);
     }
 }
 

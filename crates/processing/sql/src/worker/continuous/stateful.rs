@@ -234,6 +234,14 @@ impl StatefulOperator for RemoteOperator {
         self.flushed.state_bytes
     }
 
+    /// The index of the view's rows has the same limit.
+    fn results_bytes_max(&self) -> usize {
+        let supervisor = &self.connection.supervisor;
+        supervisor
+            .state_bytes
+            .max(supervisor.engine.context().limits.memory_bytes_max)
+    }
+
     fn query_status(&self) -> Option<QueryStatus> {
         self.flushed.status.clone()
     }
