@@ -5,6 +5,11 @@ use crate::{Error, StreamSpec};
 use millstream_task::{Deployment, DeploymentKey, DeploymentKind, DeploymentState, Host, State};
 use millstream_types::ErrorKind;
 use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// Time that a query waits for the first result of a view.
+const FIRST_RESULT_WAIT_MAX: Duration = Duration::from_secs(5);
+const FIRST_RESULT_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 impl MaterializedViews {
     /// Checks that neither the view `name` nor any view that it reads has failed. A paused view is
@@ -13,7 +18,13 @@ impl MaterializedViews {
         if let Some(node) = self.node.get() {
             return node.check_view(name).await;
         }
-        let Some((failed, failure)) = find_failed(self.host.get(), name).await else {
+        let deadline = self.clock.elapsed() + FIRST_RESULT_WAIT_MAX;
+        let mut found = find_failed(self.host.get(), name).await;
+        while matches!(found, Some((_, Failure::Partial))) && self.clock.elapsed() < deadline {
+            self.clock.sleep(FIRST_RESULT_CHECK_INTERVAL).await;
+            found = find_failed(self.host.get(), name).await;
+        }
+        let Some((failed, failure)) = found else {
             return self.check_inputs_online(name);
         };
         let cause = if failed == name {
@@ -39,7 +50,7 @@ impl MaterializedViews {
         }
         let reason = format!(
             "the materialized view {name:?} is out of date, because {cause} has failed; system.materialized_views has the error. \
-             Correct it, or run `millstream stream pause {failed}` to read the last rows"
+             Correct it or go back to an earlier statement with OR REPLACE, or run `millstream stream pause {failed}` to read the last rows"
         );
         Err(Error::Invalid { reason })
     }
@@ -81,6 +92,7 @@ impl MaterializedViews {
 
 async fn find_failed(host: Option<&Host>, name: &str) -> Option<(String, Failure)> {
     let host = host?;
+    let mut first = None;
     let mut seen = BTreeSet::new();
     let mut open = vec![name.to_owned()];
     while let Some(name) = open.pop() {
@@ -92,13 +104,16 @@ async fn find_failed(host: Option<&Host>, name: &str) -> Option<(String, Failure
             && stored.state == DeploymentState::Running
             && let Some(spec) = StreamSpec::of(&stored).filter(|spec| spec.view.is_some())
         {
-            if let Some(failure) = failure(host, &stored).await {
-                return Some((spec.name, failure));
+            match failure(host, &stored).await {
+                // The readers of a view with a new topic have failed until it has caught up.
+                Some(Failure::Partial) => return Some((spec.name, Failure::Partial)),
+                Some(failure) if first.is_none() => first = Some((spec.name.clone(), failure)),
+                _ => {}
             }
             open.extend_from_slice(spec.inputs());
         }
     }
-    None
+    first
 }
 
 enum Failure {

@@ -40,7 +40,7 @@ pub(crate) struct MaterializedViews {
     pub(crate) node: OnceLock<Arc<Proxy>>,
     pub(super) followers: Slots,
     indexes: Mutex<HashMap<TopicId, CachedIndex>>,
-    clock: Arc<dyn Clock>,
+    pub(super) clock: Arc<dyn Clock>,
 }
 
 struct CachedIndex {
