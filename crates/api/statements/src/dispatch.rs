@@ -214,6 +214,7 @@ impl Statements {
                 &format!("stream:{}", created.name),
             );
         }
+        self.streams.rebuild_readers(client, &created).await?;
         Ok(created)
     }
 

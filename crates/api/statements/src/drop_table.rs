@@ -37,6 +37,10 @@ impl Statements {
         }
         self.check_unused(client, name, &views).await?;
         for view in &views {
+            view.check_cascade(name, self.streams.topics.as_ref())
+                .await?;
+        }
+        for view in &views {
             self.streams.drop_view(&client.caller, view).await?;
             client
                 .caller
@@ -109,7 +113,7 @@ impl Statements {
 }
 
 /// Moves the materialized views that depend on a topic to `found`, each after its own readers.
-fn take_readers(topic: &str, all: &mut Vec<StreamSpec>, found: &mut Vec<StreamSpec>) {
+pub(crate) fn take_readers(topic: &str, all: &mut Vec<StreamSpec>, found: &mut Vec<StreamSpec>) {
     let reads =
         |spec: &StreamSpec| spec.view.is_some() && spec.inputs().iter().any(|input| input == topic);
     while let Some(index) = all.iter().position(reads) {

@@ -20,6 +20,7 @@ mod saved_views;
 mod streams;
 mod system;
 mod tables;
+mod view_readers;
 mod writes;
 
 pub use connection::Connection;

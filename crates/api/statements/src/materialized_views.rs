@@ -1,5 +1,6 @@
 //! Creation and deletion of materialized views with their topics and schemas.
 
+use crate::permissions::Client;
 use crate::streams::{Created, Streams, describe_for, schemas_error, stream_key};
 use millstream_access::Caller;
 use millstream_schema::{key_subject, value_subject};
@@ -11,9 +12,10 @@ impl Streams {
     /// Runs a `CREATE MATERIALIZED VIEW` statement that compiled to `spec`.
     pub(crate) async fn create_view(
         &self,
-        caller: &Caller,
+        client: &Client,
         mut spec: StreamSpec,
     ) -> Result<Created, Error> {
+        let caller = &client.caller;
         let existing_names = self
             .existing_names(caller, &stream_key(&spec.name), &spec.output)
             .await?;
@@ -26,17 +28,30 @@ impl Streams {
             return Ok(self.unchanged(&spec));
         }
         self.check(&spec, existing_names.stream.as_ref()).await?;
+        let mut readers = Vec::new();
+        let mut warnings = Vec::new();
         match &existing_names.stream {
             None => self.adopt_topic(&mut spec).await?,
             Some(_) if creation == ViewCreation::Continue => {}
             Some(old) => {
                 spec.check_history(old, self.topics.as_ref()).await?;
-                match creation {
-                    ViewCreation::Recreate => self.drop_view(caller, old).await?,
-                    ViewCreation::Recompute {
-                        drops_columns: true,
-                    } => self.check_no_readers(caller, old).await?,
-                    _ => {}
+                if let Some(action) = spec.breaking_change(old) {
+                    self.check_no_readers(caller, old, &action, &[]).await?;
+                }
+                if let Some(change) = spec.needs_new_topic(old) {
+                    readers = self
+                        .readers_to_rebuild(client, (old, &spec), &change)
+                        .await?;
+                    warnings.extend(readers.iter().map(|reader| {
+                        format!(
+                            "the materialized view {:?} is computed again too, because {change}",
+                            reader.name
+                        )
+                    }));
+                }
+                warnings.extend(zone_warning(old, &spec));
+                if creation == ViewCreation::Recreate {
+                    self.delete_view(old).await?;
                 }
             }
         }
@@ -47,7 +62,8 @@ impl Streams {
             .filter(|one| caller.may_see(one))
             .filter_map(StreamSpec::of)
             .collect();
-        let warning = spec.consistency_warning(&visible);
+        warnings.extend(spec.consistency_warning(&visible));
+        let warning = (!warnings.is_empty()).then(|| warnings.join("; "));
         let unused = existing_names
             .stream
             .and_then(|old| old.late_topic)
@@ -60,7 +76,11 @@ impl Streams {
         if let Some(topic) = unused {
             self.delete_topic(&topic).await?;
         }
-        Ok(Created { warning, ..created })
+        Ok(Created {
+            warning,
+            readers,
+            ..created
+        })
     }
 
     /// Deletes a stream or a view, but not its topics.
@@ -72,18 +92,27 @@ impl Streams {
             .as_ref()
             .and_then(StreamSpec::of);
         if let Some(view) = spec.filter(|spec| spec.view.is_some()) {
-            self.check_no_readers(caller, &view).await?;
+            self.check_no_readers(caller, &view, "be dropped", &[])
+                .await?;
         }
         self.host.delete(&stream_key(name)).await
     }
 
-    async fn check_no_readers(&self, caller: &Caller, view: &StreamSpec) -> Result<(), Error> {
+    /// Refuses `action` if a deployment other than `except` reads the view.
+    pub(crate) async fn check_no_readers(
+        &self,
+        caller: &Caller,
+        view: &StreamSpec,
+        action: &str,
+        except: &[StreamSpec],
+    ) -> Result<(), Error> {
         let all = self.host.cluster_status().await;
         let topics: Vec<&String> = std::iter::once(&view.output)
             .chain(&view.late_topic)
             .collect();
         let reader = |deployment: &Deployment| {
             let (noun, inputs) = match StreamSpec::of(deployment) {
+                Some(spec) if except.contains(&spec) => return None,
                 Some(spec) => (spec.noun(), spec.inputs().to_vec()),
                 None => (
                     deployment.key.kind.as_str(),
@@ -100,6 +129,7 @@ impl Streams {
         };
         refuse_if_read(
             &view.name,
+            action,
             &self
                 .host
                 .deployments()
@@ -112,7 +142,12 @@ impl Streams {
 
     /// Deletes a view with its state, results and late rows. Its dead letters remain.
     pub(crate) async fn drop_view(&self, caller: &Caller, view: &StreamSpec) -> Result<(), Error> {
-        self.check_no_readers(caller, view).await?;
+        self.check_no_readers(caller, view, "be dropped", &[])
+            .await?;
+        self.delete_view(view).await
+    }
+
+    async fn delete_view(&self, view: &StreamSpec) -> Result<(), Error> {
         self.host.delete(&stream_key(&view.name)).await?;
         for topic in std::iter::once(&view.output).chain(&view.late_topic) {
             self.delete_topic(topic).await?;
@@ -151,6 +186,20 @@ impl Streams {
     }
 }
 
+fn zone_warning(old: &StreamSpec, new: &StreamSpec) -> Option<String> {
+    let [before, after] =
+        [old, new].map(|spec| spec.semantics.time_zone.as_deref().unwrap_or("UTC"));
+    (before != after).then(|| format!("the time zone of {:?} changes from {before} to {after}, that of this connection; to go back, repeat the statement after SET TIME ZONE '{before}'", new.name))
+}
+
+/// Returns the SQL that creates a view again with the same meaning.
+fn script(spec: &StreamSpec) -> String {
+    match &spec.semantics.time_zone {
+        Some(zone) => format!("SET TIME ZONE '{zone}'; {}", spec.sql),
+        None => spec.sql.clone(),
+    }
+}
+
 /// Returns the row of `system.materialized_views` if the deployment is a view.
 pub(crate) fn system_row(
     deployment: &Deployment,
@@ -159,10 +208,10 @@ pub(crate) fn system_row(
     let spec = StreamSpec::of(deployment)?;
     let query = status.query.unwrap_or_default();
     Some(MaterializedViewRow {
+        sql: script(&spec),
         key_columns: spec.view?.key_columns,
         name: spec.name,
         state: status.state,
-        sql: spec.sql,
         inputs: spec.inputs,
         late_topic: spec.late_topic,
         state_bytes: status.state_bytes,

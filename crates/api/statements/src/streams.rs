@@ -45,6 +45,8 @@ pub(crate) struct Created {
     pub(crate) existed: bool,
     pub(crate) is_view: bool,
     pub(crate) warning: Option<String>,
+    /// Views that must be computed again, because this view has a new topic.
+    pub(crate) readers: Vec<StreamSpec>,
 }
 
 impl Created {
@@ -109,7 +111,7 @@ impl Streams {
             if self.topics.topic(&spec.output).is_some() {
                 client.caller.require(Right::Delete(&spec.output))?;
             }
-            return self.create_view(&client.caller, spec).await;
+            return self.create_view(client, spec).await;
         }
         let checked = self
             .lookup
@@ -180,6 +182,7 @@ impl Streams {
             generation,
             existed: true,
             warning: None,
+            readers: Vec::new(),
             is_view: spec.view.is_some(),
         }
     }
@@ -268,6 +271,7 @@ impl Streams {
             generation,
             existed: false,
             warning: None,
+            readers: Vec::new(),
             is_view: spec.view.is_some(),
         })
     }
@@ -301,7 +305,15 @@ impl Streams {
                     let error = status
                         .error
                         .map_or_else(String::new, |error| format!(": {}", error.message));
-                    let message = format!("the {noun} {name:?} exists, but has failed{error}");
+                    let way_back = if status.recomputing {
+                        format!(
+                            ". Its old rows remain: `millstream stream pause {name}` makes them readable, and the earlier statement with OR REPLACE goes back"
+                        )
+                    } else {
+                        String::new()
+                    };
+                    let message =
+                        format!("the {noun} {name:?} exists, but has failed{error}{way_back}");
                     return Err(TaskError::new(ErrorKind::Invalid, message));
                 }
                 Some(status) if status.caught_up || status.state == State::Paused => return Ok(()),

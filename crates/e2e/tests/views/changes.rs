@@ -116,6 +116,7 @@ fn readers_keep_the_old_rows_and_then_get_only_the_difference() {
     // The new generation stops halfway, and the next one continues with its state.
     let query = "AS SELECT k, sum(4 / n) AS n FROM t WHERE k < 3 GROUP BY k";
     shop.refuses(&format!("{REPLACE} v {query}"), "offset 2");
+    shop.refuses("SELECT * FROM v", "go back");
     assert_eq!(records(), old);
     shop.sql(&format!("{REPLACE} v WITH (on_error = 'skip') {query}"));
     assert_eq!(records(), old + r#"{"k":3}= {"k":2}={"k":2,"n":6} "#);
@@ -148,6 +149,59 @@ fn a_view_with_readers_gets_another_column() {
             node.fails(&["stream", "rollback", &format!("v_{format}")])
                 .contains("can't remove")
         );
+    }
+}
+
+#[test]
+fn readers_follow_a_view_to_its_new_topic() {
+    let node = Node::start(&[]);
+    let shop = Shop(&node);
+    let view = |columns: &str| format!("{REPLACE} v AS SELECT {columns} FROM t");
+    shop.sql(&format!(
+        "CREATE TABLE t (k int, x numeric(12, 2)); INSERT INTO t VALUES (1, 1.01); {};
+        {REPLACE} r AS SELECT sum(x) AS x FROM v; {REPLACE} top AS SELECT max(x) AS x FROM r",
+        view("x * 1.2 AS x")
+    ));
+    for (columns, total) in [
+        ("x * 1.3 AS x", "1.313"),
+        ("k, x * 1.4 AS x", "1.414"),
+        ("k, x * 1.19 AS x", "1.2019"),
+    ] {
+        shop.sql(&view(columns));
+        assert_eq!(shop.rows("SELECT * FROM top"), [total]);
+    }
+    shop.refuses(&view("k, x::text AS x"), "type of its column \"x\"");
+    node.ok(&["stream", "pause", "top"]);
+    shop.refuses(&view("k, x"), "read by the materialized view \"top\"");
+}
+
+#[test]
+fn a_change_of_one_input_keeps_the_history_of_another() {
+    let node = Node::start(&[]);
+    let shop = Shop(&node);
+    shop.sql(&format!("CREATE TABLE a AS SELECT 1 AS k; CREATE TABLE b AS SELECT 1 AS k;
+        {REPLACE} v AS SELECT k FROM a; {REPLACE} r AS SELECT count(*) AS n FROM v JOIN b USING (k)"));
+    node.ok(&["topic", "empty", "b", "--yes"]);
+    shop.refuses("DROP TABLE a CASCADE", "\"r\" with its history");
+    shop.refuses(
+        &format!("{REPLACE} v AS SELECT k, 2 AS n FROM a"),
+        "\"r\" again",
+    );
+    assert_eq!(shop.rows("SELECT * FROM r"), ["1"]);
+    shop.sql("DROP TABLE b CASCADE");
+}
+
+#[test]
+fn a_wildcard_has_the_columns_of_using_once() {
+    let node = Node::start(&[]);
+    let shop = Shop(&node);
+    shop.sql("CREATE TABLE a AS SELECT 5 AS x, 1 AS k; CREATE TABLE b (k int, y int); INSERT INTO b VALUES (1, 6), (2, 7)");
+    for (from, rows) in [
+        ("a JOIN b", "1,5,6"),
+        ("a FULL JOIN (SELECT k, y FROM b) c", "1,5,6 2,,7"),
+    ] {
+        shop.sql(&format!("{REPLACE} v AS SELECT * FROM {from} USING (k)"));
+        assert_eq!(shop.rows("SELECT * FROM v").join(" "), rows);
     }
 }
 

@@ -32,7 +32,7 @@ pub use budget::QueryBudget;
 pub use error::Error;
 pub use error_messages::{ErrorContext, explain_error};
 pub use functions::internal::{function_parameters, internal_function};
-pub use functions::unchecked_formula;
+pub use functions::{parse_instant, unchecked_formula};
 pub use grammar::Postgres;
 pub use moving_frames::window_aggregate;
 pub use plan::{build_session, logical_plan, optimize};
@@ -43,4 +43,5 @@ pub use statement::{
     unsupported,
 };
 pub use syntax::latest::LATEST_SUFFIX;
+pub use syntax::using::rewrite as merge_using_columns;
 pub use tokens::{PositionedToken, split_statements, tokens};

@@ -9,7 +9,7 @@ mod named_windows;
 mod row_values;
 mod sort_keys;
 pub(crate) mod time_windows;
-mod using;
+pub(crate) mod using;
 
 use crate::Error;
 use crate::set_returning::call_with;

@@ -28,5 +28,9 @@ DAYS = "CREATE OR REPLACE MATERIALIZED VIEW days AS SELECT at::date AS day, coun
 oslo.run(DAYS)
 utc.run("INSERT INTO sales VALUES ('2026-03-28 23:45')")
 eventually(lambda: utc.run("SELECT day, n FROM days").fetchall() == [(date(2026, 3, 29), 2)])
-oslo.run("SET TIME ZONE 'UTC'; " + DAYS)
+utc.lists("SHOW CREATE MATERIALIZED VIEW days", ["SET TIME ZONE 'Europe/Oslo'; " + DAYS])
+notices = []
+oslo.run("SET TIME ZONE 'UTC'").connection.add_notice_handler(lambda notice: notices.append(notice.message_primary))
+oslo.run(DAYS)
+assert "from Europe/Oslo to UTC" in notices[0], notices
 eventually(lambda: utc.run("SELECT day, n FROM days").fetchall() == [(date(2026, 3, 28), 2)])

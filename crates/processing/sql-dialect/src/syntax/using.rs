@@ -23,7 +23,10 @@ enum Kind {
 }
 
 /// Rewrites the SELECTs of a query, without those of its subqueries.
-pub(super) fn rewrite(query: &mut Query) -> Result<(), Error> {
+///
+/// # Errors
+/// An outer join has a form that needs the schemas of its tables.
+pub fn rewrite(query: &mut Query) -> Result<(), Error> {
     if let SetExpr::Select(select) = query.body.as_mut() {
         let Some(mut merged) = rewrite_select(select)? else {
             return Ok(());

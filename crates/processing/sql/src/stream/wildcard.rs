@@ -6,10 +6,11 @@ use crate::topic::layout::{
 };
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{
-    ExceptSelectItem, Ident, ObjectName, SelectItem, SelectItemQualifiedWildcardKind, SetExpr,
-    Statement as Sql, TableFactor, WildcardAdditionalOptions,
+    ExceptSelectItem, Ident, JoinConstraint, JoinOperator, ObjectName, Query, SelectItem,
+    SelectItemQualifiedWildcardKind, SetExpr, Statement as Sql, TableFactor,
+    WildcardAdditionalOptions,
 };
-use millstream_sql_dialect::{LATEST_SUFFIX, identifier};
+use millstream_sql_dialect::{LATEST_SUFFIX, identifier, merge_using_columns};
 
 /// A topic after FROM.
 struct Relation {
@@ -26,6 +27,7 @@ pub(crate) fn narrow(statement: &mut Statement, context: &Context, is_view: bool
     let Sql::Query(query) = sql.as_mut() else {
         return;
     };
+    let is_merged = merge_using(query, context);
     let SetExpr::Select(select) = query.body.as_mut() else {
         return;
     };
@@ -66,18 +68,72 @@ pub(crate) fn narrow(statement: &mut Statement, context: &Context, is_view: bool
         if let Some(has_typed_key) = selected
             .map(|topic| topic.has_typed_key)
             .max()
-            .filter(|_| is_plain(options))
+            .filter(|_| is_merged || is_plain(options))
         {
-            let others = [OFFSET, TIMESTAMP, KEY, HEADERS]
-                .into_iter()
-                .chain(has_typed_key.then_some(TYPED_KEY));
-            let additional_elements = others.map(Ident::new).collect();
-            options.opt_except = Some(ExceptSelectItem {
-                first_element: Ident::new(PARTITION),
-                additional_elements,
-            });
+            leave_out_metadata(options, has_typed_key);
         }
     }
+}
+
+fn leave_out_metadata(options: &mut WildcardAdditionalOptions, has_typed_key: bool) {
+    let others = [OFFSET, TIMESTAMP, KEY, HEADERS]
+        .into_iter()
+        .chain(has_typed_key.then_some(TYPED_KEY));
+    let mut additional_elements: Vec<Ident> = others.map(Ident::new).collect();
+    if let Some(merged) = options.opt_except.take() {
+        for name in merged
+            .additional_elements
+            .into_iter()
+            .chain([merged.first_element])
+        {
+            if name.value != PARTITION
+                && additional_elements
+                    .iter()
+                    .all(|one| one.value != name.value)
+            {
+                additional_elements.push(name);
+            }
+        }
+    }
+    options.opt_except = Some(ExceptSelectItem {
+        first_element: Ident::new(PARTITION),
+        additional_elements,
+    });
+}
+
+/// Expands `*` over `USING` to the merged columns and `t.* EXCEPT (merged)`, and returns whether it
+/// did. Inner joins with one topic stay, because stored queries rely on their order of columns.
+fn merge_using(query: &mut Query, context: &Context) -> bool {
+    let SetExpr::Select(select) = query.body.as_ref() else {
+        return false;
+    };
+    let [from] = select.from.as_slice() else {
+        return false;
+    };
+    let factors = from
+        .joins
+        .iter()
+        .map(|join| &join.relation)
+        .chain([&from.relation]);
+    let topics = factors
+        .filter_map(|factor| relation(factor, context))
+        .count();
+    let merges = from.joins.iter().any(|join| match &join.join_operator {
+        JoinOperator::Join(on) | JoinOperator::Inner(on) => {
+            topics > 1 && matches!(on, JoinConstraint::Using(_))
+        }
+        JoinOperator::Left(on)
+        | JoinOperator::LeftOuter(on)
+        | JoinOperator::Right(on)
+        | JoinOperator::RightOuter(on)
+        | JoinOperator::FullOuter(on) => topics > 0 && matches!(on, JoinConstraint::Using(_)),
+        _ => false,
+    });
+    let has_star = select
+        .projection
+        .iter()
+        .any(|item| matches!(item, SelectItem::Wildcard(options) if is_plain(options)));
+    merges && has_star && merge_using_columns(query).is_ok()
 }
 
 fn is_plain(options: &WildcardAdditionalOptions) -> bool {

@@ -17,7 +17,7 @@ pub enum ViewCreation {
     /// The plan is the same, so the new generation keeps the state.
     Continue,
     /// The new generation computes the rows again, and writes them to the same topic.
-    Recompute { drops_columns: bool },
+    Recompute,
     /// The records of the old view have another form, so it must be dropped first.
     Recreate,
 }
@@ -58,17 +58,17 @@ pub fn decide(
     }
 }
 
-/// Refuses to delete the topics of a view that other deployments read. `readers` contains names
-/// such as `function "enrich"`.
+/// Refuses an action such as "be dropped" for a view that other deployments read. `readers` contains
+/// names such as `function "enrich"`.
 ///
 /// # Errors
 /// There is a reader.
-pub fn refuse_if_read(view: &str, readers: &[String]) -> Result<(), Error> {
+pub fn refuse_if_read(view: &str, action: &str, readers: &[String]) -> Result<(), Error> {
     if readers.is_empty() {
         return Ok(());
     }
     let reason = format!(
-        "the materialized view {view:?} can't be dropped or change its columns, key or format, because it is read by the {}; drop every reader first. Only a view with a key can get more columns while it is read",
+        "the materialized view {view:?} can't {action}, because it is read by the {}; drop every reader first, or create a view with another name",
         readers.join(" and the ")
     );
     Err(Error::AlreadyExists { reason })

@@ -43,42 +43,119 @@ impl Engine {
 }
 
 impl StreamSpec {
-    /// Refuses to compute a view again from inputs that have lost records, unless its statement
-    /// allows that.
+    /// Refuses to compute `old` again from inputs that have lost records, unless the statement of
+    /// this view allows that. `old` is the view that it replaces, or one of its readers.
     ///
     /// # Errors
-    /// Retention, compaction or a client has deleted records of an input that `old` reads too.
+    /// Retention, compaction or a client has deleted records of an input that stays in use.
     pub async fn check_history(&self, old: &Self, topics: &dyn Topics) -> Result<(), Error> {
-        let Some(state) = self
+        if self
             .state
             .as_ref()
-            .filter(|state| !state.options.allows_history_loss)
-        else {
+            .is_none_or(|state| state.options.allows_history_loss)
+        {
             return Ok(());
-        };
-        for name in self.inputs() {
-            let Some(topic) = topics.topic(name).filter(|_| old.inputs().contains(name)) else {
-                continue;
-            };
-            for partition in topic.topic_partitions() {
-                let mut lost_before = topics.bounds(partition).await?.log_start;
-                if state.record_inputs.contains(name)
-                    && let Some(compaction) = topics.compaction(partition).await?
-                {
-                    lost_before = lost_before.max(compaction.cleaned_to);
-                }
-                if lost_before > Offset::ZERO {
-                    let reason = format!(
-                        "this would compute the materialized view {:?} again, but partition {} of {name:?} has lost records before offset {lost_before}, \
-                         which the new rows would lack. Nothing was changed. To accept that, run its statement with OR REPLACE and WITH (allow_history_loss = true), which also permits a reset; \
-                         to keep the old rows, create a view with another name",
-                        self.name, partition.partition.0
-                    );
-                    return Err(Error::Invalid { reason });
-                }
+        }
+        let new = if old.name == self.name { self } else { old };
+        for input in new.inputs() {
+            if old.inputs().contains(input)
+                && let Some(loss) = new.lost_records(input, topics).await?
+            {
+                let reason = format!(
+                    "this would compute the materialized view {:?} again, but {loss}, which the new rows would lack. Nothing was changed. \
+                     To accept that, run the statement of {:?} with OR REPLACE and WITH (allow_history_loss = true), which also permits a reset; \
+                     to keep the old rows, create a view with another name",
+                    old.name, self.name
+                );
+                return Err(Error::Invalid { reason });
             }
         }
         Ok(())
+    }
+
+    /// Refuses to drop this view with `table` if it may hold the only history of another input.
+    ///
+    /// # Errors
+    /// Another input has lost records.
+    pub async fn check_cascade(&self, table: &str, topics: &dyn Topics) -> Result<(), Error> {
+        for input in self.inputs() {
+            if input != table
+                && let Some(loss) = self.lost_records(input, topics).await?
+            {
+                let reason = format!(
+                    "dropping {table:?} would drop the materialized view {:?} with its history: {loss}, which a new view would lack. \
+                     Nothing was changed. To accept that, run DROP MATERIALIZED VIEW first, or dbt with --full-refresh",
+                    self.name
+                );
+                return Err(Error::Invalid { reason });
+            }
+        }
+        Ok(())
+    }
+
+    /// Describes the records of an input that a new computation would miss.
+    async fn lost_records(
+        &self,
+        input: &str,
+        topics: &dyn Topics,
+    ) -> Result<Option<String>, Error> {
+        let (Some(state), Some(topic)) = (&self.state, topics.topic(input)) else {
+            return Ok(None);
+        };
+        for partition in topic.topic_partitions() {
+            let mut lost_before = topics.bounds(partition).await?.log_start;
+            if state.record_inputs.contains(&topic.name)
+                && let Some(compaction) = topics.compaction(partition).await?
+            {
+                lost_before = lost_before.max(compaction.cleaned_to);
+            }
+            if lost_before > Offset::ZERO {
+                return Ok(Some(format!(
+                    "partition {} of {input:?} has lost records before offset {lost_before}",
+                    partition.partition.0
+                )));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Describes a change of the columns of `old` that the queries of its readers may not survive.
+    #[must_use]
+    pub fn breaking_change(&self, old: &Self) -> Option<String> {
+        let after = column_types::by_name(&self.schema);
+        let has_same_format = self.view.as_ref()?.format == old.view.as_ref()?.format;
+        column_types::by_name(&old.schema)
+            .iter()
+            .find_map(|(name, old)| match after.get(name) {
+                None => Some(format!("lose its column {name:?}")),
+                Some(new) if new == old || (is_number(old) && is_number(new)) => None,
+                Some(_) if has_same_format => {
+                    Some(format!("change the type of its column {name:?}"))
+                }
+                Some(_) => Some("change its format".to_owned()),
+            })
+    }
+
+    /// Returns the reason why a new computation of this view cannot write to the topic of `old`.
+    #[must_use]
+    pub fn needs_new_topic(&self, old: &Self) -> Option<String> {
+        let name = &self.name;
+        let view = self.view.as_ref()?;
+        if old.output_topic().partitions != self.output_topic().partitions
+            || !has_compatible_keys(old.view.as_ref()?, view)
+        {
+            return Some(format!(
+                "{name:?} gets another key, format or partition count"
+            ));
+        }
+        if let Some(column) = retyped_column(old, self) {
+            return Some(format!(
+                "the column {column:?} of {name:?} gets another type, precision or scale, which a cast would avoid"
+            ));
+        }
+        view.key_schema
+            .is_none()
+            .then(|| format!("{name:?} has no key by which to replace its rows"))
     }
 
     /// Refuses a rollback from `current` to this view that would lose history, or columns that
@@ -95,10 +172,8 @@ impl StreamSpec {
         if identity(self) == identity(current) {
             return Ok(());
         }
-        if let ViewCreation::Recreate
-        | ViewCreation::Recompute {
-            drops_columns: true,
-        } = compare(current, self)
+        if compare(current, self) == ViewCreation::Recreate
+            || self.breaking_change(current).is_some()
         {
             let reason = format!(
                 "a rollback can't remove or change columns of the materialized view {:?}; run the earlier statement with OR REPLACE",
@@ -126,15 +201,29 @@ pub(super) fn compare(old: &StreamSpec, new: &StreamSpec) -> ViewCreation {
     }
     let before = column_types::by_name(&old.schema);
     let after = column_types::by_name(&new.schema);
-    let changes_type = before
-        .iter()
-        .any(|(name, old)| after.get(name).is_some_and(|new| new != old));
     // Rows without a key cannot be replaced in their topic.
-    if changes_type || (view.key_schema.is_none() && before != after) {
+    if retyped_column(old, new).is_some() || (view.key_schema.is_none() && before != after) {
         return ViewCreation::Recreate;
     }
-    ViewCreation::Recompute {
-        drops_columns: before.keys().any(|name| !after.contains_key(name)),
+    ViewCreation::Recompute
+}
+
+fn retyped_column(old: &StreamSpec, new: &StreamSpec) -> Option<String> {
+    let after = column_types::by_name(&new.schema);
+    column_types::by_name(&old.schema)
+        .into_iter()
+        .find(|(name, old)| after.get(name).is_some_and(|new| new != old))
+        .map(|(name, _)| name)
+}
+
+/// Returns whether a column of a JSON Schema or an Avro schema is a number of any type.
+fn is_number([stored, _]: &[Value; 2]) -> bool {
+    let names = ["integer", "number", "long", "float", "double"];
+    let is_numeric =
+        |one: &Value| one["logicalType"] == "decimal" || names.iter().any(|name| one == name);
+    match &stored["type"] {
+        Value::Array(union) => union.iter().any(is_numeric),
+        single => is_numeric(single),
     }
 }
 

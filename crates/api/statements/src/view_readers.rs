@@ -1,0 +1,101 @@
+//! Computes the materialized views above a view again after that view got a new topic.
+
+use crate::drop_table::take_readers;
+use crate::permissions::Client;
+use crate::streams::{Created, Streams, stream_key};
+use millstream_sql::{Request, StreamSpec};
+use millstream_task::{DeploymentState, Error};
+use millstream_types::ErrorKind;
+
+impl Streams {
+    /// Returns the views above `old`, each before its own readers. `change` says why `spec` needs a
+    /// new topic.
+    ///
+    /// # Errors
+    /// A reader cannot be computed again, or would lose history.
+    pub(crate) async fn readers_to_rebuild(
+        &self,
+        client: &Client,
+        (old, spec): (&StreamSpec, &StreamSpec),
+        change: &str,
+    ) -> Result<Vec<StreamSpec>, Error> {
+        // Their statements run again with the caller's rights, so they must be the caller's own.
+        let user = client.caller.author().map(|author| author.user);
+        let mut own = self.host.deployments();
+        own.retain(|one| {
+            one.state == DeploymentState::Running
+                && one.author.as_ref().map(|author| &author.user) == user.as_ref()
+                && client.require_stored_stream(one).is_ok()
+        });
+        let mut own: Vec<StreamSpec> = own.iter().filter_map(StreamSpec::of).collect();
+        let mut readers = Vec::new();
+        take_readers(&old.output, &mut own, &mut readers);
+        readers.reverse();
+        let action = format!(
+            "be created again ({change}, and only your own running materialized views can follow that)"
+        );
+        for view in std::iter::once(old).chain(&readers) {
+            self.check_no_readers(&client.caller, view, &action, &readers)
+                .await?;
+        }
+        for reader in &readers {
+            spec.check_history(reader, self.topics.as_ref()).await?;
+        }
+        Ok(readers)
+    }
+
+    /// Runs the statements of the readers again, each when its inputs have caught up. A reader that
+    /// is not reached keeps its statement and fails, because its input was deleted.
+    pub(crate) async fn rebuild_readers(
+        &self,
+        client: &Client,
+        view: &Created,
+    ) -> Result<(), Error> {
+        if view.readers.is_empty() {
+            return Ok(());
+        }
+        // The readers also follow a view that is slow or has failed.
+        let mut result = self.wait_for_results(&view.name, view.generation).await;
+        for reader in &view.readers {
+            result = result.and(match self.rebuild(client, reader).await {
+                Ok(new) => self.wait_for_results(&new.name, new.generation).await,
+                Err(error) => {
+                    let message = format!(
+                        "{:?} was replaced, but its reader {:?} has stopped until you correct it with OR REPLACE: {error}",
+                        view.name, reader.name
+                    );
+                    Err(Error::new(ErrorKind::Invalid, message))
+                }
+            });
+        }
+        result
+    }
+
+    async fn rebuild(&self, client: &Client, old: &StreamSpec) -> Result<Created, Error> {
+        let request = Request {
+            time_zone: old.semantics.time_zone.clone(),
+            ..Request::new(old.sql.clone())
+        };
+        let mut spec = client.session.create_stream_spec(&request).await?;
+        spec.partitions = old.partitions;
+        let _guard = self.ddl_lock.lock().await;
+        let key = stream_key(&old.name);
+        let stored = self.host.deployment(&key);
+        if stored.as_ref().and_then(StreamSpec::of).as_ref() != Some(old) {
+            let message = "another statement has changed it".to_owned();
+            return Err(Error::new(ErrorKind::Conflict, message));
+        }
+        client.require_new_stream(&spec, stored.as_ref())?;
+        self.check(&spec, Some(old)).await?;
+        self.host.delete(&key).await?;
+        if spec.needs_new_topic(old).is_some() {
+            self.delete_topic(&old.output).await?;
+        }
+        let checked = self.lookup.latest(&spec.subject()).map(|one| one.version);
+        let created = self.deploy(&client.caller, spec, checked).await?;
+        client
+            .caller
+            .audit_change("CREATE MATERIALIZED VIEW", &format!("stream:{}", old.name));
+        Ok(created)
+    }
+}
