@@ -294,6 +294,7 @@ impl<'a> Session<'a> {
                 time_zone: self.settings.time_zone().map(str::to_owned),
                 parameters,
                 frontend: Some(frontend.clone()),
+                ..Request::default()
             },
             frontend,
         )

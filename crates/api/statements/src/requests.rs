@@ -113,8 +113,7 @@ impl Statements {
         let request = |sql: String| Request {
             sql,
             parameters: parameters.clone(),
-            frontend: None,
-            time_zone: None,
+            ..Request::default()
         };
         let content_type = engine_format(format).media_type();
         // Each statement starts only after the previous one has returned its last row.

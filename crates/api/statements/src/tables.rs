@@ -10,7 +10,8 @@ use millstream_metadata::schemas::Register;
 use millstream_metadata::{Schema, SchemaType as StoredType};
 use millstream_schema::{MemorySchemas, SchemaType, value_subject};
 use millstream_sql::{
-    CreateTable, Error, Insert, Modify, Outcome, RecordWriter, Request, primary_key, table_schema,
+    CreateTable, Error, Insert, Modify, Outcome, Purpose, RecordWriter, Request, primary_key,
+    table_schema,
 };
 use millstream_task::{TopicView, check_not_internal};
 use tokio::sync::OwnedMutexGuard;
@@ -29,6 +30,10 @@ impl Statements {
         let topic = self.writable_topic(&insert.topic)?;
         let _guard = self.lock_table(&topic.name).await;
         let query = client.session.insert_query(insert).await?;
+        let request = match insert.columns.is_empty() {
+            true => &for_writing(request),
+            false => request,
+        };
         let mut rows = self
             .rows(client, request, &query, Destination::Topic)
             .await?;
@@ -113,7 +118,12 @@ impl Statements {
                 .ok_or(Error::AlreadyExists { reason });
         }
         let mut rows = self
-            .rows(client, request, &table.query, Destination::Topic)
+            .rows(
+                client,
+                &for_writing(request),
+                &table.query,
+                Destination::Topic,
+            )
             .await?;
         let schema = table_schema(table, &rows.schema)?;
         let schemas = MemorySchemas::new();
@@ -232,6 +242,13 @@ impl Statements {
                 table: name.to_owned(),
                 hint,
             })
+    }
+}
+
+fn for_writing(request: &Request) -> Request {
+    Request {
+        purpose: Purpose::Write,
+        ..request.clone()
     }
 }
 

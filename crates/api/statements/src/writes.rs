@@ -143,7 +143,7 @@ impl Writes {
         let mut records = std::mem::take(&mut collector.records);
         let added = self.runtime.compute.run(async move {
             writer
-                .records(&batch, now)
+                .records(&batch, records.count, now)
                 .map(|new| (records.add(&new, placement), records))
         });
         let bytes;

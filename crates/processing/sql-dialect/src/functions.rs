@@ -31,6 +31,7 @@ pub(crate) use json_members::parse_json_once;
 pub(crate) use label::LABEL;
 
 pub use arithmetic::unchecked_formula;
+pub use time_zone::parse_instant;
 
 use arrow::datatypes::{DataType, Field, FieldRef};
 use datafusion::common::Result;

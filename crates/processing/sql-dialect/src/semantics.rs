@@ -1,7 +1,7 @@
 //! Settings that change the meaning of a statement, and the rewrite of plans that applies them.
 
 mod decimals;
-mod local_time;
+pub(crate) mod local_time;
 
 use self::local_time::Zone;
 use arrow::datatypes::DataType;

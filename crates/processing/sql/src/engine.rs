@@ -436,8 +436,7 @@ async fn start(
     context: &Arc<Context>,
 ) -> Result<SendableRecordBatchStream, Error> {
     let plan = context
-        .functions
-        .plan(&state, parse_query(sql)?)
+        .plan(&state, parse_query(sql)?, crate::Purpose::Read)
         .await
         .map_err(|error| context.explain(error))?;
     execute_plan(state, context, plan)

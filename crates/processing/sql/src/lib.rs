@@ -25,6 +25,7 @@ mod query;
 mod session;
 mod stream;
 mod system;
+mod table_references;
 mod topic;
 mod user_function;
 mod view;
@@ -36,7 +37,7 @@ pub use counters::{LeftOut, Stats};
 pub use distributed::{NodeStream, Nodes};
 pub use engine::{Engine, EngineConfig};
 pub use limits::Limits;
-pub use millstream_sql_dialect::{Error, split_statements};
+pub use millstream_sql_dialect::{Error, parse_instant, split_statements};
 pub use output::{Format, encode};
 pub use query::{QueryStream, batch_bytes};
 pub use session::{
@@ -49,6 +50,7 @@ pub use stream::{
     drop_stream_name, drops_view,
 };
 pub use system::{NoSystem, SystemTable, SystemTables, rows as system_rows};
+pub use table_references::Purpose;
 pub use topic::primary_key::primary_key;
 pub use user_function::{SqlFunction, SqlFunctions};
 pub use view::{

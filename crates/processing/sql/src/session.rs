@@ -45,6 +45,7 @@ pub struct Request {
     pub parameters: Vec<Parameter>,
     /// Name in the IANA database; `None` for UTC.
     pub time_zone: Option<String>,
+    pub purpose: crate::Purpose,
     #[serde(skip)]
     pub frontend: Option<Arc<dyn Frontend>>,
 }

@@ -29,6 +29,8 @@ pub(super) struct Upload {
     load: Load,
     decoder: Decoder,
     is_binary: bool,
+    /// Number of the rows that were added.
+    rows: usize,
 }
 
 impl Session<'_> {
@@ -52,6 +54,7 @@ impl Session<'_> {
                     load,
                     decoder: Decoder::new(options.clone(), count),
                     is_binary,
+                    rows: 0,
                 });
                 return Ok(Response::Upload);
             }
@@ -155,7 +158,8 @@ impl Upload {
         if rows.is_empty() {
             return Ok(());
         }
-        let batch = copy::batch(self.load.columns(), rows, self.is_binary, zone)?;
+        let batch = copy::batch(self.load.columns(), (rows, self.rows), self.is_binary, zone)?;
+        self.rows += rows.len();
         Ok(self.load.add(batch).await?)
     }
 }

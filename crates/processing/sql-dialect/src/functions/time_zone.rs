@@ -1,11 +1,14 @@
 //! `timezone(zone, time)`, the function behind `AT TIME ZONE`: the local time of an instant, or the
 //! instant of a local time.
 
+use super::comparison::with_seconds;
 use crate::Error;
+use crate::semantics::local_time::lacks_zone;
 use arrow::array::timezone::Tz;
 use arrow::array::{AsArray, TimestampMicrosecondArray};
+use arrow::compute::kernels::cast_utils::string_to_datetime;
 use arrow::datatypes::{DataType, TimeUnit, TimestampMicrosecondType};
-use chrono::{DateTime, Offset, TimeDelta, TimeZone};
+use chrono::{DateTime, Offset, TimeDelta, TimeZone, Utc};
 use datafusion::common::Result;
 use datafusion::common::utils::take_function_args;
 use datafusion::logical_expr::{
@@ -58,6 +61,23 @@ impl ScalarUDFImpl for AtTimeZone {
         Ok(ColumnarValue::Array(Arc::new(
             converted.with_data_type(timestamp(!is_local)),
         )))
+    }
+}
+
+/// Reads a text like a literal of the type `timestamptz` in `zone`, and returns its microseconds.
+///
+/// # Errors
+/// The text is not a time.
+pub fn parse_instant(text: &str, zone: &str) -> Result<i64, Error> {
+    let complete = with_seconds(text);
+    let time = string_to_datetime(&Utc, complete.as_deref().unwrap_or(text)).map_err(|error| {
+        Error::Invalid {
+            reason: error.to_string(),
+        }
+    })?;
+    match lacks_zone(text) {
+        true => convert(zone, time.timestamp_micros(), true),
+        false => Ok(time.timestamp_micros()),
     }
 }
 

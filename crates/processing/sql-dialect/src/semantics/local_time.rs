@@ -49,6 +49,18 @@ impl<'a> Zone<'a> {
                 self.before_cast(value, field.data_type(), schema)
             });
         }
+        if let Expr::BinaryExpr(BinaryExpr {
+            left,
+            op: Operator::StringConcat,
+            right,
+        }) = expr
+            && !type_of(left, schema).is_nested()
+            && !type_of(right, schema).is_nested()
+        {
+            return replace([left.as_mut(), right.as_mut()], |side| {
+                self.text(side, schema)
+            });
+        }
         let sides = operands(expr);
         if sides.iter().any(|side| is_instant(&type_of(side, schema)))
             && replace(sides, |side| self.instant(side, schema))
@@ -87,6 +99,8 @@ impl<'a> Zone<'a> {
             replace(&mut args, convert).then(|| call.func.call(args))
         };
         let on_wall_time = || with(&|arg| self.wall_time(arg, schema));
+        let in_zone = || with(&|arg| is_instant(&type_of(arg, schema)).then(|| self.zoned(arg)));
+        let result_type = || type_of(&Expr::ScalarFunction(call.clone()), schema);
         match (call.name(), unit.as_str()) {
             ("date_part", "epoch")
             | ("date_trunc", "minute" | "second" | "millisecond" | "microsecond") => None,
@@ -94,12 +108,11 @@ impl<'a> Zone<'a> {
             ("date_trunc", "hour") if self.has_whole_hours => None,
             ("date_trunc", _) => on_wall_time().map(|start| self.convert(start)),
             ("date_part" | "age" | "to_date", _) => on_wall_time(),
-            ("to_char", _) => {
-                with(&|arg| is_instant(&type_of(arg, schema)).then(|| self.zoned(arg)))
-            }
+            ("to_char", _) => in_zone(),
+            ("concat" | "concat_ws" | "format", _) => with(&|arg| self.text(arg, schema)),
+            ("generate_series" | "range", _) => in_zone().map(|series| cast(series, result_type())),
             ("current_date" | "current_time", _) => {
-                let to = type_of(&Expr::ScalarFunction(call.clone()), schema);
-                Some(cast(self.convert(self.now.call(Vec::new())), to))
+                Some(cast(self.convert(self.now.call(Vec::new())), result_type()))
             }
             ("to_timestamp", _) if type_of(call.args.first()?, schema).is_string() => {
                 let mut options = ConfigOptions::default();
@@ -160,6 +173,10 @@ impl<'a> Zone<'a> {
         is_instant(&type_of(value, schema)).then(|| self.convert(value.clone()))
     }
 
+    fn text(&self, value: &Expr, schema: &DFSchema) -> Option<Expr> {
+        is_instant(&type_of(value, schema)).then(|| cast(self.zoned(value), DataType::Utf8))
+    }
+
     fn convert(&self, time: Expr) -> Expr {
         self.timezone.call(vec![lit(self.name), time])
     }
@@ -179,7 +196,7 @@ fn is_instant(data_type: &DataType) -> bool {
 }
 
 /// Returns whether a text is a date with at most a time of day after it.
-fn lacks_zone(text: &str) -> bool {
+pub(crate) fn lacks_zone(text: &str) -> bool {
     text.split_at_checked("0000-00-00".len())
         .is_some_and(|(date, time)| {
             date.matches('-').count() == 2

@@ -3,11 +3,11 @@
 
 use super::saved_views::WithViews;
 use super::{Relations, Request, Right, Session, parameters, show};
-use crate::Error;
 use crate::catalog::CATALOG;
 use crate::engine::execute_plan;
 use crate::query::Context;
 use crate::view::bindings::VIEW_DEPTH_MAX;
+use crate::{Error, Purpose};
 use arrow::datatypes::SchemaRef;
 use datafusion::error::DataFusionError;
 use datafusion::execution::{SendableRecordBatchStream, SessionState};
@@ -93,8 +93,7 @@ impl Planner {
             .transpose()?;
         let plan = self
             .context
-            .functions
-            .plan(&inner.state()?, statement)
+            .plan(&inner.state()?, statement, Purpose::Read)
             .await?;
         let mut names = HashSet::new();
         if let Some(repeated) = plan
@@ -177,7 +176,7 @@ impl Planner {
                 .sql_parser
                 .enable_subquery_sort_elimination = false;
         }
-        let plan = self.context.functions.plan(state, statement).await?;
+        let plan = self.context.plan(state, statement, request.purpose).await?;
         self.context.log.require_on_referenced(right)?;
         Ok(plan)
     }

@@ -3,7 +3,7 @@
 
 use super::{CreateTable, Insert};
 use crate::Error;
-use crate::topic::layout::{HEADERS, KEY, Layout, OFFSET, PARTITION, Part, Rows, TIMESTAMP, VALUE};
+use crate::topic::layout::{KEY, Layout, METADATA, OFFSET, PARTITION, Part, Rows, VALUE};
 use crate::topic::primary_key::{primary_key, with_primary_key};
 use arrow::array::{Array, ArrayRef, AsArray, BinaryArray, RecordBatch, StringArray};
 use arrow::compute::{CastOptions, cast_with_options};
@@ -21,8 +21,6 @@ use std::collections::HashSet;
 use std::fmt::Display;
 use std::sync::Arc;
 
-const METADATA: [&str; 5] = [PARTITION, OFFSET, TIMESTAMP, KEY, HEADERS];
-
 /// Returns the JSON Schema for a new topic with these columns, or `None` if they have no field but
 /// `_value`.
 ///
@@ -37,7 +35,7 @@ pub fn table_schema(table: &CreateTable, columns: &Schema) -> Result<Option<Stri
     let fields: Vec<FieldRef> = fields.cloned().collect();
     Ok(fields.iter().any(|field| field.name() != VALUE).then(|| {
         with_primary_key(
-            json_schema(&table.name, &Schema::new(fields)),
+            &json_schema(&table.name, &Schema::new(fields)),
             &table.primary_key,
         )
     }))
@@ -130,11 +128,26 @@ impl RecordWriter {
     }
 
     /// Converts rows. Those without `_timestamp` get the time `now`, and those without any field
-    /// become tombstones.
+    /// become tombstones. The statement has had `rows_before` rows before these.
     ///
     /// # Errors
     /// A value does not match the type of its column or a rule of the schema.
-    pub fn records(&self, batch: &RecordBatch, now: TimestampMs) -> Result<Columns, Error> {
+    pub fn records(
+        &self,
+        batch: &RecordBatch,
+        rows_before: usize,
+        now: TimestampMs,
+    ) -> Result<Columns, Error> {
+        let error_of = |row: usize| {
+            let error = self.convert(&batch.slice(row, 1), now).err()?;
+            let reason = format!("row {}: {error}", rows_before + row + 1);
+            Some(Error::Invalid { reason })
+        };
+        self.convert(batch, now)
+            .map_err(|error| (0..batch.num_rows()).find_map(error_of).unwrap_or(error))
+    }
+
+    fn convert(&self, batch: &RecordBatch, now: TimestampMs) -> Result<Columns, Error> {
         let parts = self.parts(batch)?;
         let mut records = Columns::default();
         for row in 0..batch.num_rows() {

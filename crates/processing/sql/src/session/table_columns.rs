@@ -53,7 +53,7 @@ impl TableColumns {
         let nulls = self
             .columns
             .iter()
-            .map(|(name, sql_type)| format!("CAST(NULL AS {sql_type}) AS {}", quoted(name)));
+            .map(|(name, sql_type)| format!("{} AS {}", null_of(sql_type), quoted(name)));
         format!(
             "SELECT {} WHERE false",
             nulls.collect::<Vec<_>>().join(", ")
@@ -97,6 +97,14 @@ impl TableColumns {
         }
         self.primary_key = columns;
         Ok(())
+    }
+}
+
+fn null_of(sql_type: &str) -> String {
+    match sql_type.trim().to_ascii_lowercase().as_str() {
+        // A cast to JSON gives plain text.
+        "json" | "jsonb" => "to_jsonb(CAST(NULL AS text))".to_owned(),
+        _ => format!("CAST(NULL AS {sql_type})"),
     }
 }
 

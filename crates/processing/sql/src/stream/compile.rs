@@ -5,6 +5,7 @@ use super::spec::StreamSpec;
 use super::wildcard;
 use crate::dataflow::Unnest;
 use crate::query::Context;
+use crate::table_references::Purpose;
 use crate::topic::latest::LatestTable;
 use crate::topic::layout::Layout;
 use crate::topic::table::TopicTable;
@@ -119,7 +120,12 @@ pub(crate) async fn logical(
         if is_view {
             view::bindings::plan_views(state, &statement, context, 0).await?;
         }
-        context.functions.plan(state, statement).await
+        let purpose = if is_view {
+            Purpose::Read
+        } else {
+            Purpose::Stream
+        };
+        context.plan(state, statement, purpose).await
     };
     let planned = planning.await;
     context.bindings.tables.lock().clear();

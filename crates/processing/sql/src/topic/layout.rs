@@ -23,6 +23,8 @@ pub(crate) const KEY: &str = "_key";
 pub(crate) const TYPED_KEY: &str = "_typed_key";
 /// Headers of the record.
 pub(crate) const HEADERS: &str = "_headers";
+/// Columns that every topic has.
+pub(crate) const METADATA: [&str; 5] = [PARTITION, OFFSET, TIMESTAMP, KEY, HEADERS];
 /// Value of the record, in topics without a schema and in quarantine tables.
 pub(crate) const VALUE: &str = "_value";
 /// Reason why a record is in the quarantine table.

@@ -18,11 +18,15 @@ pub fn primary_key(topic: &str, schemas: &dyn SchemaLookup) -> Vec<String> {
     columns().unwrap_or_default()
 }
 
-/// Adds a primary key to a JSON Schema, and keeps the order of its properties.
-pub(crate) fn with_primary_key(schema: String, columns: &[String]) -> String {
-    if columns.is_empty() {
-        return schema;
-    }
+/// Returns whether `CREATE TABLE` has written the topic's schema.
+pub(crate) fn is_declared_table(topic: &str, schemas: &dyn SchemaLookup) -> bool {
+    schemas
+        .latest(&value_subject(topic))
+        .is_some_and(|latest| latest.text.contains(KEYWORD))
+}
+
+/// Adds a primary key, which can be empty, to a JSON Schema, and keeps the order of its properties.
+pub(crate) fn with_primary_key(schema: &str, columns: &[String]) -> String {
     schema.replacen(
         '{',
         &format!("{{\"{KEYWORD}\":{},", Value::from(columns.to_vec())),

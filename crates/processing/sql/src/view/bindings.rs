@@ -2,7 +2,7 @@
 //! views, and the columns of other materialized views. Later changes cannot alter its plan.
 
 use crate::query::Context;
-use crate::{Access, Error, Right, SavedViews};
+use crate::{Access, Error, Purpose, Right, SavedViews};
 use datafusion::catalog::TableProvider;
 use datafusion::datasource::ViewTable;
 use datafusion::error::DataFusionError;
@@ -51,7 +51,7 @@ pub(crate) fn plan_views<'a>(
             }
             let inner = parse_continuous_query(&query)?;
             plan_views(state, &inner, context, depth + 1).await?;
-            let plan = context.functions.plan(state, inner).await?;
+            let plan = context.plan(state, inner, Purpose::Read).await?;
             let view = Arc::new(ViewTable::new(plan, Some(query)));
             context.bindings.tables.lock().insert(name.to_owned(), view);
         }

@@ -1,0 +1,297 @@
+//! Rewrites the tables after `FROM`. `public.t` becomes `t`, so that both have the same plan. Under
+//! a `*`, a table of `CREATE TABLE` loses the metadata columns that the statement does not name.
+
+use crate::catalog::{CATALOG, PUBLIC};
+use crate::query::Context;
+use crate::topic::layout::METADATA;
+use crate::topic::primary_key::is_declared_table;
+use datafusion::error::DataFusionError;
+use datafusion::execution::SessionState;
+use datafusion::logical_expr::LogicalPlan;
+use datafusion::sql::parser::Statement;
+use datafusion::sql::sqlparser::ast::{
+    Expr, Ident, JoinConstraint, JoinOperator, ObjectName, Query, Select, SelectItem,
+    SelectItemQualifiedWildcardKind, TableAlias, TableFactor, TableWithJoins, Visit, VisitMut,
+    Visitor, VisitorMut, WildcardAdditionalOptions,
+};
+use datafusion::sql::sqlparser::parser::Parser;
+use millstream_sql_dialect::{LATEST_SUFFIX, Postgres, identifier};
+use std::convert::Infallible;
+use std::ops::ControlFlow;
+
+/// Use of a query's result, which decides whether `*` has the metadata columns.
+#[derive(Clone, Copy, Default, serde::Serialize, serde::Deserialize)]
+pub enum Purpose {
+    #[default]
+    Read,
+    /// The rows become records. A copy of one table keeps its keys, timestamps and headers.
+    Write,
+    Stream,
+}
+
+impl Context {
+    pub(crate) async fn plan(
+        &self,
+        state: &SessionState,
+        mut statement: Statement,
+        purpose: Purpose,
+    ) -> Result<LogicalPlan, DataFusionError> {
+        // Queries that were stored without semantics can have `public.` in their column names.
+        if self.semantics.has_exact_literals {
+            rewrite(&mut statement, self, purpose);
+        }
+        self.functions.plan(state, statement).await
+    }
+}
+
+fn rewrite(statement: &mut Statement, context: &Context, purpose: Purpose) {
+    let sql = match statement {
+        Statement::Explain(explain) => return rewrite(&mut explain.statement, context, purpose),
+        Statement::Statement(sql) => sql,
+        _ => return,
+    };
+    let mut usage = Usage {
+        hidden: METADATA.to_vec(),
+        ..Usage::default()
+    };
+    let ControlFlow::Continue(()) = Visit::visit(&*sql, &mut usage);
+    match purpose {
+        Purpose::Write if usage.tables == 1 && !usage.has_distinct => usage.hidden.clear(),
+        Purpose::Stream => usage.hidden.clear(),
+        Purpose::Read | Purpose::Write => {}
+    }
+    let mut rewriter = Rewriter {
+        context,
+        usage,
+        scopes: Vec::new(),
+        has_wildcard: Vec::new(),
+    };
+    let ControlFlow::Continue(()) = VisitMut::visit(sql, &mut rewriter);
+}
+
+/// Facts about a whole statement.
+#[derive(Default)]
+struct Usage {
+    /// Metadata columns that the statement does not name.
+    hidden: Vec<&'static str>,
+    /// Names of the tables outside of `public`.
+    foreign: Vec<String>,
+    tables: usize,
+    has_distinct: bool,
+}
+
+impl Usage {
+    fn reveal(&mut self, column: &str) {
+        self.hidden.retain(|one| !one.eq_ignore_ascii_case(column));
+    }
+
+    fn reveal_using(&mut self, from: &TableWithJoins) {
+        use JoinOperator as J;
+        for join in &from.joins {
+            if let J::Join(on)
+            | J::Inner(on)
+            | J::Left(on)
+            | J::LeftOuter(on)
+            | J::Right(on)
+            | J::RightOuter(on)
+            | J::FullOuter(on) = &join.join_operator
+                && let JoinConstraint::Using(columns) = on
+            {
+                for column in columns.iter().flat_map(path) {
+                    self.reveal(&column);
+                }
+            }
+        }
+    }
+}
+
+impl Visitor for Usage {
+    type Break = Infallible;
+
+    fn pre_visit_select(&mut self, select: &Select) -> ControlFlow<Infallible> {
+        self.has_distinct |= select.distinct.is_some();
+        for from in &select.from {
+            self.reveal_using(from);
+        }
+        // `* EXCLUDE (_headers)` asks for the other metadata columns.
+        for options in select.projection.iter().filter_map(wildcard) {
+            let text = options.to_string();
+            let mut words = text.split(['(', ')', ',', ' ', '"']);
+            if words.any(|word| METADATA.contains(&word)) {
+                self.hidden.clear();
+            }
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn pre_visit_table_factor(&mut self, table: &TableFactor) -> ControlFlow<Infallible> {
+        match table {
+            TableFactor::Table { name, .. } => {
+                self.tables += 1;
+                if public_table(name).is_none() {
+                    self.foreign.extend(path(name).pop());
+                }
+            }
+            TableFactor::NestedJoin {
+                table_with_joins, ..
+            } => self.reveal_using(table_with_joins),
+            _ => {}
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<Infallible> {
+        match expr {
+            Expr::Identifier(name) => self.reveal(&name.value),
+            Expr::CompoundIdentifier(path) => path.iter().for_each(|name| self.reveal(&name.value)),
+            _ => {}
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+/// Names after the `WITH` of one query, of which the first `visible` hide tables.
+struct Scope {
+    names: Vec<String>,
+    visible: usize,
+}
+
+struct Rewriter<'a> {
+    context: &'a Context,
+    usage: Usage,
+    scopes: Vec<Scope>,
+    /// One entry per enclosing `SELECT`.
+    has_wildcard: Vec<bool>,
+}
+
+impl Rewriter<'_> {
+    /// Returns the name without its schema, unless the schema distinguishes two tables.
+    fn short_name(&self, name: &ObjectName) -> Option<Ident> {
+        public_table(name)
+            .filter(|table| !self.usage.foreign.contains(table))
+            .map(|table| Ident::with_quote('"', table))
+    }
+
+    fn is_shadowed(&self, table: &str) -> bool {
+        self.scopes
+            .iter()
+            .flat_map(|scope| scope.names.iter().take(scope.visible))
+            .any(|name| name == table)
+    }
+
+    /// Returns the subquery that replaces a table with hidden columns.
+    fn narrowed(&self, name: &ObjectName, table: &str) -> Option<Box<Query>> {
+        let topic = table.trim_end_matches(LATEST_SUFFIX);
+        if self.has_wildcard.last() != Some(&true)
+            || self.usage.hidden.is_empty()
+            || !is_declared_table(topic, self.context.schemas.as_ref())
+            || self.context.log.topic(topic).is_none()
+        {
+            return None;
+        }
+        let hidden = self.usage.hidden.join(", ");
+        Parser::new(&Postgres)
+            .try_with_sql(&format!("SELECT * EXCLUDE ({hidden}) FROM {name}"))
+            .and_then(|mut parser| parser.parse_query())
+            .ok()
+    }
+}
+
+impl VisitorMut for Rewriter<'_> {
+    type Break = Infallible;
+
+    fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<Infallible> {
+        let tables = query.with.iter().flat_map(|with| &with.cte_tables);
+        let names: Vec<String> = tables.map(|table| normalized(&table.alias.name)).collect();
+        let is_recursive = query.with.as_ref().is_some_and(|with| with.recursive);
+        let visible = usize::from(is_recursive);
+        self.scopes.push(Scope { names, visible });
+        ControlFlow::Continue(())
+    }
+
+    /// The queries after `WITH` are the first subqueries that the visitor reaches.
+    fn post_visit_query(&mut self, _query: &mut Query) -> ControlFlow<Infallible> {
+        self.scopes.pop();
+        if let Some(outer) = self.scopes.last_mut() {
+            outer.visible += 1;
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<Infallible> {
+        use SelectItemQualifiedWildcardKind as Qualifier;
+        for item in &mut select.projection {
+            if let SelectItem::QualifiedWildcard(Qualifier::ObjectName(name), _) = item
+                && name.0.len() > 1
+                && let Some(short) = self.short_name(name)
+            {
+                *name = vec![short].into();
+            }
+        }
+        let has_wildcard = select.projection.iter().any(|one| wildcard(one).is_some());
+        self.has_wildcard.push(has_wildcard);
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_select(&mut self, _select: &mut Select) -> ControlFlow<Infallible> {
+        self.has_wildcard.pop();
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_table_factor(&mut self, table: &mut TableFactor) -> ControlFlow<Infallible> {
+        if let TableFactor::Table {
+            name,
+            alias,
+            args: None,
+            sample: None,
+            ..
+        } = table
+            && let Some(short) = self.short_name(name)
+        {
+            let explicit = alias.clone().unwrap_or_else(|| TableAlias {
+                explicit: true,
+                name: short.clone(),
+                columns: Vec::new(),
+                at: None,
+            });
+            match (self.is_shadowed(&short.value), name.0.len()) {
+                (true, 1) => return ControlFlow::Continue(()),
+                (true, _) => *alias = Some(explicit.clone()),
+                (false, parts) => drop(name.0.drain(..parts - 1)),
+            }
+            if let Some(subquery) = self.narrowed(name, &short.value) {
+                *table = TableFactor::Derived {
+                    lateral: false,
+                    subquery,
+                    alias: Some(explicit),
+                    sample: None,
+                };
+            }
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+const fn wildcard(item: &SelectItem) -> Option<&WildcardAdditionalOptions> {
+    match item {
+        SelectItem::Wildcard(options) | SelectItem::QualifiedWildcard(_, options) => Some(options),
+        _ => None,
+    }
+}
+
+fn public_table(name: &ObjectName) -> Option<String> {
+    let mut path = path(name);
+    let table = path.pop()?;
+    (path.is_empty() || path == [PUBLIC] || path == [CATALOG, PUBLIC]).then_some(table)
+}
+
+fn path(name: &ObjectName) -> Vec<String> {
+    let parts = name.0.iter();
+    parts
+        .filter_map(|part| part.as_ident().map(normalized))
+        .collect()
+}
+
+fn normalized(name: &Ident) -> String {
+    identifier(&name.value, name.quote_style.is_some())
+}
