@@ -17,11 +17,13 @@ for expression, text in [
     ("at + 2 * INTERVAL '1 day'", "2026-03-31 00:30:00+02"), ("at AT TIME ZONE 'UTC'", "2026-03-28 23:30:00"),
     ("at >= '2026-03-29' AND at >= DATE '2026-03-29' AND at = '2026-03-28T23:30:00Z'", "t"),
     ("at = TIMESTAMPTZ '2026-03-29 00:30' AND at = '2026-03-29 05:30+06'::timestamptz", "t"),
+    ("concat(at) = at::text AND '' || at = at::text", "t"),
     ("to_char(at, 'YYYY-MM-DD')::timestamptz", "2026-03-29 00:00:00+01"),
     ("to_timestamp('2026-07-01 12:00', 'YYYY-MM-DD HH24:MI')", "2026-07-01 12:00:00+02"),
     ("extract(hour FROM now()) = extract(hour FROM now() AT TIME ZONE 'Europe/Oslo') AND current_date = now()::date", "t"),
 ]:
     same(oslo.run(f"SELECT {expression} FROM sales").pgresult.get_value(0, 0).decode(), text, expression)
+oslo.lists("SELECT extract(hour FROM day) FROM (SELECT generate_series(at, at + INTERVAL '2 days', INTERVAL '1 day') AS day FROM sales)", [0] * 3)
 oslo.gives("SELECT count(*) FROM sales WHERE at = %b AND at = %t", [(1,)], AT, AT)
 
 DAYS = "CREATE OR REPLACE MATERIALIZED VIEW days AS SELECT at::date AS day, count(*) AS n FROM sales GROUP BY 1"
@@ -29,8 +31,6 @@ oslo.run(DAYS)
 utc.run("INSERT INTO sales VALUES ('2026-03-28 23:45')")
 eventually(lambda: utc.run("SELECT day, n FROM days").fetchall() == [(date(2026, 3, 29), 2)])
 utc.lists("SHOW CREATE MATERIALIZED VIEW days", ["SET TIME ZONE 'Europe/Oslo'; " + DAYS])
-notices = []
-oslo.run("SET TIME ZONE 'UTC'").connection.add_notice_handler(lambda notice: notices.append(notice.message_primary))
-oslo.run(DAYS)
-assert "from Europe/Oslo to UTC" in notices[0], notices
+oslo.run("SET TIME ZONE 'UTC'; " + DAYS)
+assert "from Europe/Oslo to UTC" in oslo.notices[-1], oslo.notices
 eventually(lambda: utc.run("SELECT day, n FROM days").fetchall() == [(date(2026, 3, 28), 2)])

@@ -51,6 +51,17 @@ for words in [["run"], ["build"], ["run", "--full-refresh"]]:
     same(failures(*words), [])
     db.gives("SELECT total, n, amount FROM totals, largest ORDER BY who", [(15, 2, 10), (7, 1, 10)])
 
+# dbt does not know this view, so it survives only if the unchanged seed and table stay.
+db.run("CREATE MATERIALIZED VIEW above AS SELECT sum(total) AS total FROM totals JOIN largest ON total > amount AND n * 5 = amount")
+same(failures("build"), [])
+db.lists("SELECT total FROM above", [15])
+Path("models/totals.sql").write_text(TOTALS % "")
+same(failures("run", "-s", "totals"), ["totals"])
+same(failures("run", "-s", "totals", "--full-refresh"), [])
+Path("seeds/members.csv").write_text("who\nada\n")
+same(failures("build"), [])
+db.lists("SELECT who FROM totals", ["ada"])
+
 Path("models/largest.sql").write_text(LARGEST % 0)
 same(failures("run"), ["largest"])
 db.lists("SELECT amount FROM largest", [10])
