@@ -20,6 +20,7 @@ fn client(program: impl AsRef<OsStr>, node: &Node) -> Command {
         ("PGPORT", port),
         ("PGUSER", "ada"),
         ("MILLSTREAM_HTTP", &node.http),
+        ("MILLSTREAM_KAFKA", &node.kafka),
         ("LC_ALL", "C"),
     ]);
     command
@@ -266,6 +267,24 @@ fn clients_copy_rows_and_use_cursors_and_arrays() {
 #[test]
 fn tables_with_a_primary_key_change_and_drop() {
     script(&Node::start(&[]), "tables.py");
+}
+
+#[test]
+fn table_writes_survive_transactions_schemas_and_partitions() {
+    script(&Node::start(&[]), "table_writes.py");
+}
+
+#[test]
+fn table_writes_continue_after_a_crash_in_an_insert() {
+    // The limit is below the timeout of the transaction.
+    let mut node = Node::start(&["sql.time.ms=30000"]);
+    script(&node, "unfinished_insert.py");
+    node.kill_and_restart();
+    let statements = "UPDATE t SET n = n + 1 WHERE id = 0;".repeat(2) + "SELECT max(n) FROM t;";
+    assert_eq!(
+        run_program(&mut psql(&node, ""), &statements),
+        "UPDATE 1\nUPDATE 1\n2\n"
+    );
 }
 
 #[test]

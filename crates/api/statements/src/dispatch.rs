@@ -89,6 +89,10 @@ impl Statements {
             &limits,
             ports.quorum.node_id(),
         ));
+        runtime.tasks.spawn_until_stopped(
+            "abort an unfinished INSERT",
+            writes.clone().abort_unfinished(),
+        );
         let functions = Arc::new(QuorumFunctions(ports.quorum.clone()));
         engine.use_functions(functions.clone(), ports.functions.clone());
         let cluster = ports.cluster.clone();

@@ -60,10 +60,10 @@ impl Load {
     pub async fn commit(self) -> Result<usize, Error> {
         self.caller.require_not_revoked()?;
         self.caller.require(Right::Write(&self.topic.name))?;
-        let _guard = self.statements.lock_table(&self.topic.name).await;
+        let guard = self.statements.lock_table(&self.topic).await?;
         self.statements
             .writes
-            .commit(&self.topic, self.collector.records)
+            .commit(&self.topic, self.collector.records, guard)
             .await
     }
 }

@@ -28,7 +28,7 @@ impl Statements {
     ) -> Result<Outcome, Error> {
         client.caller.require(Right::Write(&insert.topic))?;
         let topic = self.writable_topic(&insert.topic)?;
-        let _guard = self.lock_table(&topic.name).await;
+        let guard = self.lock_table(&topic).await?;
         let query = client.session.insert_query(insert).await?;
         let request = match insert.columns.is_empty() {
             true => &for_writing(request),
@@ -37,7 +37,8 @@ impl Statements {
         let mut rows = self
             .rows(client, request, &query, Destination::Topic)
             .await?;
-        let writer = RecordWriter::new(insert, &rows.schema, self.streams.lookup.as_ref())?;
+        let writer = RecordWriter::new(insert, &rows.schema, self.streams.lookup.as_ref())?
+            .with_time_zone(request.time_zone.clone());
         let records = self
             .writes
             .collect(
@@ -47,7 +48,7 @@ impl Statements {
                 (topic.partitions, &topic.configs),
             )
             .await?;
-        let count = self.writes.commit(&topic, records).await?;
+        let count = self.writes.commit(&topic, records, guard).await?;
         let message = format!("{}: {count} records appended", topic.name);
         Ok(Outcome::Done {
             tag: format!("{tag} {count}"),
@@ -71,11 +72,14 @@ impl Statements {
 
     /// Makes this node's writes to a table with a primary key take turns, so that an `UPDATE` does
     /// not overwrite a change that it has not read.
-    pub(crate) async fn lock_table(&self, name: &str) -> Option<OwnedMutexGuard<()>> {
-        if primary_key(name, self.streams.lookup.as_ref()).is_empty() {
-            return None;
+    pub(crate) async fn lock_table(
+        &self,
+        table: &TopicView,
+    ) -> Result<Option<OwnedMutexGuard<()>>, Error> {
+        if primary_key(&table.name, self.streams.lookup.as_ref()).is_empty() {
+            return Ok(None);
         }
-        Some(self.writes.table_lock(name).lock_owned().await)
+        self.writes.lock(table).await.map(Some)
     }
 
     pub(crate) fn create_index(&self, client: &Client, table: &str) -> Result<Outcome, Error> {
@@ -139,7 +143,8 @@ impl Statements {
             columns: Vec::new(),
             query: table.query.clone(),
         };
-        let writer = RecordWriter::new(&insert, &rows.schema, &schemas)?;
+        let writer = RecordWriter::new(&insert, &rows.schema, &schemas)?
+            .with_time_zone(request.time_zone.clone());
         let records = self
             .writes
             .collect(
@@ -152,7 +157,7 @@ impl Statements {
         let topic = self.create_topic(client, table, schema).await?;
         let count = self
             .writes
-            .commit(&topic, records)
+            .commit(&topic, records, None)
             .await
             .map_err(|error| Error::Service {
                 kind: error.kind(),

@@ -12,11 +12,12 @@ use millstream_types::{BrokerId, ErrorKind, PartitionIndex, TimestampMs, TopicPa
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::{Mutex, OwnedMutexGuard, OwnedSemaphorePermit, Semaphore, oneshot};
 
 /// Kafka clients cannot use an id with the prefix of streams, and no stream has a `$` in its name.
 const ID_PREFIX: &str = "millstream-stream-$insert";
 const TRANSACTION_TIME_MAX: Duration = Duration::from_secs(60);
+const ABORT_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const BATCH_BYTES_MAX: usize = 512 << 10;
 /// Upper bound for the bytes that a record or header needs besides its content.
 const OVERHEAD_BYTES: usize = 32;
@@ -33,6 +34,7 @@ pub(crate) struct Writes {
     /// One permit per byte that the collected records of all statements may have.
     memory: Arc<Semaphore>,
     memory_bytes_max: usize,
+    time_max: Duration,
     /// Held during a transaction, because all statements of a node share one transactional id.
     transaction: Mutex<()>,
     transactional_id: String,
@@ -85,6 +87,7 @@ impl Writes {
             topics,
             memory: Arc::new(Semaphore::new(memory_bytes_max)),
             memory_bytes_max,
+            time_max: limits.time_max,
             transaction: Mutex::default(),
             table_locks: parking_lot::Mutex::default(),
             transactional_id: format!("{ID_PREFIX}-{node}"),
@@ -116,6 +119,7 @@ impl Writes {
             .get("max.message.bytes")
             .and_then(|bytes| bytes.parse().ok())
             .unwrap_or(usize::MAX);
+        let partitions = writer.partitions(partitions);
         let keyless = partition_of(&self.runtime.random.next_u64().to_be_bytes(), partitions);
         let placement = Placement {
             partitions,
@@ -161,17 +165,57 @@ impl Writes {
         Ok(())
     }
 
-    pub(crate) fn table_lock(&self, name: &str) -> Arc<Mutex<()>> {
+    /// Aborts the transaction that a crash of this node has left open, which would hide all later
+    /// records of its topic until its timeout.
+    pub(crate) async fn abort_unfinished(self: Arc<Self>) {
+        let clock = &self.runtime.clock;
+        let deadline = clock.elapsed() + TRANSACTION_TIME_MAX;
+        while clock.elapsed() < deadline {
+            let guard = self.transaction.lock().await;
+            if self.topics.abort(&self.transactional_id).await.is_ok() {
+                return;
+            }
+            drop(guard);
+            clock.sleep(ABORT_RETRY_INTERVAL).await;
+        }
+    }
+
+    /// Waits for this node's other writes to a table, and then until all acknowledged records are
+    /// readable: an open transaction hides those behind it.
+    pub(crate) async fn lock(&self, table: &TopicView) -> Result<OwnedMutexGuard<()>, Error> {
+        let guard = self.table_lock(&table.name).lock_owned().await;
+        let settled = async {
+            for partition in table.topic_partitions() {
+                self.topics.settled_offsets(partition).await?;
+            }
+            Ok::<_, Error>(guard)
+        };
+        tokio::select! {
+            biased;
+            result = settled => result,
+            () = self.runtime.clock.sleep(self.time_max) => Err(Error::Service {
+                kind: ErrorKind::Timeout,
+                message: format!(
+                    "a producer's transaction on {:?} stayed open for longer than sql.time.ms, so no row was written; end it, and try again",
+                    table.name
+                ),
+            }),
+        }
+    }
+
+    fn table_lock(&self, name: &str) -> Arc<Mutex<()>> {
         let mut locks = self.table_locks.lock();
         locks.retain(|_, lock| Arc::strong_count(lock) > 1);
         locks.entry(name.to_owned()).or_default().clone()
     }
 
-    /// Writes the records and returns their number. The write continues if the caller goes away.
+    /// Writes the records and returns their number. The write continues if the caller goes away,
+    /// so it takes over the lock of the table.
     pub(crate) async fn commit(
         self: &Arc<Self>,
         topic: &TopicView,
         records: Records,
+        guard: Option<OwnedMutexGuard<()>>,
     ) -> Result<usize, Error> {
         let writes = self.clone();
         let topic = topic.clone();
@@ -181,6 +225,7 @@ impl Writes {
             .spawn_until_stopped("write the rows of a statement", async move {
                 // The caller may have gone.
                 let _ = sender.send(writes.write(&topic, &records).await.map(|()| records.count));
+                drop(guard);
             });
         let stopped = |_| {
             TaskError::new(

@@ -4,17 +4,20 @@
 use super::{CreateTable, Insert};
 use crate::Error;
 use crate::topic::layout::{KEY, Layout, METADATA, OFFSET, PARTITION, Part, Rows, VALUE};
-use crate::topic::primary_key::{primary_key, with_primary_key};
-use arrow::array::{Array, ArrayRef, AsArray, BinaryArray, RecordBatch, StringArray};
+use crate::topic::primary_key::{key_partitions, primary_key, with_primary_key};
+use arrow::array::{
+    Array, ArrayRef, AsArray, BinaryArray, RecordBatch, StringArray, TimestampMicrosecondArray,
+};
 use arrow::compute::{CastOptions, cast_with_options};
 use arrow::datatypes::{DataType, FieldRef, Schema, TimestampMillisecondType};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use millstream_record::Columns;
 use millstream_schema::{
-    Encoder, FieldShape, JSON_TEXT, JsonForm, SchemaLookup, SchemaType, json_schema, value_subject,
-    wire,
+    Encoder, FieldShape, JSON_TEXT, JsonForm, SchemaLookup, SchemaType, UTC, json_schema,
+    value_subject, wire,
 };
+use millstream_sql_dialect::parse_instant;
 use millstream_types::TimestampMs;
 use serde_json::Value;
 use std::collections::HashSet;
@@ -34,10 +37,10 @@ pub fn table_schema(table: &CreateTable, columns: &Schema) -> Result<Option<Stri
         .filter(|field| !METADATA.contains(&field.name().as_str()));
     let fields: Vec<FieldRef> = fields.cloned().collect();
     Ok(fields.iter().any(|field| field.name() != VALUE).then(|| {
-        with_primary_key(
-            &json_schema(&table.name, &Schema::new(fields)),
-            &table.primary_key,
-        )
+        let open = json_schema(&table.name, &Schema::new(fields));
+        // A new property is a compatible change only of a closed object.
+        let closed = open.replacen('{', r#"{"additionalProperties":false,"#, 1);
+        with_primary_key(&closed, &table.primary_key, table.partitions)
     }))
 }
 
@@ -65,6 +68,8 @@ pub struct RecordWriter {
     binary_id: Option<i32>,
     /// Columns that form the record key; empty if the statement sets `_key` by name.
     primary_key: Vec<String>,
+    key_partitions: Option<i32>,
+    time_zone: Option<String>,
 }
 
 /// The columns of one batch by their place in a record.
@@ -124,7 +129,22 @@ impl RecordWriter {
                 true => Vec::new(),
                 false => primary_key(&insert.topic, schemas),
             },
+            key_partitions: key_partitions(&insert.topic, schemas),
+            time_zone: None,
         })
+    }
+
+    /// Sets the zone of dates and times without an offset; `None` is UTC.
+    #[must_use]
+    pub fn with_time_zone(self, time_zone: Option<String>) -> Self {
+        Self { time_zone, ..self }
+    }
+
+    /// Returns how many of the topic's partitions get records. A primary key stays in its partition
+    /// when others are added, because order and compaction hold only within one.
+    #[must_use]
+    pub fn partitions(&self, of_topic: i32) -> i32 {
+        self.key_partitions.unwrap_or(of_topic).min(of_topic)
     }
 
     /// Converts rows. Those without `_timestamp` get the time `now`, and those without any field
@@ -201,6 +221,7 @@ impl RecordWriter {
                     &reason,
                 )
             };
+            let column = &self.zoned(column, target.data_type()).map_err(misfit)?;
             match self.layout.parts[*index] {
                 Part::Field(field) => {
                     let texts = self.json_texts(source, column, target).map_err(misfit)?;
@@ -224,6 +245,24 @@ impl RecordWriter {
             }
         }
         Ok(parts)
+    }
+
+    /// Applies the time zone to texts, dates and local times that go to a column of instants.
+    fn zoned(&self, column: &ArrayRef, to: &DataType) -> Result<ArrayRef, String> {
+        let from = column.data_type();
+        let is_local = matches!(from, DataType::Date32 | DataType::Timestamp(_, None));
+        let needs_zone = from.is_string() || (is_local && self.time_zone.is_some());
+        if !needs_zone || !matches!(to, DataType::Timestamp(_, Some(_))) {
+            return Ok(column.clone());
+        }
+        let zone = self.time_zone.as_deref().unwrap_or(UTC);
+        let times = cast(column, &DataType::Utf8)?
+            .as_string::<i32>()
+            .iter()
+            .map(|text| text.map(|text| parse_instant(text, zone)).transpose())
+            .collect::<Result<TimestampMicrosecondArray, _>>()
+            .map_err(|error| error.to_string())?;
+        Ok(Arc::new(times.with_timezone(UTC)))
     }
 
     /// Converts a column to the type of a field, and returns its values in the JSON form of the

@@ -1,35 +1,57 @@
-//! The primary key of a table, which is a keyword of its topic's JSON Schema.
+//! The primary key of a table and the placement of its rows, which are keywords of its topic's JSON
+//! Schema.
 
-use millstream_schema::{SchemaLookup, value_subject};
+use millstream_schema::{SchemaLookup, SchemaType, value_subject};
 use serde_json::Value;
 
-const KEYWORD: &str = "millstream.primaryKey";
+const COLUMNS: &str = "millstream.primaryKey";
+const PARTITIONS: &str = "millstream.keyPartitions";
 
 /// Returns the columns of a topic's primary key, or none.
 #[must_use]
 pub fn primary_key(topic: &str, schemas: &dyn SchemaLookup) -> Vec<String> {
-    let columns = || {
-        let latest = schemas
-            .latest(&value_subject(topic))
-            .filter(|latest| latest.text.contains(KEYWORD))?;
-        let schema: Value = serde_json::from_str(&latest.text).ok()?;
-        serde_json::from_value::<Vec<String>>(schema.get(KEYWORD)?.clone()).ok()
-    };
-    columns().unwrap_or_default()
+    keyword(topic, COLUMNS, schemas)
+        .and_then(|columns| serde_json::from_value(columns).ok())
+        .unwrap_or_default()
+}
+
+/// Returns the number of partitions with which a table with a primary key was created.
+pub(crate) fn key_partitions(topic: &str, schemas: &dyn SchemaLookup) -> Option<i32> {
+    let count = keyword(topic, PARTITIONS, schemas)?.as_i64()?;
+    i32::try_from(count).ok().filter(|count| *count > 0)
 }
 
 /// Returns whether `CREATE TABLE` has written the topic's schema.
 pub(crate) fn is_declared_table(topic: &str, schemas: &dyn SchemaLookup) -> bool {
-    schemas
-        .latest(&value_subject(topic))
-        .is_some_and(|latest| latest.text.contains(KEYWORD))
+    keyword(topic, COLUMNS, schemas).is_some()
 }
 
 /// Adds a primary key, which can be empty, to a JSON Schema, and keeps the order of its properties.
-pub(crate) fn with_primary_key(schema: &str, columns: &[String]) -> String {
-    schema.replacen(
-        '{',
-        &format!("{{\"{KEYWORD}\":{},", Value::from(columns.to_vec())),
-        1,
-    )
+pub(crate) fn with_primary_key(schema: &str, columns: &[String], partitions: i32) -> String {
+    let placement = match columns {
+        [] => String::new(),
+        _ => format!("\"{PARTITIONS}\":{partitions},"),
+    };
+    let columns = Value::from(columns.to_vec());
+    schema.replacen('{', &format!("{{\"{COLUMNS}\":{columns},{placement}"), 1)
+}
+
+/// Reads a keyword from the newest version that has it, because the serializers of producers
+/// register schemas without it.
+fn keyword(topic: &str, name: &str, schemas: &dyn SchemaLookup) -> Option<Value> {
+    let subject = value_subject(topic);
+    let mut found = schemas.latest(&subject)?;
+    if !found.text.contains(name) {
+        if found.version == 1 || found.schema_type != SchemaType::Json {
+            return None;
+        }
+        found = schemas
+            .version_ids(&subject)
+            .into_iter()
+            .rev()
+            .filter_map(|(version, _)| schemas.by_version(&subject, version))
+            .find(|earlier| earlier.text.contains(name))?;
+    }
+    let schema: Value = serde_json::from_str(&found.text).ok()?;
+    schema.get(name).cloned()
 }
