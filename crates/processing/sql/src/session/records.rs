@@ -9,7 +9,7 @@ use arrow::array::{
     Array, ArrayRef, AsArray, BinaryArray, RecordBatch, StringArray, TimestampMicrosecondArray,
 };
 use arrow::compute::{CastOptions, cast_with_options};
-use arrow::datatypes::{DataType, FieldRef, Schema, TimestampMillisecondType};
+use arrow::datatypes::{DataType, FieldRef, Schema, TimeUnit, TimestampMillisecondType};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use millstream_record::Columns;
@@ -251,7 +251,12 @@ impl RecordWriter {
     fn zoned(&self, column: &ArrayRef, to: &DataType) -> Result<ArrayRef, String> {
         let from = column.data_type();
         let is_local = matches!(from, DataType::Date32 | DataType::Timestamp(_, None));
-        let needs_zone = from.is_string() || (is_local && self.time_zone.is_some());
+        // The plain cast, which assumes UTC, keeps nanoseconds.
+        let has_nanos = matches!(to, DataType::Timestamp(TimeUnit::Nanosecond, _));
+        let needs_zone = match self.time_zone {
+            Some(_) => from.is_string() || is_local,
+            None => from.is_string() && !has_nanos,
+        };
         if !needs_zone || !matches!(to, DataType::Timestamp(_, Some(_))) {
             return Ok(column.clone());
         }
