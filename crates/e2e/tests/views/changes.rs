@@ -242,6 +242,31 @@ fn an_error_goes_away_with_its_row() {
 }
 
 #[test]
+fn a_join_rejects_a_record_only_for_its_own_error() {
+    let node = Node::start(&[]);
+    let shop = Shop(&node);
+    shop.sql("CREATE TABLE t (x bigint, s text); CREATE TABLE d (id bigint PRIMARY KEY, n bigint); INSERT INTO d VALUES (0, 0), (5, 5)");
+    let views = [
+        "share AS SELECT x / (SELECT sum(x) FROM t) AS y FROM t",
+        "small AS SELECT x FROM t WHERE x / (SELECT sum(x) FROM t) < 1",
+        "joined WITH (on_error = 'skip') AS SELECT sum(s::bigint / n) AS y, sum(n / s::bigint) AS z FROM t JOIN d ON x = id",
+    ];
+    for view in views {
+        shop.sql(&format!("{REPLACE} {view}"));
+    }
+    let status = "SELECT state, failed_rows FROM system.materialized_views";
+    shop.sql("INSERT INTO t VALUES (0, '8')");
+    shop.expect(status, &["running,1"; 3]);
+    shop.sql(
+        "INSERT INTO t VALUES (5, 'bad'), (5, '0'), (5, '5'); UPDATE d SET n = 2 WHERE id = 0",
+    );
+    shop.expect(status, &["running,0"; 3]);
+    shop.expect("SELECT count(y) FROM share", &["4"]);
+    shop.expect("SELECT count(x) FROM small", &["4"]);
+    shop.expect("SELECT * FROM joined", &["5,1"]);
+}
+
+#[test]
 fn columns_keep_their_types() {
     let node = Node::start(&[]);
     let shop = Shop(&node);

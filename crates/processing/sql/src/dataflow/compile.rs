@@ -9,6 +9,7 @@ mod join;
 mod local_time;
 mod optimize;
 mod over;
+mod record_checks;
 mod result;
 mod scan;
 mod stateless;

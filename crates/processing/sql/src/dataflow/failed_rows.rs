@@ -6,7 +6,7 @@
 
 use super::Program;
 use super::codec::Codec;
-use super::delta::Delta;
+use super::delta::{Delta, Expression};
 use super::expiry::Expiry;
 use super::operator::{Event, Operator, Step};
 use super::program::Node;
@@ -18,7 +18,8 @@ use datafusion::common::{DataFusionError, Result};
 const PREFIX: u8 = b'e';
 const ERROR_CHARS_MAX: usize = 500;
 
-/// Determines the effect of an error on the output rows of a node.
+/// Determines the effect of an error on the output rows of a node. If the failing operator has
+/// `Node::record_checks`, a record is rejected only if one of them fails too.
 #[derive(Clone, Default)]
 pub(super) struct Lifetime {
     /// Set if the rows can be retracted. Any error on other rows rejects the input record.
@@ -36,6 +37,7 @@ pub(super) struct FailedRows<'a> {
     /// Index of the input among those of the operator.
     index: usize,
     input: &'a Node,
+    record_checks: Option<&'a [Expression]>,
     key: [u8; 9],
 }
 
@@ -50,6 +52,7 @@ impl<'a> FailedRows<'a> {
             operator: &node.operator,
             index,
             input: &program.nodes[node.inputs[index]],
+            record_checks: node.record_checks.get(index).map(Vec::as_slice),
             key,
         }
     }
@@ -125,6 +128,9 @@ impl<'a> FailedRows<'a> {
             }
             return Ok(());
         }
+        if matches!(step.event, Event::Rows(_)) && self.can_reject_record(step) {
+            changes.evaluate_all(self.record_checks.unwrap_or_default())?;
+        }
         let message: String = error
             .find_root()
             .message()
@@ -156,9 +162,13 @@ impl<'a> FailedRows<'a> {
     }
 
     fn can_be_corrected(&self, step: &Step<'_>) -> bool {
+        !step.is_stream && (self.record_checks.is_some() || !self.can_reject_record(step))
+    }
+
+    fn can_reject_record(&self, step: &Step<'_>) -> bool {
         let lifetime = &self.input.lifetime;
         let is_record = matches!(step.event, Event::Rows(input) if !self.program.sources[input.source].is_latest);
-        lifetime.can_change && !(step.is_stream || (lifetime.has_record && is_record))
+        !lifetime.can_change || (lifetime.has_record && is_record)
     }
 
     fn buckets<'s>(&self, store: &'s Store) -> Vec<(i64, &'s Bucket)> {

@@ -90,6 +90,9 @@ pub(super) struct Node {
     pub(super) inputs: Vec<usize>,
     pub(super) schema: SchemaRef,
     pub(super) lifetime: Lifetime,
+    /// For each input, the parts of the operator's expressions that depend only on records. Empty
+    /// unless the operator computes with values that can change.
+    pub(super) record_checks: Vec<Vec<Expression>>,
 }
 
 pub(crate) struct Program {

@@ -41,13 +41,15 @@ impl Compiler<'_> {
         let lifetimes = lifetimes.collect::<Result<Vec<_>>>()?;
         let declared = self.declared_key(&schema)?;
         let unique = self.unique(&declared, &properties, &schema)?;
-        let node = |(draft, lifetime): (DraftNode<'_>, Lifetime)| Node {
+        let errors = lifetimes.into_iter().zip(self.record_checks()?);
+        let node = |(draft, (lifetime, record_checks)): (DraftNode<'_>, _)| Node {
             schema: nullable(draft.plan.schema()),
             operator: draft.operator,
             inputs: draft.inputs,
             lifetime,
+            record_checks,
         };
-        let mut nodes: Vec<Node> = self.drafts.into_iter().zip(lifetimes).map(node).collect();
+        let mut nodes: Vec<Node> = self.drafts.into_iter().zip(errors).map(node).collect();
         let mut input = root;
         for operator in
             std::iter::once(retention.map_or(Operator::Union, Operator::Retention)).chain(unique)
@@ -61,6 +63,7 @@ impl Compiler<'_> {
                 inputs: vec![input],
                 schema: schema.clone(),
                 lifetime,
+                record_checks: Vec::new(),
             });
             input = nodes.len() - 1;
         }
