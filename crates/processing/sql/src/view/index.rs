@@ -1,7 +1,8 @@
 //! The stored views, and an index of the current rows of each view that queries read.
 //!
 //! An index has the newest committed record of each key of the view's topic. The first query builds
-//! it, and later ones apply only the records that were committed since.
+//! it, and later ones apply only the records that were committed since. The indexes of a node
+//! share a memory limit, at which the least recently used ones are dropped.
 
 use crate::query::Context;
 use crate::worker::Proxy;
@@ -45,7 +46,9 @@ pub(crate) struct MaterializedViews {
 
 struct CachedIndex {
     topic: String,
+    used_at: Duration,
     expires_at: Duration,
+    bytes: usize,
     index: Arc<AsyncMutex<Index>>,
 }
 
@@ -103,7 +106,19 @@ impl MaterializedViews {
             .state_bytes
             .max(context.limits.memory_bytes_max);
         let mut index = self.index(topic).lock_owned().await;
-        index.catch_up(context, topic, bytes_max).await?;
+        let total_bytes_max =
+            (context.limits.total_memory_bytes_max / 2).max(context.limits.memory_bytes_max);
+        let resize = |bytes: usize| {
+            if bytes > bytes_max {
+                self.reserve(topic.id, 0, total_bytes_max);
+                Err(too_large(&topic.name, bytes_max))
+            } else if self.reserve(topic.id, bytes, total_bytes_max) {
+                Ok(())
+            } else {
+                Err(too_large_together(&topic.name, total_bytes_max))
+            }
+        };
+        index.catch_up(context, topic, resize).await?;
         let rows = index
             .rows
             .range::<[u8], _>((Bound::Included(prefix), Bound::Unbounded));
@@ -127,23 +142,54 @@ impl MaterializedViews {
             .retain(|id, cached| now < cached.expires_at && topic_id(&cached.topic) == Some(*id));
     }
 
+    /// Sets the size of an index, and drops idle ones to make room. Returns whether it fits. If it
+    /// does not, it counts as empty.
+    fn reserve(&self, id: TopicId, bytes: usize, total_bytes_max: usize) -> bool {
+        // Declared first, so that the rows are freed after the lock is released.
+        let mut dropped = Vec::new();
+        let mut indexes = self.indexes.lock();
+        let others = indexes.iter().filter(|(other, _)| **other != id);
+        let mut total = bytes + others.map(|(_, cached)| cached.bytes).sum::<usize>();
+        while total > total_bytes_max {
+            let oldest = indexes
+                .iter()
+                .filter(|(other, cached)| **other != id && Arc::strong_count(&cached.index) == 1)
+                .min_by_key(|(_, cached)| cached.used_at)
+                .map(|(other, _)| *other);
+            let Some(cached) = oldest.and_then(|other| indexes.remove(&other)) else {
+                break;
+            };
+            total -= cached.bytes;
+            dropped.push(cached);
+        }
+        let fits = total <= total_bytes_max;
+        if let Some(cached) = indexes.get_mut(&id) {
+            cached.bytes = if fits { bytes } else { 0 };
+        }
+        fits
+    }
+
     fn index(&self, topic: &TopicView) -> Arc<AsyncMutex<Index>> {
         // An index that is older than the retention of tombstones could miss a deletion.
         let retention = topic
             .configs
             .get("delete.retention.ms")
             .and_then(|ms| ms.parse().ok());
-        let expires_at = self.clock.elapsed()
+        let used_at = self.clock.elapsed();
+        let expires_at = used_at
             + retention
                 .map_or(IDLE_TIME_MAX, Duration::from_millis)
                 .min(IDLE_TIME_MAX);
         let mut indexes = self.indexes.lock();
         let new = || CachedIndex {
             topic: topic.name.clone(),
+            used_at,
             expires_at,
+            bytes: 0,
             index: Arc::default(),
         };
         let cached = indexes.entry(topic.id).or_insert_with(new);
+        cached.used_at = used_at;
         cached.expires_at = expires_at;
         cached.index.clone()
     }
@@ -163,7 +209,7 @@ impl Index {
         &mut self,
         context: &Context,
         topic: &TopicView,
-        bytes_max: usize,
+        resize: impl Fn(usize) -> Result<(), Error>,
     ) -> Result<(), Error> {
         for (at, partition) in topic.topic_partitions().enumerate() {
             let bounds = context.log.bounds(partition).await?;
@@ -185,9 +231,9 @@ impl Index {
                 let (records, next) = decode(fetched, start)?;
                 self.apply(&records, end);
                 self.unread[at].start = next.min(end);
-                if self.bytes > bytes_max {
+                if let Err(error) = resize(self.bytes) {
                     *self = Self::default();
-                    return Err(too_large(&topic.name, bytes_max));
+                    return Err(error);
                 }
             }
         }
@@ -212,6 +258,16 @@ impl Index {
 fn too_large(view: &str, limit: usize) -> Error {
     let message = format!(
         "the rows of the view {view:?} need more than {limit} bytes of memory; raise its option state_bytes, or consume its topic"
+    );
+    Error::Service {
+        kind: ErrorKind::Exhausted,
+        message,
+    }
+}
+
+fn too_large_together(view: &str, limit: usize) -> Error {
+    let message = format!(
+        "the rows of the view {view:?} and of other views that are being read need more than {limit} bytes of memory; raise sql.memory.total.bytes, or consume its topic"
     );
     Error::Service {
         kind: ErrorKind::Exhausted,
