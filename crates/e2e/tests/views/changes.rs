@@ -249,7 +249,7 @@ fn a_join_rejects_a_record_only_for_its_own_error() {
     let views = [
         "share AS SELECT x / (SELECT sum(x) FROM t) AS y FROM t",
         "small AS SELECT x FROM t WHERE x / (SELECT sum(x) FROM t) < 1",
-        "joined WITH (on_error = 'skip') AS SELECT sum(s::bigint / n) AS y, sum(n / s::bigint) AS z FROM t JOIN d ON x = id",
+        "joined WITH (on_error = 'skip') AS SELECT sum(s::bigint / n) AS y, sum(n / s::float8) AS z FROM t JOIN d ON x = id",
     ];
     for view in views {
         shop.sql(&format!("{REPLACE} {view}"));
@@ -263,7 +263,7 @@ fn a_join_rejects_a_record_only_for_its_own_error() {
     shop.expect(status, &["running,0"; 3]);
     shop.expect("SELECT count(y) FROM share", &["4"]);
     shop.expect("SELECT count(x) FROM small", &["4"]);
-    shop.expect("SELECT * FROM joined", &["5,1"]);
+    shop.expect("SELECT * FROM joined", &["5,1.25"]);
 }
 
 #[test]

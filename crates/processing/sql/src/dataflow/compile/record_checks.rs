@@ -6,9 +6,11 @@
 use super::{Compiler, DraftNode, column, unaliased};
 use crate::dataflow::delta::Expression;
 use crate::user_function::calls_guest;
+use arrow::datatypes::DataType;
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::common::{Column, Result};
-use datafusion::logical_expr::{Expr, LogicalPlan, Operator};
+use datafusion::logical_expr::{Expr, LogicalPlan, Operator, cast, lit};
+use millstream_sql_dialect::unchecked_formula;
 
 impl Compiler<'_> {
     /// Returns `Node::record_checks` for each node.
@@ -88,17 +90,32 @@ impl Compiler<'_> {
                     parts.push(compiled);
                     return Ok(TreeNodeRecursion::Jump);
                 }
-                // A fixed divisor of 0 fails with every dividend.
-                if let Expr::BinaryExpr(binary) = part
-                    && matches!(binary.op, Operator::Divide | Operator::Modulo)
-                {
-                    let mut division = binary.clone();
-                    division.left.clone_from(&binary.right);
-                    parts.extend(compile(&Expr::BinaryExpr(division)));
-                }
+                parts.extend(divisor_checks(part).iter().filter_map(compile));
                 Ok(TreeNodeRecursion::Continue)
             })?;
         }
         Ok(parts)
     }
+}
+
+/// Returns for each divisor of a formula an expression that fails if it is 0, as the division does
+/// with every dividend.
+fn divisor_checks(expr: &Expr) -> Vec<Expr> {
+    let formula = unchecked_formula(expr);
+    let mut open = vec![formula.as_ref().unwrap_or(expr)];
+    let mut checks = Vec::new();
+    while let Some(part) = open.pop() {
+        let Expr::BinaryExpr(binary) = part else {
+            continue;
+        };
+        if matches!(binary.op, Operator::Divide | Operator::Modulo) {
+            let is_valid =
+                cast(binary.right.as_ref().clone(), DataType::Float64).not_eq(lit(0.0_f64));
+            checks.push(lit(1_i32) / cast(is_valid, DataType::Int32));
+        }
+        if formula.is_some() {
+            open.extend([&*binary.left, &*binary.right]);
+        }
+    }
+    checks
 }
