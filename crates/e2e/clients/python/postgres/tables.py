@@ -32,3 +32,14 @@ db.lists("SHOW MATERIALIZED VIEWS", [])
 db.fails("DROP TABLE stock", "42P01")
 db.run("CREATE TABLE stock AS SELECT 'new' AS id")
 db.lists("SELECT id FROM stock", ["new"])
+
+db.run("""CREATE TABLE a (id int PRIMARY KEY, p jsonb); INSERT INTO a VALUES (1, '{"n":1}');
+    CREATE TABLE b (id int, y int); INSERT INTO b VALUES (1, 2), (1, 2);
+    CREATE TABLE joined AS SELECT * FROM public.a JOIN public.b USING (id)""")
+db.gives("SELECT DISTINCT * FROM joined", [(1, {"n": 1}, 2)])
+db.gives("SELECT a.*, public.a.id FROM millstream.public.a", [(1, {"n": 1}, 1)])
+db.gives("SELECT public.b.* FROM b WHERE _offset = 0", [(1, 2, 0)])
+db.gives("WITH b AS (SELECT * FROM b LIMIT 1) SELECT * FROM b UNION ALL SELECT b.* FROM public.b", [(1, 2)] * 3)
+db.lists("SELECT jsonb_build_object('p', p) FROM a", [{"p": {"n": 1}}])
+db.fails("UPDATE a SET p = 'text'", "22000", "not JSON")
+same(*[db.run(f"EXPLAIN SELECT sum({b}.y) FROM {b}").fetchall() for b in ["b", "public.b"]])

@@ -38,10 +38,15 @@ for last, error in [("1\n", psycopg.errors.BadCopyFileFormat), ('1,"a', psycopg.
     try:
         upload(INTO, MANY, last)
         raise AssertionError(f"COPY accepted {last!r}")
-    except error:
+    except error as found:
+        assert error is TypeError or "row 1501" in str(found), found
         db.lists("SELECT count(*) FROM target", [3])
 upload(INTO, MANY)
 db.lists("SELECT count(DISTINCT id) FROM target WHERE length(s) = 101", [1500])
+# The clocks skip this time.
+db.run("SET TIME ZONE 'Europe/Oslo'; INSERT INTO target (id, at) VALUES (-1.0, '2026-03-29 02:30')")
+upload("COPY target (id, at) FROM STDIN CSV", "-1.0,2026-03-29 02:30")
+db.lists("SELECT count(*) FROM target WHERE id = -1 GROUP BY at", [2])
 db.fails("COPY target TO '/tmp/rows'", "0A000", "STDOUT")
 db.fails("BEGIN READ ONLY; COPY target FROM STDIN", "25006")
 db.run("ROLLBACK")
@@ -64,7 +69,7 @@ async def with_asyncpg():
     same(await db.fetchval("SELECT $1::float8[]", [1.5, None]), [1.5, None])
     await db.execute("CREATE TABLE lists (id bigint PRIMARY KEY, n bigint, ns bigint[])")
     await db.execute("INSERT INTO lists VALUES ($1, 0, $2)", 1, [7, 8])
-    await db.copy_records_to_table("lists", columns=["id", "ns"], records=[(2, [9])])
+    await db.copy_records_to_table("lists", records=[(2, None, [9])])
     await db.execute("UPDATE lists SET n = $1, ns = $2 WHERE id = $3", 5, [6], 2)
     same([tuple(row) for row in await db.fetch("SELECT n, ns FROM lists ORDER BY id")], [(0, [7, 8]), (5, [6])])
 
