@@ -121,23 +121,12 @@ impl Statements {
                 .then(|| done(CREATE_TABLE, format!("topic {name} already exists")))
                 .ok_or(Error::AlreadyExists { reason });
         }
+        let request = &for_writing(request);
         let mut rows = self
-            .rows(
-                client,
-                &for_writing(request),
-                &table.query,
-                Destination::Topic,
-            )
+            .rows(client, request, &table.query, Destination::Topic)
             .await?;
         let schema = table_schema(table, &rows.schema)?;
-        let schemas = MemorySchemas::new();
-        if let Some(text) = &schema {
-            let registered = schemas.register(&value_subject(name), SchemaType::Json, text, &[]);
-            registered.map_err(|error| Error::Schema {
-                topic: name.clone(),
-                reason: error.to_string(),
-            })?;
-        }
+        let schemas = draft_registry(name, schema.as_deref())?;
         let insert = Insert {
             topic: name.clone(),
             columns: Vec::new(),
@@ -248,6 +237,19 @@ impl Statements {
                 hint,
             })
     }
+}
+
+/// Returns a registry with only the schema of a topic that does not exist yet.
+fn draft_registry(topic: &str, schema: Option<&str>) -> Result<MemorySchemas, Error> {
+    let schemas = MemorySchemas::new();
+    if let Some(text) = schema {
+        let registered = schemas.register(&value_subject(topic), SchemaType::Json, text, &[]);
+        registered.map_err(|error| Error::Schema {
+            topic: topic.to_owned(),
+            reason: error.to_string(),
+        })?;
+    }
+    Ok(schemas)
 }
 
 fn for_writing(request: &Request) -> Request {
