@@ -111,12 +111,18 @@ fn the_largest_view_fails_at_the_common_limit() {
 
 #[test]
 fn indexes_share_a_limit() {
-    let node = Node::start(&["sql.memory.bytes=4000000", "sql.memory.total.bytes=8000000"]);
+    let mut node = Node::start(&["sql.memory.bytes=4000000"]);
     let shop = Shop(&node);
     shop.sql("CREATE TABLE t AS SELECT value AS id FROM generate_series(1, 100)");
     for (name, bytes) in [("a", 30_000), ("b", 30_000), ("large", 50_000)] {
         shop.sql(&format!("CREATE MATERIALIZED VIEW {name} WITH (format = 'avro') AS SELECT id, repeat('x', {bytes}) || count(*) AS s FROM t GROUP BY id"));
+        shop.expect(&format!("SELECT id FROM {name} WHERE id = 1"), &["1"]);
+        // The low limit has no room for workers.
+        node.ok(&["stream", "pause", name]);
     }
+    node.kill();
+    node.restart_with("sql.memory.total.bytes=8000000");
+    let shop = Shop(&node);
     shop.refuses(
         "SELECT id FROM large WHERE id = 1",
         "being read need more than 4000000 bytes",
