@@ -39,7 +39,7 @@ fn the_same_plan_keeps_history_and_another_asks_first() {
         assert_eq!(shop.rows("SELECT * FROM v"), ["3"]);
     }
     shop.sql("INSERT INTO t VALUES (4)");
-    let other = "AS SELECT max(n) AS n FROM t";
+    let other = "AS SELECT sum(abs(n)) AS n FROM t";
     shop.refuses(&format!("{REPLACE} v {other}"), "allow_history_loss");
     node.ok(&["stream", "rollback", "v"]);
     let reset = ["stream", "reset", "v", "--to", "earliest"];

@@ -46,7 +46,7 @@ running.result()
 running = db.start_endless()
 other.run(f"CANCEL QUERY {eventually(other.endless_ids)[0]}")
 running.result()
-db.run("SET statement_timeout = '50ms'")
+db.run("SET statement_timeout = '500ms'")
 db.fails(ENDLESS, "57014", "statement_timeout")
 db.run("RESET ALL")
 with connect(STARTUP + message(b"Q", ENDLESS.encode() + b"\0")):
