@@ -83,7 +83,7 @@ def measure_lookups(node, count=500):
     node.call("POST", "/v1/sql", {"query": "CREATE MATERIALIZED VIEW totals AS SELECT who, count(*) AS n FROM typed GROUP BY who"})
     expected = [list(row) for row in ask(node, f"SELECT who, count(*) FROM typed GROUP BY who LIMIT {count}")]
     deadline = time.monotonic() + broker.LIMIT_S
-    while not node.call("GET", "/v1/streams/totals")["caught_up"]:
+    while node.call("GET", "/v1/streams/totals")["lag"]:
         assert time.monotonic() < deadline, "the view did not catch up"
         time.sleep(0.2)
     times = []
