@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Measures functions against Kafka Streams: the same work over the same events, engine by engine, on one machine.
 
-    functions.py all       load both sides, run every case and engine in turn, compare the outputs, print and save the table (half an hour)
-    functions.py quick     the same with one round of 1 M events (about 4 minutes, once the guests are built)
+    functions.py all       load both sides, run every case and engine in turn, compare the outputs, print and save the table (an hour)
+    functions.py quick     the same with one round of 1 M events
     functions.py table     print the table of the last run again
 
 The input is that of peers/streams: 6.5 M JSON events of 105 bytes. CPU time covers the application and its broker for Kafka Streams,
