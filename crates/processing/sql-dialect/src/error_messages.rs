@@ -2,6 +2,7 @@
 //! alternatives.
 
 use crate::Error;
+use arrow::error::ArrowError;
 use datafusion::common::{Column, SchemaError};
 use datafusion::error::DataFusionError;
 
@@ -104,13 +105,22 @@ fn explain_ref(error: &DataFusionError, context: &ErrorContext<'_>) -> Error {
         DataFusionError::ExecutionJoin(error) => Error::Aborted {
             reason: error.to_string(),
         },
-        DataFusionError::ArrowError(error, _) => Error::Invalid {
-            reason: strip_prefixes(&error.to_string()),
-        },
+        DataFusionError::ArrowError(error, _) => arrow_error(error),
         other => Error::Invalid {
             reason: strip_prefixes(&other.strip_backtrace()),
         },
     }
+}
+
+fn arrow_error(error: &ArrowError) -> Error {
+    let reason = match error {
+        ArrowError::OffsetOverflowError(bytes) => format!(
+            "a column needs {bytes} bytes in one batch, and the limit is {}; use smaller values",
+            i32::MAX
+        ),
+        other => strip_prefixes(&other.to_string()),
+    };
+    Error::Invalid { reason }
 }
 
 /// Prefixes that DataFusion and Arrow add to messages.

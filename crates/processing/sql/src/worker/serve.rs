@@ -172,6 +172,7 @@ fn report_panic(panic: &std::panic::PanicHookInfo<'_>) {
         eprintln!("a thread {OUT_OF_STACK}");
     } else if [
         "capacity overflow",
+        "offset overflow",
         "failed to allocate",
         "failed to create layout",
     ]
