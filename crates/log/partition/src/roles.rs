@@ -333,12 +333,7 @@ pub(crate) fn apply_assignment(shared: &Shared, partition: &Arc<Partition>) -> b
         has_eligible: !state.elr.is_empty(),
         offline: state.offline.clone(),
     };
-    let change = partition.assign(&assignment, &synced_topics::log_config(shared, topic));
-    if state.leader == shared.config.local && change.is_some_and(|change| change != Change::None) {
-        let now = shared.runtime.clock.elapsed();
-        shared.followers_changed_at.send_replace(Some(now));
-    }
-    match change {
+    match partition.assign(&assignment, &synced_topics::log_config(shared, topic)) {
         Some(Change::Leads { epoch, .. }) => {
             shared.fetchers.forget(partition.id);
             begin_epoch(partition, epoch);

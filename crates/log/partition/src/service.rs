@@ -77,7 +77,6 @@ pub(crate) struct Shared {
     /// Current value of [`Config::producer_expiry`] in milliseconds. It can change at runtime.
     pub(crate) producer_expiry_ms: AtomicI64,
     pub(crate) changes: watch::Sender<u64>,
-    pub(crate) followers_changed_at: watch::Sender<Option<Duration>>,
     pub(crate) fetchers: Fetchers,
     pub(crate) log_changes: PendingLogChanges,
     /// Held while a replica gets its role.
@@ -138,7 +137,6 @@ impl Partitions {
             moves,
             producer_expiry_ms,
             changes: watch::Sender::new(0),
-            followers_changed_at: watch::Sender::new(None),
             fetchers,
             log_changes: PendingLogChanges::default(),
             assignment_lock: Mutex::default(),
@@ -254,13 +252,6 @@ impl Partitions {
     #[must_use]
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.0.changes.subscribe()
-    }
-
-    /// Last time, by the clock's `elapsed`, at which a partition that this broker leads began an
-    /// epoch or changed its replicas. Its followers then have to add it to their fetches.
-    #[must_use]
-    pub fn followers_changed_at(&self) -> watch::Receiver<Option<Duration>> {
-        self.0.followers_changed_at.subscribe()
     }
 
     /// Returns whether the replica is in a data folder that is offline or missing.

@@ -20,11 +20,6 @@ use std::time::Duration;
 const TOPIC_IDS_SINCE: i16 = 13;
 /// Longest time that a fetch with new records waits for Produce requests that are being written.
 const APPENDS_WAIT_MAX: Duration = Duration::from_millis(1);
-/// Time in which followers are expected to learn of a new epoch or of other in-sync replicas.
-const SETTLING_TIME: Duration = Duration::from_millis(200);
-/// Longest wait for records in that time. A follower adds a partition only between two fetches, and
-/// appends with `acks=all` wait until it has.
-const SETTLING_WAIT_MAX: Duration = Duration::from_millis(5);
 
 /// Result of one partition with its offsets, if they are known.
 struct Outcome {
@@ -134,19 +129,10 @@ impl Broker {
     /// Waits until there may be new records. Returns `false` when the wait time is over.
     async fn has_changes(&self, session: &FollowerSession, limit: Duration) -> bool {
         let shutdown = self.runtime.tasks.shutdown();
-        let clock = &self.runtime.clock;
-        let settling = async {
-            let mut changed_at = self.partitions.followers_changed_at();
-            let is_recent = |at: Duration| clock.elapsed() < at + SETTLING_TIME;
-            // The sender lives as long as the partitions.
-            let _ = changed_at.wait_for(|at| at.is_some_and(is_recent)).await;
-            clock.sleep(SETTLING_WAIT_MAX).await;
-        };
         tokio::select! {
             biased;
             () = session.changes.woken() => true,
-            () = clock.sleep(limit) => false,
-            () = settling => false,
+            () = self.runtime.clock.sleep(limit) => false,
             () = shutdown.requested() => false,
         }
     }

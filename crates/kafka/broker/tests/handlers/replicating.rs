@@ -20,8 +20,6 @@ use millstream_metadata::{CLUSTER_LISTENER, Decision, Listener, PartitionChange,
 use millstream_net::ConnectionContext;
 use millstream_protocol::ResponseError as E;
 use millstream_types::{BrokerEpoch, BrokerId, DirectoryId, LeaderEpoch, PartitionIndex, TopicId};
-use std::time::Duration;
-use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
 const B: BrokerId = BrokerId(2);
@@ -211,22 +209,6 @@ async fn a_followers_fetches_complete_appends() {
         (sizes(&fetched), partitions(&fetched)[0].high_watermark),
         (vec![(1, 0)], 1)
     );
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_new_epoch_ends_a_waiting_fetch_that_lacks_its_partition() {
-    let pair = Pair::start().await;
-    let wait_ms = async |session_epoch| {
-        let begun = Instant::now();
-        pair.fetch(session_epoch, &[(0, 0, -1)]).await;
-        begun.elapsed().as_millis()
-    };
-    sleep(Duration::from_secs(1)).await;
-    let (waited, ()) = tokio::join!(wait_ms(0), pair.assign(1, Some(5)));
-    assert!(waited < 50, "{waited}");
-    assert!(wait_ms(1).await < 50, "the follower may learn it later");
-    sleep(Duration::from_secs(1)).await;
-    assert!(wait_ms(2).await >= 500);
 }
 
 #[tokio::test(start_paused = true)]

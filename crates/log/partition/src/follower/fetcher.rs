@@ -20,7 +20,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 /// Time that the leader may wait for records. A partition that is added meanwhile waits for the end
-/// of that fetch, so the leader answers sooner after a change of roles.
+/// of that fetch.
 const MAX_WAIT: Duration = Duration::from_millis(100);
 /// Time without a response after which the fetcher reconnects. A slow leader may be reading from an
 /// object store.
@@ -33,7 +33,7 @@ const SLOW_DISK_TIMEOUT: Duration = Duration::from_millis(20);
 const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
 /// Pause after a fetch was refused because follower and leader disagree about the current
 /// leadership.
-const ROLE_PAUSE: Duration = Duration::from_millis(5);
+const ROLE_PAUSE: Duration = Duration::from_millis(20);
 /// Pause after another failure of a partition: Kafka's `replica.fetch.backoff.ms`.
 const FAILURE_PAUSE: Duration = Duration::from_secs(1);
 
