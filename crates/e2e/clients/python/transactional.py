@@ -102,6 +102,16 @@ def leave(bootstrap, target, name, partitions="1"):
     os._exit(0)
 
 
+def abort_after_disconnect(producer):
+    """librdkafka reports the disconnect before it requeues the record, so the abort's purge can miss it. Each call purges again."""
+    for retries_left in reversed(range(10)):
+        try:
+            return producer.abort_transaction(3)
+        except KafkaException as error:
+            if not (retries_left and error.args[0].retriable()):
+                raise
+
+
 def reuse(bootstrap, target, name):
     """The abort purges the first record while it waits for its retry, so the next one gets its sequence number."""
     producer = Producer({"bootstrap.servers": bootstrap, "transactional.id": name, "retry.backoff.ms": 1000,
@@ -112,7 +122,7 @@ def reuse(bootstrap, target, name):
     producer.produce(target, "lost", partition=0)
     while not lost:
         producer.poll(0.01)
-    producer.abort_transaction(30)
+    abort_after_disconnect(producer)
     for attempt in (1, 2):
         producer.begin_transaction()
         producer.produce(target, "new", partition=0)
