@@ -1,7 +1,7 @@
 //! The automatic replication factor, and the replicas of a broker that is unregistered.
 
 use crate::election::{Election, changes};
-use crate::reassignment::Origin;
+use crate::reassignment::Reassignment;
 use crate::{Error, Image, Partition, Record, Topic};
 use millstream_types::{BrokerId, PartitionIndex};
 use std::collections::BTreeMap;
@@ -49,12 +49,15 @@ pub(crate) fn remove_replicas(image: &Image, broker: BrokerId) -> Result<Vec<Rec
                 .collect::<Vec<_>>()
         };
         let mut replicas = without(&current.replicas);
+        let mut add_spare = || load.add_replica(&mut replicas);
         let mut before = current.clone();
-        if is_being_replaced(current, broker) {
-            // The new replica counts at once, so that `min.insync.replicas` does not drop.
-            before.reassignment = None;
+        if let Some(moving) = &mut before.reassignment {
+            let kept = current
+                .removing()
+                .min_by_key(|one| !current.isr.contains(one));
+            replace_in_move(moving, broker, || add_spare().or(kept));
         } else {
-            load.add_replica(&mut replicas);
+            add_spare();
         }
         records.extend(changes(
             topic,
@@ -66,11 +69,22 @@ pub(crate) fn remove_replicas(image: &Image, broker: BrokerId) -> Result<Vec<Rec
     Ok(records)
 }
 
-/// Returns whether the balancer is moving the replica of `broker`, and no other one.
-fn is_being_replaced(partition: &Partition, broker: BrokerId) -> bool {
-    let moving = partition.reassignment.as_ref();
-    moving.is_some_and(|one| one.origin == Origin::Balancer && one.adding().count() == 1)
-        && partition.removing().eq([broker])
+/// Adds successors of `broker` to a move, so that the partition keeps its number of replicas whether
+/// the move ends or is cancelled. The election then drops `broker`, and cancels a move that adds it.
+fn replace_in_move(
+    moving: &mut Reassignment,
+    broker: BrokerId,
+    successor: impl FnOnce() -> Option<BrokerId>,
+) {
+    if !moving.original.contains(&broker) {
+        return;
+    }
+    if moving.target.contains(&broker) {
+        moving.target.extend(successor());
+    }
+    // A new replica counts at once, so that `min.insync.replicas` does not drop.
+    let new = moving.adding().next();
+    moving.original.extend(new);
 }
 
 fn partitions_of(topic: &Topic) -> impl Iterator<Item = (&Topic, PartitionIndex, &Partition)> {
@@ -103,8 +117,8 @@ impl<'a> Load<'a> {
     }
 
     /// Adds a running broker to the replicas of a partition: one in a new rack if possible, and then
-    /// the one with the fewest replicas. Returns whether there was one.
-    fn add_replica(&mut self, replicas: &mut Vec<BrokerId>) -> bool {
+    /// the one with the fewest replicas. Returns that broker.
+    fn add_replica(&mut self, replicas: &mut Vec<BrokerId>) -> Option<BrokerId> {
         let rack = |broker: BrokerId| {
             self.image
                 .broker(broker)
@@ -117,11 +131,9 @@ impl<'a> Load<'a> {
             .iter()
             .filter(|(broker, _)| !replicas.contains(broker));
         let next = spare.min_by_key(|(broker, count)| (!is_new_rack(**broker), **count));
-        let Some(next) = next.map(|(broker, _)| *broker) else {
-            return false;
-        };
+        let next = *next?.0;
         replicas.push(next);
         *self.replicas.entry(next).or_default() += 1;
-        true
+        Some(next)
     }
 }

@@ -218,3 +218,29 @@ fn removing_a_dead_node_during_its_repair_keeps_the_minimum() {
     let topic = image.topic(first().topic).unwrap();
     assert_eq!(topic.min_isr(state(&image)), 2);
 }
+
+#[test]
+fn removing_a_dead_node_during_a_manual_move_keeps_three_replicas() {
+    // The target, the dead node, and the replicas after the move and after its cancellation.
+    let cases = [
+        ([1, 2, 4], 2, [1, 4, 5], [1, 3, 4]),
+        ([1, 2, 4], 3, [1, 2, 4], [1, 2, 4]),
+        ([1, 2, 4], 4, [1, 2, 3], [1, 2, 3]),
+        ([1, 4, 5], 3, [1, 4, 5], [1, 2, 4]),
+        ([2, 4, 5], 2, [4, 5, 1], [1, 3, 4]),
+    ];
+    for (target, dead, moved, cancelled) in cases {
+        let mut image = moving(&target, Origin::Manual);
+        stop(&mut image, dead);
+        run(&mut image, &RemoveNode(BrokerId(dead)));
+        let topic = image.topic(first().topic).unwrap();
+        assert_eq!(topic.min_isr(state(&image)), 2, "{target:?}, {dead}");
+        for (records, expected) in [(Vec::new(), moved), (cancel(&image, first()), cancelled)] {
+            let mut image = image.clone();
+            image.replay_all(&records).unwrap();
+            let all = Vec::from_iter(state(&image).replicas.iter().map(|one| one.0));
+            sync(&mut image, &all);
+            assert_ended_with(&image, &expected);
+        }
+    }
+}
