@@ -9,14 +9,31 @@ use serde_json::{Map, Value, json};
 /// nullable.
 #[must_use]
 pub fn json_schema(title: &str, schema: &Schema) -> String {
+    json_schema_with_required(title, schema, &[])
+}
+
+/// Like [`json_schema`], but the columns `required` must be present and not null.
+#[must_use]
+pub fn json_schema_with_required(title: &str, schema: &Schema, required: &[String]) -> String {
+    let property = |field: &Field| {
+        if required.contains(field.name()) {
+            of(field.data_type(), field.metadata().contains_key(JSON_TEXT))
+        } else {
+            nullable(field)
+        }
+    };
     // The top level is written manually, because a JSON map would sort the properties.
     let properties: Vec<String> = schema
         .fields()
         .iter()
-        .map(|field| format!("{}:{}", Value::from(field.name().as_str()), nullable(field)))
+        .map(|field| format!("{}:{}", Value::from(field.name().as_str()), property(field)))
         .collect();
+    let required = match required {
+        [] => String::new(),
+        names => format!(r#","required":{}"#, json!(names)),
+    };
     format!(
-        r#"{{"$schema":"http://json-schema.org/draft-07/schema#","title":{},"type":"object","properties":{{{}}}}}"#,
+        r#"{{"$schema":"http://json-schema.org/draft-07/schema#","title":{},"type":"object","properties":{{{}}}{required}}}"#,
         Value::from(title),
         properties.join(",")
     )

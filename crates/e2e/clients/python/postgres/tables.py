@@ -1,6 +1,7 @@
 """Tables with a primary key, DROP TABLE, and names with their schema."""
 from concurrent.futures import ThreadPoolExecutor
 
+import psycopg
 from client import Client, eventually, same
 
 db = Client()
@@ -19,7 +20,21 @@ eventually(lambda: db.run("SELECT items FROM shops").fetchall() == [([{"id": 1, 
 db.fails("INSERT INTO stock (id) VALUES (1)", "22000", "primary key is null")
 db.fails("UPDATE stock SET id = 3", "22000", "primary key")
 db.fails("CREATE TABLE other (a int, PRIMARY KEY (b))", "22000", "not a column")
-db.fails("CREATE TABLE other (a int NOT NULL)", "0A000")
+for column in ["a int UNIQUE", "_key text NOT NULL"]:
+    db.fails(f"CREATE TABLE other ({column})", "0A000")
+
+db.run("""CREATE TABLE people (id int NOT NULL PRIMARY KEY, name text NOT NULL, tags jsonb NOT NULL, age int);
+    INSERT INTO people VALUES (1, 'Ada', '[]', NULL), (2, 'Bob', '[]', 3); DELETE FROM people WHERE id = 2""")
+db.fails("INSERT INTO people VALUES (3, 'Cy', '[]', 1), (4, NULL, '[]', 1)", "22000", "name")
+db.fails("INSERT INTO people (id, name) VALUES (3, 'Cy')", "22000", "tags")
+db.fails("UPDATE people SET name = NULL", "22000", "name")
+try:
+    with db.connection.cursor().copy("COPY people FROM STDIN") as copy:
+        copy.write_row((3, None, "[]", 1))
+    raise AssertionError("COPY wrote a null")
+except psycopg.DataError as error:
+    assert "name" in str(error), error
+db.gives("SELECT * FROM people", [(1, "Ada", [], None)])
 
 db.run("CREATE STREAM millstream.public.changes AS SELECT id, n FROM stock")
 db.fails("DROP TABLE stock CASCADE", "22000", "changes")

@@ -63,6 +63,7 @@ pub struct CreateTable {
     pub partitions: i32,
     /// Empty if the table has none.
     pub primary_key: Vec<String>,
+    pub not_null: Vec<String>,
     /// Options of the topic by Kafka's names.
     pub configs: BTreeMap<String, String>,
     /// Source of the columns and rows. A list of columns becomes a query without rows.
@@ -196,9 +197,11 @@ fn create_table(words: &mut Words<'_>) -> Result<Command, Error> {
         Some(columns) => words.end().map(|()| columns.query())?,
         None => words.require("AS").and_then(|()| words.query())?,
     };
-    let primary_key = columns
-        .map(|columns| columns.primary_key)
-        .unwrap_or_default();
+    let TableColumns {
+        primary_key,
+        not_null,
+        ..
+    } = columns.unwrap_or_default();
     if !primary_key.is_empty() {
         configs
             .entry("cleanup.policy".to_owned())
@@ -207,6 +210,7 @@ fn create_table(words: &mut Words<'_>) -> Result<Command, Error> {
     Ok(Command::CreateTable(CreateTable {
         name,
         primary_key,
+        not_null,
         if_not_exists,
         partitions,
         configs,

@@ -14,8 +14,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use millstream_record::Columns;
 use millstream_schema::{
-    Encoder, FieldShape, JSON_TEXT, JsonForm, SchemaLookup, SchemaType, UTC, json_schema,
-    value_subject, wire,
+    Encoder, FieldShape, JSON_TEXT, JsonForm, SchemaLookup, SchemaType, UTC,
+    json_schema_with_required, value_subject, wire,
 };
 use millstream_sql_dialect::parse_instant;
 use millstream_types::TimestampMs;
@@ -37,7 +37,7 @@ pub fn table_schema(table: &CreateTable, columns: &Schema) -> Result<Option<Stri
         .filter(|field| !METADATA.contains(&field.name().as_str()));
     let fields: Vec<FieldRef> = fields.cloned().collect();
     Ok(fields.iter().any(|field| field.name() != VALUE).then(|| {
-        let open = json_schema(&table.name, &Schema::new(fields));
+        let open = json_schema_with_required(&table.name, &Schema::new(fields), &table.not_null);
         // A new property is a compatible change only of a closed object.
         let closed = open.replacen('{', r#"{"additionalProperties":false,"#, 1);
         with_primary_key(&closed, &table.primary_key, table.partitions)

@@ -1,8 +1,9 @@
-//! Parses the columns and the primary key of `CREATE TABLE`.
+//! Parses the columns and the constraints of `CREATE TABLE`.
 
 use super::Words;
 use super::words::quoted;
 use crate::Error;
+use crate::topic::layout::{METADATA, VALUE};
 use millstream_sql_dialect::unsupported;
 
 /// Phrases that end the type of a column.
@@ -24,7 +25,7 @@ const TYPE_ENDS: [&str; 11] = [
 pub(super) struct TableColumns {
     /// Names with their types.
     columns: Vec<(String, String)>,
-    not_null: Vec<String>,
+    pub(super) not_null: Vec<String>,
     pub(super) primary_key: Vec<String>,
 }
 
@@ -32,13 +33,7 @@ impl TableColumns {
     pub(super) fn parse(words: &mut Words<'_>) -> Result<Self, Error> {
         let mut table = Self::default();
         words.list(|words| table.item(words))?;
-        if table
-            .not_null
-            .iter()
-            .any(|name| !table.primary_key.contains(name))
-        {
-            return Err(unsupported_constraint());
-        }
+        table.not_null.dedup();
         let is_column = |name: &String| table.columns.iter().any(|(column, _)| column == name);
         if let Some(name) = table.primary_key.iter().find(|name| !is_column(name)) {
             let reason =
@@ -80,6 +75,10 @@ impl TableColumns {
             if words.skip_over("PRIMARY KEY") {
                 self.set_key(vec![name.clone()])?;
             } else if words.skip_over("NOT NULL") {
+                // The schema, which enforces the constraint, lacks these columns.
+                if name == VALUE || METADATA.contains(&name.as_str()) {
+                    return Err(unsupported(&format!("NOT NULL on {name}"), "leave it out"));
+                }
                 self.not_null.push(name.clone());
             } else if !words.skip_over("NULL") {
                 return Err(unsupported_constraint());
@@ -111,6 +110,6 @@ fn null_of(sql_type: &str) -> String {
 fn unsupported_constraint() -> Error {
     unsupported(
         "a constraint or default",
-        "write only names, types and PRIMARY KEY, or register a schema with rules",
+        "write only names, types, NOT NULL and PRIMARY KEY, or register a schema with rules",
     )
 }
