@@ -223,7 +223,13 @@ fn unknown_column(name: &str, relation: Option<&str>, valid: &[Column]) -> Error
     Error::UnknownColumn {
         column: name.to_owned(),
         place: table.map_or_else(String::new, |table| format!(" in {table:?}")),
-        hint: hint(name, &names, "columns"),
+        // DataFusion lists no candidates for the argument of a function in FROM.
+        hint: if names.is_empty() {
+            "check its name and the tables in FROM; a function there sees only the tables before it"
+                .to_owned()
+        } else {
+            hint(name, &names, "columns")
+        },
     }
 }
 
