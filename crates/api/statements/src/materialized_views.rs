@@ -28,6 +28,11 @@ impl Streams {
             return Ok(self.unchanged(&spec));
         }
         self.check(&spec, existing_names.stream.as_ref()).await?;
+        if let Some(old) = &existing_names.stream
+            && let Some(status) = self.host.cluster_status_of(&stream_key(&old.name)).await
+        {
+            spec.inherit_rows(old, &status);
+        }
         let mut readers = Vec::new();
         let mut warnings = Vec::new();
         match &existing_names.stream {
@@ -55,14 +60,7 @@ impl Streams {
                 }
             }
         }
-        let visible: Vec<StreamSpec> = self
-            .host
-            .deployments()
-            .iter()
-            .filter(|one| caller.may_see(one))
-            .filter_map(StreamSpec::of)
-            .collect();
-        warnings.extend(spec.consistency_warning(&visible));
+        warnings.extend(spec.consistency_warning(&self.visible_specs(caller)));
         let warning = (!warnings.is_empty()).then(|| warnings.join("; "));
         let unused = existing_names
             .stream
@@ -81,6 +79,15 @@ impl Streams {
             readers,
             ..created
         })
+    }
+
+    fn visible_specs(&self, caller: &Caller) -> Vec<StreamSpec> {
+        self.host
+            .deployments()
+            .iter()
+            .filter(|one| caller.may_see(one))
+            .filter_map(StreamSpec::of)
+            .collect()
     }
 
     /// Deletes a stream or a view, but not its topics.

@@ -287,12 +287,8 @@ impl Streams {
         generation: u32,
     ) -> Result<(), TaskError> {
         let key = stream_key(name);
-        let noun = self
-            .host
-            .deployment(&key)
-            .as_ref()
-            .and_then(StreamSpec::of)
-            .map_or("stream", |spec| spec.noun());
+        let spec = self.host.deployment(&key).as_ref().and_then(StreamSpec::of);
+        let noun = spec.as_ref().map_or("stream", StreamSpec::noun);
         let deadline = self.clock.elapsed() + self.results_timeout;
         while self.clock.elapsed() < deadline {
             let status = self
@@ -304,8 +300,11 @@ impl Streams {
                 Some(status) if status.state == State::Failed => {
                     let error = status
                         .error
+                        .as_ref()
                         .map_or_else(String::new, |error| format!(": {}", error.message));
-                    let way_back = if status.recomputing {
+                    let way_back = if spec.is_some_and(|spec| spec.serves_old_rows(&status)) {
+                        ". Queries get its old rows, which no longer change; the earlier statement with OR REPLACE goes back".to_owned()
+                    } else if status.recomputing {
                         format!(
                             ". Its old rows remain: `millstream stream pause {name}` makes them readable, and the earlier statement with OR REPLACE goes back"
                         )

@@ -116,7 +116,13 @@ fn readers_keep_the_old_rows_and_then_get_only_the_difference() {
     // The new generation stops halfway, and the next one continues with its state.
     let query = "AS SELECT k, sum(4 / n) AS n FROM t WHERE k < 3 GROUP BY k";
     shop.refuses(&format!("{REPLACE} v {query}"), "offset 2");
-    shop.refuses("SELECT * FROM v", "go back");
+    shop.refuses(&format!("{REPLACE} v {query}"), "Queries get its old rows");
+    assert_eq!(shop.rows("SELECT * FROM v"), ["1,2", "2,3", "3,1"]);
+    // A view that never caught up has no rows to fall back on.
+    for query in [query, &query.replace('4', "8")] {
+        shop.refuses(&format!("{REPLACE} w {query}"), "offset 2");
+        shop.refuses("SELECT * FROM w", "go back");
+    }
     assert_eq!(records(), old);
     shop.sql(&format!("{REPLACE} v WITH (on_error = 'skip') {query}"));
     assert_eq!(records(), old + r#"{"k":3}= {"k":2}={"k":2,"n":6} "#);

@@ -107,3 +107,19 @@ fn another_node_restores_the_views_of_a_killed_one() {
     });
     assert_exact(&cluster.nodes[other]);
 }
+
+#[test]
+fn a_failed_row_fails_queries_during_a_failover() {
+    let mut cluster = Cluster::start(3, &[]);
+    let shop = Shop(&cluster.nodes[0]);
+    shop.sql("CREATE TABLE t (k int, n int); INSERT INTO t VALUES (1, 1), (2, 0)");
+    shop.sql("CREATE MATERIALIZED VIEW v AS SELECT k, 6 / sum(n) AS x FROM t GROUP BY k");
+    cluster.until_in_sync(3);
+    let owner = cluster.busiest();
+    cluster.nodes[owner].kill();
+    let other = &cluster.nodes[(owner + 1) % 3];
+    eventually("the query names the failed row", TIMEOUT, || {
+        let error = other.fails(&["sql", "-c", "SELECT sum(x) FROM v"]);
+        error.contains("fails on 1 of its rows").then_some(())
+    });
+}

@@ -73,7 +73,7 @@ pub use source_handle::{OutputReader, SourceHandle};
 pub use source_progress::{Phase, SourceProgress, TableProgress};
 pub use start::{ResetTo, after_next_record};
 pub use stateful::{
-    InputPartition, QueryStatus, Rejection, StateSink, StatefulInput, StatefulMode,
+    InputPartition, MissingRows, QueryStatus, Rejection, StateSink, StatefulInput, StatefulMode,
     StatefulOperator, StatefulOutput, StatefulPlan, committed_state,
 };
 pub use status::{Counts, DeploymentStatus, LastError, Notice, State, TaskStatus};

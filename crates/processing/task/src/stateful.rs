@@ -14,7 +14,7 @@ mod store;
 mod task;
 mod tombstones;
 
-pub use changelog::committed_state;
+pub use changelog::{MissingRows, committed_state};
 
 use crate::context::Halt;
 use crate::pending_commit::{ErrorScope, error_scope};

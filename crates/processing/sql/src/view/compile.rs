@@ -157,6 +157,7 @@ fn view_spec(program: &Program, format: RecordFormat) -> Result<ViewSpec, Error>
         key_columns,
         key_schema,
         schema_ids: BTreeMap::new(),
+        replaces_complete_rows: false,
     })
 }
 

@@ -20,7 +20,12 @@ impl MaterializedViews {
         }
         let deadline = self.clock.elapsed() + FIRST_RESULT_WAIT_MAX;
         let mut found = find_failed(self.host.get(), name).await;
-        while matches!(found, Some((_, Failure::Partial))) && self.clock.elapsed() < deadline {
+        while self.clock.elapsed() < deadline {
+            match found {
+                Some((_, Failure::Partial)) => {}
+                Some((_, Failure::Unknown(_))) => self.check_inputs_online(name)?,
+                _ => break,
+            }
             self.clock.sleep(FIRST_RESULT_CHECK_INTERVAL).await;
             found = find_failed(self.host.get(), name).await;
         }
@@ -36,6 +41,14 @@ impl MaterializedViews {
             let message = format!(
                 "the materialized view {name:?} has no result yet, because {cause} is still being computed; \
                  run the query again when `millstream stream describe {failed}` shows no lag"
+            );
+            let kind = ErrorKind::Unavailable;
+            return Err(Error::Service { kind, message });
+        }
+        if let Failure::Unknown(error) = failure {
+            let message = format!(
+                "the materialized view {name:?} may be incomplete, because {cause} is not running and its state can't be read: {error}. \
+                 Run the query again, or `millstream stream pause {failed}` to read the last rows"
             );
             let kind = ErrorKind::Unavailable;
             return Err(Error::Service { kind, message });
@@ -104,7 +117,7 @@ async fn find_failed(host: Option<&Host>, name: &str) -> Option<(String, Failure
             && stored.state == DeploymentState::Running
             && let Some(spec) = StreamSpec::of(&stored).filter(|spec| spec.view.is_some())
         {
-            match failure(host, &stored).await {
+            match failure(host, &stored, &spec).await {
                 // The readers of a view with a new topic have failed until it has caught up.
                 Some(Failure::Partial) => return Some((spec.name, Failure::Partial)),
                 Some(failure) if first.is_none() => first = Some((spec.name.clone(), failure)),
@@ -122,15 +135,19 @@ enum Failure {
     Partial,
     /// The task runs, but the query fails on this number of rows.
     Rows(u64),
+    /// Neither the owner nor the last checkpoint is available.
+    Unknown(millstream_task::Error),
 }
 
-async fn failure(host: &Host, stored: &Deployment) -> Option<Failure> {
+async fn failure(host: &Host, stored: &Deployment, spec: &StreamSpec) -> Option<Failure> {
     let status = host.cluster_status_of(&stored.key).await?;
-    let rows = status.query.map_or(0, |query| query.failed_rows);
     match status.state {
         _ if status.generation != stored.generation => status.partial.then_some(Failure::Partial),
-        State::Failed => Some(Failure::Task),
-        _ if status.partial => Some(Failure::Partial),
-        _ => (rows > 0 && !status.recomputing).then_some(Failure::Rows(rows)),
+        State::Failed => (!spec.serves_old_rows(&status)).then_some(Failure::Task),
+        _ => match host.missing_rows(&status).await {
+            Ok(missing) if missing.is_partial => Some(Failure::Partial),
+            Ok(missing) => (missing.failed > 0).then_some(Failure::Rows(missing.failed)),
+            Err(error) => Some(Failure::Unknown(error)),
+        },
     }
 }

@@ -6,7 +6,7 @@ use super::encoding::COPY;
 use super::options::RecordFormat;
 use super::{StateSpec, ViewCreation, ViewSpec, column_types};
 use crate::{Engine, Error, StreamSpec};
-use millstream_task::Topics;
+use millstream_task::{DeploymentStatus, State, Topics};
 use millstream_types::Offset;
 use serde_json::Value;
 
@@ -119,6 +119,31 @@ impl StreamSpec {
         Ok(None)
     }
 
+    /// Records whether the rows of `old`, which this view replaces, stay readable if it fails.
+    /// `status` is that of `old`.
+    pub fn inherit_rows(&mut self, old: &Self, status: &DeploymentStatus) {
+        let is_complete = status.state != State::Failed
+            && !status.partial
+            && !status.recomputing
+            && status
+                .query
+                .as_ref()
+                .is_some_and(|query| query.failed_rows == 0);
+        if let Some(view) = &mut self.view {
+            view.replaces_complete_rows = is_complete || old.serves_old_rows(status);
+        }
+    }
+
+    /// Returns whether the topic still has the complete rows of a replaced view.
+    #[must_use]
+    pub fn serves_old_rows(&self, status: &DeploymentStatus) -> bool {
+        status.recomputing
+            && self
+                .view
+                .as_ref()
+                .is_some_and(|view| view.replaces_complete_rows)
+    }
+
     /// Describes a change of the columns of `old` that the queries of its readers may not survive.
     #[must_use]
     pub fn breaking_change(&self, old: &Self) -> Option<String> {
@@ -141,9 +166,7 @@ impl StreamSpec {
     pub fn needs_new_topic(&self, old: &Self) -> Option<String> {
         let name = &self.name;
         let view = self.view.as_ref()?;
-        if old.output_topic().partitions != self.output_topic().partitions
-            || !has_compatible_keys(old.view.as_ref()?, view)
-        {
+        if !has_same_placement(old, self) {
             return Some(format!(
                 "{name:?} gets another key, format or partition count"
             ));
@@ -187,12 +210,7 @@ impl StreamSpec {
 
 /// Decides what remains of the view `old`.
 pub(super) fn compare(old: &StreamSpec, new: &StreamSpec) -> ViewCreation {
-    let (Some(old_view), Some(view)) = (&old.view, &new.view) else {
-        return ViewCreation::Recreate;
-    };
-    if old.output_topic().partitions != new.output_topic().partitions
-        || !has_compatible_keys(old_view, view)
-    {
+    if !has_same_placement(old, new) {
         return ViewCreation::Recreate;
     }
     let continued = new.state.as_ref().and_then(|state| state.continues.clone());
@@ -201,11 +219,18 @@ pub(super) fn compare(old: &StreamSpec, new: &StreamSpec) -> ViewCreation {
     }
     let before = column_types::by_name(&old.schema);
     let after = column_types::by_name(&new.schema);
-    // Rows without a key cannot be replaced in their topic.
-    if retyped_column(old, new).is_some() || (view.key_schema.is_none() && before != after) {
+    // With the same columns the schemas stay, and the task creates a new topic itself.
+    if before != after && new.needs_new_topic(old).is_some() {
         return ViewCreation::Recreate;
     }
     ViewCreation::Recompute
+}
+
+/// Returns whether both views give a row the same partition and a compatible key.
+fn has_same_placement(old: &StreamSpec, new: &StreamSpec) -> bool {
+    let views = old.view.as_ref().zip(new.view.as_ref());
+    old.output_topic().partitions == new.output_topic().partitions
+        && views.is_some_and(|(old, new)| has_compatible_keys(old, new))
 }
 
 fn retyped_column(old: &StreamSpec, new: &StreamSpec) -> Option<String> {

@@ -38,6 +38,9 @@ pub struct ViewSpec {
     /// Ids of [`StreamSpec::owned_schemas`] by subject, which the caller adds when it has
     /// registered them.
     pub schema_ids: BTreeMap<String, i32>,
+    /// Set if the statement replaced a view that had caught up and had no error.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) replaces_complete_rows: bool,
 }
 
 /// A schema to register before a deployment starts.

@@ -2,6 +2,7 @@
 //! about theirs.
 
 use super::{Host, Inner};
+use crate::stateful::{MissingRows, changelog};
 use crate::status::StatusBoard;
 use crate::{
     Deployment, DeploymentKey, DeploymentStatus, Error, Owner, OwnerRequest, Owners, ShardCounts,
@@ -37,6 +38,24 @@ impl Host {
     /// Returns the status of a deployment from its owner.
     pub async fn cluster_status_of(&self, key: &DeploymentKey) -> Option<DeploymentStatus> {
         self.ask_owners(vec![key.clone()], false).await.pop()
+    }
+
+    /// Returns the rows that the topic of a view lacks. While its owner does not answer or restores
+    /// the state, `status` does not tell, and the last checkpoint is read.
+    ///
+    /// # Errors
+    /// Errors of the log.
+    pub async fn missing_rows(&self, status: &DeploymentStatus) -> Result<MissingRows, Error> {
+        if status.recomputing {
+            return Ok(MissingRows::default());
+        }
+        if status.query.is_none() && !status.partial {
+            return changelog::missing_rows(self.inner.context.topics.as_ref(), &status.key).await;
+        }
+        Ok(MissingRows {
+            is_partial: status.partial,
+            failed: status.query.as_ref().map_or(0, |query| query.failed_rows),
+        })
     }
 
     /// Returns [`Self::cluster_status`] with lags that are counted now, for display.

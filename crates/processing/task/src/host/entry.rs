@@ -190,6 +190,7 @@ impl Inner {
             return;
         }
         let board = StatusBoard::new(deployment, State::Failed, entry.errors.clone());
+        board.update(|head| head.recomputing = shown.recomputing);
         let error = Error::new(
             ErrorKind::Exhausted,
             deployment.failure.clone().unwrap_or_default(),

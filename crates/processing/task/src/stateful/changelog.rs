@@ -35,6 +35,8 @@ const CONFIGS: [(&str, &str); 3] = [
 const READ_BYTES_MAX: usize = 4 << 20;
 /// Number of offsets at the end of the changelog that a search for one entry reads first.
 const SEARCH_OFFSETS: i64 = 200_000;
+/// The same for a checkpoint, which ends every transaction.
+const CHECKPOINT_SEARCH_OFFSETS: i64 = 8;
 /// Size at which a batch of entries is complete.
 const BATCH_BYTES: usize = 512 << 10;
 
@@ -67,6 +69,18 @@ pub(super) struct Checkpoint {
     /// Set if a view without earlier results has not caught up yet.
     #[serde(default)]
     pub is_partial: bool,
+    /// Number of rows on which the query of a view fails.
+    #[serde(default)]
+    pub failed_rows: u64,
+}
+
+/// Rows that the topic of a view lacks.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct MissingRows {
+    /// Set if the view has not caught up, and has no rows of an earlier computation.
+    pub is_partial: bool,
+    /// Number of rows on which its query fails.
+    pub failed: u64,
 }
 
 fn topic_name(key: &DeploymentKey) -> String {
@@ -91,17 +105,42 @@ pub async fn committed_state(
     deployment: &DeploymentKey,
     entry: &[u8],
 ) -> Result<Option<Vec<u8>>, Error> {
+    search(topics, deployment, &[ENTRY, entry].concat(), SEARCH_OFFSETS).await
+}
+
+/// Returns the rows that a view lacked at its last commit.
+pub(crate) async fn missing_rows(
+    topics: &dyn Topics,
+    view: &DeploymentKey,
+) -> Result<MissingRows, Error> {
+    let value = search(topics, view, CHECKPOINT, CHECKPOINT_SEARCH_OFFSETS).await?;
+    Ok(
+        match value.as_deref().map(parse::<Checkpoint>).transpose()? {
+            Some(last) if !last.is_staging => MissingRows {
+                is_partial: last.is_partial,
+                failed: last.failed_rows,
+            },
+            _ => MissingRows::default(),
+        },
+    )
+}
+
+/// Searches backwards for the value of a key, first in the last `offsets` offsets.
+async fn search(
+    topics: &dyn Topics,
+    deployment: &DeploymentKey,
+    key: &[u8],
+    mut offsets: i64,
+) -> Result<Option<Vec<u8>>, Error> {
     let Some(topic) = topics.topic(&topic_name(deployment)) else {
         return Ok(None);
     };
     let partition = TopicPartition::new(topic.id, PartitionIndex(0));
-    let key = [ENTRY, entry].concat();
     let bounds = topics.bounds(partition).await?;
     let mut end = bounds.high_watermark;
-    let mut offsets = SEARCH_OFFSETS;
     while end > bounds.log_start {
         let start = Offset(end.0 - offsets).max(bounds.log_start);
-        if let Some(value) = last_value(topics, partition, start..end, &key).await? {
+        if let Some(value) = last_value(topics, partition, start..end, key).await? {
             return Ok(value);
         }
         end = start;
@@ -220,14 +259,17 @@ impl RangeReader {
 /// Returns the value of the last record with this key.
 pub(super) fn find<T: DeserializeOwned>(records: &Columns, key: &[u8]) -> Result<Option<T>, Error> {
     let at = (0..records.len()).rfind(|at| records.keys.get(*at) == Some(key));
-    at.map(|at| serde_json::from_slice(records.values.get(at).unwrap_or_default()))
+    at.map(|at| parse(records.values.get(at).unwrap_or_default()))
         .transpose()
-        .map_err(|error| {
-            Error::new(
-                ErrorKind::Corrupt,
-                format!("the stored state can't be read: {error}; reset to compute it again"),
-            )
-        })
+}
+
+fn parse<T: DeserializeOwned>(value: &[u8]) -> Result<T, Error> {
+    serde_json::from_slice(value).map_err(|error| {
+        Error::new(
+            ErrorKind::Corrupt,
+            format!("the stored state can't be read: {error}; reset to compute it again"),
+        )
+    })
 }
 
 /// Changelog records of one transaction.

@@ -444,7 +444,8 @@ impl StatefulTask<'_> {
 
     /// Commits the open transaction with these changes of the state.
     async fn commit_changes(&mut self, changes: Changes) -> Result<(), Halt> {
-        let checkpoint = self.checkpoint();
+        let query = self.store.query_status().await;
+        let checkpoint = self.checkpoint(query.map_or(0, |query| query.failed_rows));
         // If a topic is read twice, the group offset comes from the non-table cursor in a stream,
         // and from the slower cursor in a view.
         let is_stream = self.plan.mode != StatefulMode::View;
@@ -481,7 +482,7 @@ impl StatefulTask<'_> {
         Ok(())
     }
 
-    fn checkpoint(&self) -> Checkpoint {
+    fn checkpoint(&self, failed_rows: u64) -> Checkpoint {
         let mut inputs: Vec<_> = self
             .inputs
             .iter()
@@ -503,6 +504,7 @@ impl StatefulTask<'_> {
             tombstones,
             is_staging: self.results == Results::Old,
             is_partial: self.results == Results::Partial,
+            failed_rows,
         }
     }
 
