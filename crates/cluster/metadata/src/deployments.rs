@@ -1,12 +1,21 @@
 //! Storage of deployments. This module only checks generations and references to functions. The
 //! content belongs to the kind of deployment.
 
+mod content;
+
+pub use content::Content;
+
 use crate::record::DeploymentRecord;
 use crate::{Decision, DeploymentKey, Error, Image, Record, functions, owners};
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 /// Maximum size of a deployment in bytes. Larger content belongs in a topic.
 pub const VALUE_LEN_MAX: usize = 1 << 20;
+
+/// Maximum depth of the JSON of a deployment. The parser of the log stops at 128 levels, which
+/// include those of the record.
+pub const DEPTH_MAX: usize = 100;
 
 /// Kind under which the metadata stores the views of `CREATE VIEW`. They have no tasks.
 pub const SAVED_VIEW: &str = "sql-view";
@@ -39,34 +48,24 @@ pub struct Delete {
 ///
 /// # Errors
 /// [`Error::DeploymentConflict`] after a concurrent deploy, [`Error::InvalidRequest`] for an empty
-/// kind or name or a value larger than [`VALUE_LEN_MAX`].
+/// kind or name or a value larger than [`VALUE_LEN_MAX`] or deeper than [`DEPTH_MAX`].
 pub fn put(image: &Image, record: DeploymentRecord) -> Result<Decision<()>, Error> {
-    if record.kind.is_empty() || record.name.is_empty() {
-        return Err(Error::InvalidRequest {
-            reason: "a deployment must have a kind and a name".into(),
-        });
-    }
-    let len = record.value.to_string().len();
-    if len > VALUE_LEN_MAX {
-        let reason = format!(
-            "{} {:?} has {len} bytes; at most {VALUE_LEN_MAX} are allowed",
-            record.kind, record.name
-        );
-        return Err(Error::InvalidRequest { reason });
-    }
+    let value = record.value.to_value();
+    check_limits(&record, &value).map_err(|reason| Error::InvalidRequest { reason })?;
     if record.kind == functions::KIND {
         functions::check_generation(image, &record)?;
     }
     if record.kind == SQL_FUNCTION {
-        let function = record.value["function"].as_str().unwrap_or_default();
+        let function = value["function"].as_str().unwrap_or_default();
         functions::check_deployed(image, function)
             .map_err(|reason| Error::InvalidRequest { reason })?;
     }
     let stored = image.deployment(&record.kind, &record.name);
     let generation = stored.map_or(0, |stored| stored.generation);
     let is_next = record.generation.checked_sub(1) == Some(generation);
-    let is_same = stored.is_some_and(|stored| {
-        record.generation == generation && stored.value["spec"] == record.value["spec"]
+    let previous = stored.map(|stored| stored.value.to_value());
+    let is_same = previous.as_ref().is_some_and(|previous| {
+        record.generation == generation && previous["spec"] == value["spec"]
     });
     if !is_next && !is_same {
         let DeploymentRecord {
@@ -94,8 +93,7 @@ pub fn put(image: &Image, record: DeploymentRecord) -> Result<Decision<()>, Erro
     let owner = stored
         .is_none()
         .then(|| owners::assign(image, &key, &record.value));
-    let is_restart =
-        stored.is_some_and(|stored| stored.value["restarts"] != record.value["restarts"]);
+    let is_restart = previous.is_some_and(|previous| previous["restarts"] != value["restarts"]);
     let mut records = vec![Record::Deployment(record)];
     if is_next || is_restart {
         records.extend(owners::shards::retire(image, &key));
@@ -121,4 +119,32 @@ pub fn delete(image: &Image, kind: &str, name: &str) -> Result<Decision<()>, Err
         vec![Record::RemoveDeployment { kind, name }],
         (),
     ))
+}
+
+fn check_limits(record: &DeploymentRecord, value: &Value) -> Result<(), String> {
+    let DeploymentRecord { kind, name, .. } = record;
+    if kind.is_empty() || name.is_empty() {
+        return Err("a deployment must have a kind and a name".into());
+    }
+    let len = record.value.text().len();
+    if len > VALUE_LEN_MAX {
+        return Err(format!(
+            "{kind} {name:?} has {len} bytes; at most {VALUE_LEN_MAX} are allowed"
+        ));
+    }
+    let levels = depth(value);
+    if levels > DEPTH_MAX {
+        return Err(format!(
+            "{kind} {name:?} has {levels} levels of nested JSON; at most {DEPTH_MAX} are allowed"
+        ));
+    }
+    Ok(())
+}
+
+fn depth(value: &Value) -> usize {
+    match value {
+        Value::Array(items) => 1 + items.iter().map(depth).max().unwrap_or(0),
+        Value::Object(members) => 1 + members.values().map(depth).max().unwrap_or(0),
+        _ => 0,
+    }
 }

@@ -214,7 +214,7 @@ pub struct Deployment {
     /// Number of deploys under this name, starting at 1.
     pub generation: u32,
     /// Content, which this crate does not interpret.
-    pub value: Arc<serde_json::Value>,
+    pub value: crate::deployments::Content,
 }
 
 /// Content of a schema. Equal contents share one id.

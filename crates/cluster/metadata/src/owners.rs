@@ -8,11 +8,10 @@
 
 pub mod shards;
 
-use crate::deployments::has_tasks;
+use crate::deployments::{Content, has_tasks};
 use crate::{Decision, DeploymentKey, Image, Record, balancer};
 use millstream_types::BrokerId;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// The node that runs a deployment.
@@ -111,7 +110,7 @@ pub(crate) fn release(image: &Image, Release(ownership): &Release) -> Decision<(
 }
 
 /// Returns the record that gives a deployment its next owner, if a node can take it.
-pub(crate) fn assign(image: &Image, key: &DeploymentKey, value: &Value) -> Option<Record> {
+pub(crate) fn assign(image: &Image, key: &DeploymentKey, value: &Content) -> Option<Record> {
     if !image.is_spread() || !has_tasks(&key.kind) {
         return None;
     }
@@ -144,7 +143,7 @@ pub(crate) fn keep_current(image: &Image) -> impl Iterator<Item = Record> {
 }
 
 /// Returns the deployments with tasks, and then their shards from 1 on.
-fn with_tasks(image: &Image) -> impl Iterator<Item = (&DeploymentKey, &Value)> {
+fn with_tasks(image: &Image) -> impl Iterator<Item = (&DeploymentKey, &Content)> {
     let all = image.deployments().iter();
     let shards = image.owners().iter().filter_map(move |(key, owner)| {
         let is_shard = key.name.contains('#') && owner.node != BrokerId::NONE;
@@ -153,15 +152,12 @@ fn with_tasks(image: &Image) -> impl Iterator<Item = (&DeploymentKey, &Value)> {
     });
     all.filter(|(key, _)| has_tasks(&key.kind))
         .chain(shards)
-        .map(|(key, stored)| (key, &*stored.value))
+        .map(|(key, stored)| (key, &stored.value))
 }
 
 /// Returns the name of the bus or topic that a rule reads.
-fn shared_input<'a>(key: &DeploymentKey, deployment: &'a Value) -> Option<&'a str> {
-    let input = deployment["spec"]["input"]
-        .as_object()
-        .filter(|_| key.kind == "rule")?;
-    input.values().next()?.as_str()
+fn shared_input<'a>(key: &DeploymentKey, deployment: &'a Content) -> Option<&'a str> {
+    deployment.input().filter(|_| key.kind == "rule")
 }
 
 /// State of a series of assignments.
@@ -196,12 +192,12 @@ impl Placement {
     }
 
     /// Returns the node whose files or ports a deployment uses, if that node takes work.
-    fn preferred(&self, deployment: &Value) -> Option<BrokerId> {
-        let node = BrokerId::deserialize(&deployment["preferred_node"]).ok()?;
+    fn preferred(&self, deployment: &Content) -> Option<BrokerId> {
+        let node = deployment.preferred_node()?;
         self.counts.contains_key(&node).then_some(node)
     }
 
-    fn assign(&mut self, key: &DeploymentKey, deployment: &Value) -> Option<Record> {
+    fn assign(&mut self, key: &DeploymentKey, deployment: &Content) -> Option<Record> {
         let (least_loaded, _) = self.counts.iter().min_by_key(|(_, count)| **count)?;
         let input = shared_input(key, deployment);
         let reader = input.and_then(|input| self.readers.get(input).copied());

@@ -17,7 +17,6 @@ use millstream_types::{
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use uuid::Uuid;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -429,7 +428,7 @@ pub struct DeploymentRecord {
     /// Number of deploys under this name, starting at 1.
     pub generation: u32,
     /// Content, which this crate does not interpret. The log and all images share it.
-    pub value: Arc<serde_json::Value>,
+    pub value: crate::deployments::Content,
 }
 
 /// Schema languages.

@@ -177,9 +177,11 @@ fn id_gaps(saved: &[Record]) -> [Record; 2] {
 
 fn paused(mut record: Record) -> Record {
     if let Record::Deployment(deployment) = &mut record
-        && deployment.value["state"] == "running"
+        && let mut value = deployment.value.to_value()
+        && value["state"] == "running"
     {
-        std::sync::Arc::make_mut(&mut deployment.value)["state"] = "paused".into();
+        value["state"] = "paused".into();
+        deployment.value = value.into();
     }
     record
 }

@@ -76,7 +76,7 @@ fn stored_deployment(image: &Image, key: &StoredKey) -> Option<Deployment> {
         .deployments()
         .get(key)
         .filter(|_| has_tasks(&key.kind))?;
-    let deployment = serde_json::from_value((*stored.value).clone());
+    let deployment = serde_json::from_value(stored.value.to_value());
     if let Err(error) = &deployment {
         tracing::error!(kind = key.kind, name = key.name, %error, "a stored deployment can't be read and does not run; deploy it again");
     }

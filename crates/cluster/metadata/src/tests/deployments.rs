@@ -1,7 +1,7 @@
 //! Generations order concurrent changes of deployments.
 
 use super::commit;
-use crate::deployments::{VALUE_LEN_MAX, delete, put};
+use crate::deployments::{DEPTH_MAX, VALUE_LEN_MAX, delete, put};
 use crate::{DeploymentRecord, Error, Image};
 
 fn deployment(generation: u32, value: i32) -> DeploymentRecord {
@@ -62,6 +62,26 @@ fn a_first_deploy_is_generation_one() {
         put(&image, huge),
         Err(Error::InvalidRequest { .. })
     ));
+}
+
+#[test]
+fn json_that_is_too_deep_for_the_log_is_refused() {
+    let put_nested = |levels: usize| {
+        let value = (0..levels).fold(serde_json::json!(0.1), |inner, _| vec![inner].into());
+        let record = DeploymentRecord {
+            value: value.into(),
+            ..deployment(1, 1)
+        };
+        put(&Image::default(), record)
+    };
+    let records = put_nested(DEPTH_MAX).unwrap().records;
+    assert_eq!(crate::decode(&crate::encode(&records)).unwrap(), records);
+    for levels in [DEPTH_MAX + 1, 130] {
+        assert!(matches!(
+            put_nested(levels),
+            Err(Error::InvalidRequest { .. })
+        ));
+    }
 }
 
 #[test]
