@@ -79,16 +79,10 @@ impl Api {
     /// Builds the router and adds the route of the OpenAPI document.
     pub fn into_router(mut self) -> Router<Arc<Node>> {
         self.operations.push(document_operation());
-        let document = Arc::new(openapi::document(&self.operations));
+        let document = axum::body::Bytes::from(openapi::document(&self.operations).to_string());
         let serve_document = move || {
             let document = document.clone();
-            async move {
-                (
-                    [(header::CONTENT_TYPE, "application/json")],
-                    document.to_string(),
-                )
-                    .into_response()
-            }
+            async move { ([(header::CONTENT_TYPE, "application/json")], document).into_response() }
         };
         self.router.route(DOCUMENT, routing::get(serve_document))
     }

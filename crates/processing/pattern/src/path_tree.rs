@@ -36,6 +36,10 @@ impl PathTree {
             let at = match step.find(name) {
                 Ok(at) => at,
                 Err(at) => {
+                    if step.next.len() < 4 {
+                        // Most steps have fewer successors than `insert` would reserve.
+                        step.next.reserve_exact(1);
+                    }
                     step.next.insert(at, (name.to_owned(), PathNode::default()));
                     at
                 }

@@ -85,7 +85,7 @@ impl TaskGroup {
 
 impl Runner {
     /// Runs until the deployment is stopped, finishes or fails. The board shows the final state.
-    pub async fn run(mut self) {
+    pub async fn run(mut self: Box<Self>) {
         match self.work().await {
             Ok(()) => self.board.state(State::Finished),
             Err(Halt::Stopped) => {}
@@ -99,7 +99,7 @@ impl Runner {
 
     /// The futures are boxed, so that a run has the size of its own kind of work.
     async fn work(&mut self) -> Result<(), Halt> {
-        let work = self.retry(|| self.kind.work(&self.deployment)).await?;
+        let work = Box::pin(self.retry(|| self.kind.work(&self.deployment))).await?;
         if !matches!(work, Work::Operator(_)) {
             if !self.shard.is_first() {
                 // The generation that had this shard was replaced.

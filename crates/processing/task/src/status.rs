@@ -248,15 +248,17 @@ impl DeploymentStatus {
     /// Returns one status for each deployment from those of its shards, sorted by key.
     pub(crate) fn merge_shards(mut all: Vec<Self>) -> Vec<Self> {
         all.sort_by_cached_key(|one| (one.key.deployment(), one.key.shard_index()));
-        let mut merged: Vec<Self> = Vec::with_capacity(all.len());
-        for mut status in all {
+        for status in &mut all {
             status.key = status.key.deployment();
-            match merged.last_mut().filter(|last| last.key == status.key) {
-                Some(last) => last.add_shard(status),
-                None => merged.push(status),
-            }
         }
-        merged
+        all.dedup_by(|shard, first| {
+            let is_same = shard.key == first.key;
+            if is_same {
+                first.add_shard(shard.clone());
+            }
+            is_same
+        });
+        all
     }
 
     fn add_shard(&mut self, shard: Self) {
@@ -517,12 +519,13 @@ impl StatusBoard {
 
     pub fn status(&self) -> DeploymentStatus {
         let mut status = self.head.lock().clone();
-        status.tasks = self
+        let tasks = self.tasks.lock();
+        // A listing has thousands of rules with one task each, and `collect` would reserve four.
+        status.tasks = Vec::with_capacity(tasks.len());
+        status
             .tasks
-            .lock()
-            .values()
-            .map(|task| task.status())
-            .collect();
+            .extend(tasks.values().map(|task| task.status()));
+        drop(tasks);
         for task in &status.tasks {
             status.counts.add(&task.counts);
             status.error = [status.error.take(), task.error.clone()]

@@ -12,7 +12,8 @@ const RETRY_PAUSE: Duration = Duration::from_secs(5);
 /// Interval between searches for unused components.
 const DELETION_INTERVAL: Duration = Duration::from_secs(600);
 
-/// Pause after a change, so that a series of deploys does not read all deployments each time.
+/// Pause after a change for each thousand deployments, so that a series of deploys does not read
+/// all of them each time.
 const CHANGE_PAUSE: Duration = Duration::from_millis(100);
 
 /// Compiles each component as soon as a deployment names it, so that neither a failover nor a first
@@ -36,7 +37,9 @@ pub async fn compile_ahead(ports: Ports, host: Host) {
             },
             () = ports.engine.runtime().clock.sleep(RETRY_PAUSE), if done != wanted => {}
         }
-        ports.engine.runtime().clock.sleep(CHANGE_PAUSE).await;
+        let thousands = u32::try_from(deployments.borrow().len() / 1000).unwrap_or(u32::MAX);
+        let pause = CHANGE_PAUSE * thousands.max(1);
+        ports.engine.runtime().clock.sleep(pause).await;
     }
 }
 

@@ -10,7 +10,7 @@ use crate::{
 };
 use futures::future::join_all;
 use millstream_types::{BrokerId, ErrorKind};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Owner of all deployments of a host without a cluster.
@@ -76,7 +76,8 @@ impl Host {
         match request {
             OwnerRequest::Status { keys, counts_lag } => {
                 let own = keys.iter().filter_map(|key| self.deployment_status(key));
-                let mut all: Vec<_> = own.collect();
+                let mut all = Vec::with_capacity(keys.len());
+                all.extend(own);
                 if counts_lag {
                     self.count_lags(&mut all).await;
                 }
@@ -132,11 +133,7 @@ impl Host {
         counts_lag: bool,
     ) -> Vec<DeploymentStatus> {
         let mut by_node: BTreeMap<BrokerId, Vec<DeploymentKey>> = BTreeMap::new();
-        for key in keys
-            .iter()
-            .flat_map(|key| self.inner.shards_of(key))
-            .collect::<Vec<_>>()
-        {
+        for key in keys.into_iter().flat_map(|key| self.inner.shards_of(&key)) {
             by_node
                 .entry(self.inner.node_of(&key))
                 .or_default()
@@ -145,8 +142,10 @@ impl Host {
         let calls = by_node
             .into_iter()
             .map(|(node, owned)| self.ask_owner(node, owned, counts_lag));
-        let mut all =
-            DeploymentStatus::merge_shards(join_all(calls).await.into_iter().flatten().collect());
+        let mut answers = join_all(calls).await.into_iter();
+        let mut all = answers.next().unwrap_or_default();
+        all.extend(answers.flatten());
+        let mut all = DeploymentStatus::merge_shards(all);
         if counts_lag {
             self.count_lags_of_stopped_shards(&mut all).await;
         }
@@ -165,8 +164,7 @@ impl Host {
             .ask(node, OwnerRequest::Status { keys, counts_lag })
             .await;
         let failure = answer.as_ref().err().cloned();
-        let known = answer.unwrap_or_default().into_iter();
-        let mut known: BTreeMap<_, _> = known.map(|one| (one.key.clone(), one)).collect();
+        let mut all = answer.unwrap_or_default();
         let unknown = |deployment: &Deployment| {
             let board = StatusBoard::new(deployment, State::Starting, Arc::default());
             if let Some(error) = &failure {
@@ -178,17 +176,16 @@ impl Host {
             }
             board.status()
         };
-        let status = |key: &DeploymentKey| {
-            let status = known
-                .remove(key)
-                .or_else(|| self.inner.with_stored(key, unknown))?;
-            Some(DeploymentStatus {
-                key: key.clone(),
-                node,
-                ..status
-            })
-        };
-        owned.iter().filter_map(status).collect()
+        let mut missing: BTreeSet<_> = owned.into_iter().collect();
+        all.retain(|status| missing.remove(&status.key));
+        all.extend(missing.into_iter().filter_map(|key| {
+            let status = self.inner.with_stored(&key, unknown)?;
+            Some(DeploymentStatus { key, ..status })
+        }));
+        for status in &mut all {
+            status.node = node;
+        }
+        all
     }
 }
 

@@ -252,7 +252,7 @@ impl Inner {
             board,
             shutdown: tasks.shutdown(),
         };
-        tasks.spawn("deployment", Box::pin(runner.run()));
+        tasks.spawn("deployment", Box::pin(Box::new(runner).run()));
         Some(run)
     }
 
