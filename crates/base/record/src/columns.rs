@@ -30,6 +30,16 @@ impl BinaryColumn {
         }
     }
 
+    /// Creates a column from its [`Self::ends`], [`Self::nulls`] and [`Self::data`]. Returns `None`
+    /// if they do not fit together.
+    #[must_use]
+    pub fn from_parts(ends: Vec<u32>, nulls: Option<Vec<bool>>, data: Vec<u8>) -> Option<Self> {
+        let fits = covers(&ends, data.len())
+            && nulls.as_ref().is_none_or(|nulls| nulls.len() == ends.len());
+        let nulls = nulls.filter(|nulls| nulls.contains(&true));
+        fits.then_some(Self { ends, nulls, data })
+    }
+
     /// Adds a value. A column holds at most 4 GiB. Callers limit their batches to far less.
     pub fn push(&mut self, value: Option<&[u8]>) {
         if value.is_none() && self.nulls.is_none() {
@@ -111,6 +121,18 @@ pub struct HeaderColumn {
 }
 
 impl HeaderColumn {
+    /// Creates a column from its [`Self::ends`], [`Self::names`] and [`Self::values`]. Returns `None`
+    /// if they do not fit together.
+    #[must_use]
+    pub fn from_parts(ends: Vec<u32>, names: BinaryColumn, values: BinaryColumn) -> Option<Self> {
+        let fits = covers(&ends, names.len()) && names.len() == values.len();
+        fits.then_some(Self {
+            ends,
+            names,
+            values,
+        })
+    }
+
     /// Adds the headers of one record in order.
     pub fn push<'a>(&mut self, headers: impl IntoIterator<Item = (&'a str, Option<&'a [u8]>)>) {
         for (name, value) in headers {
@@ -257,4 +279,9 @@ impl Columns {
             + self.headers.names.data.len()
             + self.headers.values.data.len()
     }
+}
+
+/// Returns whether `ends` divides `0..len` into ranges.
+fn covers(ends: &[u32], len: usize) -> bool {
+    ends.is_sorted() && ends.last().map_or(0, |end| *end as usize) == len
 }

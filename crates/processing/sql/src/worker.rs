@@ -10,11 +10,13 @@
 //! An [`crate::Engine`] without [`Workers`] runs statements itself, as in a worker and in tests.
 
 mod batch;
+mod columns;
 pub(crate) mod continuous;
 mod follow;
 mod guest;
 mod link;
 mod message;
+mod outcome;
 mod pool;
 mod process;
 mod proxy;
@@ -23,8 +25,9 @@ mod services;
 mod spool;
 pub(crate) mod statement;
 
+pub(crate) use columns::{decode_columns, encode_columns};
 pub(crate) use link::{Channel, Link};
-pub(crate) use message::{Message, decode_columns, encode_columns};
+pub(crate) use message::Message;
 pub(crate) use pool::{Worker, Workers};
 pub use process::WORKER_COMMAND;
 pub(crate) use proxy::Proxy;

@@ -2,7 +2,6 @@
 //! operators. Its tasks stay in the node with their reads, writes and transactions, so a death of
 //! the worker loses only what was not committed.
 
-mod outcome;
 pub(super) mod stateful;
 pub(super) mod stateless;
 

@@ -3,25 +3,17 @@
 
 use super::proxy::wait;
 use super::services::Lookup;
-use super::{Channel, Message, Proxy, decode_columns, encode_columns};
+use super::{Channel, Message, Proxy, decode_columns, encode_columns, outcome};
 use crate::{Engine, Error};
 use async_trait::async_trait;
-use millstream_record::{Columns, Failure, Outcome, Output};
+use millstream_record::{Columns, Outcome};
 use millstream_task::{
     Error as TaskError, FunctionReference, FunctionRunner, FunctionUse, OpenFunction,
     OperatorError, Origin,
 };
 use millstream_types::PartitionIndex;
-use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use tokio::sync::Mutex;
-
-/// An outcome without its records, which are the parts of the message.
-#[derive(Serialize, Deserialize)]
-struct Answer {
-    outputs: Vec<(usize, Vec<u32>)>,
-    failures: Vec<(u32, String)>,
-}
 
 struct RemoteGuest(Mutex<Channel>);
 
@@ -45,7 +37,7 @@ pub(super) async fn serve(
                 topic: &topic,
                 partition,
             };
-            let records = decode_columns(input.part(0)?)?;
+            let records = decode_columns(input.into_part()?)?;
             Ok::<_, Error>(encode(guest.call_blocking(origin, &records, &is_cancelled)))
         });
         let answer = called.await.map_err(|error| Error::Aborted {
@@ -96,39 +88,12 @@ impl OpenFunction for RemoteGuest {
 }
 
 fn encode(called: Result<Outcome, OperatorError>) -> Message {
-    let Outcome { outputs, failures } = match called {
-        Ok(outcome) => outcome,
-        Err(error) => {
-            return Message::new(&Err::<(), _>(TaskError::new(error.kind, error.message)));
-        }
-    };
-    let parts = Vec::from_iter(outputs.iter().map(|one| encode_columns(&one.records)));
-    let answer = Answer {
-        outputs: outputs
-            .into_iter()
-            .map(|one| (one.topic, one.inputs))
-            .collect(),
-        failures: failures
-            .into_iter()
-            .map(|one| (one.input, one.message))
-            .collect(),
-    };
-    Message::new(&Ok::<_, TaskError>(answer)).with(parts)
+    match called.map(outcome::encode_whole) {
+        Ok((head, parts)) => Message::new(&Ok::<_, TaskError>(head)).with(parts),
+        Err(error) => Message::new(&Err::<(), _>(TaskError::new(error.kind, error.message))),
+    }
 }
 
 fn decode(message: Message) -> Result<Outcome, Error> {
-    let answer = message.head::<Result<Answer, TaskError>>()??;
-    let mut outcome = Outcome::default();
-    for ((topic, inputs), part) in answer.outputs.into_iter().zip(message.parts) {
-        let records = decode_columns(part)?;
-        outcome.outputs.push(Output {
-            topic,
-            records,
-            inputs,
-        });
-    }
-    for (input, message) in answer.failures {
-        outcome.failures.push(Failure { input, message });
-    }
-    Ok(outcome)
+    outcome::decode(message.head::<Result<_, TaskError>>()??, message.parts)
 }

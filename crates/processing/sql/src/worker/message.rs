@@ -2,7 +2,6 @@
 
 use crate::Error;
 use bytes::{Buf, BufMut, Bytes};
-use millstream_record::{BinaryColumn, Columns};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -39,6 +38,11 @@ impl Message {
         part.ok_or_else(|| malformed("a part is missing"))
     }
 
+    /// Returns the first part as the only owner of its buffer, which a decoder can then reuse.
+    pub(super) fn into_part(self) -> Result<Bytes, Error> {
+        self.part(0)
+    }
+
     pub(super) fn bytes(&self) -> usize {
         self.json.len() + self.parts.iter().map(Bytes::len).sum::<usize>()
     }
@@ -47,59 +51,6 @@ impl Message {
 pub(super) fn malformed(cause: impl std::fmt::Display) -> Error {
     let reason = format!("a message between the node and an SQL worker is malformed: {cause}");
     Error::Internal { reason }
-}
-
-/// Encodes records with their offsets.
-pub(crate) fn encode_columns(records: &Columns) -> Bytes {
-    encode_range(
-        records,
-        0..records.len(),
-        records.payload_bytes() + 28 * records.len(),
-    )
-}
-
-/// Encodes some of the records, which need about `bytes`.
-pub(super) fn encode_range(
-    records: &Columns,
-    range: std::ops::Range<usize>,
-    bytes: usize,
-) -> Bytes {
-    let mut out = Vec::with_capacity(bytes);
-    for at in range {
-        out.put_i64_le(records.offsets[at]);
-        out.put_i64_le(records.timestamps[at]);
-        put(&mut out, records.keys.get(at));
-        put(&mut out, records.values.get(at));
-        for (name, value) in records.headers.get(at) {
-            put(&mut out, Some(name.as_bytes()));
-            put(&mut out, value);
-        }
-        put(&mut out, None);
-    }
-    out.into()
-}
-
-/// Reverses [`encode_columns`].
-pub(crate) fn decode_columns(bytes: Bytes) -> Result<Columns, Error> {
-    let mut rest = &bytes[..];
-    let mut records = Columns {
-        values: BinaryColumn::with_capacity(0, bytes.len()),
-        ..Columns::default()
-    };
-    let mut headers = Vec::new();
-    while !rest.is_empty() {
-        let offset = rest.try_get_i64_le().map_err(malformed)?;
-        let timestamp = rest.try_get_i64_le().map_err(malformed)?;
-        let key = take(&mut rest)?;
-        let value = take(&mut rest)?;
-        while let Some(name) = take(&mut rest)? {
-            headers.push((str::from_utf8(name).map_err(malformed)?, take(&mut rest)?));
-        }
-        let at = records.len();
-        records.push(timestamp, key, value, headers.drain(..));
-        records.offsets[at] = offset;
-    }
-    Ok(records)
 }
 
 pub(super) fn put(out: &mut Vec<u8>, value: Option<&[u8]>) {

@@ -76,7 +76,7 @@ impl Proxy {
         context.counters.add_read(bytes_read);
         let mut entries = Vec::with_capacity(count);
         while entries.len() < count {
-            let records = decode_columns(channel.next().await?.part(0)?)?;
+            let records = decode_columns(channel.next().await?.into_part()?)?;
             for (key, value) in records.keys.iter().zip(records.values.iter()) {
                 entries.push((
                     key.unwrap_or_default().into(),

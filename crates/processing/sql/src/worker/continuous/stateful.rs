@@ -1,10 +1,11 @@
 //! Both ends of the calls to an operator with state and without timers. Calls without an answer
 //! travel with the next call that has one.
 
-use super::{Connection, PLANNED, Planned, Supervisor, outcome};
+use super::{Connection, PLANNED, Planned, Supervisor};
 use crate::Error;
-use crate::worker::message::{encode_range, malformed, put, take};
-use crate::worker::{Channel, Message, decode_columns, encode_columns};
+use crate::worker::columns::encode_range;
+use crate::worker::message::{malformed, put, take};
+use crate::worker::{Channel, Message, decode_columns, encode_columns, outcome};
 use async_trait::async_trait;
 use bytes::Bytes;
 use millstream_record::Columns;
@@ -210,7 +211,7 @@ impl StatefulOperator for RemoteOperator {
         while !rest.is_empty() {
             state(take(&mut rest)?.unwrap_or_default(), take(&mut rest)?);
         }
-        Ok(decode_columns(answer.part(0)?)?)
+        Ok(decode_columns(answer.into_part()?)?)
     }
 
     fn is_flushing(&self) -> bool {
@@ -267,7 +268,7 @@ pub(in crate::worker) async fn serve(request: Message, channel: &Channel) -> Res
     let mut pending = PendingFlush::default();
     while let Some(request) = channel.recv().await? {
         let calls: Vec<Call> = request.head()?;
-        let part = request.part(0)?;
+        let mut part = request.into_part()?;
         let mut answer = Message::default();
         for call in calls {
             match call {
@@ -284,7 +285,7 @@ pub(in crate::worker) async fn serve(request: Message, channel: &Channel) -> Res
                     }
                 }
                 Call::Process(from, now) => {
-                    let records = decode_columns(part.clone())?;
+                    let records = decode_columns(mem::take(&mut part))?;
                     let result = operator.process(from, &records, now).await;
                     answer = processed(result, operator.event_time(from));
                 }

@@ -1,9 +1,9 @@
 //! Both ends of the calls to the operator of one partition of a stream without state.
 
-use super::{Connection, PLANNED, Planned, Supervisor, outcome};
+use super::{Connection, PLANNED, Planned, Supervisor};
 use crate::Error;
 use crate::worker::message::malformed;
-use crate::worker::{Channel, Message, decode_columns, encode_columns};
+use crate::worker::{Channel, Message, decode_columns, encode_columns, outcome};
 use async_trait::async_trait;
 use millstream_record::Columns;
 use millstream_task::{Error as TaskError, Operator, OperatorError, Outcome, Plan};
@@ -49,7 +49,7 @@ pub(in crate::worker) async fn serve(request: Message, channel: &Channel) -> Res
     let refuse =
         |kind, text| Message::new(&Answer::Err(TaskError::new(kind, outcome::shorten(text))));
     while let Some(request) = channel.recv().await? {
-        let input = decode_columns(request.part(0)?)?;
+        let input = decode_columns(request.into_part()?)?;
         let answer = match operator.process(&input).await.map(outcome::encode) {
             Ok(Some((head, parts))) => Message::new(&Answer::Ok(head)).with(parts),
             // The task then halves the batch.

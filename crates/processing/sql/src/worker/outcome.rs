@@ -1,8 +1,8 @@
 //! The outcome of a batch as the parts of a message, within limits that protect the node.
 
+use super::message::malformed;
+use super::{decode_columns, encode_columns};
 use crate::Error;
-use crate::worker::message::malformed;
-use crate::worker::{decode_columns, encode_columns};
 use bytes::Bytes;
 use millstream_task::{Failure, Outcome, Output};
 use serde::{Deserialize, Serialize};
@@ -22,30 +22,29 @@ pub(super) struct Head {
 }
 
 /// Returns `None` for an outcome above [`BYTES_MAX`].
-pub(super) fn encode(outcome: Outcome) -> Option<(Head, Vec<Bytes>)> {
-    let failures = Vec::from_iter(
-        outcome
-            .failures
-            .into_iter()
-            .map(|one| (one.input, shorten(one.message))),
-    );
-    let outputs = outcome.outputs.iter();
-    let sizes = outputs
-        .clone()
-        .map(|one| one.records.payload_bytes() + one.records.len() * RECORD_BYTES);
-    if sizes
-        .chain(failures.iter().map(|(_, text)| text.len()))
-        .sum::<usize>()
-        > BYTES_MAX
-    {
-        return None;
+pub(super) fn encode(mut outcome: Outcome) -> Option<(Head, Vec<Bytes>)> {
+    let mut bytes = 0;
+    for failure in &mut outcome.failures {
+        failure.message = shorten(std::mem::take(&mut failure.message));
+        bytes += failure.message.len();
     }
-    let topics = outputs.clone().map(|one| one.topic).collect();
-    let parts = outputs.flat_map(|one| {
+    for Output { records, .. } in &outcome.outputs {
+        bytes += records.payload_bytes() + records.len() * RECORD_BYTES;
+    }
+    (bytes <= BYTES_MAX).then(|| encode_whole(outcome))
+}
+
+/// Encodes an outcome without limits, for a message to a worker.
+pub(super) fn encode_whole(Outcome { outputs, failures }: Outcome) -> (Head, Vec<Bytes>) {
+    let head = Head {
+        topics: outputs.iter().map(|one| one.topic).collect(),
+        failures: Vec::from_iter(failures.into_iter().map(|one| (one.input, one.message))),
+    };
+    let parts = outputs.into_iter().flat_map(|one| {
         let inputs = Vec::from_iter(one.inputs.iter().flat_map(|input| input.to_le_bytes()));
         [encode_columns(&one.records), inputs.into()]
     });
-    Some((Head { topics, failures }, parts.collect()))
+    (head, parts.collect())
 }
 
 pub(super) fn decode(head: Head, parts: Vec<Bytes>) -> Result<Outcome, Error> {
