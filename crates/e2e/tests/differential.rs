@@ -79,9 +79,11 @@ fn compare(script: &str, first: &str, node: &Node, kafka: &Kafka) -> Vec<Value> 
 fn responses_differ_from_kafka_only_as_documented() {
     let (mut node, mut kafka) = start(USERS, &[]);
     let mut printed = compare("differential/main.py", "talk", &node, &kafka);
-    // Acknowledged changes must survive the kill.
-    node.kill_and_restart();
+    // Acknowledged changes must survive the kill. The node starts last, because the sessions of its
+    // group members would expire while Kafka starts on a busy machine.
+    node.kill();
     kafka.kill_and_restart();
+    node.restart();
     printed.extend(compare("differential/main.py", "ask", &node, &kafka));
     assert_explained(&printed);
 }

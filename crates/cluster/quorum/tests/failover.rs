@@ -13,11 +13,15 @@ use millstream_peer::{Client, Identity, Listener, Secret, Services, Stream, Toke
 use millstream_quorum::{Config, Handle, Inbound, RemotePeers, Service};
 use millstream_runtime::Runtime;
 use millstream_types::{BrokerId, ClusterId};
+use parking_lot::Mutex;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 use uuid::Uuid;
+
+/// One test measures time, and the other one takes all processors, so they take turns.
+static PROCESSORS: Mutex<()> = Mutex::new(());
 
 struct Calls(Inbound);
 
@@ -115,11 +119,17 @@ fn three() -> Vec<Node> {
         );
         std::thread::sleep(Duration::from_millis(1));
     }
+    for node in &nodes {
+        node.wait(Duration::from_secs(30), |image| {
+            (1..=3).all(|id| image.is_alive(BrokerId(id)))
+        });
+    }
     nodes
 }
 
 #[test]
 fn the_others_fence_a_killed_controller_within_two_seconds() {
+    let _turn = PROCESSORS.lock();
     let mut took = Vec::new();
     for _ in 0..3 {
         let mut nodes = three();
@@ -149,6 +159,7 @@ fn the_others_fence_a_killed_controller_within_two_seconds() {
 /// default.
 #[test]
 fn no_broker_is_fenced_on_a_busy_machine() {
+    let _turn = PROCESSORS.lock();
     let nodes = three();
     let seconds = std::env::var("MILLSTREAM_BUSY_SECONDS").map_or(3, |text| text.parse().unwrap());
     let end = Instant::now() + Duration::from_secs(seconds);

@@ -36,6 +36,8 @@ async function startProvider() {
   console.info = console.warn = () => undefined
   const { default: Provider } = await import(require.resolve('oidc-provider'))
   const server = await listen()
+  // The default closes an idle connection after about the time between two logins, just when the node uses it again.
+  server.keepAliveTimeout = 0
   // Another site than the console's, so that the rules for cookies apply.
   issuer = `http://localhost:${server.address().port}`
   const clients = [{ client_id: 'console', client_secret: 'a+b/c', redirect_uris: [`${base}/v1/session/oidc/callback`] }]

@@ -3,6 +3,7 @@ committed and aborted transactions. Compares the records that remain.
 """
 
 import json
+import pathlib
 import random
 import time
 
@@ -10,6 +11,7 @@ import shares
 from batch import CODECS, NOW, record, with_header
 from commits import DELETE_GROUPS
 from fetches import offset_at, reading
+from pair import until
 from prepare import join_sharing
 from producers import ADD_PARTITIONS, COMMITTED, END, FETCH, INIT, LIST_OFFSETS, TRANSACTIONAL, own
 from requests import Own
@@ -17,7 +19,7 @@ from resources import create, delete
 from stored import batches
 from transactions import OPEN_MS
 
-PRODUCE = 0
+PRODUCE, DESCRIBE_LOG_DIRS = 0, 35
 MINUTE = 60_000
 OPTIONS = {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0", "segment.ms": str(10 * MINUTE)}
 KEYS = [b"a", b"b", b"c", b"d"]
@@ -25,10 +27,10 @@ KEYS = [b"a", b"b", b"c", b"d"]
 FIRST = NOW - 10 * 24 * 60 * MINUTE
 # The timestamps may be more than an hour in the future.
 FADES = OPTIONS | {"delete.retention.ms": "0", "message.timestamp.after.max.ms": str(24 * 60 * MINUTE)}
-# Three rounds would be enough if neither broker were ever late.
+# Compactions after which no tombstone or marker is left to expire.
 ROUNDS = 5
-# Seconds until a broker starts to compact a log, and until it must have finished.
-BEGUN, LIMIT = 1, 15
+# Seconds until both brokers must have the same records.
+LIMIT = 15
 
 
 class Writer:
@@ -113,9 +115,23 @@ def compact(comparison, seed, topics):
         writer, beside = writers[-1]
         beside.follow(writer.open(NOW + 50 * MINUTE))
         written[topic] = total(writers)
-    time.sleep(BEGUN)
+    until_compacted(comparison.pair, topics)
     for topic, records in written.items():
         yield topic, (records, left(comparison.pair, topic))
+
+
+def until_compacted(pair, topics):
+    """Waits until both brokers have compacted all closed segments of the topics."""
+    for peer in pair.peers:
+        folder = pathlib.Path(peer.ask(DESCRIBE_LOG_DIRS, 4, {"Topics": []})["Results"][0]["LogDir"])
+        for topic in topics:
+            until(f"{topic} is compacted in {folder}", lambda: is_compacted(folder, topic))
+
+
+def is_compacted(folder, topic):
+    active = max(int(segment.stem) for segment in folder.glob(f"{topic}-0/*.log"))
+    checkpoint = folder / "cleaner-offset-checkpoint"
+    return checkpoint.exists() and f"{topic} 0 {active}" in checkpoint.read_text().splitlines()
 
 
 def left(pair, topic):
@@ -143,7 +159,7 @@ def fade(comparison, seed, topics):
         for topic in topics:
             records = with_header(record(0, 0, b"v", b"%d" % at), 1, (NOW + at * 20 * MINUTE,) * 2)
             comparison.ask(*sent(topic, records))
-        time.sleep(BEGUN)
+        until_compacted(comparison.pair, topics)
     for topic, end in written.items():
         left(comparison.pair, topic)
         comparison.follow(look(seed, topic, end))

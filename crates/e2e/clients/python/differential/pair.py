@@ -109,6 +109,12 @@ class Pair:
         ready(self, "a transaction is read", DESCRIBE_TRANSACTIONS, 0, {"TransactionalIds": ["tx"]}, "TransactionStates")
         body = {"TransactionalId": None, "TransactionTimeoutMs": 0, "ProducerId": -1, "ProducerEpoch": -1}
         ready(self, "a producer gets an id", INIT_PRODUCER_ID, 4, body)
+        self.share_state_loaded()
+
+    def share_state_loaded(self):
+        """Waits until both share coordinators answer. Kafka names its coordinator before that has loaded its log."""
+        *_, body = shares.state(shares.GROUP, shares.TOPIC, self.epochs[shares.TOPIC])
+        ready(self, "a share group's state is read", shares.READ_SUMMARY, 0, body, "Results", "Partitions")
 
     def released(self, group, topic, acquired):
         """Waits until both brokers have released the records of a share group member (see shares.acquired). A Kafka

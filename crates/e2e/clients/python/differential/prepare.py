@@ -53,9 +53,11 @@ def prepare_shares(pair):
         topic = base64.urlsafe_b64encode(uuid.UUID(ids[shares.TOPIC]).bytes).decode().rstrip("=")
         body = {"KeyType": shares.SHARE_KEY, "CoordinatorKeys": [f"{shares.GROUP}:{topic}:0"]}
         until("there is a share coordinator", lambda: is_ready(peer.ask(FIND_COORDINATOR, 6, body, 60), "Coordinators"))
+    pair.share_state_loaded()
     ready(pair, "a share group has options", *shares.options(shares.GROUP), "Responses")
     for group in (*consumers.GROUPS, *upgrades.GROUPS, *requests.GROUPS, changes.WATCHING):
         ready(pair, "a consumer group has options", *consumers.options(group), "Responses")
+    pair.settle()
     pair.share_epoch = join_sharing(pair)
 
 

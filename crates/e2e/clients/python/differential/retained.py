@@ -8,7 +8,7 @@ import random
 import time
 
 from batch import NOW
-from compacted import BEGUN, MINUTE, PRODUCE, Writer, left, look
+from compacted import MINUTE, PRODUCE, Writer, left, look
 from producers import DESCRIBE, ENDED
 from resources import TOPIC, alter, create, delete
 
@@ -17,6 +17,8 @@ OPTIONS = {"segment.ms": str(10 * MINUTE)}
 # time.
 LIMITS = [{"retention.ms": str(39 * MINUTE)}, {"retention.ms": "0"}, {"retention.bytes": "0"}, {"retention.bytes": "400"}]
 KEEPS_ALL = {"retention.ms": "-1", "retention.bytes": "-1"}
+# Seconds until a broker starts to delete segments.
+BEGUN = 1
 KINDS = [["plain", "idempotent"], ["idempotent"], ["plain", "idempotent", "transactional"]]
 
 
