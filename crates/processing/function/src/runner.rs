@@ -38,7 +38,7 @@ pub struct Runner {
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct Key {
     function: String,
-    spec: Value,
+    spec: Arc<Value>,
     used_for: FunctionUse,
 }
 
@@ -74,11 +74,24 @@ impl Runner {
         })
     }
 
+    /// Returns the caller of the deployed spec if it is open. A check on produce asks for each
+    /// batch, so the spec is neither copied nor hashed.
+    fn ready(&self, name: &str, used_for: FunctionUse) -> Option<(Arc<Value>, Arc<Caller>)> {
+        let callers = self.callers.lock();
+        let (key, opening) = callers.iter().find(|(key, _)| {
+            key.function == name
+                && key.used_for == used_for
+                && self.with_deployment(name, |found| found.spec == *key.spec) == Ok(true)
+        })?;
+        let caller = opening.borrow().clone()?.ok()?;
+        Some((key.spec.clone(), caller))
+    }
+
     /// Waits for a caller. It is opened in a task of its own, so a user that gives up loses nothing.
     async fn caller(
         &self,
         function: &str,
-        spec: &Value,
+        spec: &Arc<Value>,
         used_for: FunctionUse,
     ) -> Result<Arc<Caller>, Error> {
         let mut opening = self.start(Key {
@@ -120,7 +133,7 @@ impl Runner {
             caller.tick();
             // This task and the channel have one reference each.
             let is_used = Arc::strong_count(caller) > 2;
-            let is_deployed = self.with_deployment(&key.function, |found| found.spec == key.spec);
+            let is_deployed = self.with_deployment(&key.function, |found| found.spec == *key.spec);
             if !is_used && is_deployed != Ok(true) {
                 break;
             }
@@ -130,7 +143,7 @@ impl Runner {
 
     async fn prepare(&self, key: &Key) -> Result<Arc<Caller>, Error> {
         let mut deployment = self.with_deployment(&key.function, Deployment::clone)?;
-        deployment.spec = key.spec.clone();
+        deployment.spec = Value::clone(&key.spec);
         let spec = FunctionSpec::of(&deployment, self.ports.engine.limits())?;
         let caller = Caller::open(&self.ports, &key.function, &spec, Some(key.used_for)).await?;
         caller.prepare().await?;
@@ -154,16 +167,23 @@ impl FunctionRunner for Runner {
         function: &FunctionReference,
         used_for: FunctionUse,
     ) -> Result<Arc<dyn OpenFunction>, Error> {
-        let spec = self.with_deployment(&function.name, |found| match &function.component {
-            Some(component) => pinned_spec(found, component),
-            None => found.spec.clone(),
-        })?;
-        let caller = self.caller(&function.name, &spec, used_for).await?;
+        let current = if function.component.is_none()
+            && let Some(ready) = self.ready(&function.name, used_for)
+        {
+            ready
+        } else {
+            let spec = self.with_deployment(&function.name, |found| match &function.component {
+                Some(component) => Arc::new(pinned_spec(found, component)),
+                None => Arc::new(found.spec.clone()),
+            })?;
+            let caller = self.caller(&function.name, &spec, used_for).await?;
+            (spec, caller)
+        };
         Ok(Arc::new(Opened {
             runner: self.clone(),
             function: function.clone(),
             used_for,
-            current: Mutex::new((spec, caller)),
+            current: Mutex::new(current),
         }))
     }
 }
@@ -184,12 +204,12 @@ struct Opened {
     function: FunctionReference,
     used_for: FunctionUse,
     /// Caller of the last call, with its spec.
-    current: Mutex<(Value, Arc<Caller>)>,
+    current: Mutex<(Arc<Value>, Arc<Caller>)>,
 }
 
 enum Generation {
     Open(Arc<Caller>),
-    New(Value),
+    New(Arc<Value>),
 }
 
 impl Opened {
@@ -200,10 +220,10 @@ impl Opened {
             return Ok(Generation::Open(caller.clone()));
         }
         self.runner.with_deployment(&self.function.name, |found| {
-            if found.spec == *spec {
+            if found.spec == **spec {
                 Generation::Open(caller.clone())
             } else {
-                Generation::New(found.spec.clone())
+                Generation::New(Arc::new(found.spec.clone()))
             }
         })
     }

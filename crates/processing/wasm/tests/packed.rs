@@ -71,7 +71,7 @@ fn row() -> impl Strategy<Value = Row> {
         ("[a-z]{1,4}", option::of(vec(any::<u8>(), 0..5))),
         0..3,
     ));
-    (0..3u16, bytes(), bytes(), option::of(any::<i64>()), headers).prop_map(
+    let general = (0..3u16, bytes(), bytes(), option::of(any::<i64>()), headers).prop_map(
         |(topic, key, value, time, headers)| Row {
             topic,
             key,
@@ -79,7 +79,19 @@ fn row() -> impl Strategy<Value = Row> {
             time,
             headers,
         },
-    )
+    );
+    prop_oneof![general, plain().prop_map(value_of)]
+}
+
+/// Returns a row that only has the value of a record.
+fn value_of(record: Plain) -> Row {
+    Row {
+        topic: 0,
+        key: None,
+        value: Some(record.2),
+        time: None,
+        headers: None,
+    }
 }
 
 fn action() -> impl Strategy<Value = GuestAction> {
@@ -93,6 +105,11 @@ fn action() -> impl Strategy<Value = GuestAction> {
 }
 
 fn send(out: &mut Guest, row: &Row) {
+    if let (0, None, Some(Some(value)), None, None) =
+        (row.topic, &row.key, &row.value, row.time, &row.headers)
+    {
+        return out.value(value);
+    }
     let mut sent = out.row().topic(row.topic);
     if let Some(key) = &row.key {
         sent = sent.key(key.as_deref());
@@ -198,6 +215,14 @@ fn sixteen_digits_in_a_row_are_flagged_at_every_position() {
     }
 }
 
+#[test]
+fn digits_of_several_values_are_not_flagged() {
+    let input = columns(&vec![(0, None, Some(b"1234".to_vec()), Vec::new()); 8]);
+    let mut packed = Vec::new();
+    assert!(pack(&input, &mut packed));
+    assert_eq!(packed[16] & 4, 0);
+}
+
 /// Computes the expected result without the packed format.
 fn expected(records: &[Plain], actions: &[GuestAction]) -> (Vec<Output>, Vec<Failure>) {
     let mut outputs: Vec<Output> = (0..3)
@@ -277,6 +302,20 @@ proptest! {
         let (outputs, failures) = expected(&records, &actions);
         prop_assert_eq!(outcome.failures, failures);
         prop_assert_eq!(outcome.outputs, outputs);
+    }
+
+    #[test]
+    fn new_values_inherit_the_rest_within_the_limits(pairs in vec((plain(), plain()), 1..30)) {
+        let (records, others): (Vec<Plain>, Vec<Plain>) = pairs.into_iter().unzip();
+        let actions: Vec<_> = others.into_iter().map(|other| GuestAction::Rows(vec![value_of(other)])).collect();
+        let input = columns(&records);
+        let packed = [packed_by_guest(records.len(), &actions)];
+        let within = |bytes_max, records_max| Assembler { bytes_max, records_max, ..assembler(&input) }.assemble(&packed);
+        let (outputs, _) = expected(&records, &actions);
+        let bytes = outputs[0].records.payload_bytes();
+        prop_assert_eq!(within(bytes, records.len()).unwrap().outputs, outputs);
+        prop_assert!(within(bytes, records.len() - 1).is_err());
+        prop_assert!(bytes == 0 || within(bytes - 1, records.len()).is_err());
     }
 
     #[test]

@@ -74,6 +74,16 @@ impl GuestCall {
             .encode(arrays, rows)
             .map_err(|error| self.error(None, &format!("an argument has no JSON form: {error}")))?;
         let mut records = Columns::default();
+        if nulls.iter().any(Option::is_none) {
+            records.offsets.extend((0_i64..).take(rows));
+            records.timestamps.resize(rows, 0);
+            records.values = values;
+            for _ in 0..rows {
+                records.keys.push(None);
+                records.headers.push([]);
+            }
+            return Ok(records);
+        }
         for (row, value) in values.iter().enumerate() {
             let mut arguments = nulls.iter();
             if nulls.is_empty()

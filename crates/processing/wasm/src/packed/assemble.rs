@@ -115,10 +115,39 @@ impl Assembler<'_> {
             fail(chunk, &mut verdicts, &mut failures)?;
         }
         failures.sort_by_key(|failure| failure.input);
-        let outputs = Writer::new(self, &chunks).write(&chunks, &verdicts)?;
+        let outputs = match self.mapped(&chunks) {
+            Some(output) => vec![output],
+            None => Writer::new(self, &chunks).write(&chunks, &verdicts)?,
+        };
         Ok(Processed {
             outcome: Outcome { outputs, failures },
             states: state_changes(&chunks, states)?,
+        })
+    }
+
+    /// Copies whole columns of the input if only the values are new. [`Writer`] handles all other
+    /// results, and reports exceeded limits.
+    fn mapped(&self, chunks: &[Chunk<'_>]) -> Option<Output> {
+        let [chunk] = chunks else { return None };
+        let rows = self.input.len();
+        if self.outputs == 0 || !(1..=self.records_max).contains(&rows) {
+            return None;
+        }
+        let mut values = BinaryColumn::with_capacity(rows, chunk.mapped_bytes(rows)?);
+        for row in 0..rows {
+            values.push(chunk.values.written(row).as_deref());
+        }
+        let records = Columns {
+            offsets: (0..).take(rows).collect(),
+            timestamps: self.input.timestamps.clone(),
+            keys: self.input.keys.clone(),
+            values,
+            headers: self.input.headers.clone(),
+        };
+        (records.payload_bytes() <= self.bytes_max).then(|| Output {
+            topic: 0,
+            records,
+            inputs: (0..).take(rows).collect(),
         })
     }
 

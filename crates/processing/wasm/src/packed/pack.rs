@@ -36,7 +36,7 @@ pub fn pack_call(records: &Columns, call: &Call<'_>, now: i64, to: &mut Vec<u8>)
             STATES_ASCII,
             keys.data().is_ascii() && values.data().is_ascii(),
         )
-        | flag(LONG_DIGITS, has_long_digits(values.data()));
+        | flag(LONG_DIGITS, any_has_long_digits(&values));
     let kinds: Vec<u8> = call.timers.iter().copied().map(u8::from).collect();
     let mut packer = pack_records(records, &V2, flags, to);
     packer.bytes(call.topic.as_bytes());
@@ -66,7 +66,7 @@ fn pack_records<'a>(
     let flags = flags
         | flag(KEYS_ASCII, records.keys.data().is_ascii())
         | flag(VALUES_ASCII, records.values.data().is_ascii())
-        | flag(LONG_DIGITS, has_long_digits(records.values.data()));
+        | flag(LONG_DIGITS, any_has_long_digits(&records.values));
     to.clear();
     // Without states, this is enough for all sections.
     to.reserve(1024 + records.payload_bytes() + (records.len() + headers) * 32);
@@ -101,6 +101,12 @@ const fn flag(bit: u32, is_set: bool) -> u32 {
 /// Encodes a count or a position. A batch in which it does not fit is rejected as a whole.
 fn word(number: usize) -> [u8; 4] {
     u32::try_from(number).unwrap_or(u32::MAX).to_le_bytes()
+}
+
+/// Checks each value only if the whole column has such digits. They may belong to several short
+/// numbers, such as counts, and the flag makes all JSON of the batch slow to parse in JavaScript.
+fn any_has_long_digits(column: &BinaryColumn) -> bool {
+    has_long_digits(column.data()) && column.iter().flatten().any(has_long_digits)
 }
 
 /// Returns whether `bytes` has `DIGITS_ROUNDED` digits in a row. Such a run covers one of the

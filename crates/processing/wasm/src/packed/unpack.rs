@@ -209,6 +209,16 @@ impl<'a> Chunk<'a> {
         Sections { bytes, at: 0 }.chunk(&counts)
     }
 
+    /// Returns the size of the values, if the batch only gives each of its `inputs` records one new
+    /// value for the first topic.
+    pub(super) fn mapped_bytes(&self, inputs: usize) -> Option<usize> {
+        let unused = [self.keep, self.failed, self.row_topics, self.row_inherits];
+        let is_mapped = self.rows == inputs
+            && unused.iter().all(|section| section.is_empty())
+            && (0..inputs).all(|row| self.row_input(row) as usize == row);
+        is_mapped.then_some(self.values.data.len())
+    }
+
     /// Returns the output topic of a kept input record.
     #[inline]
     pub fn keep_topic(&self, input: usize) -> u8 {

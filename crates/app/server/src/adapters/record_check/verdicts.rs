@@ -164,6 +164,18 @@ impl Checker<'_> {
     /// Accepts each input that has exactly one output, with the same key.
     fn judge(&self, input: &Columns, mut outcome: Outcome, verdicts: &mut Verdicts) {
         let output = outcome.outputs.pop().unwrap_or_default();
+        let accepts_all = outcome.failures.is_empty()
+            && output
+                .inputs
+                .iter()
+                .map(|from| *from as usize)
+                .eq(0..input.len())
+            && output.records.keys == input.keys;
+        if accepts_all && verdicts.records.is_empty() {
+            verdicts.records = output.records;
+            verdicts.records.timestamps.clone_from(&input.timestamps);
+            return;
+        }
         let mut failures = outcome.failures.iter().peekable();
         let mut next = 0;
         for at in 0..input.len() {
