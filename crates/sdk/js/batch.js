@@ -102,8 +102,10 @@ export class Batch {
     this.stateValues = new Column(bytes, view, 20, true, (flags & STATES_ASCII) !== 0);
     this.stateTimers = numbers(BigInt64Array, view, 23);
     this.stateExpiries = numbers(BigInt64Array, view, 24);
-    /** Latest change of each state, or undefined. */
-    this.changes = Array.from({ length: view.getUint32(20, true) });
+    /** Messages of the failed records, by index. */
+    this.failures = new Map();
+    /** Each state, or undefined until a record uses it. */
+    this.states = Array.from({ length: view.getUint32(20, true) });
   }
 
   stateIndex(index) {
@@ -151,14 +153,21 @@ export class Record {
   }
 
   get state() {
-    if (this._state === undefined) {
-      const index = this.batch.stateIndex(this.index);
-      if (index === NO_STATE) {
-        throw new Error(context.state ? "the record has no key, so it has no state" : "the function has no state here; deploy it with --state");
-      }
-      this._state = new State(this.batch, this.index, index);
+    const batch = this.batch;
+    const index = batch.stateIndexes[this.index] ?? NO_STATE;
+    if (index === NO_STATE) {
+      throw new Error(context.state ? "the record has no key, so it has no state" : "the function has no state here; deploy it with --state");
     }
-    return this._state;
+    const state = (batch.states[index] ??= new State(batch, this.index, index));
+    if (state.input < this.index) {
+      if (batch.failures.size > 0) {
+        state.settle();
+      }
+      state.input = this.index;
+      state.oldText = state.text;
+      state.oldTimes = state.times;
+    }
+    return state;
   }
 
   toJSON() {

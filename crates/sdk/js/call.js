@@ -8,6 +8,7 @@ import { hint } from "./globals.js";
 import { shown } from "./inspect.js";
 import { Output, Results } from "./output.js";
 import { NEVER_SETTLED, forgetJobs, hasJobs, runJobs } from "./promise.js";
+import { takeChanges } from "./state.js";
 
 /** No record starts while this many requests wait, which bounds the memory of their responses. */
 const REQUESTS_MAX = 256;
@@ -39,7 +40,7 @@ export class Call {
     this.process = module.process ?? missing("process(record, out)");
     this.timer = module.timer ?? missing("timer(timer, out)");
     this.batch = batch;
-    this.results = new Results(batch.length);
+    this.results = new Results(batch.length, batch.failures);
     /** Records that wait, each with the number of its promises and requests that are still open. */
     this.tasks = [];
     /** For the state of each waiting record, the later records with that state. */
@@ -69,8 +70,7 @@ export class Call {
     while (this.tasks.length > 0) {
       this.exchange();
     }
-    // The changes refer to the batch. Without this cycle, the engine frees the batch at once.
-    return this.results.pack(batch.changes.splice(0).filter(Boolean));
+    return this.results.pack(takeChanges(batch));
   }
 
   /** Runs a record until it is complete or waits. Returns whether it waits. */
@@ -83,13 +83,7 @@ export class Call {
     } catch (error) {
       results.fail(index, messageOf(error));
     }
-    if ((returned !== undefined || requests.length > 0 || hasJobs()) && this.suspend(record, returned)) {
-      return true;
-    }
-    if (record._state !== undefined) {
-      this.commit(record);
-    }
-    return false;
+    return (returned !== undefined || requests.length > 0 || hasJobs()) && this.suspend(record, returned);
   }
 
   /** Runs the promise callbacks of a record. Returns whether the record still waits afterwards. */
@@ -151,7 +145,6 @@ export class Call {
     const complete = this.tasks.filter((task) => task.open === 0);
     this.tasks = this.tasks.filter((task) => task.open > 0);
     for (const { record } of complete) {
-      this.commit(record);
       this.startQueued(this.batch.stateIndex(record.index));
     }
   }
@@ -164,12 +157,5 @@ export class Call {
       }
     }
     this.queues.delete(state);
-  }
-
-  /** Makes a record's change of state visible, unless the record has failed. */
-  commit({ _state: state, index }) {
-    if (state?.isChanged && !this.results.failures.has(index)) {
-      this.batch.changes[state.index] = state;
-    }
   }
 }

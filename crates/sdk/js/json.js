@@ -15,7 +15,7 @@ function marker() {
 
 /** Parses valid JSON again, with bigints for the integers that a number cannot hold. `parsed` is the result of `JSON.parse(text)`. */
 function withExactIntegers(text, parsed) {
-  if (!LONG_DIGITS.test(text)) {
+  if (text.length < 16 || !LONG_DIGITS.test(text)) {
     return parsed;
   }
   let mark;

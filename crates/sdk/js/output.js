@@ -182,10 +182,10 @@ export class Output {
 
 /** Results of the records in a batch. */
 export class Results {
-  constructor(records) {
+  constructor(records, failures) {
     this.records = records;
     /** Messages by input. */
-    this.failures = new Map();
+    this.failures = failures;
     this.kept = [];
     this.keptTopics = [];
     this.routed = false;
@@ -223,7 +223,7 @@ export class Results {
     }
     const rows = this.special.size === 0 ? [] : this.inputs.map((_, at) => this.special.get(at));
     const headers = rows.flatMap((row) => row?.headers ?? []);
-    const writer = new Writer([this.records, this.inputs.length, headers.length, this.failures.size, 0, states.length]);
+    const writer = new Writer([this.records, this.inputs.length, headers.length, this.failures.size, 0, states.indexes.length]);
     writer.verdicts(this);
     writer.rows(this, rows);
     writer.headers(rows, headers);
@@ -315,14 +315,13 @@ class Writer {
     this.view.setUint32(24, (packedKeys.latin1 ? KEYS_LATIN1 : 0) | (packedValues.latin1 ? VALUES_LATIN1 : 0), true);
   }
 
-  states(states) {
-    this.words(states.map((state) => state.index));
-    const texts = states.map((state) => state.text);
+  states({ indexes, texts, timers, expiries }) {
+    this.words(indexes);
     const values = column(texts, !texts.includes(null));
     this.column(values);
     this.bytes[24] |= values.latin1 ? STATES_LATIN1 : 0;
-    this.longs(states.map((state) => BigInt(state.due)));
-    this.longs(states.map((state) => BigInt(state.expiry)));
+    this.longs(timers);
+    this.longs(expiries);
   }
 
   shorts(numbers) {
