@@ -39,7 +39,7 @@ COMPARISONS = {
     "filter": ("JSON filter", {"settings": {"mode": "filter"}}, {"rust-1.0.0": 0.13, "rust": None, "js": 1.5, "go": 1.5, "python": 2.5}),
     "count": ("count by key and minute", {"settings": {"mode": "window"}, "state": {}}, {"rust": 0.2, "js": 1.2}),
     "avro": ("Avro filter", {"settings": {"mode": "filter"}, "inputs": ["avro"], "values": "decoded"}, {"rust": 0.5}),
-    "lookup": ("lookup in 10,000 keys", {"settings": {"mode": "lookup"}, "tables": ["users"]}, {"rust": 0.3}),
+    "lookup": ("lookup in 10,000 keys", {"settings": {"mode": "join"}, "tables": ["users"]}, {"rust": 0.3}),
 }
 # Values of processing.guarantee in Kafka Streams.
 STREAMS_GUARANTEES = {"at-least-once": "at_least_once", "exactly-once": "exactly_once_v2"}

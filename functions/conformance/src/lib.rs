@@ -53,6 +53,7 @@ impl Transform for Guest {
             "random" => Self::random,
             "filter" => Self::filter,
             "lookup" => Self::lookup,
+            "join" => Self::join,
             "http" => Self::http,
             "dedup" => Self::dedup,
             "count" => Self::count,
@@ -106,6 +107,26 @@ struct Event<'a> {
     amount: f64,
     #[serde(skip_deserializing)]
     fee: f64,
+}
+
+#[derive(Deserialize, Serialize)]
+struct Joined<'a> {
+    id: i64,
+    #[serde(borrow)]
+    user: Cow<'a, str>,
+    #[serde(borrow)]
+    kind: Cow<'a, str>,
+    #[serde(borrow)]
+    region: Cow<'a, str>,
+    amount: f64,
+    ts: i64,
+    ok: bool,
+    found: Option<User>,
+}
+
+#[derive(Deserialize, Serialize)]
+struct User {
+    name: String,
 }
 
 impl Guest {
@@ -205,6 +226,13 @@ impl Guest {
         };
         object.insert("found".into(), found.unwrap_or(Value::Null));
         out.json(&object)
+    }
+
+    /// The lookup of the benchmark, by data binding. The other languages do not have it.
+    fn join(&mut self, record: &Record, out: &mut Output) -> Done {
+        let mut event: Joined = record.json()?;
+        event.found = Table::open("users")?.get(&*event.user)?;
+        out.json(&event)
     }
 
     fn http(&mut self, record: &Record, out: &mut Output) -> Done {

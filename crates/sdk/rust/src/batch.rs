@@ -5,7 +5,7 @@ use crate::layout::{self, bit_at, i64_at, input, u32_at};
 use crate::state::{Change, States};
 use crate::{Output, State};
 use serde::Deserialize;
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
 
 /// A column of byte strings in the batch.
@@ -17,7 +17,7 @@ pub(crate) struct Column<'a> {
 }
 
 impl<'a> Column<'a> {
-    #[inline]
+    #[inline(always)]
     pub fn get(&self, index: usize) -> Option<&'a [u8]> {
         if bit_at(self.nulls, index) {
             return None;
@@ -38,6 +38,8 @@ pub struct Batch<'a> {
     timestamps: &'a [u8],
     keys: Column<'a>,
     values: Column<'a>,
+    /// Computed once for all values, which is faster than validating each as UTF-8.
+    is_ascii: OnceCell<bool>,
     header_ends: &'a [u8],
     header_names: Column<'a>,
     header_values: Column<'a>,
@@ -93,6 +95,7 @@ impl<'a> Batch<'a> {
             timestamps: section(input::TIMESTAMPS),
             keys: column(input::KEYS),
             values: column(input::VALUES),
+            is_ascii: OnceCell::new(),
             header_ends: section(input::HEADER_ENDS),
             header_names: without_nulls(input::HEADER_NAMES),
             header_values: column(input::HEADER_VALUES),
@@ -209,8 +212,14 @@ impl<'a> Record<'a> {
     ///
     /// # Errors
     /// Returns an error if there is no value or it is not UTF-8.
+    #[inline]
     pub fn text(&self) -> Result<&'a str, String> {
         let value = self.value().ok_or("the record has no value")?;
+        let all = self.batch.values.data;
+        if *self.batch.is_ascii.get_or_init(|| all.is_ascii()) {
+            // SAFETY: the value is a part of `all`, and any ASCII is UTF-8.
+            return Ok(unsafe { std::str::from_utf8_unchecked(value) });
+        }
         std::str::from_utf8(value)
             .map_err(|error| format!("the value is not UTF-8 after byte {}", error.valid_up_to()))
     }

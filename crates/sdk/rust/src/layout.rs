@@ -56,7 +56,9 @@ pub mod inherits {
 #[inline]
 pub fn u32_at(bytes: &[u8], index: usize) -> u32 {
     let at = index * 4;
-    u32::from_le_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]])
+    let mut word = [0; 4];
+    word.copy_from_slice(&bytes[at..at + 4]);
+    u32::from_le_bytes(word)
 }
 
 /// Returns the number at `index` of packed 64-bit numbers.

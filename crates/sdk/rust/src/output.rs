@@ -30,12 +30,13 @@ impl Column {
         self.nulls.truncate(len);
     }
 
-    /// Adds a row without its own value in this column.
-    fn skip(&mut self) {
-        self.nulls.push(0);
-        self.ends.push(self.data.len() as u32);
+    /// Adds rows without their own value, up to a total of `len`.
+    fn pad(&mut self, len: usize) {
+        self.nulls.resize(len, 0);
+        self.ends.resize(len, self.data.len() as u32);
     }
 
+    #[inline]
     fn push(&mut self, value: Option<&[u8]>) {
         self.data.extend_from_slice(value.unwrap_or_default());
         self.any = true;
@@ -170,8 +171,7 @@ impl Output {
     /// Forwards the record with a new value to the first output topic.
     pub fn value(&mut self, value: impl AsRef<[u8]>) {
         self.values.push(Some(value.as_ref()));
-        self.keys.skip();
-        self.finish_row(0, inherits::DEFAULT, 0);
+        self.row_inputs.push(self.input as u32);
     }
 
     /// Like [`Self::value`], but without an allocation: `write` gets an empty buffer for the value.
@@ -211,10 +211,7 @@ impl Output {
     /// Starts a new record. Its key, value, headers and timestamp are those of the input until they
     /// are set.
     pub fn row(&mut self) -> Row<'_> {
-        // A row that was not sent may have left headers.
-        let headers = self.header_ends.last().map_or(0, |end| *end as usize);
-        self.header_names.truncate(headers);
-        self.header_values.truncate(headers);
+        self.complete_rows();
         Row {
             out: self,
             topic: 0,
@@ -278,6 +275,21 @@ impl Output {
         self.header_values.truncate(self.input_headers);
     }
 
+    /// Adds the parts that [`Self::value`] leaves out, and removes the headers of an unsent row.
+    fn complete_rows(&mut self) {
+        let rows = self.row_inputs.len();
+        let headers = self.header_ends.last().copied().unwrap_or(0);
+        self.header_names.truncate(headers as usize);
+        self.header_values.truncate(headers as usize);
+        if self.row_topics.len() < rows {
+            self.header_ends.resize(rows, headers);
+            self.row_topics.resize(rows, 0);
+            self.row_inherits.resize(rows, inherits::DEFAULT);
+            self.row_timestamps.resize(rows, 0);
+            self.keys.pad(rows);
+        }
+    }
+
     fn finish_row(&mut self, topic: u16, inherits: u8, timestamp: i64) {
         self.row_inputs.push(self.input as u32);
         self.row_topics.push(topic);
@@ -291,6 +303,7 @@ impl Output {
 
     /// Returns the output as a packed batch. The SDK calls this and emits the batch.
     pub fn pack(&mut self) -> &[u8] {
+        self.complete_rows();
         let mut packed = std::mem::take(&mut self.packed);
         packed.clear();
         packed.extend_from_slice(&layout::OUTPUT_MAGIC);
@@ -482,7 +495,7 @@ impl<'a> Row<'a> {
             if inherits & bit == 0 {
                 column.push(own);
             } else {
-                column.skip();
+                column.pad(column.ends.len() + 1);
             }
         }
         out.finish_row(topic, inherits, timestamp);
