@@ -125,7 +125,7 @@ async fn large_statements_run() {
             ", (2, NULL)".repeat(4_000)
         ),
     ] {
-        let rows = tokio::time::timeout(Limits::default().time_max, harness.rows(&sql)).await;
+        let rows = tokio::time::timeout(Duration::from_secs(60), harness.rows(&sql)).await;
         assert_eq!(rows.map(|rows| rows.len()), Ok(1), "{}...", &sql[..30]);
     }
 }
