@@ -399,6 +399,7 @@ mod tests {
     use super::*;
     use futures::FutureExt;
     use std::os::unix::fs::MetadataExt;
+    use tokio::runtime::Builder;
 
     #[tokio::test]
     async fn preallocation_changes_no_bytes() {
@@ -427,36 +428,49 @@ mod tests {
         );
     }
 
-    /// Starts two syncs with `with_inline_sync` and polls each once. A sync that went to the disk
-    /// pool has no result yet.
-    async fn two_syncs() -> [Option<io::Result<()>>; 2] {
-        let folder = tempfile::tempdir().unwrap();
-        let disk = RealDisk::new();
-        let file = disk
-            .open(&folder.path().join("log"), OpenMode::Append)
-            .await
-            .unwrap();
-        file.append(&[Bytes::from_static(b"batch")]).await.unwrap();
-        let mut done = [None, None];
-        disk.with_inline_sync(&mut || done = std::array::from_fn(|_| file.sync().now_or_never()));
-        assert!(BLOCKING_MODE.get() == BlockingMode::Never);
-        done
+    /// Starts two syncs with `with_inline_sync` and polls each once. The only thread of the disk
+    /// pool is occupied meanwhile, so a sync that went there has no result yet.
+    fn two_syncs(mut builder: Builder) -> [Option<io::Result<()>>; 2] {
+        let runtime = builder.max_blocking_threads(1).build().unwrap();
+        runtime.block_on(async {
+            let folder = tempfile::tempdir().unwrap();
+            let disk = RealDisk::new();
+            let file = disk
+                .open(&folder.path().join("log"), OpenMode::Append)
+                .await
+                .unwrap();
+            file.append(&[Bytes::from_static(b"batch")]).await.unwrap();
+            let (release, released) = std::sync::mpsc::sync_channel::<()>(0);
+            assert!(
+                on_pool(move || Ok(released.recv()))
+                    .now_or_never()
+                    .is_none()
+            );
+            let mut done = [None, None];
+            disk.with_inline_sync(&mut || {
+                done = std::array::from_fn(|_| file.sync().now_or_never());
+            });
+            assert!(BLOCKING_MODE.get() == BlockingMode::Never);
+            drop(release);
+            done
+        })
     }
 
-    #[tokio::test(flavor = "multi_thread")]
-    async fn only_the_first_sync_runs_inline() {
-        assert!(matches!(two_syncs().await, [Some(Ok(())), None]));
+    #[test]
+    fn only_the_first_sync_runs_inline() {
+        let syncs = || two_syncs(Builder::new_multi_thread());
+        assert!(matches!(syncs(), [Some(Ok(())), None]));
         let others = INLINE_SYNCS
-            .acquire_many(INLINE_SYNCS_MAX as u32)
-            .await
+            .try_acquire_many(INLINE_SYNCS_MAX as u32)
             .unwrap();
-        assert!(matches!(two_syncs().await, [None, None]));
+        assert!(matches!(syncs(), [None, None]));
         drop(others);
-        assert!(matches!(two_syncs().await, [Some(Ok(())), None]));
+        assert!(matches!(syncs(), [Some(Ok(())), None]));
     }
 
-    #[tokio::test]
-    async fn a_single_threaded_runtime_syncs_on_the_disk_pool() {
-        assert!(matches!(two_syncs().await, [None, None]));
+    #[test]
+    fn a_single_threaded_runtime_syncs_on_the_disk_pool() {
+        let syncs = two_syncs(Builder::new_current_thread());
+        assert!(matches!(syncs, [None, None]));
     }
 }
