@@ -62,6 +62,16 @@ fn deploy(node: &Node, url: &Value) {
     }
 }
 
+/// Reads a topic once it shows `count` numbered events. The last transaction of a killed node hides
+/// later commits until it times out.
+fn read(node: &Node, topic: &str, count: u64) -> Vec<Value> {
+    eventually(&format!("{topic} has {count} events"), PATIENCE, || {
+        let events = json_lines(&node.ok(&["topic", "consume", topic]));
+        let numbered = events.iter().filter(|one| one["data"]["n"].is_u64());
+        (numbered.count() as u64 >= count).then_some(events)
+    })
+}
+
 /// Checks that the events have exactly these numbers, in order for each subject.
 fn assert_ordered(events: &[Value], expected: impl Iterator<Item = u64>) {
     let mut found: Vec<u64> = events
@@ -138,13 +148,12 @@ fn events_reach_topics_once_and_signed_endpoints_in_order() {
     });
     assert_eq!(rules[0]["node"], rules[1]["node"]);
 
-    let read = |topic: &str| json_lines(&node.ok(&["topic", "consume", topic]));
     // The sender repeats failed requests, so the bus must have dropped their duplicates.
-    assert_ordered(&read("bus.shop"), 0..sent);
-    let out = read("out");
+    assert_ordered(&read(node, "bus.shop", sent), 0..sent);
+    let out = read(node, "out", sent);
     assert_ordered(&out, 0..sent);
     assert_fired_once(&out);
-    assert_ordered(&read("odd"), (1..sent).step_by(2));
+    assert_ordered(&read(node, "odd", sent / 2), (1..sent).step_by(2));
     let mut ids = BTreeSet::new();
     let mut first_arrivals = Vec::new();
     for line in load.seen() {
