@@ -306,6 +306,23 @@ const JOBS = {
   },
 }
 
+/** Reports requests without permission. The end of a session also refuses its running queries, which is no fault of the console. */
+function watchRefusals() {
+  const interrupted = new Set()
+  let ending
+  page.on('request', (request) => {
+    if (/^(DELETE .*\/v1\/session|PUT .*\/v1\/session\/password)$/.test(`${request.method()} ${request.url()}`)) ending = request
+    if (ending) for (const one of loading) if (one.url().endsWith('/v1/sql')) interrupted.add(one)
+  })
+  page.on('response', (response) => {
+    const request = response.request()
+    if (request === ending) ending = undefined
+    if (response.status() === 403 && !request.url().includes('/oidc/') && !interrupted.has(request)) {
+      problems.push(`refused on ${page.url()}: ${request.url()} ${request.postData() ?? ''}`)
+    }
+  })
+}
+
 async function main() {
   const reserved = await listen()
   address = `127.0.0.1:${reserved.address().port}`
@@ -322,7 +339,7 @@ async function main() {
   page.on('request', (request) => loading.add(request))
   for (const end of ['requestfinished', 'requestfailed']) page.on(end, (request) => loading.delete(request))
   page.on('pageerror', (error) => problems.push(`${page.url()}: ${error.message}`))
-  page.on('response', (response) => response.status() === 403 && !response.url().includes('/oidc/') && problems.push(`refused: ${response.url()}`))
+  watchRefusals()
   for (const [name, job] of Object.entries(JOBS)) {
     await job().catch(async (error) => {
       throw new Error(`${name}: ${error.message}\n${problems.join('\n')}\n--- the page ---\n${(await page.locator('body').innerText()).slice(0, 3000)}`)
