@@ -8,6 +8,8 @@ use std::process::{Child, Command, Stdio};
 
 /// The grammar of the random statements with which views are tested.
 const GRAMMAR: &str = include_str!("../../../processing/sql/src/dataflow/tests/grammar.txt");
+const QUERIES: &str = include_str!("distributed/queries.sql");
+const TABLES: [(&str, u32); 4] = [("a", 4), ("b", 3), ("t", 2), ("u", 1)];
 const ENDLESS: &str = "SELECT max(md5(x.s || y.id)) FROM a x, a y";
 
 pub fn sql(node: &Node, query: &str) -> Vec<Value> {
@@ -88,10 +90,26 @@ fn three_nodes_give_the_answers_of_one() {
 }
 
 #[test]
+fn each_part_of_sql_gives_the_same_answer() {
+    let cluster = start(&TABLES, 40);
+    let documents = "CREATE TABLE j WITH (partitions = 3) AS SELECT _key, id, k, \
+        jsonb_build_object('n', n, 's', s, 'tags', ARRAY[s]) AS body FROM a";
+    cluster.nodes[0].ok(&["sql", "-c", documents]);
+    let is_query = |line: &&str| !line.is_empty() && !line.starts_with("--");
+    for query in QUERIES.lines().filter(is_query) {
+        let [alone, shared] = [0, 1].map(|node| answer(&cluster.nodes[node], query));
+        assert!(alone.0, "{query}: {}", alone.2);
+        assert_eq!(shared, alone, "{query}");
+    }
+    let on_json = "SELECT body->'tags'->>0, count(*) FROM j GROUP BY 1";
+    assert!(explain(&cluster.nodes[1], on_json).contains("Network"));
+}
+
+#[test]
 #[ignore = "long; cargo xtask test --all runs it"]
 fn random_queries_give_the_same_answers() {
     let seeds = std::env::var("MILLSTREAM_SEEDS").map_or(500, |text| text.parse().unwrap());
-    let cluster = start(&[("a", 4), ("b", 3), ("t", 2), ("u", 1)], 40);
+    let cluster = start(&TABLES, 40);
     // `latest` would keep a query on one node.
     let grammar = GRAMMAR
         .replace("\n  ", " ")

@@ -15,6 +15,7 @@ mod coordinator;
 mod node;
 mod part;
 mod planner;
+mod portable;
 mod wire;
 
 pub(crate) use coordinator::execute;

@@ -3,7 +3,8 @@
 use super::OnDrop;
 use super::codec::Codec;
 use super::connections::Connections;
-use super::planner::{Placement, check_portable, large_scans};
+use super::planner::{Placement, large_scans};
+use super::portable::check_portable;
 use super::wire::{Purpose, read_frame, unavailable, write_frame};
 use crate::counters::PartReport;
 use crate::engine::base_session;

@@ -1,6 +1,5 @@
 //! Decides whether a plan is distributed, and which node reads each partition.
 
-use super::codec::{Codec, local_only};
 use super::connections::url_of;
 use crate::topic::exec::TopicExec;
 use async_trait::async_trait;
@@ -10,9 +9,8 @@ use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::execution::context::QueryPlanner;
 use datafusion::execution::{SessionState, SessionStateBuilder};
 use datafusion::logical_expr::LogicalPlan;
-use datafusion::physical_expr::ScalarFunctionExpr;
+use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::analyze::AnalyzeExec;
-use datafusion::physical_plan::{ExecutionPlan, Partitioning, displayable};
 use datafusion_distributed::{
     DesiredTaskCountEvent, DesiredTaskCountEventResponse, DesiredTaskCountHandler, DistributedExt,
     DistributedLeafExec, RouteTasksEvent, RouteTasksEventResponse, RouteTasksHandler,
@@ -55,43 +53,6 @@ pub(super) fn large_scans(plan: &Plan, records_min: u64) -> Result<Option<Vec<To
         Ok(TreeNodeRecursion::Continue)
     })?;
     Ok((records >= records_min && !is_two_ended).then_some(partitions))
-}
-
-/// Checks that other nodes would run the same plan.
-pub(super) fn check_portable(plan: &Plan, codec: &Codec) -> Result<()> {
-    let plan = plan
-        .downcast_ref::<AnalyzeExec>()
-        .map_or(plan, AnalyzeExec::input);
-    plan.apply(|node| {
-        // Its result reaches the other operators through memory.
-        if node.name() == "ScalarSubqueryExec" {
-            local_only("a scalar subquery")?;
-        }
-        // The library encodes these expressions without our codec.
-        if let Partitioning::Hash(keys, _) = &node.properties().partitioning {
-            for key in keys {
-                if key.exists(|one| Ok(one.is::<ScalarFunctionExpr>()))? {
-                    local_only("a function in a partitioning key")?;
-                }
-            }
-        }
-        Ok(TreeNodeRecursion::Continue)
-    })?;
-    let decoded = codec.decode(&codec.encode(plan.clone())?)?;
-    let text = |plan: &Plan| displayable(plan.as_ref()).indent(true).to_string();
-    let original = text(plan);
-    match original
-        .lines()
-        .zip(text(&decoded).lines())
-        .find(|(before, after)| before != after)
-    {
-        Some((before, after)) => local_only(&format!(
-            "{}, which is decoded as {},",
-            before.trim(),
-            after.trim()
-        )),
-        None => Ok(()),
-    }
 }
 
 impl Placement {
