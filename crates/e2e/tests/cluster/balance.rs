@@ -227,8 +227,10 @@ fn measure(name: &str, producer: &mut Interactive, phase: impl FnOnce(&Interacti
     let mut waits: Vec<u64> = waits.filter_map(Value::as_u64).collect();
     waits.sort_unstable();
     let [median, p99] = [50, 99].map(|percent| waits[waits.len() * percent / 100]);
+    // Slower moves would lower the p99 of a phase, but not this number.
+    let slow = waits.iter().filter(|wait| **wait > 50_000).count();
     eprintln!(
-        "{name}: {:.1?}, {} writes, median {median} us, p99 {p99} us",
+        "{name}: {:.1?}, {} writes, median {median} us, p99 {p99} us, {slow} above 50 ms",
         begun.elapsed(),
         waits.len()
     );
