@@ -13,7 +13,7 @@ use millstream_protocol::ResponseError;
 use millstream_quorum::Handle as Quorum;
 use millstream_runtime::Runtime;
 use millstream_telemetry::Metrics;
-use millstream_types::{BrokerId, LeaderEpoch};
+use millstream_types::{BrokerId, ErrorKind, LeaderEpoch};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -214,7 +214,7 @@ impl Registry {
             .coordinator
             .load_share(key, leader_epoch.0)
             .await
-            .map_err(persister_failure)?;
+            .map_err(load_failure)?;
         let start = match state.start {
             UNKNOWN => self.initial_offset(log, leader_epoch, options).await?,
             start => start,
@@ -251,6 +251,17 @@ impl Registry {
             self.expiry_changed.notify_one();
         }
     }
+}
+
+/// Java's share consumer throws on `COORDINATOR_NOT_AVAILABLE` in a fetch, so a temporary failure
+/// gets a code after which it fetches again.
+fn load_failure(error: CoordinatorError) -> Failure {
+    let is_damaged = error.kind() == ErrorKind::Corrupt;
+    let mut failure = persister_failure(error);
+    if failure.code == ResponseError::CoordinatorNotAvailable && !is_damaged {
+        failure.code = ResponseError::ReplicaNotAvailable;
+    }
+    failure
 }
 
 /// Converts an error of the share coordinator to the error that members get, as in Kafka.

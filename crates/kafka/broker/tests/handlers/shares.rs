@@ -22,6 +22,7 @@ use kafka_protocol::messages::{
     delete_share_group_state_request,
 };
 use kafka_protocol::protocol::StrBytes;
+use millstream_coordinator::SHARE_STATE_TOPIC;
 use millstream_group::share::ShareKey;
 use millstream_protocol::ResponseError as E;
 use millstream_record::{BatchBuilder, Codec, split};
@@ -75,6 +76,32 @@ async fn a_record_is_acquired_by_one_member_until_acknowledged() {
         1
     );
     assert_eq!(one.take(&node).await, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fetch_without_a_share_coordinator_can_be_retried() {
+    let node = node().await;
+    node.produce("t", batch(&["a"])).await;
+    let image = node.quorum.image();
+    let states = image
+        .topic(TopicId(node.topic_id(SHARE_STATE_TOPIC)))
+        .unwrap();
+    for (index, _) in states.partitions() {
+        node.coordinator.share_resigned(index);
+    }
+    let mut member = Member::new("one", 1);
+    let request = member.request(&node, 0);
+    let response = member.ask(&node, &request).await;
+    assert_eq!(
+        response.responses[0].partitions[0].error_code,
+        E::ReplicaNotAvailable.code()
+    );
+    for (index, _) in states.partitions() {
+        let log = node.partitions.named(SHARE_STATE_TOPIC, index).unwrap();
+        node.coordinator
+            .share_elected(index, Arc::new(log.unwrap()));
+    }
+    assert_eq!(delivery_counts(&member.take(&node).await), [(0, 1)]);
 }
 
 #[tokio::test(start_paused = true)]
