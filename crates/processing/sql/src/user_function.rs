@@ -5,7 +5,7 @@
 
 mod call;
 mod syntax;
-mod values;
+pub(crate) mod values;
 
 pub(crate) use call::{calls_guest, is_guest_call, service_error};
 

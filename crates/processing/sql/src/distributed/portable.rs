@@ -2,15 +2,15 @@
 //! plan without an error, and most of them do not show in the plan's text.
 
 use super::codec::{Codec, local_only};
-use arrow::datatypes::{Field, Schema};
+use crate::user_function::values::is_json;
+use arrow::datatypes::Schema;
 use datafusion::common::Result;
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::physical_expr::expressions::Literal;
 use datafusion::physical_expr::{PhysicalExpr, ScalarFunctionExpr};
 use datafusion::physical_plan::analyze::AnalyzeExec;
 use datafusion::physical_plan::windows::{BoundedWindowAggExec, WindowAggExec};
-use datafusion::physical_plan::{ExecutionPlan, Partitioning, displayable};
-use millstream_schema::JSON_TEXT;
+use datafusion::physical_plan::{DisplayFormatType, ExecutionPlan, Partitioning};
 use std::sync::Arc;
 
 type Plan = Arc<dyn ExecutionPlan>;
@@ -75,10 +75,9 @@ fn check_expression(expression: &Arc<dyn PhysicalExpr>) -> Result<TreeNodeRecurs
 }
 
 fn check_equal(original: &Plan, decoded: &Plan) -> Result<()> {
-    let [before, after] =
-        [original, decoded].map(|node| displayable(node.as_ref()).one_line().to_string());
+    let [before, after] = [original, decoded]
+        .map(|node| std::fmt::from_fn(|f| node.fmt_as(DisplayFormatType::Verbose, f)).to_string());
     if before != after {
-        let [before, after] = [before.trim(), after.trim()];
         return local_only(&format!("{before}, which is decoded as {after},"));
     }
     let [before, after] = [original, decoded]
@@ -88,8 +87,4 @@ fn check_equal(original: &Plan, decoded: &Plan) -> Result<()> {
     }
     std::iter::zip(original.children(), decoded.children())
         .try_for_each(|(original, decoded)| check_equal(original, decoded))
-}
-
-fn is_json(field: &Field) -> bool {
-    field.metadata().contains_key(JSON_TEXT)
 }

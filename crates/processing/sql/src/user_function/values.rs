@@ -113,7 +113,7 @@ impl Types {
 }
 
 /// Returns whether a column has the SQL type `json`.
-pub(super) fn is_json(field: &Field) -> bool {
+pub(crate) fn is_json(field: &Field) -> bool {
     field.metadata().contains_key(JSON_TEXT)
 }
 
