@@ -1,5 +1,8 @@
 //! Stored deployments and the port to their store.
 
+pub(crate) mod lifecycle;
+pub(crate) mod shards;
+
 use crate::{Error, Span};
 use async_trait::async_trait;
 use millstream_types::BrokerId;

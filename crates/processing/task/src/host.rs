@@ -11,11 +11,12 @@ mod settle;
 pub use authors::AuthorRights;
 
 use crate::context::Context;
-use crate::positions::Positions;
+use crate::source::positions::Positions;
 use crate::status::StatusBoard;
+use crate::status::instruments;
 use crate::{
     Config, Deployment, DeploymentKey, DeploymentKind, DeploymentStatus, DeploymentStore,
-    FunctionReference, Kind, LoggedError, Owners, State, Topics, fan_out, instruments,
+    FunctionReference, Kind, LoggedError, Owners, State, Topics, fan_out,
 };
 use entry::Entry;
 use futures::StreamExt;

@@ -1,5 +1,9 @@
 //! Reads a task's partition and decodes committed batches to columns.
 
+pub(crate) mod latest;
+pub(crate) mod pattern;
+pub(crate) mod start;
+
 use crate::context::Context;
 use crate::{Bounds, Error};
 use millstream_record::{Columns, split};

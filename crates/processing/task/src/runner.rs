@@ -2,22 +2,22 @@
 //! is stopped. A task that fails stops alone, unless it breaks the transaction that it shares with
 //! the others.
 
+use crate::commit::pending::{ErrorScope, error_scope};
+use crate::commit::transaction::Transaction;
 use crate::context::{Backoff, Context, Halt};
+use crate::deployment::shards::Shard;
 use crate::fan_out::Lanes;
-use crate::handle::{Job, TaskHandle};
 use crate::input::Input;
-use crate::instruments::{self, TaskMetrics};
-use crate::latest;
-use crate::pattern::Subscription;
-use crate::pending_commit::{ErrorScope, error_scope};
-use crate::positions::Positions;
-use crate::shards::Shard;
-use crate::source_task::{SourceJob, SourceTask};
-use crate::start;
+use crate::input::latest;
+use crate::input::pattern::Subscription;
+use crate::input::start;
+use crate::output::handle::{Job, TaskHandle};
+use crate::source::positions::Positions;
+use crate::source::task::{SourceJob, SourceTask};
 use crate::stateful::changelog;
+use crate::status::instruments::{self, TaskMetrics};
 use crate::status::{Progress, StatusBoard};
 use crate::task::Task;
-use crate::transaction::Transaction;
 use crate::{Deployment, Error, Kind, Plan, SourcePlan, StartAt, State, TopicView, Work};
 use futures::FutureExt;
 use millstream_runtime::{Shutdown, Tasks};

@@ -1,5 +1,12 @@
 //! Source port: reads records from external systems. Source connectors implement it.
 
+pub(crate) mod commit;
+pub(crate) mod gauges;
+pub(crate) mod handle;
+pub(crate) mod positions;
+pub(crate) mod progress;
+pub(crate) mod task;
+
 use crate::secret::Secrets;
 use crate::{Error, ErrorPolicy, OperatorError, SourceHandle};
 use async_trait::async_trait;

@@ -16,8 +16,8 @@ mod tombstones;
 
 pub use changelog::{MissingRows, committed_state};
 
+use crate::commit::pending::{ErrorScope, error_scope};
 use crate::context::Halt;
-use crate::pending_commit::{ErrorScope, error_scope};
 use crate::{Error, ErrorPolicy, Failure, Outcome, StartAt};
 use async_trait::async_trait;
 use millstream_record::Columns;

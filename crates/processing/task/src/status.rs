@@ -1,6 +1,10 @@
 //! Status of deployments and their tasks.
 
-use crate::error_log::ErrorLog;
+pub(crate) mod error_log;
+pub(crate) mod instruments;
+pub(crate) mod report;
+
+use crate::status::error_log::ErrorLog;
 use crate::{Deployment, DeploymentKey, DeploymentKind, Error, Lag, RecordCount, SourceProgress};
 use millstream_types::{BrokerId, ErrorKind, Offset, TimestampMs};
 use parking_lot::Mutex;

@@ -5,11 +5,11 @@
 //! committed <= settled (by the operator) <= position (everything before it is written) <= end of the batch read ahead
 //! ```
 
+use crate::commit::pending::InputPosition;
 use crate::context::{Backoff, Halt};
-use crate::handle::TaskHandle;
 use crate::input::Batch;
-use crate::pending_commit::InputPosition;
-use crate::policy;
+use crate::output::handle::TaskHandle;
+use crate::output::policy;
 use crate::{Error, ErrorPolicy, Failure, Operator, OperatorError, Outcome, State};
 use millstream_record::Columns;
 use millstream_types::{ErrorKind, LeaderEpoch, Offset};

@@ -5,9 +5,9 @@
 use super::cursor::Cursor;
 use super::lanes::Lanes;
 use super::store;
+use crate::commit::transaction::Transaction;
 use crate::context::{Context, Halt};
-use crate::transaction::Transaction;
-use crate::writer::Write;
+use crate::output::writer::Write;
 use crate::{Error, Failure, Outcome};
 use millstream_record::Columns;
 use millstream_types::{ErrorKind, Offset};
@@ -228,7 +228,7 @@ impl Outlet {
             one.written -= 1;
             one.outcome.failures.push(Failure {
                 input: one.outcome.outputs[0].inputs[at],
-                message: crate::handle::rejected(&self.topic, &reason),
+                message: crate::output::handle::rejected(&self.topic, &reason),
             });
         }
         Ok(())

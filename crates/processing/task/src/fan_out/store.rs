@@ -7,10 +7,11 @@
 //! ```
 //! A cursor continues at the largest of the three.
 
+use crate::Error;
 use crate::context::Context;
 use crate::input::Input;
-use crate::positions::CONFIGS;
-use crate::{Error, start};
+use crate::input::start;
+use crate::source::positions::CONFIGS;
 use millstream_record::Columns;
 use millstream_types::{ErrorKind, Offset, PartitionIndex, TopicPartition};
 use parking_lot::Mutex;

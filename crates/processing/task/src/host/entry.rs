@@ -2,15 +2,17 @@
 
 use super::{Inner, cluster};
 use crate::context::Context;
-use crate::error_log::ErrorLog;
+use crate::deployment::shards::Shard;
 use crate::fan_out::Lanes;
-use crate::positions::Positions;
+use crate::input::latest;
 use crate::runner::Runner;
-use crate::shards::Shard;
-use crate::source_gauges::SourceGauges;
+use crate::source::gauges::SourceGauges;
+use crate::source::positions::Positions;
 use crate::stateful::changelog;
 use crate::status::StatusBoard;
-use crate::{Deployment, DeploymentKey, DeploymentState, Error, Owner, State, instruments, latest};
+use crate::status::error_log::ErrorLog;
+use crate::status::instruments;
+use crate::{Deployment, DeploymentKey, DeploymentState, Error, Owner, State};
 use millstream_runtime::Tasks;
 use millstream_types::ErrorKind;
 use parking_lot::Mutex;

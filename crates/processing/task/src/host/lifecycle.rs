@@ -4,10 +4,12 @@
 
 use super::entry::Entry;
 use super::{Host, cluster};
-use crate::pattern::Subscription;
+use crate::deployment::lifecycle;
+use crate::input::pattern::Subscription;
+use crate::input::start;
 use crate::{
     Author, Deployment, DeploymentKey, DeploymentKind, DeploymentState, Error, Kind, OwnerRequest,
-    ResetTo, Span, State, StatefulMode, TopicView, Work, lifecycle, secret, start,
+    ResetTo, Span, State, StatefulMode, TopicView, Work, secret,
 };
 use millstream_types::ErrorKind;
 use serde_json::Value;

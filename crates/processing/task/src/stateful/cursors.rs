@@ -4,9 +4,9 @@
 use super::InputPartition;
 use super::tombstones::TombstoneWatch;
 use crate::Error;
-use crate::handle::TaskHandle;
+use crate::commit::pending::InputPosition;
 use crate::input::Batch;
-use crate::pending_commit::InputPosition;
+use crate::output::handle::TaskHandle;
 use millstream_record::Columns;
 use millstream_types::{ErrorKind, LeaderEpoch, Offset};
 use std::time::Duration;

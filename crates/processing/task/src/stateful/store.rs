@@ -4,9 +4,9 @@
 use super::bisect::{BatchResult, apply};
 use super::changelog::{self, CHECKPOINT, Changes, Checkpoint, ENTRY, HEADER, Header, RangeReader};
 use super::{InputPartition, QueryStatus, StatefulOperator, StatefulPlan, halt};
+use crate::commit::transaction::Transaction;
 use crate::context::{Context, Halt};
-use crate::handle::Job;
-use crate::transaction::Transaction;
+use crate::output::handle::Job;
 use crate::{CommittedOffset, Error, ErrorPolicy};
 use millstream_record::Columns;
 use millstream_runtime::Compute;

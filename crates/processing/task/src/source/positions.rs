@@ -1,7 +1,7 @@
 //! Positions of sources in their external input, in an internal compacted topic with one key per
 //! task of each connector.
 
-use crate::transaction::Transaction;
+use crate::commit::transaction::Transaction;
 use crate::{DeploymentKey, Error, Topics};
 use millstream_record::{Columns, Limits, split};
 use millstream_types::{ErrorKind, Offset, TimestampMs, TopicPartition};

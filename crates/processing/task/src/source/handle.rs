@@ -3,8 +3,9 @@
 
 use crate::context::Context;
 use crate::input::Input;
-use crate::source_task::SourceJob;
-use crate::{Error, OperatorError, SourceProgress, start};
+use crate::input::start;
+use crate::source::task::SourceJob;
+use crate::{Error, OperatorError, SourceProgress};
 use millstream_record::Columns;
 use millstream_types::{ErrorKind, Offset};
 use serde_json::Value;

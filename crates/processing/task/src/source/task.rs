@@ -4,13 +4,13 @@
 //! without one are appended directly, and their worker acknowledges them to their sender.
 
 use crate::context::{Backoff, Context, Halt};
-use crate::dead_letters::{self, DeadLetterTopic};
-use crate::instruments::TaskMetrics;
-use crate::positions::Positions;
-use crate::source_commit::SourceCommit;
-use crate::source_handle::CommitRequest;
+use crate::output::dead_letters::{self, DeadLetterTopic};
+use crate::output::writer::{Write, Writer};
+use crate::source::commit::SourceCommit;
+use crate::source::handle::CommitRequest;
+use crate::source::positions::Positions;
+use crate::status::instruments::TaskMetrics;
 use crate::status::{Progress, StatusBoard};
-use crate::writer::{Write, Writer};
 use crate::{
     DeploymentKey, Error, ErrorPolicy, Phase, RejectedRecord, SourceBatch, SourceFailure,
     SourceHandle, SourcePlan, SourceProgress, SourceWorker, State,

@@ -2,8 +2,9 @@
 //! that none is lost.
 
 use crate::context::{Backoff, Halt};
-use crate::writer::{Refusal, Write, Writer};
-use crate::{Error, State, start};
+use crate::input::start;
+use crate::output::writer::{Refusal, Write, Writer};
+use crate::{Error, State};
 use millstream_record::Columns;
 use millstream_types::ErrorKind;
 

@@ -2,12 +2,12 @@
 //! together.
 
 use crate::Error;
+use crate::commit::pending::{ErrorScope, error_scope};
+use crate::commit::transaction::Transaction;
 use crate::context::Halt;
-use crate::pending_commit::{ErrorScope, error_scope};
-use crate::positions::transactional_id;
-use crate::source_task::SourceJob;
+use crate::source::positions::transactional_id;
+use crate::source::task::SourceJob;
 use crate::status::Progress;
-use crate::transaction::Transaction;
 use millstream_types::ErrorKind;
 use serde_json::Value;
 use std::sync::Arc;

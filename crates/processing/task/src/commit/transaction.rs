@@ -10,9 +10,9 @@
 //! If a task ends during a write, the transaction contains part of a batch and must not be
 //! committed.
 
+use crate::commit::pending::{CommitDeadline, InputPosition, PendingCommit};
 use crate::context::Context;
-use crate::handle::Job;
-use crate::pending_commit::{CommitDeadline, InputPosition, PendingCommit};
+use crate::output::handle::Job;
 use crate::status::Progress;
 use crate::{CommittedOffset, Error, Producer};
 use millstream_record::Columns;

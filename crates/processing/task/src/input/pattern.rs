@@ -1,6 +1,7 @@
 //! Inputs of a deployment: topics by name, and patterns in which `*` stands for any text.
 
-use crate::{Error, Kind, Plan, TopicView, Topics, start};
+use crate::input::start;
+use crate::{Error, Kind, Plan, TopicView, Topics};
 
 /// Returns whether an input is a pattern. The name of a topic cannot contain `*`.
 #[must_use]

@@ -1,14 +1,14 @@
 //! Output side of a task: applies the error policy to an operator's results, and writes outputs and
 //! dead letters.
 
+use crate::commit::transaction::Transaction;
 use crate::context::{Backoff, Context, Halt};
-use crate::dead_letters::DeadLetterTopic;
 use crate::input::{Damage, Input};
-use crate::instruments::TaskMetrics;
-use crate::policy::{self, Decision, Origin};
+use crate::output::dead_letters::DeadLetterTopic;
+use crate::output::policy::{self, Decision, Origin};
+use crate::output::writer::{Write, Writer};
 use crate::status::Progress;
-use crate::transaction::Transaction;
-use crate::writer::{Write, Writer};
+use crate::status::instruments::TaskMetrics;
 use crate::{DeploymentKey, Error, ErrorPolicy, Failure, Outcome, Output, Report, State};
 use millstream_record::Columns;
 use millstream_runtime::Shutdown;

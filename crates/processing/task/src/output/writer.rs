@@ -1,11 +1,11 @@
 //! Appends the outputs of tasks: distributes records by key, splits them into bounded pieces, and
 //! retries until the log accepts or refuses them.
 
+use crate::commit::pending::{ErrorScope, error_scope};
+use crate::commit::transaction::Transaction;
 use crate::context::{Backoff, Context, Halt};
-use crate::partitioner::{self, Chunk, Placement};
-use crate::pending_commit::{ErrorScope, error_scope};
+use crate::output::partitioner::{self, Chunk, Placement};
 use crate::status::Progress;
-use crate::transaction::Transaction;
 use crate::{Error, State, TopicView};
 use futures::future::try_join_all;
 use millstream_record::Columns;

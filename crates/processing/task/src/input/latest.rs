@@ -5,9 +5,10 @@
 //! these cases apart, because they are deleted with their topic. So the names are stored beside the
 //! positions of sources.
 
-use crate::pattern::Subscription;
-use crate::positions::Positions;
-use crate::{DeploymentKey, Error, SOURCE_POSITIONS_TOPIC, StartAt, Topics, start};
+use crate::input::pattern::Subscription;
+use crate::input::start;
+use crate::source::positions::Positions;
+use crate::{DeploymentKey, Error, SOURCE_POSITIONS_TOPIC, StartAt, Topics};
 use millstream_types::TimestampMs;
 use serde_json::json;
 use std::collections::BTreeSet;

@@ -1,7 +1,7 @@
 //! Applies the error policy to an operator's outcome, without I/O: decides the writes, the dead
 //! letters and whether the task stops.
 
-use crate::dead_letters;
+use crate::output::dead_letters;
 use crate::{ErrorPolicy, Failure, OperatorError, Outcome, Output};
 use millstream_record::Columns;
 use millstream_types::{ErrorKind, Offset, TimestampMs};
