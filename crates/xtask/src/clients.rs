@@ -2,6 +2,7 @@
 //! repeated only when its requirements change.
 
 use crate::command::passes;
+use crate::times;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -12,10 +13,10 @@ pub const VARIABLE: &str = "MILLSTREAM_E2E_CLIENTS";
 /// Debian packages of kcat and its libraries.
 const KCAT: [&str; 3] = ["kcat", "librdkafka1", "libyajl2"];
 
-/// Installs all clients and returns their folder, which contains `python/bin/python`,
+/// Installs all clients into [`folder`], which then contains `python/bin/python`,
 /// `node/node_modules`, `go/client`, `go/franz-go.test`, `java/libs`, `java/programs.jar`,
 /// `java/kafka-tests`, `java/event-ruler`, `java/jdbc` and `kcat/usr`.
-pub fn install(root: &Path) -> Result<PathBuf, String> {
+pub fn install(root: &Path) -> Result<(), String> {
     let sources = root.join("crates/e2e/clients");
     let cache = folder()?;
     install_python(root, "python", "python")?;
@@ -46,8 +47,7 @@ pub fn install(root: &Path) -> Result<PathBuf, String> {
     install_databases()?;
     install_kcat(&cache)?;
     install_iproute()?;
-    install_chromium()?;
-    Ok(cache)
+    install_chromium()
 }
 
 /// Creates a Python environment with the `requirements.txt` of a folder of the clients, and
@@ -449,12 +449,14 @@ fn install_package(name: &str) -> Result<(), String> {
     };
     let install = || apt(&["install", "-y", "--no-install-recommends", name]);
     // The package lists may be outdated or missing.
-    install().or_else(|_| apt(&["update"]).and_then(|()| install()))
+    times::step(&format!("  install {name}"), || {
+        install().or_else(|_| apt(&["update"]).and_then(|()| install()))
+    })
 }
 
 /// Returns the folder of the clients. It is in the project's cache folder, which all checkouts
 /// share.
-fn folder() -> Result<PathBuf, String> {
+pub fn folder() -> Result<PathBuf, String> {
     let home =
         std::env::var_os("HOME").ok_or("HOME is not set: it says where the cache folder is")?;
     let folder = PathBuf::from(home).join(".cache/millstream/clients");
@@ -474,7 +476,7 @@ fn step(
         return Ok(());
     }
     eprintln!("installing the {name} clients (once)");
-    work()?;
+    times::step(&format!("  install {name}"), work)?;
     fs::write(&marker, wanted).map_err(|error| format!("{}: {error}", marker.display()))
 }
 

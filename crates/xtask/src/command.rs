@@ -1,5 +1,6 @@
 //! Runs external commands, and finds cargo's paths.
 
+use crate::times;
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -9,8 +10,7 @@ use std::process::Command;
 /// # Errors
 /// Returns the command and the reason of its failure.
 pub fn passes(command: &mut Command) -> Result<(), String> {
-    let status = command
-        .status()
+    let status = times::status(command)
         .map_err(|error| format!("{command:?}: {error}; is it installed?"))?;
     if status.success() {
         Ok(())

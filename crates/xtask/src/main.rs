@@ -1,6 +1,7 @@
 //! Build and test tasks of the project.
 //!
 //! - `cargo xtask test` installs what the tests need and runs them.
+//! - `cargo xtask lint` checks the format, and runs `tidy`, `deny` and clippy.
 //! - `cargo xtask tidy` checks the code rules.
 //! - `cargo xtask deny` checks the licenses and sources of dependencies.
 //! - `cargo xtask shapes` generates the table that limits protocol frames.
@@ -22,6 +23,7 @@ mod release;
 mod shapes;
 mod test;
 mod tidy;
+mod times;
 
 use clap::{Parser, Subcommand};
 use std::path::{Path, PathBuf};
@@ -46,9 +48,17 @@ enum Step {
         #[arg(long)]
         all: bool,
     },
-    /// Runs the tests of the workspace like `cargo test --workspace`, with several test programs in
-    /// parallel.
-    Programs,
+    /// Runs some tests of the workspace, in the same way as `test`.
+    Programs {
+        /// Parts of the names that `test` prints, such as `group/group` or `cluster::` [default: all]
+        names: Vec<String>,
+    },
+    /// Checks the format, and runs `tidy`, `deny` and clippy on all crates.
+    Lint {
+        /// Run only the steps whose name contains this text.
+        #[arg(long, default_value = "")]
+        only: String,
+    },
     /// Generates the table of Kafka's message shapes from a kafka-clients jar.
     Shapes {
         /// Path of the kafka-clients jar.
@@ -98,7 +108,8 @@ enum Step {
 fn main() -> ExitCode {
     let outcome = match Args::parse().step {
         Step::Test { only, all } => test::run(&root(), &only, all),
-        Step::Programs => programs::run(&root()),
+        Step::Programs { names } => test::run_programs(&root(), &names),
+        Step::Lint { only } => test::lint(&root(), &only),
         Step::Shapes { jar } => shapes::run(
             &jar,
             &root().join("crates/kafka/protocol/src/shape/kafka.shapes"),
@@ -114,6 +125,7 @@ fn main() -> ExitCode {
         Step::Deny => deny::run(&root()),
         Step::Tidy => tidy::run(&root()),
     };
+    times::print();
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(message) => {

@@ -1,8 +1,8 @@
-//! `cargo xtask test`: runs all named checks of the project in order and stops at the first
-//! failure.
+//! `cargo xtask test` and `cargo xtask lint`: their named steps, in order.
 
 use crate::command::plain;
-use crate::{clients, guests};
+use crate::programs::{self, Job};
+use crate::{clients, guests, times};
 use std::path::Path;
 
 /// A check: its name, and its command line as a shell would get it, with environment variables in
@@ -19,33 +19,29 @@ const SERVERS: [(&str, &[&str]); 4] = [
     ("postgres", &["postgresql=18"]),
 ];
 
-const CHECKS: &[Check] = &[
+/// The checks of `cargo xtask lint`, with the fastest first.
+const LINTS: &[Check] = &[
     Check("format", "cargo fmt --all --check"),
     Check("tidy", "cargo xtask tidy"),
-    // The end-to-end tests start the binary. One call builds it with the tests, so that both use
-    // the same libraries.
-    Check("build", "cargo build --workspace --bins --tests"),
     Check("dependencies", "cargo xtask deny"),
-    // Property tests use a fixed seed, so that a failure is caused by the change under test.
-    // `all-properties` uses random seeds.
-    Check("test", "PROPTEST_RNG_SEED=1 cargo xtask programs"),
-    // This is also the check of the build without SQL and functions. `all-clippy` adds the crates
-    // that depend on DataFusion or Wasmtime, which takes four more minutes on 2 cores the first
-    // time.
     Check(
         "clippy",
-        "cargo clippy --workspace --no-default-features --all-targets --exclude millstream-sql \
-         --exclude millstream-sql-dialect --exclude millstream-statements --exclude millstream-postgres \
-         --exclude millstream-function --exclude millstream-wasm -- -D warnings",
+        "cargo clippy --workspace --all-targets -- -D warnings",
     ),
 ];
+
+/// Builds the binary that the end-to-end tests start. `cargo run -- demo` does the same build.
+const BUILD: Check = Check("build", "cargo build --bin millstream");
 
 /// Long checks: the same tests with more seeds, rounds and frames.
 const LONG: &[Check] = &[
     Check(
-        "all-clippy",
-        "cargo clippy --workspace --all-targets -- -D warnings",
+        "all-without-sql-and-functions",
+        "cargo clippy --workspace --no-default-features --all-targets --exclude millstream-sql \
+         --exclude millstream-sql-dialect --exclude millstream-statements --exclude millstream-postgres \
+         --exclude millstream-function --exclude millstream-wasm -- -D warnings",
     ),
+    Check("all-doc-examples", "cargo test --workspace --doc"),
     Check(
         "all-properties",
         "PROPTEST_CASES=10000 cargo test --workspace --lib",
@@ -57,11 +53,11 @@ const LONG: &[Check] = &[
     ),
     Check(
         "all-simulation",
-        "SIMULATION_SEEDS=10000 cargo test --workspace --test group --test txn simulation::",
+        "MILLSTREAM_SEEDS=10000 cargo test --workspace --test group --test txn simulation::",
     ),
     Check(
         "all-replication",
-        "REPLICATION_HISTORIES=1000000 REPLICATION_CRASHES=2 \
+        "MILLSTREAM_SEEDS=1000000 MILLSTREAM_SCALE=2 \
          cargo test --package=millstream-metadata --test=simulation \
          --config=profile.dev.package.millstream-metadata.opt-level=2 \
          --config=profile.dev.package.millstream-replica.opt-level=2",
@@ -72,7 +68,7 @@ const LONG: &[Check] = &[
     ),
     Check(
         "all-clusters",
-        "MILLSTREAM_CLUSTERS=2000 cargo test --workspace --test coordinator cluster_simulation::",
+        "MILLSTREAM_SEEDS=2000 cargo test --workspace --test coordinator cluster_simulation::",
     ),
     Check(
         "all-consumer",
@@ -84,12 +80,12 @@ const LONG: &[Check] = &[
     ),
     Check(
         "all-postgres-cdc",
-        "MILLSTREAM_CDC_ROUNDS=100 MILLSTREAM_TEST_POSTGRES={postgres} MILLSTREAM_TEST_DEBEZIUM={debezium} \
+        "MILLSTREAM_SCALE=25 MILLSTREAM_TEST_POSTGRES={postgres} MILLSTREAM_TEST_DEBEZIUM={debezium} \
          cargo test --workspace --test postgres source:: -- --include-ignored",
     ),
     Check(
         "all-backup",
-        "MILLSTREAM_BACKUP_ROUNDS=30 MILLSTREAM_TEST_MINIO={minio} \
+        "MILLSTREAM_SCALE=30 MILLSTREAM_TEST_MINIO={minio} \
          cargo test --workspace --test e2e backup:: -- --include-ignored --nocapture",
     ),
     Check(
@@ -110,15 +106,15 @@ const LONG: &[Check] = &[
     ),
     Check(
         "all-log",
-        "MODEL_SEEDS=10000 cargo test --workspace --test storage model::",
+        "MILLSTREAM_SEEDS=10000 cargo test --workspace --test storage model::",
     ),
     Check(
         "all-compaction",
-        "MODEL_SEEDS=10000 cargo test --workspace --test storage compaction::",
+        "MILLSTREAM_SEEDS=10000 cargo test --workspace --test storage compaction::",
     ),
     Check(
         "all-busy",
-        "MILLSTREAM_BUSY_SECONDS=30 cargo test --workspace --test failover",
+        "MILLSTREAM_SCALE=10 cargo test --workspace --test failover",
     ),
     Check(
         "all-node",
@@ -126,20 +122,20 @@ const LONG: &[Check] = &[
     ),
     Check(
         "all-function-kills",
-        "MILLSTREAM_FUNCTION_KILLS=50 MILLSTREAM_FUNCTION_LANGUAGES=rust,js,python,go \
+        "MILLSTREAM_SCALE=25 \
          cargo test --workspace --test e2e function_state::",
     ),
     Check(
         "all-view-kills",
-        "MILLSTREAM_VIEW_KILLS=50 cargo test --workspace --test e2e views::",
+        "MILLSTREAM_SCALE=17 cargo test --workspace --test e2e views::",
     ),
     Check(
         "all-mariadb-source",
-        "MILLSTREAM_CDC_SCALE=50 cargo test --workspace --test mysql source::",
+        "MILLSTREAM_SCALE=50 cargo test --workspace --test mysql source::",
     ),
     Check(
         "all-mysql-source",
-        "MILLSTREAM_CDC_SCALE=50 MILLSTREAM_TEST_MYSQL={mysql} MILLSTREAM_TEST_DEBEZIUM={debezium} \
+        "MILLSTREAM_SCALE=50 MILLSTREAM_TEST_MYSQL={mysql} MILLSTREAM_TEST_DEBEZIUM={debezium} \
          cargo test --workspace --test mysql source:: -- --include-ignored",
     ),
     Check(
@@ -149,7 +145,7 @@ const LONG: &[Check] = &[
     ),
     Check(
         "all-crash",
-        "MILLSTREAM_CRASH_ROUNDS=50 MILLSTREAM_SOURCE_KILLS=30 cargo test --workspace --test e2e crash::",
+        "MILLSTREAM_SCALE=9 cargo test --workspace --test e2e crash::",
     ),
     Check(
         "all-mariadb-sink",
@@ -161,33 +157,33 @@ const LONG: &[Check] = &[
     ),
     Check(
         "all-databases",
-        "MILLSTREAM_DATABASE_KILLS=30 MILLSTREAM_DATABASE_ROWS=1000000 \
+        "MILLSTREAM_SCALE=8 \
          cargo test --workspace --test e2e databases::",
     ),
     Check(
         "all-databases-mysql",
-        "MILLSTREAM_DATABASE_KILLS=30 MILLSTREAM_DATABASE_ROWS=1000000 MILLSTREAM_TEST_MYSQL={mysql} \
+        "MILLSTREAM_SCALE=8 MILLSTREAM_TEST_MYSQL={mysql} \
          cargo test --workspace --test e2e databases::mysql",
     ),
     Check(
         "all-faults",
-        "MILLSTREAM_FAULT_ROUNDS=30 cargo test --workspace --test e2e cluster::faults::",
+        "MILLSTREAM_SCALE=31 cargo test --workspace --test e2e cluster::faults::",
     ),
     Check(
         "all-rules",
-        "MILLSTREAM_RULE_KILLS=30 cargo test --workspace --test e2e cluster::rules::",
+        "MILLSTREAM_SCALE=30 cargo test --workspace --test e2e cluster::rules::",
     ),
     Check(
         "all-paused-owners",
-        "MILLSTREAM_OWNER_PAUSE_S=30 cargo test --workspace --test e2e cluster::owners::",
+        "MILLSTREAM_SCALE=31 cargo test --workspace --test e2e cluster::owners::",
     ),
     Check(
         "all-rolling-restarts",
-        "MILLSTREAM_ROLLING_RESTARTS=10 cargo test --workspace --test e2e cluster::rolling_restart::",
+        "MILLSTREAM_SCALE=10 cargo test --workspace --test e2e cluster::rolling_restart::",
     ),
     Check(
         "all-planner",
-        "MILLSTREAM_CLUSTERS=10000 cargo test --package=millstream-metadata --lib \
+        "MILLSTREAM_SEEDS=10000 cargo test --package=millstream-metadata --lib \
          --config=profile.dev.package.millstream-metadata.opt-level=2 planner:: -- --include-ignored --nocapture",
     ),
     Check(
@@ -205,23 +201,23 @@ const LONG: &[Check] = &[
     ),
     Check(
         "all-streams",
-        "MILLSTREAM_STREAMS_KILLS=20 cargo test --workspace --test e2e transactions::",
+        "MILLSTREAM_SCALE=20 cargo test --workspace --test e2e transactions::",
     ),
     Check(
         "all-hostile",
-        "MILLSTREAM_HOSTILE_FRAMES=1000000 cargo test --workspace --test e2e bad_input::hostile::",
+        "MILLSTREAM_SCALE=84 cargo test --workspace --test e2e bad_input::hostile::",
     ),
     Check(
         "all-hostile-sql",
-        "MILLSTREAM_HOSTILE_SQL=all cargo test --workspace --test e2e views::hostile::",
+        "MILLSTREAM_SCALE=2 cargo test --workspace --test e2e views::hostile::",
     ),
     Check(
         "all-differential",
-        "MILLSTREAM_DIFFERENTIAL_SEED=2 MILLSTREAM_DIFFERENTIAL=6 cargo test --workspace --test e2e differential::",
+        "MILLSTREAM_SEEDS=2..3 MILLSTREAM_SCALE=3 cargo test --workspace --test e2e differential::",
     ),
     Check(
         "all-suites",
-        "MILLSTREAM_SUITES=all cargo test --workspace --test e2e suites::",
+        "MILLSTREAM_SCALE=2 cargo test --workspace --test e2e suites::",
     ),
     Check(
         "all-sdks",
@@ -231,27 +227,76 @@ const LONG: &[Check] = &[
     Check("all-mutants", "cargo xtask mutants"),
 ];
 
-/// Installs the clients and the guest toolchain, then runs the checks whose name contains `only`.
+/// Runs the lints whose name contains `only`.
+pub fn lint(root: &Path, only: &str) -> Result<(), String> {
+    all_passed(run_checks(root, LINTS, only))
+}
+
+/// Builds the tests, then runs the steps whose name contains `only`, also after one has failed.
 /// `all` includes the long checks.
 pub fn run(root: &Path, only: &str, all: bool) -> Result<(), String> {
-    let clients = clients::install(root)?;
-    guests::install(root)?;
-    let run_checks = |checks: &[Check]| {
-        checks
-            .iter()
-            .filter(|Check(name, _)| name.contains(only))
-            .try_for_each(|check| check.run(root, &clients))
-    };
-    run_checks(CHECKS)?;
+    let jobs = prepare(root)?;
+    let mut outcomes = Vec::new();
+    if "tests".contains(only) {
+        outcomes.push(times::step("tests", || programs::run(root, jobs, &[])));
+    }
     if "guests".contains(only) {
         eprintln!("== guests: the tests of the guest SDK and of the functions' own sources");
-        guests::test(root)?;
+        outcomes.push(times::step("guests", || guests::test(root)));
     }
-    if all { run_checks(LONG) } else { Ok(()) }
+    if all {
+        outcomes.extend(run_checks(root, LONG, only));
+    }
+    all_passed(outcomes)
+}
+
+/// Builds the tests, then runs the test programs and end-to-end tests that match one of `names`.
+pub fn run_programs(root: &Path, names: &[String]) -> Result<(), String> {
+    let jobs = prepare(root)?;
+    times::step("tests", || programs::run(root, jobs, names))
+}
+
+/// Builds the binary and the tests. Meanwhile it installs the clients and the guest toolchain,
+/// which mostly waits for the network.
+fn prepare(root: &Path) -> Result<Vec<Job>, String> {
+    let install = || {
+        clients::install(root)
+            .and_then(|()| times::step("  install guest toolchain", || guests::install(root)))
+            .inspect_err(|error| {
+                eprintln!(
+                    "{error}
+the build continues, but no test will run"
+                )
+            })
+    };
+    std::thread::scope(|scope| {
+        let installed = scope.spawn(|| times::step("install, beside the builds", install));
+        BUILD.run(root)?;
+        let jobs = times::step("build of the tests", || programs::build(root))?;
+        installed.join().expect("an installation does not panic")?;
+        Ok(jobs)
+    })
+}
+
+fn run_checks(root: &Path, checks: &[Check], only: &str) -> Vec<Result<(), String>> {
+    let selected = checks.iter().filter(|Check(name, _)| name.contains(only));
+    selected.map(|check| check.run(root)).collect()
+}
+
+fn all_passed(outcomes: Vec<Result<(), String>>) -> Result<(), String> {
+    if outcomes.is_empty() {
+        return Err("`--only` matches no step".to_owned());
+    }
+    let errors: Vec<String> = outcomes.into_iter().filter_map(Result::err).collect();
+    if errors.is_empty() {
+        Ok(())
+    } else {
+        Err(errors.join("\n"))
+    }
 }
 
 impl Check {
-    fn run(&self, root: &Path, clients: &Path) -> Result<(), String> {
+    fn run(&self, root: &Path) -> Result<(), String> {
         let Self(name, line) = self;
         eprintln!("== {name}: {line}");
         let mut words: Vec<String> = line.split(' ').map(str::to_owned).collect();
@@ -270,11 +315,12 @@ impl Check {
             let folder = clients::install_python(root, "sql-tools", "python/postgres")?;
             *word = word.replace("{sql-tools}", &folder.to_string_lossy());
         }
-        let status = plain("env")
+        let mut command = plain("env");
+        command
             .args(words)
-            .env(clients::VARIABLE, clients)
-            .current_dir(root)
-            .status()
+            .env(clients::VARIABLE, clients::folder()?)
+            .current_dir(root);
+        let status = times::step(name, || times::status(&mut command))
             .map_err(|error| format!("{line}: {error}"))?;
         if status.success() {
             Ok(())

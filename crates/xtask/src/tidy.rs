@@ -76,11 +76,3 @@ impl File {
         }
     }
 }
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn the_tree_is_tidy() {
-        assert_eq!(super::run(&crate::root()), Ok(()));
-    }
-}

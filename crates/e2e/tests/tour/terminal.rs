@@ -12,7 +12,6 @@ use std::io::{BufRead, BufReader};
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, Output, Stdio};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// Command that runs a node until it is stopped.
@@ -35,8 +34,9 @@ const TARGET_TIMEOUT: Duration = Duration::from_secs(60);
 /// Placeholder in a page for output that differs between runs.
 const ANYTHING: &str = "...";
 
-/// Lock for the default ports, which all terminals share on a machine without network namespaces.
-static PORTS: Mutex<()> = Mutex::new(());
+/// Lock file for the default ports, which all terminals share on a machine without network
+/// namespaces. The terminals can be in different processes.
+const PORTS: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/default-ports.lock");
 
 /// A working directory and a network, with the servers that were started in them.
 pub struct Terminal {
@@ -45,7 +45,7 @@ pub struct Terminal {
     path: String,
     node: Option<Child>,
     others: Vec<Child>,
-    _ports: Option<MutexGuard<'static, ()>>,
+    _ports: Option<std::fs::File>,
 }
 
 impl Terminal {
@@ -82,7 +82,8 @@ impl Terminal {
         .unwrap();
         std::fs::set_permissions(&script, std::fs::Permissions::from_mode(0o755)).unwrap();
         let path = format!("{}:{}", tools.display(), std::env::var("PATH").unwrap());
-        let ports = PORTS.lock().unwrap_or_else(PoisonError::into_inner);
+        let ports = std::fs::File::create(PORTS).unwrap();
+        ports.lock().unwrap();
         let network = Network::with_free(&[9092, 9080, 5432, 5433, 9000]);
         let ports = matches!(network, Network::Host).then_some(ports);
         Self {
