@@ -68,7 +68,7 @@ fn cold_partitions_are_read_in_parallel_and_do_not_hold_up_local_ones() {
     assert_eq!(report["local"], 100, "{report}");
     assert!(report["waiting"].as_u64() >= Some(12), "{report}");
     assert_eq!(report["cold"], 24 * 1500, "{report}");
-    if std::env::var_os("MILLSTREAM_MEASURE").is_some() {
+    if millstream_testing::is_long() {
         setup.node.kill();
         std::fs::remove_dir_all(setup.node.data().join("cold-cache")).unwrap();
         setup.node.restart();

@@ -4,8 +4,7 @@
 //! may be lost, duplicated or reordered. Read-committed consumers must see the output of the
 //! function and the stream for each input, and each line of the file, exactly once and in order.
 //!
-//! `MILLSTREAM_CRASH_ROUNDS` sets the number of kills (6 by default, one per phase),
-//! `MILLSTREAM_CRASH_SEED` their timing. `--nocapture` shows each round.
+//! By default there is one kill per phase. `--nocapture` shows each round.
 
 pub mod driver;
 mod evidence;
@@ -28,13 +27,6 @@ const PARTITIONS: u64 = 3;
 const TIMEOUT: Duration = Duration::from_secs(240);
 /// Minimum number of kills, out of 50, that must interrupt an append.
 const IN_FLIGHT_OF_50: usize = 30;
-
-fn from_environment(name: &str, default: u64) -> u64 {
-    std::env::var(name)
-        .ok()
-        .and_then(|text| text.parse().ok())
-        .unwrap_or(default)
-}
 
 /// SplitMix64, for the timing of the kills.
 struct Rng(u64);
@@ -184,8 +176,8 @@ fn kill(
 
 #[test]
 fn records_are_processed_exactly_once_across_kills() {
-    let rounds = from_environment("MILLSTREAM_CRASH_ROUNDS", 6);
-    let seed = from_environment("MILLSTREAM_CRASH_SEED", 1);
+    let rounds = 6 * millstream_testing::scale();
+    let seed = millstream_testing::seed(1);
     let mut rng = Rng(seed);
     let tap = Tap::new();
     let (mut node, mut lines) = prepare(&tap);

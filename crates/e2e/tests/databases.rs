@@ -1,13 +1,13 @@
 //! From a table through a topic into a table, with real databases, while nodes and databases fail.
 //!
-//! `MILLSTREAM_DATABASE_KILLS` sets the number of kills, and adds the faults to the test of MySQL.
-//! `MILLSTREAM_DATABASE_ROWS` sets the rows of the large transaction, and with them the size of the
-//! large value.
+//! `MILLSTREAM_SCALE` multiplies the kills. Above 1, the test of MySQL has faults too, and the large
+//! transaction has a million rows.
 
 mod workload;
 
 use millstream_connector_database::testing::{Database, Engine};
 use millstream_e2e::{Cluster, Node, eventually};
+use millstream_testing::{is_long, scale};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,19 +19,15 @@ const KILLS_PER_RESTART: u64 = 6;
 /// Maximum number of further kills while none has hit a snapshot.
 const EXTRA_KILLS_MAX: u64 = 20;
 
-fn size(name: &str, default: u64) -> u64 {
-    let text = std::env::var(format!("MILLSTREAM_DATABASE_{name}"));
-    text.map_or(default, |text| text.parse().unwrap())
-}
-
 #[test]
 fn postgres_arrives_exactly_once_through_faults() {
-    Pipeline::start(Engine::Postgres, size("KILLS", 4)).run();
+    Pipeline::start(Engine::Postgres, 4 * scale()).run();
 }
 
 #[test]
 fn mysql_arrives_exactly_once() {
-    Pipeline::start(Engine::Mysql, size("KILLS", 0)).run();
+    let kills = if is_long() { 4 * scale() } else { 0 };
+    Pipeline::start(Engine::Mysql, kills).run();
 }
 
 #[test]
@@ -194,7 +190,7 @@ impl Pipeline {
 
     /// Commits one transaction of many rows, whose last change is above the topic's size limit.
     fn copy_large_changes(&self, text_type: &str) {
-        let rows = size("ROWS", 25_000);
+        let rows: u64 = if is_long() { 1_000_000 } else { 25_000 };
         let bytes = rows * 50;
         self.until_streaming();
         let changes = format!(

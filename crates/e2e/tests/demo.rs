@@ -1,6 +1,5 @@
 //! The demo succeeds, leaves no files behind, and returns the same results as DuckDB, both for its
-//! built-in files and for a randomly modified sample. `MILLSTREAM_DEMO_SEED` sets the seed. By
-//! default it is random.
+//! built-in files and for a sample that is modified with a new random seed in each run.
 
 use millstream_e2e::{binary, clients_folder};
 use std::hash::{BuildHasher, RandomState};
@@ -188,12 +187,7 @@ fn demo_results_match_duckdb() {
 
 #[test]
 fn demo_results_match_duckdb_on_a_perturbed_sample() {
-    let given = std::env::var("MILLSTREAM_DEMO_SEED").ok();
-    let seed = given.map_or_else(
-        || RandomState::new().hash_one(0),
-        |seed| seed.parse().unwrap(),
-    );
-    println!("MILLSTREAM_DEMO_SEED={seed} runs this again");
+    let seed = millstream_testing::seed(RandomState::new().hash_one(0));
     let temporary = tempfile::tempdir().unwrap();
     let sample = temporary.path().join("sample");
     let data = temporary.path().join("data");

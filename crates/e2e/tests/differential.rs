@@ -1,16 +1,13 @@
 //! Sends the same random requests to Apache Kafka and to Millstream over raw sockets
 //! (`clients/python/differential`). Every difference in the responses must be documented in
 //! `docs/reference/kafka-compatibility.md`. Both nodes are killed and restarted halfway.
-//!
-//! `MILLSTREAM_DIFFERENTIAL` sets the number of requests per API version,
-//! `MILLSTREAM_DIFFERENTIAL_SEED` the seed.
 
 use millstream_e2e::{Kafka, Node, SASL_SETTINGS, SETTINGS, clients_folder, run_script};
 use serde_json::Value;
 use std::path::Path;
 
-const REQUESTS: &str = "2";
-const SEED: &str = "1";
+/// Number of requests per API version.
+const REQUESTS: u64 = 2;
 /// Minimum number of API versions that both serve. With fewer, one of them has lost an API.
 const VERSIONS_MIN: u64 = 200;
 /// Minimum number of APIs in which Kafka refuses some request for lack of a permission.
@@ -18,10 +15,6 @@ const DENIED_APIS_MIN: usize = 60;
 
 /// Users for PLAIN authentication (`clients/python/differential/sasl.py`).
 const USERS: &[(&str, &str)] = &[("ann", "ann's secret"), ("bob", "bob's secret")];
-
-fn setting(name: &str, default: &str) -> String {
-    std::env::var(name).unwrap_or_else(|_| default.to_owned())
-}
 
 /// Starts both brokers with a plaintext and a SASL listener.
 fn start(users: &[(&str, &str)], settings: &[&str]) -> (Node, Kafka) {
@@ -45,8 +38,8 @@ fn start(users: &[(&str, &str)], settings: &[&str]) -> (Node, Kafka) {
 
 /// Runs a script with its own first argument and those that all scripts take.
 fn compare(script: &str, first: &str, node: &Node, kafka: &Kafka) -> Vec<Value> {
-    let seed = setting("MILLSTREAM_DIFFERENTIAL_SEED", SEED);
-    let requests = setting("MILLSTREAM_DIFFERENTIAL", REQUESTS);
+    let seed = millstream_testing::seed(1).to_string();
+    let requests = (REQUESTS * millstream_testing::scale()).to_string();
     let document = Path::new(env!("CARGO_MANIFEST_DIR"))
         .ancestors()
         .nth(2)
@@ -59,7 +52,6 @@ fn compare(script: &str, first: &str, node: &Node, kafka: &Kafka) -> Vec<Value> 
         kafka.bootstrap,
         kafka.sasl_bootstrap.as_deref().unwrap()
     );
-    eprintln!("{script}: seed {seed}");
     run_script(
         script,
         &[

@@ -48,7 +48,7 @@ fn compare(cases: &[Vec<String>]) -> Vec<String> {
 
 #[test]
 fn random_patterns_match_as_in_event_ruler() {
-    let seed = std::env::var("MILLSTREAM_PATTERN_SEED").map_or(1, |seed| seed.parse().unwrap());
+    let seed = millstream_testing::seed(1);
     let mut generator = Generator::new(seed);
     let cases: Vec<Vec<String>> = (0..PATTERNS).map(|_| generator.case(EVENTS)).collect();
     let answers = compare(&cases);

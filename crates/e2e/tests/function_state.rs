@@ -1,5 +1,4 @@
-//! Functions with state and timers under kills. `MILLSTREAM_FUNCTION_KILLS` is the number of kills,
-//! and `MILLSTREAM_FUNCTION_LANGUAGES` lists the guests, such as `rust,js,python,go`.
+//! Functions with state and timers under kills. The long form has a guest in each language.
 
 mod requests;
 
@@ -22,13 +21,14 @@ const SESSIONS: &str = r#"SELECT name AS key, min(ms) AS start, max(ms) AS "end"
     GROUP BY name, window_start, window_end"#;
 
 fn kills() -> u64 {
-    std::env::var("MILLSTREAM_FUNCTION_KILLS").map_or(2, |text| text.parse().unwrap())
+    2 * millstream_testing::scale()
 }
 
 fn guests() -> Vec<PathBuf> {
-    let languages = std::env::var("MILLSTREAM_FUNCTION_LANGUAGES").unwrap_or("rust".into());
-    languages
-        .split(',')
+    let count = if millstream_testing::is_long() { 4 } else { 1 };
+    ["rust", "js", "python", "go"]
+        .into_iter()
+        .take(count)
         .map(millstream_e2e::guest::conformance)
         .collect()
 }

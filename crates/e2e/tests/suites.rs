@@ -1,10 +1,11 @@
 //! Runs the test suites of other projects against a node: Apache Kafka's tests, which start a
 //! Millstream node in place of a broker (`clients/java/kafka-tests`), and those of franz-go.
 //!
-//! `MILLSTREAM_SUITES=all` includes the slow tests, and `cluster` selects those with several
-//! brokers. Any other value selects the runs of Kafka's tests that have a class whose name contains
-//! it. `MILLSTREAM_WIRE` names a file that records the traffic between their clients and nodes. The
-//! suites have short timeouts, which a busy machine may miss, so a failed run is repeated once.
+//! `MILLSTREAM_SCALE` above 1 includes the slow tests. `MILLSTREAM_SUITES=cluster` selects those
+//! with several brokers, and any other value the runs of Kafka's tests that have a class whose name
+//! contains it. `MILLSTREAM_WIRE` names a file that records the traffic between their clients and
+//! nodes. The suites have short timeouts, which a busy machine may miss, so a failed run is repeated
+//! once.
 
 use millstream_e2e::{Node, binary, clients_folder};
 use std::path::Path;
@@ -195,8 +196,7 @@ const PARALLEL_RUNS: usize = 4;
 fn apache_kafkas_own_tests_pass() {
     let only = suite_filter();
     let is_wanted = |run: &&Run| match only.as_str() {
-        "" => !run.is_long,
-        "all" => true,
+        "" => !run.is_long || millstream_testing::is_long(),
         "cluster" => run.has_several_brokers,
         name => run.classes.iter().any(|class| class.contains(name)),
     };
@@ -331,8 +331,8 @@ const FRANZ_GO_RECORDS: &str = "5000";
 #[test]
 fn franz_gos_own_tests_pass() {
     let skipped = match suite_filter().as_str() {
+        "" if millstream_testing::is_long() => FRANZ_GO_SOURCE,
         "" => FRANZ_GO_LONG,
-        "all" => FRANZ_GO_SOURCE,
         _ => return,
     };
     let failure = retry_once(|| {

@@ -1,8 +1,6 @@
 //! Transactions with real clients: librdkafka, which adds partitions itself, and Kafka's own
 //! client, which leaves that to the broker. Consume-transform-produce loops must write each result
 //! exactly once, across aborts and kills of the node and of Kafka Streams.
-//!
-//! `MILLSTREAM_STREAMS_KILLS` sets the number of times that Kafka Streams is killed (1 by default).
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -156,10 +154,7 @@ fn counts(node: &Node) -> BTreeMap<String, Vec<u64>> {
 
 #[test]
 fn kafka_streams_counts_exactly_once_across_kills() {
-    let kills = std::env::var("MILLSTREAM_STREAMS_KILLS")
-        .ok()
-        .and_then(|text| text.parse().ok())
-        .unwrap_or(1);
+    let kills = millstream_testing::scale();
     // Open transactions of a killed instance must time out soon, because they block its successor.
     let node = Node::start(&["transaction.abort.timed.out.transaction.cleanup.interval.ms=500"]);
     for topic in ["lines", "counts"] {

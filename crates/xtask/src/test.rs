@@ -127,7 +127,7 @@ const LONG: &[Check] = &[
     ),
     Check(
         "all-view-kills",
-        "MILLSTREAM_SCALE=17 cargo test --workspace --test e2e views::",
+        "MILLSTREAM_SCALE=17 cargo test --workspace --test e2e views::kills::",
     ),
     Check(
         "all-mariadb-source",

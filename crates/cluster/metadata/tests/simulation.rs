@@ -21,30 +21,23 @@ mod simulation;
 use search::{explore, run};
 use simulation::{Event, Faults};
 
-/// Random histories. The environment variable `REPLICATION_HISTORIES` sets another number.
 const HISTORIES: u64 = 3_000;
-/// Crashes in the search through all histories. The environment variable `REPLICATION_CRASHES` sets
-/// another number.
-const CRASHES: u8 = 1;
 /// `min.insync.replicas` of the controller and of the brokers.
 const MIN_ISR: [(usize, usize); 3] = [(1, 1), (2, 2), (2, 1)];
 
-fn setting<T: std::str::FromStr<Err: std::fmt::Debug>>(name: &str, default: T) -> T {
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "the long form of the tests runs more histories"
-    )]
-    let given = std::env::var(name);
-    given.map_or(default, |text| text.parse().unwrap())
+/// Returns the number of crashes in the search through all histories.
+fn crashes() -> u8 {
+    if millstream_testing::is_long() { 2 } else { 1 }
 }
 
 #[test]
 fn random_histories_keep_committed_records() {
-    let histories = setting("REPLICATION_HISTORIES", HISTORIES);
-    let committed: u64 = (0..histories)
-        .zip(MIN_ISR.into_iter().cycle())
-        .map(|(seed, min_isr)| run(seed, min_isr))
+    let seeds = millstream_testing::seeds(HISTORIES);
+    let committed: u64 = seeds
+        .iter()
+        .map(|seed| run(seed, MIN_ISR[seed as usize % MIN_ISR.len()]))
         .sum();
+    let Some(histories) = seeds.count() else { return };
     println!("{histories} histories, {committed} committed records");
     assert!(
         committed > histories / 3,
@@ -57,7 +50,7 @@ fn random_histories_keep_committed_records() {
 fn all_histories_with_crashes_keep_two_records() {
     let faults = Faults {
         records: 2,
-        crashes: setting("REPLICATION_CRASHES", CRASHES),
+        crashes: crashes(),
         ..Faults::default()
     };
     for min_isr in [(1, 1), (2, 2)] {
@@ -174,7 +167,7 @@ fn all_histories_of_a_move_and_its_cancellation_keep_a_record() {
     let faults = Faults {
         records: 1,
         moves: 3,
-        crashes: setting("REPLICATION_CRASHES", CRASHES) - 1,
+        crashes: crashes() - 1,
         ..Faults::default()
     };
     for min_isr in [(1, 1), (2, 2)] {

@@ -155,13 +155,12 @@ fn the_others_fence_a_killed_controller_within_two_seconds() {
     );
 }
 
-/// `MILLSTREAM_BUSY_SECONDS` sets the duration. The test takes all processors, so it is short by
-/// default.
+/// The test takes all processors, so it is short by default.
 #[test]
 fn no_broker_is_fenced_on_a_busy_machine() {
     let _turn = PROCESSORS.lock();
     let nodes = three();
-    let seconds = std::env::var("MILLSTREAM_BUSY_SECONDS").map_or(3, |text| text.parse().unwrap());
+    let seconds = 3 * millstream_testing::scale();
     let end = Instant::now() + Duration::from_secs(seconds);
     let burners: Vec<_> = (0..10)
         .map(|_| {

@@ -1,15 +1,13 @@
 //! Three busy nodes lose all their disks. Each restored cluster is the victim of the next round.
 //!
-//! `MILLSTREAM_BACKUP_ROUNDS` sets the number of rounds, and `MILLSTREAM_TEST_MINIO` names a folder
-//! with `bin/minio`, which then replaces moto.
+//! `MILLSTREAM_TEST_MINIO` names a folder with `bin/minio`, which then replaces moto.
 
 use super::{BACKUP, ok, script};
 use millstream_e2e::{Cluster, Moto};
 
 #[test]
 fn one_command_brings_back_three_nodes() {
-    let rounds: u32 =
-        std::env::var("MILLSTREAM_BACKUP_ROUNDS").map_or(1, |text| text.parse().unwrap());
+    let rounds = millstream_testing::scale();
     let objects = tempfile::tempdir().unwrap();
     let server = match std::env::var("MILLSTREAM_TEST_MINIO") {
         Ok(folder) => Moto::minio(folder.as_ref(), objects.path()),

@@ -2,8 +2,6 @@
 //! many parallel connections. Each must get a response, or its connection must be closed.
 //! Afterwards the node must serve the same APIs with about the same memory, and a client in the
 //! background must not be affected.
-//!
-//! `MILLSTREAM_HOSTILE_FRAMES` sets the number of frames, `MILLSTREAM_HOSTILE_SEED` the seed.
 
 use crate::bad_input::harness::{Rng, TIMEOUT, api, resident_bytes};
 use crate::bad_input::shapes::Shapes;
@@ -13,7 +11,6 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
 
 const FRAMES: u64 = 12_000;
-const SEED: u64 = 1;
 const THREADS: u64 = 4;
 /// APIs that must be among those tested: for records, authentication and share groups.
 const REQUIRED_APIS: [i16; 7] = [api::PRODUCE, 17, 36, 76, 78, 79, 90];
@@ -22,12 +19,6 @@ const BURST_MAX: u64 = 12;
 /// Maximum memory growth after the first tenth of the frames, which fills the pools and creates the
 /// named resources.
 const GROWTH_BYTES_MAX: u64 = 64 << 20;
-
-fn setting(name: &str, default: u64) -> u64 {
-    std::env::var(name)
-        .ok()
-        .map_or(default, |text| text.parse().unwrap())
-}
 
 /// Results of the sent frames.
 #[derive(Debug, Default, Clone, Copy)]
@@ -189,8 +180,8 @@ fn send(address: &str, count: u64, seed: u64) -> FrameResults {
 
 #[test]
 fn hostile_frames_do_not_harm_the_node() {
-    let count = setting("MILLSTREAM_HOSTILE_FRAMES", FRAMES);
-    let seed = setting("MILLSTREAM_HOSTILE_SEED", SEED);
+    let count = FRAMES * millstream_testing::scale();
+    let seed = millstream_testing::seed(1);
     let node = Node::start(&[]);
     let advertised = served(&node.kafka);
     let mut bystander = Bystander::start(&node);

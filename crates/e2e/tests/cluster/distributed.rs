@@ -108,7 +108,7 @@ fn each_part_of_sql_gives_the_same_answer() {
 #[test]
 #[ignore = "long; cargo xtask test --all runs it"]
 fn random_queries_give_the_same_answers() {
-    let seeds = std::env::var("MILLSTREAM_SEEDS").map_or(500, |text| text.parse().unwrap());
+    let seeds = millstream_testing::seeds(500);
     let cluster = start(&TABLES, 40);
     // `latest` would keep a query on one node.
     let grammar = GRAMMAR
@@ -118,9 +118,9 @@ fn random_queries_give_the_same_answers() {
         .replace("latest(u)", "u");
     let mut distributed = 0;
     let mut different = Vec::new();
-    for seed in 0..seeds {
+    for seed in seeds.iter() {
         let mut random = DefaultHasher::new();
-        random.write_u32(seed);
+        random.write_u32(seed as u32);
         let query = expand(
             if seed % 4 == 0 { "{over}" } else { "{query}" },
             &grammar,
@@ -130,17 +130,18 @@ fn random_queries_give_the_same_answers() {
         if alone != shared {
             let [alone, shared] = [alone, shared].map(|one| format!("{one:?}"));
             eprintln!("{query}\n{alone:.400}\n{shared:.400}");
-            different.push(seed);
+            different.push(millstream_testing::replay_hint(seed));
         } else if alone.0 {
             let plan = explain(&cluster.nodes[1], &query);
-            distributed += u32::from(plan.contains("Network"));
+            distributed += u64::from(plan.contains("Network"));
             if let Some((_, reason)) = plan.split_once("Runs on one node") {
                 println!("seed {seed} ran on one node{}", reason.trim());
             }
         }
     }
+    assert!(different.is_empty(), "{different:#?}");
+    let Some(seeds) = seeds.count() else { return };
     println!("{distributed} of {seeds} queries were distributed");
-    assert!(different.is_empty(), "seeds {different:?}");
     assert!(distributed > seeds / 2);
 }
 

@@ -2,8 +2,7 @@
 //! paused and cut off. Their histories must be clean.
 //!
 //! The first round hits the controller with each fault until the others have taken over.
-//! `MILLSTREAM_FAULT_ROUNDS` adds rounds with random victims and durations, drawn from
-//! `MILLSTREAM_FAULT_SEED`.
+//! `MILLSTREAM_SCALE` adds rounds with random victims and durations.
 
 use crate::cluster::PATIENCE;
 use crate::cluster::history::{History, PARTITIONS};
@@ -67,15 +66,12 @@ struct Testbed {
 
 #[test]
 fn histories_of_four_client_families_are_clean() {
-    let variable =
-        |name, default: u64| std::env::var(name).map_or(default, |text| text.parse().unwrap());
-    let rounds = variable("MILLSTREAM_FAULT_ROUNDS", 0);
-    let seed = variable("MILLSTREAM_FAULT_SEED", 1);
+    let seed = millstream_testing::seed(1);
     let mut testbed = Testbed::start();
     let receiver = Receiver::start(testbed.hosts.command(CLIENTS, "env"), &address(CLIENTS));
     let pipeline = Pipeline::start(&|| testbed.cli(0), receiver);
     let member = testbed.start_share_member();
-    for step in 0..(rounds + 1) * 3 {
+    for step in 0..3 * millstream_testing::scale() {
         let draw = |what: &str, bound| {
             BuildHasherDefault::<DefaultHasher>::new().hash_one((seed, step, what)) % bound
         };

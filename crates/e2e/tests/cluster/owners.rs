@@ -1,4 +1,4 @@
-//! Deployments on all nodes. `MILLSTREAM_OWNER_PAUSE_S` prolongs the pause of an owner.
+//! Deployments on all nodes. `MILLSTREAM_SCALE` prolongs the pause of an owner.
 
 use crate::cluster::pipeline::{FILTER, Pipeline, Receiver};
 use crate::cluster::{PATIENCE, json_lines};
@@ -76,7 +76,7 @@ fn six_functions_run_on_three_nodes_and_any_node_operates_them() {
 
 #[test]
 fn a_function_and_a_view_are_exact_after_their_owners_were_paused() {
-    let seconds = std::env::var("MILLSTREAM_OWNER_PAUSE_S").map_or(0, |text| text.parse().unwrap());
+    let seconds = millstream_testing::scale() - 1;
     let cluster = Cluster::start(3, &[]);
     let first = &cluster.nodes[0];
     let pipeline = Pipeline::start(

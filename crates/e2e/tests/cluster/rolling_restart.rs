@@ -1,6 +1,4 @@
 //! All nodes restart in turn, paced only by `/readyz`, while clients and a sink work.
-//!
-//! `MILLSTREAM_ROLLING_RESTARTS` is the number of rounds.
 
 use crate::cluster::PATIENCE;
 use crate::cluster::faults::{FAMILIES, PAUSE_MS};
@@ -14,8 +12,7 @@ use std::process::Command;
 
 #[test]
 fn clients_and_a_sink_notice_no_rolling_restart() {
-    let rounds =
-        std::env::var("MILLSTREAM_ROLLING_RESTARTS").map_or(1, |text| text.parse().unwrap());
+    let rounds = millstream_testing::scale() as usize;
     let mut cluster = Cluster::start(3, &[]);
     let bootstrap = cluster.bootstrap();
     let create = |topic| cluster.nodes[0].ok(&["topic", "create", topic, "--partitions", "3"]);

@@ -1,5 +1,4 @@
-//! Rules and a schedule while their nodes are killed. `MILLSTREAM_RULE_KILLS` sets the number of
-//! kills before the failover.
+//! Rules and a schedule while their nodes are killed.
 
 use crate::cluster::{PATIENCE, json_lines};
 use millstream_e2e::{Cluster, Interactive, Node, eventually};
@@ -108,8 +107,7 @@ fn assert_fired_once(events: &[Value]) {
 
 #[test]
 fn events_reach_topics_once_and_signed_endpoints_in_order() {
-    let kills: usize =
-        std::env::var("MILLSTREAM_RULE_KILLS").map_or(1, |text| text.parse().unwrap());
+    let kills = millstream_testing::scale() as usize;
     let mut cluster = Cluster::start(3, &[]);
     let mut args = vec![SECRET];
     args.extend(cluster.nodes.iter().map(|node| node.http.as_str()));

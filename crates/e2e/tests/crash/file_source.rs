@@ -1,7 +1,7 @@
 //! Kills the node while two file sources write, so that each also finds the open transaction of the
-//! other. `MILLSTREAM_SOURCE_KILLS` sets the number of kills, with 20,000 rows for each.
+//! other.
 
-use super::{Rng, TIMEOUT, from_environment};
+use super::{Rng, TIMEOUT};
 use millstream_e2e::{Node, eventually};
 use serde_json::Value;
 use std::fs::File;
@@ -47,8 +47,8 @@ fn append(files: &mut [File], lines: Range<u64>) {
 
 #[test]
 fn each_row_of_a_file_is_written_once_across_kills() {
-    let kills = from_environment("MILLSTREAM_SOURCE_KILLS", 4);
-    let mut rng = Rng(from_environment("MILLSTREAM_CRASH_SEED", 1));
+    let kills = 4 * millstream_testing::scale();
+    let mut rng = Rng(millstream_testing::seed(1));
     let mut node = Node::start(&[]);
     let mut files = SOURCES.map(|name| create(&node, name));
     let mut count = 0;

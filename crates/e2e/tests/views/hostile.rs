@@ -1,4 +1,4 @@
-//! Hostile statements beside a producer and a healthy view. `MILLSTREAM_HOSTILE_SQL=all` runs all
+//! Hostile statements beside a producer and a healthy view. `MILLSTREAM_SCALE=2` runs all
 //! of `hostile.txt`.
 
 use crate::bad_input::harness::{deployment, file, resident_bytes};
@@ -94,7 +94,7 @@ fn peak_bytes(node: &Node) -> u64 {
 
 /// Returns the statements for a high and for a low time limit.
 fn statements() -> [Vec<String>; 2] {
-    let is_long = std::env::var_os("MILLSTREAM_HOSTILE_SQL").is_some();
+    let is_long = millstream_testing::is_long();
     let table = std::fs::read_to_string(concat!(
         env!("CARGO_MANIFEST_DIR"),
         "/tests/views/hostile.txt"

@@ -1,5 +1,4 @@
-//! Views equal their queries after `kill -9` under load. `MILLSTREAM_VIEW_KILLS` sets the number of
-//! kills.
+//! Views equal their queries after `kill -9` under load.
 
 use crate::views::shop::{REVENUE, Shop, TIMEOUT, customer, order, produce};
 use millstream_e2e::{Cluster, Node, eventually};
@@ -77,8 +76,7 @@ fn assert_exact(node: &Node) {
 
 #[test]
 fn views_are_exact_after_kills_under_load() {
-    let kills: u64 =
-        std::env::var("MILLSTREAM_VIEW_KILLS").map_or(3, |kills| kills.parse().unwrap());
+    let kills = 3 * millstream_testing::scale();
     let mut node = Node::start(&[]);
     create_views(&node);
     under_load(&node.http.clone(), || {

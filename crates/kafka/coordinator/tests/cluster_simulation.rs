@@ -3,8 +3,7 @@
 //! and network are simulated. One host stands for the Raft quorum, and requests travel as values
 //! instead of Kafka's frames.
 //!
-//! `MILLSTREAM_CLUSTERS` sets the number of clusters and `MILLSTREAM_FIRST_SEED` the first seed. A
-//! seed decides all random draws, but not the order in which tokio wakes the receivers of one
+//! A seed decides all random draws, but not the order in which tokio wakes the receivers of one
 //! notification.
 mod broker;
 mod clients;
@@ -34,10 +33,6 @@ thread_local! {
     static HAS_PANICKED: Cell<bool> = const { Cell::new(false) };
 }
 
-fn setting(name: &str, default: u64) -> u64 {
-    std::env::var(name).map_or(default, |text| text.parse().unwrap())
-}
-
 async fn check(cluster: &Arc<Cluster>, history: &History) -> Result<(), String> {
     let finished = async {
         tokio::join!(faults::inject(cluster), clients::run(cluster, history));
@@ -62,10 +57,7 @@ async fn run(seed: u64) -> Vec<(&'static str, usize)> {
     let cluster = Cluster::start(seed).await;
     let history = History::default();
     if let Err(violation) = check(&cluster, &history).await {
-        panic!(
-            "MILLSTREAM_FIRST_SEED={seed}: {violation}\n{}",
-            cluster.describe()
-        );
+        panic!("{violation}\n{}", cluster.describe());
     }
     let mut counts = history.counts();
     counts.push((
@@ -85,10 +77,9 @@ fn histories_of_clusters_with_faults_are_clean() {
         HAS_PANICKED.set(true);
         print(panic);
     }));
-    let first = setting("MILLSTREAM_FIRST_SEED", 0);
-    let clusters = setting("MILLSTREAM_CLUSTERS", CLUSTERS);
+    let seeds = millstream_testing::seeds(CLUSTERS);
     let mut sums: BTreeMap<&str, u64> = BTreeMap::new();
-    for seed in first..first + clusters {
+    for seed in seeds.iter() {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_time()
             .start_paused(true)
@@ -98,6 +89,7 @@ fn histories_of_clusters_with_faults_are_clean() {
             *sums.entry(name).or_default() += count as u64;
         }
     }
+    let Some(clusters) = seeds.count() else { return };
     println!("{clusters} clusters: {sums:?}");
     for (name, least) in [
         ("acknowledged", 40),

@@ -25,20 +25,14 @@ fn run(seed: u64) -> (Coverage, String) {
 }
 
 #[test]
-#[expect(
-    clippy::disallowed_methods,
-    reason = "how many seeds is the caller's to say, not the crate's to decide by"
-)]
 fn invariants_hold_for_many_seeds() {
-    let seeds: u64 = std::env::var("MILLSTREAM_SEEDS")
-        .ok()
-        .and_then(|text| text.parse().ok())
-        .unwrap_or(100);
+    let seeds = millstream_testing::seeds(100);
     let mut total = Coverage::default();
-    for seed in 0..seeds {
+    for seed in seeds.iter() {
         total.add(&run(seed).0);
     }
     println!("{total:?}");
+    let Some(seeds) = seeds.count() else { return };
     // A simulation in which little happens proves little, so each event has a minimum count per ten
     // seeds.
     let scarce = total.below(usize::try_from(seeds).unwrap());

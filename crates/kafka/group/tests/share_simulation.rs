@@ -561,17 +561,10 @@ fn run(seed: u64) -> Coverage {
 }
 
 #[test]
-#[expect(
-    clippy::disallowed_methods,
-    reason = "how many seeds is the caller's to say, not the crate's to decide by"
-)]
 fn invariants_hold_for_many_seeds() {
-    let seeds: u64 = std::env::var("MILLSTREAM_SEEDS")
-        .ok()
-        .and_then(|text| text.parse().ok())
-        .unwrap_or(150);
+    let seeds = millstream_testing::seeds(150);
     let mut total = Coverage::default();
-    for seed in 0..seeds {
+    for seed in seeds.iter() {
         let seen = run(seed);
         total.acquired += seen.acquired;
         total.again += seen.again;
@@ -584,6 +577,7 @@ fn invariants_hold_for_many_seeds() {
         total.crashes += seen.crashes;
         total.failed_writes += seen.failed_writes;
     }
+    let Some(seeds) = seeds.count() else { return };
     // A simulation in which little happens proves little, so each event has a minimum count.
     let by_seed = |count: usize, floor: usize| count >= floor * usize::try_from(seeds).unwrap();
     let deliveries =

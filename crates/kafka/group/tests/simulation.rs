@@ -447,7 +447,6 @@ fn run(seed: u64) -> (Coverage, Vec<(Waiter, Reply)>) {
     )
 }
 
-/// `SIMULATION_SEEDS` sets the number of seeds, and `SIMULATION_FIRST` the first one.
 const SEEDS: u64 = 400;
 /// Minimum count of each event, per seed and per hundred seeds.
 const COVERAGE_MIN: [(&str, usize, usize); 8] = [
@@ -461,40 +460,23 @@ const COVERAGE_MIN: [(&str, usize, usize); 8] = [
     ("fenced", 0, 300),
 ];
 
-#[expect(
-    clippy::disallowed_methods,
-    reason = "how many seeds is the caller's to say, not the crate's to decide by"
-)]
-fn seeds() -> std::ops::Range<u64> {
-    let number = |name, default| {
-        std::env::var(name)
-            .ok()
-            .and_then(|text| text.parse().ok())
-            .unwrap_or(default)
-    };
-    let first = number("SIMULATION_FIRST", 0);
-    first..first + number("SIMULATION_SEEDS", SEEDS)
-}
-
 #[test]
 fn invariants_hold_for_many_seeds() {
     let mut totals: BTreeMap<&str, (usize, usize)> = BTreeMap::new();
-    let seeds = seeds();
-    for seed in seeds.clone() {
+    let seeds = millstream_testing::seeds(SEEDS);
+    for seed in seeds.iter() {
         let (seen, _) = run(seed);
         for (name, count) in seen.counts() {
             let (least, total) = totals.entry(name).or_insert((usize::MAX, 0));
             (*least, *total) = ((*least).min(count), *total + count);
         }
     }
-    println!(
-        "{} seeds, the least in one and the total: {totals:?}",
-        seeds.end - seeds.start
-    );
+    let Some(seeds) = seeds.count() else { return };
+    println!("{seeds} seeds, the least in one and the total: {totals:?}");
     // A simulation in which little happens proves little.
     for (name, each, of_hundred) in COVERAGE_MIN {
         let (least, total) = totals[name];
-        let floor = of_hundred * usize::try_from(seeds.end - seeds.start).unwrap() / 100;
+        let floor = of_hundred * usize::try_from(seeds).unwrap() / 100;
         assert!(
             least >= each && total >= floor,
             "{name}: {least} in a seed, {total} of at least {floor} in all"
@@ -504,7 +486,7 @@ fn invariants_hold_for_many_seeds() {
 
 #[test]
 fn simulation_is_deterministic() {
-    for seed in seeds().step_by(100) {
+    for seed in millstream_testing::seeds(SEEDS).iter().step_by(100) {
         assert_eq!(run(seed).1, run(seed).1, "seed {seed}");
     }
 }

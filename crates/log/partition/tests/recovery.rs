@@ -16,15 +16,7 @@ const KEPT: &str = "data/t-0/millstream.producers";
 const PRODUCERS: u64 = 4;
 /// Number of recent batches that a producer may retry.
 const IN_FLIGHT: usize = 5;
-/// `RECOVERY_SEEDS` raises this.
 const SEEDS: u64 = 40;
-
-fn seeds() -> u64 {
-    std::env::var("RECOVERY_SEEDS")
-        .ok()
-        .and_then(|text| text.parse().ok())
-        .unwrap_or(SEEDS)
-}
 
 /// A batch that was sent, and its offset.
 #[derive(Clone)]
@@ -249,8 +241,9 @@ fn log_bytes_read(disk: &SimDisk) -> u64 {
 
 #[tokio::test]
 async fn checkpoint_plus_log_tail_equals_a_full_replay() {
+    let seeds = millstream_testing::seeds(SEEDS);
     let mut kept = 0;
-    for seed in 0..seeds() {
+    for seed in seeds.iter() {
         let disk = Arc::new(SimDisk::new());
         let mut world = Simulation::new(seed);
         let mut node = Node::start(&disk, image(&[])).await;
@@ -269,7 +262,8 @@ async fn checkpoint_plus_log_tail_equals_a_full_replay() {
         }
         node.kill().await;
     }
-    assert!(kept > seeds() * 3, "{kept}");
+    let Some(seeds) = seeds.count() else { return };
+    assert!(kept > seeds * 3, "{kept}");
 }
 
 #[tokio::test]
@@ -356,7 +350,7 @@ async fn recovery_reads_only_from_the_checkpoint_on() {
 
 #[tokio::test]
 async fn producer_state_omits_records_lost_in_a_power_cut() {
-    for seed in 0..seeds() {
+    for seed in millstream_testing::seeds(SEEDS).iter() {
         let disk = Arc::new(SimDisk::new());
         let mut world = Simulation::new(seed);
         let node = Node::start(&disk, image(&[])).await;

@@ -7,7 +7,6 @@ mod stopping_disk;
 use simulation::Simulation;
 use std::collections::BTreeMap;
 
-/// The environment variable `MODEL_SEEDS` sets a larger number.
 const SEEDS: u64 = 120;
 const STEPS: usize = 60;
 /// Minimum number of occurrences of each event per hundred seeds.
@@ -30,18 +29,11 @@ const FLOORS: [(&str, u64); 16] = [
     ("tombstone kept", 700),
 ];
 
-fn number(name: &str, default: u64) -> u64 {
-    std::env::var(name)
-        .ok()
-        .and_then(|text| text.parse().ok())
-        .unwrap_or(default)
-}
-
 #[tokio::test(start_paused = true)]
 async fn a_compacted_log_matches_the_model() {
     let mut done = BTreeMap::new();
-    let first = number("MODEL_FIRST", 0);
-    for seed in first..first + number("MODEL_SEEDS", SEEDS) {
+    let seeds = millstream_testing::seeds(SEEDS);
+    for seed in seeds.iter() {
         let mut world = Simulation::new(seed).await;
         for _ in 0..STEPS {
             world.step().await;
@@ -51,7 +43,7 @@ async fn a_compacted_log_matches_the_model() {
             *done.entry(name).or_insert(0) += count;
         }
     }
-    let seeds = number("MODEL_SEEDS", SEEDS);
+    let Some(seeds) = seeds.count() else { return };
     println!("{seeds} seeds: {done:?}");
     // Make sure that the harness exercises each event often enough.
     for (name, of_hundred) in FLOORS {

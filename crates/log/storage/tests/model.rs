@@ -4,7 +4,6 @@ mod harness;
 
 use harness::Harness;
 
-/// The environment variable `MODEL_SEEDS` sets a larger number.
 const SEEDS: u64 = 150;
 const STEPS: usize = 120;
 /// Minimum number of occurrences of each event per hundred seeds.
@@ -24,18 +23,6 @@ const FLOORS: [(&str, u64); 13] = [
     ("disk full", 170),
 ];
 
-fn seeds() -> std::ops::Range<u64> {
-    let count = std::env::var("MODEL_SEEDS")
-        .ok()
-        .and_then(|text| text.parse().ok())
-        .unwrap_or(SEEDS);
-    let first = std::env::var("MODEL_FIRST")
-        .ok()
-        .and_then(|text| text.parse().ok())
-        .unwrap_or(0);
-    first..first + count
-}
-
 /// Runs one seed in its own tokio runtime, because the scheduling of tasks depends on the runtime's
 /// history.
 #[tokio::main(flavor = "current_thread")]
@@ -51,16 +38,18 @@ async fn run(seed: u64) -> Harness {
 #[test]
 fn the_log_matches_the_model() {
     let mut done = std::collections::BTreeMap::new();
-    for seed in seeds() {
+    let seeds = millstream_testing::seeds(SEEDS);
+    for seed in seeds.iter() {
         let harness = run(seed);
         for (name, count) in harness.done() {
             *done.entry(name).or_insert(0) += count;
         }
     }
-    println!("{} seeds: {done:?}", seeds().end - seeds().start);
+    let Some(seeds) = seeds.count() else { return };
+    println!("{seeds} seeds: {done:?}");
     // Make sure that the harness exercises each event often enough.
     for (name, of_hundred) in FLOORS {
-        let floor = of_hundred * (seeds().end - seeds().start) / 100;
+        let floor = of_hundred * seeds / 100;
         let count = done.get(name).copied().unwrap_or(0);
         assert!(
             count >= floor,
@@ -71,7 +60,7 @@ fn the_log_matches_the_model() {
 
 #[test]
 fn a_seed_gives_the_same_log_again() {
-    for seed in seeds().step_by(50) {
+    for seed in millstream_testing::seeds(SEEDS).iter().step_by(50) {
         let traces = [run(seed), run(seed)].map(trace);
         assert!(traces[0] == traces[1], "seed {seed}");
     }

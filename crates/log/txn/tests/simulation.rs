@@ -12,7 +12,6 @@ mod world;
 use std::collections::BTreeMap;
 use world::Simulation;
 
-/// `SIMULATION_SEEDS` sets the number of seeds, and `SIMULATION_FIRST` the first one.
 const SEEDS: u64 = 1_500;
 const STEPS: usize = 1_500;
 /// Minimum count of each event, per seed and per hundred seeds.
@@ -29,17 +28,6 @@ const FLOORS: [(&str, u64, u64); 10] = [
     ("producer id changed", 0, 75),
 ];
 
-fn seeds() -> std::ops::Range<u64> {
-    let number = |name, default| {
-        std::env::var(name)
-            .ok()
-            .and_then(|text| text.parse().ok())
-            .unwrap_or(default)
-    };
-    let first = number("SIMULATION_FIRST", 0);
-    first..first + number("SIMULATION_SEEDS", SEEDS)
-}
-
 fn run(seed: u64) -> Simulation {
     let mut world = Simulation::new(seed);
     (0..STEPS).for_each(|_| world.step());
@@ -51,8 +39,8 @@ fn run(seed: u64) -> Simulation {
 fn no_seed_violates_an_invariant() {
     let mut totals: BTreeMap<&str, (u64, u64)> =
         FLOORS.map(|(event, ..)| (event, (u64::MAX, 0))).into();
-    let seeds = seeds();
-    for seed in seeds.clone() {
+    let seeds = millstream_testing::seeds(SEEDS);
+    for seed in seeds.iter() {
         let mut world = run(seed);
         world.check();
         for (event, (least, total)) in &mut totals {
@@ -60,14 +48,12 @@ fn no_seed_violates_an_invariant() {
             (*least, *total) = ((*least).min(count), *total + count);
         }
     }
-    println!(
-        "{} seeds, the least in one and the total: {totals:?}",
-        seeds.end - seeds.start
-    );
+    let Some(seeds) = seeds.count() else { return };
+    println!("{seeds} seeds, the least in one and the total: {totals:?}");
     // A simulation in which little happens proves little.
     for (event, each, of_hundred) in FLOORS {
         let (least, total) = totals[event];
-        let floor = of_hundred * (seeds.end - seeds.start) / 100;
+        let floor = of_hundred * seeds / 100;
         assert!(
             least >= each && total >= floor,
             "{event}: {least} in a seed, {total} of at least {floor} in all"
@@ -77,7 +63,7 @@ fn no_seed_violates_an_invariant() {
 
 #[test]
 fn a_seed_is_deterministic() {
-    for seed in seeds().step_by(100) {
+    for seed in millstream_testing::seeds(SEEDS).iter().step_by(100) {
         assert_eq!(run(seed).trace(), run(seed).trace(), "seed {seed}");
     }
 }

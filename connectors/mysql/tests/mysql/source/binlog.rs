@@ -1,6 +1,7 @@
-//! Forms of transactions in the binlog (trap 16).
+//! Forms of transactions in the binlog.
 
-use super::harness::{Shop, numbers, scale};
+use super::harness::{Shop, numbers};
+use millstream_testing::scale;
 use millstream_connect::testing::key;
 use serde_json::json;
 use std::collections::HashSet;

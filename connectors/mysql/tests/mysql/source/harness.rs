@@ -253,11 +253,6 @@ pub fn setup_context() -> SetupContext {
     }
 }
 
-/// Returns the factor for the size of tests, which the long form raises.
-pub fn scale() -> u64 {
-    std::env::var("MILLSTREAM_CDC_SCALE").map_or(1, |text| text.parse().unwrap())
-}
-
 /// Returns a query for the numbers from 1 to `count` in the column `n`.
 pub fn numbers(count: u64) -> String {
     format!(

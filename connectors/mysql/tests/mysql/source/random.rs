@@ -1,6 +1,7 @@
 //! Random changes during a snapshot, with restarts of the node and of the server.
 
-use super::harness::{Shop, numbers, scale};
+use super::harness::{Shop, numbers};
+use millstream_testing::scale;
 use millstream_runtime::{Random, SeededRandom};
 use serde_json::json;
 use std::collections::{HashMap, HashSet};
@@ -44,7 +45,7 @@ async fn topic_equals_the_table_after_restarts() {
          CREATE TRIGGER u AFTER UPDATE ON t FOR EACH ROW INSERT INTO written VALUES (NEW.id, NEW.version)",
         numbers(ROWS)
     ));
-    let random = SeededRandom::new(scale());
+    let random = SeededRandom::new(millstream_testing::seed(1));
     let mut version = 0;
     shop.deploy(json!({})).await;
     shop.until("the first row", || !shop.records("t").is_empty())

@@ -1,9 +1,9 @@
-//! Changes beside snapshots and through restarts (traps 4 to 7, 9 and 11).
+//! Changes beside snapshots and through restarts.
 
 use super::{Pipeline, parse};
 use millstream_connect::{Phase, Source};
 use millstream_connector_postgres::PostgresSource;
-use millstream_task::memory::Operation;
+use millstream_task_memory::Operation;
 use millstream_types::ErrorKind;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -43,7 +43,7 @@ const RANDOM_CHANGES: &str = "
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn random_changes_arrive_once_through_restarts_and_snapshots() {
-    let rounds = std::env::var("MILLSTREAM_CDC_ROUNDS").map_or(4, |text| text.parse().unwrap());
+    let rounds = 4 * millstream_testing::scale();
     let mut pipeline = Pipeline::new("random", RANDOM_CHANGES);
     pipeline.deploy(json!({})).await;
     pipeline

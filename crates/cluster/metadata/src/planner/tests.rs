@@ -1,8 +1,8 @@
-//! The planner on random clusters. `MILLSTREAM_CLUSTERS` is their number.
+//! The planner on random clusters.
 
 #![expect(
     clippy::disallowed_methods,
-    reason = "the tests read a variable and the clock"
+    reason = "a test reads the clock"
 )]
 
 use super::*;
@@ -173,10 +173,10 @@ fn check_placement(layout: &Layout, seed: u64) {
 
 #[test]
 fn random_clusters_converge_and_stay_still() {
-    let clusters = std::env::var("MILLSTREAM_CLUSTERS").map_or(60, |text| text.parse().unwrap());
+    let seeds = millstream_testing::seeds(60);
     let mut moved = 0;
     let mut bound = 0;
-    for seed in 0..clusters {
+    for seed in seeds.iter() {
         let random = &mut Random(seed);
         let racks = if seed % 4 < 2 { 1 } else { 1 + random.below(5) };
         let mut before = random_cluster(random, racks, seed % 8 < 4);
@@ -208,6 +208,7 @@ fn random_clusters_converge_and_stay_still() {
             bound += lower_bound(&before, &after);
         }
     }
+    let Some(clusters) = seeds.count() else { return };
     eprintln!("{clusters} clusters: {moved} copies without racks, lower bound {bound}");
     assert!(moved * 100 <= bound * 110);
 }

@@ -327,10 +327,9 @@ fn a_rebooted_only_voter_continues_without_the_second_node() {
 
 #[test]
 fn acknowledged_changes_survive_random_reboots_and_restores() {
-    let seeds = std::env::var("MILLSTREAM_SEEDS").map_or(6, |seeds| seeds.parse().unwrap());
+    let seeds = millstream_testing::seeds(6);
     let mut total = 0;
-    for seed in 0..seeds {
-        eprintln!("seed {seed}");
+    for seed in seeds.iter() {
         with_machines(seed, async |machines| {
             let random = machines.runtime.random.clone();
             let restored = i32::try_from(seed % 3).unwrap() + 1;
@@ -362,6 +361,7 @@ fn acknowledged_changes_survive_random_reboots_and_restores() {
             total += machines.acknowledged.len();
         });
     }
+    let Some(seeds) = seeds.count() else { return };
     assert!(
         total as u64 > seeds * 2,
         "only {total} changes were acknowledged"

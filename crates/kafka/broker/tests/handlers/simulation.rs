@@ -533,28 +533,17 @@ fn simulate(seed: u64) -> (u64, TransactionCounts) {
     (simulation.trace.0, simulation.ends)
 }
 
-/// Returns the seeds. `MILLSTREAM_SEEDS` sets their number; 250 seeds are a thousand crashes.
-fn seeds() -> u64 {
-    std::env::var("MILLSTREAM_SEEDS")
-        .ok()
-        .and_then(|text| text.parse().ok())
-        .unwrap_or(12)
-}
-
 #[test]
 fn acknowledged_writes_and_outputs_survive_crashes_exactly_once() {
-    let next = AtomicU64::new(0);
-    let seeds = seeds();
+    let seeds = millstream_testing::seeds(12);
+    let threads = std::thread::available_parallelism().map_or(1, usize::from);
     let committed = AtomicU64::new(0);
     let aborted = AtomicU64::new(0);
     std::thread::scope(|scope| {
-        for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
+        for thread in 0..threads {
+            let own = seeds.iter().skip(thread).step_by(threads);
             scope.spawn(|| {
-                loop {
-                    let seed = next.fetch_add(1, Ordering::Relaxed);
-                    if seed >= seeds {
-                        return;
-                    }
+                for seed in own {
                     let (_, ends) = simulate(seed);
                     committed.fetch_add(ends.committed, Ordering::Relaxed);
                     aborted.fetch_add(ends.aborted, Ordering::Relaxed);
@@ -562,6 +551,7 @@ fn acknowledged_writes_and_outputs_survive_crashes_exactly_once() {
             });
         }
     });
+    let Some(seeds) = seeds.count() else { return };
     let committed = committed.into_inner();
     let aborted = aborted.into_inner();
     println!(

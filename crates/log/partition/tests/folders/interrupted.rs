@@ -236,9 +236,9 @@ impl Simulation {
 
 #[tokio::test(start_paused = true)]
 async fn an_interrupted_move_leaves_one_complete_replica() {
-    let seeds = std::env::var("SIMULATION_SEEDS").map_or(60, |seeds| seeds.parse().unwrap());
+    let seeds = millstream_testing::seeds(60);
     let mut sums = Counts::default();
-    for seed in 0..seeds {
+    for seed in seeds.iter() {
         let mut world = Simulation::new(seed).await;
         for _ in 0..STEPS {
             world.step().await;
@@ -252,6 +252,7 @@ async fn an_interrupted_move_leaves_one_complete_replica() {
         sums.swapped += counts.swapped;
         sums.missing += counts.missing;
     }
+    let Some(seeds) = seeds.count() else { return };
     println!("{seeds} seeds: {sums:?}");
     assert!(
         sums.appends > 5 * seeds && sums.kills > seeds && sums.power_cuts > seeds,

@@ -217,9 +217,9 @@ impl Simulation {
 
 #[tokio::test(start_paused = true)]
 async fn folders_fail_and_come_back_and_nothing_acknowledged_is_lost() {
-    let seeds = std::env::var("SIMULATION_SEEDS").map_or(40, |seeds| seeds.parse().unwrap());
+    let seeds = millstream_testing::seeds(40);
     let mut sums = Counts::default();
-    for seed in 0..seeds {
+    for seed in seeds.iter() {
         let mut world = Simulation::new(seed).await;
         for _ in 0..STEPS {
             world.step().await;
@@ -233,6 +233,7 @@ async fn folders_fail_and_come_back_and_nothing_acknowledged_is_lost() {
         sums.power_cuts += counts.power_cuts;
         sums.topics += counts.topics;
     }
+    let Some(seeds) = seeds.count() else { return };
     println!("{seeds} seeds: {sums:?}");
     assert!(
         sums.appends > 10 * seeds && sums.refused > seeds / 2 && sums.faults > seeds,

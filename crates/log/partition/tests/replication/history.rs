@@ -1,6 +1,6 @@
 //! Random histories: brokers are killed, links are cut and leaders change while producers write. No
 //! acknowledged record may be lost, an idempotent producer that retries must not write twice, and
-//! all replicas must end with the same log. `MILLSTREAM_HISTORIES` sets the number of histories.
+//! all replicas must end with the same log.
 
 use super::cluster::{A, B, C, Cluster, T, U, content};
 use super::values;
@@ -137,8 +137,8 @@ impl History {
 #[tokio::test(start_paused = true)]
 async fn acknowledged_records_survive_kills_cut_links_and_changes_of_the_leader() {
     let mut acknowledged = 0;
-    let histories = std::env::var("MILLSTREAM_HISTORIES").map_or(4, |count| count.parse().unwrap());
-    for seed in 0..histories {
+    let seeds = millstream_testing::seeds(4);
+    for seed in seeds.iter() {
         let cluster = Cluster::start(
             &BROKERS,
             &[("segment.bytes", "2000"), ("min.insync.replicas", "1")],
@@ -161,6 +161,7 @@ async fn acknowledged_records_survive_kills_cut_links_and_changes_of_the_leader(
         acknowledged += history.acknowledged.len();
         history.check().await;
     }
+    let Some(histories) = seeds.count() else { return };
     assert!(
         acknowledged > 8 * usize::try_from(histories).unwrap(),
         "only {acknowledged} records were acknowledged"

@@ -3,7 +3,7 @@
 
 use crate::harness::{Node, key, spec, state, until};
 use millstream_runtime::{Random, SeededRandom};
-use millstream_task::memory::Operation;
+use millstream_task_memory::Operation;
 use millstream_task::{Host, ResetTo, State, Topics};
 use millstream_types::{ErrorKind, LeaderEpoch, Offset};
 use serde_json::{Value, json};
@@ -504,14 +504,9 @@ async fn random_failures(seed: u64) {
     assert_eq!(node.topics.open_transactions(), 0, "seed {seed}");
 }
 
-/// `MILLSTREAM_SEEDS` sets the number of seeds.
 #[tokio::test(start_paused = true)]
 async fn outputs_are_exactly_once_and_ordered_under_any_failure() {
-    let seeds = std::env::var("MILLSTREAM_SEEDS")
-        .ok()
-        .and_then(|text| text.parse().ok())
-        .unwrap_or(60);
-    for seed in 0..seeds {
+    for seed in millstream_testing::seeds(60).iter() {
         random_failures(seed).await;
     }
 }

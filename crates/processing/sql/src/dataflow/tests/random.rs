@@ -1,6 +1,5 @@
 //! A view equals its query, for random statements and inputs with shuffled time, late rows,
-//! updates, deletes, poison rows, aborts and restores. `MILLSTREAM_SEEDS` sets the number of seeds,
-//! `MILLSTREAM_SEED` the first.
+//! updates, deletes, poison rows, aborts and restores.
 
 use super::harness::{Database, Record, View, by_partition, options, read_lines};
 use crate::Error;
@@ -20,17 +19,11 @@ const STEP_MS: u64 = 250;
 
 #[tokio::test]
 async fn view_equals_query() {
-    let variable = |name: &str| {
-        std::env::var(name)
-            .ok()
-            .map(|text| text.parse::<u64>().unwrap())
-    };
-    let first = variable("MILLSTREAM_SEED").unwrap_or(0);
-    let seeds = variable("MILLSTREAM_SEEDS").unwrap_or(140);
+    let seeds = millstream_testing::seeds(140);
     let grammar = read_lines("src/dataflow/tests/grammar.txt");
     let mut failed = Vec::new();
     let mut with_rows = 0;
-    for seed in first..first + seeds {
+    for seed in seeds.iter() {
         let random = SeededRandom::new(seed);
         let statement = expand("{statement}", &grammar, &random);
         match AssertUnwindSafe(check(&statement, &random))
@@ -39,12 +32,13 @@ async fn view_equals_query() {
         {
             Ok(rows) => with_rows += u64::from(rows > 0),
             Err(_) => {
-                eprintln!("seed {seed}: {statement}");
+                eprintln!("{}: {statement}", millstream_testing::replay_hint(seed));
                 failed.push(seed);
             }
         }
     }
     assert!(failed.is_empty(), "failed seeds: {failed:?}");
+    let Some(seeds) = seeds.count() else { return };
     assert!(
         with_rows >= seeds * 3 / 4,
         "only {with_rows} results have rows"
