@@ -7,23 +7,23 @@ import (
 	"sync"
 )
 
-// workersMax limits the records in progress, which bounds the memory of their responses.
-const workersMax = 256
+// goroutinesMax limits the records in progress, which bounds the memory of their responses.
+const goroutinesMax = 256
 
 // running is the call in progress, or nil.
 var running *call
 
-// call runs the records of one batch. One worker runs them all, unless a handler waits for a
-// response. Then more workers start, so that their requests go to the host together.
+// call runs the records of one batch. One goroutine runs them all, unless a handler waits for a
+// response. Then more goroutines start, so that their requests go to the host together.
 type call struct {
 	batch   *batch
 	records []Record
 
 	sync.Mutex
-	// changed is signaled when a worker queues a request or ends.
-	changed sync.Cond
-	next    int
-	workers int
+	// changed is signaled when a goroutine queues a request or ends.
+	changed    sync.Cond
+	next       int
+	goroutines int
 	// isBusy marks the states of the records in progress, and queues has their later records.
 	isBusy   []bool
 	queues   [][]int
@@ -52,12 +52,12 @@ func process(data []byte) []byte {
 func (c *call) run() {
 	c.Lock()
 	defer c.Unlock()
-	for c.next < len(c.records) || c.workers > 0 || len(c.replies) > 0 {
+	for c.next < len(c.records) || c.goroutines > 0 || len(c.replies) > 0 {
 		switch {
-		case c.workers > 0 && len(c.replies) == 0:
+		case c.goroutines > 0 && len(c.replies) == 0:
 			c.changed.Wait()
-		case c.next < len(c.records) && c.workers < workersMax:
-			c.workers++
+		case c.next < len(c.records) && c.goroutines < goroutinesMax:
+			c.goroutines++
 			go c.work()
 			c.yield()
 		case !c.yield():
@@ -67,7 +67,7 @@ func (c *call) run() {
 }
 
 // yield lets the other goroutines run, and reports whether they have queued requests. Waiting for
-// a request of each worker could deadlock, because a handler may wait for a lock of another one.
+// a request of each goroutine could deadlock, because a handler may wait for a lock of another one.
 func (c *call) yield() bool {
 	before := len(c.replies)
 	c.Unlock()
@@ -124,7 +124,7 @@ func (c *call) work() {
 			c.isBusy[state] = false
 		}
 	}
-	c.workers--
+	c.goroutines--
 	c.changed.Signal()
 	c.Unlock()
 }

@@ -81,7 +81,7 @@ pub struct CleanerConfig {
     pub io_buffer_bytes: usize,
     /// Bytes read and written per second, shared by all threads.
     pub io_bytes_per_second: f64,
-    /// Interval at which workers look for eligible logs.
+    /// Interval at which cleaners look for eligible logs.
     pub backoff: Duration,
 }
 

@@ -1,7 +1,7 @@
 //! The follower's half of replication: copies the logs of other leaders.
 //!
 //! ```text
-//!   roles --follow--> Fetcher (per leader and lane) --fetch--> LeaderSession
+//!   roles --follow--> Fetcher (per leader and kind) --fetch--> LeaderSession
 //!                        |
 //!                        +--> replicate: append | truncate after a divergence | restart at the leader's log start
 //! ```
@@ -25,16 +25,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// Each lane has its own connection to a leader.
+/// Each kind of fetcher has its own connection to a leader.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Lane {
+enum FetcherKind {
     Local,
     /// New replicas, and replicas of tiered topics outside the ISR. The leader reads old records
     /// for them, which must not delay the replicas that producers wait for.
     Cold,
 }
 
-impl Lane {
+impl FetcherKind {
     fn of(partition: &Partition) -> Self {
         let is_tiered = partition.log.config().remote_storage_enable;
         let image = partition.isr_changes.image();
@@ -51,7 +51,7 @@ impl Lane {
     }
 }
 
-/// Fetchers of this broker, one per leader and lane.
+/// Fetchers of this broker, one per leader and kind.
 pub(crate) struct Fetchers {
     /// `None` on a node that cannot be part of a cluster.
     leaders: Option<Arc<dyn Leaders>>,
@@ -78,9 +78,9 @@ impl Fetchers {
         let mut inboxes = self.inboxes.lock();
         inboxes.entry(leader).or_insert_with(|| {
             let inbox = Arc::new(Inboxes::default());
-            for lane in [Lane::Local, Lane::Cold] {
+            for kind in [FetcherKind::Local, FetcherKind::Cold] {
                 let fetcher = Fetcher::new(
-                    (leader, lane),
+                    (leader, kind),
                     leaders.clone(),
                     &self.runtime,
                     &self.tasks,
@@ -105,10 +105,10 @@ impl Fetchers {
         }
     }
 
-    /// Lets the fetchers of a leader check their lanes, after an ISR or an option has changed.
-    pub(crate) fn review_lanes(&self, leader: BrokerId) {
+    /// Lets the fetchers of a leader exchange partitions, after an ISR or an option has changed.
+    pub(crate) fn review_partitions(&self, leader: BrokerId) {
         if let Some(inboxes) = self.inboxes.lock().get(&leader) {
-            inboxes.review_lanes();
+            inboxes.review_partitions();
         }
     }
 

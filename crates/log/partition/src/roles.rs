@@ -348,7 +348,7 @@ pub(crate) fn apply_assignment(shared: &Shared, partition: &Arc<Partition>) -> b
             true
         }
         Some(Change::None | Change::Members) | None => {
-            shared.fetchers.review_lanes(assignment.leader);
+            shared.fetchers.review_partitions(assignment.leader);
             false
         }
     }

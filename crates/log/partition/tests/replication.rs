@@ -2,9 +2,9 @@
 //! compaction, damage and slow disks.
 
 mod cluster;
+mod cold_fetcher;
 mod compaction;
 mod history;
-mod lanes;
 mod moves;
 mod restarts;
 mod stuck_disk;

@@ -1,7 +1,7 @@
-//! Fetches records from one leader for all partitions of one lane that follow it.
+//! Fetches records from one leader for all partitions of one kind that follow it.
 
 use super::replicate::{self, Failure};
-use super::{Lane, position};
+use super::{FetcherKind, position};
 use crate::partition::Partition;
 use crate::port::{
     FetchPosition, LeaderSession, Leaders, ReplicaFetch, ReplicaFetched, ReplicaRefused,
@@ -45,15 +45,15 @@ pub(super) struct Inboxes {
 }
 
 impl Inboxes {
-    /// Adds or removes a partition. Both fetchers get it, and the one of its lane keeps it.
+    /// Adds or removes a partition. Both fetchers get it, and the one of its kind keeps it.
     pub(super) fn put(&self, id: TopicPartition, partition: Option<Arc<Partition>>) {
         self.local.put(id, partition.clone());
         self.cold.put(id, partition);
     }
 
-    pub(super) fn review_lanes(&self) {
-        self.local.reviews_lanes.store(true, Ordering::Release);
-        self.cold.reviews_lanes.store(true, Ordering::Release);
+    pub(super) fn review_partitions(&self) {
+        self.local.needs_review.store(true, Ordering::Release);
+        self.cold.needs_review.store(true, Ordering::Release);
     }
 }
 
@@ -64,8 +64,8 @@ struct Inbox {
     changes: Mutex<BTreeMap<TopicPartition, Option<Arc<Partition>>>>,
     /// Partitions whose slow write has completed.
     done: Mutex<Vec<(Followed, Applied)>>,
-    /// Set if a partition may belong to the other lane now.
-    reviews_lanes: AtomicBool,
+    /// Set if a partition may belong to the other fetcher now.
+    needs_review: AtomicBool,
     changed: Notify,
 }
 
@@ -75,7 +75,7 @@ impl Inbox {
         self.changed.notify_one();
     }
 
-    /// Adds a partition from the other lane, unless a change of its role is waiting.
+    /// Adds a partition from the other fetcher, unless a change of its role is waiting.
     fn take_over(&self, partition: Arc<Partition>) {
         self.changes
             .lock()
@@ -113,9 +113,9 @@ pub(super) struct Fetcher {
     is_unreachable: bool,
     runtime: Runtime,
     tasks: Tasks,
-    lane: Lane,
+    kind: FetcherKind,
     inbox: Arc<Inbox>,
-    other_lane: Arc<Inbox>,
+    other_inbox: Arc<Inbox>,
     followed: BTreeMap<TopicPartition, Followed>,
 }
 
@@ -124,15 +124,15 @@ type Applying = FuturesUnordered<Pin<Box<dyn Future<Output = Applied> + Send>>>;
 
 impl Fetcher {
     pub(super) fn new(
-        (leader, lane): (BrokerId, Lane),
+        (leader, kind): (BrokerId, FetcherKind),
         leaders: Arc<dyn Leaders>,
         runtime: &Runtime,
         tasks: &Tasks,
         inboxes: &Inboxes,
     ) -> Self {
-        let (inbox, other_lane) = match lane {
-            Lane::Local => (inboxes.local.clone(), inboxes.cold.clone()),
-            Lane::Cold => (inboxes.cold.clone(), inboxes.local.clone()),
+        let (inbox, other_inbox) = match kind {
+            FetcherKind::Local => (inboxes.local.clone(), inboxes.cold.clone()),
+            FetcherKind::Cold => (inboxes.cold.clone(), inboxes.local.clone()),
         };
         let runtime = runtime.clone();
         let tasks = tasks.clone();
@@ -146,9 +146,9 @@ impl Fetcher {
             is_unreachable,
             runtime,
             tasks,
-            lane,
+            kind,
             inbox,
-            other_lane,
+            other_inbox,
             followed,
         }
     }
@@ -169,8 +169,8 @@ impl Fetcher {
 
     fn take_changes(&mut self) {
         let done = std::mem::take(&mut *self.inbox.done.lock());
-        let mut reviews_lanes = self.inbox.reviews_lanes.swap(false, Ordering::AcqRel);
-        reviews_lanes |= !done.is_empty();
+        let mut needs_review = self.inbox.needs_review.swap(false, Ordering::AcqRel);
+        needs_review |= !done.is_empty();
         for (followed, applied) in done {
             // The leader may have changed twice meanwhile.
             if let Entry::Vacant(vacant) = self.followed.entry(applied.0) {
@@ -179,7 +179,7 @@ impl Fetcher {
             }
         }
         let changes = std::mem::take(&mut *self.inbox.changes.lock());
-        reviews_lanes |= !changes.is_empty();
+        needs_review |= !changes.is_empty();
         for (id, partition) in changes {
             let followed = partition.and_then(|partition| {
                 let position = position(&partition, self.leader)?;
@@ -198,18 +198,18 @@ impl Fetcher {
                 None => drop(self.followed.remove(&id)),
             }
         }
-        if reviews_lanes {
+        if needs_review {
             self.hand_over();
         }
     }
 
-    /// Passes partitions to the other lane. This happens only between two fetches: a waiting fetch
-    /// could report an old position to the leader after the other lane has reported a newer one.
+    /// Passes partitions to the other fetcher. This happens only between two fetches: a waiting fetch
+    /// could report an old position to the leader after the other fetcher has reported a newer one.
     fn hand_over(&mut self) {
         self.followed.retain(|_, followed| {
-            let stays = Lane::of(&followed.partition) == self.lane;
+            let stays = FetcherKind::of(&followed.partition) == self.kind;
             if !stays {
-                self.other_lane.take_over(followed.partition.clone());
+                self.other_inbox.take_over(followed.partition.clone());
             }
             stays
         });

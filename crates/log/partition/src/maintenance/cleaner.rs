@@ -1,4 +1,4 @@
-//! Compaction, like Kafka's log cleaner: worker tasks compact the dirtiest of the eligible logs,
+//! Compaction, like Kafka's log cleaner: cleaner tasks compact the dirtiest of the eligible logs,
 //! one after another, outside of the I/O threads.
 
 use crate::config::CleanerConfig;
@@ -25,15 +25,15 @@ use tokio::sync::watch;
 
 /// Delay before the next attempt after a failed compaction. A full disk may have room by then.
 const RETRY: Duration = Duration::from_secs(60);
-/// Poll interval while waiting for a worker to finish a log.
+/// Poll interval while waiting for a cleaner to finish a log.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// State shared by the cleaner workers.
+/// State shared by the cleaners.
 pub(crate) struct Cleaners {
     config: watch::Sender<CleanerConfig>,
-    /// Numbers of the running workers. A worker whose number is not below the configured thread
+    /// Numbers of the running cleaners. A cleaner whose number is not below the configured thread
     /// count stops.
-    workers: Mutex<BTreeSet<usize>>,
+    numbers: Mutex<BTreeSet<usize>>,
     pace: Pace,
     /// Logs that are being compacted.
     busy: Mutex<BTreeSet<TopicPartition>>,
@@ -71,7 +71,7 @@ impl Cleaners {
     pub(crate) fn new(config: CleanerConfig, runtime: &Runtime, tasks: &Tasks) -> Self {
         Self {
             config: watch::Sender::new(config),
-            workers: Mutex::default(),
+            numbers: Mutex::default(),
             pace: Pace::new(runtime, tasks.shutdown(), config.io_bytes_per_second),
             busy: Mutex::default(),
             paused: Mutex::default(),
@@ -120,13 +120,13 @@ impl Cleaners {
         }
     }
 
-    /// Returns whether a worker is compacting the log.
+    /// Returns whether a cleaner is compacting the log.
     pub(crate) fn is_compacting(&self, partition: TopicPartition) -> bool {
         self.busy.lock().contains(&partition)
     }
 
-    /// Excludes a log from compaction until the returned guard is dropped. Waits until no worker is
-    /// compacting it.
+    /// Excludes a log from compaction until the returned guard is dropped. Waits until no cleaner
+    /// is compacting it.
     pub(crate) async fn pause(
         &self,
         clock: &dyn Clock,
@@ -143,7 +143,7 @@ impl Cleaners {
         kept
     }
 
-    /// Claims a log for a worker. Returns false if another worker has it or if it is excluded.
+    /// Claims a log for a cleaner. Returns false if another cleaner has it or if it is excluded.
     fn take(&self, partition: TopicPartition) -> bool {
         let mut busy = self.busy.lock();
         !self.paused.lock().contains(&partition) && busy.insert(partition)
@@ -166,37 +166,37 @@ impl Cleaners {
         }
     }
 
-    /// Returns the numbers of the workers to start, and marks them as running.
-    fn start_missing_workers(&self) -> Vec<usize> {
+    /// Returns the numbers of the cleaners to start, and marks them as running.
+    fn start_missing_cleaners(&self) -> Vec<usize> {
         let config = *self.config.borrow();
-        let mut workers = self.workers.lock();
+        let mut numbers = self.numbers.lock();
         let wanted = 0..if config.enabled { config.threads } else { 0 };
-        wanted.filter(|number| workers.insert(*number)).collect()
+        wanted.filter(|number| numbers.insert(*number)).collect()
     }
 
-    /// Returns whether the worker of that number may continue. If not, the worker is removed.
+    /// Returns whether the cleaner of that number may continue. If not, the cleaner is removed.
     fn keeps_running(&self, number: usize) -> bool {
-        let mut workers = self.workers.lock();
+        let mut numbers = self.numbers.lock();
         let config = *self.config.borrow();
         let keeps_running = config.enabled && number < config.threads;
         if !keeps_running {
-            workers.remove(&number);
+            numbers.remove(&number);
         }
         keeps_running
     }
 }
 
-/// Starts the workers, and starts more when the thread count is raised.
+/// Starts the cleaners, and starts more when the thread count is raised.
 pub(crate) fn spawn(shared: &Arc<Shared>) {
     let owned = shared.clone();
     let shutdown = shared.tasks.shutdown();
     let mut changes = shared.cleaners.config.subscribe();
     shared.tasks.spawn("compaction", async move {
         loop {
-            for number in owned.cleaners.start_missing_workers() {
+            for number in owned.cleaners.start_missing_cleaners() {
                 owned
                     .tasks
-                    .spawn("compaction", run_worker(owned.clone(), number));
+                    .spawn("compaction", run_cleaner(owned.clone(), number));
             }
             tokio::select! {
                 biased;
@@ -207,8 +207,8 @@ pub(crate) fn spawn(shared: &Arc<Shared>) {
     });
 }
 
-/// Runs a worker: checks periodically for eligible logs.
-async fn run_worker(shared: Arc<Shared>, number: usize) {
+/// Runs a cleaner: checks periodically for eligible logs.
+async fn run_cleaner(shared: Arc<Shared>, number: usize) {
     let shutdown = shared.tasks.shutdown();
     let mut changes = shared.cleaners.config.subscribe();
     while shared.cleaners.keeps_running(number) {
@@ -216,7 +216,7 @@ async fn run_worker(shared: Arc<Shared>, number: usize) {
         tokio::select! {
             biased;
             () = shutdown.requested() => return,
-            // The new settings may stop this worker or change its interval.
+            // The new settings may stop this cleaner or change its interval.
             _ = changes.changed() => continue,
             () = shared.runtime.clock.sleep(backoff) => {}
         }
@@ -281,7 +281,7 @@ async fn take_dirtiest(shared: &Arc<Shared>) -> Option<Due> {
         return None;
     }
     due.sort_by(|a, b| b.dirty.ratio().total_cmp(&a.dirty.ratio()));
-    // Another worker may have claimed the log meanwhile.
+    // Another cleaner may have claimed the log meanwhile.
     due.into_iter().find(|due| cleaners.take(due.handle.0.id))
 }
 

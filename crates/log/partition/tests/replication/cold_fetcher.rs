@@ -13,7 +13,7 @@ async fn a_slow_store_does_not_delay_replicas_in_sync() {
     let is_in_sync = async |id| cluster.state(id).isr.contains(&B);
     until("t is in sync", || is_in_sync(T)).await;
     until("u is in sync", || is_in_sync(U)).await;
-    // Both replicas have changed their lane without a new leader epoch. Now one goes back.
+    // Both replicas have changed their fetcher without a new leader epoch. Now one goes back.
     cluster.cut(B, A);
     cluster.change_leader(U, A, &[A]);
     tokio::time::sleep(std::time::Duration::from_secs(1)).await;
