@@ -1,4 +1,4 @@
-//! Rows that the database refuses, and deadlocks (trap 19).
+//! Rows that the database refuses, and deadlocks.
 
 use crate::rig::{Rig, assert_has, either};
 use millstream_connect::testing::until;

@@ -5,7 +5,6 @@ use millstream_connect::testing::until;
 use millstream_connector_database::testing::{Database, Engine};
 use serde_json::json;
 
-/// Trap 18.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_last_change_of_a_key_wins() {
     let rig = Rig::new();

@@ -1,4 +1,4 @@
-//! Tests of `postgres-cdc`, and their harness. Numbers of traps are those of the design notes.
+//! Tests of `postgres-cdc`, and their harness.
 
 #[path = "source/changes.rs"]
 mod changes;

@@ -120,7 +120,7 @@ fn later_events_of_a_stored_one_are_stored_too() {
 }
 
 #[test]
-fn limits_hold() {
+fn waiting_and_out_of_order_events_fill_the_queue() {
     let mut queue = queue(&["a"; EVENTS_MAX]);
     assert!(!queue.has_capacity());
     let first = queue.start(1, NOW).unwrap();

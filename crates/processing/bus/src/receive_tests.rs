@@ -265,7 +265,7 @@ fn ambiguous_and_non_text_attributes_are_refused() {
 }
 
 #[test]
-fn limits_hold() {
+fn too_many_too_large_and_too_deep_events_are_refused() {
     let many = format!("[{}]", vec!["{}"; EVENTS_PER_REQUEST_MAX + 1].join(","));
     assert_eq!(
         refusal(&[LIST], &many),

@@ -267,7 +267,7 @@ fn a_grammar_error_names_its_field() {
 }
 
 #[test]
-fn limits_hold() {
+fn patterns_beyond_the_limits_are_refused() {
     let deep = format!("{}[1]{}", r#"{"a":"#.repeat(33), "}".repeat(33));
     assert!(matches!(
         Pattern::parse(deep.as_bytes()),

@@ -1,4 +1,4 @@
-//! Prerequisites, logins, and servers whose binlog does not fit the position (trap 15).
+//! Prerequisites, logins, and servers whose binlog does not fit the position.
 
 use super::harness::{Shop, setup_context};
 use millstream_connect::testing::key;

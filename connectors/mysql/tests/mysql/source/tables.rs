@@ -1,4 +1,4 @@
-//! Changes of whole tables and of their definitions (traps 10, 11 and 17).
+//! Changes of whole tables and of their definitions.
 
 use super::harness::Shop;
 use millstream_connect::Source;

@@ -1,4 +1,4 @@
-//! Values of all types are the same through the snapshot and through the binlog (trap 14).
+//! Values of all types are the same through the snapshot and through the binlog.
 
 use super::harness::{Shop, numbers};
 use serde_json::{Value, json};

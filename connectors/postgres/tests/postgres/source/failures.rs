@@ -1,7 +1,7 @@
-//! The slot, and databases and logs that fail (traps 1 to 3, and 11).
+//! The slot, and databases and logs that fail.
 
 use super::{Pipeline, shared_server};
-use millstream_task::memory::Operation;
+use millstream_task_memory::Operation;
 use millstream_task::{ResetTo, State};
 use millstream_types::ErrorKind;
 use serde_json::json;

@@ -1,4 +1,4 @@
-//! Tables that are altered, replaced or dropped (traps 8 and 10).
+//! Tables that are altered, replaced or dropped.
 
 use super::Pipeline;
 use millstream_connect::Severity;

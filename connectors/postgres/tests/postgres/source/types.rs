@@ -1,4 +1,4 @@
-//! Values of every common type, in both formats (traps 12 and 13).
+//! Values of every common type, in both formats.
 
 use super::{Pipeline, parse};
 use millstream_connect::testing::merged;

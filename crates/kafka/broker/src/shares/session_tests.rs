@@ -74,7 +74,7 @@ fn session_epochs_increment() {
 }
 
 #[test]
-fn partitions_rotate() {
+fn each_fetch_starts_at_the_next_partition() {
     let mut sessions = with_session(&[0, 1, 2]);
     let mut firsts = Vec::new();
     for epoch in 1..=6 {
