@@ -358,11 +358,13 @@ fn a_group_of_librdkafka_rebalances_and_resumes() {
 }
 
 #[test]
+#[ignore = "a second client; `cargo xtask test --all` runs it"]
 fn a_group_of_kafka_python_rebalances_and_resumes() {
     assert_group_rebalances_and_resumes(Family::KafkaPython);
 }
 
 #[test]
+#[ignore = "a second client; `cargo xtask test --all` runs it"]
 fn a_group_of_aiokafka_rebalances_and_resumes() {
     assert_group_rebalances_and_resumes(Family::Aiokafka);
 }
@@ -378,6 +380,7 @@ fn a_group_of_franz_go_rebalances_and_resumes() {
 }
 
 #[test]
+#[ignore = "a second client; `cargo xtask test --all` runs it"]
 fn a_group_of_sarama_rebalances_and_resumes() {
     assert_group_rebalances_and_resumes(Family::Sarama);
 }

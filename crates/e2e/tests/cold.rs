@@ -271,6 +271,7 @@ fn offload_and_drop_local(node: &Node) {
 }
 
 #[test]
+#[ignore = "a second store; `cargo xtask test --all` runs it"]
 fn topic_offloaded_to_a_folder_is_readable_and_recoverable() {
     let store = tempfile::tempdir().unwrap();
     assert_offload_is_transparent(&[format!("tier.url={}", store.path().display())]);

@@ -115,6 +115,7 @@ fn java_consumers_share_and_resume() {
 }
 
 #[test]
+#[ignore = "a second client; `cargo xtask test --all` runs it"]
 fn consumers_of_librdkafka_share_and_resume() {
     members_share_and_resume(Family::Librdkafka);
 }

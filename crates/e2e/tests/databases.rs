@@ -36,6 +36,7 @@ fn postgres_copies_a_large_transaction_and_a_large_value() {
 }
 
 #[test]
+#[ignore = "a second database; `cargo xtask test --all` runs it"]
 fn mysql_copies_a_large_transaction_and_a_large_value() {
     Pipeline::start(Engine::Mysql, 0).copy_large_changes("longtext");
 }

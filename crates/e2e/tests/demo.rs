@@ -5,7 +5,6 @@ use millstream_e2e::{binary, clients_folder};
 use std::hash::{BuildHasher, RandomState};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Mutex, PoisonError};
 
 type Table = Vec<Vec<String>>;
 
@@ -59,9 +58,6 @@ fn builtin_data() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples/flights/data")
 }
 
-/// Only one demo runs at a time, because its timings assume that it has the machine to itself.
-static MACHINE: Mutex<()> = Mutex::new(());
-
 /// Returns the seconds per core that the machine has spent on other programs than this test's
 /// finished children.
 fn seconds_of_others() -> f64 {
@@ -93,7 +89,6 @@ fn seconds_of_others() -> f64 {
 /// Runs the demo, which must succeed. Returns its output, and the CPU seconds per core that other
 /// programs used meanwhile.
 fn demo(args: &[&str], temporary: &Path) -> (String, f64) {
-    let _alone = MACHINE.lock().unwrap_or_else(PoisonError::into_inner);
     let before = seconds_of_others();
     let output = Command::new(binary())
         .arg("demo")
@@ -186,6 +181,7 @@ fn demo_results_match_duckdb() {
 }
 
 #[test]
+#[ignore = "a second sample; `cargo xtask test --all` runs it"]
 fn demo_results_match_duckdb_on_a_perturbed_sample() {
     let seed = millstream_testing::seed(RandomState::new().hash_one(0));
     let temporary = tempfile::tempdir().unwrap();

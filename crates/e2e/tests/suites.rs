@@ -329,6 +329,7 @@ const FRANZ_GO_SOURCE: &str = "^TestOptValuesCoversEveryOption$";
 const FRANZ_GO_RECORDS: &str = "5000";
 
 #[test]
+#[ignore = "a second suite; `cargo xtask test --all` runs it"]
 fn franz_gos_own_tests_pass() {
     let skipped = match suite_filter().as_str() {
         "" if millstream_testing::is_long() => FRANZ_GO_SOURCE,

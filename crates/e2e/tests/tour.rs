@@ -70,6 +70,7 @@ fn guides_run_as_printed() {
 }
 
 #[test]
+#[ignore = "builds components; `cargo xtask test --all` runs it"]
 fn rust_example_runs_as_printed() {
     run_page("examples/mask-personal-data/README.md");
 }

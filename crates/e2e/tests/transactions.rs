@@ -93,6 +93,7 @@ fn librdkafka_copies_exactly_once() {
 }
 
 #[test]
+#[ignore = "a second client; `cargo xtask test --all` runs it"]
 fn java_clients_copy_exactly_once() {
     let node = node();
     let printed = kafka_tool(

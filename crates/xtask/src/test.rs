@@ -158,12 +158,12 @@ const LONG: &[Check] = &[
     Check(
         "all-databases",
         "MILLSTREAM_SCALE=8 \
-         cargo test --workspace --test e2e databases::",
+         cargo test --workspace --test e2e databases:: -- --include-ignored",
     ),
     Check(
         "all-databases-mysql",
         "MILLSTREAM_SCALE=8 MILLSTREAM_TEST_MYSQL={mysql} \
-         cargo test --workspace --test e2e databases::mysql",
+         cargo test --workspace --test e2e databases::mysql -- --include-ignored",
     ),
     Check(
         "all-faults",
@@ -217,7 +217,11 @@ const LONG: &[Check] = &[
     ),
     Check(
         "all-suites",
-        "MILLSTREAM_SCALE=2 cargo test --workspace --test e2e suites::",
+        "MILLSTREAM_SCALE=2 cargo test --workspace --test e2e suites:: -- --include-ignored",
+    ),
+    Check(
+        "all-second-forms",
+        "cargo test --workspace --test e2e -- --ignored clients:: consumer_groups:: transactions:: cold:: demo::",
     ),
     Check(
         "all-sdks",

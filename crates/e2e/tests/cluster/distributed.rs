@@ -90,6 +90,7 @@ fn three_nodes_give_the_answers_of_one() {
 }
 
 #[test]
+#[ignore = "more queries; `cargo xtask test --all` runs it"]
 fn each_part_of_sql_gives_the_same_answer() {
     let cluster = start(&TABLES, 40);
     let documents = "CREATE TABLE j WITH (partitions = 3) AS SELECT _key, id, k, \
