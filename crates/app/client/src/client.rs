@@ -9,6 +9,7 @@ use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
 use kafka_protocol::messages::{FindCoordinatorRequest, MetadataRequest, MetadataResponse};
 use kafka_protocol::protocol::Request;
+use millstream_runtime::Backoff;
 use millstream_types::ErrorKind;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,8 +20,7 @@ use tokio::time::{Instant, sleep};
 /// Time after which a retriable error is final. It covers the election of new leaders after a
 /// broker has died.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
-const BACKOFF_MIN: Duration = Duration::from_millis(20);
-const BACKOFF_MAX: Duration = Duration::from_secs(1);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
 
 /// A client of one Kafka cluster. Clones share its connections.
 #[derive(Clone)]
@@ -43,16 +43,16 @@ struct State {
     idle: BTreeMap<String, Vec<Connection>>,
 }
 
-/// Pauses between the attempts of an operation, which double up to a deadline.
-pub struct Backoff {
-    pause: Duration,
+/// Attempts of an operation up to a deadline.
+pub struct Attempts {
+    backoff: Backoff,
     deadline: Instant,
 }
 
-impl Backoff {
+impl Attempts {
     pub fn new(limit: Duration) -> Self {
         Self {
-            pause: BACKOFF_MIN,
+            backoff: BACKOFF,
             deadline: Instant::now() + limit,
         }
     }
@@ -62,8 +62,7 @@ impl Backoff {
         if Instant::now() >= self.deadline {
             return false;
         }
-        sleep(self.pause).await;
-        self.pause = (self.pause * 2).min(BACKOFF_MAX);
+        sleep(self.backoff.next_delay()).await;
         true
     }
 }
@@ -105,13 +104,13 @@ impl Client {
     where
         F: Future<Output = Result<T, Error>>,
     {
-        let mut backoff = Backoff::new(RETRY_TIMEOUT);
+        let mut attempts = Attempts::new(RETRY_TIMEOUT);
         loop {
             let error = match attempt().await {
                 Err(error) if error.kind.is_retriable() => error,
                 outcome => return outcome,
             };
-            if !backoff.wait().await {
+            if !attempts.wait().await {
                 let message = format!(
                     "{}; gave up after {} seconds",
                     error.message,

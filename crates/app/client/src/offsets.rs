@@ -1,6 +1,6 @@
 //! Offsets of many partitions, with one ListOffsets request for each leader.
 
-use crate::client::{Backoff, Client};
+use crate::client::{Attempts, Client};
 use crate::{Error, codes, wire_string};
 use futures::future::join_all;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -46,7 +46,7 @@ impl Client {
     /// Reads offsets for a table. Partitions that still fail after a short time keep their error.
     pub(crate) async fn offsets(&self, partitions: &[Partition], position: Position) -> Offsets {
         let mut found = self.offsets_once(partitions, position).await;
-        let mut backoff = Backoff::new(DISPLAY_TIMEOUT);
+        let mut attempts = Attempts::new(DISPLAY_TIMEOUT);
         loop {
             let failed = found.iter().filter(|(_, offset)| {
                 offset
@@ -54,7 +54,7 @@ impl Client {
                     .is_err_and(|error| error.kind.is_retriable())
             });
             let failed: Vec<Partition> = failed.map(|(partition, _)| partition.clone()).collect();
-            if failed.is_empty() || !backoff.wait().await {
+            if failed.is_empty() || !attempts.wait().await {
                 return found;
             }
             self.forget_routes();

@@ -1,6 +1,6 @@
 //! Creates, alters and deletes topics, and waits until a broker shows the change.
 
-use crate::client::{Backoff, Client};
+use crate::client::{Attempts, Client};
 use crate::connection::BROKER_TIMEOUT_MS;
 use crate::topics::TOPIC_RESOURCE;
 use crate::{Error, codes, wire_string};
@@ -121,8 +121,8 @@ impl Client {
             codes::check(result.error_code, result.error_message.as_ref(), &action)
         };
         self.retry(delete).await?;
-        let mut backoff = Backoff::new(APPLY_TIMEOUT);
-        while self.topic_metadata(name).await.is_ok() && backoff.wait().await {}
+        let mut attempts = Attempts::new(APPLY_TIMEOUT);
+        while self.topic_metadata(name).await.is_ok() && attempts.wait().await {}
         Ok(())
     }
 
@@ -192,13 +192,13 @@ impl Client {
         name: &str,
         has_change: impl Fn(&Value) -> bool,
     ) -> Option<Value> {
-        let mut backoff = Backoff::new(APPLY_TIMEOUT);
+        let mut attempts = Attempts::new(APPLY_TIMEOUT);
         loop {
             let topic = self.topic(name).await;
             let is_final = topic
                 .as_ref()
                 .map_or_else(|error| error.kind != ErrorKind::NotFound, &has_change);
-            if is_final || !backoff.wait().await {
+            if is_final || !attempts.wait().await {
                 return topic.ok();
             }
         }

@@ -4,6 +4,7 @@
 //! All nondeterminism must go through this crate. Other crates do not know which implementation
 //! they use.
 
+mod backoff;
 mod clock;
 mod compute;
 mod disk;
@@ -16,6 +17,7 @@ mod slots;
 mod tasks;
 mod time_slice;
 
+pub use backoff::Backoff;
 pub use clock::{Clock, SimClock, SystemClock};
 pub use compute::Compute;
 pub use disk::{Disk, DiskFile, DiskWork, EntryKind, FileRange, OpenMode};

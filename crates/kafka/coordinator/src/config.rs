@@ -1,5 +1,6 @@
 //! Settings of the coordinator, under Kafka's names where Kafka has them.
 
+use millstream_runtime::Backoff;
 use std::time::Duration;
 
 /// Settings of all groups, transactions and share partitions that this node coordinates.
@@ -21,10 +22,9 @@ pub(crate) const QUEUED_BYTES_MAX: usize = 64 << 20;
 /// Bytes per read while a log is loaded.
 pub(crate) const LOAD_READ_BYTES: usize = 4 << 20;
 
-/// Initial delay before a failed load is retried.
-pub(crate) const RELOAD_BACKOFF: Duration = Duration::from_millis(250);
-/// Maximum of that delay.
-pub(crate) const RELOAD_BACKOFF_MAX: Duration = Duration::from_secs(30);
+/// Delays before a failed load is retried.
+pub(crate) const RELOAD_BACKOFF: Backoff =
+    Backoff::new(Duration::from_millis(250), Duration::from_secs(30));
 
 /// Time that a group waits for changes of its share partitions' state, and the number of concurrent
 /// changes.
@@ -37,8 +37,9 @@ pub(crate) const INTERNAL_WAIT: Duration = Duration::from_secs(10);
 /// Maximum duration of one sleep, which also stands in for an infinite deadline.
 pub(crate) const SLEEP_MAX: Duration = Duration::from_secs(3_600);
 
-/// Initial and maximum delay before a failed transaction marker is retried.
-pub(crate) const MARKER_BACKOFF: Duration = Duration::from_millis(20);
+/// Delays before a failed transaction marker is retried.
+pub(crate) const MARKER_BACKOFF: Backoff =
+    Backoff::new(Duration::from_millis(20), MARKER_BACKOFF_MAX);
 pub(crate) const MARKER_BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 /// Time limit and interval for retries of AddPartitionsToTxn while the previous transaction is

@@ -2,7 +2,7 @@
 //! fires its timers until it is stopped.
 
 use crate::append::append;
-use crate::config::{APPEND_BYTES_MAX, RELOAD_BACKOFF, RELOAD_BACKOFF_MAX, SLEEP_MAX};
+use crate::config::{APPEND_BYTES_MAX, RELOAD_BACKOFF, SLEEP_MAX};
 use crate::load;
 use crate::port::{CoordinatorLog, LogError};
 use crate::shard::{JobRunner, Shard};
@@ -37,7 +37,7 @@ impl<S: Shard> Driver<S> {
                     self.slot.install(shard);
                     self.changes.send_modify(|count| *count += 1);
                     tracing::debug!(topic = S::TOPIC, partition = %self.index, count, "{} loaded", S::ENTRY_NAME);
-                    backoff = RELOAD_BACKOFF;
+                    backoff.reset();
                     let cause = self.drive().await;
                     tracing::warn!(topic = S::TOPIC, partition = %self.index, %cause, "{} are loaded again after a failed write", S::ENTRY_NAME);
                     self.slot.unload();
@@ -51,8 +51,7 @@ impl<S: Shard> Driver<S> {
                     }
                 }
             }
-            self.clock.sleep(backoff).await;
-            backoff = RELOAD_BACKOFF_MAX.min(backoff * 2);
+            self.clock.sleep(backoff.next_delay()).await;
         }
     }
 

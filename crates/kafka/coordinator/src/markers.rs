@@ -6,7 +6,8 @@ use crate::error::Error;
 use crate::led_partitions::LedPartitions;
 use crate::partitioner::OFFSETS_TOPIC;
 use crate::port::{CoordinatorLog, Leader, MarkerError, Marking, Participants};
-use crate::remote::{Remote, Request, Stamp, Target};
+use crate::remote::calls::RunStep;
+use crate::remote::{Remote, Stamp, Target};
 use crate::reserved;
 use crate::shard::{JobRunner, TransactionalWrite};
 use crate::slot::Slot;
@@ -133,7 +134,7 @@ impl Markers {
                 epoch: *epoch,
             },
         };
-        let request = Request::Participants(step, led.to_vec());
+        let request = |stamp| RunStep(stamp, step, led.to_vec());
         let answer = self.remote.call(target, request).await;
         answer.unwrap_or_else(|error| vec![Err(MarkerError::Retry(error.to_string())); led.len()])
     }
@@ -236,7 +237,7 @@ impl Markers {
                     }
                     Err(MarkerError::Retry(why)) => {
                         // A few retries are normal while a leader moves.
-                        if backoff == MARKER_BACKOFF_MAX {
+                        if backoff.is_at_max() {
                             tracing::warn!(transactional_id = %id, topic, partition = index, why, "could not write a transaction marker; trying again");
                         }
                         left.insert(partition);
@@ -247,8 +248,7 @@ impl Markers {
             if left.is_empty() {
                 return;
             }
-            clock.sleep(backoff).await;
-            backoff = MARKER_BACKOFF_MAX.min(backoff * 2);
+            clock.sleep(backoff.next_delay()).await;
         }
     }
 }

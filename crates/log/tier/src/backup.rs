@@ -144,7 +144,11 @@ impl Tier {
             {
                 return Ok(manifest);
             }
-            self.0.runtime.clock.sleep(self.0.config.backoff_min).await;
+            self.0
+                .runtime
+                .clock
+                .sleep(self.0.config.backoff.delay(0))
+                .await;
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Settings and fixed limits of cold storage.
 
+use millstream_runtime::Backoff;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -41,10 +42,8 @@ pub struct Config {
     pub reads_max: usize,
     /// Manifests kept per partition.
     pub manifests_kept: u64,
-    /// Delay after a first failure. It doubles with each further one.
-    pub backoff_min: Duration,
-    /// Maximum delay after failures.
-    pub backoff_max: Duration,
+    /// Delays after failures.
+    pub backoff: Backoff,
     /// Interval of the search for unreferenced objects.
     pub sweep_interval: Duration,
     /// Minimum age of an unreferenced object before it is deleted. It must exceed the duration of
@@ -68,8 +67,7 @@ impl Config {
             total_uploads_max: 4,
             reads_max: 32,
             manifests_kept: 10,
-            backoff_min: Duration::from_millis(200),
-            backoff_max: Duration::from_secs(60),
+            backoff: Backoff::new(Duration::from_millis(200), Duration::from_secs(60)),
             sweep_interval: Duration::from_secs(3600),
             garbage_age: Duration::from_secs(24 * 3600),
         }

@@ -2,6 +2,7 @@
 
 use crate::error::Error;
 use crate::manifest::Manifest;
+use millstream_runtime::Backoff;
 use millstream_storage::folder_name;
 use millstream_types::{LeaderEpoch, Offset, TopicPartition};
 use parking_lot::Mutex;
@@ -121,10 +122,10 @@ impl Partition {
     }
 
     /// Records a failure and doubles the delay before the next attempt.
-    pub fn failed(&self, error: &Error, now: Duration, (min, max): (Duration, Duration)) {
+    pub fn failed(&self, error: &Error, now: Duration, backoff: &Backoff) {
         let mut state = self.state.lock();
         state.error = Some(error.to_string());
-        state.next_attempt = now + backoff(state.failures, min, max);
+        state.next_attempt = now + backoff.delay(state.failures);
         state.failures = state.failures.saturating_add(1);
     }
 
@@ -142,32 +143,5 @@ impl Partition {
             manifest: manifest.map_or(0, |manifest| manifest.number),
             error: state.error.clone(),
         }
-    }
-}
-
-/// Delay after a number of failures: `min`, doubled each time, up to `max`.
-pub fn backoff(failures: u32, min: Duration, max: Duration) -> Duration {
-    min.saturating_mul(1u32.checked_shl(failures).unwrap_or(u32::MAX))
-        .min(max)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_wait_doubles_up_to_its_limit() {
-        let wait = |failures| {
-            backoff(
-                failures,
-                Duration::from_millis(200),
-                Duration::from_secs(60),
-            )
-            .as_millis()
-        };
-        assert_eq!(
-            [0, 1, 2, 8, 9, 40].map(wait),
-            [200, 400, 800, 51_200, 60_000, 60_000]
-        );
     }
 }

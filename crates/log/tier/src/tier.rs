@@ -99,8 +99,11 @@ impl Tier {
         let partition = self.0.register(topic, partition);
         let outcome = self.0.manifest(&partition).await;
         if let Err(error) = &outcome {
-            let limits = (self.0.config.backoff_min, self.0.config.backoff_max);
-            partition.failed(error, self.0.runtime.clock.elapsed(), limits);
+            partition.failed(
+                error,
+                self.0.runtime.clock.elapsed(),
+                &self.0.config.backoff,
+            );
         }
         outcome
     }
@@ -194,8 +197,7 @@ impl Shared {
         match outcome {
             Ok(_) => partition.succeeded(),
             Err(error) => {
-                let limits = (self.config.backoff_min, self.config.backoff_max);
-                partition.failed(error, self.runtime.clock.elapsed(), limits);
+                partition.failed(error, self.runtime.clock.elapsed(), &self.config.backoff);
             }
         }
     }

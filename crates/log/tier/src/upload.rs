@@ -6,20 +6,19 @@ use crate::error::Error;
 use crate::layout::{Kind, segment_object};
 use crate::manifest::{Object, Segment};
 use crate::source::SegmentSource;
-use crate::state::{Partition, backoff};
+use crate::state::Partition;
 use crate::store::Upload;
 use crate::tier::Shared;
 use crate::times;
 use crate::transactions::TransactionChanges;
 use bytes::{Bytes, BytesMut};
 use millstream_record::{BATCH_HEADER_BYTES, Batch, Crc32c, crc32c, split};
-use millstream_runtime::{DiskFile, OpenMode};
+use millstream_runtime::{Backoff, DiskFile, OpenMode};
 use millstream_storage::ClosedSegment;
 use millstream_types::{Offset, TimestampMs};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 use uuid::Uuid;
 
 /// Destination of a log: one small object or a multipart upload.
@@ -66,22 +65,14 @@ impl Shared {
                     if failures == UPLOAD_ATTEMPTS {
                         return Err(error);
                     }
-                    let wait = backoff(
-                        failures - 1,
-                        self.config.backoff_min,
-                        self.config.backoff_max,
-                    );
+                    let wait = self.config.backoff.delay(failures - 1);
+                    let wait = Backoff::jitter(wait, 50, self.runtime.random.next_u64());
                     tracing::debug!(partition = partition.name, %error, "a copy to the object store failed; retrying");
-                    self.runtime.clock.sleep(self.jittered(wait)).await;
+                    self.runtime.clock.sleep(wait).await;
                 }
                 outcome => return outcome,
             }
         }
-    }
-
-    fn jittered(&self, wait: Duration) -> Duration {
-        let half = u64::try_from(wait.as_millis() / 2).unwrap_or(0);
-        wait / 2 + Duration::from_millis(self.runtime.random.below(half + 1))
     }
 
     async fn try_upload(

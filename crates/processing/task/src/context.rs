@@ -1,7 +1,7 @@
 //! State shared by all tasks of a host: ports, limits and backoff.
 
-use crate::{Config, Error, Topics, backoff};
-use millstream_runtime::{Runtime, Shutdown};
+use crate::{Config, Error, Topics};
+use millstream_runtime::{Backoff, Runtime, Shutdown};
 use millstream_telemetry::Metrics;
 use std::sync::Arc;
 
@@ -31,33 +31,19 @@ impl From<Error> for Halt {
     }
 }
 
-/// Counts consecutive failed attempts.
-#[derive(Debug, Default)]
-pub(crate) struct Backoff {
-    attempt: u32,
-}
+impl Context {
+    /// Returns the backoff of an operation that has not failed yet.
+    pub const fn backoff(&self) -> Backoff {
+        Backoff::new(self.config.retry_min, self.config.retry_max)
+    }
 
-impl Backoff {
     /// Waits before the next attempt. Fails if the task is asked to stop in the meantime.
-    pub async fn wait(&mut self, context: &Context, shutdown: &Shutdown) -> Result<(), Halt> {
-        let min = context.config.retry_min;
-        let max = context.config.retry_max;
-        let wait = backoff::delay(self.attempt, min, max, context.runtime.random.next_u64());
-        self.attempt = self.attempt.saturating_add(1);
+    pub async fn back_off(&self, backoff: &mut Backoff, shutdown: &Shutdown) -> Result<(), Halt> {
+        let wait = Backoff::jitter(backoff.next_delay(), 50, self.runtime.random.next_u64());
         tokio::select! {
             biased;
             () = shutdown.requested() => Err(Halt::Stopped),
-            () = context.runtime.clock.sleep(wait) => Ok(()),
+            () = self.runtime.clock.sleep(wait) => Ok(()),
         }
-    }
-
-    /// Returns whether an attempt has failed since the last reset.
-    pub const fn has_waited(&self) -> bool {
-        self.attempt > 0
-    }
-
-    /// Resets the delay to its minimum.
-    pub fn reset(&mut self) {
-        self.attempt = 0;
     }
 }

@@ -6,7 +6,6 @@
 //! any external system.
 #![warn(missing_docs)]
 
-mod backoff;
 mod commit;
 mod config;
 mod context;
@@ -15,11 +14,9 @@ mod error;
 mod fan_out;
 mod host;
 mod input;
-pub mod memory;
 mod output;
 mod ports;
 mod runner;
-pub mod secret;
 mod source;
 mod stateful;
 mod status;

@@ -4,7 +4,7 @@
 
 use crate::commit::pending::{ErrorScope, error_scope};
 use crate::commit::transaction::Transaction;
-use crate::context::{Backoff, Context, Halt};
+use crate::context::{Context, Halt};
 use crate::deployment::shards::Shard;
 use crate::fan_out::Lanes;
 use crate::input::Input;
@@ -150,7 +150,7 @@ impl Runner {
     where
         F: Future<Output = Result<T, Error>>,
     {
-        let mut backoff = Backoff::default();
+        let mut backoff = self.context.backoff();
         loop {
             let done = tokio::select! {
                 biased;
@@ -162,7 +162,7 @@ impl Runner {
                 Err(error) if error.kind.is_retriable() => {
                     self.board
                         .error(State::Retrying, &error, self.context.runtime.clock.now());
-                    backoff.wait(&self.context, &self.shutdown).await?;
+                    self.context.back_off(&mut backoff, &self.shutdown).await?;
                 }
                 Err(error) => return Err(error.into()),
             }
@@ -234,7 +234,7 @@ impl Runner {
         job: &Arc<Job>,
         inputs: &[TopicView],
     ) -> Result<(), Halt> {
-        let mut backoff = Backoff::default();
+        let mut backoff = self.context.backoff();
         let mut is_first = true;
         let clock = &self.context.runtime.clock;
         let mut timeout = self.context.config.transaction_timeout;
@@ -276,7 +276,7 @@ impl Runner {
             self.board
                 .error(State::Retrying, &error, self.context.runtime.clock.now());
             job.instruments.restarts.inc();
-            backoff.wait(&self.context, &self.shutdown).await?;
+            self.context.back_off(&mut backoff, &self.shutdown).await?;
         }
     }
 

@@ -6,7 +6,7 @@
 //! ```
 
 use crate::commit::pending::InputPosition;
-use crate::context::{Backoff, Halt};
+use crate::context::Halt;
 use crate::input::Batch;
 use crate::output::handle::TaskHandle;
 use crate::output::policy;
@@ -73,7 +73,7 @@ impl Task {
 
     /// Works, and returns to the target's offset after each failed transaction of the target.
     async fn work_from_target_offset(&mut self) -> Result<Infallible, Halt> {
-        let mut backoff = Backoff::default();
+        let mut backoff = self.handle.job.context.backoff();
         loop {
             let error = match self.operator.start_at(self.position).await {
                 Ok(None) => return self.work().await,
@@ -166,7 +166,7 @@ impl Task {
 
     /// Reads from the current position, with retries.
     async fn read(&mut self) -> Result<Batch, Halt> {
-        let mut backoff = Backoff::default();
+        let mut backoff = self.handle.job.context.backoff();
         loop {
             match self
                 .handle
@@ -175,7 +175,7 @@ impl Task {
                 .await
             {
                 Ok(batch) => {
-                    if backoff.has_waited() {
+                    if backoff.failures() > 0 {
                         self.recovered();
                     }
                     return Ok(batch);
@@ -220,7 +220,7 @@ impl Task {
             Ok(()) => Ok(()),
             Err(error) => {
                 let error = handle.input.explain(error);
-                handle.retry(error, &mut Backoff::default()).await?;
+                handle.retry(error, &mut context.backoff()).await?;
                 // The next read reports the error again if it persists.
                 self.recovered();
                 Ok(())
@@ -377,7 +377,7 @@ impl Task {
 
     /// Calls the operator, with retries. The inner error means that the records cause the failure.
     async fn attempt(&mut self, input: &Columns) -> Result<Result<Outcome, OperatorError>, Halt> {
-        let mut backoff = Backoff::default();
+        let mut backoff = self.handle.job.context.backoff();
         loop {
             let outcome = self.operator.process(input).await;
             let outcome = outcome.and_then(|outcome| {
@@ -386,7 +386,7 @@ impl Task {
             });
             match outcome {
                 Ok(outcome) => {
-                    if backoff.has_waited() {
+                    if backoff.failures() > 0 {
                         self.recovered();
                     }
                     return Ok(Ok(outcome));
@@ -408,11 +408,11 @@ impl Task {
     }
 
     async fn tick(&mut self) -> Result<(), Halt> {
-        let mut backoff = Backoff::default();
+        let mut backoff = self.handle.job.context.backoff();
         while let Err(error) = self.operator.tick().await {
             self.handle.retry(error.into(), &mut backoff).await?;
         }
-        if backoff.has_waited() {
+        if backoff.failures() > 0 {
             self.recovered();
         }
         Ok(())

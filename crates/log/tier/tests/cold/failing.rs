@@ -3,8 +3,10 @@
 
 use crate::faulty::Fault;
 use crate::harness::{Harness, TOPIC, id, read_all};
+use millstream_runtime::Backoff;
 use millstream_tier::Error;
 use millstream_types::{ErrorKind, Offset};
+use std::time::Duration;
 
 #[tokio::test]
 async fn an_upload_that_fails_is_tried_again_within_the_round() {
@@ -46,8 +48,7 @@ async fn persistent_store_failures_are_reported_and_back_off() {
 async fn rounds_back_off_after_a_failure_but_explicit_requests_do_not() {
     let mut harness = Harness::new(&[]).await;
     let config = millstream_tier::Config {
-        backoff_min: std::time::Duration::from_secs(3_600),
-        backoff_max: std::time::Duration::from_secs(3_600),
+        backoff: Backoff::new(Duration::from_secs(3_600), Duration::from_secs(3_600)),
         ..crate::harness::config(harness.dir.path())
     };
     harness.tier = crate::harness::tier(&harness.runtime, &harness.store, &harness.faults, config);
@@ -105,10 +106,10 @@ async fn a_crash_between_upload_and_manifest_leaves_garbage_that_a_sweep_removes
     restarted.offload(&harness.source).await.unwrap();
     let objects = harness.objects("/segments/").await.len();
     // A young object may belong to an upload in progress.
-    let day = std::time::Duration::from_secs(86_400);
+    let day = Duration::from_secs(86_400);
     assert_eq!(restarted.sweep(&harness.source, day).await.unwrap(), 0);
     let removed = restarted
-        .sweep(&harness.source, std::time::Duration::ZERO)
+        .sweep(&harness.source, Duration::ZERO)
         .await
         .unwrap();
     assert_eq!(

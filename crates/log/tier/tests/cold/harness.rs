@@ -3,7 +3,7 @@
 use crate::faulty::{Faults, Faulty};
 use bytes::Bytes;
 use millstream_record::{BatchBuilder, Codec, split};
-use millstream_runtime::{Runtime, SeededRandom};
+use millstream_runtime::{Backoff, Runtime, SeededRandom};
 use millstream_storage::{Log, LogId, Recovery};
 use millstream_telemetry::Metrics;
 use millstream_tier::{Config, LogSource, Tier, TierStore, TopicDescription};
@@ -40,8 +40,7 @@ pub fn config(dir: &std::path::Path) -> Config {
     let mut config = Config::new(dir.join("cache"));
     config.chunk_bytes = 2_000;
     config.read_bytes_max = 8_000;
-    config.backoff_min = Duration::from_millis(1);
-    config.backoff_max = Duration::from_millis(4);
+    config.backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(4));
     config
 }
 

@@ -8,7 +8,7 @@ use super::run::RunningLane;
 use super::{NO_END, ORIGIN_HEADERS, TARGET_HEADER, store};
 use crate::commit::pending::{ErrorScope, error_scope};
 use crate::commit::transaction::Transaction;
-use crate::context::{Backoff, Halt};
+use crate::context::Halt;
 use crate::input::Input;
 use crate::input::start;
 use crate::output::dead_letters::CAUSE_HEADERS;
@@ -18,6 +18,7 @@ use crate::status::Progress;
 use crate::{Error, Failure, Operator, Outcome, State, TaskStatus};
 use futures::FutureExt;
 use millstream_record::Columns;
+use millstream_runtime::Backoff;
 use millstream_types::{ErrorKind, Offset, TopicPartition};
 use std::convert::Infallible;
 use std::panic::AssertUnwindSafe;
@@ -64,7 +65,7 @@ impl Cursor {
         progress: Arc<Progress>,
     ) {
         let context = &lane.lanes.context;
-        let mut backoff = Backoff::default();
+        let mut backoff = context.backoff();
         loop {
             let joined = tokio::select! {
                 biased;
@@ -85,7 +86,7 @@ impl Cursor {
             if error_scope(error.kind) == ErrorScope::Attempt {
                 progress.error(State::Retrying, &error, context.runtime.clock.now());
                 lane.job().instruments.restarts.inc();
-                let _ = backoff.wait(context, &lane.shutdown).await;
+                let _ = context.back_off(&mut backoff, &lane.shutdown).await;
                 continue;
             }
             tracing::warn!(name = %lane.lanes.key.name, lane = %lane.plan.name, %error, "a task failed");
@@ -156,7 +157,7 @@ impl Cursor {
         let mut written = Vec::from_iter(plan.output.clone());
         written.push(plan.dead_letter_topic.clone());
         start::create_topics(topics, &written, topic.partitions).await?;
-        let position = lanes.position(plan, topic, partition).await?;
+        let position = lanes.position(plan, partition).await?;
         let input = Input {
             topic: topic.name.clone(),
             partition,
@@ -354,7 +355,7 @@ impl Cursor {
                         // The operator has no room, which can last for hours.
                         Err(error) => {
                             self.handle(None)
-                                .retry(error, &mut Backoff::default())
+                                .retry(error, &mut self.lane.lanes.context.backoff())
                                 .await?
                         }
                     }

@@ -1,7 +1,7 @@
 //! Writes dead letters. If the topic refuses one, it is written again without its largest parts, so
 //! that none is lost.
 
-use crate::context::{Backoff, Halt};
+use crate::context::Halt;
 use crate::input::start;
 use crate::output::writer::{Refusal, Write, Writer};
 use crate::{Error, State};
@@ -63,7 +63,7 @@ impl Writer<'_> {
             let message = "the error policy is dead-letter, but no dead-letter topic is set";
             return Err(Error::new(ErrorKind::Internal, message).into());
         };
-        let mut backoff = Backoff::default();
+        let mut backoff = self.context.backoff();
         let mut left: Option<Columns> = None;
         while let Some((unwritten, error)) = self
             .write_with_fallback(name, topic, left.as_ref().unwrap_or(dead_letters))
@@ -75,7 +75,7 @@ impl Writer<'_> {
             }
             self.progress
                 .error(State::Retrying, &error, self.context.runtime.clock.now());
-            backoff.wait(self.context, self.shutdown).await?;
+            self.context.back_off(&mut backoff, self.shutdown).await?;
             left = Some(unwritten);
         }
         if left.is_some() {

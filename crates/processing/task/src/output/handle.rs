@@ -2,7 +2,7 @@
 //! dead letters.
 
 use crate::commit::transaction::Transaction;
-use crate::context::{Backoff, Context, Halt};
+use crate::context::{Context, Halt};
 use crate::input::{Damage, Input};
 use crate::output::dead_letters::DeadLetterTopic;
 use crate::output::policy::{self, Decision, Origin};
@@ -11,7 +11,7 @@ use crate::status::Progress;
 use crate::status::instruments::TaskMetrics;
 use crate::{DeploymentKey, Error, ErrorPolicy, Failure, Outcome, Output, Report, State};
 use millstream_record::Columns;
-use millstream_runtime::Shutdown;
+use millstream_runtime::{Backoff, Shutdown};
 use millstream_types::{ErrorKind, Offset};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -66,7 +66,7 @@ impl TaskHandle {
             self.job.context.runtime.clock.now(),
         );
         self.job.instruments.restarts.inc();
-        backoff.wait(&self.job.context, &self.shutdown).await
+        self.job.context.back_off(backoff, &self.shutdown).await
     }
 
     /// Writes the results of a batch. If the task must stop, returns the offset and the error; all

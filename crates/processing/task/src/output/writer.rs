@@ -3,7 +3,7 @@
 
 use crate::commit::pending::{ErrorScope, error_scope};
 use crate::commit::transaction::Transaction;
-use crate::context::{Backoff, Context, Halt};
+use crate::context::{Context, Halt};
 use crate::output::partitioner::{self, Chunk, Placement};
 use crate::status::Progress;
 use crate::{Error, State, TopicView};
@@ -118,11 +118,11 @@ impl Writer<'_> {
     /// Appends one piece, with retries. The inner error means that the log refused these records.
     async fn append(&self, topic: &TopicView, chunk: &Chunk) -> Result<Result<(), Error>, Halt> {
         let partition = partition_of(topic, chunk);
-        let mut backoff = Backoff::default();
+        let mut backoff = self.context.backoff();
         loop {
             match self.context.topics.append(partition, &chunk.records).await {
                 Ok(_) => {
-                    if backoff.has_waited() {
+                    if backoff.failures() > 0 {
                         self.progress.recovered();
                     }
                     return Ok(Ok(()));
@@ -134,7 +134,7 @@ impl Writer<'_> {
                     );
                     self.progress
                         .error(State::Retrying, &error, self.context.runtime.clock.now());
-                    backoff.wait(self.context, self.shutdown).await?;
+                    self.context.back_off(&mut backoff, self.shutdown).await?;
                 }
                 Err(error) if error.kind == ErrorKind::Invalid => return Ok(Err(error)),
                 Err(error) if error.kind == ErrorKind::NotFound => {

@@ -3,7 +3,7 @@
 //! Batches with a position are written exactly once, in a transaction with that position. Batches
 //! without one are appended directly, and their worker acknowledges them to their sender.
 
-use crate::context::{Backoff, Context, Halt};
+use crate::context::{Context, Halt};
 use crate::output::dead_letters::{self, DeadLetterTopic};
 use crate::output::writer::{Write, Writer};
 use crate::source::commit::SourceCommit;
@@ -18,7 +18,7 @@ use crate::{
 use bytes::Bytes;
 use futures::future::try_join_all;
 use millstream_record::Columns;
-use millstream_runtime::Shutdown;
+use millstream_runtime::{Backoff, Shutdown};
 use millstream_types::ErrorKind;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -114,6 +114,7 @@ impl SourceTask {
     ) -> Self {
         Self {
             commit: SourceCommit::new(job.clone(), task.clone(), progress.clone()),
+            backoff: job.context.backoff(),
             job,
             task,
             progress,
@@ -122,7 +123,6 @@ impl SourceTask {
             has_read_backlog: false,
             is_retrying: false,
             batches: 0,
-            backoff: Backoff::default(),
         }
     }
 
@@ -145,7 +145,7 @@ impl SourceTask {
             self.progress
                 .error(State::Retrying, &error, context.runtime.clock.now());
             self.job.instruments.restarts.inc();
-            if self.backoff.wait(context, &self.shutdown).await.is_err() {
+            if context.back_off(&mut self.backoff, &self.shutdown).await.is_err() {
                 return Ok(());
             }
         }

@@ -7,7 +7,7 @@ use super::store::Store;
 use super::task::StatefulTask;
 use super::{StatefulMode, StatefulPlan, halt, outputs};
 use crate::commit::transaction::Transaction;
-use crate::context::{Backoff, Halt};
+use crate::context::Halt;
 use crate::input::latest;
 use crate::input::pattern::Subscription;
 use crate::input::start;
@@ -87,7 +87,7 @@ impl Runner {
         store: &mut Option<Store>,
     ) -> Result<Infallible, Halt> {
         let clock = &self.context.runtime.clock;
-        let mut backoff = Backoff::default();
+        let mut backoff = self.context.backoff();
         loop {
             let begin = || {
                 Transaction::begin(
@@ -120,7 +120,7 @@ impl Runner {
             }
             self.board.error(State::Retrying, &error, clock.now());
             job.instruments.restarts.inc();
-            backoff.wait(&self.context, &self.shutdown).await?;
+            self.context.back_off(&mut backoff, &self.shutdown).await?;
         }
     }
 
