@@ -3,14 +3,12 @@
 use crate::settings::{PostFormat, SinkSettings};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use chrono::DateTime;
 use millstream_connect::Failure;
 use millstream_record::Columns;
-use millstream_types::{ErrorKind, TimestampMs, TopicId};
+use millstream_types::{ErrorKind, TopicId};
 use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 /// One request.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -242,17 +240,6 @@ pub(crate) fn classify(status: u16) -> StatusClass {
     }
 }
 
-/// Parses `retry-after`: seconds or a date (RFC 9110, section 10.2.3).
-pub(crate) fn retry_after(value: &str, now: TimestampMs) -> Option<Duration> {
-    if let Ok(seconds) = value.trim().parse() {
-        return Some(Duration::from_secs(seconds));
-    }
-    let date = DateTime::parse_from_rfc2822(value.trim()).ok()?;
-    Some(Duration::from_millis(
-        u64::try_from(date.timestamp_millis() - now.0).unwrap_or_default(),
-    ))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -400,21 +387,6 @@ mod tests {
         assert_eq!(key(&origin(), "1"), key(&origin(), "1"));
         assert_ne!(key(&origin(), "1"), key(&origin(), "2"));
         assert_ne!(key(&origin(), "1"), key(&again, "1"));
-    }
-
-    #[test]
-    fn retry_after_is_seconds_or_a_date() {
-        let now = TimestampMs(1_445_412_475_000);
-        assert_eq!(retry_after("120", now), Some(Duration::from_secs(120)));
-        assert_eq!(
-            retry_after("Wed, 21 Oct 2015 07:28:00 GMT", now),
-            Some(Duration::from_secs(5))
-        );
-        assert_eq!(
-            retry_after("Wed, 21 Oct 2015 07:00:00 GMT", now),
-            Some(Duration::ZERO)
-        );
-        assert_eq!(retry_after("soon", now), None);
     }
 
     #[test]

@@ -71,6 +71,9 @@ pub struct SinkSettings {
     /// Headers of every request. Refer to secrets: `${env:MILLSTREAM_SECRET_...}`.
     #[serde(default)]
     pub headers: BTreeMap<String, String>,
+    /// Name of a stored connection (`millstream connection`) with the credentials of the requests.
+    #[serde(default)]
+    pub connection: Option<String>,
     /// Header for the idempotency key (topic, partition, first and last offset, and a hash of the
     /// body). A retry has the same key. Status 409 means that the receiver has the request from an
     /// earlier attempt.
@@ -154,7 +157,7 @@ impl SinkSettings {
         };
         // The URL may contain a secret that is not resolved yet. Only the part before it is
         // checked.
-        match reqwest::Url::parse(&self.url) {
+        match millstream_sender::Url::parse(&self.url) {
             Ok(url) if matches!(url.scheme(), "http" | "https") && url.has_host() => {}
             Ok(_) => wrong(
                 "url".to_owned(),
@@ -175,7 +178,7 @@ impl SinkSettings {
             );
         }
         for name in self.headers.keys().chain([&self.idempotency_header]) {
-            if reqwest::header::HeaderName::from_bytes(name.as_bytes()).is_err() {
+            if millstream_sender::header::HeaderName::from_bytes(name.as_bytes()).is_err() {
                 wrong(
                     format!("headers.{name}"),
                     format!("{name:?}"),

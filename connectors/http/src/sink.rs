@@ -1,24 +1,19 @@
 //! The http sink connector, and its worker, which sends the batches of one partition in order.
 
-use crate::post::{
-    Origin, Post, Progress, StatusClass, classify, posts, request_records_max, retry_after,
-};
+use crate::post::{Origin, Post, Progress, StatusClass, classify, posts, request_records_max};
 use crate::settings::{Method, PostFormat, SinkSettings};
 use async_trait::async_trait;
 use millstream_connect::{
     About, Connector, Error, ErrorPolicy, Failure, LocalPath, Operator, OperatorError, Outcome,
-    Report, Sink, SinkContext, drop_partial_word,
+    Outgoing, Report, Sink, SinkContext,
 };
 use millstream_record::Columns;
 use millstream_runtime::Clock;
+use millstream_sender::{Connection, Error as SendError, Response, Sender, Url, header};
 use millstream_types::ErrorKind;
-use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, LOCATION, RETRY_AFTER};
-use reqwest::{Client, Response, redirect};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Maximum number of bytes of a response that error messages show.
-const RESPONSE_BYTES_MAX: usize = 300;
 /// Upper limit for `retry-after`.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(900);
 /// Number of batches that the previous worker may have sent without committing their offsets: those
@@ -57,24 +52,6 @@ impl Sink for HttpSink {
         settings: &Arc<SinkSettings>,
         context: SinkContext,
     ) -> Result<Box<dyn Operator>, Error> {
-        let client = Client::builder()
-            .timeout(Duration::from_millis(settings.timeout_ms))
-            .redirect(redirect::Policy::none())
-            .default_headers(headers(settings)?)
-            .build()
-            .map_err(|error| {
-                Error::external(
-                    ErrorKind::Internal,
-                    format!("could not make an HTTP client: {error}"),
-                )
-            })?;
-        let idempotency =
-            HeaderName::from_bytes(settings.idempotency_header.as_bytes()).map_err(|error| {
-                Error::external(
-                    ErrorKind::Invalid,
-                    format!("settings.idempotency_header: {error}"),
-                )
-            })?;
         let origin = Origin {
             connector: context.connector,
             topic: context.topic,
@@ -86,12 +63,12 @@ impl Sink for HttpSink {
             ..Progress::default()
         };
         let started = context.runtime.clock.elapsed();
-        Ok(Box::new(HttpSender {
+        Ok(Box::new(SinkOperator {
             settings: settings.clone(),
             clock: context.runtime.clock,
             origin,
-            client,
-            idempotency,
+            outgoing: context.outgoing,
+            was_token_refused: false,
             progress,
             has_advanced: false,
             attempt: Attempt::default(),
@@ -103,43 +80,13 @@ impl Sink for HttpSink {
     }
 }
 
-fn headers(settings: &SinkSettings) -> Result<HeaderMap, Error> {
-    let mut headers = HeaderMap::new();
-    let content_type = match settings.format {
-        PostFormat::JsonArray => "application/json",
-        PostFormat::JsonLines => "application/x-ndjson",
-        PostFormat::Single => &settings.content_type,
-    };
-    let given = settings
-        .headers
-        .iter()
-        .map(|(name, value)| (name.as_str(), value.as_str()));
-    for (name, value) in [(CONTENT_TYPE.as_str(), content_type)]
-        .into_iter()
-        .chain(given)
-    {
-        let wrong = |error: String| {
-            Error::external(
-                ErrorKind::Invalid,
-                format!("header {name:?} can't be sent: {error}"),
-            )
-        };
-        let name =
-            HeaderName::from_bytes(name.as_bytes()).map_err(|error| wrong(error.to_string()))?;
-        // Do not show the value, because it may be a secret.
-        let mut value = HeaderValue::from_str(value).map_err(|error| wrong(error.to_string()))?;
-        value.set_sensitive(true);
-        headers.insert(name, value);
-    }
-    Ok(headers)
-}
-
-struct HttpSender {
+struct SinkOperator {
     settings: Arc<SinkSettings>,
     clock: Arc<dyn Clock>,
     origin: Origin,
-    client: Client,
-    idempotency: HeaderName,
+    outgoing: Outgoing,
+    /// Set if the last response refused an OAuth token.
+    was_token_refused: bool,
     progress: Progress,
     /// Set after the receiver has accepted a request.
     has_advanced: bool,
@@ -182,7 +129,7 @@ enum Delivery {
 }
 
 #[async_trait]
-impl Operator for HttpSender {
+impl Operator for SinkOperator {
     fn report_to(&mut self, report: Report) {
         self.report = Some(report);
     }
@@ -239,7 +186,7 @@ impl Operator for HttpSender {
     }
 }
 
-impl HttpSender {
+impl SinkOperator {
     /// Sends one request. All retries use the same key.
     async fn send(&mut self, post: &Post) -> Result<Delivery, OperatorError> {
         self.check_retry_after()?;
@@ -249,62 +196,67 @@ impl HttpSender {
                 ..Attempt::default()
             };
         }
-        let request = match self.settings.method {
-            Method::Post => self.client.post(&self.settings.url),
-            Method::Put => self.client.put(&self.settings.url),
+        let Some(name) = &self.settings.connection else {
+            return self.deliver(post, None).await;
         };
-        let sent = request
-            .header(self.idempotency.clone(), &post.key)
-            .body(post.body.clone())
-            .send()
-            .await;
-        let response = match sent {
-            Ok(response) => response,
-            Err(error) => {
-                self.attempt.may_be_accepted |= !error.is_connect();
-                return Err(self.explain(error));
+        // A changed connection applies to the next request.
+        let (connection, secrets) = self.outgoing.connection(name)?;
+        match self.deliver(post, Some(&connection)).await {
+            Ok(Delivery::Accepted) => Ok(Delivery::Accepted),
+            Ok(Delivery::Refused(message)) => Ok(Delivery::Refused(secrets.mask_in(&message))),
+            Ok(Delivery::AllRefused(message)) => {
+                Ok(Delivery::AllRefused(secrets.mask_in(&message)))
             }
-        };
+            Err(error) => Err(OperatorError::new(
+                error.kind,
+                secrets.mask_in(&error.message),
+            )),
+        }
+    }
+
+    async fn deliver(
+        &mut self,
+        post: &Post,
+        connection: Option<&Connection>,
+    ) -> Result<Delivery, OperatorError> {
+        let sent = request(&self.outgoing.sender, &self.settings, post, connection).await;
+        let response = sent.map_err(|error| self.explain(&error))?;
         let status = response.status();
-        let headers = response.headers().clone();
-        let answered = |text: &str| {
-            let colon = if text.is_empty() { "" } else { ": " };
-            format!("the receiver responded with {status}{colon}{text}")
+        // A token can end before its time, so only the refusal of a new one stops the sink.
+        let was_refused =
+            std::mem::replace(&mut self.was_token_refused, response.is_token_refused());
+        let class = if self.was_token_refused && !was_refused {
+            StatusClass::Retry
+        } else {
+            classify(status.as_u16())
         };
-        match classify(status.as_u16()) {
+        match class {
             StatusClass::Accepted => {
                 self.sent_before = None;
                 Ok(Delivery::Accepted)
             }
-            StatusClass::Refused => Ok(Delivery::Refused(answered(&body_excerpt(response).await))),
-            StatusClass::Conflict => {
-                self.handle_conflict(post, answered(&body_excerpt(response).await))
-            }
+            StatusClass::Refused => Ok(Delivery::Refused(describe(response).await)),
+            StatusClass::Conflict => self.handle_conflict(post, describe(response).await),
             StatusClass::Retry => {
                 self.attempt.may_be_accepted |= status.is_server_error();
-                let wait = headers
-                    .get(RETRY_AFTER)
-                    .and_then(|after| retry_after(after.to_str().ok()?, self.clock.now()));
-                let wait = wait.unwrap_or_default().min(RETRY_AFTER_MAX);
+                let wait = response.retry_after(RETRY_AFTER_MAX).unwrap_or_default();
                 self.not_before = self.clock.elapsed() + wait;
                 let told = if wait.is_zero() {
                     String::new()
                 } else {
                     format!(" (Retry-After: {} s)", wait.as_secs())
                 };
-                Err(OperatorError::new(
-                    ErrorKind::Unavailable,
-                    answered(&body_excerpt(response).await) + &told,
-                ))
+                let message = describe(response).await + &told;
+                Err(OperatorError::new(ErrorKind::Unavailable, message))
             }
             StatusClass::Stop(kind) => {
-                let to = headers
-                    .get(LOCATION)
-                    .and_then(|to| origin_of(to.to_str().ok()?));
-                let to = to
+                let to = response
+                    .headers()
+                    .get(header::LOCATION)
+                    .and_then(|to| origin_of(to.to_str().ok()?))
                     .map(|to| format!(" (redirect to {to})"))
                     .unwrap_or_default();
-                let message = answered(&body_excerpt(response).await);
+                let message = describe(response).await;
                 Err(OperatorError::new(
                     kind,
                     format!("{message}{to}; correct the connector's settings and resume"),
@@ -365,17 +317,19 @@ impl HttpSender {
         Err(OperatorError::new(ErrorKind::Unavailable, message))
     }
 
-    fn explain(&self, error: reqwest::Error) -> OperatorError {
-        let message = if error.is_timeout() {
+    /// Returns the error of a request without a response, and notes whether it may have arrived.
+    fn explain(&mut self, error: &SendError) -> OperatorError {
+        self.attempt.may_be_accepted |=
+            matches!(error, SendError::Timeout | SendError::Interrupted(_));
+        let message = if *error == SendError::Timeout {
             format!(
                 "the receiver did not respond within {} ms (timeout_ms): the request is retried with the same key",
                 self.settings.timeout_ms
             )
         } else {
-            // The URL is removed, because it may contain a secret.
-            format!("the request failed: {}", error_chain(&error.without_url()))
+            format!("the request failed: {error}")
         };
-        OperatorError::new(ErrorKind::Unavailable, message)
+        OperatorError::new(error.kind(), message)
     }
 }
 
@@ -391,59 +345,50 @@ impl SentBefore {
 
 /// Returns the scheme, host and port of a URL. All its other parts may be secret.
 fn origin_of(url: &str) -> Option<String> {
-    Some(
-        reqwest::Url::parse(url)
-            .ok()?
-            .origin()
-            .ascii_serialization(),
-    )
+    Some(Url::parse(url).ok()?.origin().ascii_serialization())
 }
 
-/// Returns the start of a response body as one line.
-async fn body_excerpt(mut response: Response) -> String {
-    let mut body = Vec::new();
-    while body.len() <= RESPONSE_BYTES_MAX
-        && let Ok(Some(chunk)) = response.chunk().await
-    {
-        body.extend_from_slice(&chunk);
+async fn request(
+    sender: &Sender,
+    settings: &SinkSettings,
+    post: &Post,
+    connection: Option<&Connection>,
+) -> Result<Response, SendError> {
+    let method = match settings.method {
+        Method::Post => millstream_sender::Method::POST,
+        Method::Put => millstream_sender::Method::PUT,
+    };
+    let content_type = match settings.format {
+        PostFormat::JsonArray => "application/json",
+        PostFormat::JsonLines => "application/x-ndjson",
+        PostFormat::Single => &settings.content_type,
+    };
+    let url = Url::parse(&settings.url)
+        .map_err(|error| SendError::Refused(format!("the URL is invalid: {error}")))?;
+    let mut request = sender.request(method, url, Duration::from_millis(settings.timeout_ms))?;
+    request.set_header("content-type", content_type)?;
+    for (name, value) in &settings.headers {
+        request.set_header(name, value)?;
     }
-    shown(&body)
+    request.set_header(&settings.idempotency_header, &post.key)?;
+    let extended = connection
+        .filter(|_| settings.format == PostFormat::Single)
+        .and_then(|connection| connection.with_fields(&post.body));
+    request.set_body(extended.unwrap_or_else(|| post.body.clone().into()));
+    if let (Some(name), Some(connection)) = (&settings.connection, connection) {
+        sender.authorize(&mut request, name, connection).await?;
+    }
+    sender.send(request).await
 }
 
-fn shown(body: &[u8]) -> String {
-    let line = String::from_utf8_lossy(&body[..body.len().min(RESPONSE_BYTES_MAX)])
-        .replace(['\n', '\r'], " ");
-    if body.len() > RESPONSE_BYTES_MAX {
-        format!("{}...", drop_partial_word(&line))
-    } else {
-        line
-    }
-}
-
-/// Formats an error with its sources. The innermost one names the actual cause ("connection
-/// refused").
-fn error_chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(inner) = cause {
-        text = format!("{text}: {inner}");
-        cause = inner.source();
-    }
-    text
+async fn describe(response: Response) -> String {
+    let description = response.describe().await;
+    format!("the receiver {description}")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_long_response_is_not_truncated_within_a_secret() {
-        let start = format!("{} Bearer ", "x".repeat(RESPONSE_BYTES_MAX - 20));
-        assert_eq!(
-            shown(format!("{start}0123456789abcdef0123456789").as_bytes()),
-            format!("{start}...")
-        );
-    }
 
     #[test]
     fn a_redirect_is_shown_without_secrets() {

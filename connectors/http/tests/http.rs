@@ -10,7 +10,7 @@ use millstream_connect::ConnectorTypes;
 use millstream_connect::testing::{TestNode, key, merged, until_state};
 use millstream_connector_http::{HttpSink, HttpSource};
 use millstream_runtime::Runtime;
-use millstream_task::memory::Operation;
+use millstream_task_memory::Operation;
 use millstream_task::{DeploymentKey, Host, State};
 use millstream_types::ErrorKind;
 use reqwest::Client;
@@ -39,12 +39,20 @@ impl Deref for Node {
 
 impl Node {
     fn new() -> Self {
+        Self::with_connections(&[])
+    }
+
+    fn with_connections(connections: &[(&'static str, Value)]) -> Self {
         let mut node = TestNode::new(
             ConnectorTypes::default()
                 .with_source(HttpSource)
                 .with_sink(HttpSink),
         );
         node.environment.insert("MILLSTREAM_SECRET_TOKEN", "t0ken");
+        for (name, connection) in connections {
+            let connection = serde_json::from_value(connection.clone()).unwrap();
+            node.connections.insert(name, connection);
+        }
         node.config.retry_max = Duration::from_millis(50);
         Self {
             host: node.start(),

@@ -27,6 +27,10 @@ struct Receiver {
     rejected_text: Arc<Mutex<Option<String>>>,
     accepted: Arc<Mutex<Vec<(String, String)>>>,
     requests: Arc<Mutex<u32>>,
+    /// Header `authorization` of each request that has one.
+    authorizations: Arc<Mutex<Vec<String>>>,
+    /// Number of OAuth tokens that `/token` has issued.
+    tokens: Arc<Mutex<u32>>,
     /// Number of accepted requests after which all others get status 503.
     capacity: Arc<Mutex<Option<usize>>>,
     /// Stores each request immediately, but delays the first response for each key beyond the
@@ -44,6 +48,7 @@ impl Receiver {
         let address = listener.local_addr().unwrap();
         let router = Router::new()
             .route("/", post(receive))
+            .route("/token", post(issue_token))
             .with_state(self.clone());
         runtime.tasks.spawn("receiver", async move {
             axum::serve(listener, router).await.unwrap()
@@ -73,8 +78,18 @@ async fn receive(Shared(receiver): Shared<Receiver>, headers: HeaderMap, body: B
     response
 }
 
+async fn issue_token(Shared(receiver): Shared<Receiver>) -> String {
+    let mut tokens = receiver.tokens.lock();
+    *tokens += 1;
+    json!({"access_token": format!("token-{tokens}")}).to_string()
+}
+
 fn classify(receiver: &Receiver, headers: &HeaderMap, body: &[u8]) -> (StatusCode, &'static str) {
     *receiver.requests.lock() += 1;
+    if let Some(value) = headers.get("authorization") {
+        let value = value.to_str().unwrap().to_owned();
+        receiver.authorizations.lock().push(value);
+    }
     let body = String::from_utf8(body.to_vec()).unwrap();
     if let Some(status) = receiver.next.lock().pop_front() {
         return (StatusCode::from_u16(status).unwrap(), "told to");
@@ -116,7 +131,7 @@ async fn produce(node: &Node, values: &[&str]) {
 async fn sink(node: &Node, url: &str, settings: Value, errors: &str) {
     let settings = merged(json!({ "url": url }), settings);
     let spec =
-        json!({"type": "http-sink", "topics": ["t"], "errors": errors, "settings": settings});
+        json!({"type": "http-sink", "topics": ["t"], "on_error": errors, "settings": settings});
     node.host.deploy(key(), spec).await.unwrap();
 }
 
@@ -302,6 +317,50 @@ async fn no_message_has_a_secret_that_the_receiver_repeats() {
         message.starts_with("the receiver responded with 404 Not Found: ***;"),
         "{message}"
     );
+}
+
+#[tokio::test]
+async fn a_stored_connection_keeps_its_token_until_the_receiver_refuses_it() {
+    let runtime = Runtime::real();
+    let receiver = Receiver::default();
+    let url = receiver.start(&runtime).await;
+    let oauth = json!({"token_url": format!("{url}token"), "client_id": "id", "client_secret": "${env:MILLSTREAM_SECRET_TOKEN}"});
+    let node = Node::with_connections(&[("login", json!({"authorization": {"oauth": oauth}}))]);
+    receiver.next.lock().extend([401]);
+    produce(&node, &["1", "2"]).await;
+    let settings = json!({"connection": "login", "batch_max": 1});
+    sink(&node, &url, settings, "fail").await;
+    until("all is committed", || node.committed() == Some(2)).await;
+    assert_eq!(
+        *receiver.authorizations.lock(),
+        ["Bearer token-1", "Bearer token-2", "Bearer token-2"]
+    );
+    // The refusal of a new token stops the sink.
+    receiver.next.lock().extend([401, 401]);
+    produce(&node, &["3"]).await;
+    until_state(&node.host, State::Failed).await;
+    assert_eq!(receiver.bodies(), ["[1]", "[2]"]);
+}
+
+#[tokio::test]
+async fn a_wrong_connection_or_a_metadata_service_stops_the_sink_without_a_secret() {
+    let api_key = json!({"authorization": {"api_key": {"header": "x-key", "value": "told to"}}});
+    for (settings, words) in [
+        (json!({"connection": "key"}), "403 Forbidden: ***;"),
+        (json!({"connection": "gone"}), "\"gone\" does not exist"),
+        (json!({"url": "http://169.254.169.254/"}), "is link-local"),
+    ] {
+        let node = Node::with_connections(&[("key", api_key.clone())]);
+        let receiver = Receiver::default();
+        let url = receiver.start(&node.runtime).await;
+        receiver.next.lock().extend([403]);
+        produce(&node, &["1"]).await;
+        sink(&node, &url, settings, "fail").await;
+        until_state(&node.host, State::Failed).await;
+        let status = node.host.deployment_status(&key()).unwrap();
+        let message = status.error.unwrap().message;
+        assert!(message.contains(words), "{message}");
+    }
 }
 
 #[tokio::test]

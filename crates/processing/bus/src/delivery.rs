@@ -1,38 +1,29 @@
 //! Delivery of one event to an HTTP endpoint.
 
 mod endpoint;
-mod sender;
 
 pub use endpoint::Endpoint;
-pub use sender::Sender;
 
 use crate::attempts::{self, FailedAttempt};
-use crate::connection::Authorization;
 use crate::route::Route;
 use crate::rule::{Content, Identity};
 use crate::spec::{self, Envelope, Input, Retry, Target};
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use bytes::Bytes;
 use millstream_record::Columns;
-use millstream_runtime::{Runtime, Shutdown};
-use millstream_task::secret::drop_partial_word;
+use millstream_runtime::{Backoff, Runtime, Shutdown};
+use millstream_sender::{Error as SendError, Response, header};
 use millstream_types::TopicPartition;
-use reqwest::header::{AUTHORIZATION, RETRY_AFTER};
-use reqwest::{Request, Response};
 use ring::digest;
 use std::sync::Arc;
 use std::time::Duration;
 
-const BACKOFF_MIN: Duration = Duration::from_millis(200);
 /// With this maximum, 185 attempts, the default limit, take more than 24 hours.
 const BACKOFF_MAX: Duration = Duration::from_secs(12 * 60);
-/// Maximum length of a response body in an error message.
-const SHOWN_CHARACTERS_MAX: usize = 200;
-/// Number of bytes to read from a response body, so that the connection can be reused.
-const READ_BYTES_MAX: usize = 64 << 10;
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), BACKOFF_MAX);
 
-/// Statuses below 500 that are retried: those of EventBridge, and the timeouts 408 and 425.
-const RETRIED_STATUSES: [u16; 6] = [401, 407, 408, 409, 425, 429];
+/// Further statuses that are retried: those of EventBridge, and 425 (too early).
+const RETRIED_STATUSES: [u16; 4] = [401, 407, 409, 425];
 /// Longest time that a delivery waits for the record of a failed attempt.
 const RECORD_TIME_MAX: Duration = Duration::from_secs(5);
 
@@ -66,6 +57,32 @@ impl Fault {
         Self {
             is_final: true,
             ..Self::temporary(reason)
+        }
+    }
+
+    fn unanswered(url: &str, error: SendError) -> Self {
+        match error {
+            SendError::Refused(reason) => Self::permanent(reason),
+            SendError::Token(reason) => Self::temporary(reason),
+            SendError::Unreachable(_) | SendError::Timeout | SendError::Interrupted(_) => {
+                Self::temporary(format!("{url} can't be reached: {error}"))
+            }
+        }
+    }
+
+    async fn refused(url: &str, response: Response) -> Self {
+        let status = response.status().as_u16();
+        let is_retried = response.is_temporary() || RETRIED_STATUSES.contains(&status);
+        // As in EventBridge, a negative delay ends the retries.
+        let delay = response.headers().get(header::RETRY_AFTER);
+        let seconds = delay.and_then(|value| value.to_str().ok()?.parse::<i64>().ok());
+        let retry_after = response.retry_after(BACKOFF_MAX);
+        let description = response.describe().await;
+        Self {
+            reason: format!("{url} {description}"),
+            status: Some(status),
+            is_final: !is_retried || seconds.is_some_and(i64::is_negative),
+            retry_after,
         }
     }
 }
@@ -145,64 +162,38 @@ impl Delivery {
         let endpoint = Endpoint::look_up(&services.ports, &self.route.target().to);
         let endpoint = endpoint.and_then(|endpoint| endpoint.resolve(&services.ports, &rule.name));
         let (endpoint, secrets) = endpoint.map_err(Fault::temporary)?;
+        let sender = &services.ports.sender;
         let sent = async {
-            let client = services.sender.client().map_err(Fault::temporary)?;
             let event = rule.envelope.wrap(record.values.get(0).unwrap_or_default());
-            let request = endpoint.request(&client, &event, body, self.content_type());
-            let mut request = request.map_err(Fault::permanent)?;
-            let token = self
-                .authorize(&endpoint, &mut request)
-                .await
-                .map_err(Fault::temporary)?;
+            let mut request = endpoint.request(sender, &event, body, self.content_type())?;
+            if let (Some(name), Some(connection)) =
+                (&endpoint.http.connection, &endpoint.credentials)
+            {
+                sender.authorize(&mut request, name, connection).await?;
+            }
             tokio::select! {
                 biased;
                 () = self.pace(&endpoint) => {}
-                () = shutdown.requested() => return Ok(false),
+                () = shutdown.requested() => return Ok(None),
             }
             let seconds = self.runtime.clock.now().0 / 1000;
-            endpoint
-                .sign(&mut request, || self.message_id(record), seconds)
-                .map_err(Fault::permanent)?;
-            let sent = exchange(&client, request, &endpoint.http.url, seconds).await;
-            if let (
-                Err(Fault {
-                    status: Some(401 | 407),
-                    ..
-                }),
-                Some(token),
-                Some(connection),
-            ) = (&sent, token, &endpoint.http.connection)
-            {
-                services.sender.revoke(connection, &token).await;
-            }
-            sent.map(|()| true)
+            endpoint.sign(&mut request, || self.message_id(record), seconds)?;
+            sender.send(request).await.map(Some)
         };
-        sent.await.map_err(|fault: Fault| Fault {
+        let fault = match sent.await {
+            Ok(None) => return Ok(false),
+            Ok(Some(mut response)) if response.status().is_success() => {
+                // The connection is reused only after the body.
+                response.body_start().await;
+                return Ok(true);
+            }
+            Ok(Some(response)) => Fault::refused(&endpoint.http.url, response).await,
+            Err(error) => Fault::unanswered(&endpoint.http.url, error),
+        };
+        Err(Fault {
             reason: secrets.mask_in(&fault.reason),
             ..fault
         })
-    }
-
-    /// Adds the OAuth token of the endpoint's connection to a request, and returns it.
-    async fn authorize(
-        &self,
-        endpoint: &Endpoint,
-        request: &mut Request,
-    ) -> Result<Option<String>, String> {
-        let authorization = endpoint.credentials.as_ref().map(|one| &one.authorization);
-        let (Some(name), Some(oauth @ Authorization::Oauth { .. })) =
-            (&endpoint.http.connection, authorization)
-        else {
-            return Ok(None);
-        };
-        let token = self
-            .route
-            .services
-            .sender
-            .token(name, oauth, self.runtime.clock.as_ref())
-            .await?;
-        endpoint::set_header(request, "authorization", &format!("Bearer {token}"))?;
-        Ok(Some(token))
     }
 
     async fn pace(&self, endpoint: &Endpoint) {
@@ -213,11 +204,7 @@ impl Delivery {
             Some(call) => call.name.clone(),
             None => self.target_name(),
         };
-        self.route
-            .services
-            .sender
-            .pace(&limit, rate, self.runtime.clock.as_ref())
-            .await;
+        self.route.services.ports.sender.pace(&limit, rate).await;
     }
 
     fn target_name(&self) -> String {
@@ -272,90 +259,7 @@ impl Delivery {
 /// Returns the delay after a number of attempts. It doubles with each attempt, and a quarter of it
 /// is random to spread the retries.
 fn delay(attempts: u32, draw: u64) -> Duration {
-    let whole = BACKOFF_MIN
-        .saturating_mul(
-            1u32.checked_shl(attempts.saturating_sub(1))
-                .unwrap_or(u32::MAX),
-        )
-        .min(BACKOFF_MAX);
-    let quarter_ms = u64::try_from(whole.as_millis() / 4).unwrap_or(0);
-    whole * 3 / 4 + Duration::from_millis(draw % (quarter_ms + 1))
-}
-
-/// Sends a request. `now` is in seconds since the Unix epoch.
-async fn exchange(
-    client: &reqwest::Client,
-    request: Request,
-    url: &str,
-    now: i64,
-) -> Result<(), Fault> {
-    let authorization = request.headers().get(AUTHORIZATION).cloned();
-    let response = client.execute(request).await.map_err(|error| {
-        Fault::temporary(format!(
-            "{url} can't be reached: {}",
-            root_cause(&error.without_url())
-        ))
-    })?;
-    let status = response.status();
-    let seconds: Option<i64> = response.headers().get(RETRY_AFTER).and_then(|value| {
-        let text = value.to_str().ok()?;
-        let date = chrono::DateTime::parse_from_rfc2822(text).ok();
-        date.map(|date| (date.timestamp() - now).max(0))
-            .or_else(|| text.parse().ok())
-    });
-    let body = body_start(response).await;
-    if status.is_success() {
-        return Ok(());
-    }
-    let mut body = shown(&body);
-    // An endpoint may quote the credentials that it has refused.
-    if let Some((_, credentials)) = authorization
-        .as_ref()
-        .and_then(|value| value.to_str().ok()?.split_once(' '))
-    {
-        body = body.replace(credentials, "***");
-    }
-    let colon = if body.is_empty() { "" } else { ": " };
-    let is_retried = status.is_server_error() || RETRIED_STATUSES.contains(&status.as_u16());
-    Err(Fault {
-        reason: format!("{url} responded with {status}{colon}{body}"),
-        status: Some(status.as_u16()),
-        // As in EventBridge, a negative delay ends the retries.
-        is_final: !is_retried || seconds.is_some_and(i64::is_negative),
-        retry_after: seconds
-            .map(|seconds| Duration::from_secs(seconds.unsigned_abs()).min(BACKOFF_MAX)),
-    })
-}
-
-async fn body_start(mut response: Response) -> Vec<u8> {
-    let mut start = Vec::new();
-    while start.len() <= READ_BYTES_MAX
-        && let Ok(Some(chunk)) = response.chunk().await
-    {
-        start.extend_from_slice(&chunk);
-    }
-    start
-}
-
-fn shown(start: &[u8]) -> String {
-    let words = String::from_utf8_lossy(start)
-        .split_whitespace()
-        .collect::<Vec<_>>()
-        .join(" ");
-    match words.char_indices().nth(SHOWN_CHARACTERS_MAX) {
-        Some((end, _)) => format!("{}...", drop_partial_word(&words[..end])),
-        None => words,
-    }
-}
-
-fn root_cause(error: &reqwest::Error) -> String {
-    let mut cause: &dyn std::error::Error = error;
-    let mut said = error.to_string();
-    while let Some(source) = cause.source() {
-        cause = source;
-        said = format!("{error}: {source}");
-    }
-    said
+    Backoff::jitter(BACKOFF.delay(attempts.saturating_sub(1)), 25, draw)
 }
 
 #[cfg(test)]
@@ -371,15 +275,6 @@ mod tests {
             "{shortest:?}"
         );
         assert_eq!(retry.max_age_seconds, 24 * 60 * 60);
-        assert!(delay(u32::MAX, u64::MAX) <= BACKOFF_MAX && delay(1, 0) >= BACKOFF_MIN / 2);
-    }
-
-    #[test]
-    fn a_long_response_is_not_truncated_within_a_secret() {
-        let start = format!("{} Bearer ", "x".repeat(SHOWN_CHARACTERS_MAX - 20));
-        assert_eq!(
-            shown(format!("{start}0123456789abcdef0123456789").as_bytes()),
-            format!("{start}...")
-        );
+        assert!(delay(u32::MAX, u64::MAX) <= BACKOFF_MAX && delay(1, 0) >= BACKOFF.delay(0) / 2);
     }
 }

@@ -33,10 +33,11 @@ mod webhook;
 
 pub use buses::{Accepted, Buses, Config};
 pub use cloud_event::CloudEvent;
-pub use connection::{Authorization, Connection, Connections, Destination, Parameters};
+pub use connection::{Connections, Destination};
 pub use error::Error;
+pub use millstream_sender::{Authorization, Connection, Parameters};
 pub use receive::{EVENT_BYTES_MAX, EVENTS_PER_REQUEST_MAX, receive};
-pub use retry_topic::RETRY_TOPIC;
+pub use retry_topic::RULE_RETRIES_TOPIC;
 pub use rules::{Repeat, RulePorts, Rules, test};
 pub use schedule::{Schedule, Schedules};
 pub use spec::{

@@ -9,7 +9,7 @@ mod trace;
 pub use repeat::Repeat;
 
 use crate::connection::Connections;
-use crate::delivery::{Delivery, Endpoint, Sender};
+use crate::delivery::{Delivery, Endpoint};
 use crate::dispatch::{Dispatcher, Receiver};
 use crate::error::Error;
 use crate::operator::{HttpOperator, TopicOperator};
@@ -20,7 +20,8 @@ use crate::selector;
 use crate::spec::{Input, RuleSpec, Target};
 use async_trait::async_trait;
 use millstream_runtime::Runtime;
-use millstream_task::secret::Environment;
+use millstream_secret::Environment;
+use millstream_sender::Sender;
 use millstream_task::{
     Deployment, DeploymentKey, DeploymentKind, Error as TaskError, FanOutPlan, FunctionReference,
     FunctionRunner, FunctionUse, Kind, Lane, Operator, Plan, Span, StartAt, TopicView, Topics,
@@ -47,6 +48,7 @@ pub struct RulePorts {
     /// Source of the secrets that targets and connections refer to.
     pub environment: Environment,
     pub connections: Arc<dyn Connections>,
+    pub sender: Arc<Sender>,
     pub functions: Arc<dyn FunctionRunner>,
 }
 
@@ -54,7 +56,6 @@ pub struct RulePorts {
 pub(crate) struct Services {
     pub ports: RulePorts,
     pub retries: Arc<RetryTopic>,
-    pub sender: Sender,
 }
 
 /// Kind of deployment that sends the events which match a pattern to targets.
@@ -66,7 +67,6 @@ impl Rules {
     pub fn new(ports: RulePorts) -> Self {
         Self(Arc::new(Services {
             retries: Arc::new(RetryTopic::new(ports.runtime.clone(), ports.topics.clone())),
-            sender: Sender::default(),
             ports,
         }))
     }

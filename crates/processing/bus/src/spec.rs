@@ -5,7 +5,8 @@ use crate::connection::Destination;
 use crate::error::Error;
 use crate::transform::Transform;
 use base64::prelude::{BASE64_STANDARD, Engine};
-use millstream_task::{StartAt, secret};
+use millstream_secret as secret;
+use millstream_task::StartAt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -294,8 +295,8 @@ impl Http {
         headers: &BTreeMap<String, String>,
     ) -> Result<(), Error> {
         for (name, value) in headers {
-            let is_name = reqwest::header::HeaderName::from_bytes(name.as_bytes()).is_ok();
-            if !is_name || reqwest::header::HeaderValue::from_str(value).is_err() {
+            let is_name = millstream_sender::header::HeaderName::from_bytes(name.as_bytes()).is_ok();
+            if !is_name || millstream_sender::header::HeaderValue::from_str(value).is_err() {
                 // Do not show the value, because it may be a secret.
                 return Err(invalid_field(
                     rule,
@@ -312,7 +313,7 @@ impl Http {
         let field = |field: &str, expected: &str, found: String| {
             invalid_field(rule, field, expected, found)
         };
-        let url = reqwest::Url::parse(&self.url)
+        let url = millstream_sender::Url::parse(&self.url)
             .ok()
             .filter(|url| matches!(url.scheme(), "http" | "https") && url.has_host());
         if url.is_none() && !secret::has_reference(&self.url) {

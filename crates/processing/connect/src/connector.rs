@@ -1,6 +1,6 @@
 //! Traits and descriptions of connector types.
 
-use crate::{Error, Finding, SchemaRegistry, SetupContext, SharedState, Table};
+use crate::{Error, Finding, Outgoing, SchemaRegistry, SetupContext, SharedState, Table};
 use async_trait::async_trait;
 use millstream_runtime::Runtime;
 use millstream_task::{ErrorPolicy, Operator, SourceHandle, SourceWorker};
@@ -119,6 +119,8 @@ pub struct SinkContext {
     pub is_compacted: bool,
     /// State of all tasks of the connector.
     pub shared: SharedState,
+    /// The HTTP sender and the stored connections.
+    pub outgoing: Outgoing,
 }
 
 /// The part that sources and sinks have in common: a type's description of itself. The rest of the

@@ -8,13 +8,12 @@ mod transform;
 pub use folders::AllowedFolders;
 
 use crate::types::{SinkFactory, SourceFactory, WorkerFactory};
-use crate::{
-    ConnectorTypes, Error, LocalPath, SchemaRegistry, SharedState, SinkContext, SourceContext, Spec,
-};
+use crate::{Connections, ConnectorTypes, Error, LocalPath, Outgoing, SchemaRegistry, SharedState, SinkContext, SourceContext, Spec};
 use async_trait::async_trait;
 use masked::MaskedOperator;
 use millstream_runtime::Runtime;
-use millstream_task::secret::{self, Environment, Secrets};
+use millstream_secret::{self as secret, Environment, Secrets};
+use millstream_sender::Sender;
 use millstream_task::{
     Deployment, DeploymentKind, FunctionReference, FunctionRunner, FunctionUse, Guarantee, Kind,
     Origin, Plan, SourcePlan, Topics, Work,
@@ -46,6 +45,10 @@ pub struct ConnectorHost {
     pub types: Arc<ConnectorTypes>,
     /// Resolves the secrets that settings refer to.
     pub environment: Environment,
+    /// Sends the HTTP requests of sinks.
+    pub sender: Arc<Sender>,
+    /// Port to the stored connections.
+    pub connections: Connections,
     /// Limits the local paths of connectors. They are checked at each deploy and each start.
     pub folders: AllowedFolders,
 }
@@ -285,6 +288,11 @@ impl ConnectorHost {
         let topics = self.topics.clone();
         let policy = spec.on_error;
         let shared = SharedState::default();
+        let outgoing = Outgoing {
+            sender: self.sender.clone(),
+            connections: self.connections.clone(),
+            environment: self.environment.clone(),
+        };
         Plan {
             inputs: spec.topics.clone(),
             outputs: Vec::new(),
@@ -309,6 +317,7 @@ impl ConnectorHost {
                 let context = SinkContext {
                     is_compacted: cleanup_policy.is_some_and(|words| words.contains("compact")),
                     shared: shared.clone(),
+                    outgoing: outgoing.clone(),
                     runtime: runtime.clone(),
                     connector: connector.clone(),
                     topic: topic.name,

@@ -14,6 +14,7 @@ mod connector;
 mod error;
 mod host;
 mod json_field;
+mod outgoing;
 mod problem;
 mod schemas;
 mod setup;
@@ -28,6 +29,7 @@ pub use connector::{
 pub use error::Error;
 pub use host::{AllowedFolders, ConnectorHost};
 pub use json_field::field_text;
+pub use outgoing::{Connections, Outgoing};
 pub use problem::Problem;
 pub use schemas::{Registration, SchemaRegistry, Subject};
 pub use setup::{Finding, SetupContext, Severity, Table, TableColumn};
@@ -35,7 +37,7 @@ pub use shared_state::SharedState;
 pub use spec::Spec;
 pub use types::{ConnectorTypes, Resources};
 
-pub use millstream_task::secret::{Environment, SECRET_PREFIX, drop_partial_word};
+pub use millstream_secret::{Environment, SECRET_PREFIX};
 pub use millstream_task::{
     ErrorPolicy, Failure, Lag, Operator, OperatorError, Outcome, OutputReader, Phase,
     RejectedRecord, Report, SourceBatch, SourceFailure, SourceHandle, SourceOutput, SourceProgress,

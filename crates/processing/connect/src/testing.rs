@@ -16,7 +16,8 @@ use crate::{
 use millstream_record::Columns;
 use millstream_runtime::{Runtime, SimDisk};
 use millstream_schema::MemorySchemas;
-use millstream_task::memory::{MemoryDeployments, MemoryTopics};
+use millstream_sender::{Connection, Sender};
+use millstream_task_memory::{MemoryDeployments, MemoryTopics};
 use millstream_task::{
     Config, DeploymentKey, DeploymentKind, DeploymentStatus, Host, Ports, State, Topics,
 };
@@ -44,6 +45,8 @@ pub struct TestNode {
     pub config: Config,
     /// The node's environment variables.
     pub environment: BTreeMap<&'static str, &'static str>,
+    /// The stored connections.
+    pub connections: BTreeMap<&'static str, Connection>,
     /// `connector.folders`.
     pub folders: Vec<PathBuf>,
     /// Set if the node has users.
@@ -62,6 +65,7 @@ impl TestNode {
             schemas: Arc::default(),
             config: Config::default(),
             environment: BTreeMap::new(),
+            connections: BTreeMap::new(),
             folders: Vec::new(),
             has_users: false,
             types: Arc::new(types),
@@ -100,8 +104,12 @@ impl TestNode {
     pub fn connectors(&self) -> ConnectorHost {
         let variables = self.environment.clone();
         let has_users = self.has_users;
+        let connections = self.connections.clone();
+        let runtime = (self.runtime)();
         ConnectorHost {
-            runtime: (self.runtime)(),
+            sender: Arc::new(Sender::new(runtime.clock.clone())),
+            connections: Arc::new(move |name| connections.get(name).cloned()),
+            runtime,
             topics: self.topics.clone(),
             schemas: self.schemas.clone(),
             functions: None,

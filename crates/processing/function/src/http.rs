@@ -1,18 +1,13 @@
 //! Sends the HTTP requests of a function: within its grant and limits, and with retries.
 
-mod grant;
-
 use crate::Error;
 use async_trait::async_trait;
-use bytes::BytesMut;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use grant::{ForbiddenAddress, Grant};
-use millstream_runtime::{Clock, Runtime};
-use millstream_types::ErrorKind;
+use millstream_runtime::{Backoff, Clock, Runtime};
+use millstream_sender::{Error as SendError, Grant, Method, Request, Response, Sender, Url};
 use millstream_wasm::{Http, HttpRequest, HttpResponse};
 use parking_lot::Mutex;
-use reqwest::{Client, Method, Response, Url, redirect};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,15 +15,13 @@ use tokio::sync::Semaphore;
 
 /// Maximum number of requests of a function in flight.
 const IN_FLIGHT_MAX: usize = 64;
-/// Time limits for a connection, and for a request with its response.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time limit for a request with its response.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum size of the body of one response, and of all responses to one list of requests.
 const BODY_BYTES_MAX: usize = 8 << 20;
 const RESPONSES_BYTES_MAX: usize = 32 << 20;
-/// Pause before failed requests are repeated. It doubles while none succeeds.
-const RETRY_PAUSE: Duration = Duration::from_millis(25);
-const RETRY_PAUSE_MAX: Duration = Duration::from_secs(10);
+/// Pauses before failed requests are repeated, while none succeeds.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(25), Duration::from_secs(10));
 /// Time without any response after which the batch is given up, and its task reports the error.
 const PATIENCE: Duration = Duration::from_secs(1);
 /// The same after a status 429; it outlasts a quota per minute. A repeated batch would spend the next
@@ -48,8 +41,7 @@ const CLIENT_HEADERS: [&str; 5] = [
 
 /// HTTP client of one function.
 pub struct HttpClient {
-    client: Client,
-    grant: Grant,
+    sender: Sender,
     in_flight: Semaphore,
     clock: Arc<dyn Clock>,
     /// Elapsed time of the clock at which the last `Retry-After` ends.
@@ -85,23 +77,8 @@ impl HttpClient {
             found: format!("{origin:?}"),
             expected: "an origin without a path, such as https://api.example.com, https://*.example.com or http://127.0.0.1:8080".into(),
         })?;
-        // A redirect or a proxy would bypass the checks of the grant.
-        let client = Client::builder()
-            .redirect(redirect::Policy::none())
-            .no_proxy()
-            .dns_resolver(Arc::new(grant.clone()))
-            .connect_timeout(CONNECT_TIMEOUT)
-            .timeout(REQUEST_TIMEOUT)
-            .pool_max_idle_per_host(IN_FLIGHT_MAX)
-            .user_agent(concat!("millstream/", env!("CARGO_PKG_VERSION")))
-            .build()
-            .map_err(|error| {
-                let message = format!("function {function}: no HTTP client can be made: {error}");
-                millstream_task::Error::new(ErrorKind::Internal, message)
-            })?;
         Ok(Self {
-            client,
-            grant,
+            sender: Sender::for_guest(runtime.clock.clone(), grant),
             in_flight: Semaphore::new(IN_FLIGHT_MAX),
             clock: runtime.clock.clone(),
             resume_at: Mutex::default(),
@@ -137,24 +114,32 @@ impl HttpClient {
     /// Sends one request. An error means that another attempt may succeed. Messages name only the
     /// origin, because path and query may be secret.
     async fn attempt(&self, request: &HttpRequest) -> Result<HttpResponse, Retriable> {
-        let request = match self.build(request) {
-            Ok(request) => request,
-            Err(message) => return Ok(HttpResponse::refused(message)),
+        let url = match Url::parse(&request.url) {
+            Ok(url) => url,
+            Err(error) => {
+                return Ok(HttpResponse::refused(format!(
+                    "the URL is invalid: {error}"
+                )));
+            }
         };
-        let origin = request.url().origin().ascii_serialization();
+        let origin = url.origin().ascii_serialization();
+        let request = match self.build(request, url) {
+            Ok(request) => request,
+            Err(error) => return explain(&origin, error),
+        };
         // The semaphore is never closed.
         let _permit = self.in_flight.acquire().await.ok();
         let pause = self.resume_at.lock().saturating_sub(self.clock.elapsed());
         if !pause.is_zero() {
             self.clock.sleep(pause).await;
         }
-        let response = match self.client.execute(request).await {
+        let response = match self.sender.send(request).await {
             Ok(response) => response,
             Err(error) => return explain(&origin, error),
         };
         let status = response.status();
-        if status.is_server_error() || matches!(status.as_u16(), 408 | 429) {
-            if let Some(pause) = retry_after(&response) {
+        if response.is_temporary() {
+            if let Some(pause) = response.retry_after(RETRY_AFTER_MAX) {
                 *self.resume_at.lock() = self.clock.elapsed() + pause;
             }
             return Err(Retriable {
@@ -171,38 +156,29 @@ impl HttpClient {
             .or_else(|error| explain(&origin, error))
     }
 
-    fn build(&self, request: &HttpRequest) -> Result<reqwest::Request, String> {
-        let url =
-            Url::parse(&request.url).map_err(|error| format!("the URL is invalid: {error}"))?;
-        if !self.grant.allows(&url) {
-            let origin = url.origin().ascii_serialization();
-            return Err(format!(
-                "HTTP to {origin} is not allowed; deploy the function with --allow-http {origin}"
-            ));
-        }
+    fn build(&self, request: &HttpRequest, url: Url) -> Result<Request, SendError> {
         let method = Method::from_bytes(request.method.as_bytes())
             .ok()
             .filter(|method| *method != Method::CONNECT)
-            .ok_or_else(|| format!("the HTTP method {:?} is not supported", request.method))?;
+            .ok_or_else(|| {
+                let message = format!("the HTTP method {:?} is not supported", request.method);
+                SendError::Refused(message)
+            })?;
         let needs_length = [Method::POST, Method::PUT, Method::PATCH].contains(&method);
-        let mut builder = self.client.request(method, url).body(request.body.clone());
+        let mut built = self.sender.request(method, url, REQUEST_TIMEOUT)?;
+        built.set_body(request.body.clone());
         if needs_length {
-            builder = builder.header("content-length", request.body.len());
+            built.set_header("content-length", &request.body.len().to_string())?;
         }
         for (name, value) in &request.headers {
             if !CLIENT_HEADERS
                 .iter()
                 .any(|own| own.eq_ignore_ascii_case(name))
             {
-                builder = builder.header(name.as_str(), value.as_str());
+                built.append_header(name, value)?;
             }
         }
-        builder.build().map_err(|error| {
-            format!(
-                "the request is invalid: {}",
-                root_cause(&error.without_url())
-            )
-        })
+        Ok(built)
     }
 }
 
@@ -217,7 +193,7 @@ impl Http for HttpClient {
             bytes: 0,
             last_error: Retriable::default(),
         };
-        let mut pause = RETRY_PAUSE;
+        let mut backoff = BACKOFF;
         let mut advanced_at = self.clock.elapsed();
         loop {
             let before = exchange.waiting.len();
@@ -226,7 +202,7 @@ impl Http for HttpClient {
                 return Ok(exchange.responses.into_iter().flatten().collect());
             }
             if exchange.waiting.len() < before {
-                pause = RETRY_PAUSE;
+                backoff.reset();
                 advanced_at = self.clock.elapsed();
             } else if self.clock.elapsed() >= advanced_at + exchange.last_error.patience {
                 return Err(format!(
@@ -234,23 +210,17 @@ impl Http for HttpClient {
                     exchange.last_error.reason
                 ));
             }
-            self.clock.sleep(pause).await;
-            pause = (pause * 2).min(RETRY_PAUSE_MAX);
+            self.clock.sleep(backoff.next_delay()).await;
         }
     }
 }
 
-async fn read(origin: &str, mut response: Response) -> Result<HttpResponse, reqwest::Error> {
-    let mut body = BytesMut::new();
-    while let Some(chunk) = response.chunk().await? {
-        if body.len() + chunk.len() > BODY_BYTES_MAX {
-            let message = format!(
-                "the response of {origin} is larger than {BODY_BYTES_MAX} bytes; ask for smaller pages"
-            );
-            return Ok(HttpResponse::refused(message));
-        }
-        body.extend_from_slice(&chunk);
-    }
+async fn read(origin: &str, mut response: Response) -> Result<HttpResponse, SendError> {
+    let Some(body) = response.body(BODY_BYTES_MAX).await? else {
+        return Ok(HttpResponse::refused(format!(
+            "the response of {origin} is larger than {BODY_BYTES_MAX} bytes; ask for smaller pages"
+        )));
+    };
     let headers = response.headers().iter().map(|(name, value)| {
         (
             name.to_string(),
@@ -260,7 +230,7 @@ async fn read(origin: &str, mut response: Response) -> Result<HttpResponse, reqw
     Ok(HttpResponse {
         status: response.status().as_u16(),
         headers: headers.collect(),
-        body: body.freeze(),
+        body,
     })
 }
 
@@ -272,30 +242,13 @@ fn size(response: &HttpResponse) -> usize {
     response.body.len() + headers.sum::<usize>()
 }
 
-fn retry_after(response: &Response) -> Option<Duration> {
-    let seconds = response.headers().get("retry-after")?.to_str().ok()?;
-    Some(Duration::from_secs(seconds.parse().ok()?).min(RETRY_AFTER_MAX))
-}
-
 /// Separates the errors that no retry can fix from the others.
-fn explain(origin: &str, error: reqwest::Error) -> Result<HttpResponse, Retriable> {
-    let error = error.without_url();
-    let cause = root_cause(&error);
-    if cause.is::<ForbiddenAddress>() || error.is_builder() {
-        return Ok(HttpResponse::refused(format!(
-            "HTTP to {origin} is not allowed: {cause}"
-        )));
+fn explain(origin: &str, error: SendError) -> Result<HttpResponse, Retriable> {
+    if let SendError::Refused(message) = error {
+        return Ok(HttpResponse::refused(message));
     }
     Err(Retriable {
-        reason: format!("{origin} did not answer: {cause}"),
+        reason: format!("{origin} did not answer: {error}"),
         patience: PATIENCE,
     })
-}
-
-fn root_cause(error: &reqwest::Error) -> &(dyn std::error::Error + 'static) {
-    let mut cause: &(dyn std::error::Error + 'static) = error;
-    while let Some(source) = cause.source() {
-        cause = source;
-    }
-    cause
 }

@@ -1,4 +1,4 @@
-//! `millstream connection`: credentials for the HTTP targets of rules.
+//! `millstream connection`: credentials for HTTP targets and sinks.
 
 use crate::args::Node;
 use crate::commands::documents::{self, NewName};
@@ -14,7 +14,7 @@ const CREATE_EXAMPLES: &str = r"Examples:
   millstream connection create billing --api-key x-api-key < key.txt
   millstream connection create crm --oauth https://example.com/token --client-id shop";
 
-/// Credentials for the HTTP targets of rules: create, list, delete.
+/// Credentials for HTTP targets and sinks: create, list, delete.
 #[derive(Args)]
 pub struct Connection {
     #[command(flatten)]

@@ -14,9 +14,10 @@ use crate::kinds;
 use crate::{Error, Settings};
 use millstream_access::Access;
 use millstream_admin::{Node as Api, Oidc, Traffic, TrafficSources};
-use millstream_bus::{RulePorts, Rules};
+use millstream_bus::{Connections, RulePorts, Rules};
 use millstream_connect::{AllowedFolders, ConnectorHost, Environment};
 use millstream_runtime::{Runtime, Tasks};
+use millstream_sender::Sender;
 use millstream_task::{Config as TaskConfig, FunctionRunner, Host, Ports, Topics};
 use millstream_telemetry::Metrics;
 use std::sync::Arc;
@@ -93,6 +94,7 @@ impl Parts {
             has_users: Arc::new(move || access.needs_login()),
         };
         let types = self.core.connector_types.clone();
+        let stored = self.access.clone();
         ConnectorHost {
             runtime: runtime.clone(),
             topics,
@@ -100,6 +102,8 @@ impl Parts {
             functions: Some(functions.clone()),
             types,
             environment: self.environment.clone(),
+            sender: Arc::new(Sender::new(runtime.clock.clone())),
+            connections: Arc::new(move |name| stored.connection(name)),
             folders,
         }
     }
@@ -155,12 +159,13 @@ impl Parts {
     }
 
     /// Registers rules with the host.
-    fn rules(&self, runtime: &Runtime, host: &Host, functions: Arc<dyn FunctionRunner>) -> Rules {
+    fn rules(&self, runtime: &Runtime, host: &Host, functions: Arc<dyn FunctionRunner>, sender: Arc<Sender>) -> Rules {
         let rules = Rules::new(RulePorts {
             runtime: runtime.clone(),
             topics: Arc::new(self.core.router.clone()),
             environment: self.environment.clone(),
             connections: self.access.clone(),
+            sender,
             functions,
         });
         host.register(Arc::new(rules.clone()));
@@ -203,7 +208,7 @@ pub fn start(runtime: &Runtime, parts: &Parts, links: &Links) -> Result<Workers,
     let calls = Arc::new(WorkerCalls::new(
         core.quorum.clone(),
         deployments,
-        &links.client,
+        core.router.links().clone(),
     ));
     let schemas = Arc::new(QuorumSchemas(core.quorum.clone()));
     #[cfg(feature = "functions")]
@@ -213,6 +218,7 @@ pub fn start(runtime: &Runtime, parts: &Parts, links: &Links) -> Result<Workers,
     let functions = engine.runner(calls.deployments.as_ref());
     NodeCheck::connect(&log, functions.clone());
     let (host, connectors) = parts.host(runtime, topics.clone(), &calls, &functions);
+    let sender = connectors.sender.clone();
     let buses = kinds::buses::start(runtime, metrics, topics.clone());
     let queries = runtime.tasks.child();
     let cluster = Arc::new(QuorumCluster::new(
@@ -238,7 +244,7 @@ pub fn start(runtime: &Runtime, parts: &Parts, links: &Links) -> Result<Workers,
         connector_types: core.connector_types.clone(),
         connectors,
         buses,
-        rules: parts.rules(runtime, &host, functions.clone()),
+        rules: parts.rules(runtime, &host, functions.clone(), sender),
         tier: Arc::new(log),
         components: engine.register(runtime, &host),
         sql: None,
@@ -274,12 +280,13 @@ impl Workers {
             links,
             self.queries.clone(),
         );
-        links.services.serve_workers(WorkerService {
+        let service = WorkerService {
             calls,
             components: self.components.clone(),
             host: self.host.clone(),
             #[cfg(feature = "sql")]
             postgres: self.postgres.clone(),
-        });
+        };
+        service.serve(&links.services.handlers);
     }
 }

@@ -1,21 +1,18 @@
 //! Builds the request for an event from its target, API destination and connection.
 
-use crate::connection::{Authorization, Connection};
 use crate::rules::RulePorts;
 use crate::spec::{DestinationCall, Http, Target};
 use crate::transform::text_at;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
+use millstream_secret::{self as secret, Secrets};
+use millstream_sender::{Connection, Error as SendError, Method, Request, Sender, Url};
 use millstream_task::Error;
-use millstream_task::secret::{self, Secrets};
 use millstream_types::ErrorKind;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use reqwest::header::{HeaderName, HeaderValue};
-use reqwest::{Client, Method, Request, Url};
 use ring::hmac;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use serde_json::value::{RawValue, to_raw_value};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -84,44 +81,32 @@ impl Endpoint {
         Ok((endpoint, secrets))
     }
 
-    /// Returns the request without a token and a signature. Paths in parameters refer to `event`.
+    /// Returns the request without credentials and signature. Paths in parameters refer to `event`.
     pub fn request(
         &self,
-        client: &Client,
+        sender: &Sender,
         event: &[u8],
-        mut body: Bytes,
+        body: Bytes,
         content_type: &str,
-    ) -> Result<Request, String> {
+    ) -> Result<Request, SendError> {
         let http = &self.http;
         let fill = |value: &str| text_at(event, value).unwrap_or_else(|| value.to_owned());
-        let method: Method = http.method.parse().map_err(|_| "the method is invalid")?;
-        // The builder moves the user and the password of a URL into a header.
-        let request = client.request(method, self.url(fill)?).build();
-        let mut request = request.map_err(|error| error.without_url().to_string())?;
-        *request.timeout_mut() = Some(Duration::from_millis(http.timeout_ms));
-        set_header(&mut request, "content-type", content_type)?;
+        let method = http.method.parse::<Method>();
+        let method = method.map_err(|_| SendError::Refused("the method is invalid".to_owned()))?;
+        let has_body = ![Method::GET, Method::HEAD].contains(&method);
+        let url = self.url(fill).map_err(SendError::Refused)?;
+        let mut request = sender.request(method, url, Duration::from_millis(http.timeout_ms))?;
+        request.set_header("content-type", content_type)?;
         for (name, value) in &http.headers {
-            set_header(&mut request, name, value)?;
+            request.set_header(name, value)?;
         }
         for (name, value) in self.call.iter().flat_map(|call| &call.headers) {
-            set_header(&mut request, name, &fill(value))?;
+            request.set_header(name, &fill(value))?;
         }
-        if let Some(connection) = &self.credentials {
-            for (name, value) in &connection.parameters.headers {
-                set_header(&mut request, name, value)?;
-            }
-            match &connection.authorization {
-                Authorization::Basic { username, password } => {
-                    let encoded = BASE64_STANDARD.encode(format!("{username}:{password}"));
-                    set_header(&mut request, "authorization", &format!("Basic {encoded}"))?;
-                }
-                Authorization::ApiKey { header, value } => set_header(&mut request, header, value)?,
-                Authorization::Oauth { .. } => {}
-            }
-            body = with_fields(&body, &connection.parameters.body).unwrap_or(body);
-        }
-        if ![Method::GET, Method::HEAD].contains(request.method()) {
-            *request.body_mut() = Some(body.into());
+        if has_body {
+            let connection = self.credentials.as_ref();
+            let extended = connection.and_then(|connection| connection.with_fields(&body));
+            request.set_body(extended.unwrap_or(body));
         }
         Ok(request)
     }
@@ -132,23 +117,18 @@ impl Endpoint {
         request: &mut Request,
         id: impl FnOnce() -> String,
         seconds: i64,
-    ) -> Result<(), String> {
+    ) -> Result<(), SendError> {
         let Some(key) = self.http.signing_key() else {
             return Ok(());
         };
         let id = id();
         let mut signer = hmac::Context::with_key(&hmac::Key::new(hmac::HMAC_SHA256, &key));
         signer.update(format!("{id}.{seconds}.").as_bytes());
-        signer.update(
-            request
-                .body()
-                .and_then(|body| body.as_bytes())
-                .unwrap_or_default(),
-        );
+        signer.update(request.body());
         let signature = BASE64_STANDARD.encode(signer.sign());
-        set_header(request, "webhook-id", &id)?;
-        set_header(request, "webhook-timestamp", &seconds.to_string())?;
-        set_header(request, "webhook-signature", &format!("v1,{signature}"))
+        request.set_header("webhook-id", &id)?;
+        request.set_header("webhook-timestamp", &seconds.to_string())?;
+        request.set_header("webhook-signature", &format!("v1,{signature}"))
     }
 
     fn url(&self, fill: impl Fn(&str) -> String) -> Result<Url, String> {
@@ -174,38 +154,13 @@ impl Endpoint {
                     .map(|(name, value)| (name.clone(), fill(value))),
             );
         }
-        query.extend(
-            self.credentials
-                .iter()
-                .flat_map(|one| one.parameters.query.clone()),
-        );
+        // The sender adds the query of the connection, which has priority.
+        if let Some(connection) = &self.credentials {
+            query.retain(|name, _| !connection.parameters.query.contains_key(name));
+        }
         if !query.is_empty() {
             url.query_pairs_mut().extend_pairs(query);
         }
         Ok(url)
     }
-}
-
-/// Sets a header. The error lacks the value, which may be a secret.
-pub fn set_header(request: &mut Request, name: &str, value: &str) -> Result<(), String> {
-    let header = name
-        .parse::<HeaderName>()
-        .ok()
-        .zip(HeaderValue::from_str(value).ok());
-    let (name, value) = header
-        .ok_or_else(|| format!("the header {name:?} has characters that HTTP does not allow"))?;
-    request.headers_mut().insert(name, value);
-    Ok(())
-}
-
-/// Adds fields to a body that is a JSON object.
-fn with_fields(body: &[u8], fields: &BTreeMap<String, String>) -> Option<Bytes> {
-    if fields.is_empty() {
-        return None;
-    }
-    let mut object: BTreeMap<String, Box<RawValue>> = serde_json::from_slice(body).ok()?;
-    for (name, value) in fields {
-        object.insert(name.clone(), to_raw_value(value).ok()?);
-    }
-    serde_json::to_vec(&object).ok().map(Bytes::from)
 }

@@ -6,7 +6,8 @@ use millstream_bus::{
 };
 use millstream_record::Columns;
 use millstream_runtime::Runtime;
-use millstream_task::memory::{MemoryDeployments, MemoryTopics};
+use millstream_sender::Sender;
+use millstream_task_memory::{MemoryDeployments, MemoryTopics};
 use millstream_task::{
     Config as TaskConfig, DeploymentKey, DeploymentKind, Error, FunctionReference, FunctionRunner,
     FunctionUse, Host, OpenFunction, Ports, Topics,
@@ -86,6 +87,7 @@ impl Harness {
             topics: topics.clone(),
             environment: Arc::new(environment),
             connections: named.clone(),
+            sender: Arc::new(Sender::new(runtime.clock.clone())),
             functions: named.clone(),
         });
         host.register(Arc::new(rules.clone()));

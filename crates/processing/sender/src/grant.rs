@@ -1,12 +1,9 @@
 //! The origins that a function may call, and the addresses that their names may resolve to.
 
+use crate::addresses::{address_of, is_link_local};
 use reqwest::Url;
-use reqwest::dns::{Addrs, Name, Resolve, Resolving};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use std::sync::Arc;
-
-/// Instance metadata service of AWS over IPv6. The others have link-local addresses.
-const AWS_METADATA: Ipv6Addr = Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254);
 
 /// Allowed origins. Cheap to clone.
 #[derive(Clone)]
@@ -18,15 +15,11 @@ struct Origin {
     is_wildcard: bool,
 }
 
-/// A name resolves only to addresses that need their own entry.
-#[derive(Debug, thiserror::Error)]
-#[error(
-    "its address {0} is link-local or belongs to the node itself. If that is intended, also allow the origin with this address as its host"
-)]
-pub struct ForbiddenAddress(IpAddr);
-
 impl Grant {
-    /// Parses origins, or returns the first invalid one.
+    /// Parses origins.
+    ///
+    /// # Errors
+    /// The first invalid origin.
     pub fn parse(origins: &[String]) -> Result<Self, &str> {
         let parsed = origins
             .iter()
@@ -34,7 +27,7 @@ impl Grant {
         parsed.collect::<Result<_, _>>().map(Self)
     }
 
-    pub fn allows(&self, url: &Url) -> bool {
+    pub(crate) fn allows(&self, url: &Url) -> bool {
         self.0.iter().any(|origin| {
             origin.url.scheme() == url.scheme()
                 && origin.port() == url.port_or_known_default()
@@ -44,37 +37,17 @@ impl Grant {
 
     /// The owner of a name chooses its address, so a name alone does not open the node's machine or
     /// the metadata service of its cloud.
-    fn allows_address(&self, name: &str, address: IpAddr) -> bool {
+    pub(crate) fn allows_address(&self, name: &str, address: IpAddr) -> bool {
         let address = address.to_canonical();
         let is_listed = |port| {
             self.0
                 .iter()
-                .any(|origin| origin.address() == Some(address) && origin.port() == port)
+                .any(|origin| address_of(&origin.url) == Some(address) && origin.port() == port)
         };
         let mut of_name = self.0.iter().filter(|origin| origin.has_host(name));
         (name == "localhost" && address.is_loopback())
             || !is_restricted(address)
             || of_name.all(|origin| is_listed(origin.port()))
-    }
-}
-
-/// The client connects to exactly the checked addresses, so a second DNS answer changes nothing.
-impl Resolve for Grant {
-    fn resolve(&self, name: Name) -> Resolving {
-        Box::pin(resolve(self.clone(), name.as_str().to_owned()))
-    }
-}
-
-async fn resolve(
-    grant: Grant,
-    name: String,
-) -> Result<Addrs, Box<dyn std::error::Error + Send + Sync>> {
-    let found = tokio::net::lookup_host((name.clone(), 0)).await?;
-    let (allowed, forbidden): (Vec<SocketAddr>, Vec<SocketAddr>) =
-        found.partition(|address| grant.allows_address(&name, address.ip()));
-    match forbidden.first() {
-        Some(address) if allowed.is_empty() => Err(ForbiddenAddress(address.ip()).into()),
-        _ => Ok(Box::new(allowed.into_iter())),
     }
 }
 
@@ -100,26 +73,19 @@ impl Origin {
     fn port(&self) -> Option<u16> {
         self.url.port_or_known_default()
     }
-
-    fn address(&self) -> Option<IpAddr> {
-        self.url.host_str()?.trim_matches(['[', ']']).parse().ok()
-    }
 }
 
 fn is_restricted(address: IpAddr) -> bool {
-    let (is_link_local, any) = match address {
-        IpAddr::V4(v4) => (v4.is_link_local(), IpAddr::V4(Ipv4Addr::UNSPECIFIED)),
-        IpAddr::V6(v6) => (
-            v6.is_unicast_link_local() || v6 == AWS_METADATA,
-            IpAddr::V6(Ipv6Addr::UNSPECIFIED),
-        ),
+    let any = match address {
+        IpAddr::V4(_) => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
+        IpAddr::V6(_) => IpAddr::V6(Ipv6Addr::UNSPECIFIED),
     };
     // Connecting a UDP socket sends nothing. The route to an own address starts at that address.
     let source = UdpSocket::bind((any, 0)).and_then(|socket| {
         socket.connect((address, 9))?;
         socket.local_addr()
     });
-    is_link_local
+    is_link_local(address)
         || address.is_loopback()
         || address.is_unspecified()
         || source.is_ok_and(|source| source.ip() == address)

@@ -1,0 +1,20 @@
+//! Outgoing HTTP requests of rules, sinks and functions: the client, the check of addresses, the
+//! authentication of stored connections, rate limits, and bounded responses.
+//!
+//! A [`Sender`] sends a request once. Its caller decides about retries.
+
+mod addresses;
+mod connection;
+mod error;
+mod grant;
+mod request;
+mod response;
+mod sender;
+
+pub use connection::{Authorization, Connection, Parameters};
+pub use error::Error;
+pub use grant::Grant;
+pub use request::Request;
+pub use reqwest::{Method, StatusCode, Url, header};
+pub use response::Response;
+pub use sender::Sender;

@@ -1,0 +1,57 @@
+//! A request to an allowed address.
+
+use crate::Error;
+use bytes::Bytes;
+use reqwest::header::{HeaderName, HeaderValue};
+
+/// A request from [`Sender::request`](crate::Sender::request). It has no `Debug`, because it may
+/// contain credentials.
+pub struct Request {
+    pub(crate) inner: reqwest::Request,
+    /// Name of the connection, and its OAuth token in this request.
+    pub(crate) token: Option<(String, String)>,
+}
+
+impl Request {
+    /// Replaces all values of a header.
+    ///
+    /// # Errors
+    /// HTTP does not allow the name or the value.
+    pub fn set_header(&mut self, name: &str, value: &str) -> Result<(), Error> {
+        let (name, value) = header(name, value)?;
+        self.inner.headers_mut().insert(name, value);
+        Ok(())
+    }
+
+    /// Adds a value to a header.
+    ///
+    /// # Errors
+    /// HTTP does not allow the name or the value.
+    pub fn append_header(&mut self, name: &str, value: &str) -> Result<(), Error> {
+        let (name, value) = header(name, value)?;
+        self.inner.headers_mut().append(name, value);
+        Ok(())
+    }
+
+    pub fn set_body(&mut self, body: Bytes) {
+        *self.inner.body_mut() = Some(body.into());
+    }
+
+    #[must_use]
+    pub fn body(&self) -> &[u8] {
+        let body = self.inner.body().and_then(reqwest::Body::as_bytes);
+        body.unwrap_or_default()
+    }
+}
+
+/// The error lacks the value, which may be a secret.
+fn header(name: &str, value: &str) -> Result<(HeaderName, HeaderValue), Error> {
+    let parsed = name.parse::<HeaderName>().ok();
+    parsed
+        .zip(HeaderValue::from_str(value).ok())
+        .ok_or_else(|| {
+            Error::Refused(format!(
+                "the header {name:?} has characters that HTTP does not allow"
+            ))
+        })
+}
