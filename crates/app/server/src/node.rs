@@ -96,6 +96,7 @@ impl Node {
         let metrics = Metrics::new();
         let addresses = addresses(&listeners);
         let (http, routers) = http::serve(&runtime, http, files);
+        millstream_quorum::check_format(&*runtime.disk, &settings.data_dir).await?;
         let links = Links::open(&runtime, &settings).await?;
         settings.set_node_id(links.node);
         let core = Core::start(&runtime, &metrics, &settings, (&addresses, &links)).await?;
@@ -219,7 +220,7 @@ fn serve_kafka_to_nodes(
     links: &Links,
     broker: Arc<millstream_broker::Service>,
 ) -> Result<(), Error> {
-    links.services.serve_coordinators(broker.clone());
+    broker.serve_nodes(&links.services.handlers);
     let mut config = ListenerConfig::new(CLUSTER_LISTENER, links.bound.to_string());
     config.frame_bytes_max = settings.broker_number("socket.request.max.bytes")?;
     links

@@ -33,7 +33,6 @@ pub struct Register {
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub synced_topics: BTreeSet<TopicId>,
     /// Highest feature level that the broker supports.
-    #[serde(default)]
     pub feature_level: i16,
 }
 
@@ -84,7 +83,7 @@ pub fn form_cluster(image: &Image, cluster_id: ClusterId) -> Result<Decision<Clu
         None => Ok(Decision::new(
             vec![Record::Cluster {
                 cluster_id,
-                feature_level: features::LEVEL_SINGLE_NODE,
+                feature_level: features::LEVEL_SUPPORTED,
             }],
             cluster_id,
         )),
@@ -130,7 +129,7 @@ pub fn register(image: &Image, request: &Register) -> Result<Decision<BrokerEpoc
     let epoch = BrokerEpoch(image.last_broker_epoch().0.max(0)).next();
     let is_second = previous.is_none() && image.brokers().next().is_some();
     let mut records = if is_second {
-        features::begin_several_nodes(image)
+        crate::join::begin_several_nodes(image)
     } else {
         Vec::new()
     };

@@ -207,7 +207,7 @@ pub fn check_topic(
     image: &Image,
     overrides: &BTreeMap<String, String>,
 ) -> Result<TopicConfig, Error> {
-    crate::throttles::check(image, overrides)?;
+    crate::throttles::check(overrides)?;
     let config = image.topic_config(overrides)?;
     let refuse = |reason: &str| {
         Err(Error::ConfigRefused {
@@ -270,11 +270,7 @@ fn check_disabling_remote_storage(
 /// Rejects a change by which retention or compaction would delete the state in an internal topic.
 /// Groups would lose their offsets, and deployments would write their outputs again.
 fn check_keeps_state(topic: &str, before: &TopicConfig, after: &TopicConfig) -> Result<(), Error> {
-    let has_state = matches!(
-        topic,
-        "__consumer_offsets" | "__transaction_state" | "__share_group_state"
-    ) || (topic.starts_with("__millstream_")
-        && topic != crate::access::AUDIT_TOPIC);
+    let has_state = is_internal(topic) && topic != AUDIT_TOPIC;
     let expires = |config: &TopicConfig| {
         config.delete && (config.retention_ms >= 0 || config.retention_bytes >= 0)
     };

@@ -53,7 +53,7 @@ impl<'a> Election<'a> {
     pub(crate) fn new(image: &'a Image) -> Self {
         Self {
             image,
-            candidate: image.legacy_home(),
+            candidate: None,
             lost: RecordLoss::None,
             unclean: false,
         }

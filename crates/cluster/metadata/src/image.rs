@@ -14,7 +14,7 @@ use crate::reassignment::Reassignment;
 use crate::record::{BrokerRecord, Listener, LogReport, SchemaReference, SchemaType};
 use crate::restore::Restore;
 use crate::schemas::Mode;
-use crate::{Error, Map, Pages, features};
+use crate::{Error, Map, Pages};
 use millstream_sasl::{Credential, Scram};
 use millstream_types::{
     BrokerEpoch, BrokerId, ClusterId, ConfigDef, ControllerEpoch, DirectoryId, LeaderEpoch,
@@ -33,8 +33,7 @@ pub struct Image {
     controller_epoch: ControllerEpoch,
     broker_epoch: BrokerEpoch,
     brokers: Map<BrokerId, Arc<Broker>>,
-    /// [`Image::legacy_home`], or [`BrokerId::NONE`].
-    home: BrokerId,
+    is_spread: bool,
     nodes: Map<BrokerId, DirectoryId>,
     removed: Map<BrokerId, ()>,
     /// Options by broker. The key `None` holds the options of all brokers.
@@ -76,7 +75,7 @@ impl Default for Image {
             controller_epoch: ControllerEpoch::NONE,
             broker_epoch: BrokerEpoch(0),
             brokers: Map::default(),
-            home: BrokerId::NONE,
+            is_spread: false,
             nodes: Map::default(),
             removed: Map::default(),
             broker_configs: Map::default(),
@@ -327,17 +326,11 @@ impl Image {
         self.owners.values().any(|owner| owner.node == id)
     }
 
-    /// Returns whether all nodes may lead partitions and own deployments.
+    /// Returns whether the cluster has ever had a second node. Until then, deployments have no
+    /// stored owners, and no topic has a fixed replication factor.
     #[must_use]
-    pub fn is_spread(&self) -> bool {
-        self.feature_level() >= features::LEVEL_SPREAD
-    }
-
-    /// Node that leads all partitions and runs all deployments until the upgrade from
-    /// [`features::LEVEL_HOME`] is complete.
-    #[must_use]
-    pub fn legacy_home(&self) -> Option<BrokerId> {
-        (self.feature_level() == features::LEVEL_HOME).then_some(self.home)
+    pub const fn is_spread(&self) -> bool {
+        self.is_spread
     }
 
     /// Node ids that the cluster has assigned, with the directory id of each node's data folder.
@@ -508,14 +501,14 @@ impl Image {
         })
     }
 
-    /// Node that runs a deployment. Below [`features::LEVEL_SPREAD`] one node runs them all.
+    /// Node that runs a deployment. A single node runs them all.
     #[must_use]
     pub fn owner(&self, key: &DeploymentKey) -> Option<Owner> {
         if self.is_spread() {
             return self.owners.get(key).copied();
         }
         self.deployments.get(key).filter(|_| has_tasks(&key.kind))?;
-        let node = self.legacy_home().or(self.brokers.keys().next().copied())?;
+        let node = *self.brokers.keys().next()?;
         Some(Owner { node, epoch: 0 })
     }
 

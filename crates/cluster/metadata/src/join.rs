@@ -1,6 +1,5 @@
 //! Node ids: a joining node gets its id from the cluster.
 
-use crate::features::begin_several_nodes;
 use crate::record::CLUSTER_LISTENER;
 use crate::{Broker, Decision, Error, Image, Record};
 use millstream_types::{BrokerId, ClusterId, DirectoryId};
@@ -25,8 +24,7 @@ pub struct Joined {
     pub cluster_id: ClusterId,
 }
 
-/// Assigns a node id. The same data folder gets the same id again. The first join raises the
-/// feature level.
+/// Assigns a node id. The same data folder gets the same id again.
 ///
 /// # Errors
 /// [`Error::InvalidRequest`] if the cluster is not formed, or if another node has the requested id;
@@ -68,6 +66,15 @@ pub fn join(image: &Image, request: &Join) -> Result<Decision<Joined>, Error> {
         directory: request.directory,
     });
     Ok(Decision::new(records, joined(node)))
+}
+
+/// Records to write before the first record about a second node.
+pub(crate) fn begin_several_nodes(image: &Image) -> Vec<Record> {
+    if image.is_spread() || image.cluster_id().is_none() {
+        return Vec::new();
+    }
+    let owners = crate::owners::keep_current(image);
+    [Record::Spread {}].into_iter().chain(owners).collect()
 }
 
 /// Returns the id of the node whose place a new data folder takes: a stopped or removed one with the

@@ -3,7 +3,7 @@
 //! An election keeps a running leader. Planned moves are in `balancer.rs`.
 
 use crate::election::{Election, RecordLoss, changes};
-use crate::{Decision, Error, Image, Partition, Record, Topic, features};
+use crate::{Decision, Error, Image, Partition, Record, Topic};
 use millstream_types::{BrokerId, PartitionIndex, TopicPartition};
 use serde::{Deserialize, Serialize};
 
@@ -31,12 +31,9 @@ pub(crate) fn with_partition_changes(
 
 /// Changes of partitions that follow from the brokers' states in `image`.
 pub(crate) fn partition_changes(image: &Image, lost: impl Fn(&Topic) -> RecordLoss) -> Vec<Record> {
-    let next_home = features::next_home(image);
-    let moved = next_home.map(|broker| Record::Home { broker });
     let partitions = image.topics().flat_map(|topic| {
         let election = Election {
             lost: lost(topic),
-            candidate: next_home.or(image.legacy_home()),
             ..Election::new(image)
         };
         topic.partitions().flat_map(move |(index, current)| {
@@ -55,7 +52,7 @@ pub(crate) fn partition_changes(image: &Image, lost: impl Fn(&Topic) -> RecordLo
             )
         })
     });
-    moved.into_iter().chain(partitions).collect()
+    partitions.collect()
 }
 
 /// Elects the leader of a partition on request. Nothing changes if the preferred replica leads
@@ -74,7 +71,7 @@ pub fn elect(image: &Image, request: Elect) -> Result<Decision<()>, Error> {
         partition: partition.partition,
     };
     let current = topic.partition(partition.partition).ok_or_else(missing)?;
-    let preferred = preferred(image, current);
+    let preferred = preferred(current);
     let is_done = if request.unclean {
         current.leader != BrokerId::NONE
     } else {
@@ -110,13 +107,11 @@ pub fn elect(image: &Image, request: Elect) -> Result<Decision<()>, Error> {
     ))
 }
 
-/// Preferred leader of a partition: its first replica, except during an upgrade.
+/// Preferred leader of a partition: its first replica.
 #[must_use]
-pub fn preferred(image: &Image, partition: &Partition) -> BrokerId {
-    let home = image.legacy_home();
-    home.filter(|home| partition.replicas.contains(home))
-        .or(partition.replicas.first().copied())
-        .unwrap_or(BrokerId::NONE)
+pub fn preferred(partition: &Partition) -> BrokerId {
+    let first = partition.replicas.first();
+    first.copied().unwrap_or(BrokerId::NONE)
 }
 
 fn no_leader(

@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 pub struct Owner {
     pub node: BrokerId,
     /// Grows with each assignment in the cluster, so a deployment that is created again never gets
-    /// an earlier epoch. It is 0 until the first move of a deployment from a lower feature level.
+    /// an earlier epoch. It is 0 until the first move of a deployment that began on a single node.
     pub epoch: u64,
 }
 
@@ -132,7 +132,7 @@ pub(crate) fn assign(image: &Image, key: &DeploymentKey, value: &Content) -> Opt
     Placement::of(image).assign(key, value)
 }
 
-/// Returns records that keep all deployments on their nodes when the feature level rises.
+/// Returns records that keep all deployments on their node when a second one joins.
 pub(crate) fn keep_current(image: &Image) -> impl Iterator<Item = Record> {
     with_tasks(image).filter_map(|(key, _)| {
         Some(Record::Owner {

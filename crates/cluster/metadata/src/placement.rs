@@ -21,8 +21,6 @@ pub(crate) struct Placer {
     /// Brokers of each rack that take new partitions. No rack is empty.
     alive: Vec<Vec<BrokerId>>,
     fenced: Vec<BrokerId>,
-    /// [`Image::legacy_home`], if it is running.
-    home: Option<BrokerId>,
     replication_factor: usize,
 }
 
@@ -59,11 +57,9 @@ impl Placer {
             .filter(|broker| !image.takes_work(broker.id))
             .map(|broker| broker.id)
             .collect();
-        let home = image.legacy_home().filter(|home| image.is_alive(*home));
         Ok(Self {
             alive: racks.into_values().collect(),
             fenced,
-            home,
             replication_factor: factor,
         })
     }
@@ -85,13 +81,7 @@ impl Placer {
             let rack = &self.alive[(start + step) % racks];
             (depth < rack.len()).then(|| rack[(start / racks + depth) % rack.len()])
         });
-        let others = alive.filter(|broker| Some(*broker) != self.home);
-        let isr: Vec<BrokerId> = self
-            .home
-            .into_iter()
-            .chain(others)
-            .take(self.replication_factor)
-            .collect();
+        let isr: Vec<BrokerId> = alive.take(self.replication_factor).collect();
         let missing = self.replication_factor - isr.len();
         let spare =
             (0..self.fenced.len()).map(|step| self.fenced[(start + step) % self.fenced.len()]);

@@ -9,7 +9,6 @@
 //! original replicas, with the same rule for removals.
 
 use crate::election::{Election, changes};
-use crate::features::{LEVEL_MOVES, LEVEL_SINGLE_NODE};
 use crate::placement::Placer;
 use crate::topics::{self, TopicRef};
 use crate::{AUTOMATIC, Decision, Error, Image, Partition, Record, Topic, automatic_factor};
@@ -118,8 +117,7 @@ pub fn wanted_factor(image: &Image, topic: &Topic, partition: &Partition) -> usi
 /// has nothing to wait for ends in the same records.
 ///
 /// # Errors
-/// The partition is unknown or being restored, the target is invalid, or the cluster is below
-/// [`LEVEL_MOVES`].
+/// The partition is unknown or being restored, or the target is invalid.
 pub fn start(
     image: &Image,
     id: TopicPartition,
@@ -131,7 +129,6 @@ pub fn start(
     if target == current.target() {
         return Ok(Vec::new());
     }
-    check_level(image)?;
     if topic.is_restoring {
         let name = &topic.name;
         return Err(Error::InvalidRequest {
@@ -187,26 +184,14 @@ pub(crate) fn set_replicas(image: &Image, request: &SetReplicas) -> Result<Decis
         Placer::new(image, request.replicas)?;
     }
     // The topics of a single node grow with the cluster.
-    if image.feature_level() == LEVEL_SINGLE_NODE {
+    if !image.is_spread() {
         return Ok(Decision::unchanged(()));
     }
-    check_level(image)?;
     let record = Record::WantedReplicas {
         topic: topic.id,
         replicas: usize::try_from(request.replicas).ok(),
     };
     Ok(Decision::new(vec![record], ()))
-}
-
-/// Records that keep the replication factors of existing topics when the feature level rises.
-pub(crate) fn keep_factors(image: &Image) -> impl Iterator<Item = Record> {
-    let fixed = image
-        .topics()
-        .filter(|topic| topic.fixed_replication && !topic.manual_assignment);
-    fixed.map(|topic| Record::WantedReplicas {
-        topic: topic.id,
-        replicas: topic.partitions.iter().map(|one| one.replicas.len()).max(),
-    })
 }
 
 /// Cancels or ends the move of a partition if its new state calls for that. Returns whether
@@ -279,7 +264,7 @@ fn start_manual(
             ),
         });
     }
-    if image.feature_level() >= LEVEL_MOVES && !topic.manual_assignment {
+    if image.is_spread() && !topic.manual_assignment {
         records.push(Record::FixedReplication { topic: topic.id });
         records.push(Record::ManualAssignment { topic: topic.id });
     }
@@ -312,18 +297,6 @@ fn find(image: &Image, id: TopicPartition) -> Result<(&Topic, &Partition), Error
         partition: id.partition,
     };
     Ok((topic, topic.partition(id.partition).ok_or_else(missing)?))
-}
-
-fn check_level(image: &Image) -> Result<(), Error> {
-    let level = image.feature_level();
-    if level >= LEVEL_MOVES {
-        return Ok(());
-    }
-    Err(Error::InvalidRequest {
-        reason: format!(
-            "moving replicas needs feature level {LEVEL_MOVES}, but the cluster uses level {level}; finish the upgrade of all nodes first"
-        ),
-    })
 }
 
 /// Checks a target, with Kafka's messages.

@@ -127,9 +127,9 @@ pub enum Record {
     /// Sets [`crate::Topic::is_restoring`].
     #[serde(rename = "restoring.1")]
     Restoring { topic: TopicId, is_restoring: bool },
-    /// Sets [`crate::Image::legacy_home`].
-    #[serde(rename = "home.1")]
-    Home { broker: BrokerId },
+    /// Sets [`crate::Image::is_spread`].
+    #[serde(rename = "spread.1")]
+    Spread {},
     /// Node id that the cluster assigned to a data folder.
     #[serde(rename = "node.1")]
     Node {

@@ -1,7 +1,6 @@
 //! Nodes that leave for good: one by `cluster remove`, or all but one by `cluster recover-quorum`.
 
 use crate::election::changes;
-use crate::features::LEVEL_MOVES;
 use crate::{Broker, BrokerRecord, Decision, Error, Image, Partition, Record, brokers, owners};
 use millstream_types::BrokerId;
 use serde::{Deserialize, Serialize};
@@ -118,12 +117,11 @@ fn led_alone(current: &Partition, leader: BrokerId) -> Partition {
 /// and a call from an unknown node would make a single node take its own folder for an old copy.
 fn mark(image: &Image, broker: &Broker) -> Vec<Record> {
     let node = broker.id;
-    let mut records = vec![Record::Node {
-        node,
-        directory: broker.directory,
-    }];
-    records.extend((image.feature_level() >= LEVEL_MOVES).then_some(Record::RemoveNode { node }));
-    records
+    let directory = broker.directory;
+    vec![
+        Record::Node { node, directory },
+        Record::RemoveNode { node },
+    ]
 }
 
 fn unregistration(broker: &Broker) -> Record {

@@ -39,16 +39,6 @@ pub struct Begin {
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct Finish(pub TopicId);
 
-/// Returns whether the nodes create and maintain the topic themselves.
-#[must_use]
-pub fn is_internal(topic: &str) -> bool {
-    topic.starts_with("__millstream_")
-        || matches!(
-            topic,
-            "__consumer_offsets" | "__transaction_state" | "__share_group_state"
-        )
-}
-
 /// Returns the records for a checkpoint. Without `is_whole` these are only the schemas and the last
 /// ids, which contain no secret.
 #[must_use]
@@ -218,7 +208,7 @@ const fn belongs_to_nodes(record: &Record) -> bool {
         | Record::RegisterBroker(_)
         | Record::DrainBroker { .. }
         | Record::RemoveNode { .. }
-        | Record::Home { .. }
+        | Record::Spread {}
         | Record::Node { .. }
         | Record::EligibleLeaders(_)
         | Record::LogReports { .. }

@@ -1,6 +1,5 @@
 //! Options of replication throttles (KIP-73): the replicas that they apply to, and the rates.
 
-use crate::features::{LEVEL_HOME, LEVEL_MOVES};
 use crate::{Error, Image, Partition, Topic};
 use millstream_types::{BROKER_THROTTLES, BrokerId, ConfigError, PartitionIndex};
 use std::collections::BTreeMap;
@@ -47,17 +46,11 @@ pub fn applies(
 }
 
 /// Checks the lists of throttled replicas among the options of a topic.
-pub(crate) fn check(image: &Image, overrides: &BTreeMap<String, String>) -> Result<(), Error> {
+pub(crate) fn check(overrides: &BTreeMap<String, String>) -> Result<(), Error> {
     for name in [LEADER_REPLICAS, FOLLOWER_REPLICAS] {
         let Some(list) = overrides.get(name) else {
             continue;
         };
-        // Older versions can't replay an option that they do not know.
-        if (LEVEL_HOME..LEVEL_MOVES).contains(&image.feature_level()) {
-            let reason =
-                format!("{name} needs feature level {LEVEL_MOVES}; upgrade all nodes first");
-            return Err(Error::ConfigRefused { reason });
-        }
         if !matches!(list.trim(), "" | "*") && list.split(',').any(|item| parse(item).is_none()) {
             return Err(Error::InvalidConfig(ConfigError::Value {
                 name: name.to_owned(),

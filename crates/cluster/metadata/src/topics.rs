@@ -1,6 +1,5 @@
 //! Creation and deletion of topics.
 
-use crate::features::{LEVEL_MOVES, LEVEL_SINGLE_NODE};
 use crate::placement::{Placement, Placer};
 use crate::record::{PartitionRecord, TopicConfigRecord, TopicRecord};
 use crate::replication::{AUTOMATIC, automatic_factor};
@@ -13,8 +12,6 @@ use std::sync::Arc;
 /// Maximum length of a topic name. With the partition index added, it still fits into a folder
 /// name.
 pub const NAME_LEN_MAX: usize = 249;
-/// Kafka's name of the metadata log. Nobody can create a topic with this name.
-pub const METADATA_TOPIC: &str = "__cluster_metadata";
 /// Maximum number of partitions that one decision may create, because they form one entry of the
 /// metadata log.
 pub const PARTITIONS_MAX: i32 = 10_000;
@@ -209,14 +206,11 @@ pub fn create(image: &Image, request: &Create) -> Result<Decision<Created>, Erro
             ..
         }
     );
-    // A single node writes no such record, so that older versions can read its log. Its topics grow
-    // with the cluster.
-    let is_fixed = !is_automatic && image.feature_level() > LEVEL_SINGLE_NODE;
-    let fixed = is_fixed.then_some(Record::FixedReplication { topic: request.id });
+    // The topics of a single node grow with the cluster.
+    let is_fixed = !is_automatic && image.is_spread();
     let is_manual = image.is_spread() && matches!(request.layout, Layout::Assigned(_));
     let manual = is_manual.then_some(Record::ManualAssignment { topic: request.id });
-    let has_factor = is_fixed && image.feature_level() >= LEVEL_MOVES;
-    let wanted = has_factor.then_some(Record::WantedReplicas {
+    let wanted = is_fixed.then_some(Record::WantedReplicas {
         topic: request.id,
         replicas: Some(replication_factor),
     });
@@ -230,7 +224,7 @@ pub fn create(image: &Image, request: &Create) -> Result<Decision<Created>, Erro
     let partitions = partition_records(request.id, 0, placements);
     Ok(Decision::new(
         std::iter::once(topic)
-            .chain(wanted.or(fixed))
+            .chain(wanted)
             .chain(manual)
             .chain(configs)
             .chain(partitions)

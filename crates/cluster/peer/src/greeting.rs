@@ -34,7 +34,7 @@ pub enum Channel {
 }
 
 const MAGIC: &[u8; 4] = b"MSTP";
-const VERSION: u8 = 1;
+const VERSION: u8 = 2;
 const SIGNED_BYTES: usize = 4 + 1 + 1 + 16 + 16 + 4;
 const GREETING_BYTES: usize = SIGNED_BYTES + SECRET_BYTES;
 const ACCEPTED_BYTES: usize = 16 + 4 + SECRET_BYTES;

@@ -41,6 +41,13 @@ pub enum Error {
         found: u32,
         supported: u32,
     },
+    /// An older version of Millstream wrote the file.
+    #[error("the data folder {folder} has format {found}, but this version of Millstream reads only format {supported}; start the older version on it, or start this version with an empty data folder and copy the topics with a Kafka client", folder = data_folder(path).display())]
+    OlderFormat {
+        path: PathBuf,
+        found: u32,
+        supported: u32,
+    },
     /// The data folder belongs to another node or cluster.
     #[error("{path} belongs to {what} {stored}, not {given}; name the right data folder, or an empty one", path = path.display())]
     WrongFolder {
@@ -118,6 +125,7 @@ impl Error {
             | Self::OldCopy { .. }
             | Self::Forked { .. } => ErrorKind::Corrupt,
             Self::NewerFormat { .. }
+            | Self::OlderFormat { .. }
             | Self::WrongFolder { .. }
             | Self::NoClusterId { .. }
             | Self::NotJoined { .. } => ErrorKind::Invalid,

@@ -366,6 +366,7 @@ impl From<millstream_quorum::Error> for Failure {
             | E::Forked { .. }
             | E::Removed { .. }
             | E::NewerFormat { .. }
+            | E::OlderFormat { .. }
             | E::WrongFolder { .. }
             | E::FolderInUse { .. }
             | E::NotJoined { .. }

@@ -77,6 +77,15 @@ pub enum Error {
         /// Newest supported format version.
         known: u32,
     },
+    /// An older version wrote the object.
+    #[error(
+        "object {object} has format {found}; this version reads only format {known}; read it with the older version, and give this one another tier.url"
+    )]
+    OlderFormat {
+        object: String,
+        found: u32,
+        known: u32,
+    },
     /// The uploaded object has the wrong length.
     #[error(
         "object {object} has {found} bytes after its upload; expected {expected}; it is uploaded again"
@@ -163,6 +172,7 @@ impl Error {
             | Self::Corrupt { .. }
             | Self::Diverged { .. } => ErrorKind::Corrupt,
             Self::NewerFormat { .. }
+            | Self::OlderFormat { .. }
             | Self::NotShared { .. }
             | Self::Rehearsal { .. }
             | Self::Settings { .. } => ErrorKind::Invalid,

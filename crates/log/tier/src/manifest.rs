@@ -13,8 +13,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use uuid::Uuid;
 
-/// Manifest format of this version. Stored: higher formats are refused.
-pub const FORMAT: u32 = 1;
+/// Manifest format of this version. Stored: other formats are refused.
+pub const FORMAT: u32 = 2;
 /// Start of a manifest whose first field is the CRC-32C of everything after the field's comma.
 const CRC_FIELD: &str = "{\"crc32c\": ";
 
@@ -38,8 +38,7 @@ pub struct Segment {
     pub end: Offset,
     /// Largest timestamp, -1 if no record has one.
     pub max_timestamp: TimestampMs,
-    /// First offset and smallest timestamp of each part of the segment. Empty if an older version
-    /// has uploaded it.
+    /// First offset and smallest timestamp of each part of the segment.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub min_timestamps: Vec<(Offset, TimestampMs)>,
     /// Number of records.
@@ -239,12 +238,11 @@ pub(crate) fn encode(value: &impl Serialize) -> Bytes {
     format!("{CRC_FIELD}{},{fields}", crc32c(&[fields.as_bytes()])).into()
 }
 
-/// Returns whether the content differs from its CRC. Manifests of earlier versions have none.
-fn is_changed(content: &[u8]) -> bool {
-    let split = std::str::from_utf8(content)
-        .ok()
-        .and_then(|text| text.strip_prefix(CRC_FIELD)?.split_once(','));
-    split.is_some_and(|(crc, fields)| crc.parse::<u32>().ok() != Some(crc32c(&[fields.as_bytes()])))
+/// Returns whether the content fits its CRC, or `None` if it has none.
+fn fits_crc(content: &[u8]) -> Option<bool> {
+    let text = std::str::from_utf8(content).ok()?;
+    let (crc, fields) = text.strip_prefix(CRC_FIELD)?.split_once(',')?;
+    Some(crc.parse::<u32>().ok() == Some(crc32c(&[fields.as_bytes()])))
 }
 
 pub(crate) fn decode<T: serde::de::DeserializeOwned>(
@@ -255,7 +253,8 @@ pub(crate) fn decode<T: serde::de::DeserializeOwned>(
     struct Version {
         format: u32,
     }
-    if is_changed(content) {
+    let fits_crc = fits_crc(content);
+    if fits_crc == Some(false) {
         return Err(Error::corrupt(object, "its CRC does not fit its content"));
     }
     // Read the format first: fields of a newer format may not parse.
@@ -268,6 +267,14 @@ pub(crate) fn decode<T: serde::de::DeserializeOwned>(
             known: FORMAT,
         });
     }
+    if version.format < FORMAT {
+        return Err(Error::OlderFormat {
+            object: object.to_owned(),
+            found: version.format,
+            known: FORMAT,
+        });
+    }
+    fits_crc.ok_or_else(|| Error::corrupt(object, "it has no CRC"))?;
     serde_json::from_slice(content).map_err(|error| Error::corrupt(object, error.to_string()))
 }
 
@@ -333,11 +340,17 @@ mod tests {
     #[test]
     fn a_newer_format_is_refused_before_other_checks() {
         let error =
-            Manifest::decode("m/42.json", br#"{"format": 2, "strange": true}"#).unwrap_err();
+            Manifest::decode("m/42.json", br#"{"format": 3, "strange": true}"#).unwrap_err();
         assert_eq!(
             error.to_string(),
-            "object m/42.json has format 2; this version knows up to 1; upgrade this node"
+            "object m/42.json has format 3; this version knows up to 2; upgrade this node"
         );
+    }
+
+    #[test]
+    fn an_older_format_is_refused() {
+        let error = Manifest::decode("m/42.json", br#"{"format": 1}"#).unwrap_err();
+        assert!(matches!(error, Error::OlderFormat { found: 1, .. }), "{error}");
     }
 
     #[test]

@@ -5,9 +5,7 @@ use super::readiness::Startup;
 use crate::{Settings, SettingsError};
 use async_trait::async_trait;
 use millstream_broker::{NodeOption, OptionInEffect, node_options, topic_options};
-use millstream_metadata::brokers::Unregister;
 use millstream_metadata::configs::{Alter, IncrementalAlter, Operation, Resource};
-use millstream_metadata::features::LEVEL_MOVES;
 use millstream_metadata::partitions::Grow;
 use millstream_metadata::reassignment::SetReplicas;
 use millstream_metadata::removal::RemoveNode;
@@ -113,7 +111,7 @@ impl QuorumCluster {
         TopicRow {
             name: topic.name.to_string(),
             id: topic.id.to_string(),
-            internal: topic.name.starts_with("__"),
+            internal: is_hidden(&topic.name),
             partitions: i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
             records: partitions.iter().filter_map(|one| one.records).sum(),
             records_estimated: missing.is_some()
@@ -347,11 +345,7 @@ impl Cluster for QuorumCluster {
             );
             return Err(Error::new(ErrorKind::Unavailable, message));
         }
-        let quorum = &self.log.quorum;
-        let removed = match quorum.image().feature_level() >= LEVEL_MOVES {
-            true => quorum.ask(RemoveNode(broker)).await,
-            false => quorum.ask(Unregister { broker }).await,
-        };
+        let removed = self.log.quorum.ask(RemoveNode(broker)).await;
         removed.map_err(|error| quorum_error(&error))
     }
 

@@ -1,7 +1,7 @@
 //! Passes HTTP requests on to another node, over the connections between nodes.
 
-use super::WorkerCalls;
 use super::ownership::stored_key;
+use super::worker_calls::{DeploymentLog, WorkerCalls};
 use async_trait::async_trait;
 use axum::body::Body;
 use axum::extract::Request;
@@ -12,7 +12,6 @@ use hyper_util::rt::TokioIo;
 use millstream_admin::{Connection, Destination, Forwarding, NodeLog};
 use millstream_metadata::Image;
 use millstream_peer::{Channel, Stream};
-use millstream_router::cluster_address;
 use millstream_runtime::Runtime;
 use millstream_task::{DeploymentKey, Error};
 use millstream_types::{BrokerId, ErrorKind, PartitionIndex};
@@ -37,8 +36,7 @@ impl Forwarding for Forwarder {
     }
 
     async fn log(&self, node: BrokerId, key: &DeploymentKey) -> Result<NodeLog, Error> {
-        let request = super::worker_calls::Request::Logs(key.clone());
-        self.calls.call(node, &request).await
+        self.calls.call(node, &DeploymentLog(key.clone())).await
     }
 
     async fn connect(&self, to: &Destination) -> Result<Option<Box<dyn Connection>>, Error> {
@@ -79,9 +77,7 @@ impl Forwarding for Forwarder {
 
 impl Forwarder {
     async fn connect_to(&self, node: BrokerId) -> Result<Box<dyn Connection>, String> {
-        let address =
-            cluster_address(&self.calls.quorum.image(), node).ok_or("its address is unknown")?;
-        let stream = self.calls.client.open(&address, Channel::Http).await?;
+        let stream = self.calls.links.open(node, Channel::Http).await?;
         let (sender, connection) = handshake::<TokioIo<Stream>, Body>(TokioIo::new(stream))
             .await
             .map_err(|error| error.to_string())?;
@@ -111,7 +107,7 @@ impl Forwarder {
 
 /// Returns `None` if any node can answer, even if only with an error.
 fn node_of(image: &Image, to: &Destination) -> Option<BrokerId> {
-    let node = image.legacy_home().or_else(|| match to {
+    let node = match to {
         Destination::Any => None,
         Destination::Owner(key) => Some(image.owner(&stored_key(key))?.node),
         Destination::Leader(topic) => Some(
@@ -120,7 +116,7 @@ fn node_of(image: &Image, to: &Destination) -> Option<BrokerId> {
                 .partition(PartitionIndex(0))?
                 .leader,
         ),
-    });
+    };
     node.filter(|node| *node != BrokerId::NONE)
 }
 

@@ -1,8 +1,7 @@
 //! Connects the task host to the owners in the metadata, and runs their moves.
 
-use super::worker_calls::{Request, WorkerCalls};
+use super::worker_calls::{AskOwner, DeleteDeployment, WorkerCalls};
 use async_trait::async_trait;
-use millstream_metadata::features::LEVEL_MOVES;
 use millstream_metadata::owners::{self, Ownership, shards};
 use millstream_metadata::{Decision, DeploymentKey as StoredKey, Image};
 use millstream_router::Router;
@@ -58,7 +57,7 @@ impl NodeOwners {
             if was_member && let Err(error) = &membership {
                 tracing::info!("{error}");
             }
-            let now = Some((image.owner_epoch(), image.legacy_home(), is_member));
+            let now = Some((image.owner_epoch(), is_member));
             if std::mem::replace(&mut known, now) != now {
                 host.check_owners();
             }
@@ -156,7 +155,7 @@ impl Owners for NodeOwners {
     fn shards(&self, key: &DeploymentKey) -> Option<ShardCounts> {
         let image = self.router.quorum.image();
         let key = stored_key(key);
-        (image.feature_level() >= LEVEL_MOVES).then(|| ShardCounts {
+        image.is_spread().then(|| ShardCounts {
             active: shards::active(&image, &key).fold(1, |count, _| count + 1),
             known: shards::known(&image, &key).fold(1, |count, _| count + 1),
         })
@@ -213,7 +212,10 @@ impl Owners for NodeOwners {
         node: BrokerId,
         request: OwnerRequest,
     ) -> Result<Vec<DeploymentStatus>, Error> {
-        self.calls.call(node, &Request::Owner(request)).await
+        if matches!(request, OwnerRequest::Delete { .. }) {
+            return self.calls.call(node, &DeleteDeployment(request)).await;
+        }
+        self.calls.call(node, &AskOwner(request)).await
     }
 }
 

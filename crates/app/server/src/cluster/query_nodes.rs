@@ -1,8 +1,7 @@
 //! Connects the SQL engines of the nodes, for distributed queries.
 
-use super::{Links, WorkerCalls, cluster_address};
+use super::{Links, WorkerCalls};
 use async_trait::async_trait;
-use millstream_metadata::features::LEVEL_MOVES;
 use millstream_peer::Channel;
 use millstream_runtime::Tasks;
 use millstream_sql::{Engine, NodeStream, Nodes};
@@ -28,7 +27,7 @@ impl Nodes for WorkerCalls {
 
     fn available(&self) -> Vec<BrokerId> {
         let image = self.quorum.image();
-        if image.feature_level() < LEVEL_MOVES || !self.quorum.reaches_majority() {
+        if !image.is_spread() || !self.quorum.reaches_majority() {
             return Vec::new();
         }
         image
@@ -47,9 +46,7 @@ impl Nodes for WorkerCalls {
     }
 
     async fn connect(&self, node: BrokerId) -> Result<Box<dyn NodeStream>, String> {
-        let address =
-            cluster_address(&self.quorum.image(), node).ok_or("its address is unknown")?;
-        Ok(Box::new(self.client.open(&address, Channel::Sql).await?))
+        Ok(Box::new(self.links.open(node, Channel::Sql).await?))
     }
 
     async fn fenced(&self, node: BrokerId) {

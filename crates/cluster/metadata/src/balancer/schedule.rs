@@ -3,7 +3,6 @@
 use super::outages::Outages;
 use super::plan::{Plan, PlanRequest, PlannedMove, needs_repair, partitions, redirections};
 use super::{ENABLE, is_paused, option};
-use crate::features::LEVEL_MOVES;
 use crate::planner::{Goal, State};
 use crate::{Image, Partition};
 use millstream_types::BrokerId;
@@ -174,8 +173,5 @@ fn is_moving(image: &Image, partition: &Partition) -> bool {
 
 /// Returns the reason why nothing may move at all.
 fn halt_reason(image: &Image) -> Option<String> {
-    if is_paused(image) {
-        return Some(format!("paused by {ENABLE}=false"));
-    }
-    (image.feature_level() < LEVEL_MOVES).then(|| "waiting until all nodes are upgraded".to_owned())
+    is_paused(image).then(|| format!("paused by {ENABLE}=false"))
 }

@@ -109,7 +109,7 @@ impl Image {
                 topic,
                 is_restoring,
             } => self.topic_mut(*topic)?.is_restoring = *is_restoring,
-            Record::Home { broker } => self.home = *broker,
+            Record::Spread {} => self.is_spread = true,
             Record::Node { node, directory } => {
                 self.nodes.insert(*node, *directory);
                 self.removed.remove(node);

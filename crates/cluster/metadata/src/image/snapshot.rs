@@ -47,13 +47,13 @@ impl Image {
     }
 
     fn node_records(&self) -> impl Iterator<Item = Record> {
-        let home = (self.home != BrokerId::NONE).then_some(Record::Home { broker: self.home });
+        let spread = self.is_spread.then_some(Record::Spread {});
         let nodes = self.nodes.iter().map(|(node, directory)| Record::Node {
             node: *node,
             directory: *directory,
         });
         let removed = self.removed.keys().map(|&node| Record::RemoveNode { node });
-        home.into_iter().chain(nodes).chain(removed)
+        spread.into_iter().chain(nodes).chain(removed)
     }
 
     fn broker_records(&self) -> impl Iterator<Item = Record> {

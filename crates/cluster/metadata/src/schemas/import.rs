@@ -1,7 +1,6 @@
 //! Modes of the registry, and the import of schemas with the ids and versions of another registry.
 
 use super::{Registered, check_content, deleted, next_version, version_record};
-use crate::features::LEVEL_HOME;
 use crate::{Decision, Error, Image, Record, Schema};
 use serde::{Deserialize, Serialize};
 
@@ -61,11 +60,6 @@ pub fn set_mode(image: &Image, request: &SetMode) -> Result<Decision<()>, Error>
     let subject = request.subject.as_deref();
     if image.schema_mode(subject) == request.mode {
         return Ok(Decision::unchanged(()));
-    }
-    if image.feature_level() == LEVEL_HOME {
-        return Err(not_permitted(
-            "modes can be set once all nodes run this version",
-        ));
     }
     let has_schemas = image.subjects().iter().any(|(name, stored)| {
         subject.is_none_or(|subject| subject == &**name) && stored.latest().is_some()

@@ -92,12 +92,7 @@ fn stored_texts_of_the_balancer_are_golden() {
 fn stored_texts_of_clusters_are_golden() {
     let id = TopicId(Uuid::from_u128(1));
     check_golden([
-        (
-            Record::Home {
-                broker: BrokerId(2),
-            },
-            r#"[{"home.1":{"broker":2}}]"#,
-        ),
+        (Record::Spread {}, r#"[{"spread.1":{}}]"#),
         (
             Record::Node {
                 node: BrokerId(2),

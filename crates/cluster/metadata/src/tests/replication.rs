@@ -16,8 +16,7 @@ use crate::leaders::{Elect, elect};
 use crate::topics::{Create, Layout, TopicRef};
 use crate::{
     AUTOMATIC, AlterIsr, AwaitedBrokers, Command, Error, Image, IsrChange, IsrRefused, Join,
-    Listener, LogReport, Partition, Record, ReplicaHealth, ReportLogs, ReportOffline, encode,
-    topics,
+    Listener, LogReport, Partition, Record, ReplicaHealth, ReportLogs, ReportOffline, topics,
 };
 use millstream_types::{
     BrokerEpoch, BrokerId, ClusterId, DirectoryId, LeaderEpoch, Offset, PartitionIndex, TopicId,
@@ -147,7 +146,7 @@ fn alter_isr(image: &mut Image, request: &AlterIsr) -> Result<(), IsrRefused> {
 #[test]
 fn a_data_folder_gets_the_same_node_id_again() {
     let mut image = cluster(2);
-    assert_eq!((image.legacy_home(), image.feature_level()), (None, 4));
+    assert!(image.is_spread());
     for known in [1, 2] {
         let again = join(&image, &joining(known)).unwrap();
         assert_eq!(
@@ -235,7 +234,7 @@ fn a_running_nodes_address_is_refused() {
 }
 
 #[test]
-fn a_single_node_writes_only_records_that_older_versions_know() {
+fn a_single_node_leads_again_after_lost_writes() {
     let mut image = cluster(1);
     topic(
         &mut image,
@@ -249,16 +248,7 @@ fn a_single_node_writes_only_records_that_older_versions_know() {
     restart(&mut image, 1, |request| request.lost_writes = true);
     assert_eq!(crate::tests::plan_moves(&image).records, []);
     assert_eq!(leadership(&image), (1, vec![1], vec![]));
-    let text = String::from_utf8(encode(&image.records().collect::<Vec<_>>())).unwrap();
-    for tag in [
-        "home.1",
-        "node.1",
-        "fixed-replication.1",
-        "eligible-leaders.1",
-        "\"feature_level\":3",
-    ] {
-        assert!(!text.contains(tag), "{tag} in {text}");
-    }
+    assert!(!image.topic_named("t").unwrap().fixed_replication);
 }
 
 #[test]

@@ -1,9 +1,8 @@
-//! Raises the cluster's feature level once all nodes support it. The controller asks the nodes,
-//! because older versions could not read a record of their levels.
+//! Raises the cluster's feature level once all nodes support it. The controller asks the nodes.
 
 use crate::Handle;
 use futures::future::join_all;
-use millstream_metadata::features::{self, LEVEL_SINGLE_NODE, LEVEL_SUPPORTED};
+use millstream_metadata::features::{self, LEVEL_SUPPORTED};
 use std::time::Duration;
 
 /// Pause between two rounds of questions during an upgrade.
@@ -11,10 +10,10 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns when the cluster has the level of this version.
 pub(crate) async fn raise_feature_level(quorum: Handle) {
-    // A single node keeps its level. The handle keeps the sender alive.
+    // The handle keeps the sender alive.
     let _ = quorum
         .watch()
-        .wait_for(|image| image.feature_level() > LEVEL_SINGLE_NODE)
+        .wait_for(|image| image.cluster_id().is_some())
         .await
         .map(drop);
     while quorum.image().feature_level() < LEVEL_SUPPORTED {

@@ -6,6 +6,7 @@ use crate::raft_types::{ReplicaId, Vote};
 use crate::rpc::network::address_of;
 use crate::rpc::wire;
 use crate::{Handle, Peers};
+use millstream_peer::Api;
 use millstream_types::{BrokerEpoch, BrokerId};
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::TransferLeaderRequest;
@@ -169,12 +170,11 @@ impl Handle {
             return;
         };
         let error = match peers
-            .call(&controller.address, wire::HEARTBEAT, body, TIMEOUT)
+            .call(&controller.address, Api::Heartbeat, body, TIMEOUT)
             .await
         {
             Ok(answer) => {
-                // A controller of an older version does not say whether it has a majority.
-                if wire::from_json::<Option<bool>>(&answer) != Ok(Some(false)) {
+                if wire::from_json::<bool>(&answer) == Ok(true) {
                     self.note_majority();
                 }
                 return;

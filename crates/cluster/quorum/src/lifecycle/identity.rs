@@ -21,6 +21,18 @@ pub(crate) struct ExpectedIdentity {
     pub form: bool,
 }
 
+/// Refuses a data folder of an older or newer format. It changes nothing.
+///
+/// # Errors
+/// [`Error::OlderFormat`] or [`Error::NewerFormat`]. The start of the quorum reports other errors.
+pub async fn check_format(disk: &dyn Disk, data_dir: &Path) -> Result<(), Error> {
+    let dir = data_dir.join(crate::lifecycle::service::FOLDER);
+    match crate::log::hard_state::read(disk, &dir).await {
+        Err(error @ (Error::OlderFormat { .. } | Error::NewerFormat { .. })) => Err(error),
+        _ => Ok(()),
+    }
+}
+
 /// Locks the folder for this process until the returned file is dropped.
 pub(crate) async fn lock(disk: &dyn Disk, data_dir: &Path) -> Result<Arc<dyn DiskFile>, Error> {
     let locked = lock_folder(disk, data_dir)

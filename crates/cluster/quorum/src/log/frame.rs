@@ -20,8 +20,9 @@ pub(crate) const HEADER_LEN: usize = 24;
 pub(crate) const FRAME_HEAD_LEN: usize = 8;
 /// Maximum length of a body. Limits the effect of a damaged length field.
 pub(crate) const BODY_LEN_MAX: usize = 256 << 20;
-/// Format version that this code writes, and the newest that it reads.
-pub(crate) const FORMAT: u32 = 1;
+/// Format version that this code writes and reads. It also stands for the rest of the data folder:
+/// raise it if a stored format changes in a way that would be misread.
+pub(crate) const FORMAT: u32 = 2;
 
 pub(crate) fn crc32c(bytes: &[u8]) -> u32 {
     u32::try_from(checksum(CrcAlgorithm::Crc32Iscsi, bytes))
@@ -70,6 +71,13 @@ pub(crate) fn read_header(path: &Path, bytes: &[u8], magic: [u8; 8]) -> Result<u
     }
     if crc != crc32c(&bytes[..HEADER_LEN - 4]) || format == 0 {
         return Err(corrupt("the checksum of its header is wrong"));
+    }
+    if format < FORMAT {
+        return Err(Error::OlderFormat {
+            path: path.to_owned(),
+            found: format,
+            supported: FORMAT,
+        });
     }
     Ok(number)
 }
@@ -178,7 +186,7 @@ mod tests {
             error,
             Error::NewerFormat {
                 found: 9,
-                supported: 1,
+                supported: FORMAT,
                 ..
             }
         ));

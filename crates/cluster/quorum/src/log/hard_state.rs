@@ -212,7 +212,12 @@ fn parse(path: &Path, content: &[u8]) -> Result<StoredState, Error> {
             supported: FORMAT,
         }),
         Some(FORMAT) => serde_json::from_value(value).map_err(|error| corrupt(error.to_string())),
-        _ => Err(corrupt("it has no version".into())),
+        Some(found) => Err(Error::OlderFormat {
+            path: path.to_owned(),
+            found,
+            supported: FORMAT,
+        }),
+        None => Err(corrupt("it has no version".into())),
     }
 }
 
@@ -228,15 +233,15 @@ mod tests {
     fn a_newer_version_is_refused() {
         let error = parse(
             Path::new("quorum-state"),
-            &with_crc(r#"{"version":2,"vote":null,"shape":1}"#),
+            &with_crc(r#"{"version":3,"vote":null,"shape":1}"#),
         )
         .unwrap_err();
         assert!(
             matches!(
                 error,
                 Error::NewerFormat {
-                    found: 2,
-                    supported: 1,
+                    found: 3,
+                    supported: 2,
                     ..
                 }
             ),
@@ -245,15 +250,8 @@ mod tests {
     }
 
     #[test]
-    fn fields_of_earlier_versions_are_ignored() {
-        let json =
-            r#"{"version":1,"has_rebooted":true,"has_unconfirmed_logs":true,"lost_writes":true}"#;
-        assert!(parse(Path::new("f"), &with_crc(json)).unwrap().lost_writes);
-    }
-
-    #[test]
     fn a_changed_byte_is_found() {
-        let mut content = with_crc(r#"{"version":1,"vote":null,"purged":null,"clean_end":null}"#);
+        let mut content = with_crc(r#"{"version":2,"vote":null,"purged":null,"clean_end":null}"#);
         assert!(parse(Path::new("f"), &content).is_ok());
         content[12] = b'0';
         assert!(matches!(

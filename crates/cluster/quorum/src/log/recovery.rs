@@ -102,7 +102,7 @@ pub(crate) async fn numbers(disk: &dyn Disk, dir: &Path) -> Result<Vec<u64>, Err
 /// entry.
 pub(crate) fn has_torn_header(path: &Path, content: &Bytes) -> bool {
     match read_header(path, content, MAGIC) {
-        Ok(_) | Err(Error::NewerFormat { .. }) => false,
+        Ok(_) | Err(Error::NewerFormat { .. } | Error::OlderFormat { .. }) => false,
         Err(_) => body_at(content, HEADER_LEN).is_none() && !readable_after(content, 0),
     }
 }

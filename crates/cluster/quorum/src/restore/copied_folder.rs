@@ -22,6 +22,7 @@ use crate::restore::member_check::{MemberCheck, StartState};
 use crate::rpc::wire;
 use crate::{Config, Error};
 use bytes::Bytes;
+use millstream_peer::Api;
 use millstream_runtime::{Disk, Runtime};
 use std::path::Path;
 use std::sync::Arc;
@@ -49,7 +50,7 @@ pub struct EarlyCalls {
 
 impl EarlyCalls {
     /// Notes a call if its sender regards this node as a member.
-    pub fn note(&self, api: u16) {
+    pub fn note(&self, api: Api) {
         if wire::is_member_call(api) {
             self.has_member_called.store(true, Ordering::Release);
         }
@@ -87,7 +88,7 @@ pub async fn mark_restored(disk: Arc<dyn Disk>, data_dir: &Path) -> Result<(), E
 pub(super) async fn check_has_metadata(disk: &dyn Disk, data_dir: &Path) -> Result<(), Error> {
     let state = data_dir.join(FOLDER).join(hard_state::FILE);
     if disk.exists(&state).await.disk_context("look for", &state)? {
-        return Ok(());
+        return identity::check_format(disk, data_dir).await;
     }
     let source = std::io::Error::other("it does not exist; name the first data folder of a node");
     Err(Error::Disk {

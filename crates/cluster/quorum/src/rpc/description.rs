@@ -1,11 +1,11 @@
 //! Progress of the quorum's members, which only the controller knows. Other nodes ask it.
 
-use crate::rpc::network::cluster_address;
+use crate::rpc::remote_peers::node_address;
 use crate::rpc::wire;
 use crate::{DiskHealth, Handle, QuorumState};
 use bytes::Bytes;
 use millstream_metadata::features::LEVEL_SUPPORTED;
-use millstream_peer::Error as CallError;
+use millstream_peer::{Api, Error as CallError};
 use millstream_types::{BrokerEpoch, BrokerId};
 use openraft::Instant;
 use openraft::async_runtime::WatchReceiver;
@@ -39,12 +39,9 @@ pub struct QuorumDescription {
     /// Members that the controller has heard from.
     pub members: Vec<MemberProgress>,
     /// Registration of the describing node's process.
-    #[serde(default)]
     broker_epoch: Option<BrokerEpoch>,
-    #[serde(default)]
     health: NodeHealth,
     /// Highest feature level that the describing node supports.
-    #[serde(default)]
     feature_level: i16,
 }
 
@@ -53,7 +50,6 @@ pub struct QuorumDescription {
 pub struct NodeHealth {
     pub disks: DiskHealth,
     /// [`crate::BalancerState::activity`].
-    #[serde(default)]
     pub balancer: String,
 }
 
@@ -133,24 +129,10 @@ impl Handle {
         node: BrokerId,
         limit: Duration,
     ) -> Result<QuorumDescription, CallError> {
-        let address = self
-            .image()
-            .broker(node)
-            .and_then(|broker| cluster_address(broker));
-        let unknown = || CallError::Unreachable {
-            address: format!("node {node}"),
-            reason: "it has no address".to_owned(),
-        };
-        let answer = self
-            .shared()
-            .config
-            .peers
-            .call(
-                &address.ok_or_else(unknown)?,
-                wire::DESCRIBE,
-                Bytes::new(),
-                limit,
-            )
+        let address = node_address(&self.image(), node).ok_or(CallError::NoAddress)?;
+        let peers = &self.shared().config.peers;
+        let answer = peers
+            .call(&address, Api::DescribeQuorum, Bytes::new(), limit)
             .await?;
         wire::from_json(&answer).map_err(CallError::Failed)
     }

@@ -155,14 +155,14 @@ fn a_missing_file_of_the_log_is_reported() {
 #[test]
 fn a_newer_format_is_refused() {
     let (disk, ..) = two_topics();
-    assert!(disk.flip(&log_path(), 11, 1 ^ 2));
+    assert!(disk.flip(&log_path(), 11, 2 ^ 3));
     let error = start_error(&disk);
     assert!(
         matches!(
             error,
             Error::NewerFormat {
-                found: 2,
-                supported: 1,
+                found: 3,
+                supported: 2,
                 ..
             }
         ),

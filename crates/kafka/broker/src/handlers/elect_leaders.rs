@@ -5,7 +5,7 @@ use crate::service::{Broker, Call};
 use kafka_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use kafka_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse, TopicName};
 use millstream_metadata::leaders::{Elect, preferred};
-use millstream_metadata::{Image, Partition};
+use millstream_metadata::Partition;
 use millstream_protocol::{ResponseError, StrBytes};
 use millstream_quorum::Error as QuorumError;
 use millstream_types::{BrokerId, PartitionIndex, TopicPartition};
@@ -103,7 +103,7 @@ impl Broker {
         let partition = known
             .partition(index)
             .ok_or_else(|| unknown(format!("partition {topic}-{index} does not exist")))?;
-        check_needed(&image, partition, kind)?;
+        check_needed(partition, kind)?;
         let request = Elect {
             partition: TopicPartition::new(known.id, index),
             unclean: kind == UNCLEAN,
@@ -121,11 +121,11 @@ impl Broker {
     }
 }
 
-fn check_needed(image: &Image, partition: &Partition, kind: i8) -> Result<(), Failure> {
+fn check_needed(partition: &Partition, kind: i8) -> Result<(), Failure> {
     let refuse = |message| Err(Failure::new(ResponseError::ElectionNotNeeded, message));
     match partition.leader {
         BrokerId::NONE => Ok(()),
-        leader if kind == PREFERRED && leader == preferred(image, partition) => {
+        leader if kind == PREFERRED && leader == preferred(partition) => {
             refuse("the preferred replica leads the partition")
         }
         _ if kind == UNCLEAN => refuse("the partition has a leader"),

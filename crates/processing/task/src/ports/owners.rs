@@ -43,7 +43,7 @@ pub trait Owners: Send + Sync + 'static {
     /// Returns the owner of a deployment as this node knows it.
     fn owner(&self, key: &DeploymentKey) -> Option<Owner>;
 
-    /// Returns the numbers of a deployment's shards, or `None` while the feature level allows none.
+    /// Returns the numbers of a deployment's shards, or `None` on a single node.
     fn shards(&self, key: &DeploymentKey) -> Option<ShardCounts>;
 
     /// Has the controller assign the shards from 1 on, or retire them for a `count` of 1.

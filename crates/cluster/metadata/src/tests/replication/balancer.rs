@@ -1,4 +1,4 @@
-//! Leaders on all nodes: balance, drains, and the upgrade from one leading node.
+//! Leaders on all nodes: balance, drains, and rolling upgrades.
 
 use super::*;
 use crate::balancer::{Goal, MoveLeaders, Schedule, leader_moves};
@@ -174,39 +174,28 @@ fn an_outdated_move_is_ignored() {
 }
 
 #[test]
-fn one_node_leads_until_all_nodes_are_upgraded() {
+fn the_feature_level_rises_when_all_nodes_are_upgraded() {
+    let previous = features::LEVEL_SUPPORTED - 1;
     let mut image = cluster(3);
     let level = Record::Cluster {
         cluster_id: image.cluster_id().unwrap(),
-        feature_level: features::LEVEL_HOME,
+        feature_level: previous,
     };
-    image
-        .replay_all(&[level, Record::Home { broker: ONE }])
-        .unwrap();
-    topic(&mut image, automatic(12), &[]);
-    drain(&mut image, 1);
-    balance(&mut image);
-    assert_eq!(
-        (leaders(&image, "t"), image.takes_work(ONE)),
-        (vec![12, 0, 0], true)
-    );
+    image.replay(&level).unwrap();
     let registrations = |image: &Image| [1, 2, 3].map(|id| (BrokerId(id), epoch(image, id)));
     let outdated = registrations(&image);
-    restart(&mut image, 1, |request| request.feature_level = 0);
-    catch_up(&mut image);
-    balance(&mut image);
-    assert_eq!(leaders(&image, "t"), [0, 12, 0]);
+    restart(&mut image, 1, |request| request.feature_level = previous);
     assert_eq!(features::raise(&image, &outdated).records, []);
+    restart(&mut image, 1, |_| {});
     let raised = features::raise(&image, &registrations(&image));
     assert!(commit(&mut image, Ok(raised)));
-    balance(&mut image);
-    assert_eq!(leaders(&image, "t"), [4, 4, 4]);
+    assert_eq!(image.feature_level(), features::LEVEL_SUPPORTED);
     let old = Register {
-        feature_level: 0,
+        feature_level: previous,
         ..registration(1, 999, None)
     };
     let refused = register(&image, &old).unwrap_err().to_string();
-    assert!(refused.contains("its cluster uses level 4"), "{refused}");
+    assert!(refused.contains("its cluster uses level"), "{refused}");
 }
 
 fn replicas(image: &Image) -> Vec<usize> {
