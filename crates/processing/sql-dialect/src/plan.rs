@@ -21,10 +21,7 @@ pub fn build_session(builder: SessionStateBuilder) -> Result<SessionState> {
 
 /// Converts a statement to a plan that is not yet optimized.
 pub async fn logical_plan(state: &SessionState, mut statement: Statement) -> Result<LogicalPlan> {
-    syntax::rewrite(
-        &mut statement,
-        state.config_options().sql_parser.parse_float_as_decimal,
-    )?;
+    syntax::rewrite(&mut statement)?;
     let mut planned = state.statement_to_plan(statement.clone()).await;
     if planned
         .as_ref()

@@ -25,29 +25,18 @@ const UNIFYING: [&str; 6] = [
 ];
 
 /// Settings that change the meaning of a statement. Streams and materialized views store those of
-/// their `CREATE`. The default applies to those that were stored without any.
+/// their `CREATE`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Semantics {
-    /// Set if a literal such as `1.19` is a decimal, and not a float.
-    pub has_exact_literals: bool,
     /// Name in the IANA database; `None` for UTC.
     pub time_zone: Option<String>,
 }
 
 impl Semantics {
-    /// Returns the semantics of a new statement.
-    #[must_use]
-    pub const fn new(time_zone: Option<String>) -> Self {
-        Self {
-            has_exact_literals: true,
-            time_zone,
-        }
-    }
-
     /// Makes a session plan its statements with these semantics.
     pub fn configure(&self, state: &mut SessionState) {
         let config = state.config_mut();
-        config.options_mut().sql_parser.parse_float_as_decimal = self.has_exact_literals;
+        config.options_mut().sql_parser.parse_float_as_decimal = true;
         config.set_extension(Arc::new(self.clone()));
     }
 }
@@ -59,9 +48,6 @@ pub(crate) fn rewrite(plan: LogicalPlan, state: &SessionState) -> Result<Logical
         .config()
         .get_extension::<Semantics>()
         .unwrap_or_default();
-    if *semantics == Semantics::default() {
-        return Ok(plan);
-    }
     let zone = semantics
         .time_zone
         .as_deref()

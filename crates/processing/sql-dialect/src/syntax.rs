@@ -27,22 +27,16 @@ use std::ops::ControlFlow;
 /// Most digits of an exact literal.
 const DIGITS_MAX: usize = 38;
 
-pub(crate) fn rewrite(statement: &mut Statement, has_exact_literals: bool) -> Result<(), Error> {
+pub(crate) fn rewrite(statement: &mut Statement) -> Result<(), Error> {
     let sql = match statement {
-        Statement::Explain(explain) => return rewrite(&mut explain.statement, has_exact_literals),
+        Statement::Explain(explain) => return rewrite(&mut explain.statement),
         Statement::Statement(sql) => sql,
         _ => return Ok(()),
     };
     let columns = column_names(&*sql);
-    VisitMut::visit(
-        sql,
-        &mut Rewriter {
-            columns,
-            has_exact_literals,
-        },
-    )
-    .break_value()
-    .map_or(Ok(()), Err)
+    VisitMut::visit(sql, &mut Rewriter { columns })
+        .break_value()
+        .map_or(Ok(()), Err)
 }
 
 /// Returns the names that a part of a statement uses as columns.
@@ -66,7 +60,6 @@ pub(crate) fn normalized(name: &Ident) -> String {
 struct Rewriter {
     /// Names that the statement uses as columns.
     columns: HashSet<String>,
-    has_exact_literals: bool,
 }
 
 impl VisitorMut for Rewriter {
@@ -74,9 +67,7 @@ impl VisitorMut for Rewriter {
 
     /// `FETCH FIRST n ROWS ONLY` is `LIMIT n`. DataFusion refuses the other forms.
     fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<Error> {
-        if self.has_exact_literals {
-            float_literals::in_recursion(query);
-        }
+        float_literals::in_recursion(query);
         let unlimited = || LimitClause::LimitOffset {
             limit: None,
             offset: None,
@@ -152,7 +143,7 @@ impl VisitorMut for Rewriter {
 
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Error> {
         match expr {
-            Expr::Value(literal) if self.has_exact_literals && is_float(&literal.value) => {
+            Expr::Value(literal) if is_float(&literal.value) => {
                 *expr = calls::cast(string(&literal.to_string()), DataType::DoublePrecision);
             }
             Expr::AtTimeZone {

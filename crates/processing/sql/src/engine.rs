@@ -346,7 +346,7 @@ impl Engine {
             }),
             materialized: self.materialized.clone(),
             bindings: Default::default(),
-            semantics: millstream_sql_dialect::Semantics::new(None),
+            semantics: Default::default(),
             counters: Arc::new(Counters::default()),
             functions: FunctionScope {
                 ports: self.functions.get().cloned(),

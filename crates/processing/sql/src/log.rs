@@ -138,7 +138,7 @@ impl Log {
     ) -> Result<Vec<Range<Offset>>, Error> {
         let topics = self.topics.clone();
         let ranges = self.run(async move { topics.offsets_after(partition, time).await });
-        // A leader with an older version does not know the call. The scan reports other errors.
+        // The ranges only save work, and the scan reports errors.
         Ok(ranges.await?.unwrap_or_default())
     }
 

@@ -36,10 +36,7 @@ impl Context {
         mut statement: Statement,
         purpose: Purpose,
     ) -> Result<LogicalPlan, DataFusionError> {
-        // Queries that were stored without semantics can have `public.` in their column names.
-        if self.semantics.has_exact_literals {
-            rewrite(&mut statement, self, purpose);
-        }
+        rewrite(&mut statement, self, purpose);
         self.functions.plan(state, statement).await
     }
 }

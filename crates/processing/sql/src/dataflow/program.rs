@@ -42,9 +42,6 @@ pub(crate) struct Options {
     pub(crate) state_bytes_max: usize,
     /// Names of the columns of a declared key.
     pub(crate) key: Vec<String>,
-    /// Set for a query of an earlier version. Its state of `latest` stays readable for that version,
-    /// whose nodes can take it over during a rolling upgrade.
-    pub(crate) has_legacy_state: bool,
 }
 
 impl Default for Options {
@@ -57,7 +54,6 @@ impl Default for Options {
             future_ms_max: 3_600_000,
             state_bytes_max: 1 << 30,
             key: Vec::new(),
-            has_legacy_state: false,
         }
     }
 }

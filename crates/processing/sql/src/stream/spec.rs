@@ -62,7 +62,7 @@ pub struct StreamSpec {
     /// Functions of `CREATE FUNCTION` that the query calls, as they were when the statement ran.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub functions: Vec<SqlFunction>,
-    /// Time zone and type of literals when the statement ran.
+    /// Time zone when the statement ran.
     #[serde(default)]
     pub semantics: Semantics,
 }

@@ -208,24 +208,16 @@ pub(super) fn definition(spec: &StreamSpec, stored: &StateSpec) -> serde_json::V
         return earlier.clone();
     }
     let options = &stored.options;
-    let query = serde_json::json!([
+    serde_json::json!([
         spec.query,
         options.lateness_ms,
         options.retention_ms,
-        options.emits_final
-    ]);
-    let query = match options.key.is_empty() && stored.plain_views.is_empty() {
-        true => query,
-        false => serde_json::json!([query, options.key, stored.plain_views]),
-    };
-    let query = match spec.semantics == Default::default() {
-        true => query,
-        false => serde_json::json!([query, spec.semantics]),
-    };
-    match spec.functions.is_empty() {
-        true => query,
-        false => serde_json::json!([query, spec.functions]),
-    }
+        options.emits_final,
+        options.key,
+        stored.plain_views,
+        spec.semantics,
+        spec.functions
+    ])
 }
 
 impl Engine {
@@ -245,10 +237,7 @@ impl Engine {
         let state = self.session(&context)?;
         let query = spec.query.clone();
         let is_view = spec.view.is_some();
-        let options = Options {
-            has_legacy_state: spec.semantics == Default::default(),
-            ..stored.options.dataflow_options(&spec.name)
-        };
+        let options = stored.options.dataflow_options(&spec.name);
         let compiled = self.runtime().compute.run(async move {
             program(
                 &state,

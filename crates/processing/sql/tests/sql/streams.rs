@@ -329,28 +329,20 @@ async fn failing_expression_is_a_guest_error() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stream_stored_without_semantics_keeps_float_literals() {
+async fn literals_of_a_stream_are_exact() {
     let harness = flights().await;
     let sql = "CREATE STREAM s AS SELECT flight * 0.1 + 0.2 = 0.3 AS exact FROM flights";
-    let new = harness
+    let spec = harness
         .engine
         .create_stream_spec(sql)
         .await
         .expect("a spec");
-    let mut stored = json!(new);
-    stored
-        .as_object_mut()
-        .expect("an object")
-        .remove("semantics");
-    let old = StreamSpec::from_value(&stored).expect("a spec");
     let records = harness.topics.inner.records("flights", 0);
-    for (spec, is_exact) in [(new, true), (old, false)] {
-        let outcome = process(&harness, &spec, &records)
-            .await
-            .expect("an outcome");
-        assert_eq!(
-            values(&outcome.outputs[0].records)[0],
-            json!({"exact": is_exact})
-        );
-    }
+    let outcome = process(&harness, &spec, &records)
+        .await
+        .expect("an outcome");
+    assert_eq!(
+        values(&outcome.outputs[0].records)[0],
+        json!({"exact": true})
+    );
 }

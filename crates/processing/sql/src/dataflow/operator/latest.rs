@@ -45,16 +45,8 @@ impl Latest {
             let slot = Slot::permanent(self.table, keys.get(at));
             let row = (!input.tombstones[at]).then(|| rows.get(at));
             let old = newest(step.store, slot).map(Blob::from_slice);
-            if step.program.options.has_legacy_state {
-                put_legacy(step.store, slot, row);
-            } else {
-                put(
-                    step.store,
-                    slot,
-                    (input.partition, input.timestamps[at]),
-                    row,
-                );
-            }
+            let origin = (input.partition, input.timestamps[at]);
+            put(step.store, slot, origin, row);
             let new = newest(step.store, slot);
             if old.as_deref() == new {
                 continue;
@@ -132,9 +124,6 @@ impl ReadTimes {
 
 /// Stores the last record of a key in a partition.
 fn put(store: &mut Store, slot: Slot<'_>, (partition, time_ms): (i32, i64), row: Option<&[u8]>) {
-    if store.get(slot, &[]).is_some() {
-        store.set(slot, &[], None);
-    }
     let flag = [u8::from(row.is_some())];
     let value = [
         &time_ms.to_le_bytes()[..],
@@ -149,32 +138,13 @@ fn put(store: &mut Store, slot: Slot<'_>, (partition, time_ms): (i32, i64), row:
     }
 }
 
-/// Stores the record that was read last. After a rollback, a key can have items of partitions.
-fn put_legacy(store: &mut Store, slot: Slot<'_>, row: Option<&[u8]>) {
-    let items = store
-        .bucket(slot)
-        .into_iter()
-        .flat_map(|bucket| bucket.iter());
-    let partitions = items.filter(|(item, _)| !item.is_empty());
-    for item in Vec::from_iter(partitions.map(|(item, _)| Blob::from_slice(item))) {
-        store.set(slot, &item, None);
-    }
-    if store.get(slot, &[]) != row {
-        store.set(slot, &[], row);
-    }
-}
-
 fn newest<'a>(store: &'a Store, slot: Slot<'_>) -> Option<&'a [u8]> {
     // Of equal timestamps, the last item wins, which is that of the highest partition.
-    let (item, value) = store
+    let (_, value) = store
         .bucket(slot)?
         .iter()
         .max_by_key(|(_, value)| number(value))?;
-    if item.is_empty() {
-        Some(value)
-    } else {
-        row_of(value)
-    }
+    row_of(value)
 }
 
 fn row_of(value: &[u8]) -> Option<&[u8]> {

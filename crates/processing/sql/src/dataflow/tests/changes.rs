@@ -2,16 +2,8 @@
 
 use super::behavior::{after, database, row, view};
 use super::harness::{Record, by_partition, options};
-use crate::dataflow::codec::Codec;
-use arrow::array::{ArrayRef, Int64Array, StringArray};
 use millstream_runtime::{Random, SeededRandom};
 use serde_json::Value;
-use std::sync::Arc;
-
-fn encode(column: ArrayRef) -> Vec<u8> {
-    let codec = Codec::new([column.data_type().clone()]).unwrap();
-    codec.encode(&[column]).unwrap().get(0).to_vec()
-}
 
 fn random_row(topic: &'static str, random: &SeededRandom) -> Record {
     let mut record = row(topic, random.below(4) as i64, random.below(5) as i64);
@@ -92,43 +84,4 @@ async fn deleted_keys_leave_the_state() {
     );
     view.close();
     assert_eq!(view.entries(), 0);
-}
-
-#[tokio::test]
-async fn rows_of_latest_in_the_earlier_format_are_retracted() {
-    let key = encode(Arc::new(StringArray::from(vec!["1"])));
-    let address = [
-        &[0_u8, 2][..],
-        &i64::MAX.to_be_bytes(),
-        &(key.len() as u32).to_be_bytes(),
-        &key,
-    ]
-    .concat();
-    let mut view = view("", "SELECT sum(n) FROM latest(a)").await;
-    view.flow
-        .restore(&address, Some(&encode(Arc::new(Int64Array::from(vec![3])))))
-        .unwrap();
-    // Only the table was restored, so the sum is the difference from the old row.
-    assert_eq!(after(&mut view, &[row("a", 1, 10), row("a", 2, 0)]), ["7"]);
-}
-
-#[tokio::test]
-async fn a_view_of_an_earlier_version_stores_only_the_rows_of_latest() {
-    let mut options = options("");
-    options.has_legacy_state = true;
-    let sql = "SELECT n FROM latest(a)";
-    let mut view = database().await.view(sql, options).await.unwrap();
-    after(
-        &mut view,
-        &[Record {
-            partition: 1,
-            ..row("a", 1, 1)
-        }],
-    );
-    assert_eq!(after(&mut view, &[row("a", 1, 3)]), ["3"]);
-    assert_eq!(view.entries(), 1);
-    let mut values = Vec::new();
-    view.flow
-        .snapshot(&mut |_, value| values.push(value.to_vec()));
-    assert!(values.contains(&encode(Arc::new(Int64Array::from(vec![3])))));
 }
