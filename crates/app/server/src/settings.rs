@@ -364,6 +364,12 @@ mod tests {
     }
 
     #[test]
+    fn no_query_is_distributed_by_default() {
+        let records_min = load(&[]).unwrap().sql_distributed_records;
+        assert_eq!(records_min, i64::MAX.unsigned_abs());
+    }
+
+    #[test]
     fn secrets_are_redacted() {
         let given = [
             "sasl.users=ann:guess",

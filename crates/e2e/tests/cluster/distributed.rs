@@ -1,4 +1,5 @@
-//! Queries on all nodes. The first node runs every query alone, and the others distribute theirs.
+//! Queries on all nodes. The first node has the default and runs every query alone. The others
+//! distribute theirs.
 
 use super::{PATIENCE, json_lines};
 use millstream_e2e::{Cluster, Node, binary, eventually};
@@ -18,7 +19,7 @@ pub fn sql(node: &Node, query: &str) -> Vec<Value> {
 
 fn start(tables: &[(&str, u32)], rows: u32) -> Cluster {
     let mut cluster = Cluster {
-        nodes: vec![Node::start(&["sql.distributed.min.records=1000000000"])],
+        nodes: vec![Node::start(&[])],
     };
     cluster.grow(3, &["sql.distributed.min.records=1"]);
     let run = |statement: String| cluster.nodes[0].ok(&["sql", "-c", &statement]);
@@ -104,6 +105,7 @@ fn each_part_of_sql_gives_the_same_answer() {
     }
     let on_json = "SELECT body->'tags'->>0, count(*) FROM j GROUP BY 1";
     assert!(explain(&cluster.nodes[1], on_json).contains("Network"));
+    assert!(!explain(&cluster.nodes[0], on_json).contains("Network"));
 }
 
 #[test]

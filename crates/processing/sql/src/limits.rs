@@ -31,7 +31,7 @@ impl Default for Limits {
             time_max: Duration::from_secs(300),
             queries_max: 16,
             read_bytes_max: 1 << 20,
-            distributed_records_min: 1_000_000,
+            distributed_records_min: u64::MAX,
         }
     }
 }
