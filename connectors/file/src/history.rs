@@ -25,7 +25,7 @@ struct End {
     offset: u64,
     line: u64,
     head: Fingerprint,
-    tail: Option<Fingerprint>,
+    tail: Fingerprint,
 }
 
 impl History {

@@ -239,7 +239,7 @@ impl OpenFile {
             identity: self.identity,
             modified_us: Some(modified_us(&self.seen)),
             head: Fingerprint::of(&consumed.head),
-            tail: Some(Fingerprint::of(&consumed.tail)),
+            tail: Fingerprint::of(&consumed.tail),
             blocked: false,
             finished: false,
             history: self.history.clone(),

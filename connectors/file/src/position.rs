@@ -34,10 +34,8 @@ pub(crate) struct Position {
     pub modified_us: Option<i64>,
     /// Fingerprint of the start of the content.
     pub head: Fingerprint,
-    /// Fingerprint of the content before the offset. Older versions did not store it, and their
-    /// `head` covers the file as it is on disk.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub tail: Option<Fingerprint>,
+    /// Fingerprint of the content before the offset.
+    pub tail: Fingerprint,
     /// Set if a row at this position stopped the connector. The user is expected to correct the
     /// file.
     #[serde(default, skip_serializing_if = "is_false")]
@@ -156,21 +154,6 @@ mod tests {
             prop_assert_eq!(&consumed.head[..], &content[..content.len().min(WINDOW_BYTES)]);
             prop_assert_eq!(&consumed.tail[..], &content[content.len().saturating_sub(WINDOW_BYTES)..]);
         }
-    }
-
-    #[test]
-    fn positions_of_the_first_version_are_read() {
-        let stored = r#"{"offset": 7, "line": 2, "inode": 5, "head": {"bytes": 9, "hash": 3}}"#;
-        let position: Position = serde_json::from_str(stored).unwrap();
-        assert_eq!(
-            (
-                position.offset,
-                position.identity.inode,
-                position.tail,
-                position.finished
-            ),
-            (7, 5, None, false)
-        );
     }
 
     #[test]

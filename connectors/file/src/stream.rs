@@ -78,14 +78,11 @@ impl Stream {
     /// position differs; the stream must not be used then.
     pub fn resume(&mut self, position: &Position) -> io::Result<Option<Consumed>> {
         let fits = |stored: Fingerprint, bytes: &[u8]| stored == Fingerprint::of(bytes);
-        if position.tail.is_none() && !fits(position.head, &self.read_at(0, position.head.bytes)?) {
-            return Ok(None);
-        }
         let window = usize::try_from(position.offset)
             .unwrap_or(usize::MAX)
             .min(WINDOW_BYTES);
         let head = self.take(window as u64)?;
-        if head.len() < window || position.tail.is_some() && !fits(position.head, &head) {
+        if head.len() < window || !fits(position.head, &head) {
             return Ok(None);
         }
         let rest = position.offset - window as u64;
@@ -97,9 +94,7 @@ impl Stream {
             ..Consumed::default()
         };
         let tail = before.tail_with(&last);
-        if (last.len() as u64) < rest - gap
-            || position.tail.is_some_and(|stored| !fits(stored, &tail))
-        {
+        if (last.len() as u64) < rest - gap || !fits(position.tail, &tail) {
             return Ok(None);
         }
         Ok(Some(Consumed {

@@ -285,7 +285,7 @@ impl Tracker {
         let path = &self.settings.path;
         let start = Position {
             offset: position.head.bytes as u64,
-            tail: Some(position.head),
+            tail: position.head,
             ..position.clone()
         };
         let copy = OpenFile::resume(&self.settings, self.policy, path, &start)?;

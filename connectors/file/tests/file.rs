@@ -142,7 +142,7 @@ async fn broken_rows_become_dead_letters_that_name_their_line() {
     let settings = json!({"types": {"b": "integer"}, "row_bytes_max": 2000});
     host.deploy(
         key(),
-        spec(&path, settings, json!({"errors": "dead-letter"})),
+        spec(&path, settings, json!({"on_error": "dead-letter"})),
     )
     .await
     .unwrap();

@@ -11,7 +11,7 @@ use millstream_connect::ConnectorTypes;
 use millstream_connect::testing::{TestNode, key, merged, until, until_state};
 use millstream_connector_object_store::ObjectStoreSink;
 use millstream_schema::{MemorySchemas, SchemaType};
-use millstream_task::memory::Operation;
+use millstream_task_memory::Operation;
 use millstream_task::{Host, State, Topics};
 use millstream_types::ErrorKind;
 use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
@@ -127,7 +127,7 @@ impl Node {
     fn spec(&self, settings: Value, errors: &str) -> Value {
         let defaults =
             json!({"url": format!("file://{}", self.folder.path().display()), "roll_ms": 100});
-        json!({"type": "object-store", "topics": ["t"], "errors": errors, "settings": merged(defaults, settings)})
+        json!({"type": "object-store", "topics": ["t"], "on_error": errors, "settings": merged(defaults, settings)})
     }
 }
 

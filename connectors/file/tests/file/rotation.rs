@@ -5,11 +5,8 @@ use crate::harness::{Node, spec};
 use flate2::Compression as Level;
 use flate2::write::GzEncoder;
 use millstream_connect::testing::{key, until, until_state};
-use millstream_record::Columns;
-use millstream_task::{Host, SOURCE_POSITIONS_TOPIC, State, Topics};
-use millstream_types::{PartitionIndex, TopicPartition};
+use millstream_task::{Host, State};
 use serde_json::json;
-use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -255,38 +252,6 @@ async fn a_file_that_was_replaced_by_one_with_the_same_long_header_is_read_from_
 }
 
 #[tokio::test]
-async fn reading_resumes_from_positions_of_older_versions() {
-    let node = Node::new();
-    let path = node.write("f.log", b"a\nb\nc\n");
-    let topic = node
-        .topics
-        .create(SOURCE_POSITIONS_TOPIC, 1, &BTreeMap::new())
-        .await
-        .unwrap();
-    // FNV-1a of the whole file at the time when it had only one line.
-    let position = json!({"offset": 2, "line": 2, "discarding": false, "inode": 1, "head": {"bytes": 2, "hash": fnv1a(b"a\n")}});
-    let mut records = Columns::default();
-    records.push(1, Some(b"c/0"), Some(position.to_string().as_bytes()), []);
-    node.topics
-        .append(TopicPartition::new(topic.id, PartitionIndex(0)), &records)
-        .await
-        .unwrap();
-    let host = node.start();
-    host.deploy(key(), spec(&path, json!({"format": "lines"}), json!({})))
-        .await
-        .unwrap();
-    until_state(&host, State::Finished).await;
-    assert_eq!(node.values(), ["b", "c"]);
-    assert!(host.stop().await);
-}
-
-fn fnv1a(bytes: &[u8]) -> u64 {
-    bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
-        (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
-    })
-}
-
-#[tokio::test]
 async fn a_connector_that_is_given_another_path_reads_that_file_from_its_start() {
     let node = Node::new();
     let first = node.write("a.csv", b"id\n1\n");
@@ -320,7 +285,7 @@ async fn a_rejected_line_duplicates_no_other_line() {
     let host = node.start();
     host.deploy(
         key(),
-        spec(&path, json!({"format": "lines"}), json!({"errors": "fail"})),
+        spec(&path, json!({"format": "lines"}), json!({"on_error": "fail"})),
     )
     .await
     .unwrap();

@@ -66,7 +66,7 @@ async fn failures_have_their_line_number_for_every_line_ending() {
         let host = node.start();
         host.deploy(
             key(),
-            spec(&path, json!({}), json!({"errors": "dead-letter"})),
+            spec(&path, json!({}), json!({"on_error": "dead-letter"})),
         )
         .await
         .unwrap();
@@ -143,7 +143,7 @@ async fn a_stray_quote_does_not_swallow_rows_and_dead_letters_are_whole() {
     let host = node.start();
     host.deploy(
         key(),
-        spec(&path, json!({}), json!({"errors": "dead-letter"})),
+        spec(&path, json!({}), json!({"on_error": "dead-letter"})),
     )
     .await
     .unwrap();

@@ -4,7 +4,8 @@
 use crate::Right;
 use millstream_bus::RuleSpec;
 use millstream_connect::{ConnectorTypes, Resources};
-use millstream_task::{DeploymentKey, DeploymentKind, ErrorPolicy, secret};
+use millstream_secret as secret;
+use millstream_task::{DeploymentKey, DeploymentKind, ErrorPolicy};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -160,11 +161,9 @@ fn names(spec: &Value, fields: &[&str]) -> Vec<String> {
 }
 
 fn dead_letters(key: &DeploymentKey, spec: &Value) -> Option<String> {
-    let is_set = |field: &str| {
-        ErrorPolicy::deserialize(&spec[field]).is_ok_and(|policy| policy == ErrorPolicy::DeadLetter)
-    };
+    let policy = ErrorPolicy::deserialize(&spec["on_error"]);
     let named = spec["dead_letter_topic"].as_str().map(str::to_owned);
-    (is_set("on_error") || is_set("errors"))
+    matches!(policy, Ok(ErrorPolicy::DeadLetter))
         .then(|| named.unwrap_or_else(|| format!("{}-dead-letters", key.name)))
 }
 

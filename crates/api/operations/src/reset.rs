@@ -7,7 +7,7 @@ use millstream_task::{CommittedOffset, Error, TopicView, Topics, after_next_reco
 use millstream_types::{
     ErrorKind, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicPartition,
 };
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use utoipa::ToSchema;
 
@@ -19,7 +19,7 @@ const LISTED_MEMBERS_MAX: usize = 5;
 #[serde(deny_unknown_fields)]
 pub struct Reset {
     /// Topics, each as `orders`, or as `orders:0,2` to select partitions.
-    #[serde(default, alias = "topic", deserialize_with = "one_or_more")]
+    #[serde(default)]
     topics: Vec<String>,
     /// Selects every topic in which the group has committed offsets, instead of `topics`.
     #[serde(default)]
@@ -66,19 +66,6 @@ pub struct ResetOutcome {
     pub applied: bool,
     /// All selected partitions.
     partitions: Vec<Move>,
-}
-
-fn one_or_more<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
-    #[derive(Deserialize)]
-    #[serde(untagged)]
-    enum Names {
-        One(String),
-        More(Vec<String>),
-    }
-    Ok(match Names::deserialize(deserializer)? {
-        Names::One(name) => vec![name],
-        Names::More(names) => names,
-    })
 }
 
 /// New position of the committed offsets.
@@ -362,7 +349,7 @@ mod tests {
     use super::*;
     use crate::groups::{GroupMember, GroupRow};
     use millstream_record::Columns;
-    use millstream_task::memory::MemoryTopics;
+    use millstream_task_memory::MemoryTopics;
     use std::collections::BTreeMap;
 
     const NOW: TimestampMs = TimestampMs(10_000_000);
@@ -512,15 +499,5 @@ mod tests {
         }
         group.member_details.clear();
         assert_eq!(check_group_empty(&group, ""), Ok(()));
-    }
-
-    #[test]
-    fn single_topic_needs_no_list() {
-        let read = |text: &str| serde_json::from_str::<Reset>(text).unwrap().topics;
-        assert_eq!(read(r#"{"topic": "orders", "to": "earliest"}"#), ["orders"]);
-        assert_eq!(
-            read(r#"{"topics": ["a", "b:0"], "to": "earliest"}"#),
-            ["a", "b:0"]
-        );
     }
 }

@@ -26,8 +26,7 @@ pub(crate) struct LeaderBounds {
     pub last_stable: Offset,
     pub high_watermark: Offset,
     pub leader_epoch: LeaderEpoch,
-    /// Missing in the answers of older versions.
-    log_end: Option<Offset>,
+    log_end: Offset,
 }
 
 impl From<PartitionBounds> for LeaderBounds {
@@ -36,7 +35,7 @@ impl From<PartitionBounds> for LeaderBounds {
             log_start: bounds.log_start,
             last_stable: bounds.last_stable,
             high_watermark: bounds.high_watermark,
-            log_end: Some(bounds.log_end),
+            log_end: bounds.log_end,
             leader_epoch: bounds.leader_epoch,
         }
     }
@@ -213,7 +212,7 @@ impl Router {
         let deadline = clock.elapsed() + REPLICATION_TIMEOUT;
         let mut now = first;
         while now.leader_epoch == first.leader_epoch
-            && Some(now.high_watermark) < first.log_end
+            && now.high_watermark < first.log_end
             && clock.elapsed() < deadline
         {
             clock.sleep(REPLICATION_POLL_INTERVAL).await;

@@ -48,11 +48,11 @@ fn malformed_line_follows_the_error_policy() {
         node.ok(&["topic", "consume", "strict"]),
         "{\"n\":1,\"name\":\"a\"}\n"
     );
-    create(&node, "lenient", &[&from, types, "--errors=skip"]);
+    create(&node, "lenient", &[&from, types, "--on-error=skip"]);
     deployment(&node, "connector", "lenient", |row| {
         row["state"] == "finished" && row["records_failed"] == 1
     });
-    create(&node, "careful", &[&from, types, "--errors=dead-letter"]);
+    create(&node, "careful", &[&from, types, "--on-error=dead-letter"]);
     deployment(&node, "connector", "careful", |row| {
         row["state"] == "finished" && row["records_failed"] == 1
     });

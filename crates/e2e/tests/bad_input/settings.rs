@@ -412,7 +412,7 @@ fn connector_usage_errors_are_refused(node: &Node) {
         &["\"path\" is not a setting", "expected NAME=VALUE"],
     );
     usage(
-        &["--type", "file", "--topic", "t", "--errors", "later"],
+        &["--type", "file", "--topic", "t", "--on-error", "later"],
         &["'later'", "fail, skip, dead-letter"],
     );
     usage(

@@ -171,7 +171,7 @@ impl Shared {
         partition: &Partition,
         mut remote: Manifest,
     ) -> Result<Manifest, Error> {
-        // Manifests of earlier versions do not list the open transactions.
+        // The producer snapshot also has the transactions that began before the first upload.
         if let Some(snapshot) = self.last_snapshot(partition, &remote).await? {
             remote.open = OpenTransaction::in_snapshot(&partition.name, &snapshot)?;
         }

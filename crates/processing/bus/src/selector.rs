@@ -64,10 +64,10 @@ pub fn header<'a>(records: &'a Columns, at: usize, name: &str) -> Option<&'a str
     std::str::from_utf8(values.last()?.1?).ok()
 }
 
-/// Returns the rule and the target of a dead letter. Those of earlier versions name no target.
+/// Returns the rule and the target of a dead letter.
 pub fn failed_target(records: &Columns, at: usize) -> Option<(String, String)> {
     let rule = header(records, at, "millstream.deployment")?.strip_prefix("rule/")?;
-    let target = header(records, at, TARGET_HEADER).unwrap_or(crate::spec::DEFAULT_TARGET);
+    let target = header(records, at, TARGET_HEADER)?;
     Some((rule.to_owned(), target.to_owned()))
 }
 

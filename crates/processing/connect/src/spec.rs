@@ -24,7 +24,7 @@ pub struct Spec {
     pub partitions: i32,
     /// Handling of records that cannot be processed: "fail" stops the connector, "skip" counts and
     /// skips the record, "dead-letter" writes it to the dead-letter topic with its cause.
-    #[serde(default, alias = "errors")]
+    #[serde(default)]
     pub on_error: ErrorPolicy,
     /// Topic for dead letters. The default is the connector's name followed by "-dead-letters".
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -49,13 +49,8 @@ impl Spec {
     /// Returns the JSON Schema of a spec, without the settings of its type.
     #[must_use]
     pub fn schema() -> &'static Value {
-        static SCHEMA: LazyLock<Value> = LazyLock::new(|| {
-            let mut schema = schemars::schema_for!(Spec).to_value();
-            // `errors` is the former name of `on_error`, and stored specs have it.
-            schema["properties"]["errors"] = schema["properties"]["on_error"].clone();
-            schema["properties"]["errors"]["deprecated"] = Value::Bool(true);
-            schema
-        });
+        static SCHEMA: LazyLock<Value> =
+            LazyLock::new(|| schemars::schema_for!(Spec).to_value());
         &SCHEMA
     }
 

@@ -201,8 +201,8 @@ fn invalid_fields_are_reported_with_value_and_expectation() {
             "type: expected a value; it is required",
         ),
         (
-            json!({"type": "echo", "topics": "t", "errors": "explode", "settings": {"count": true}}),
-            "errors is \"explode\": expected one of [fail,skip,dead-letter]; topics is \"t\": expected a value of type array; settings.count is true: expected a value of type integer",
+            json!({"type": "echo", "topics": "t", "on_error": "explode", "settings": {"count": true}}),
+            "on_error is \"explode\": expected one of [fail,skip,dead-letter]; topics is \"t\": expected a value of type array; settings.count is true: expected a value of type integer",
         ),
     ];
     for (spec, expected) in cases {

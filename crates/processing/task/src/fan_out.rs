@@ -62,8 +62,7 @@ pub struct Lane {
     pub input: String,
     /// Set if the input records are dead letters, of whose cause only the origin is kept.
     pub reads_dead_letters: bool,
-    /// Offsets to read. Without a span, the lane continues at the offsets of the deployment's
-    /// consumer group, where earlier versions stored them.
+    /// Offsets to read. Without a span, the lane reads the whole log.
     pub span: Option<Span>,
     /// Condition for the records.
     pub filter: Filter,

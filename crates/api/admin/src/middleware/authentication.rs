@@ -77,7 +77,7 @@ pub async fn authenticate_client(
     next.run(Request::from_parts(parts, body)).await
 }
 
-/// Adopts the identity in the request of another node. Nodes of earlier versions send none.
+/// Adopts the identity in the request of another node. A request without one is anonymous.
 pub async fn adopt_identity(
     State(node): State<Arc<Node>>,
     mut request: Request,

@@ -304,7 +304,7 @@ async fn print_status(node: &Node, client: &Client) -> Result<(), Error> {
         return Ok(());
     }
     report_balancer(&nodes);
-    // An older node does not have this route.
+    // The status of the nodes is useful even if the moves are not available.
     let moves = client
         .get("/v1/cluster/moves")
         .await

@@ -125,7 +125,7 @@ struct Routing {
     #[arg(long, short)]
     partitions: Option<i32>,
     /// The policy for records that cannot be processed.
-    #[arg(long, alias = "errors", value_parser = ["fail", "skip", "dead-letter"])]
+    #[arg(long, value_parser = ["fail", "skip", "dead-letter"])]
     on_error: Option<String>,
     /// The topic for records that cannot be processed, with `--on-error dead-letter`.
     #[arg(long)]
@@ -275,10 +275,6 @@ fn body(from: &Settings, routing: &Routing) -> Result<Value, Error> {
         .file
         .as_deref()
         .map_or_else(|| Ok(Map::new()), read_object)?;
-    if routing.on_error.is_some() {
-        // The flag also replaces the former name of the field.
-        spec.remove("errors");
-    }
     let given = [
         ("type", from.kind.as_ref().map(|kind| json!(kind))),
         (

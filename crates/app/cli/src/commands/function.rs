@@ -201,7 +201,7 @@ async fn deploy(node: &Node, deploy: Deploy) -> Result<(), Error> {
         "commit_interval_ms": deploy.commit_interval_ms,
         "from": if deploy.from_latest { "latest" } else { "earliest" },
     });
-    // Nodes of the previous version refuse these fields, so only a function that needs them has them.
+    // Fields without a value keep their defaults.
     for (name, value) in [
         ("state", json!(deploy.state.spec())),
         ("tables", json!(deploy.tables)),

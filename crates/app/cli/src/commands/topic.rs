@@ -199,7 +199,7 @@ fn parse_replicas(text: &str) -> Result<i16, &'static str> {
     }
 }
 
-/// Adds the field only if it is set, because older nodes refuse it.
+/// Adds the field only if it is set.
 fn with_replicas(mut body: Value, replicas: Option<i16>) -> Value {
     if let Some(replicas) = replicas {
         body["replicas"] = json!(replicas);

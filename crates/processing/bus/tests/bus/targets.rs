@@ -4,8 +4,9 @@ use crate::endpoint::Endpoint;
 use crate::harness::{Harness, event, put, until};
 use millstream_bus::{DEAD_LETTER_TOPIC, Repeat};
 use millstream_record::Columns;
-use millstream_task::{CommittedOffset, DeploymentKey, DeploymentStore, State, Topics, secret};
-use millstream_types::{ErrorKind, LeaderEpoch, Offset, TimestampMs, TopicPartition};
+use millstream_secret as secret;
+use millstream_task::{DeploymentKey, State, Topics};
+use millstream_types::{ErrorKind, TimestampMs, TopicPartition};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -139,36 +140,6 @@ async fn idle_rules_commit_nothing_and_a_paused_one_catches_up() {
             .filter(|key| key.ends_with(b"/done"))
             .count(),
         2
-    );
-}
-
-#[tokio::test]
-async fn a_rule_of_the_previous_version_continues_at_its_group() {
-    let harness = Harness::new().await;
-    harness.produce("t", &[r#"{"n": 1}"#, r#"{"n": 2}"#]).await;
-    let committed = CommittedOffset {
-        partition: first_partition(&harness, "t"),
-        offset: Offset(1),
-        leader_epoch: LeaderEpoch::NONE,
-        metadata: String::new(),
-    };
-    harness
-        .topics
-        .commit("millstream-rule-r", &[committed])
-        .await
-        .unwrap();
-    let stored = json!({"key": {"kind": "rule", "name": "r"}, "generation": 1, "restarts": 0, "state": "running",
-        "history": [], "spec": {"input": {"topic": "t"}, "pattern": {"n": [1, 2]}, "target": {"topic": "out"}}});
-    harness
-        .store
-        .put(serde_json::from_value(stored).unwrap())
-        .await
-        .unwrap();
-    drained(&harness).await;
-    assert_eq!(harness.values("out"), [json!({"n": 2})]);
-    assert_eq!(
-        harness.topics.committed_offset("millstream-rule-r", "t", 0),
-        None
     );
 }
 

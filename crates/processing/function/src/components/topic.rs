@@ -10,7 +10,7 @@
 //! with its disk.
 //!
 //! To delete unused components, the store appends the others again and moves the log start. The
-//! timestamp of a chunk is the time at which it was written, or 0 from earlier versions.
+//! timestamp of a chunk is the time at which it was written.
 
 use super::ComponentStore;
 use crate::Error;
@@ -24,8 +24,6 @@ use millstream_wasm::ComponentHash;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-/// Topic for components.
-pub const COMPONENTS_TOPIC: &str = "__millstream_components";
 /// Size of a chunk in bytes. With its key and headers it is well below the default
 /// `max.message.bytes`. Stored: readers accept any size.
 const CHUNK_BYTES: usize = 512 << 10;

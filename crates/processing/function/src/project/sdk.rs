@@ -95,9 +95,6 @@ pub(super) fn update(project: &Path, language: Language) -> Result<(), Error> {
     }
     let folder = project.join(folder);
     if language == Language::JavaScript {
-        // Earlier versions had other files here, and an interface must not exist twice. The folder
-        // may be missing.
-        let _ = std::fs::remove_dir_all(folder.join("wit"));
         write(&folder.join("wit/deps/transform.wit"), WIT)?;
     }
     files.iter().try_for_each(|&(path, content)| match path {

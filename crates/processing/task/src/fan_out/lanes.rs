@@ -107,7 +107,7 @@ impl Lanes {
                 }
                 let input = (lane.input.as_str(), partition);
                 // This also waits for the lane's last transaction.
-                let position = self.position(lane, &topic, partition).await?;
+                let position = self.position(lane, partition).await?;
                 let offset = match to {
                     _ if lane.end(partition) != NO_END => lane.end(partition),
                     Some(to) => start::resolve(topics, input, to).await?,
@@ -136,7 +136,7 @@ impl Lanes {
         for lane in &plan.lanes {
             let topic = self.input(lane)?;
             for partition in topic.topic_partitions() {
-                let position = self.position(lane, &topic, partition).await?;
+                let position = self.position(lane, partition).await?;
                 let offsets = position.unwrap_or(Offset(0))..lane.end(partition);
                 total += self.context.topics.count(partition, offsets).await?;
             }
@@ -164,12 +164,8 @@ impl Lanes {
     pub(super) async fn position(
         &self,
         lane: &Lane,
-        topic: &TopicView,
         partition: TopicPartition,
     ) -> Result<Option<Offset>, Error> {
-        if lane.span.is_none() {
-            self.adopt_group(lane, topic).await?;
-        }
         let table = self
             .shared
             .store
@@ -184,28 +180,5 @@ impl Lanes {
         } else {
             stored.max(start)
         })
-    }
-
-    /// Moves the offsets that an earlier version has committed to a consumer group into the store.
-    async fn adopt_group(&self, lane: &Lane, topic: &TopicView) -> Result<(), Error> {
-        let topics = &self.context.topics;
-        let store = &self.shared.store;
-        let group = self.key.group();
-        let partitions: Vec<_> = topic.topic_partitions().collect();
-        topics.abort(&group).await?;
-        let committed = topics.committed(&group, &partitions).await?;
-        if committed.iter().all(Option::is_none) {
-            return Ok(());
-        }
-        let table = store.load(&self.context, self.owner.epoch).await?;
-        let mut changes = Vec::new();
-        for (partition, committed) in partitions.into_iter().zip(committed) {
-            let cursor = self.cursor(lane, partition);
-            let newer = committed.filter(|_| committed > table.offset(&cursor));
-            changes.extend(newer.map(|offset| store::mark(&cursor, offset, None)));
-        }
-        drop(table);
-        store.write(&self.context, changes).await?;
-        topics.delete_group(&group).await
     }
 }
