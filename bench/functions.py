@@ -9,7 +9,7 @@ The input is that of peers/streams: 6.5 M JSON events of 105 bytes. CPU time cov
 and the whole node for Millstream. The first 1.5 M records are not measured.
 
 Options: --cases a,b of filter, count, avro, lookup, sql (skipped by a binary without SQL), produce, http; --engines a,b of streams, rust,
-rust-1.0.0, js, go, python; --rounds N (2); --records N and --warm N; --guarantee exactly-once (the default, as for functions) or
+rust-scanner, js, go, python; --rounds N (2); --records N and --warm N; --guarantee exactly-once (the default, as for functions) or
 at-least-once, for both sides; --write puts the table of that guarantee into functions.md.
 
 Environment: MILLSTREAM_BINARY (built with --release --no-default-features --features functions), BENCH_DIR and
@@ -36,14 +36,14 @@ FUNCTIONS = pathlib.Path(__file__).resolve().parent.parent / "functions"
 USERS = 10_000
 # For each comparison: its title, the spec of the conformance guest, and the engines with their goals as a share of Kafka Streams' CPU.
 COMPARISONS = {
-    "filter": ("JSON filter", {"settings": {"mode": "filter"}}, {"rust-1.0.0": 0.13, "rust": None, "js": 1.5, "go": 1.5, "python": 2.5}),
+    "filter": ("JSON filter", {"settings": {"mode": "filter"}}, {"rust-scanner": 0.13, "rust": None, "js": 1.5, "go": 1.5, "python": 2.5}),
     "count": ("count by key and minute", {"settings": {"mode": "window"}, "state": {}}, {"rust": 0.2, "js": 1.2}),
     "avro": ("Avro filter", {"settings": {"mode": "filter"}, "inputs": ["avro"], "values": "decoded"}, {"rust": 0.5}),
     "lookup": ("lookup in 10,000 keys", {"settings": {"mode": "join"}, "tables": ["users"]}, {"rust": 0.3}),
 }
 # Values of processing.guarantee in Kafka Streams.
 STREAMS_GUARANTEES = {"at-least-once": "at_least_once", "exactly-once": "exactly_once_v2"}
-NAMES = {"streams": "Kafka Streams", "rust-1.0.0": "Rust, own scanner (1.0.0)", "rust": "Rust", "js": "JavaScript", "go": "Go", "python": "Python"}
+NAMES = {"streams": "Kafka Streams", "rust-scanner": "Rust, own scanner", "rust": "Rust", "js": "JavaScript", "go": "Go", "python": "Python"}
 RUN_LIMIT_S = 420
 LOOK_S = 0.05
 # Markers around each guarantee's table in functions.md.
@@ -123,7 +123,7 @@ class Node(broker.Millstream):
         return self.call("POST", f"/subjects/{topic}-value/versions", {"schema": schema, "schemaType": kind})["id"]
 
     def deploy(self, name, engine, spec):
-        component = FUNCTIONS / {"rust": "conformance/conformance.wasm", "rust-1.0.0": "filter/filter.wasm"}.get(
+        component = FUNCTIONS / {"rust": "conformance/conformance.wasm", "rust-scanner": "filter/filter.wasm"}.get(
             engine, f"conformance-{engine}/conformance-{engine}.wasm")
         if not component.exists():
             subprocess.run([self.binary, "function", "build", component.parent], check=True, stdout=sys.stderr)

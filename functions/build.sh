@@ -1,9 +1,8 @@
 #!/bin/bash
 # Builds the functions in this folder next to their sources, and runs the tests of their sources.
 #
-#   build.sh              the guests of transform-2.0.0
+#   build.sh              all Rust functions
 #   build.sh NAME..       only the named functions
-# The components of filter, filter-js, flights-enrich and hostile were built for transform-1.0.0, and the tests need them to stay so.
 # BUILT_BY names the toolchain of the components in the repository. Another toolchain produces other bytes with the same behaviour.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
@@ -24,7 +23,7 @@ rust() { # folder, output, target, features
   cp "$CARGO_TARGET_DIR/$3/release/${1//-/_}.wasm" "$here/$1/$2.wasm"
 }
 
-for name in "${@:-conformance}"; do
+for name in "${@:-conformance filter flights-enrich hostile}"; do
   for folder in $name; do
     case $folder in
       filter-js | conformance-*) echo "$folder: use millstream function build" >&2; exit 1 ;;

@@ -118,10 +118,10 @@ fn recurse(depth: u64) -> u64 {
 
 /// Returns an output batch that announces four billion rows.
 fn huge_counts(records: usize) -> Vec<u8> {
-    let mut packed = b"MSOB\x01\x00\x15\x00".to_vec();
+    let mut packed = b"MSOB\x02\x00\x1b\x00".to_vec();
     packed.extend_from_slice(&(records as u32).to_le_bytes());
     packed.extend_from_slice(&[0xff; 12]);
-    packed.extend_from_slice(&[0; 8 + 21 * 8]);
+    packed.extend_from_slice(&[0; 8 + 27 * 8]);
     packed
 }
 

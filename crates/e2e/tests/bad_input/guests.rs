@@ -271,7 +271,7 @@ const ACTIONS: [(&str, &[&str]); 13] = [
     ),
     (
         "nonsense",
-        &["returned an invalid result", "this host reads version 1"],
+        &["returned an invalid result", "this host reads version 2"],
     ),
     (
         "empty",

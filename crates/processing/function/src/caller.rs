@@ -6,10 +6,10 @@ use crate::{Error, FunctionSpec, HttpClient, Input, Ports};
 use millstream_record::Columns;
 use millstream_runtime::Clock;
 use millstream_schema::{Schema, Validator, value_subject};
-use millstream_task::secret::{self, Secrets};
+use millstream_secret::{self as secret, Secrets};
 use millstream_task::{FunctionUse, OperatorError};
 use millstream_types::{ErrorKind, PartitionIndex, TopicPartition};
-use millstream_wasm::{Call, Context, Http, InstanceConfig, Processed, Version};
+use millstream_wasm::{Call, Context, Http, InstanceConfig, Processed};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -71,7 +71,7 @@ impl Caller {
             Some(Arc::new(HttpClient::new(runtime, function, &spec.http)?))
         };
         let compiled = ports.compiled(spec.hash(function)?).await?;
-        check_needs(function, spec, used_for, compiled.version())?;
+        check_needs(function, spec, used_for)?;
         let records_max = http.is_some().then(|| AtomicUsize::new(HTTP_RECORDS_FIRST));
         let config = InstanceConfig {
             function: function.to_owned(),
@@ -221,12 +221,11 @@ impl Caller {
     }
 }
 
-/// Refuses state, tables and HTTP where the use or the component cannot have them.
+/// Refuses state, tables and HTTP where the use cannot have them.
 fn check_needs(
     function: &str,
     spec: &FunctionSpec,
     used_for: Option<FunctionUse>,
-    version: Version,
 ) -> Result<(), Error> {
     let (need, is_allowed) = if spec.has_state() {
         ("state", used_for.is_none())
@@ -242,7 +241,6 @@ fn check_needs(
     };
     let function = function.to_owned();
     match used_for {
-        _ if version == Version::V1 => Err(Error::OldComponent { function, need }),
         Some(used_for) if !is_allowed => Err(Error::Use {
             function,
             need,

@@ -49,14 +49,6 @@ pub enum Error {
         topic: String,
         reason: String,
     },
-    /// The spec needs something that components of `transform-1.0.0` do not have.
-    #[error(
-        "function {function} is deployed with {need}, but its component was built for transform-1.0.0; build it with the SDK of a new project (`millstream function new`)"
-    )]
-    OldComponent {
-        function: String,
-        need: &'static str,
-    },
     /// The spec needs something that a use does not allow.
     #[error(
         "function {function} is deployed with {need}, which {used_for} cannot have; deploy its component under another name without {need}"
@@ -116,7 +108,6 @@ impl Error {
             Self::Spec { .. }
             | Self::Field { .. }
             | Self::Loop { .. }
-            | Self::OldComponent { .. }
             | Self::Use { .. }
             | Self::BadSchema { .. }
             | Self::File { .. }

@@ -57,7 +57,6 @@ impl Operator for FunctionOperator {
     }
 
     async fn tick(&mut self) -> Result<(), OperatorError> {
-        self.retained.tick();
         self.caller.tick();
         Ok(())
     }

@@ -4,11 +4,11 @@ use crate::logs::MaskedSink;
 use crate::{Logs, Ports};
 use millstream_record::Columns;
 use millstream_runtime::Clock;
-use millstream_task::secret::Secrets;
+use millstream_secret::Secrets;
 use millstream_telemetry::{Counter, Gauge, catalogue};
 use millstream_types::PartitionIndex;
 use millstream_wasm::{
-    Call, Compiled, Error, Instance, InstanceConfig, LogLevel, LogSink, Processed, Version,
+    Call, Compiled, Error, Instance, InstanceConfig, LogLevel, LogSink, Processed,
 };
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -51,19 +51,8 @@ pub enum Mode<'a> {
 /// Resources that the task of a partition holds between calls.
 #[derive(Default)]
 pub struct Retained {
-    /// A guest of version 1 may count on its variables, so each partition has its own.
-    worker: Option<Worker>,
     /// Turn of the function, while a large output is not written.
     pub permit: Option<OwnedSemaphorePermit>,
-}
-
-impl Retained {
-    /// Frees the instance if the engine has evicted it.
-    pub fn tick(&mut self) {
-        if let Some(worker) = &mut self.worker {
-            worker.tick();
-        }
-    }
 }
 
 impl Pool {
@@ -106,20 +95,16 @@ impl Pool {
         mut mode: Mode<'_>,
     ) -> Result<Processed, Error> {
         let is_inline = matches!(mode, Mode::Inline);
-        let own = match &mut mode {
-            Mode::Task(retained) => {
-                retained.permit = None;
-                retained.worker.take()
-            }
-            Mode::Shared | Mode::Inline => None,
-        };
+        if let Mode::Task(retained) = &mut mode {
+            retained.permit = None;
+        }
         // The semaphore is never closed.
         let _slot = if is_inline {
             None
         } else {
             self.slots.acquire().await.ok()
         };
-        let mut worker = own.map_or_else(|| self.take(), Ok)?;
+        let mut worker = self.take()?;
         *worker.log.origin.lock() = (call.topic.to_owned(), PartitionIndex(call.partition));
         worker.instance.set_inline(is_inline);
         let before = worker.instance.cpu();
@@ -129,10 +114,6 @@ impl Pool {
         let permit = worker.instance.take_permit();
         if let Mode::Task(retained) = mode {
             retained.permit = permit;
-            if self.compiled.version() == Version::V1 {
-                retained.worker = Some(worker);
-                return result;
-            }
         }
         self.put_back(worker);
         result

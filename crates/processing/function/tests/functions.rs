@@ -10,7 +10,7 @@ use millstream_function::{ComponentStore, Functions, Logs, Ports, TopicComponent
 use millstream_record::{Columns, Outcome};
 use millstream_runtime::Runtime;
 use millstream_schema::{MemorySchemas, SchemaType};
-use millstream_task::memory::{MemoryDeployments, MemoryTopics};
+use millstream_task_memory::{MemoryDeployments, MemoryTopics};
 use millstream_task::{
     Config, Deployment, DeploymentKey, DeploymentKind, DeploymentState, Host, State, Topics,
 };
@@ -476,7 +476,7 @@ async fn an_invalid_component_is_not_stored() {
     assert_eq!(error.kind(), ErrorKind::Invalid);
     assert!(
         node.topics
-            .topic(millstream_function::COMPONENTS_TOPIC)
+            .topic(COMPONENTS_TOPIC)
             .is_none()
     );
 }
@@ -537,13 +537,13 @@ async fn components_are_chunked_verified_and_found_by_another_reader() {
     );
     let hash = store.put(large.clone()).await.unwrap();
     let written = topics
-        .records(millstream_function::COMPONENTS_TOPIC, 0)
+        .records(COMPONENTS_TOPIC, 0)
         .len();
     assert_eq!(written, 6);
     assert_eq!(store.put(large.clone()).await.unwrap(), hash);
     assert_eq!(
         topics
-            .records(millstream_function::COMPONENTS_TOPIC, 0)
+            .records(COMPONENTS_TOPIC, 0)
             .len(),
         written,
         "it is there already"
@@ -567,7 +567,7 @@ async fn an_upload_recreates_a_lost_topic() {
     let two = Bytes::from_static(b"two");
     let hash = store.put(one.clone()).await.unwrap();
     store.put(two.clone()).await.unwrap();
-    topics.delete_topic(millstream_function::COMPONENTS_TOPIC);
+    topics.delete_topic(COMPONENTS_TOPIC);
     assert_eq!(
         store.get(hash).await.unwrap_err().kind(),
         ErrorKind::NotFound
@@ -575,7 +575,7 @@ async fn an_upload_recreates_a_lost_topic() {
     assert_eq!(store.put(one.clone()).await.unwrap(), hash);
     assert_eq!(store.get(hash).await.unwrap(), one);
     // Records can also disappear from a topic that still exists.
-    topics.delete_before(millstream_function::COMPONENTS_TOPIC, 0, Offset(1));
+    topics.delete_before(COMPONENTS_TOPIC, 0, Offset(1));
     assert_eq!(store.put(one.clone()).await.unwrap(), hash);
     assert_eq!(store.get(hash).await.unwrap(), one);
 }
@@ -586,7 +586,7 @@ async fn a_partial_upload_is_absent_and_a_mismatch_is_corrupt() {
     let store = TopicComponents::new(topics.clone(), Runtime::real().clock);
     store.put(Bytes::from_static(b"first")).await.unwrap();
     let partition = topics
-        .topic(millstream_function::COMPONENTS_TOPIC)
+        .topic(COMPONENTS_TOPIC)
         .unwrap()
         .topic_partitions()
         .next()
@@ -624,23 +624,27 @@ async fn functions_take_turns_when_memory_or_instances_are_short_and_lose_nothin
         },
     ] {
         let node = Node::with(limits);
-        node.topic("events", 3).await;
+        let component = node.upload("hostile/hostile.wasm").await;
+        let names = ["f", "g", "h"];
         // Each instance keeps more than 5 MiB after its first batch.
-        let spec = json!({
-            "component": node.upload("hostile/hostile.wasm").await, "inputs": ["events"], "outputs": ["out"],
-            "settings": {"deed": "leak"}, "on_error": "skip",
-        });
-        node.host.deploy(key("f"), spec).await.unwrap();
-        let status = || node.host.deployment_status(&key("f")).unwrap();
-        for (partition, count) in (0..3).zip(1..) {
-            node.produce("events", partition, &["one"]).await;
+        for name in names {
+            node.topic(name, 1).await;
+            let spec = json!({
+                "component": component, "inputs": [name], "outputs": ["out"],
+                "settings": {"deed": "leak"}, "on_error": "skip",
+            });
+            node.host.deploy(key(name), spec).await.unwrap();
+        }
+        let status = |name: &str| node.host.deployment_status(&key(name)).unwrap();
+        for name in names {
+            node.produce(name, 0, &["one"]).await;
             until("the record is processed", || {
-                status().counts.records_in >= count
+                status(name).counts.records_in >= 1
             })
             .await;
+            assert_eq!(status(name).counts.records_failed, 0);
         }
-        assert_eq!(status().counts.records_failed, 0);
-        assert_eq!(status().last_error.unwrap().kind, ErrorKind::Exhausted);
+        assert_eq!(status("h").last_error.unwrap().kind, ErrorKind::Exhausted);
     }
 }
 

@@ -1,4 +1,4 @@
-//! Everything that a guest of version 2 gets and returns besides records.
+//! Everything that a guest gets and returns besides records.
 
 use millstream_record::Outcome;
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 use crate::Error;
 use crate::engine::Shared;
 use crate::host::{Host, linker};
-use crate::imports::{self, Version};
+use crate::imports;
 use sha2::{Digest, Sha256};
 use std::fmt;
 use std::str::FromStr;
@@ -52,7 +52,6 @@ impl FromStr for ComponentHash {
 pub struct Compiled {
     hash: ComponentHash,
     from_cache: bool,
-    version: Version,
     pub(crate) wasi: bool,
     pub(crate) pre: InstancePre<Host>,
     pub(crate) engine: Arc<Shared>,
@@ -69,9 +68,9 @@ impl Compiled {
         component: &Component,
         from_cache: bool,
     ) -> Result<Self, Error> {
-        let version = imports::exported_version(component, &engine.wasmtime)?;
-        let wasi = imports::check(component, &engine.wasmtime, version)?;
-        let pre = linker(&engine, version, wasi)?
+        imports::check_exports(component, &engine.wasmtime)?;
+        let wasi = imports::check(component, &engine.wasmtime)?;
+        let pre = linker(&engine, wasi)?
             .instantiate_pre(component)
             .map_err(|error| Error::Import {
                 import: format!("{error:#}"),
@@ -81,7 +80,6 @@ impl Compiled {
         Ok(Self {
             hash,
             from_cache,
-            version,
             wasi,
             pre,
             engine,
@@ -92,12 +90,6 @@ impl Compiled {
     #[must_use]
     pub fn hash(&self) -> ComponentHash {
         self.hash
-    }
-
-    /// Returns the version of the interface that the component exports.
-    #[must_use]
-    pub fn version(&self) -> Version {
-        self.version
     }
 
     /// Returns whether the code came from the disk cache.

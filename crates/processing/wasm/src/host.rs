@@ -2,11 +2,12 @@
 
 use crate::cpu::Meter;
 use crate::engine::Shared;
+use crate::imports::interface;
 use crate::limits::{REQUESTS_PER_CALL, REQUESTS_PER_RECORD};
 use crate::lines::{InstanceLog, LogLevel, StdioLog};
 use crate::packed::fields;
 use crate::pool::Lease;
-use crate::{Error, InstanceConfig, Tables, Version, http};
+use crate::{Error, InstanceConfig, Tables, http};
 use std::sync::Arc;
 use tokio::sync::OwnedSemaphorePermit;
 use wasmtime::component::{ComponentType, Lift, Linker, ResourceTable, WasmList, WasmStr};
@@ -237,11 +238,11 @@ impl From<Level> for LogLevel {
     }
 }
 
-/// Creates a linker with the imports of a version, and with WASI if the component needs it.
-pub(crate) fn linker(engine: &Shared, version: Version, wasi: bool) -> Result<Linker<Host>, Error> {
+/// Creates a linker with the imports of functions, and with WASI if the component needs it.
+pub(crate) fn linker(engine: &Shared, wasi: bool) -> Result<Linker<Host>, Error> {
     let linked = || -> wasmtime::Result<Linker<Host>> {
         let mut linker = Linker::new(&engine.wasmtime);
-        linker.instance(&version.interface("sink"))?.func_wrap(
+        linker.instance(&interface("sink"))?.func_wrap(
             "emit",
             |mut store: StoreContextMut<'_, Host>, (batch,): (WasmList<u8>,)| {
                 store.data_mut().reserve_output(batch.len())?;
@@ -250,7 +251,7 @@ pub(crate) fn linker(engine: &Shared, version: Version, wasi: bool) -> Result<Li
                 Ok(())
             },
         )?;
-        linker.instance(&version.interface("logger"))?.func_wrap(
+        linker.instance(&interface("logger"))?.func_wrap(
             "log",
             |store: StoreContextMut<'_, Host>, (level, message): (Level, WasmStr)| {
                 let text = message.to_str(&store)?;
@@ -258,8 +259,7 @@ pub(crate) fn linker(engine: &Shared, version: Version, wasi: bool) -> Result<Li
                 Ok(())
             },
         )?;
-        if version == Version::V2 {
-            linker.instance(&version.interface("tables"))?.func_wrap(
+            linker.instance(&interface("tables"))?.func_wrap(
                 "get",
                 |store: StoreContextMut<'_, Host>, (table, keys): (u32, WasmList<u8>)| {
                     Ok((store.data().look_up(table, keys.as_le_slice(&store))?,))
@@ -267,7 +267,7 @@ pub(crate) fn linker(engine: &Shared, version: Version, wasi: bool) -> Result<Li
             )?;
             let compute = engine.runtime.compute.clone();
             linker
-                .instance(&version.interface("http"))?
+                .instance(&interface("http"))?
                 .func_wrap_async(
                     "send",
                     move |mut store: StoreContextMut<'_, Host>, (requests,): (Vec<u8>,)| {
@@ -278,7 +278,6 @@ pub(crate) fn linker(engine: &Shared, version: Version, wasi: bool) -> Result<Li
                         })
                     },
                 )?;
-        }
         if wasi {
             wasmtime_wasi::p2::add_to_linker_async(&mut linker)?;
         }

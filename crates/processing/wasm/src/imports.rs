@@ -8,35 +8,17 @@ use wasmtime::component::types::ComponentItem;
 /// Interface that a function must export.
 pub const TRANSFORM: &str = "millstream:transform/transform";
 
-/// Major version of the WIT package that a component implements.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Version {
-    /// `transform-1.0.0`: records only.
-    V1,
-    /// `transform-2.0.0`: also state, timers, tables and HTTP.
-    V2,
+/// Interfaces of the package that a function may import.
+const IMPORTS: [&str; 4] = ["sink", "logger", "http", "tables"];
+
+/// Returns the full name of an interface of the package.
+pub(crate) fn interface(name: &str) -> String {
+    format!("{}0.0", prefix(name))
 }
 
-impl Version {
-    /// Returns the full name of an interface of the package.
-    pub(crate) fn interface(self, name: &str) -> String {
-        format!("{}0.0", self.prefix(name))
-    }
-
-    /// Returns the part of an interface's full name that all minor versions share.
-    fn prefix(self, name: &str) -> String {
-        match self {
-            Self::V1 => format!("millstream:transform/{name}@1."),
-            Self::V2 => format!("millstream:transform/{name}@2."),
-        }
-    }
-
-    const fn imports(self) -> &'static [&'static str] {
-        match self {
-            Self::V1 => &["sink", "logger"],
-            Self::V2 => &["sink", "logger", "http", "tables"],
-        }
-    }
+/// Returns the part of an interface's full name that all minor versions share.
+fn prefix(name: &str) -> String {
+    format!("millstream:transform/{name}@2.")
 }
 
 /// Description of the allowed imports for error messages.
@@ -52,15 +34,12 @@ const WASI: [&str; 6] = [
 ];
 
 /// Checks the imports. Returns whether the component uses WASI.
-pub fn check(component: &Component, engine: &Engine, version: Version) -> Result<bool, Error> {
+pub fn check(component: &Component, engine: &Engine) -> Result<bool, Error> {
     let component_type = component.component_type();
     let mut wasi = false;
     for (name, _) in component_type.imports(engine) {
         let of_wasi = WASI.iter().any(|prefix| name.starts_with(prefix));
-        let ours = version
-            .imports()
-            .iter()
-            .any(|interface| name.starts_with(&version.prefix(interface)));
+        let ours = IMPORTS.iter().any(|ours| name.starts_with(&prefix(ours)));
         if !of_wasi && !ours {
             return Err(Error::Import {
                 import: name.to_owned(),
@@ -72,14 +51,13 @@ pub fn check(component: &Component, engine: &Engine, version: Version) -> Result
     Ok(wasi)
 }
 
-/// Checks the exports, and returns their version.
-pub fn exported_version(component: &Component, engine: &Engine) -> Result<Version, Error> {
+/// Checks the exports.
+pub fn check_exports(component: &Component, engine: &Engine) -> Result<(), Error> {
     let component_type = component.component_type();
     for (name, export) in component_type.exports(engine) {
-        let is_exported = |version: &Version| name.starts_with(&version.prefix("transform"));
-        let Some(version) = [Version::V1, Version::V2].into_iter().find(is_exported) else {
+        if !name.starts_with(&prefix("transform")) {
             continue;
-        };
+        }
         let ComponentItem::ComponentInstance(instance) = export.ty else {
             return Err(Error::Export {
                 expected: TRANSFORM,
@@ -94,7 +72,7 @@ pub fn exported_version(component: &Component, engine: &Engine) -> Result<Versio
                 });
             }
         }
-        return Ok(version);
+        return Ok(());
     }
     let names: Vec<String> = component_type
         .exports(engine)

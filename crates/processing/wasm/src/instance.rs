@@ -3,12 +3,12 @@
 use crate::cpu::{Meter, Metered};
 use crate::host::{Host, LimitExceeded};
 use crate::http::ServerUnavailable;
-use crate::imports::TRANSFORM;
+use crate::imports::{TRANSFORM, interface};
 use crate::limits::{HOSTCALL_BYTES, LARGE_OUTPUT_BYTES, LARGE_OUTPUT_RECORDS, Limits};
-use crate::lines::{InstanceLog, LogLevel, LogSink};
-use crate::packed::{Assembler, OUTPUTS_MAX, pack, pack_call};
+use crate::lines::{InstanceLog, LogSink};
+use crate::packed::{Assembler, OUTPUTS_MAX, pack_call};
 use crate::pool::MemoryShortage;
-use crate::{Call, Compiled, Context, Error, Http, Processed, Version};
+use crate::{Call, Compiled, Context, Error, Http, Processed};
 use millstream_record::{Columns, Outcome};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ pub struct InstanceConfig {
     pub limits: Limits,
     /// Receiver of the function's log messages.
     pub log: Arc<dyn LogSink>,
-    /// Use of the function, for guests of version 2.
+    /// Use of the function.
     pub context: Context,
     /// Sender of the function's HTTP requests, if it may send any.
     pub http: Option<Arc<dyn Http>>,
@@ -133,8 +133,7 @@ impl Instance {
     /// Errors of kind `Guest` are caused by the guest. The whole batch failed then, and the
     /// instance was discarded unless `process` returned the error normally.
     pub async fn call(&mut self, records: &Columns, call: &Call<'_>) -> Result<Processed, Error> {
-        let may_have_leaked = self.compiled.version() == Version::V2
-            && self
+        let may_have_leaked = self
                 .live
                 .as_ref()
                 .is_some_and(|live| live.store.data().is_processing);
@@ -197,13 +196,8 @@ impl Instance {
 
     fn pack(&self, records: &Columns, call: &Call<'_>) -> Result<Vec<u8>, Error> {
         let mut packed = Vec::new();
-        let fits = match self.compiled.version() {
-            Version::V1 => pack(records, &mut packed),
-            Version::V2 => {
-                let now = self.compiled.engine.runtime.clock.now();
-                pack_call(records, call, now.0, &mut packed)
-            }
-        };
+        let now = self.compiled.engine.runtime.clock.now();
+        let fits = pack_call(records, call, now.0, &mut packed);
         fits.then_some(packed).ok_or_else(|| Error::BatchTooLarge {
             function: self.config.function.clone(),
             bytes: records.payload_bytes(),
@@ -238,17 +232,8 @@ impl Instance {
     /// Frees the instance if the pool has evicted it to make room for others. The next batch gets a
     /// new instance.
     pub fn release_if_evicted(&mut self) {
-        if self
-            .live
-            .take_if(|live| live.store.data().memory.lease.is_evicted())
-            .is_some()
-        {
-            warn_of_replacement(
-                &self.compiled,
-                &self.lines,
-                "the node needs its memory for other instances (function.memory.bytes)",
-            );
-        }
+        self.live
+            .take_if(|live| live.store.data().memory.lease.is_evicted());
     }
 
     /// Returns the number of instantiations. Each one after the first follows a trap or excessive
@@ -363,7 +348,7 @@ async fn start(
         .get_export_index(
             &mut *store,
             None,
-            compiled.version().interface("transform").as_str(),
+            interface("transform").as_str(),
         )
         .ok_or_else(|| export("it is missing".into()))?;
     let mut index = |name: &str| {
@@ -380,21 +365,11 @@ async fn start(
         .get_typed_func(&mut *store, process)
         .map_err(|error| typed("process", error))?;
     let settings = config.settings.clone();
-    let answer = match compiled.version() {
-        Version::V1 => {
-            let configure: Configure<(String,)> = instance
-                .get_typed_func(&mut *store, configure)
-                .map_err(|error| typed("configure", error))?;
-            configure.call_async(&mut *store, (settings,)).await
-        }
-        Version::V2 => {
-            let configure: Configure<(String, String)> = instance
-                .get_typed_func(&mut *store, configure)
-                .map_err(|error| typed("configure", error))?;
-            let context = config.context.to_json(&config.function);
-            configure.call_async(&mut *store, (settings, context)).await
-        }
-    };
+    let configure: Configure<(String, String)> = instance
+        .get_typed_func(&mut *store, configure)
+        .map_err(|error| typed("configure", error))?;
+    let context = config.context.to_json(&config.function);
+    let answer = configure.call_async(&mut *store, (settings, context)).await;
     let (answer,) = answer.map_err(StartError::Guest)?;
     Ok((answer, process))
 }
@@ -461,13 +436,6 @@ impl Invocation {
             ),
         };
         let outgrown = store.data().memory.used > config.limits.recycle_threshold_bytes();
-        if keep && outgrown {
-            warn_of_replacement(
-                &compiled,
-                &store.data().lines,
-                "it uses more than three quarters of its limit memory_bytes",
-            );
-        }
         store.data_mut().tables = None;
         CallResult {
             permit: store.data_mut().permit.take(),
@@ -482,18 +450,6 @@ fn is_large(outcome: &Outcome) -> bool {
     let outputs = outcome.outputs.iter().map(|output| &output.records);
     outputs.clone().map(Columns::payload_bytes).sum::<usize>() > LARGE_OUTPUT_BYTES
         || outputs.map(Columns::len).sum::<usize>() > LARGE_OUTPUT_RECORDS
-}
-
-/// Tells the author of a function that counts or removes duplicates in its variables that they are
-/// gone. Version 2 has keyed state for that, so a replacement is routine.
-fn warn_of_replacement(compiled: &Compiled, lines: &InstanceLog, reason: &str) {
-    if compiled.version() == Version::V2 {
-        return;
-    }
-    lines.write(
-        LogLevel::Warn,
-        &format!("the instance is replaced and loses its variables, because {reason}"),
-    );
 }
 
 fn metered<F: Future>(meter: &Arc<Meter>, call: F) -> Metered<F> {

@@ -28,7 +28,6 @@ pub use compiled::{Compiled, ComponentHash};
 pub use engine::Engine;
 pub use error::Error;
 pub use http::{Http, HttpRequest, HttpResponse};
-pub use imports::Version;
 pub use instance::{Instance, InstanceConfig};
 pub use limits::{EngineLimits, Limits};
 pub use lines::{LogLevel, LogSink};

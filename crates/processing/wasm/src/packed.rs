@@ -8,7 +8,7 @@ mod pack;
 mod unpack;
 
 pub use assemble::{Assembler, InvalidOutput, OUTPUTS_MAX, truncate};
-pub use pack::{pack, pack_call};
+pub use pack::pack_call;
 pub use unpack::{Chunk, Malformed};
 
 /// First bytes of an input batch.
@@ -38,28 +38,12 @@ const KEYS_LATIN1: u32 = 1;
 const VALUES_LATIN1: u32 = 2;
 /// Flag: the new state values are Latin-1 text.
 const STATES_LATIN1: u32 = 4;
-
-/// Numbers that differ between the versions of the format. Version 2 only appends to version 1.
-struct Layout {
-    version: u16,
-    /// Size of the input header before the section table.
-    input_header: usize,
-    input_sections: u16,
-    output_sections: u16,
-}
-
-const V1: Layout = Layout {
-    version: 1,
-    input_header: 24,
-    input_sections: 15,
-    output_sections: 21,
-};
-const V2: Layout = Layout {
-    version: 2,
-    input_header: 48,
-    input_sections: 25,
-    output_sections: 27,
-};
+/// Version of the format.
+const VERSION: u16 = 2;
+/// Size of the input header before the section table.
+const INPUT_HEADER: usize = 48;
+const INPUT_SECTIONS: u16 = 25;
+const OUTPUT_SECTIONS: u16 = 27;
 
 /// Parts that a row takes from its input record.
 mod inherits {

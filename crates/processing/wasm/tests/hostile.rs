@@ -201,7 +201,7 @@ async fn an_instance_that_leaks_is_replaced_before_its_limit() {
         ..Limits::default()
     };
     let log = Arc::new(RecordedLogs::default());
-    let mut instance = instance_with(&hostile(&engine).await, "\"leak\"", limits, log.clone());
+    let mut instance = instance_with(&hostile(&engine).await, "\"leak\"", limits, log);
     for _ in 0..20 {
         instance.process(&records(&["a"])).await.unwrap();
     }
@@ -209,11 +209,6 @@ async fn an_instance_that_leaks_is_replaced_before_its_limit() {
         (2..=10).contains(&instance.started()),
         "{}",
         instance.started()
-    );
-    assert!(
-        log.lines()[0].1.contains("loses its variables"),
-        "{:?}",
-        log.lines()
     );
 }
 

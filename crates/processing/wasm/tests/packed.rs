@@ -3,7 +3,7 @@
 
 use millstream::{Batch, Output as Guest};
 use millstream_record::Columns;
-use millstream_wasm::packed::{Assembler, InvalidOutput, pack, pack_call};
+use millstream_wasm::packed::{Assembler, InvalidOutput, pack_call};
 use millstream_wasm::{Call, Failure, NO_STATE, Output, State, StateChange};
 use proptest::collection::vec;
 use proptest::option;
@@ -210,7 +210,7 @@ fn sixteen_digits_in_a_row_are_flagged_at_every_position() {
             Some(format!("{}{}", "x".repeat(at), "7".repeat(digits)).as_bytes()),
             [],
         );
-        assert!(pack(&input, &mut packed));
+        assert!(pack_call(&input, &Call::default(), 0, &mut packed));
         assert_eq!(packed[16] & 4 != 0, digits == 16, "{digits} digits at {at}");
     }
 }
@@ -219,7 +219,7 @@ fn sixteen_digits_in_a_row_are_flagged_at_every_position() {
 fn digits_of_several_values_are_not_flagged() {
     let input = columns(&vec![(0, None, Some(b"1234".to_vec()), Vec::new()); 8]);
     let mut packed = Vec::new();
-    assert!(pack(&input, &mut packed));
+    assert!(pack_call(&input, &Call::default(), 0, &mut packed));
     assert_eq!(packed[16] & 4, 0);
 }
 
@@ -347,7 +347,7 @@ proptest! {
 
     #[test]
     fn random_bytes_after_a_valid_header_never_panic(noise in vec(any::<u8>(), 0..400), records in 0..5u32) {
-        let mut packed = b"MSOB\x01\x00\x15\x00".to_vec();
+        let mut packed = b"MSOB\x02\x00\x1b\x00".to_vec();
         packed.extend_from_slice(&records.to_le_bytes());
         packed.extend_from_slice(&noise);
         let input = columns(&vec![(0, None, None, Vec::new()); records as usize]);
@@ -416,12 +416,12 @@ fn several_output_batches_are_merged_in_input_order() {
 }
 
 #[test]
-fn the_golden_bytes_of_the_first_version_stay() {
+fn the_golden_bytes_of_an_input_stay() {
     let mut input = Columns::default();
     input.push(7, Some(b"k"), None, [("h", Some(&b"v"[..]))]);
     let mut packed = Vec::new();
-    assert!(pack(&input, &mut packed));
-    let table: Vec<(u32, u32)> = packed[24..144]
+    assert!(pack_call(&input, &Call::default(), 0, &mut packed));
+    let table: Vec<(u32, u32)> = packed[48..168]
         .chunks(8)
         .map(|entry| {
             (
@@ -432,7 +432,7 @@ fn the_golden_bytes_of_the_first_version_stay() {
         .collect();
     assert_eq!(
         &packed[..24],
-        b"MSIB\x01\0\x0f\0\x01\0\0\0\x01\0\0\0\x03\0\0\0\0\0\0\0"
+        b"MSIB\x02\0\x19\0\x01\0\0\0\x01\0\0\0\x0b\0\0\0\0\0\0\0"
     );
     assert_eq!(
         table.iter().map(|(_, len)| *len).collect::<Vec<_>>(),
@@ -441,7 +441,7 @@ fn the_golden_bytes_of_the_first_version_stay() {
     assert_eq!(
         table.iter().map(|(at, _)| *at).collect::<Vec<_>>(),
         [
-            144, 152, 160, 168, 168, 176, 184, 192, 192, 200, 208, 216, 224, 224, 232
+            248, 256, 264, 272, 272, 280, 288, 296, 296, 304, 312, 320, 328, 328, 336
         ]
     );
 }

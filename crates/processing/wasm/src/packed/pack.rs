@@ -1,23 +1,17 @@
 //! Converts records to a packed input batch.
 
 use super::{
-    DIGITS_ROUNDED, EVENT_TIME, INPUT_MAGIC, KEYS_ASCII, LONG_DIGITS, Layout, NO_TIME,
-    STATES_ASCII, V1, V2, VALUES_ASCII,
+    DIGITS_ROUNDED, EVENT_TIME, INPUT_HEADER, INPUT_MAGIC, INPUT_SECTIONS, KEYS_ASCII, LONG_DIGITS, NO_TIME,
+    STATES_ASCII, VALUES_ASCII, VERSION,
 };
 use crate::Call;
 use millstream_record::{BinaryColumn, Columns};
 
-/// Packs records into `to` in version 1 and replaces its content. Copies each column once.
+/// Packs records into `to` and replaces its content. Copies each column once. `now` is the time of
+/// a call that has none of its own.
 ///
 /// Returns false if the batch exceeds the 32-bit positions of the layout. Callers limit their
 /// batches to far less.
-#[must_use]
-pub fn pack(records: &Columns, to: &mut Vec<u8>) -> bool {
-    pack_records(records, &V1, 0, to).bytes(&[]);
-    u32::try_from(to.len()).is_ok()
-}
-
-/// Like [`pack`], in version 2. `now` is the time of a call that has none of its own.
 #[must_use]
 pub fn pack_call(records: &Columns, call: &Call<'_>, now: i64, to: &mut Vec<u8>) -> bool {
     let count = call.states.len();
@@ -38,7 +32,7 @@ pub fn pack_call(records: &Columns, call: &Call<'_>, now: i64, to: &mut Vec<u8>)
         )
         | flag(LONG_DIGITS, any_has_long_digits(&values));
     let kinds: Vec<u8> = call.timers.iter().copied().map(u8::from).collect();
-    let mut packer = pack_records(records, &V2, flags, to);
+    let mut packer = pack_records(records, flags, to);
     packer.bytes(call.topic.as_bytes());
     packer.bytes(call.source.as_bytes());
     packer.bytes(&kinds);
@@ -55,10 +49,9 @@ pub fn pack_call(records: &Columns, call: &Call<'_>, now: i64, to: &mut Vec<u8>)
     u32::try_from(to.len()).is_ok()
 }
 
-/// Writes the header and the sections that all versions share.
+/// Writes the header and the sections of the records.
 fn pack_records<'a>(
     records: &Columns,
-    layout: &Layout,
     flags: u32,
     to: &'a mut Vec<u8>,
 ) -> Packer<'a> {
@@ -71,13 +64,13 @@ fn pack_records<'a>(
     // Without states, this is enough for all sections.
     to.reserve(1024 + records.payload_bytes() + (records.len() + headers) * 32);
     to.extend_from_slice(&INPUT_MAGIC);
-    to.extend_from_slice(&layout.version.to_le_bytes());
-    to.extend_from_slice(&layout.input_sections.to_le_bytes());
+    to.extend_from_slice(&VERSION.to_le_bytes());
+    to.extend_from_slice(&INPUT_SECTIONS.to_le_bytes());
     to.extend_from_slice(&word(records.len()));
     to.extend_from_slice(&word(headers));
     to.extend_from_slice(&flags.to_le_bytes());
-    let entry = layout.input_header;
-    to.resize(entry + usize::from(layout.input_sections) * 8, 0);
+    let entry = INPUT_HEADER;
+    to.resize(entry + usize::from(INPUT_SECTIONS) * 8, 0);
     let mut packer = Packer { to, entry };
     packer.i64s(&records.offsets);
     packer.i64s(&records.timestamps);

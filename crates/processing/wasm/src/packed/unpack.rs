@@ -2,7 +2,7 @@
 //! guests are untrusted.
 
 use super::{
-    KEYS_LATIN1, OUTPUT_HEADER, OUTPUT_MAGIC, STATES_LATIN1, V1, V2, VALUES_LATIN1, inherits,
+    KEYS_LATIN1, OUTPUT_HEADER, OUTPUT_MAGIC, OUTPUT_SECTIONS, STATES_LATIN1, VALUES_LATIN1, VERSION, inherits,
 };
 use crate::StateChange;
 use std::borrow::Cow;
@@ -15,7 +15,7 @@ pub enum Malformed {
     Header,
     /// The host does not support the version.
     #[error(
-        "it has version {found} with {sections} sections; this host reads version 1 with 21, and version 2 with 27"
+        "it has version {found} with {sections} sections; this host reads version {VERSION} with {OUTPUT_SECTIONS}"
     )]
     Version {
         /// Version in the header.
@@ -170,8 +170,8 @@ struct Counts {
     rows: usize,
     headers: usize,
     failed: usize,
-    /// Number of changed states; `None` in version 1.
-    states: Option<usize>,
+    /// Number of changed states.
+    states: usize,
 }
 
 impl<'a> Chunk<'a> {
@@ -185,8 +185,7 @@ impl<'a> Chunk<'a> {
         }
         let found = u16::from_le_bytes([bytes[4], bytes[5]]);
         let sections = u16::from_le_bytes([bytes[6], bytes[7]]);
-        let layout = if found == V1.version { V1 } else { V2 };
-        if found != layout.version || sections != layout.output_sections {
+        if found != VERSION || sections != OUTPUT_SECTIONS {
             return Err(Malformed::Version { found, sections });
         }
         if bytes.len() < OUTPUT_HEADER + usize::from(sections) * 8 {
@@ -204,7 +203,7 @@ impl<'a> Chunk<'a> {
             rows: count(12) as usize,
             headers: count(16) as usize,
             failed: count(20) as usize,
-            states: (found == V2.version).then(|| count(28) as usize),
+            states: count(28) as usize,
         };
         Sections { bytes, at: 0 }.chunk(&counts)
     }
@@ -322,10 +321,7 @@ impl<'a> Sections<'a> {
         let header_ends = self.header_ends(counts)?;
         let header_names = self.header_names(counts.headers)?;
         let header_values = self.column(counts.headers, false)?;
-        let states = match counts.states {
-            Some(count) => self.states(count, flags & STATES_LATIN1 != 0)?,
-            None => States::default(),
-        };
+        let states = self.states(counts.states, flags & STATES_LATIN1 != 0)?;
         Ok(Chunk {
             keep,
             keep_topics,
