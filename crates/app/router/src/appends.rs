@@ -1,11 +1,12 @@
 //! Calls that change a partition.
 
 use crate::error::refusal_error;
-use crate::{Call, Failure, Lane, Router};
+use crate::{Failure, Router};
 use bytes::Bytes;
 use millstream_coordinator::{Error as CoordinatorError, TransactionalProducer};
 use millstream_metadata::owners::Ownership;
 use millstream_partition::{AppendOptions, Error as PartitionError, Origin, PartitionHandle};
+use millstream_peer::{Api, Call};
 use millstream_record::{Codec, Columns, ValidationRules, encode};
 use millstream_replica::Error as ReplicaError;
 use millstream_task::Error;
@@ -59,9 +60,9 @@ impl Append {
 }
 
 impl Call for Append {
-    const API: u16 = 406;
+    const API: Api = Api::Append;
     const IS_REPEATABLE: bool = false;
-    const LANE: Lane = Lane::Appends;
+    type Service = Router;
     type Answer = Offset;
 
     async fn run(&self, node: &Router) -> Result<Offset, Failure> {
@@ -153,8 +154,9 @@ pub(crate) struct Empty {
 }
 
 impl Call for Empty {
-    const API: u16 = 407;
+    const API: Api = Api::Empty;
     const IS_REPEATABLE: bool = true;
+    type Service = Router;
     type Answer = Offset;
 
     async fn run(&self, node: &Router) -> Result<Offset, Failure> {

@@ -1,8 +1,9 @@
 //! Use of the disks of all nodes, for the balancer.
 
 use crate::report::REPORT_TIMEOUT;
-use crate::{Call, Failure, Router};
+use crate::{Failure, Router};
 use millstream_metadata::balancer::DiskReport;
+use millstream_peer::{Api, Call};
 use millstream_types::BrokerId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -12,9 +13,10 @@ use std::time::Duration;
 pub(crate) struct ReportDisks;
 
 impl Call for ReportDisks {
-    const API: u16 = 449;
+    const API: Api = Api::ReportDisks;
     const IS_REPEATABLE: bool = true;
     const TIMEOUT: Duration = REPORT_TIMEOUT;
+    type Service = Router;
     type Answer = DiskReport;
 
     async fn run(&self, node: &Router) -> Result<DiskReport, Failure> {

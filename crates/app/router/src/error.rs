@@ -2,29 +2,21 @@
 
 use millstream_coordinator::Error as CoordinatorError;
 use millstream_partition::Error as PartitionError;
+use millstream_peer::Error as CallError;
 use millstream_task::Error;
-use millstream_types::{BrokerId, ErrorKind, Offset};
+use millstream_types::{BrokerId, ErrorKind};
 use serde::{Deserialize, Serialize};
 use std::fmt::Display;
-use std::ops::Range;
 
 /// Error of one attempt of a call. The variant decides whether the router makes another attempt.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Failure {
     /// The node could not take the call, and another attempt is safe.
-    Refused(#[serde(with = "ErrorFields")] Error),
+    Refused(Error),
     /// The call has run and failed, possibly after a write.
-    Failed(#[serde(with = "ErrorFields")] Error),
+    Failed(Error),
     /// No answer arrived. The call may have run, or may still run.
-    Lost(#[serde(with = "ErrorFields")] Error),
-}
-
-#[derive(Serialize, Deserialize)]
-#[serde(remote = "Error")]
-struct ErrorFields {
-    kind: ErrorKind,
-    message: String,
-    damaged: Option<Range<Offset>>,
+    Lost(Error),
 }
 
 impl Failure {
@@ -43,6 +35,15 @@ impl Failure {
     pub(crate) fn lost(node: BrokerId, reason: impl Display) -> Self {
         let message = format!("node {node} did not answer, so the outcome is unknown: {reason}");
         Self::Lost(Error::new(ErrorKind::Timeout, message))
+    }
+
+    /// Classifies the reason why no outcome came from `node`.
+    pub(crate) fn of_call(node: BrokerId, error: &CallError) -> Self {
+        match error.kind() {
+            ErrorKind::Unavailable => Self::unreachable(node, error),
+            ErrorKind::Timeout => Self::lost(node, error),
+            kind => Self::Failed(Error::new(kind, error.to_string())),
+        }
     }
 
     pub(crate) fn allows_retry(&self, is_repeatable: bool) -> bool {
@@ -124,6 +125,14 @@ pub(crate) fn refusal_error(topic: &str, error: &millstream_record::Error) -> Er
 #[cfg(test)]
 mod tests {
     use super::*;
+    use millstream_types::Offset;
+
+    #[test]
+    fn an_error_keeps_its_kind_and_damaged_offsets() {
+        let failure = Failure::Failed(Error::damaged(Offset(3)..Offset(9), "bad CRC"));
+        let json = serde_json::to_vec(&failure).unwrap();
+        assert_eq!(serde_json::from_slice::<Failure>(&json).unwrap(), failure);
+    }
 
     #[test]
     fn a_write_is_repeated_only_after_a_refusal() {

@@ -1,9 +1,10 @@
 //! Offsets, counts, sizes and traffic of partitions, from the nodes that have them.
 
 use crate::report::{Probe, REPORT_TIMEOUT, partitions_of};
-use crate::{Call, Failure, Router};
+use crate::{Failure, Router};
 use millstream_metadata::Topic;
 use millstream_operations::TopicTotals;
+use millstream_peer::{Api, Call};
 use millstream_task::{Error, RecordCount};
 use millstream_telemetry::catalogue::{BYTES_IN, BYTES_OUT, MESSAGES_IN};
 use millstream_types::{BrokerId, Offset, TopicPartition};
@@ -123,7 +124,7 @@ impl Measure {
 }
 
 impl Probe for Measure {
-    const API: u16 = 420;
+    const API: Api = Api::Measure;
     type Answer = Figures;
 
     fn partition(&self) -> TopicPartition {
@@ -153,7 +154,7 @@ impl Probe for Measure {
 pub(crate) struct Followers(TopicPartition);
 
 impl Probe for Followers {
-    const API: u16 = 421;
+    const API: Api = Api::Followers;
     type Answer = Vec<FollowerLag>;
 
     fn partition(&self) -> TopicPartition {
@@ -178,9 +179,10 @@ impl Probe for Followers {
 pub(crate) struct Traffic;
 
 impl Call for Traffic {
-    const API: u16 = 424;
+    const API: Api = Api::Traffic;
     const IS_REPEATABLE: bool = true;
     const TIMEOUT: Duration = REPORT_TIMEOUT;
+    type Service = Router;
     type Answer = TopicTotals;
 
     async fn run(&self, node: &Router) -> Result<TopicTotals, Failure> {

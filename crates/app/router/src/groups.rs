@@ -2,16 +2,17 @@
 
 mod description;
 
+use millstream_peer::{Api, Call};
 use self::description::{Description, Position};
 use crate::figures::Measure;
 use crate::report::{REPORT_TIMEOUT, partitions_of};
-use crate::{Call, Failure, Figures, Router};
+use crate::{Failure, Figures, Router};
 use async_trait::async_trait;
 use futures::future::try_join_all;
-use millstream_coordinator::OFFSETS_TOPIC;
 use millstream_coordinator::group::ListFilter;
 use millstream_operations::{GroupDetail, GroupOffset, Groups};
 use millstream_task::Error;
+use millstream_types::internal_topics::OFFSETS_TOPIC;
 use millstream_types::{BrokerId, ErrorKind, Offset, PartitionIndex, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -164,9 +165,10 @@ fn no_group(group: &str) -> Error {
 pub(crate) struct ListGroups(BTreeSet<TopicPartition>);
 
 impl Call for ListGroups {
-    const API: u16 = 413;
+    const API: Api = Api::ListGroups;
     const IS_REPEATABLE: bool = true;
     const TIMEOUT: Duration = REPORT_TIMEOUT;
+    type Service = Router;
     type Answer = Vec<Description>;
 
     async fn run(&self, node: &Router) -> Result<Self::Answer, Failure> {
@@ -191,8 +193,9 @@ impl Call for ListGroups {
 pub(crate) struct DescribeGroup(String);
 
 impl Call for DescribeGroup {
-    const API: u16 = 414;
+    const API: Api = Api::DescribeGroup;
     const IS_REPEATABLE: bool = true;
+    type Service = Router;
     type Answer = Option<Description>;
 
     async fn run(&self, node: &Router) -> Result<Self::Answer, Failure> {
@@ -209,8 +212,9 @@ impl Call for DescribeGroup {
 pub(crate) struct DeleteGroup(String);
 
 impl Call for DeleteGroup {
-    const API: u16 = 415;
+    const API: Api = Api::DeleteGroup;
     const IS_REPEATABLE: bool = false;
+    type Service = Router;
     type Answer = ();
 
     async fn run(&self, node: &Router) -> Result<(), Failure> {

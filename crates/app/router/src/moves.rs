@@ -6,6 +6,7 @@ use millstream_metadata::reassignment::Origin;
 use millstream_metadata::throttles::{self, FOLLOWER_RATE, LEADER_RATE};
 use millstream_metadata::{Image, Partition};
 use millstream_operations::MoveStatus;
+use millstream_peer::Api;
 use millstream_types::{BrokerId, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -99,7 +100,7 @@ fn step(image: &Image, state: &Partition) -> String {
 }
 
 impl Probe for CatchUp {
-    const API: u16 = 447;
+    const API: Api = Api::CatchUp;
     type Answer = Progress;
 
     fn partition(&self) -> TopicPartition {

@@ -1,18 +1,20 @@
 //! Committed offsets of groups, at the coordinator of each group.
 
 use crate::error::{coordinator_error, unavailable};
-use crate::{Call, Failure, Router};
+use crate::{Failure, Router};
 use millstream_coordinator::group::{ByTopic, OffsetCommit};
-use millstream_coordinator::{OFFSETS_TOPIC, partition_of};
+use millstream_coordinator::partition_of;
 use millstream_metadata::owners::Ownership;
+use millstream_peer::{Api, Call};
 use millstream_task::{CommittedOffset, Error};
+use millstream_types::internal_topics::OFFSETS_TOPIC;
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, PartitionIndex, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 impl Router {
     /// Runs a call on the coordinator of a group. Creates the offsets topic if necessary.
-    pub(crate) async fn at_coordinator<C: Call>(
+    pub(crate) async fn at_coordinator<C: Call<Service = Self>>(
         &self,
         group: &str,
         call: &C,
@@ -120,9 +122,10 @@ impl Commit {
 }
 
 impl Call for Commit {
-    const API: u16 = 410;
+    const API: Api = Api::Commit;
     /// A late copy would overwrite a newer commit.
     const IS_REPEATABLE: bool = false;
+    type Service = Router;
     type Answer = ();
 
     async fn run(&self, node: &Router) -> Result<(), Failure> {
@@ -140,8 +143,9 @@ impl Call for Commit {
 pub(crate) struct Committed(pub String);
 
 impl Call for Committed {
-    const API: u16 = 411;
+    const API: Api = Api::Committed;
     const IS_REPEATABLE: bool = true;
+    type Service = Router;
     type Answer = BTreeMap<String, BTreeMap<PartitionIndex, Offset>>;
 
     async fn run(&self, node: &Router) -> Result<Self::Answer, Failure> {
@@ -164,8 +168,9 @@ impl Call for Committed {
 pub(crate) struct DeleteOffsets(pub String, pub Option<Ownership>);
 
 impl Call for DeleteOffsets {
-    const API: u16 = 412;
+    const API: Api = Api::DeleteOffsets;
     const IS_REPEATABLE: bool = false;
+    type Service = Router;
     type Answer = ();
 
     async fn run(&self, node: &Router) -> Result<(), Failure> {

@@ -1,9 +1,10 @@
 //! Calls that read a partition. Offsets always come from its leader, because a follower can lack
 //! acknowledged records. Records come from this node if its replica is in sync.
 
-use crate::{Call, Failure, Lane, Router};
+use crate::{Failure, Router};
 use bytes::Bytes;
 use millstream_partition::{Bounds as PartitionBounds, PartitionHandle, ReadRequest, TimeQuery};
+use millstream_peer::{Api, Call};
 use millstream_record::Batch;
 use millstream_task::{Bounds, Error};
 use millstream_types::{LeaderEpoch, Offset, TimestampMs, TopicPartition};
@@ -66,9 +67,9 @@ pub(crate) struct ReadBatches {
 }
 
 impl Call for Read {
-    const API: u16 = 401;
+    const API: Api = Api::Read;
     const IS_REPEATABLE: bool = true;
-    const LANE: Lane = Lane::Reads;
+    type Service = Router;
     type Answer = ReadBatches;
 
     async fn run(&self, node: &Router) -> Result<ReadBatches, Failure> {
@@ -97,8 +98,9 @@ impl Call for Read {
 pub(crate) struct GetBounds(pub TopicPartition);
 
 impl Call for GetBounds {
-    const API: u16 = 402;
+    const API: Api = Api::GetBounds;
     const IS_REPEATABLE: bool = true;
+    type Service = Router;
     type Answer = LeaderBounds;
 
     async fn run(&self, node: &Router) -> Result<LeaderBounds, Failure> {
@@ -114,8 +116,9 @@ impl Call for GetBounds {
 pub(crate) struct GetCompaction(pub TopicPartition);
 
 impl Call for GetCompaction {
-    const API: u16 = 403;
+    const API: Api = Api::GetCompaction;
     const IS_REPEATABLE: bool = true;
+    type Service = Router;
     type Answer = Option<(Offset, Duration)>;
 
     async fn run(&self, node: &Router) -> Result<Self::Answer, Failure> {
@@ -136,8 +139,9 @@ pub(crate) struct OffsetForTime {
 }
 
 impl Call for OffsetForTime {
-    const API: u16 = 404;
+    const API: Api = Api::OffsetForTime;
     const IS_REPEATABLE: bool = true;
+    type Service = Router;
     type Answer = Option<Offset>;
 
     async fn run(&self, node: &Router) -> Result<Option<Offset>, Failure> {
@@ -155,8 +159,9 @@ pub(crate) struct OffsetsAfter {
 }
 
 impl Call for OffsetsAfter {
-    const API: u16 = 419;
+    const API: Api = Api::OffsetsAfter;
     const IS_REPEATABLE: bool = true;
+    type Service = Router;
     type Answer = Vec<Range<Offset>>;
 
     async fn run(&self, node: &Router) -> Result<Self::Answer, Failure> {

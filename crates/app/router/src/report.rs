@@ -1,9 +1,10 @@
 //! Collects figures from several nodes, with one call to each. A report does not wait for a
 //! failover: it names the node that is missing.
 
-use crate::{Call, Failure, Router};
+use crate::{Failure, Router};
 use futures::future::join_all;
 use millstream_metadata::Topic;
+use millstream_peer::{Api, Call, Service};
 use millstream_task::Error;
 use millstream_types::{BrokerId, TopicPartition};
 use serde::de::DeserializeOwned;
@@ -12,12 +13,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Longest wait for the report of a node.
-pub(crate) const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
+pub const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A request for figures of one partition.
 pub(crate) trait Probe: Serialize + DeserializeOwned + Send + Sync + 'static {
-    /// Number of the call that carries such probes.
-    const API: u16;
+    /// The call that carries such probes.
+    const API: Api;
 
     type Answer: Serialize + DeserializeOwned + Send;
 
@@ -36,9 +37,10 @@ pub(crate) trait Probe: Serialize + DeserializeOwned + Send + Sync + 'static {
 pub(crate) struct Batched<P>(Vec<(usize, P)>);
 
 impl<P: Probe> Call for Batched<P> {
-    const API: u16 = P::API;
+    const API: Api = P::API;
     const IS_REPEATABLE: bool = true;
     const TIMEOUT: Duration = REPORT_TIMEOUT;
+    type Service = Router;
     type Answer = Vec<(usize, Result<P::Answer, Failure>)>;
 
     async fn run(&self, node: &Router) -> Result<Self::Answer, Failure> {
@@ -51,7 +53,7 @@ impl<P: Probe> Call for Batched<P> {
     }
 }
 
-pub(crate) fn partitions_of(topic: &Topic) -> impl Iterator<Item = TopicPartition> {
+pub fn partitions_of(topic: &Topic) -> impl Iterator<Item = TopicPartition> {
     topic
         .partitions()
         .map(|(index, _)| TopicPartition::new(topic.id, index))
@@ -59,11 +61,23 @@ pub(crate) fn partitions_of(topic: &Topic) -> impl Iterator<Item = TopicPartitio
 
 impl Router {
     /// Runs a call on all nodes. The error of a node that is fenced or does not answer names it.
-    pub async fn report<C: Call>(&self, call: &C) -> BTreeMap<BrokerId, Result<C::Answer, Error>> {
+    pub async fn report<C: Call<Service = Self>>(
+        &self,
+        call: &C,
+    ) -> BTreeMap<BrokerId, Result<C::Answer, Error>> {
+        self.report_with(self, call).await
+    }
+
+    /// Like [`Self::report`], for the call of any service of this node.
+    pub async fn report_with<S: Service<Error = Failure>, C: Call<Service = S>>(
+        &self,
+        service: &S,
+        call: &C,
+    ) -> BTreeMap<BrokerId, Result<C::Answer, Error>> {
         let image = &self.quorum.image();
         let ask = |node| async move {
             let answer = match image.is_alive(node) || node == self.quorum.node_id() {
-                true => self.at_node(node, call).await,
+                true => self.at_node_with(service, node, call).await,
                 false => Err(Failure::unreachable(node, "it is fenced")),
             };
             (node, answer.map_err(Error::from))

@@ -1,14 +1,13 @@
 //! Finds the node for a call, and repeats the call while the leader changes.
 
-use crate::backup::Backup;
+use crate::Failure;
 use crate::error::{partition_error, unavailable};
-use crate::links::Links;
 use crate::waits::Waits;
-use crate::{Call, Failure};
+use futures::future::BoxFuture;
 use millstream_coordinator::Handle as Coordinator;
 use millstream_metadata::owners::Ownership;
 use millstream_partition::{PartitionHandle, Partitions};
-use millstream_peer::Client;
+use millstream_peer::{Call, Links, Service};
 use millstream_quorum::Handle as Quorum;
 use millstream_runtime::Runtime;
 use millstream_task::Error;
@@ -44,9 +43,8 @@ pub struct Router(pub(crate) Arc<Shared>, pub(crate) Option<Arc<Ownership>>);
 
 pub(crate) struct Shared {
     deps: Deps,
-    pub links: Links,
+    links: Arc<Links>,
     pub waits: Waits,
-    pub backup: Backup,
 }
 
 impl Deref for Router {
@@ -58,18 +56,21 @@ impl Deref for Router {
 }
 
 impl Router {
-    /// Creates the router. Its connections run on the tokio runtime of the caller.
     #[must_use]
-    pub fn new(deps: Deps, client: &Client) -> Self {
+    pub fn new(deps: Deps, links: Arc<Links>) -> Self {
         Self(
             Arc::new(Shared {
-                links: Links::new(client, &deps.runtime.tasks),
+                links,
                 waits: Waits::default(),
-                backup: Backup::default(),
                 deps,
             }),
             None,
         )
+    }
+
+    #[must_use]
+    pub fn links(&self) -> &Arc<Links> {
+        &self.0.links
     }
 
     /// Runs a call on the leader of a partition, and waits during a failover.
@@ -77,24 +78,51 @@ impl Router {
     /// # Errors
     /// The error of the call; `NotFound` for a deleted partition; `Unavailable` if no leader was
     /// reached; `Timeout` if the outcome is unknown.
-    pub async fn at_leader<C: Call>(
-        &self,
+    pub fn at_leader<'a, C: Call<Service = Self>>(
+        &'a self,
         partition: TopicPartition,
-        call: &C,
-    ) -> Result<C::Answer, Error> {
-        self.route(partition, C::IS_REPEATABLE, |node| self.at_node(node, call))
-            .await
+        call: &'a C,
+    ) -> BoxFuture<'a, Result<C::Answer, Error>> {
+        self.at_leader_with(self, partition, call)
+    }
+
+    /// Like [`Self::at_leader`], for the call of any service of this node.
+    pub fn at_leader_with<'a, S: Service<Error = Failure>, C: Call<Service = S>>(
+        &'a self,
+        service: &'a S,
+        partition: TopicPartition,
+        call: &'a C,
+    ) -> BoxFuture<'a, Result<C::Answer, Error>> {
+        let attempt = move |node| self.at_node_with(service, node, call);
+        Box::pin(self.route(partition, C::IS_REPEATABLE, attempt))
     }
 
     /// Runs a call once on a node, which may be this one.
     ///
     /// # Errors
     /// The failure of the call or of the connection.
-    pub async fn at_node<C: Call>(&self, node: BrokerId, call: &C) -> Result<C::Answer, Failure> {
+    pub fn at_node<'a, C: Call<Service = Self>>(
+        &'a self,
+        node: BrokerId,
+        call: &'a C,
+    ) -> BoxFuture<'a, Result<C::Answer, Failure>> {
+        self.at_node_with(self, node, call)
+    }
+
+    /// Like [`Self::at_node`], for the call of any service of this node.
+    pub fn at_node_with<'a, S: Service<Error = Failure>, C: Call<Service = S>>(
+        &'a self,
+        service: &'a S,
+        node: BrokerId,
+        call: &'a C,
+    ) -> BoxFuture<'a, Result<C::Answer, Failure>> {
         if node == self.quorum.node_id() {
-            return call.run(self).await;
+            return Box::pin(call.run(service));
         }
-        self.0.links.call(&self.quorum, node, call).await
+        Box::pin(async move {
+            let outcome = millstream_peer::call(&*self.0.links, node, call).await;
+            outcome.map_err(|error| Failure::of_call(node, &error))?
+        })
     }
 
     /// Makes attempts on the current leader until one has a final outcome.
@@ -150,7 +178,7 @@ impl Router {
     }
 
     /// Returns a partition that this node leads now.
-    pub(crate) fn led(&self, partition: TopicPartition) -> Result<PartitionHandle, Failure> {
+    pub fn led(&self, partition: TopicPartition) -> Result<PartitionHandle, Failure> {
         let refused = |error| Failure::before_effect(partition_error(&error));
         let handle = self.partitions.get(partition).map_err(refused)?;
         handle.check_leads(LeaderEpoch::NONE).map_err(refused)?;
@@ -158,7 +186,7 @@ impl Router {
     }
 
     /// Returns the error for a partition without a leader.
-    pub(crate) fn offline(&self, partition: TopicPartition) -> Error {
+    pub fn offline(&self, partition: TopicPartition) -> Error {
         let image = self.quorum.image();
         let replicas = image.partition(partition).into_iter();
         let nodes: Vec<_> = replicas
@@ -172,7 +200,8 @@ impl Router {
         ))
     }
 
-    pub(crate) fn name_of(&self, partition: TopicPartition) -> String {
+    /// Returns the name of a partition for messages.
+    pub fn name_of(&self, partition: TopicPartition) -> String {
         match self.quorum.image().topic(partition.topic) {
             Some(topic) => format!("{}-{}", topic.name, partition.partition),
             None => partition.to_string(),

@@ -2,6 +2,7 @@
 
 use crate::report::Probe;
 use crate::{Failure, Router};
+use millstream_peer::Api;
 use millstream_storage::LocalSegment;
 use millstream_task::Error;
 use millstream_tier::Segment;
@@ -46,7 +47,7 @@ impl Router {
 pub(crate) struct ListSegments(TopicPartition);
 
 impl Probe for ListSegments {
-    const API: u16 = 422;
+    const API: Api = Api::ListSegments;
     type Answer = Vec<StoredSegment>;
 
     fn partition(&self) -> TopicPartition {

@@ -1,12 +1,10 @@
-//! The port `Tiering`: each leader offloads and describes its own partitions.
+//! Cold storage of topics: each leader offloads and describes its own partitions.
 
-use crate::backup::{GetBackupStatus, WriteCheckpoint};
 use crate::report::{Probe, partitions_of};
-use crate::{Call, Failure, Router};
-use async_trait::async_trait;
-use futures::stream::BoxStream;
+use crate::{Failure, Router};
 use millstream_offload::PartitionSource;
-use millstream_operations::{BackupStatus, RestorePlan, RestoreRequest, TierRow, Tiering};
+use millstream_operations::TierRow;
+use millstream_peer::{Api, Call};
 use millstream_task::Error;
 use millstream_tier::Error as TierError;
 use millstream_types::{ErrorKind, TopicPartition};
@@ -14,9 +12,11 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// Longest wait for another node's work on one partition in the object store.
-pub(crate) const STORE_TIMEOUT: Duration = Duration::from_secs(3600);
+pub const STORE_TIMEOUT: Duration = Duration::from_secs(3600);
 
-pub(crate) fn tier_error(error: TierError) -> Error {
+/// Converts an error of the object store to one of a task.
+#[must_use]
+pub fn tier_error(error: TierError) -> Error {
     Error::new(error.kind(), error.to_string())
 }
 
@@ -36,11 +36,9 @@ impl Router {
         }
         Ok(partitions_of(known).collect())
     }
-}
 
-#[async_trait]
-impl Tiering for Router {
-    async fn status(&self) -> Vec<TierRow> {
+    /// Returns the status of every partition whose topic has remote storage.
+    pub async fn tier_status(&self) -> Vec<TierRow> {
         let mut cold = Vec::new();
         for topic in self.quorum.image().topics() {
             if topic.config.remote_storage_enable {
@@ -61,7 +59,9 @@ impl Tiering for Router {
         rows.collect()
     }
 
-    async fn offload(&self, topic: &str, drop_local: bool) -> Result<(usize, u64, u64), Error> {
+    /// Copies all records of a topic to the object store. Returns the numbers of segments and bytes
+    /// copied, and of bytes deleted locally.
+    pub async fn offload_topic(&self, topic: &str, drop_local: bool) -> Result<(usize, u64, u64), Error> {
         let mut total = Offloaded::default();
         for partition in self.cold_partitions(topic)? {
             let call = Offload {
@@ -73,43 +73,17 @@ impl Tiering for Router {
             total.bytes += done.bytes;
             total.dropped_bytes += done.dropped_bytes;
         }
-        if self.tier.backup_interval().is_none() {
-            // The records need their schemas. `tier status` shows a failure.
-            let _ = self.at_controller(&WriteCheckpoint).await;
-        }
         Ok((total.segments, total.bytes, total.dropped_bytes))
     }
 
-    async fn accept_loss(&self, topic: &str) -> Result<i64, Error> {
+    /// Gives up the records of a topic that are neither local nor in the object store. Returns the
+    /// number of their offsets.
+    pub async fn accept_loss_of(&self, topic: &str) -> Result<i64, Error> {
         let mut offsets = 0;
         for partition in self.cold_partitions(topic)? {
             offsets += self.at_leader(partition, &AcceptLoss(partition)).await?;
         }
         Ok(offsets)
-    }
-
-    async fn backup_status(&self) -> BackupStatus {
-        let status = self.at_controller(&GetBackupStatus).await;
-        status.unwrap_or_else(|_| self.known_backup_status())
-    }
-
-    async fn back_up(&self) -> Result<BackupStatus, Error> {
-        if !self.backup_status().await.enabled {
-            let message = "the backup is off; start all nodes with tier.backup.enable=true and the same tier.url";
-            return Err(Error::new(ErrorKind::Invalid, message));
-        }
-        self.at_controller(&WriteCheckpoint).await
-    }
-
-    async fn plan_restore(&self, request: &RestoreRequest) -> Result<RestorePlan, Error> {
-        Ok(self.plan(request).await?.summary)
-    }
-
-    async fn restore(
-        &self,
-        request: &RestoreRequest,
-    ) -> Result<BoxStream<'static, Result<String, Error>>, Error> {
-        self.begin_restore(request).await
     }
 }
 
@@ -117,7 +91,7 @@ impl Tiering for Router {
 pub(crate) struct TierStatus(TopicPartition);
 
 impl Probe for TierStatus {
-    const API: u16 = 423;
+    const API: Api = Api::TierStatus;
     type Answer = TierRow;
 
     fn partition(&self) -> TopicPartition {
@@ -156,9 +130,10 @@ pub(crate) struct Offloaded {
 }
 
 impl Call for Offload {
-    const API: u16 = 430;
+    const API: Api = Api::Offload;
     const IS_REPEATABLE: bool = true;
     const TIMEOUT: Duration = STORE_TIMEOUT;
+    type Service = Router;
     type Answer = Offloaded;
 
     async fn run(&self, node: &Router) -> Result<Offloaded, Failure> {
@@ -183,9 +158,10 @@ impl Call for Offload {
 pub(crate) struct AcceptLoss(TopicPartition);
 
 impl Call for AcceptLoss {
-    const API: u16 = 431;
+    const API: Api = Api::AcceptLoss;
     const IS_REPEATABLE: bool = false;
     const TIMEOUT: Duration = STORE_TIMEOUT;
+    type Service = Router;
     type Answer = i64;
 
     async fn run(&self, node: &Router) -> Result<i64, Failure> {

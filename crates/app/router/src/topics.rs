@@ -7,11 +7,12 @@ use crate::offsets::{Commit, Committed, DeleteOffsets};
 use crate::producer::LogProducer;
 use crate::reads::{GetBounds, GetCompaction, OffsetForTime, OffsetsAfter, READ_BYTES_MAX, Read};
 use crate::report::partitions_of;
-use crate::{Call, Failure, Router};
+use crate::{Failure, Router};
 use async_trait::async_trait;
 use millstream_metadata::topics::{Create, Delete, Layout, TopicRef};
 use millstream_metadata::{AUTOMATIC, Topic};
 use millstream_partition::{CheckTarget, validation_rules};
+use millstream_peer::{Api, Call};
 use millstream_record::{Codec, Columns, encode};
 use millstream_runtime::Runtime;
 use millstream_task::{
@@ -315,13 +316,21 @@ impl Topics for Router {
     }
 }
 
+impl Router {
+    /// Waits until the leader has opened a partition.
+    pub async fn await_leader(&self, partition: TopicPartition) -> Result<(), Error> {
+        self.at_leader(partition, &CheckLeads(partition)).await
+    }
+}
+
 /// Succeeds once the leader has opened the partition.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct CheckLeads(pub(crate) TopicPartition);
 
 impl Call for CheckLeads {
-    const API: u16 = 408;
+    const API: Api = Api::CheckLeads;
     const IS_REPEATABLE: bool = true;
+    type Service = Router;
     type Answer = ();
 
     async fn run(&self, node: &Router) -> Result<(), Failure> {
@@ -334,9 +343,10 @@ impl Call for CheckLeads {
 pub(crate) struct AwaitConfig(String);
 
 impl Call for AwaitConfig {
-    const API: u16 = 409;
+    const API: Api = Api::AwaitConfig;
     const IS_REPEATABLE: bool = true;
     const TIMEOUT: Duration = CONFIG_APPLY_TIMEOUT;
+    type Service = Router;
     type Answer = ();
 
     async fn run(&self, node: &Router) -> Result<(), Failure> {

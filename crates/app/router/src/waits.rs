@@ -5,10 +5,11 @@
 //! them to be sent again for each record.
 
 use crate::reads::LeaderBounds;
-use crate::{Call, Failure, Lane, Router};
+use crate::{Failure, Router};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use millstream_metadata::Image;
+use millstream_peer::{Api, Call};
 use millstream_task::Error;
 use millstream_types::{BrokerId, Offset, TopicPartition};
 use parking_lot::Mutex;
@@ -93,7 +94,7 @@ impl Router {
         let start = || {
             let waits = Arc::<NodeWaits>::default();
             let task = self.clone().send_waits(node, waits.clone());
-            self.0.links.spawn("waits for records of a node", task);
+            self.links().spawn("waits for records of a node", task);
             waits
         };
         self.0
@@ -137,7 +138,7 @@ impl Router {
             positions,
             limit_ms,
         };
-        let answer = self.0.links.call(&self.quorum, node, &call).await;
+        let answer = self.at_node(node, &call).await;
         (call.positions, answer)
     }
 }
@@ -194,10 +195,10 @@ pub(crate) struct Wait {
 }
 
 impl Call for Wait {
-    const API: u16 = 405;
+    const API: Api = Api::Wait;
     const IS_REPEATABLE: bool = true;
-    const LANE: Lane = Lane::Waits;
     const TIMEOUT: Duration = Duration::from_secs(4);
+    type Service = Router;
     type Answer = Ended;
 
     async fn run(&self, node: &Router) -> Result<Ended, Failure> {

@@ -23,7 +23,6 @@ pub use forming::init_cluster;
 pub use forwarding::Forwarder;
 pub use leadership::Leadership;
 pub use links::Links;
-pub use millstream_router::cluster_address;
 pub use ownership::{NodeOwners, is_cluster};
 pub use ports::cluster_ports;
 #[cfg(feature = "sql")]

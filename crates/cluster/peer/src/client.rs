@@ -1,9 +1,10 @@
 //! Client for other nodes: calls over shared connections, and streams.
 
-use crate::calls::Calls;
+use crate::api::LinkKind;
+use crate::connection::Connection;
 use crate::frames::{FRAME_BYTES_MAX, HEAD_BYTES_MAX};
 use crate::greeting::{self, Response};
-use crate::{Channel, Error, Identity, Stream, socket, tls};
+use crate::{Api, Channel, Error, Identity, Stream, socket, tls};
 use bytes::Bytes;
 use millstream_runtime::{Runtime, Tasks};
 use parking_lot::Mutex;
@@ -18,37 +19,16 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Number of remembered connections above which closed ones are forgotten.
 const CONNECTIONS_KEPT: usize = 64;
 
-/// Calls with the same lane share a connection, so that a large snapshot does not delay a vote.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-enum Lane {
-    /// APIs 1 to 9: Raft's append and votes.
-    Raft,
-    /// APIs 10 to 19: parts of snapshots.
-    Snapshot,
-    /// All others.
-    Control,
-}
-
-impl Lane {
-    const fn of(api: u16) -> Self {
-        match api {
-            1..=9 => Self::Raft,
-            10..=19 => Self::Snapshot,
-            _ => Self::Control,
-        }
-    }
-}
-
-/// The open connection of one address and lane. The lock is held while connecting, so that calls
-/// share one attempt.
-type Slot = Arc<tokio::sync::Mutex<Option<Arc<Calls>>>>;
+/// The open connection of one address and kind of call. The lock is held while connecting, so that
+/// calls share one attempt.
+type Slot = Arc<tokio::sync::Mutex<Option<Arc<Connection>>>>;
 
 /// Client for other nodes. Clones share their connections.
 #[derive(Clone)]
 pub struct Client {
     identity: Identity,
     tasks: Tasks,
-    slots: Arc<Mutex<HashMap<(String, Lane), Slot>>>,
+    slots: Arc<Mutex<HashMap<(String, LinkKind), Slot>>>,
 }
 
 impl Client {
@@ -78,15 +58,14 @@ impl Client {
     }
 
     /// Calls `api` of the node whose cluster listener has this address. Calls do not wait for each
-    /// other, except while connecting. APIs 1 to 9 have a connection of their own, and so have APIs
-    /// 10 to 19.
+    /// other, except while connecting.
     ///
     /// # Errors
     /// Returns the other node's error, or the reason why no response came within `limit`.
     pub async fn call(
         &self,
         address: &str,
-        api: u16,
+        api: Api,
         body: Bytes,
         limit: Duration,
     ) -> Result<Bytes, Error> {
@@ -111,7 +90,7 @@ impl Client {
         };
         let mut is_connected = false;
         let called = tokio::time::timeout(limit, async {
-            let calls = self.connection(address, Lane::of(api)).await?;
+            let calls = self.connection(address, api.link()).await?;
             is_connected = true;
             calls.call(api, body).await
         });
@@ -121,13 +100,13 @@ impl Client {
         }
     }
 
-    async fn connection(&self, address: &str, lane: Lane) -> Result<Arc<Calls>, Error> {
-        let slot = self.slot(address, lane);
+    async fn connection(&self, address: &str, kind: LinkKind) -> Result<Arc<Connection>, Error> {
+        let slot = self.slot(address, kind);
         let mut open = slot.lock().await;
         if let Some(calls) = open.as_ref().filter(|calls| calls.is_open()) {
             return Ok(calls.clone());
         }
-        let calls = Calls::start(
+        let calls = Connection::start(
             self.open(address, Channel::Rpc).await?,
             address,
             &self.tasks,
@@ -136,9 +115,10 @@ impl Client {
         Ok(calls)
     }
 
-    fn slot(&self, address: &str, lane: Lane) -> Slot {
+    fn slot(&self, address: &str, kind: LinkKind) -> Slot {
+        let key = (address.to_owned(), kind);
         let mut slots = self.slots.lock();
-        if slots.len() >= CONNECTIONS_KEPT {
+        if slots.len() >= CONNECTIONS_KEPT && !slots.contains_key(&key) {
             let is_used = |slot: &Slot| {
                 slot.try_lock().map_or(true, |open| {
                     open.as_ref().is_some_and(|calls| calls.is_open())
@@ -146,7 +126,7 @@ impl Client {
             };
             slots.retain(|_, slot| is_used(slot));
         }
-        slots.entry((address.to_owned(), lane)).or_default().clone()
+        slots.entry(key).or_default().clone()
     }
 
     /// Opens a byte stream to the node whose cluster listener has this address.

@@ -1,7 +1,7 @@
 //! Listener for other nodes.
 
 use crate::greeting::Declined;
-use crate::{Channel, Identity, Stream, greeting, serving, socket, tls};
+use crate::{Api, Channel, Identity, Stream, greeting, serving, socket, tls};
 use async_trait::async_trait;
 use bytes::Bytes;
 use millstream_runtime::{Clock, Runtime, Tasks};
@@ -30,7 +30,7 @@ const WARNINGS_MAX: usize = 16;
 #[async_trait]
 pub trait Services: Send + Sync + 'static {
     /// Answers a call. Calls run concurrently, and run to their end even if the caller has gone.
-    async fn call(&self, api: u16, body: Bytes) -> Result<Bytes, String>;
+    async fn call(&self, api: Api, body: Bytes) -> Result<Bytes, String>;
 
     /// Serves Kafka's protocol on `stream`. Must not block.
     fn kafka(&self, stream: Stream, from: SocketAddr);

@@ -1,7 +1,7 @@
 //! Server side of one connection that carries calls.
 
 use crate::frames::{self, Frame, QUEUE_MAX};
-use crate::{Services, Stream};
+use crate::{Api, Services, Stream};
 use bytes::Buf;
 use millstream_runtime::Tasks;
 use std::io;
@@ -44,11 +44,16 @@ async fn read(
             return Err(io::Error::other("a request is shorter than its fields"));
         }
         let id = frame.get_u32();
-        let api = frame.get_u16();
+        let number = frame.get_u16();
         let services = services.clone();
         let answers = answers.clone();
         tasks.spawn_until_stopped("call of a node", async move {
-            let answer = services.call(api, frame).await;
+            let answer = match Api::from_number(number) {
+                Some(api) => services.call(api, frame).await,
+                None => Err(format!(
+                    "call {number} is unknown; the node may have an older version of Millstream"
+                )),
+            };
             // If the connection has ended, nobody waits for the answer.
             let _ = answers.send(Frame::response(id, answer)).await;
             drop(permit);

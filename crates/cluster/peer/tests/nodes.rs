@@ -5,7 +5,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::join_all;
 use millstream_peer::{
-    Channel, Client, Error, Identity, Listener, Secret, Services, Stream, Token,
+    Api, Channel, Client, Error, Identity, Listener, Secret, Services, Stream, Token,
 };
 use millstream_runtime::{Runtime, Tasks};
 use millstream_types::{BrokerId, ClusterId};
@@ -22,9 +22,9 @@ const ANY: &str = "0.0.0.0:0";
 const LIMIT: Duration = Duration::from_secs(20);
 
 /// Calls with this API wait for a permit.
-const WAITS: u16 = 100;
-const ECHO: u16 = 101;
-const FAILS: u16 = 1;
+const WAITS: Api = Api::Commit;
+const ECHO: Api = Api::Committed;
+const FAILS: Api = Api::RaftAppend;
 
 struct Echo {
     permits: Arc<Semaphore>,
@@ -44,7 +44,7 @@ impl Echo {
 
 #[async_trait]
 impl Services for Echo {
-    async fn call(&self, api: u16, body: Bytes) -> Result<Bytes, String> {
+    async fn call(&self, api: Api, body: Bytes) -> Result<Bytes, String> {
         match api {
             WAITS => self
                 .permits
@@ -142,7 +142,7 @@ async fn members_call_each_other_and_open_streams_with_and_without_tls() {
         let large = Bytes::from(vec![7; 3 << 20]);
         assert_eq!(
             client
-                .call(&node.address, 10, large.clone(), LIMIT)
+                .call(&node.address, Api::Snapshot, large.clone(), LIMIT)
                 .await
                 .unwrap(),
             large

@@ -9,7 +9,7 @@
 use async_trait::async_trait;
 use bytes::Bytes;
 use millstream_metadata::{CLUSTER_LISTENER, Image, Listener as Advertised};
-use millstream_peer::{Client, Identity, Listener, Secret, Services, Stream, Token};
+use millstream_peer::{Api, Client, Identity, Listener, Secret, Services, Stream, Token};
 use millstream_quorum::{Config, Handle, Inbound, RemotePeers, Service};
 use millstream_runtime::Runtime;
 use millstream_types::{BrokerId, ClusterId};
@@ -27,7 +27,7 @@ struct Calls(Inbound);
 
 #[async_trait]
 impl Services for Calls {
-    async fn call(&self, api: u16, body: Bytes) -> Result<Bytes, String> {
+    async fn call(&self, api: Api, body: Bytes) -> Result<Bytes, String> {
         self.0.handle(api, body).await
     }
 

@@ -30,5 +30,5 @@ pub use config::{Config, NodeOption};
 pub use config_views::{OptionInEffect, node_options, topic_options};
 pub use error::Error;
 pub use replication::LeaderClient;
-pub use service::{Deps, NODE_CALLS, Service};
+pub use service::{Deps, Service};
 pub use topics::view_refusal;

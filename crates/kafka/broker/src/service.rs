@@ -16,15 +16,15 @@ use crate::handlers::{delegation_tokens, sasl};
 use crate::meters::Meters;
 use crate::quotas::{Client, Mutations, QuotaType, Quotas};
 use crate::shares::{
-    Registry, RegistryPorts, SHARE_CALL, ShareFetchResponseBuilder, ShareSessions, watch_locks,
+    Registry, RegistryPorts, ShareFetchResponseBuilder, ShareSessions, watch_locks,
 };
 use async_trait::async_trait;
-use bytes::Bytes;
-use millstream_coordinator::{COORDINATOR_CALL, Handle as Coordinator, MARKER_CALL};
+use millstream_coordinator::Handle as Coordinator;
 use millstream_metadata::access::Authorizer;
 use millstream_metadata::{CLUSTER_LISTENER, Image};
 use millstream_net::{Answer, ConnectionContext, Frame, Handler, Part};
 use millstream_partition::Partitions;
+use millstream_peer::Handlers;
 use millstream_protocol::{RequestKind, ResponseKind};
 use millstream_quorum::Handle as Quorum;
 use millstream_runtime::Runtime;
@@ -50,9 +50,6 @@ pub struct Deps {
     /// Validates the tokens of OAUTHBEARER.
     pub tokens: Option<Arc<dyn Verifier>>,
 }
-
-/// Numbers of the calls from coordinators and share partitions on other nodes.
-pub const NODE_CALLS: [u16; 3] = [COORDINATOR_CALL, MARKER_CALL, SHARE_CALL];
 
 /// Handles Kafka requests. Clones share their state; each listener has one.
 #[derive(Clone)]
@@ -204,15 +201,10 @@ impl Service {
         })))
     }
 
-    /// Answers one of the [`NODE_CALLS`].
-    ///
-    /// # Errors
-    /// The call is malformed, or its partition cannot be written now.
-    pub async fn serve_node(&self, api: u16, body: Bytes) -> Result<Bytes, String> {
-        match api {
-            SHARE_CALL => self.0.shares.serve(body).await,
-            _ => self.0.coordinator.serve_node(&body).await,
-        }
+    /// Answers the calls of coordinators and share partitions on other nodes from now on.
+    pub fn serve_nodes(&self, handlers: &Handlers) {
+        self.0.coordinator.serve(handlers);
+        self.0.shares.serve(handlers);
     }
 }
 

@@ -27,7 +27,6 @@ pub(crate) use locks::watch_locks;
 pub(crate) use open_partition::OpenPartition;
 pub(crate) use options::ShareOptions;
 pub(crate) use registry::{Registry, RegistryPorts};
-pub(crate) use remote::SHARE_CALL;
 pub(crate) use response::{ShareFetchResponseBuilder, endpoint, leader};
 pub(crate) use session::{
     Context as SessionContext, FINAL_EPOCH, Member, Partition, Refused, Request as SessionRequest,

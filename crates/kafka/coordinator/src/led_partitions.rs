@@ -3,15 +3,16 @@
 use crate::config::{INTERNAL_WAIT, ROUTE_BACKOFF};
 use crate::driver::Driver;
 use crate::error::Error;
+use crate::handle::Handle;
 use crate::partitioner::partition_of;
 use crate::port::{Controller, CoordinatorLog};
-use crate::remote::{Remote, Request, Target};
+use crate::remote::{Remote, Stamp, Target};
 use crate::shard::{JobRunner, Shard, Unavailable};
 use crate::slot::Slot;
+use millstream_peer::Call;
 use millstream_runtime::{Runtime, Tasks};
 use millstream_types::PartitionIndex;
 use parking_lot::RwLock;
-use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -172,12 +173,15 @@ impl<S: Shard> LedPartitions<S> {
     /// Runs `here` if this node coordinates `name`, and otherwise sends `request` to the node that
     /// does. Creates the topic if necessary. Repeats the request for a limited time while the
     /// coordinator changes, also after an unknown outcome, and while a transaction completes.
-    pub(crate) async fn route<T: DeserializeOwned, F: Future<Output = Result<T, Error>>>(
+    pub(crate) async fn route<
+        C: Call<Service = Handle>,
+        F: Future<Output = Result<C::Answer, Error>>,
+    >(
         &self,
         name: &str,
-        request: impl Fn() -> Request,
+        request: impl Fn(Stamp) -> C,
         here: impl Fn() -> F,
-    ) -> Result<T, Error> {
+    ) -> Result<C::Answer, Error> {
         let ShardPorts {
             runtime,
             remote,
@@ -189,7 +193,7 @@ impl<S: Shard> LedPartitions<S> {
         let mut changes = changes.subscribe();
         loop {
             let answer = match remote.target(S::TOPIC, index) {
-                Some(target) => Box::pin(remote.call(target, request())).await,
+                Some(target) => Box::pin(remote.call(target, &request)).await,
                 None => here().await,
             };
             let may_pass = |error: &Error| error.is_coordinator_change() || error.is_concurrent();

@@ -33,13 +33,10 @@ pub use config::Config;
 pub use error::{Error, JoinRefused};
 pub use handle::Handle;
 pub use millstream_group as group;
-pub use partitioner::{
-    OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC, java_string_hash, partition_of,
-};
+pub use partitioner::{java_string_hash, partition_of};
 pub use port::{
     Controller, ControllerError, CoordinatorLog, Leader, LogError, MarkerError, Marking, Nodes,
     Participants,
 };
-pub use remote::{COORDINATOR_CALL, MARKER_CALL};
 pub use service::{Ports, Service};
 pub use transactions::TransactionalProducer;

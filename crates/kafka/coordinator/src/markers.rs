@@ -4,7 +4,6 @@
 use crate::config::{MARKER_BACKOFF, MARKER_BACKOFF_MAX};
 use crate::error::Error;
 use crate::led_partitions::LedPartitions;
-use crate::partitioner::OFFSETS_TOPIC;
 use crate::port::{CoordinatorLog, Leader, MarkerError, Marking, Participants};
 use crate::remote::calls::RunStep;
 use crate::remote::{Remote, Stamp, Target};
@@ -16,6 +15,7 @@ use futures::future::{BoxFuture, join_all};
 use millstream_group::{Producer, Reply, WriteError};
 use millstream_runtime::Clock;
 use millstream_txn::{Ending, Marker, Partition, Shard, Version};
+use millstream_types::internal_topics::OFFSETS_TOPIC;
 use millstream_types::{BrokerId, LeaderEpoch, PartitionIndex};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

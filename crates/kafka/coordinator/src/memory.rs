@@ -7,6 +7,7 @@ use crate::port::{
 };
 use async_trait::async_trait;
 use bytes::Bytes;
+use millstream_peer::{Error as CallError, Request, Transport};
 use millstream_record::{Batch, Limits, split};
 use millstream_txn::{
     Guard, Marker, Partition, Producers, Sequenced, VerificationRequest, Version,
@@ -325,8 +326,11 @@ impl Nodes for SingleNode {
     async fn catch_up(&self) -> Result<(), String> {
         Ok(())
     }
+}
 
-    async fn call(&self, node: BrokerId, _: u16, _: Bytes, _: Duration) -> Result<Bytes, String> {
-        Err(format!("there is no node {node}"))
+#[async_trait]
+impl Transport for SingleNode {
+    async fn send(&self, _: BrokerId, _: Request) -> Result<Bytes, CallError> {
+        Err(CallError::NoAddress)
     }
 }

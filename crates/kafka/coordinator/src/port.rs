@@ -2,14 +2,13 @@
 //! transactions, and the other nodes.
 
 use async_trait::async_trait;
-use bytes::Bytes;
 use futures::future::BoxFuture;
+use millstream_peer::Transport;
 use millstream_record::Batch;
 use millstream_txn::{Guard, Marker, Partition, VerificationRequest, Version};
 use millstream_types::{BrokerEpoch, BrokerId, ErrorKind, LeaderEpoch, Offset, PartitionIndex};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
-use std::time::Duration;
 
 /// Log of an internal topic's partition that this node leads.
 #[async_trait]
@@ -184,7 +183,7 @@ pub struct Leader {
 
 /// The nodes of the cluster, according to the metadata on this node.
 #[async_trait]
-pub trait Nodes: Send + Sync + 'static {
+pub trait Nodes: Transport {
     /// Id of this node.
     fn local(&self) -> BrokerId;
 
@@ -203,16 +202,4 @@ pub trait Nodes: Send + Sync + 'static {
     /// # Errors
     /// The controller did not answer.
     async fn catch_up(&self) -> Result<(), String>;
-
-    /// Calls another node. Calls with different numbers `api` never wait for each other.
-    ///
-    /// # Errors
-    /// The call failed, or no answer came within `limit`. The node may still handle the request.
-    async fn call(
-        &self,
-        node: BrokerId,
-        api: u16,
-        body: Bytes,
-        limit: Duration,
-    ) -> Result<Bytes, String>;
 }

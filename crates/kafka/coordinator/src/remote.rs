@@ -10,27 +10,22 @@
 //! make that harmless for most requests. Markers and changes of share state also pass
 //! [`Remote::unless_overtaken`].
 
-mod serve;
+pub(crate) mod calls;
 mod wire;
 
-pub(crate) use wire::{Request, ShareRequest, Stamp};
+pub(crate) use wire::{ShareRequest, Stamp};
 
 use crate::config::{LEADER_CHECK_INTERVAL, ORDER_SLOTS};
 use crate::error::Error;
+use crate::handle::Handle;
 use crate::port::{Leader, Nodes};
+use millstream_peer::Call;
 use millstream_runtime::Clock;
 use millstream_types::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionIndex};
 use parking_lot::Mutex;
-use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use wire::{Call, WireError};
-
-/// Number of the calls to a coordinator.
-pub const COORDINATOR_CALL: u16 = 500;
-/// Number of the calls with markers. Calls to a coordinator may wait for these.
-pub const MARKER_CALL: u16 = 501;
 
 /// A partition that another node leads.
 #[derive(Clone, Copy)]
@@ -79,47 +74,37 @@ impl Remote {
 
     /// Sends a request once. Stops waiting when the partition has a new leader, because the former
     /// one may be paused or cut off.
-    pub(crate) async fn call<T: DeserializeOwned>(
+    pub(crate) async fn call<C: Call<Service = Handle>>(
         &self,
         target: Target<'_>,
-        request: Request,
-    ) -> Result<T, Error> {
-        let Target {
-            topic,
-            index,
-            leader,
-        } = target;
-        let (api, limit) = request.api_and_time_limit();
-        let stamp = Stamp {
+        request: impl FnOnce(Stamp) -> C,
+    ) -> Result<C::Answer, Error> {
+        let Leader { node, epoch } = target.leader;
+        let call = request(Stamp {
             sender: self.nodes.local(),
             sender_epoch: self.nodes.local_epoch(),
             sequence: self.sequence.fetch_add(1, Ordering::Relaxed),
-            leader_epoch: leader.epoch,
-        };
-        let called = async {
-            let body = wire::encode(&Call { stamp, request })?;
-            let answer = self.nodes.call(leader.node, api, body, limit);
-            wire::decode::<Result<T, WireError>>(&answer.await?)
-        };
-        let replaced = async {
-            loop {
-                self.clock.sleep(LEADER_CHECK_INTERVAL).await;
-                if self.nodes.leader(topic, index) != Some(leader) {
-                    return "it is no longer the leader".to_owned();
-                }
-            }
-        };
-        let answer = tokio::select! {
+            leader_epoch: epoch,
+        });
+        let why = tokio::select! {
             biased;
-            answer = called => answer,
-            why = replaced => Err(why),
+            answer = millstream_peer::call(&*self.nodes, node, &call) => match answer {
+                Ok(outcome) => return outcome.map_err(|error| error.into_error(node)),
+                Err(error) => error.to_string(),
+            },
+            () = self.until_replaced(target) => "it is no longer the leader".to_owned(),
         };
-        match answer {
-            Ok(answer) => answer.map_err(|error| error.into_error(leader.node)),
-            Err(why) => Err(Error::NotServed {
-                node: leader.node,
-                why: format!("the call about partition {index} of {topic} failed: {why}"),
-            }),
+        let Target { topic, index, .. } = target;
+        let why = format!("the call about partition {index} of {topic} failed: {why}");
+        Err(Error::NotServed { node, why })
+    }
+
+    async fn until_replaced(&self, target: Target<'_>) {
+        loop {
+            self.clock.sleep(LEADER_CHECK_INTERVAL).await;
+            if self.nodes.leader(target.topic, target.index) != Some(target.leader) {
+                return;
+            }
         }
     }
 

@@ -4,12 +4,14 @@
 use crate::error::Error;
 use crate::handle::Handle;
 use crate::led_partitions::LedPartitions;
-use crate::partitioner::{SHARE_STATE_TOPIC, java_string_hash};
+use crate::partitioner::java_string_hash;
 use crate::port::CoordinatorLog;
-use crate::remote::{Request, ShareRequest, Stamp};
+use crate::remote::calls::{ChangeShare, ReadShare, ShareSummary};
+use crate::remote::{ShareRequest, Stamp};
 use millstream_group::Error as GroupError;
 use millstream_group::share::{ShareKey, ShareState, StateReply, StateShard, Summary, WriteState};
 use millstream_types::PartitionIndex;
+use millstream_types::internal_topics::SHARE_STATE_TOPIC;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
@@ -48,7 +50,7 @@ impl Handle {
     /// # Errors
     /// As [`Self::read_share`].
     pub async fn load_share(&self, key: &ShareKey, leader_epoch: i32) -> Result<ShareState, Error> {
-        let request = || Request::ReadShare {
+        let request = |_| ReadShare {
             key: key.into(),
             leader_epoch,
         };
@@ -75,7 +77,7 @@ impl Handle {
     /// # Errors
     /// No coordinator has served the state in time.
     pub async fn find_share_summary(&self, key: &ShareKey) -> Result<Summary, Error> {
-        let request = || Request::ShareSummary(key.into());
+        let request = |_| ShareSummary(key.into());
         let here = || async { self.share_summary(key) };
         self.inner
             .shares
@@ -173,7 +175,7 @@ impl Handle {
 impl LedPartitions<StateShard> {
     /// Changes the state of a share partition at its coordinator, on any node.
     pub(crate) async fn change(&self, key: &ShareKey, change: ShareRequest) -> Result<(), Error> {
-        let request = || Request::ChangeShare(key.into(), change.clone());
+        let request = |stamp| ChangeShare(stamp, key.into(), change.clone());
         let here = || self.change_here(key, change.clone());
         self.route(&key.to_string(), request, here).await
     }

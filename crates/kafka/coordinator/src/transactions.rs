@@ -4,9 +4,8 @@
 use crate::config::ADD_RETRY_MAX;
 use crate::error::Error;
 use crate::handle::Handle;
-use crate::partitioner::OFFSETS_TOPIC;
 use crate::port::{CoordinatorLog, MarkerError};
-use crate::remote::Request;
+use crate::remote::calls::JoinTransaction;
 use crate::reserved;
 use crate::shard::TransactionalWrite;
 use millstream_group::{ByTopic, CommitRequest, PartitionResult, Producer};
@@ -14,6 +13,7 @@ use millstream_txn::{
     AddRequest, Effects, EndRequest, Error as TxnError, Identity, InitRequest, ListFilter, Marker,
     NO_SEQUENCE, Now, Outcome, Partition, Shard, Transaction, VerificationRequest, Version, Waiter,
 };
+use millstream_types::internal_topics::OFFSETS_TOPIC;
 use millstream_types::{LeaderEpoch, PartitionIndex};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -175,7 +175,7 @@ impl Handle {
         let Some(target) = self.inner.transactions.remote_coordinator(id) else {
             return self.join_here(transactional_producer, partitions).await;
         };
-        let request = Request::Join(transactional_producer.clone(), partitions.clone());
+        let request = |_| JoinTransaction(transactional_producer.clone(), partitions.clone());
         Box::pin(self.inner.remote.call(target, request)).await
     }
 

@@ -6,7 +6,10 @@ use crate::config::{ADD_RETRY_BACKOFF, INTERNAL_WAIT};
 use crate::error::Error;
 use crate::handle::Handle;
 use crate::markers::Step;
-use crate::remote::Request;
+use crate::remote::Stamp;
+use crate::remote::calls::{
+    AbortTransaction, CommitDurably, CommitOffsets, CommitTransaction, InitProducer, JoinAsAdmin,
+};
 use crate::reserved;
 use crate::transactions::TransactionalProducer;
 use millstream_group::CommitRequest;
@@ -23,7 +26,8 @@ impl Handle {
     /// # Errors
     /// As [`Handle::init_transactional`].
     pub async fn init_as_admin(&self, id: &str, timeout_ms: i32) -> Result<Identity, Error> {
-        let request = || Request::Init {
+        let request = |stamp: Stamp| InitProducer {
+            sender: stamp.sender,
             id: id.to_owned(),
             timeout_ms,
         };
@@ -57,7 +61,10 @@ impl Handle {
         if !self.inner.transactions.has_topic() {
             return Ok(());
         }
-        let request = || Request::Abort { id: id.to_owned() };
+        let request = |stamp: Stamp| AbortTransaction {
+            sender: stamp.sender,
+            id: id.to_owned(),
+        };
         let here = || self.abort_here(self.nodes().local(), id);
         self.inner.transactions.route(id, request, here).await
     }
@@ -83,7 +90,7 @@ impl Handle {
         partitions: &BTreeSet<Partition>,
     ) -> Result<(), Error> {
         let id = &transactional_producer.id;
-        let request = || Request::JoinAsAdmin(transactional_producer.clone(), partitions.clone());
+        let request = |_| JoinAsAdmin(transactional_producer.clone(), partitions.clone());
         let here = || self.join_as_admin_here(transactional_producer, partitions);
         self.inner.transactions.route(id, request, here).await
     }
@@ -116,7 +123,7 @@ impl Handle {
         transactional_producer: &TransactionalProducer,
     ) -> Result<Identity, Error> {
         let id = &transactional_producer.id;
-        let request = || Request::CommitDurably(transactional_producer.clone());
+        let request = |_| CommitDurably(transactional_producer.clone());
         let here = || self.commit_durably_here(transactional_producer);
         self.inner.transactions.route(id, request, here).await
     }
@@ -151,13 +158,13 @@ impl Handle {
         offsets: CommitRequest,
     ) -> Result<Identity, Error> {
         let id = &transactional_producer.id;
-        let request = || Request::CommitOffsets(transactional_producer.clone(), offsets.clone());
+        let request = |_| CommitOffsets(transactional_producer.clone(), offsets.clone());
         let here = || self.commit_offsets_here(transactional_producer, offsets.clone());
         self.inner
             .groups
             .route(&offsets.group, request, here)
             .await?;
-        let request = || Request::Commit(transactional_producer.clone());
+        let request = |_| CommitTransaction(transactional_producer.clone());
         let here = || self.commit_here(transactional_producer);
         self.inner.transactions.route(id, request, here).await
     }

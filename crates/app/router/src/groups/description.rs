@@ -1,12 +1,13 @@
 //! Members and positions of a group, as its coordinator knows them.
 
 use crate::offsets::Committed;
-use crate::{Call, Failure, Router};
+use crate::{Failure, Router};
 use millstream_coordinator::Error as CoordinatorError;
 use millstream_coordinator::group::share::{ShareKey, UNKNOWN};
 use millstream_coordinator::group::subscription::read_assignment;
 use millstream_coordinator::group::{Error as GroupError, GroupType};
 use millstream_operations::{GroupMember, GroupRow};
+use millstream_peer::Call;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,13 +1,12 @@
 //! State of the cluster's nodes, and what depends on each of them.
 
-use crate::cluster::cluster_address;
 use futures::future::join_all;
 use futures::{StreamExt, TryStreamExt};
 use millstream_metadata::leaders::Elect;
 use millstream_metadata::owners::shards;
 use millstream_metadata::{Broker, CLUSTER_LISTENER, Image, Partition, Topic, automatic_factor};
 use millstream_operations::{BrokerRow, NodeStatus, UncleanElection};
-use millstream_quorum::{Error as QuorumError, Handle as Quorum, NodeHealth, QuorumState};
+use millstream_quorum::{node_address, Error as QuorumError, Handle as Quorum, NodeHealth, QuorumState};
 use millstream_types::{BrokerId, TopicPartition};
 use std::sync::Arc;
 
@@ -45,7 +44,7 @@ pub async fn statuses(quorum: &Quorum) -> Vec<NodeStatus> {
         let safe_to_stop = row.at_risk.is_empty();
         row.at_risk = disks.problem.unwrap_or(row.at_risk);
         let cluster_address =
-            cluster_address(&quorum.image(), BrokerId(row.node)).unwrap_or_default();
+            node_address(&quorum.image(), BrokerId(row.node)).unwrap_or_default();
         NodeStatus {
             leaving: quorum.image().is_removed(BrokerId(row.node)),
             balancer,
@@ -230,9 +229,9 @@ fn pending_replicas(image: &Image, node: BrokerId) -> usize {
 /// that has replaced it.
 fn fenced_risk(image: &Image, broker: &Broker) -> String {
     let node = broker.id;
-    let address = cluster_address(image, broker.id);
+    let address = node_address(image, broker.id);
     let has_replaced = |other: &&Arc<Broker>| {
-        !other.fenced && address.is_some() && cluster_address(image, other.id) == address
+        !other.fenced && address.is_some() && node_address(image, other.id) == address
     };
     let waits = |one: &Partition| one.leader == BrokerId::NONE && one.isr.contains(&node);
     let mut partitions = image.topics().flat_map(|topic| topic.partitions.iter());

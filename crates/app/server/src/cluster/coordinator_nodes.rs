@@ -1,40 +1,29 @@
 //! Port of the coordinators and share partitions to the other nodes.
 
-use super::cluster_address;
 use async_trait::async_trait;
 use bytes::Bytes;
 use millstream_coordinator::group::deployment_of;
 use millstream_coordinator::{Leader, Nodes};
 use millstream_metadata::DeploymentKey;
 use millstream_metadata::owners::shards;
-use millstream_peer::Client;
+use millstream_peer::{Client, Error as CallError, Links, Request, Transport};
 use millstream_quorum::Handle as Quorum;
+use millstream_runtime::Runtime;
 use millstream_types::{BrokerEpoch, BrokerId, PartitionIndex};
-use parking_lot::Mutex;
-use std::collections::BTreeMap;
-use std::time::Duration;
+use std::sync::Arc;
 
 pub struct CoordinatorNodes {
     quorum: Quorum,
-    client: Client,
-    /// Each call number has its own connections, so that markers never queue behind records or
-    /// behind requests that wait for markers.
-    clients: Mutex<BTreeMap<u16, Client>>,
+    pub links: Arc<Links>,
 }
 
 impl CoordinatorNodes {
-    pub fn new(quorum: &Quorum, client: &Client) -> Self {
+    /// Creates the port, and the links that all parts of this node share.
+    pub fn new(quorum: &Quorum, client: &Client, runtime: &Runtime) -> Self {
         Self {
             quorum: quorum.clone(),
-            client: client.clone(),
-            clients: Mutex::default(),
+            links: Links::new(client, &runtime.tasks, Box::new(quorum.clone())),
         }
-    }
-
-    fn client(&self, api: u16) -> Client {
-        let mut clients = self.clients.lock();
-        let client = clients.entry(api).or_insert_with(|| self.client.separate());
-        client.clone()
     }
 }
 
@@ -76,16 +65,15 @@ impl Nodes for CoordinatorNodes {
     async fn catch_up(&self) -> Result<(), String> {
         self.quorum.catch_up().await
     }
+}
 
-    async fn call(
-        &self,
-        node: BrokerId,
-        api: u16,
-        body: Bytes,
-        limit: Duration,
-    ) -> Result<Bytes, String> {
-        let address = cluster_address(&self.quorum.image(), node)
-            .ok_or_else(|| format!("node {node} has not registered a cluster listener"))?;
-        Ok(self.client(api).call(&address, api, body, limit).await?)
+#[async_trait]
+impl Transport for CoordinatorNodes {
+    fn applied_index(&self) -> u64 {
+        self.links.applied_index()
+    }
+
+    async fn send(&self, node: BrokerId, request: Request) -> Result<Bytes, CallError> {
+        self.links.send(node, request).await
     }
 }

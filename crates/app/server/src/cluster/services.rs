@@ -1,14 +1,11 @@
 //! Services of this node for the other nodes. Each one starts when its part of the node is ready.
 
-use super::worker_calls::{WORKER_CALL, WorkerService};
 use async_trait::async_trait;
 use bytes::Bytes;
-use millstream_broker::{NODE_CALLS, Service as Broker};
 use millstream_metadata::access::{ANONYMOUS, AuditEvent, AuditLog, Caller, Outcome, Resource};
 use millstream_net::ExternalConnections;
-use millstream_peer::{Services, Stream};
+use millstream_peer::{Api, Handlers, Services, Stream};
 use millstream_quorum::{EarlyCalls, Handle as Quorum, Inbound};
-use millstream_router::{CALLS as ROUTER_CALLS, Router};
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use tokio_rustls::TlsStream;
@@ -20,6 +17,7 @@ pub type StreamService = Box<dyn Fn(Stream) + Send + Sync>;
 /// retries.
 #[derive(Default)]
 pub struct NodeServices {
+    pub handlers: Handlers,
     pub early_calls: EarlyCalls,
     /// Set if the node's options require a login.
     requires_login: bool,
@@ -27,12 +25,9 @@ pub struct NodeServices {
     metadata: OnceLock<Quorum>,
     audit_log: OnceLock<Arc<dyn AuditLog>>,
     quorum: OnceLock<Inbound>,
-    router: OnceLock<Router>,
-    broker: OnceLock<Arc<Broker>>,
     kafka: OnceLock<ExternalConnections>,
     http: OnceLock<StreamService>,
     sql: OnceLock<StreamService>,
-    workers: OnceLock<WorkerService>,
 }
 
 impl NodeServices {
@@ -56,20 +51,8 @@ impl NodeServices {
         self.audit_log.get_or_init(|| log);
     }
 
-    pub fn serve_router(&self, router: Router) {
-        self.router.get_or_init(|| router);
-    }
-
-    pub fn serve_coordinators(&self, broker: Arc<Broker>) {
-        self.broker.get_or_init(|| broker);
-    }
-
     pub fn serve_kafka(&self, kafka: ExternalConnections) {
         self.kafka.get_or_init(|| kafka);
-    }
-
-    pub fn serve_workers(&self, workers: WorkerService) {
-        self.workers.get_or_init(|| workers);
     }
 
     #[cfg(feature = "sql")]
@@ -84,18 +67,9 @@ impl NodeServices {
 
 #[async_trait]
 impl Services for NodeServices {
-    async fn call(&self, api: u16, body: Bytes) -> Result<Bytes, String> {
-        if ROUTER_CALLS.contains(&api) {
-            let router = self.router.get().ok_or("the node is still starting")?;
-            return router.serve(api, body).await;
-        }
-        if api == WORKER_CALL {
-            let workers = self.workers.get().ok_or("the node is still starting")?;
-            return Box::pin(workers.serve(&body)).await;
-        }
-        if NODE_CALLS.contains(&api) {
-            let broker = self.broker.get().ok_or("the node is still starting")?;
-            return Box::pin(broker.serve_node(api, body)).await;
+    async fn call(&self, api: Api, body: Bytes) -> Result<Bytes, String> {
+        if !api.is_quorum() {
+            return self.handlers.answer(api, body).await;
         }
         let Some(quorum) = self.quorum.get() else {
             self.early_calls.note(api);

@@ -1,57 +1,39 @@
 //! Calls between the task hosts and the SQL engines of the nodes.
 
 use crate::adapters::deployments::QuorumDeployments;
-use bytes::Bytes;
 use millstream_admin::NodeLog;
 use millstream_operations::Components;
-use millstream_peer::Client;
+use millstream_peer::{Api, Call, Handlers, Links, Outcome, Service};
 use millstream_quorum::Handle as Quorum;
-use millstream_router::cluster_address;
-use millstream_task::{DeploymentKey, Error, Host, OwnerRequest};
+use millstream_task::{DeploymentKey, DeploymentStatus, Error, Host, OwnerRequest};
 use millstream_types::{BrokerId, ErrorKind};
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
-/// Number of the call between nodes.
-pub const WORKER_CALL: u16 = 600;
 const CALL_TIMEOUT: Duration = Duration::from_secs(8);
 /// A deletion stops tasks, and cleans up in external systems.
 const DELETE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Time after which a request is answered from the metadata that this node has.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
-#[derive(Serialize, Deserialize)]
-pub enum Request {
-    Owner(OwnerRequest),
-    Logs(DeploymentKey),
-    #[cfg(feature = "sql")]
-    Queries,
-    #[cfg(feature = "sql")]
-    Cancel(millstream_statements::Cancel),
-}
-
-type Answer<T> = Result<T, (ErrorKind, String)>;
-
 /// The calling side.
 pub struct WorkerCalls {
     pub quorum: Quorum,
     pub deployments: Arc<QuorumDeployments>,
-    pub client: Client,
+    pub links: Arc<Links>,
     /// Start of the last catch-up. Requests that have arrived before it need no other.
     caught_up_at: Mutex<Instant>,
 }
 
 impl WorkerCalls {
-    pub fn new(quorum: Quorum, deployments: Arc<QuorumDeployments>, client: &Client) -> Self {
+    pub fn new(quorum: Quorum, deployments: Arc<QuorumDeployments>, links: Arc<Links>) -> Self {
         Self {
             quorum,
             deployments,
-            client: client.separate(),
+            links,
             caught_up_at: Mutex::new(Instant::now()),
         }
     }
@@ -74,41 +56,31 @@ impl WorkerCalls {
     }
 
     /// Calls another node once.
-    pub async fn call<T: DeserializeOwned>(
+    pub async fn call<C: Call<Service = WorkerService>>(
         &self,
         node: BrokerId,
-        request: &Request,
-    ) -> Result<T, Error> {
+        call: &C,
+    ) -> Result<C::Answer, Error> {
         let missing = |reason: &dyn std::fmt::Display| {
             let message =
                 format!("node {node} does not answer ({reason}); see `millstream cluster status`");
             Error::new(ErrorKind::Unavailable, message)
         };
-        let address = cluster_address(&self.quorum.image(), node)
-            .ok_or_else(|| missing(&"its address is unknown"))?;
-        let limit = match request {
-            Request::Owner(OwnerRequest::Delete { .. }) => DELETE_TIMEOUT,
-            _ => CALL_TIMEOUT,
-        };
-        let body = json!(request).to_string().into();
         let mut images = self.quorum.watch();
         let is_fenced = async { images.wait_for(|image| !image.is_alive(node)).await.is_ok() };
-        let answer = tokio::select! {
+        tokio::select! {
             biased;
             true = is_fenced => Err(missing(&"it is fenced")),
-            answer = self.client.call(&address, WORKER_CALL, body, limit) => answer.map_err(|error| missing(&error)),
-        };
-        let answer: Answer<T> =
-            serde_json::from_slice(&answer?).map_err(|error| missing(&error))?;
-        answer.map_err(|(kind, message)| Error::new(kind, message))
+            answer = millstream_peer::call(&*self.links, node, call) => answer.map_err(|error| missing(&error))?,
+        }
     }
 
     /// Returns the answers of those other nodes that answer.
     #[cfg(feature = "sql")]
-    async fn call_others<T: DeserializeOwned>(&self, request: &Request) -> Vec<T> {
+    async fn call_others<C: Call<Service = WorkerService>>(&self, call: &C) -> Vec<C::Answer> {
         let mut nodes: Vec<_> = self.quorum.image().brokers().map(|one| one.id).collect();
         nodes.retain(|node| *node != self.quorum.node_id());
-        let calls = nodes.into_iter().map(|node| self.call::<T>(node, request));
+        let calls = nodes.into_iter().map(|node| self.call(node, call));
         futures::future::join_all(calls)
             .await
             .into_iter()
@@ -124,12 +96,12 @@ impl millstream_statements::OtherNodes for WorkerCalls {
         Self::catch_up(self).await;
     }
 
-    async fn queries(&self) -> Vec<serde_json::Map<String, Value>> {
-        self.call_others::<Vec<_>>(&Request::Queries).await.concat()
+    async fn queries(&self) -> Vec<serde_json::Map<String, serde_json::Value>> {
+        self.call_others(&ListQueries).await.concat()
     }
 
     async fn cancel(&self, cancel: millstream_statements::Cancel) {
-        self.call_others::<()>(&Request::Cancel(cancel)).await;
+        self.call_others(&CancelStatement(cancel)).await;
     }
 }
 
@@ -143,35 +115,96 @@ pub struct WorkerService {
 }
 
 impl WorkerService {
-    pub async fn serve(&self, body: &[u8]) -> Result<Bytes, String> {
-        let request = serde_json::from_slice(body).map_err(|error| error.to_string())?;
-        let answer: Answer<Value> = self
-            .answer(request)
-            .await
-            .map_err(|error| (error.kind, error.message));
-        Ok(json!(answer).to_string().into())
+    /// Answers the calls of other nodes from now on.
+    pub fn serve(self, handlers: &Handlers) {
+        let node = &Arc::new(self);
+        handlers.add::<AskOwner>(node);
+        handlers.add::<DeleteDeployment>(node);
+        handlers.add::<DeploymentLog>(node);
+        #[cfg(feature = "sql")]
+        handlers.add::<ListQueries>(node);
+        #[cfg(feature = "sql")]
+        handlers.add::<CancelStatement>(node);
     }
+}
 
-    async fn answer(&self, request: Request) -> Result<Value, Error> {
-        match request {
-            Request::Logs(key) => Ok(json!(NodeLog::of(
-                &self.host,
-                self.components.as_deref(),
-                &key
-            ))),
-            Request::Owner(request) => {
-                if matches!(request, OwnerRequest::Delete { .. }) {
-                    self.calls.catch_up().await;
-                }
-                Ok(json!(self.host.answer(request).await?))
-            }
-            #[cfg(feature = "sql")]
-            Request::Queries => Ok(json!(self.postgres.statements().local_queries())),
-            #[cfg(feature = "sql")]
-            Request::Cancel(cancel) => {
-                self.postgres.cancel_locally(cancel);
-                Ok(Value::Null)
-            }
-        }
+impl Service for WorkerService {
+    type Error = Error;
+}
+
+/// Any request to an owner except a deletion.
+#[derive(Serialize, Deserialize)]
+pub struct AskOwner(pub OwnerRequest);
+
+impl Call for AskOwner {
+    const API: Api = Api::AskOwner;
+    const TIMEOUT: Duration = CALL_TIMEOUT;
+    type Service = WorkerService;
+    type Answer = Vec<DeploymentStatus>;
+
+    async fn run(&self, node: &WorkerService) -> Outcome<Self> {
+        node.host.answer(self.0.clone()).await
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct DeleteDeployment(pub OwnerRequest);
+
+impl Call for DeleteDeployment {
+    const API: Api = Api::DeleteDeployment;
+    const TIMEOUT: Duration = DELETE_TIMEOUT;
+    type Service = WorkerService;
+    type Answer = Vec<DeploymentStatus>;
+
+    async fn run(&self, node: &WorkerService) -> Outcome<Self> {
+        node.calls.catch_up().await;
+        node.host.answer(self.0.clone()).await
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct DeploymentLog(pub DeploymentKey);
+
+impl Call for DeploymentLog {
+    const API: Api = Api::DeploymentLog;
+    const TIMEOUT: Duration = CALL_TIMEOUT;
+    type Service = WorkerService;
+    type Answer = NodeLog;
+
+    async fn run(&self, node: &WorkerService) -> Outcome<Self> {
+        Ok(NodeLog::of(&node.host, node.components.as_deref(), &self.0))
+    }
+}
+
+#[cfg(feature = "sql")]
+#[derive(Serialize, Deserialize)]
+struct ListQueries;
+
+#[cfg(feature = "sql")]
+impl Call for ListQueries {
+    const API: Api = Api::ListQueries;
+    const TIMEOUT: Duration = CALL_TIMEOUT;
+    type Service = WorkerService;
+    type Answer = Vec<serde_json::Map<String, serde_json::Value>>;
+
+    async fn run(&self, node: &WorkerService) -> Outcome<Self> {
+        Ok(node.postgres.statements().local_queries())
+    }
+}
+
+#[cfg(feature = "sql")]
+#[derive(Serialize, Deserialize)]
+struct CancelStatement(millstream_statements::Cancel);
+
+#[cfg(feature = "sql")]
+impl Call for CancelStatement {
+    const API: Api = Api::CancelStatement;
+    const TIMEOUT: Duration = CALL_TIMEOUT;
+    type Service = WorkerService;
+    type Answer = ();
+
+    async fn run(&self, node: &WorkerService) -> Outcome<Self> {
+        node.postgres.cancel_locally(self.0);
+        Ok(())
     }
 }

@@ -31,6 +31,7 @@ use millstream_quorum::{
     Config as QuorumConfig, DiskHealth, Handle as Quorum, RemotePeers, Service as QuorumService,
     Unfence,
 };
+use millstream_backup::Backup;
 use millstream_router::{Deps as RouterDeps, Router};
 use millstream_runtime::{Runtime, fill_reserve, release_for_start};
 use millstream_sasl::jwt::Verifier;
@@ -48,6 +49,7 @@ pub struct Core {
     pub partitions: Partitions,
     pub coordinator: Coordinator,
     pub router: Router,
+    pub backup: Backup,
     pub deletions: Deletions,
     pub authorizer: Authorizer,
     pub connector_types: Arc<ConnectorTypes>,
@@ -106,10 +108,11 @@ impl Core {
             .map_err(cold_storage_error)?;
         let deletions = Deletions::load(runtime, &tier, &quorum, &settings.data_dir).await;
         cold.spawn(&quorum, &partitions, &deletions);
+        let nodes = Arc::new(CoordinatorNodes::new(&quorum, &links.client, runtime));
         let ports = CoordinatorPorts {
             controller: Arc::new(controller(runtime, settings, &quorum)?),
             participants: Arc::new(partitions.clone()),
-            nodes: Arc::new(CoordinatorNodes::new(&quorum, &links.client)),
+            nodes: nodes.clone(),
             cluster: Arc::new(ClusterView::new(&quorum)),
         };
         let coordinator = CoordinatorService::start(
@@ -134,15 +137,16 @@ impl Core {
             coordinator,
             tier,
         };
-        let router = Router::new(deps, &links.client);
-        links.services.serve_router(router.clone());
-        router.spawn_backup();
+        let router = Router::new(deps, nodes.links.clone());
+        router.serve(&links.services.handlers);
+        let backup = Backup::start(router.clone(), &links.services.handlers);
         crate::cluster::start_balancing(&router, settings);
-        Ok(Self::new(router, deletions, settings, tokens).with_audit(runtime, settings, links))
+        Ok(Self::new(router, backup, deletions, settings, tokens).with_audit(runtime, settings, links))
     }
 
     fn new(
         router: Router,
+        backup: Backup,
         deletions: Deletions,
         settings: &Settings,
         tokens: Option<Arc<dyn Verifier>>,
@@ -155,6 +159,7 @@ impl Core {
             partitions: router.partitions.clone(),
             coordinator: router.coordinator.clone(),
             router,
+            backup,
             deletions,
             authorizer,
             connector_types,

@@ -4,7 +4,7 @@ use crate::rpc::forward::{Forwarded, Reply};
 use crate::rpc::wire;
 use crate::{Error, Peers};
 use millstream_metadata::{Answer, Command, Error as Refusal, Join, Joined};
-use millstream_peer::Error as CallError;
+use millstream_peer::{Api, Error as CallError};
 use millstream_runtime::Clock;
 use std::time::Duration;
 
@@ -53,7 +53,7 @@ pub async fn join(
         let mut refusals = Vec::new();
         for address in addresses {
             let reason = match peers
-                .call(address, wire::FORWARD, body.clone(), TIMEOUT)
+                .call(address, Api::Forward, body.clone(), TIMEOUT)
                 .await
             {
                 Ok(answer) => match wire::from_json(&answer) {

@@ -18,6 +18,7 @@ use crate::rpc::wire;
 use crate::{Config, Error, Handle};
 use futures::future::join_all;
 use millstream_metadata::{Image, Partition, Record};
+use millstream_peer::Api;
 use millstream_runtime::{Disk, EntryKind};
 use millstream_types::{BrokerEpoch, BrokerId, DirectoryId, FolderIdentity};
 use openraft::async_runtime::WatchReceiver;
@@ -313,7 +314,7 @@ async fn query_members(
     };
     let calls = addresses
         .iter()
-        .map(|address| peers.call(address, wire::MEMBER_CHECK, question.clone(), limit));
+        .map(|address| peers.call(address, Api::MemberCheck, question.clone(), limit));
     let answers = join_all(calls).await;
     answers
         .into_iter()

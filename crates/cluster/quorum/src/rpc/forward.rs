@@ -11,6 +11,7 @@ use crate::rpc::wire;
 use crate::{Error, Handle};
 use bytes::Bytes;
 use millstream_metadata::{Answer, Command, Error as Refusal, Request};
+use millstream_peer::Api;
 use millstream_types::BrokerId;
 use openraft::async_runtime::WatchReceiver;
 use serde::{Deserialize, Serialize};
@@ -245,7 +246,7 @@ impl Handle {
             .shared()
             .config
             .peers
-            .call(address, wire::FORWARD, body, limit)
+            .call(address, Api::Forward, body, limit)
             .await
         {
             Ok(answer) => read_reply(&answer),

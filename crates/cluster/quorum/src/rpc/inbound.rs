@@ -6,6 +6,7 @@ use crate::raft_types::{Snapshot, TypeConfig, Vote};
 use crate::rpc::forward::Forwarded;
 use crate::rpc::wire::{self, SnapshotPart, decode_append, decode_part, from_json, to_json};
 use bytes::{Bytes, BytesMut};
+use millstream_peer::Api;
 use openraft::raft::{SnapshotResponse, VoteRequest};
 use serde::Serialize;
 
@@ -26,18 +27,18 @@ impl Inbound {
     /// # Errors
     /// Returns a message for the log of the caller if this member has stopped, or can't read the
     /// request.
-    pub async fn handle(&self, api: u16, body: Bytes) -> Result<Bytes, String> {
+    pub async fn handle(&self, api: Api, body: Bytes) -> Result<Bytes, String> {
         let raft = &self.0.shared().raft;
         if wire::is_member_call(api) {
             self.check_participates()?;
         }
-        let body = if api < wire::FORWARD {
+        let body = if api.is_raft() {
             self.for_this_member(api, &body).await?
         } else {
             body
         };
         match api {
-            wire::APPEND => {
+            Api::RaftAppend => {
                 let request = decode_append(&body)?;
                 self.check(request.vote).await?;
                 self.0
@@ -46,26 +47,24 @@ impl Inbound {
                     .map_err(|error| error.to_string())?;
                 answer(raft.append_entries(request).await)
             }
-            wire::VOTE => answer(raft.vote(self.vote_request(&body).await?).await),
-            wire::PRE_VOTE => answer(raft.pre_vote(self.vote_request(&body).await?).await),
-            wire::TRANSFER => answer(raft.handle_transfer_leader(from_json(&body)?).await),
-            wire::SNAPSHOT => self.snapshot_part(&body).await,
-            wire::FORWARD => {
+            Api::Vote => answer(raft.vote(self.vote_request(&body).await?).await),
+            Api::PreVote => answer(raft.pre_vote(self.vote_request(&body).await?).await),
+            Api::TransferLeader => answer(raft.handle_transfer_leader(from_json(&body)?).await),
+            Api::Snapshot => self.snapshot_part(&body).await,
+            Api::Forward => {
                 let forwarded: Forwarded = from_json(&body)?;
                 answer(Ok::<_, String>(self.0.answer(forwarded).await))
             }
-            wire::HEARTBEAT => {
+            Api::Heartbeat => {
                 let beat: BrokerHeartbeat = from_json(&body)?;
                 answer(self.0.note_heartbeat(beat))
             }
-            wire::MEMBER_CHECK => answer(Ok::<_, String>(
+            Api::MemberCheck => answer(Ok::<_, String>(
                 self.0.answer_member_check(from_json(&body)?).await,
             )),
-            wire::DESCRIBE => answer(Ok::<_, String>(self.0.describe_locally())),
-            wire::READ_INDEX => answer(self.0.read_index().await),
-            _ => Err(format!(
-                "call {api} is unknown; this node may have an older version of Millstream"
-            )),
+            Api::DescribeQuorum => answer(Ok::<_, String>(self.0.describe_locally())),
+            Api::ReadIndex => answer(self.0.read_index().await),
+            _ => Err(format!("{api:?} is not a call of the quorum")),
         }
     }
 
@@ -86,7 +85,7 @@ impl Inbound {
     }
 
     /// Returns the content of a call of the Raft library, unless the call is for another member.
-    async fn for_this_member(&self, api: u16, body: &Bytes) -> Result<Bytes, String> {
+    async fn for_this_member(&self, api: Api, body: &Bytes) -> Result<Bytes, String> {
         let content = wire::for_member(self.0.replica_id(), body);
         // The node may have got another directory id after this folder was copied. The caller still
         // reveals the copy.

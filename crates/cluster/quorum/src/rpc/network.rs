@@ -5,7 +5,7 @@ use crate::rpc::wire::{self, SnapshotPart};
 use async_trait::async_trait;
 use bytes::Bytes;
 use millstream_metadata::{Broker, CLUSTER_LISTENER, Image, Listener};
-use millstream_peer::Error as CallError;
+use millstream_peer::{Api, Error as CallError};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
@@ -34,7 +34,7 @@ pub trait Peers: Send + Sync + 'static {
     async fn call(
         &self,
         address: &str,
-        api: u16,
+        api: Api,
         body: Bytes,
         limit: Duration,
     ) -> Result<Bytes, CallError>;
@@ -55,7 +55,7 @@ impl Peers for NoPeers {
     async fn call(
         &self,
         address: &str,
-        _api: u16,
+        _api: Api,
         _body: Bytes,
         _limit: Duration,
     ) -> Result<Bytes, CallError> {
@@ -146,7 +146,7 @@ fn unreachable(reason: impl ToString) -> Unreachable<TypeConfig> {
 impl Connection {
     async fn call<T: DeserializeOwned>(
         &self,
-        api: u16,
+        api: Api,
         body: std::io::Result<Bytes>,
         limit: Duration,
     ) -> Result<T, Unreachable<TypeConfig>> {
@@ -194,7 +194,7 @@ impl Connection {
             };
             let body = wire::encode_part(&part, &snapshot[position..end]);
             let installed: Option<SnapshotResponse<TypeConfig>> =
-                self.call(wire::SNAPSHOT, body, WRITE_TIMEOUT).await?;
+                self.call(Api::Snapshot, body, WRITE_TIMEOUT).await?;
             if let Some(installed) = installed {
                 return Ok(installed);
             }
@@ -217,7 +217,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
         let appended = self
-            .call(wire::APPEND, wire::encode_append(&rpc), WRITE_TIMEOUT)
+            .call(Api::RaftAppend, wire::encode_append(&rpc), WRITE_TIMEOUT)
             .await;
         self.log_change(appended.as_ref().err());
         Ok(appended?)
@@ -229,7 +229,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         Ok(self
-            .call(wire::VOTE, wire::to_json(&rpc), VOTE_TIMEOUT)
+            .call(Api::Vote, wire::to_json(&rpc), VOTE_TIMEOUT)
             .await?)
     }
 
@@ -240,7 +240,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         Ok(self
-            .call(wire::PRE_VOTE, wire::to_json(&rpc), VOTE_TIMEOUT)
+            .call(Api::PreVote, wire::to_json(&rpc), VOTE_TIMEOUT)
             .await?)
     }
 
@@ -264,7 +264,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         _option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
         Ok(self
-            .call(wire::TRANSFER, wire::to_json(&req), VOTE_TIMEOUT)
+            .call(Api::TransferLeader, wire::to_json(&req), VOTE_TIMEOUT)
             .await?)
     }
 }

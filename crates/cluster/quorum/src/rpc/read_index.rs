@@ -8,6 +8,7 @@ use crate::Handle;
 use crate::rpc::forward::ControllerLocation;
 use crate::rpc::wire;
 use bytes::Bytes;
+use millstream_peer::Api;
 use millstream_types::{LeaderEpoch, TopicPartition};
 use openraft::ReadPolicy;
 use std::time::Duration;
@@ -57,7 +58,7 @@ impl Handle {
                     .shared()
                     .config
                     .peers
-                    .call(&address, wire::READ_INDEX, Bytes::new(), TIMEOUT)
+                    .call(&address, Api::ReadIndex, Bytes::new(), TIMEOUT)
                     .await;
                 wire::from_json(&answer.map_err(|error| error.to_string())?)?
             }

@@ -1,9 +1,12 @@
 //! Calls to other members over the connections of crate `peer`.
 
-use crate::Peers;
+use crate::rpc::network::cluster_address;
+use crate::{Handle, Peers};
 use async_trait::async_trait;
 use bytes::Bytes;
-use millstream_peer::{Client, Error as CallError};
+use millstream_metadata::Image;
+use millstream_peer::{Api, Client, Error as CallError, Members};
+use millstream_types::BrokerId;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +23,7 @@ impl Peers for RemotePeers {
     async fn call(
         &self,
         address: &str,
-        api: u16,
+        api: Api,
         body: Bytes,
         limit: Duration,
     ) -> Result<Bytes, CallError> {
@@ -36,6 +39,22 @@ impl Peers for RemotePeers {
     fn separate(&self) -> Arc<dyn Peers> {
         Arc::new(Self(self.0.separate()))
     }
+}
+
+impl Members for Handle {
+    fn address(&self, node: BrokerId) -> Option<String> {
+        node_address(&self.image(), node)
+    }
+
+    fn applied_index(&self) -> u64 {
+        Self::applied_index(self)
+    }
+}
+
+/// Returns the address of a node's cluster listener.
+#[must_use]
+pub fn node_address(image: &Image, node: BrokerId) -> Option<String> {
+    cluster_address(image.broker(node)?)
 }
 
 /// Returns whether all IP addresses of the host refuse connections. The kernel refuses them only if

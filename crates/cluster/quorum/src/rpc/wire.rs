@@ -15,6 +15,7 @@ use crate::log::entry_codec::{Body, decode, encode_entries, encode_entry};
 use crate::log::frame::Reader;
 use crate::raft_types::{LogId, ReplicaId, SnapshotMeta, TypeConfig, Vote};
 use bytes::{BufMut, Bytes, BytesMut};
+use millstream_peer::Api;
 use millstream_types::{BrokerId, DirectoryId};
 use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use serde::de::DeserializeOwned;
@@ -22,22 +23,9 @@ use serde::{Deserialize, Serialize};
 use std::io;
 use uuid::Uuid;
 
-// Numbers of the calls: never reuse one. Numbers 1 to 9 share a connection, and 10 to 19 another
-// one.
-pub(crate) const APPEND: u16 = 1;
-pub(crate) const VOTE: u16 = 2;
-pub(crate) const PRE_VOTE: u16 = 3;
-pub(crate) const TRANSFER: u16 = 4;
-pub(crate) const SNAPSHOT: u16 = 10;
-pub(crate) const FORWARD: u16 = 20;
-pub(crate) const HEARTBEAT: u16 = 21;
-pub(crate) const MEMBER_CHECK: u16 = 22;
-pub(crate) const DESCRIBE: u16 = 23;
-pub(crate) const READ_INDEX: u16 = 24;
-
 /// Returns whether the sender of this call regards the receiver as a member of its quorum.
-pub(crate) const fn is_member_call(api: u16) -> bool {
-    api < FORWARD || api == MEMBER_CHECK
+pub(crate) const fn is_member_call(api: Api) -> bool {
+    api.is_raft() || matches!(api, Api::MemberCheck)
 }
 
 /// Size of the member id at the start of a call.
@@ -84,11 +72,11 @@ pub(crate) fn for_member(own: ReplicaId, body: &Bytes) -> Result<Bytes, String> 
 
 /// Returns the vote of the leader or candidate that has sent a call, whichever member the call is
 /// for.
-pub(crate) fn caller_vote(api: u16, body: &Bytes) -> Option<Vote> {
+pub(crate) fn caller_vote(api: Api, body: &Bytes) -> Option<Vote> {
     let content = body.slice_ref(body.get(MEMBER_BYTES..)?);
     match api {
-        APPEND => decode_append(&content).ok().map(|request| request.vote),
-        VOTE | PRE_VOTE => from_json::<VoteRequest<TypeConfig>>(&content)
+        Api::RaftAppend => decode_append(&content).ok().map(|request| request.vote),
+        Api::Vote | Api::PreVote => from_json::<VoteRequest<TypeConfig>>(&content)
             .ok()
             .map(|request| request.vote),
         _ => None,

@@ -5,6 +5,7 @@ use super::network::{Net, address, kill, settings, start_node};
 use super::{create, read_topics, run_process, topic, topic_names};
 use crate::{Config, Error, Handle, QuorumState};
 use millstream_metadata::{Image, brokers, topics};
+use millstream_peer::Api;
 use millstream_runtime::{Clock, Runtime, SimDisk};
 use millstream_types::{BrokerId, TimestampMs};
 use std::sync::Arc;
@@ -89,7 +90,7 @@ fn an_old_copy_that_reaches_nobody_at_its_start_catches_up() {
         cluster.nodes[2].ask(topic("since", 1)).await.unwrap();
         runtime.clock.sleep(Duration::from_secs(1)).await;
         kill(&cluster.net, cluster.nodes.pop().unwrap(), &disks[2]).await;
-        *cluster.net.lost_responses.lock() = Some(crate::rpc::wire::MEMBER_CHECK);
+        *cluster.net.lost_responses.lock() = Some(Api::MemberCheck);
         cluster.net.reboot(3);
         let started = start_node(&runtime, &cluster.net, settings(&cluster.net, 3), &copy);
         let returned = tokio::time::timeout(Duration::from_secs(60), started)
@@ -271,7 +272,7 @@ fn a_command_whose_answer_is_lost_is_not_repeated() {
     let disks = disks();
     run_process(1, &disks[0], async |runtime| {
         let cluster = three_nodes(&runtime, &disks).await;
-        *cluster.net.lost_responses.lock() = Some(crate::rpc::wire::FORWARD);
+        *cluster.net.lost_responses.lock() = Some(Api::Forward);
         let lost = cluster.nodes[1].ask(topic("made", 1)).await;
         assert!(matches!(lost, Err(Error::Unknown)), "{lost:?}");
         *cluster.net.lost_responses.lock() = None;

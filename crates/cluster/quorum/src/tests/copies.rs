@@ -3,8 +3,8 @@
 use super::cluster::{Cluster, disks, three_nodes, until_topics};
 use super::network::{Net, address, kill, settings, start_node};
 use super::{DATA, run_process, topic, topic_names};
-use crate::rpc::wire;
 use crate::{Config, Error, Service, accept_copy, mark_restored};
+use millstream_peer::Api;
 use millstream_runtime::{Runtime, SimDisk, Tasks};
 use std::path::Path;
 use std::sync::Arc;
@@ -187,7 +187,7 @@ fn a_backup_from_before_the_cluster_does_not_serve_after_a_member_has_called() {
         let (cluster, snapshot) = grown_after_a_snapshot(&runtime).await;
         let copy = Arc::new(snapshot.copied());
         let called = settings(&cluster.net, 1);
-        called.early_calls.note(wire::APPEND);
+        called.early_calls.note(Api::RaftAppend);
         assert!(try_open(&runtime, called, &copy).await.is_none());
         let copy = after_kill(&copy);
         assert!(
@@ -316,7 +316,7 @@ fn a_snapshot_from_before_the_cluster_listens_for_members_before_it_serves() {
         let calls = own.early_calls.clone();
         let (opened, ()) = tokio::join!(try_open(&runtime, own, &snapshot), async {
             runtime.clock.sleep(Duration::from_secs(1)).await;
-            calls.note(wire::MEMBER_CHECK);
+            calls.note(Api::MemberCheck);
         });
         assert!(opened.is_none());
     });

@@ -5,7 +5,7 @@ use crate::{Config, Error, Handle, Inbound, Peers, Service};
 use async_trait::async_trait;
 use bytes::Bytes;
 use millstream_metadata::{CLUSTER_LISTENER, Listener};
-use millstream_peer::Error as CallError;
+use millstream_peer::{Api, Error as CallError};
 use millstream_runtime::{Runtime, SimDisk, Tasks};
 use millstream_types::{BrokerId, ClusterId};
 use parking_lot::Mutex;
@@ -21,7 +21,7 @@ pub struct Net {
     /// Number of processes so far, the latest process of each address, and the killed ones.
     processes: Mutex<(u64, BTreeMap<String, u64>, BTreeSet<u64>)>,
     /// Calls whose answers get lost.
-    pub lost_responses: Mutex<Option<u16>>,
+    pub lost_responses: Mutex<Option<Api>>,
     /// Number of reboots of each node's machine.
     reboots: Mutex<BTreeMap<i32, u32>>,
 }
@@ -89,7 +89,7 @@ impl Peers for Endpoint {
     async fn call(
         &self,
         to: &str,
-        api: u16,
+        api: Api,
         body: Bytes,
         limit: Duration,
     ) -> Result<Bytes, CallError> {

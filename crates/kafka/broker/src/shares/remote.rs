@@ -1,35 +1,23 @@
 //! Requests of share groups to partition leaders, on this node or another one: dead letters, end
 //! offsets, and the notice that stored state was reset.
-//!
-//! A call is one line of JSON. A record batch follows the line of dead letters.
 
 use crate::codes::Failure;
 use crate::shares::registry::Registry;
 use bytes::Bytes;
 use futures::future::join_all;
 use millstream_partition::{AppendOptions, Origin};
+use millstream_peer::{Api, Call, Handlers, Outcome, Service};
 use millstream_protocol::ResponseError;
 use millstream_types::{BrokerId, ErrorKind, LeaderEpoch, Offset, TopicPartition};
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 use std::time::Duration;
-
-/// Number of the call between nodes that [`crate::Service::serve_node`] answers.
-pub(crate) const SHARE_CALL: u16 = 510;
 
 /// Time limit for a new topic to open.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time limit of a call with dead letters, and of a call that is answered from memory.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(15);
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Sent between nodes of different versions: never rename a variant.
-#[derive(Serialize, Deserialize)]
-enum Request {
-    DeadLetters(TopicPartition),
-    EndOffset(TopicPartition),
-    CloseGroups(Vec<String>),
-}
 
 impl Registry {
     /// Appends a batch of dead letters. The inner error explains why the topic refuses them
@@ -42,9 +30,7 @@ impl Registry {
         let Some(leader) = self.remote_leader(target) else {
             return self.append_here(target, batch).await;
         };
-        let answer = self
-            .call(leader, &Request::DeadLetters(target), &batch)
-            .await;
+        let answer = self.call(leader, &DeadLetters { target, batch }).await;
         answer.map_err(|why| {
             let message = format!("node {leader} did not take the dead letters: {why}");
             Failure::new(ResponseError::NotLeaderOrFollower, message)
@@ -56,9 +42,7 @@ impl Registry {
         let Some(leader) = self.remote_leader(partition) else {
             return self.end_offset_here(partition);
         };
-        self.call(leader, &Request::EndOffset(partition), &[])
-            .await
-            .ok()?
+        self.call(leader, &EndOffset(partition)).await.ok()?
     }
 
     /// Closes the share partitions of groups whose stored states were changed or deleted, on all
@@ -68,7 +52,7 @@ impl Registry {
             return;
         }
         groups.iter().for_each(|group| self.close_group(group));
-        let request = &Request::CloseGroups(groups);
+        let request = &CloseGroups(groups);
         let others: Vec<BrokerId> = self
             .quorum
             .image()
@@ -77,28 +61,17 @@ impl Registry {
             .map(|broker| broker.id)
             .collect();
         let notify = |node| async move {
-            if let Err(error) = self.call::<()>(node, request, &[]).await {
+            if let Err(error) = self.call(node, request).await {
                 tracing::warn!(%node, error, "could not tell a node that groups were reset");
             }
         };
         join_all(others.into_iter().map(notify)).await;
     }
 
-    pub(crate) async fn serve(&self, mut body: Bytes) -> Result<Bytes, String> {
-        let line_end = body.iter().position(|byte| *byte == b'\n');
-        let line = body.split_to(line_end.ok_or("the call has no request")? + 1);
-        let answer = match serde_json::from_slice(&line).map_err(|error| error.to_string())? {
-            Request::DeadLetters(target) => {
-                let appended = self.append_here(target, body).await;
-                serde_json::to_vec(&appended.map_err(|failure| failure.message)?)
-            }
-            Request::EndOffset(partition) => serde_json::to_vec(&self.end_offset_here(partition)),
-            Request::CloseGroups(groups) => {
-                groups.iter().for_each(|group| self.close_group(group));
-                serde_json::to_vec(&())
-            }
-        };
-        answer.map(Bytes::from).map_err(|error| error.to_string())
+    pub(crate) fn serve(self: &Arc<Self>, handlers: &Handlers) {
+        handlers.add::<DeadLetters>(self);
+        handlers.add::<EndOffset>(self);
+        handlers.add::<CloseGroups>(self);
     }
 
     async fn append_here(
@@ -136,21 +109,67 @@ impl Registry {
         (leader != self.node && leader != BrokerId::NONE).then_some(leader)
     }
 
-    async fn call<T: DeserializeOwned>(
-        &self,
-        node: BrokerId,
-        request: &Request,
-        batch: &[u8],
-    ) -> Result<T, String> {
-        let limit = match request {
-            Request::DeadLetters(_) => APPEND_TIMEOUT,
-            Request::EndOffset(_) | Request::CloseGroups(_) => QUERY_TIMEOUT,
-        };
-        let mut body = serde_json::to_vec(request).map_err(|error| error.to_string())?;
-        body.push(b'\n');
-        body.extend_from_slice(batch);
-        let nodes = self.coordinator.nodes();
-        let answer = nodes.call(node, SHARE_CALL, body.into(), limit).await?;
-        serde_json::from_slice(&answer).map_err(|error| error.to_string())
+    async fn call<C: Call<Service = Self>>(&self, node: BrokerId, call: &C) -> Outcome<C> {
+        millstream_peer::call(self.coordinator.nodes(), node, call).await?
+    }
+}
+
+impl Service for Registry {
+    type Error = String;
+}
+
+#[derive(Serialize, Deserialize)]
+struct DeadLetters {
+    target: TopicPartition,
+    #[serde(skip)]
+    batch: Bytes,
+}
+
+impl Call for DeadLetters {
+    const API: Api = Api::DeadLetters;
+    const TIMEOUT: Duration = APPEND_TIMEOUT;
+    type Service = Registry;
+    type Answer = Result<(), String>;
+
+    async fn run(&self, node: &Registry) -> Outcome<Self> {
+        let appended = node.append_here(self.target, self.batch.clone()).await;
+        appended.map_err(|failure| failure.message)
+    }
+
+    fn batches(&self) -> &[Bytes] {
+        std::slice::from_ref(&self.batch)
+    }
+
+    fn set_batches(&mut self, mut batches: Vec<Bytes>) {
+        self.batch = batches.pop().unwrap_or_default();
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct EndOffset(TopicPartition);
+
+impl Call for EndOffset {
+    const API: Api = Api::EndOffset;
+    const TIMEOUT: Duration = QUERY_TIMEOUT;
+    type Service = Registry;
+    type Answer = Option<Offset>;
+
+    async fn run(&self, node: &Registry) -> Outcome<Self> {
+        Ok(node.end_offset_here(self.0))
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct CloseGroups(Vec<String>);
+
+impl Call for CloseGroups {
+    const API: Api = Api::CloseGroups;
+    const TIMEOUT: Duration = QUERY_TIMEOUT;
+    type Service = Registry;
+    type Answer = ();
+
+    async fn run(&self, node: &Registry) -> Outcome<Self> {
+        self.0.iter().for_each(|group| node.close_group(group));
+        Ok(())
     }
 }

@@ -7,7 +7,7 @@ pub mod cluster_view;
 pub mod deployments;
 
 use crate::node::Node;
-use millstream_peer::{Client, Identity};
+use millstream_peer::{Client, Identity, Links};
 use millstream_router::{Deps, Router};
 use millstream_telemetry::Metrics;
 use millstream_tier::{Config, Tier, TierStore};
@@ -27,5 +27,7 @@ pub fn router(node: &Node) -> Router {
         coordinator: node.coordinator.clone(),
         runtime: node.runtime.clone(),
     };
-    Router::new(deps, &Client::new(&node.runtime, Identity::joining(None)))
+    let client = Client::new(&node.runtime, Identity::joining(None));
+    let members = Box::new(node.quorum.clone());
+    Router::new(deps, Links::new(&client, &node.runtime.tasks, members))
 }

@@ -1,28 +1,13 @@
-//! Messages between coordinators, as JSON. Nodes of different versions exchange them: never rename
-//! a variant or a field, here or in the types that they contain.
+//! Parts of the calls between coordinators, and their errors.
 
-use super::{COORDINATOR_CALL, MARKER_CALL};
-use crate::config::{CALL_TIMEOUT, CLIENT_CALL_TIMEOUT};
 use crate::error::Error;
-use crate::markers::Step;
-use crate::transactions::TransactionalProducer;
-use bytes::Bytes;
+use millstream_group::Error as GroupError;
 use millstream_group::share::{ShareKey, WriteState};
-use millstream_group::{CommitRequest, Error as GroupError};
-use millstream_txn::{Error as TxnError, Partition};
+use millstream_txn::Error as TxnError;
 use millstream_types::{
     BrokerEpoch, BrokerId, ErrorKind, LeaderEpoch, ProducerEpoch, ProducerId, TopicId,
 };
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
-use std::time::Duration;
-
-#[derive(Serialize, Deserialize)]
-pub(super) struct Call {
-    pub(super) stamp: Stamp,
-    pub(super) request: Request,
-}
 
 /// Position of a call among all calls of its sender.
 #[derive(Clone, Copy, Serialize, Deserialize)]
@@ -33,40 +18,6 @@ pub(crate) struct Stamp {
     pub(crate) sequence: u64,
     /// Epoch in which the sender expects the receiver to lead.
     pub(crate) leader_epoch: LeaderEpoch,
-}
-
-#[derive(Serialize, Deserialize)]
-pub(crate) enum Request {
-    Join(TransactionalProducer, BTreeSet<Partition>),
-    JoinAsAdmin(TransactionalProducer, BTreeSet<Partition>),
-    Init {
-        id: String,
-        timeout_ms: i32,
-    },
-    Abort {
-        id: String,
-    },
-    CommitOffsets(TransactionalProducer, CommitRequest),
-    Commit(TransactionalProducer),
-    CommitDurably(TransactionalProducer),
-    /// A step for all partitions of one transaction that the receiver leads.
-    Participants(Step, Vec<(Partition, LeaderEpoch)>),
-    ChangeShare(WireKey, ShareRequest),
-    ReadShare {
-        key: WireKey,
-        leader_epoch: i32,
-    },
-    ShareSummary(WireKey),
-}
-
-impl Request {
-    pub(super) const fn api_and_time_limit(&self) -> (u16, Duration) {
-        match self {
-            Self::Participants(..) => (MARKER_CALL, CALL_TIMEOUT),
-            Self::Join(..) => (COORDINATOR_CALL, CLIENT_CALL_TIMEOUT),
-            _ => (COORDINATOR_CALL, CALL_TIMEOUT),
-        }
-    }
 }
 
 /// Change of the state of a share partition.
@@ -87,19 +38,19 @@ impl From<&ShareKey> for WireKey {
     }
 }
 
-impl From<WireKey> for ShareKey {
-    fn from(WireKey(group, topic, partition): WireKey) -> Self {
+impl From<&WireKey> for ShareKey {
+    fn from(WireKey(group, topic, partition): &WireKey) -> Self {
         Self {
-            group: group.into(),
-            topic,
-            partition,
+            group: group.as_str().into(),
+            topic: *topic,
+            partition: *partition,
         }
     }
 }
 
 /// The errors that callers and Kafka's clients tell apart. All others keep their kind and text.
 #[derive(Serialize, Deserialize)]
-pub(super) enum WireError {
+pub enum WireError {
     Concurrent(String),
     ProducerFenced(ProducerEpoch, ProducerEpoch),
     OtherProducer(String, ProducerId),
@@ -175,15 +126,4 @@ impl WireError {
             Self::Other(kind, why) => Error::Remote { node, kind, why },
         }
     }
-}
-
-pub(super) fn encode(message: &impl Serialize) -> Result<Bytes, String> {
-    let encoded = serde_json::to_vec(message);
-    encoded.map(Bytes::from).map_err(|error| error.to_string())
-}
-
-pub(super) fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, String> {
-    serde_json::from_slice(body).map_err(|error| {
-        format!("a message between coordinators can't be read: {error}; check the nodes' versions")
-    })
 }

@@ -11,6 +11,7 @@ use millstream_metadata::{
     AlterIsr, Command, Image, IsrChange, IsrRefused, Listener, ReportLogs, ReportOffline,
 };
 use millstream_partition::{ClusterPorts, Config, Controller, Deps, Folders, Layout, Partitions};
+use millstream_peer::{Error as CallError, Handlers, Request, Transport};
 use millstream_runtime::{Clock, Random, Runtime};
 use millstream_telemetry::Metrics;
 use millstream_types::{
@@ -259,23 +260,26 @@ impl coordinator::Nodes for Process {
         let waited = applied.wait_for(|applied| *applied >= commits).await;
         waited.map(drop).map_err(text)
     }
+}
 
+#[async_trait]
+impl Transport for Process {
     /// Every call arrives a second time, up to three seconds later.
-    async fn call(
-        &self,
-        node: BrokerId,
-        _: u16,
-        body: Bytes,
-        _: Duration,
-    ) -> Result<Bytes, String> {
-        let broker = self.cluster.broker(node)?;
+    async fn send(&self, node: BrokerId, request: Request) -> Result<Bytes, CallError> {
+        let lost = |reason| CallError::Lost {
+            address: node.to_string(),
+            reason,
+        };
+        let broker = self.cluster.broker(node).map_err(lost)?;
+        let handlers = Handlers::default();
+        broker.coordinator.serve(&handlers);
         *self.cluster.calls.lock() += 1;
         let serve = |delay_ms| {
             let broker = broker.clone();
-            let body = body.clone();
+            let answer = handlers.answer(request.api, request.body.clone());
             async move {
                 broker.host.sleep(Duration::from_millis(delay_ms)).await;
-                broker.coordinator.serve_node(&body).await
+                answer.await
             }
         };
         let copy = serve(self.cluster.random.below(3_000));
@@ -284,7 +288,8 @@ impl coordinator::Nodes for Process {
             .tasks
             .spawn_until_stopped("late copy", async move { drop(copy.await) });
         let hosts = (&self.host, &broker.host);
-        self.cluster.network.call(hosts, serve(0)).await
+        let answer = self.cluster.network.call(hosts, serve(0)).await;
+        answer.map_err(lost)
     }
 }
 

@@ -8,12 +8,13 @@ use millstream_coordinator::group::share::{ShareKey, WriteState};
 use millstream_coordinator::group::{CommitRequest, Error as GroupError};
 use millstream_coordinator::memory::{MemoryController, MemoryLog, MemoryParticipants};
 use millstream_coordinator::{
-    COORDINATOR_CALL, Config, Controller, Error, Handle, Leader, MARKER_CALL, Nodes, OFFSETS_TOPIC,
-    Ports, SHARE_STATE_TOPIC, Service, TRANSACTIONS_TOPIC, TransactionalProducer,
+    Config, Controller, Error, Handle, Leader, Nodes, Ports, Service, TransactionalProducer,
 };
+use millstream_peer::{Api, Error as CallError, Handlers, Request, Transport};
 use millstream_runtime::{Runtime, SimDisk};
 use millstream_telemetry::Metrics;
 use millstream_txn::{Error as TxnError, Outcome, Partition, TransactionState, Version};
+use millstream_types::internal_topics::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
 use millstream_types::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionIndex, TopicId};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -40,7 +41,7 @@ struct World {
     leaders: Mutex<BTreeMap<&'static str, Leader>>,
     /// Topic that the nodes know only after they catch up.
     new_topic: Mutex<Option<&'static str>>,
-    calls: Mutex<Vec<(BrokerId, u16, Bytes)>>,
+    calls: Mutex<Vec<(BrokerId, Api, Bytes)>>,
     /// Faults of the next calls.
     faults: Mutex<VecDeque<Fault>>,
 }
@@ -70,21 +71,22 @@ impl Nodes for Link {
         *self.1.new_topic.lock() = None;
         Ok(())
     }
+}
 
-    async fn call(
-        &self,
-        node: BrokerId,
-        api: u16,
-        body: Bytes,
-        _: Duration,
-    ) -> Result<Bytes, String> {
+#[async_trait]
+impl Transport for Link {
+    async fn send(&self, node: BrokerId, request: Request) -> Result<Bytes, CallError> {
+        let Request { api, body, .. } = request;
         self.1.calls.lock().push((node, api, body.clone()));
         let fault = self.1.faults.lock().pop_front();
-        let receiver = self.1.node(node);
+        let lost = Err(CallError::Lost {
+            address: node.to_string(),
+            reason: "lost".to_owned(),
+        });
         match fault.unwrap_or(Fault::None) {
-            Fault::None => receiver.serve_node(&body).await,
-            Fault::LostRequest => Err("lost".to_owned()),
-            Fault::LostAnswer => receiver.serve_node(&body).await.and(Err("lost".to_owned())),
+            Fault::None => self.1.deliver(node, api, body).await,
+            Fault::LostRequest => lost,
+            Fault::LostAnswer => self.1.deliver(node, api, body).await.and(lost),
             Fault::Hang => std::future::pending().await,
         }
     }
@@ -134,12 +136,18 @@ impl World {
         markers.iter().map(|(_, marker)| marker.outcome).collect()
     }
 
-    /// Delivers the calls with this number again, newest first. Returns their count.
-    async fn repeat(&self, api: u16) -> usize {
+    async fn deliver(&self, node: BrokerId, api: Api, body: Bytes) -> Result<Bytes, CallError> {
+        let handlers = Handlers::default();
+        self.node(node).serve(&handlers);
+        handlers.answer(api, body).await.map_err(CallError::Failed)
+    }
+
+    /// Delivers the calls of this kind again, newest first. Returns their count.
+    async fn repeat(&self, api: Api) -> usize {
         let mut calls = self.calls.lock().clone();
         calls.retain(|call| call.1 == api);
         for (node, _, body) in calls.iter().rev() {
-            self.node(*node).serve_node(body).await.unwrap();
+            self.deliver(*node, api, body.clone()).await.unwrap();
         }
         calls.len()
     }
@@ -210,7 +218,7 @@ async fn late_and_repeated_markers_are_dropped() {
         world.state_after_a_second().await,
         TransactionState::CompleteAbort
     );
-    assert_eq!(world.repeat(MARKER_CALL).await, 2, "one call per attempt");
+    assert_eq!(world.repeat(Api::RunStep).await, 2, "one call per attempt");
     assert_eq!(world.markers(DATA), [Outcome::Abort; 2]);
 }
 
@@ -228,7 +236,7 @@ async fn a_marker_for_an_earlier_leadership_is_dropped() {
         TransactionState::CompleteAbort
     );
     world.elect("t", DATA, 2);
-    world.repeat(MARKER_CALL).await;
+    world.repeat(Api::RunStep).await;
     assert_eq!(world.markers(SHARES), [Outcome::Abort; 2]);
     assert_eq!(world.markers(DATA), []);
 }
@@ -319,7 +327,7 @@ async fn a_late_write_does_not_undo_newer_share_state() {
     world.faults.lock().push_back(Fault::LostRequest);
     leader.store_share(&key, write(1)).await.unwrap();
     leader.store_share(&key, write(2)).await.unwrap();
-    world.repeat(COORDINATOR_CALL).await;
+    world.repeat(Api::ChangeShare).await;
     assert_eq!(leader.find_share_summary(&key).await.unwrap().complete, 2);
     assert_eq!(
         world.node(GROUPS).load_share(&key, 2).await.unwrap().start,

@@ -2,7 +2,7 @@
 //! responses come in any order.
 
 use crate::frames::{self, Frame, QUEUE_MAX};
-use crate::{Error, Stream};
+use crate::{Api, Error, Stream};
 use bytes::{Buf, Bytes};
 use millstream_runtime::Tasks;
 use parking_lot::Mutex;
@@ -16,7 +16,7 @@ use tokio::sync::{mpsc, oneshot};
 type Answer = oneshot::Sender<Result<Bytes, Error>>;
 
 /// A connection for calls. It closes when the last handle is dropped.
-pub struct Calls {
+pub struct Connection {
     address: String,
     next_id: AtomicU32,
     requests: mpsc::Sender<Frame>,
@@ -26,7 +26,7 @@ pub struct Calls {
 /// Calls without a response, or `None` after the connection has ended.
 struct PendingCalls(Mutex<Option<HashMap<u32, Answer>>>);
 
-impl Calls {
+impl Connection {
     pub fn start(stream: Stream, address: &str, tasks: &Tasks) -> Arc<Self> {
         let (requests, queue) = mpsc::channel(QUEUE_MAX);
         let pending = Arc::new(PendingCalls(Mutex::new(Some(HashMap::new()))));
@@ -56,7 +56,7 @@ impl Calls {
         self.pending.0.lock().is_some()
     }
 
-    pub async fn call(&self, api: u16, body: Bytes) -> Result<Bytes, Error> {
+    pub async fn call(&self, api: Api, body: Bytes) -> Result<Bytes, Error> {
         let ended = || Error::Unreachable {
             address: self.address.clone(),
             reason: "the connection has ended".to_owned(),
@@ -74,7 +74,7 @@ impl Calls {
             pending: &self.pending,
         };
         self.requests
-            .send(Frame::request(id, api, body))
+            .send(Frame::request(id, api as u16, body))
             .await
             .map_err(|_| ended())?;
         answered.await.unwrap_or_else(|_| Err(lost(&self.address)))

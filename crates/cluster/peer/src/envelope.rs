@@ -1,22 +1,26 @@
-//! Encoding of requests and answers. Decoded batches are slices of the message.
+//! Encoding of typed calls and their outcomes. Decoded batches are slices of the message.
 //!
 //! ```text
 //! message   length:u32 JSON (length:u32 batch)*
 //! ```
+//!
+//! The JSON of a request has the caller's applied index and the call.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 
-#[derive(Serialize, Deserialize)]
-pub(crate) struct Request<C> {
-    /// Index of the last metadata entry that the caller has applied.
-    pub applied: u64,
-    pub call: C,
+pub fn encode(head: &impl Serialize, batches: &[Bytes]) -> Result<Bytes, String> {
+    join(serde_json::to_vec(head), batches)
 }
 
-pub(crate) fn encode(head: &impl Serialize, batches: &[Bytes]) -> Result<Bytes, String> {
-    let head = Bytes::from(serde_json::to_vec(head).map_err(|error| error.to_string())?);
+pub fn decode<T: DeserializeOwned>(message: Bytes) -> Result<(T, Vec<Bytes>), String> {
+    let (head, batches) = split(message)?;
+    Ok((serde_json::from_slice(&head).map_err(malformed)?, batches))
+}
+
+fn join(head: serde_json::Result<Vec<u8>>, batches: &[Bytes]) -> Result<Bytes, String> {
+    let head = Bytes::from(head.map_err(malformed)?);
     let parts = || std::iter::once(&head).chain(batches);
     let mut message = BytesMut::with_capacity(parts().map(|part| 4 + part.len()).sum());
     for part in parts() {
@@ -26,9 +30,8 @@ pub(crate) fn encode(head: &impl Serialize, batches: &[Bytes]) -> Result<Bytes, 
     Ok(message.freeze())
 }
 
-pub(crate) fn decode<T: DeserializeOwned>(mut message: Bytes) -> Result<(T, Vec<Bytes>), String> {
-    let head = serde_json::from_slice(&next_part(&mut message)?)
-        .map_err(|error| format!("a message between nodes is malformed: {error}"))?;
+fn split(mut message: Bytes) -> Result<(Bytes, Vec<Bytes>), String> {
+    let head = next_part(&mut message)?;
     let mut batches = Vec::new();
     while !message.is_empty() {
         batches.push(next_part(&mut message)?);
@@ -43,12 +46,13 @@ fn next_part(message: &mut Bytes) -> Result<Bytes, String> {
     }
 }
 
+fn malformed(error: serde_json::Error) -> String {
+    format!("a message between nodes is malformed: {error}; check the nodes' versions")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Failure;
-    use millstream_task::Error;
-    use millstream_types::Offset;
 
     #[test]
     fn batches_follow_the_json() {
@@ -58,12 +62,5 @@ mod tests {
         for length in [0, 3, 4, 6, 10] {
             assert!(decode::<u8>(message.slice(..length)).is_err(), "{length}");
         }
-    }
-
-    #[test]
-    fn an_error_keeps_its_kind_and_damaged_offsets() {
-        let failure = Failure::Failed(Error::damaged(Offset(3)..Offset(9), "bad CRC"));
-        let message = encode(&failure, &[]).unwrap();
-        assert_eq!(decode(message), Ok((failure, Vec::new())));
     }
 }
