@@ -72,7 +72,7 @@ impl Router {
         let created = self.quorum.ask(create).await;
         let created = created.map_err(|error| Error::new(error.kind(), error.to_string()))?;
         let first = TopicPartition::new(created.id, PartitionIndex(0));
-        self.at_leader(first, &CheckLeads(first)).await?;
+        self.await_leader(first).await?;
         self.topic(name).ok_or_else(|| {
             Error::new(
                 ErrorKind::NotFound,
@@ -325,7 +325,7 @@ impl Router {
 
 /// Succeeds once the leader has opened the partition.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct CheckLeads(pub(crate) TopicPartition);
+pub(crate) struct CheckLeads(TopicPartition);
 
 impl Call for CheckLeads {
     const API: Api = Api::CheckLeads;

@@ -3,29 +3,29 @@
 //! Commits wait meanwhile, so a transaction has all its markers below the cut or none. Positions
 //! that are stored without a transaction are cut before the topics that they refer to.
 
-use crate::error::unavailable;
-use crate::report::{REPORT_TIMEOUT, partitions_of};
-use crate::tiering::STORE_TIMEOUT;
-use crate::{Call, Failure, Router};
+use super::unavailable;
+use crate::Backup;
 use futures::future::join_all;
-use millstream_coordinator::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
 use millstream_metadata::Image;
-use millstream_metadata::restore::{is_internal, saved_records};
+use millstream_metadata::restore::saved_records;
+use millstream_peer::{Api, Call};
+use millstream_router::{Failure, REPORT_TIMEOUT, STORE_TIMEOUT, partitions_of};
 use millstream_task::Error;
 use millstream_tier::{Cut, OpenTransaction};
+use millstream_types::internal_topics::{
+    OFFSETS_TOPIC, RULE_OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC, is_internal,
+};
 use millstream_types::{BrokerId, Offset, PartitionIndex, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Positions of rules, which must not be ahead of their retries in another internal topic.
-const RULE_OFFSETS_TOPIC: &str = "__millstream_rule_offsets";
 /// Longest wait for the commits that have begun.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time after which commits continue without a call of the controller.
 const PAUSE_TIMEOUT: Duration = Duration::from_secs(3);
 
-impl Router {
+impl Backup {
     /// Returns the cuts of the partitions of `image` that have ever had a record. Fails if the
     /// metadata changes meanwhile. Compaction stays on hold for `attempt`.
     pub(super) async fn cut(&self, image: &Image, attempt: u64) -> Result<Vec<Cut>, Error> {
@@ -38,16 +38,10 @@ impl Router {
                 }
                 let pause = pauses.entry(state.leader).or_default();
                 pause.attempt = attempt;
-                let step = match &*topic.name {
-                    TRANSACTIONS_TOPIC => {
-                        pause.coordinated.push(id.partition);
-                        continue;
-                    }
-                    OFFSETS_TOPIC | SHARE_STATE_TOPIC | RULE_OFFSETS_TOPIC => 0,
-                    name if is_internal(name) => 1,
-                    _ => 2,
-                };
-                steps[step].entry(state.leader).or_default().0.push(id);
+                match step_of(&topic.name) {
+                    Some(step) => steps[step].entry(state.leader).or_default().0.push(id),
+                    None => pause.coordinated.push(id.partition),
+                }
             }
         }
         let resumes: BTreeMap<BrokerId, Resume> =
@@ -75,21 +69,32 @@ impl Router {
         Ok(cuts)
     }
 
-    async fn on_nodes<C: Call>(
+    async fn on_nodes<C: Call<Service = Self>>(
         &self,
         calls: &BTreeMap<BrokerId, C>,
     ) -> Result<Vec<C::Answer>, Failure> {
         let mut running = Vec::new();
         for (node, call) in calls {
-            running.push(self.at_node(*node, call));
+            running.push(self.at_node_with(self, *node, call));
         }
         join_all(running).await.into_iter().collect()
     }
 
     /// Lets commits continue. Returns whether they have waited for `attempt` until now.
     fn end_pause(&self, attempt: u64) -> bool {
-        let mut pause = self.0.backup.pause.lock();
+        let mut pause = self.state.pause.lock();
         pause.take_if(|(holder, _)| *holder == attempt).is_some()
+    }
+}
+
+/// Returns the step in which a topic is cut, or `None` for the transactions, which are not saved.
+fn step_of(topic: &str) -> Option<usize> {
+    match topic {
+        TRANSACTIONS_TOPIC => None,
+        // The positions of rules must not be ahead of their retries in another internal topic.
+        OFFSETS_TOPIC | SHARE_STATE_TOPIC | RULE_OFFSETS_TOPIC => Some(0),
+        _ if is_internal(topic) => Some(1),
+        _ => Some(2),
     }
 }
 
@@ -102,19 +107,19 @@ pub(crate) struct Pause {
 }
 
 impl Call for Pause {
-    const API: u16 = 433;
-    const IS_REPEATABLE: bool = false;
+    const API: Api = Api::Pause;
     const TIMEOUT: Duration = REPORT_TIMEOUT;
+    type Service = Backup;
     type Answer = ();
 
-    async fn run(&self, node: &Router) -> Result<(), Failure> {
+    async fn run(&self, node: &Backup) -> Result<(), Failure> {
         let attempt = self.attempt;
         let guard = tokio::select! {
             biased;
             guard = node.coordinator.pause_commits(&self.coordinated) => guard,
             () = node.runtime.clock.sleep(SETTLE_TIMEOUT) => return Err(too_slow(node)),
         };
-        *node.0.backup.pause.lock() = Some((attempt, guard));
+        *node.state.pause.lock() = Some((attempt, guard));
         node.partitions.hold_compaction(attempt, STORE_TIMEOUT);
         let owned = node.clone();
         node.runtime
@@ -132,19 +137,19 @@ impl Call for Pause {
 pub(crate) struct Resume(u64);
 
 impl Call for Resume {
-    const API: u16 = 434;
-    const IS_REPEATABLE: bool = false;
+    const API: Api = Api::Resume;
     const TIMEOUT: Duration = REPORT_TIMEOUT;
+    type Service = Backup;
     type Answer = ();
 
-    async fn run(&self, node: &Router) -> Result<(), Failure> {
+    async fn run(&self, node: &Backup) -> Result<(), Failure> {
         node.end_pause(self.0)
             .then_some(())
             .ok_or_else(|| too_slow(node))
     }
 }
 
-fn too_slow(node: &Router) -> Failure {
+fn too_slow(node: &Backup) -> Failure {
     Failure::Failed(unavailable(format!(
         "node {} could not pause its transactions in time; the node retries: check `millstream cluster status`",
         node.quorum.node_id()
@@ -155,17 +160,18 @@ fn too_slow(node: &Router) -> Failure {
 pub(crate) struct TakeCuts(Vec<TopicPartition>);
 
 impl Call for TakeCuts {
-    const API: u16 = 435;
+    const API: Api = Api::TakeCuts;
     const IS_REPEATABLE: bool = true;
     const TIMEOUT: Duration = REPORT_TIMEOUT;
+    type Service = Backup;
     type Answer = Vec<Cut>;
 
-    async fn run(&self, node: &Router) -> Result<Vec<Cut>, Failure> {
+    async fn run(&self, node: &Backup) -> Result<Vec<Cut>, Failure> {
         self.0.iter().map(|id| cut_of(node, *id)).collect()
     }
 }
 
-fn cut_of(node: &Router, partition: TopicPartition) -> Result<Cut, Failure> {
+fn cut_of(node: &Backup, partition: TopicPartition) -> Result<Cut, Failure> {
     let handle = node.led(partition)?;
     let bounds = handle.bounds();
     // The high watermark of a new leader can be below committed records, so the cut is at the log
@@ -185,4 +191,29 @@ fn cut_of(node: &Router, partition: TopicPartition) -> Result<Cut, Failure> {
         has_remote_storage: handle.config().remote_storage_enable,
         open: open.collect(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use millstream_types::internal_topics::{RULE_RETRIES_TOPIC, SOURCE_POSITIONS_TOPIC};
+
+    #[test]
+    fn positions_are_cut_before_the_records_that_they_refer_to() {
+        for (earlier, later) in [
+            (OFFSETS_TOPIC, "orders"),
+            (SHARE_STATE_TOPIC, "orders"),
+            (SOURCE_POSITIONS_TOPIC, "orders"),
+            (RULE_OFFSETS_TOPIC, RULE_RETRIES_TOPIC),
+            (RULE_RETRIES_TOPIC, "__of_a_user"),
+        ] {
+            let steps = [earlier, later].map(|topic| step_of(topic).unwrap());
+            assert!(steps[0] < steps[1], "{earlier} before {later}");
+        }
+    }
+
+    #[test]
+    fn transactions_are_not_cut() {
+        assert_eq!(step_of(TRANSACTIONS_TOPIC), None);
+    }
 }

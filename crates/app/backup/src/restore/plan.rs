@@ -1,16 +1,16 @@
 //! Reads and checks what a restore needs, without changing anything.
 
-use crate::Router;
-use crate::tiering::tier_error;
+use crate::Backup;
 use futures::{StreamExt, TryStreamExt};
-use millstream_coordinator::TRANSACTIONS_TOPIC;
 use millstream_metadata::configs::check_topic;
-use millstream_metadata::restore::{Begin, Restore, is_internal};
+use millstream_metadata::restore::{Begin, Restore};
 use millstream_metadata::topics::{Create, Layout, Recover};
 use millstream_metadata::{AUTOMATIC, Command, Image, Record, Topic};
 use millstream_operations::{RestorePlan, RestoreRequest, RestoredTopic};
+use millstream_router::tier_error;
 use millstream_task::Error;
 use millstream_tier::{Checkpoint, Error as TierError, Manifest, TopicDescription};
+use millstream_types::internal_topics::{TRANSACTIONS_TOPIC, is_internal};
 use millstream_types::{ErrorKind, LeaderEpoch, PartitionIndex, TopicPartition};
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -51,6 +51,48 @@ impl Source {
         self.checkpoint.as_ref().is_some_and(|one| one.is_whole)
     }
 
+    /// Removes the topics that the request leaves out or that an earlier restore has brought back.
+    fn choose(
+        &self,
+        url: &str,
+        image: &Image,
+        request: &RestoreRequest,
+        topics: &mut Vec<TopicDescription>,
+    ) -> Result<(), Error> {
+        if topics.is_empty() && !self.is_whole() {
+            return Err(refused(format!(
+                "there is no backup in {url}, and no topic beside it; set tier.url to the bucket and prefix of the old cluster"
+            )));
+        }
+        for name in &request.without {
+            let index = topics.iter().position(|topic| topic.name == *name);
+            topics.remove(index.ok_or_else(|| {
+                refused(format!(
+                    "topic {name:?} is not part of the restore, so it can't be left out"
+                ))
+            })?);
+        }
+        if !request.topics.is_empty() {
+            return Ok(());
+        }
+        if let Some(name) = self.outdated_topic(image) {
+            return Err(refused(format!(
+                "another cluster has taken over {url}, and this cluster's older copy of topic {name:?} would replace its backup; restore on empty nodes"
+            )));
+        }
+        topics.retain(|topic| image.topic(topic.id).is_none());
+        let is_done = match self.is_whole() {
+            true => self.takeover.is_none() || image.restore().is_some_and(|last| last.is_whole),
+            false => topics.is_empty(),
+        };
+        if is_done {
+            return Err(refused(format!(
+                "this cluster has written or restored {url} itself, so nothing is left to restore; to go back to a checkpoint, restore on empty nodes"
+            )));
+        }
+        Ok(())
+    }
+
     /// Returns a topic of `own` that another cluster has restored since. A restore skips the topics
     /// that exist, which is right only for those that an earlier restore has brought back.
     fn outdated_topic(&self, own: &Image) -> Option<&str> {
@@ -64,7 +106,7 @@ impl Source {
     }
 }
 
-impl Router {
+impl Backup {
     pub(crate) async fn plan(&self, request: &RestoreRequest) -> Result<Plan, Error> {
         let image = self.quorum.image();
         let restoring = image.topics().filter(|topic| topic.is_restoring);
@@ -86,7 +128,8 @@ impl Router {
         let mut found = self.stored_topics(&source, names).await?;
         let known = found.iter().map(|topic| topic.id).collect();
         if interrupted.is_none() {
-            self.choose(&image, &source, request, &mut found)?;
+            let url = self.tier.checkpoints_url();
+            source.choose(&url, &image, request, &mut found)?;
         }
         let mut reads = Vec::new();
         for topic in found {
@@ -199,49 +242,6 @@ impl Router {
             }
         }
         Ok(found)
-    }
-
-    /// Removes the topics that the request leaves out or that an earlier restore has brought back.
-    fn choose(
-        &self,
-        image: &Image,
-        source: &Source,
-        request: &RestoreRequest,
-        topics: &mut Vec<TopicDescription>,
-    ) -> Result<(), Error> {
-        let url = self.tier.checkpoints_url();
-        if topics.is_empty() && !source.is_whole() {
-            return Err(refused(format!(
-                "there is no backup in {url}, and no topic beside it; set tier.url to the bucket and prefix of the old cluster"
-            )));
-        }
-        for name in &request.without {
-            let index = topics.iter().position(|topic| topic.name == *name);
-            topics.remove(index.ok_or_else(|| {
-                refused(format!(
-                    "topic {name:?} is not part of the restore, so it can't be left out"
-                ))
-            })?);
-        }
-        if !request.topics.is_empty() {
-            return Ok(());
-        }
-        if let Some(name) = source.outdated_topic(image) {
-            return Err(refused(format!(
-                "another cluster has taken over {url}, and this cluster's older copy of topic {name:?} would replace its backup; restore on empty nodes"
-            )));
-        }
-        topics.retain(|topic| image.topic(topic.id).is_none());
-        let is_done = match source.is_whole() {
-            true => source.takeover.is_none() || image.restore().is_some_and(|last| last.is_whole),
-            false => topics.is_empty(),
-        };
-        if is_done {
-            return Err(refused(format!(
-                "this cluster has written or restored {url} itself, so nothing is left to restore; to go back to a checkpoint, restore on empty nodes"
-            )));
-        }
-        Ok(())
     }
 
     async fn plan_topic(
@@ -414,3 +414,7 @@ fn unusable(topic: &str, error: TierError) -> Error {
 fn refused(reason: impl ToString) -> Error {
     Error::new(ErrorKind::Invalid, reason.to_string())
 }
+
+#[cfg(test)]
+#[path = "plan_tests.rs"]
+mod tests;

@@ -1,8 +1,8 @@
 //! Deletes old checkpoints, and the objects that only they need.
 
-use crate::Router;
-use crate::tiering::tier_error;
+use crate::Backup;
 use futures::{StreamExt, TryStreamExt};
+use millstream_router::tier_error;
 use millstream_task::Error;
 use millstream_tier::{Error as TierError, Object};
 use millstream_types::{ErrorKind, TopicId, TopicPartition};
@@ -32,17 +32,10 @@ pub(super) struct Expiry {
 impl Expiry {
     /// Counts an interval, and deletes if that is due. No copy may be in progress. Returns the
     /// partitions whose newest copies are damaged, and `Corrupt` if the newest checkpoint is.
-    pub async fn run(&mut self, node: &Router, newest: u64) -> Result<Vec<TopicPartition>, Error> {
-        // The second newest checkpoint stands in for a damaged one.
-        let oldest = (*self.newest_before.get_or_insert(newest)).min(newest.saturating_sub(1));
-        self.intervals += 1;
-        if !self.intervals.is_multiple_of(INTERVALS_PER_RUN) {
+    pub async fn run(&mut self, node: &Backup, newest: u64) -> Result<Vec<TopicPartition>, Error> {
+        let Some(oldest) = self.count_interval(newest) else {
             return Ok(Vec::new());
-        }
-        if self.intervals.is_multiple_of(INTERVALS_PER_FULL_CHECK) {
-            self.swept.clear();
-        }
-        self.newest_before = Some(newest);
+        };
         let mut kept = delete_checkpoints(node, oldest, newest)
             .await
             .map_err(tier_error)?;
@@ -59,11 +52,26 @@ impl Expiry {
         self.swept = kept;
         Ok(damaged.into_iter().flatten().collect())
     }
+
+    /// Returns the oldest checkpoint to keep, if a run is due.
+    fn count_interval(&mut self, newest: u64) -> Option<u64> {
+        // The second newest checkpoint stands in for a damaged one.
+        let oldest = (*self.newest_before.get_or_insert(newest)).min(newest.saturating_sub(1));
+        self.intervals += 1;
+        if !self.intervals.is_multiple_of(INTERVALS_PER_RUN) {
+            return None;
+        }
+        if self.intervals.is_multiple_of(INTERVALS_PER_FULL_CHECK) {
+            self.swept.clear();
+        }
+        self.newest_before = Some(newest);
+        Some(oldest)
+    }
 }
 
 /// Deletes the checkpoints before `oldest`. Returns all their partitions and those of the others.
 async fn delete_checkpoints(
-    node: &Router,
+    node: &Backup,
     oldest: u64,
     newest: u64,
 ) -> Result<BTreeMap<TopicPartition, Copies>, TierError> {
@@ -91,7 +99,7 @@ async fn delete_checkpoints(
 }
 
 async fn unmark_topics(
-    node: &Router,
+    node: &Backup,
     kept: &BTreeMap<TopicPartition, Copies>,
 ) -> Result<(), TierError> {
     let topics: BTreeSet<TopicId> = kept.keys().map(|id| id.topic).collect();
@@ -105,7 +113,7 @@ async fn unmark_topics(
 
 /// Returns the partition if its newest copy is damaged.
 async fn sweep(
-    node: &Router,
+    node: &Backup,
     id: TopicPartition,
     (topic, copies): &Copies,
 ) -> Result<Option<TopicPartition>, Error> {
@@ -126,4 +134,40 @@ async fn sweep(
         .await
         .map_err(tier_error)?;
     Ok(None)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use millstream_types::PartitionIndex;
+    use uuid::Uuid;
+
+    /// Counts the intervals up to the next run. Returns the oldest checkpoint that the run keeps.
+    fn next_run(expiry: &mut Expiry, newest: u64) -> u64 {
+        for _ in 1..INTERVALS_PER_RUN {
+            assert_eq!(expiry.count_interval(newest), None);
+        }
+        expiry.count_interval(newest).unwrap()
+    }
+
+    #[test]
+    fn a_run_keeps_two_checkpoints_and_all_since_the_last_run() {
+        let mut expiry = Expiry::default();
+        for (newest, oldest) in [(0, 0), (1, 0), (13, 1), (25, 13), (25, 24), (26, 25)] {
+            assert_eq!(next_run(&mut expiry, newest), oldest, "{newest}");
+        }
+    }
+
+    #[test]
+    fn a_full_check_includes_unchanged_partitions() {
+        let mut expiry = Expiry::default();
+        let id = TopicPartition::new(TopicId(Uuid::from_u128(1)), PartitionIndex(0));
+        expiry.swept.insert(id, Copies::default());
+        for _ in 1..INTERVALS_PER_FULL_CHECK / INTERVALS_PER_RUN {
+            next_run(&mut expiry, 1);
+        }
+        assert!(expiry.swept.contains_key(&id));
+        next_run(&mut expiry, 1);
+        assert!(expiry.swept.is_empty());
+    }
 }

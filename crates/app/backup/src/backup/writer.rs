@@ -1,16 +1,18 @@
 //! Writes one checkpoint after another.
 
-use super::GetBackupStatus;
 use super::expiry::Expiry;
-use crate::error::unavailable;
-use crate::tiering::{STORE_TIMEOUT, tier_error};
-use crate::{Call, Failure, Router};
+use super::{GetBackupStatus, unavailable};
+use crate::Backup;
 use futures::StreamExt;
 use millstream_metadata::Image;
-use millstream_metadata::restore::{is_internal, saved_records};
+use millstream_metadata::restore::saved_records;
 use millstream_offload::PartitionSource;
+use millstream_peer::{Api, Call};
+use millstream_router::{Failure, STORE_TIMEOUT, tier_error};
+use millstream_runtime::Backoff;
 use millstream_task::Error;
 use millstream_tier::{Checkpoint, Cut, FORMAT, Object, SavedPartition};
+use millstream_types::internal_topics::is_internal;
 use millstream_types::{ErrorKind, TopicPartition};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -47,7 +49,7 @@ pub(super) struct Writer {
 
 impl Writer {
     /// Returns whether an attempt has to begin within `tick`.
-    pub fn is_due(&mut self, node: &Router, tick: Duration) -> bool {
+    pub fn is_due(&mut self, node: &Backup, tick: Duration) -> bool {
         let image = node.quorum.image();
         if image.is_rehearsal() || node.runtime.clock.elapsed() + tick < self.due {
             return false;
@@ -72,11 +74,11 @@ impl Writer {
     }
 
     /// Writes a checkpoint if anything has changed, and reports the outcome to all nodes.
-    pub async fn attempt(&mut self, node: &Router) -> Result<(), Error> {
+    pub async fn attempt(&mut self, node: &Backup) -> Result<(), Error> {
         let interval = node.tier.backup_interval();
         let begun = node.runtime.clock.elapsed();
         let outcome = self.write(node).await;
-        let mut progress = node.0.backup.progress.lock().clone();
+        let mut progress = node.state.progress.lock().clone();
         match &outcome {
             Ok(()) => {
                 self.failures = 0;
@@ -88,9 +90,9 @@ impl Writer {
                     self.failures = 0;
                 }
                 self.was_retriable = error.kind.is_retriable();
-                let backoff = BACKOFF_MIN.saturating_mul(2_u32.saturating_pow(self.failures));
                 let limit = interval.unwrap_or(BACKOFF_MAX).min(BACKOFF_MAX);
-                self.due = node.runtime.clock.elapsed() + backoff.min(limit);
+                let delay = Backoff::new(BACKOFF_MIN, limit).delay(self.failures);
+                self.due = node.runtime.clock.elapsed() + delay;
                 self.failures = self.failures.saturating_add(1);
                 let is_lasting = self.failures > FAILURES_UNREPORTED || !error.kind.is_retriable();
                 if is_lasting && progress.error.as_ref() != Some(&error.message) {
@@ -102,14 +104,14 @@ impl Writer {
                 }
             }
         }
-        node.report(&progress).await;
+        node.report_with(node, &progress).await;
         if outcome.is_ok() {
             self.expire(node).await;
         }
         outcome
     }
 
-    async fn write(&mut self, node: &Router) -> Result<(), Error> {
+    async fn write(&mut self, node: &Backup) -> Result<(), Error> {
         check_not_restoring(&node.quorum.image())?;
         let highest = self.load(node).await?;
         node.confirm_controller().await?;
@@ -143,7 +145,7 @@ impl Writer {
             self.highest = Some(checkpoint.number);
             self.newest = Some(checkpoint);
         }
-        node.0.backup.progress.lock().saved = self
+        node.state.progress.lock().saved = self
             .highest
             .filter(|_| is_whole)
             .map(|number| (number, time));
@@ -160,7 +162,7 @@ impl Writer {
     }
 
     /// Reads the newest checkpoint if another node has written it. Returns the highest number.
-    async fn load(&mut self, node: &Router) -> Result<u64, Error> {
+    async fn load(&mut self, node: &Backup) -> Result<u64, Error> {
         let own = node.quorum.cluster_id();
         let numbers = node.tier.checkpoint_numbers().await.map_err(tier_error)?;
         if self.highest != Some(numbers.last().copied().unwrap_or(0)) {
@@ -176,7 +178,7 @@ impl Writer {
                 .filter(|one| one.cluster == own && one.is_whole);
             let copies = usable.iter().flat_map(|one| &one.partitions);
             self.copies = copies.map(|one| (one.cut.partition, one.clone())).collect();
-            node.0.backup.progress.lock().saved = usable.map(|one| (one.number, one.time));
+            node.state.progress.lock().saved = usable.map(|one| (one.number, one.time));
         }
         if let Some(foreign) = self.newest.as_ref().filter(|one| one.cluster != own) {
             let message = format!(
@@ -191,7 +193,7 @@ impl Writer {
 
     async fn copy_all(
         &mut self,
-        node: &Router,
+        node: &Backup,
         image: &Image,
     ) -> Result<Vec<SavedPartition>, Error> {
         let attempt = node.runtime.random.next_u64();
@@ -219,7 +221,7 @@ impl Writer {
         outcome.map(|()| self.copies.values().cloned().collect())
     }
 
-    async fn expire(&mut self, node: &Router) {
+    async fn expire(&mut self, node: &Backup) {
         match self.expiry.run(node, self.highest.unwrap_or(0)).await {
             Ok(damaged) if damaged.is_empty() => return,
             Ok(damaged) => self.copies.retain(|id, _| !damaged.contains(id)),
@@ -249,7 +251,7 @@ fn check_not_restoring(image: &Image) -> Result<(), Error> {
 
 /// Brings the copy of a partition to `cut`. Also after an error it returns the newest copy.
 async fn copy(
-    node: &Router,
+    node: &Backup,
     attempt: u64,
     cut: Cut,
     mut saved: Option<SavedPartition>,
@@ -261,7 +263,7 @@ async fn copy(
                 cut: cut.clone(),
                 previous: saved.as_ref().map(|saved| saved.manifest.clone()),
             };
-            let next = node.at_leader(cut.partition, &call).await?;
+            let next = node.at_leader_with(node, cut.partition, &call).await?;
             if saved.is_none() {
                 node.tier.check_shared(&next).await.map_err(tier_error)?;
             }
@@ -282,12 +284,12 @@ pub(crate) struct CopyPartition {
 }
 
 impl Call for CopyPartition {
-    const API: u16 = 436;
-    const IS_REPEATABLE: bool = false;
+    const API: Api = Api::CopyPartition;
     const TIMEOUT: Duration = STORE_TIMEOUT;
+    type Service = Backup;
     type Answer = SavedPartition;
 
-    async fn run(&self, node: &Router) -> Result<SavedPartition, Failure> {
+    async fn run(&self, node: &Backup) -> Result<SavedPartition, Failure> {
         let id = self.cut.partition;
         let failed = |problem: &str| {
             let name = node.name_of(id);
@@ -322,8 +324,8 @@ impl Call for CopyPartition {
 }
 
 /// Checks that no node wants the backup, which checkpoints without records replace in time.
-async fn check_backup_is_off(node: &Router) -> Result<(), Error> {
-    for (other, status) in node.report(&GetBackupStatus).await {
+async fn check_backup_is_off(node: &Backup) -> Result<(), Error> {
+    for (other, status) in node.report_with(node, &GetBackupStatus).await {
         if status?.enabled {
             let message = format!(
                 "tier.backup.enable is true on node {other}, but false on node {}, the controller, which therefore writes no checkpoints; give all nodes the same value",

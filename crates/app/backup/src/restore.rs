@@ -6,15 +6,15 @@
 mod plan;
 
 use self::plan::PlannedTopic;
-use crate::tiering::{STORE_TIMEOUT, tier_error};
-use crate::topics::CheckLeads;
-use crate::{Call, Failure, Router};
+use crate::Backup;
 use futures::future::try_join_all;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use millstream_metadata::restore::Finish;
 use millstream_offload::restore_replica;
 use millstream_operations::RestoreRequest;
+use millstream_peer::{Api, Call};
+use millstream_router::{Failure, STORE_TIMEOUT, tier_error};
 use millstream_task::Error;
 use millstream_tier::Manifest;
 use millstream_types::{ErrorKind, TopicPartition};
@@ -26,7 +26,7 @@ const PARALLEL: usize = 4;
 /// Longest wait for a node to open a new replica.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(120);
 
-impl Router {
+impl Backup {
     /// Restores the metadata. The stream restores the topics, and yields their names.
     pub(crate) async fn begin_restore(
         &self,
@@ -67,7 +67,7 @@ impl Router {
         let finished = self.quorum.ask(Finish(topic.create.id)).await;
         finished.map_err(|error| Error::new(error.kind(), error.to_string()))?;
         for id in ids {
-            self.at_leader(id, &CheckLeads(id)).await?;
+            self.await_leader(id).await?;
         }
         Ok(())
     }
@@ -88,7 +88,7 @@ impl Router {
         let call = FillReplica(manifest);
         let mut running = Vec::new();
         for node in &state.replicas {
-            running.push(self.at_node(*node, &call));
+            running.push(self.at_node_with(self, *node, &call));
         }
         try_join_all(running).await?;
         Ok(())
@@ -99,12 +99,13 @@ impl Router {
 pub(crate) struct FillReplica(Manifest);
 
 impl Call for FillReplica {
-    const API: u16 = 440;
+    const API: Api = Api::FillReplica;
     const IS_REPEATABLE: bool = true;
     const TIMEOUT: Duration = STORE_TIMEOUT;
+    type Service = Backup;
     type Answer = ();
 
-    async fn run(&self, node: &Router) -> Result<(), Failure> {
+    async fn run(&self, node: &Backup) -> Result<(), Failure> {
         let id = self.0.id();
         let handle = node.partitions.ready(id, OPEN_TIMEOUT).await?;
         let image = node.quorum.image();

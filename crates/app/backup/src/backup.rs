@@ -11,20 +11,19 @@ mod cut;
 mod expiry;
 mod writer;
 
-pub(crate) use cut::{Pause, Resume, TakeCuts};
-pub(crate) use writer::CopyPartition;
-
-use self::writer::Writer;
-use crate::error::unavailable;
-use crate::report::REPORT_TIMEOUT;
-use crate::tiering::STORE_TIMEOUT;
-use crate::{Call, Failure, Router};
+use self::cut::{Pause, Resume, TakeCuts};
+use self::writer::{CopyPartition, Writer};
+use crate::restore::FillReplica;
+use futures::future::BoxFuture;
 use millstream_operations::BackupStatus;
+use millstream_peer::{Api, Call, Handlers, Service};
+use millstream_router::{Failure, REPORT_TIMEOUT, Router, STORE_TIMEOUT};
 use millstream_task::Error;
 use millstream_telemetry::catalogue::BACKUP_AGE;
-use millstream_types::TimestampMs;
+use millstream_types::{ErrorKind, TimestampMs};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::OwnedRwLockWriteGuard;
@@ -36,9 +35,31 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Time after which such a checkpoint is not attempted again.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// State of the backup on this node.
+/// Backup and restore on this node. Clones share their state.
+#[derive(Clone)]
+pub struct Backup {
+    router: Router,
+    state: Arc<State>,
+}
+
+impl Deref for Backup {
+    type Target = Router;
+
+    fn deref(&self) -> &Router {
+        &self.router
+    }
+}
+
+impl Service for Backup {
+    type Error = Failure;
+
+    fn prepare(&self, applied: u64) -> BoxFuture<'_, ()> {
+        self.router.prepare(applied)
+    }
+}
+
 #[derive(Default)]
-pub(crate) struct Backup {
+struct State {
     /// Locked during a checkpoint.
     writer: tokio::sync::Mutex<Writer>,
     progress: Arc<Mutex<Progress>>,
@@ -61,12 +82,32 @@ impl Progress {
     }
 }
 
-impl Router {
-    /// Writes checkpoints whenever this node is the controller.
-    pub fn spawn_backup(&self) {
+impl Backup {
+    /// Answers the calls of other nodes from now on, and writes checkpoints whenever this node is
+    /// the controller.
+    #[must_use]
+    pub fn start(router: Router, handlers: &Handlers) -> Self {
+        let backup = Self {
+            router,
+            state: Arc::default(),
+        };
+        let node = &Arc::new(backup.clone());
+        handlers.add::<Pause>(node);
+        handlers.add::<Resume>(node);
+        handlers.add::<TakeCuts>(node);
+        handlers.add::<CopyPartition>(node);
+        handlers.add::<Progress>(node);
+        handlers.add::<GetBackupStatus>(node);
+        handlers.add::<WriteCheckpoint>(node);
+        handlers.add::<FillReplica>(node);
+        backup.spawn_writer();
+        backup
+    }
+
+    fn spawn_writer(&self) {
         let interval = self.tier.backup_interval();
         if interval.is_some() {
-            let progress = self.0.backup.progress.clone();
+            let progress = self.state.progress.clone();
             let clock = self.runtime.clock.clone();
             self.metrics.read_at_export(move |readings| {
                 let age = progress.lock().age_seconds(clock.now());
@@ -80,7 +121,7 @@ impl Router {
             .spawn_until_stopped("backup", async move {
                 loop {
                     node.runtime.clock.sleep(tick).await;
-                    let mut writer = node.0.backup.writer.lock().await;
+                    let mut writer = node.state.writer.lock().await;
                     if node.is_controller() && writer.is_due(&node, tick) {
                         // The status and the log have the error.
                         let _ = writer.attempt(&node).await;
@@ -89,14 +130,17 @@ impl Router {
             });
     }
 
-    pub(crate) async fn at_controller<C: Call>(&self, call: &C) -> Result<C::Answer, Error> {
+    pub(crate) async fn at_controller<C: Call<Service = Self>>(
+        &self,
+        call: &C,
+    ) -> Result<C::Answer, Error> {
         let controller = self.quorum.controller().ok_or_else(no_controller)?;
-        Ok(self.at_node(controller, call).await?)
+        Ok(self.at_node_with(self, controller, call).await?)
     }
 
     /// Returns the status as the controller has last reported it to this node.
     pub(crate) fn known_backup_status(&self) -> BackupStatus {
-        let progress = self.0.backup.progress.lock().clone();
+        let progress = self.state.progress.lock().clone();
         BackupStatus {
             enabled: self.tier.backup_interval().is_some(),
             rehearsal: self.quorum.image().is_rehearsal(),
@@ -117,6 +161,10 @@ impl Router {
     }
 }
 
+fn unavailable(message: String) -> Error {
+    Error::new(ErrorKind::Unavailable, message)
+}
+
 fn no_controller() -> Error {
     unavailable(
         "the controller is changing, or has no majority; see `millstream cluster status`"
@@ -125,13 +173,14 @@ fn no_controller() -> Error {
 }
 
 impl Call for Progress {
-    const API: u16 = 437;
+    const API: Api = Api::Progress;
     const IS_REPEATABLE: bool = true;
     const TIMEOUT: Duration = REPORT_TIMEOUT;
+    type Service = Backup;
     type Answer = ();
 
-    async fn run(&self, node: &Router) -> Result<(), Failure> {
-        *node.0.backup.progress.lock() = self.clone();
+    async fn run(&self, node: &Backup) -> Result<(), Failure> {
+        *node.state.progress.lock() = self.clone();
         node.partitions.hold_compaction(0, Duration::ZERO);
         Ok(())
     }
@@ -141,12 +190,13 @@ impl Call for Progress {
 pub(crate) struct GetBackupStatus;
 
 impl Call for GetBackupStatus {
-    const API: u16 = 438;
+    const API: Api = Api::GetBackupStatus;
     const IS_REPEATABLE: bool = true;
     const TIMEOUT: Duration = REPORT_TIMEOUT;
+    type Service = Backup;
     type Answer = BackupStatus;
 
-    async fn run(&self, node: &Router) -> Result<BackupStatus, Failure> {
+    async fn run(&self, node: &Backup) -> Result<BackupStatus, Failure> {
         Ok(node.known_backup_status())
     }
 }
@@ -156,13 +206,14 @@ impl Call for GetBackupStatus {
 pub(crate) struct WriteCheckpoint;
 
 impl Call for WriteCheckpoint {
-    const API: u16 = 439;
+    const API: Api = Api::WriteCheckpoint;
     const IS_REPEATABLE: bool = true;
     const TIMEOUT: Duration = STORE_TIMEOUT;
+    type Service = Backup;
     type Answer = BackupStatus;
 
-    async fn run(&self, node: &Router) -> Result<BackupStatus, Failure> {
-        let mut writer = node.0.backup.writer.lock().await;
+    async fn run(&self, node: &Backup) -> Result<BackupStatus, Failure> {
+        let mut writer = node.state.writer.lock().await;
         let clock = &node.runtime.clock;
         let deadline = clock.elapsed() + RETRY_TIMEOUT;
         while let Err(error) = writer.attempt(node).await {

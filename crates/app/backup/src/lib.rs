@@ -1,0 +1,10 @@
+//! The backup of a cluster in the object store, and its restore.
+//!
+//! [`Backup`] runs on every node, and reaches the other nodes through the router. It implements the
+//! port `Tiering`. The formats of checkpoints and copies belong to the crate `tier`.
+
+mod backup;
+mod restore;
+mod tiering;
+
+pub use backup::Backup;

@@ -1,0 +1,53 @@
+//! The port `Tiering`. The router serves its operations on single topics.
+
+use crate::Backup;
+use crate::backup::{GetBackupStatus, WriteCheckpoint};
+use async_trait::async_trait;
+use futures::stream::BoxStream;
+use millstream_operations::{BackupStatus, RestorePlan, RestoreRequest, TierRow, Tiering};
+use millstream_task::Error;
+use millstream_types::ErrorKind;
+
+#[async_trait]
+impl Tiering for Backup {
+    async fn status(&self) -> Vec<TierRow> {
+        self.tier_status().await
+    }
+
+    async fn offload(&self, topic: &str, drop_local: bool) -> Result<(usize, u64, u64), Error> {
+        let total = self.offload_topic(topic, drop_local).await?;
+        if self.tier.backup_interval().is_none() {
+            // The records need their schemas. `tier status` shows a failure.
+            let _ = self.at_controller(&WriteCheckpoint).await;
+        }
+        Ok(total)
+    }
+
+    async fn accept_loss(&self, topic: &str) -> Result<i64, Error> {
+        self.accept_loss_of(topic).await
+    }
+
+    async fn backup_status(&self) -> BackupStatus {
+        let status = self.at_controller(&GetBackupStatus).await;
+        status.unwrap_or_else(|_| self.known_backup_status())
+    }
+
+    async fn back_up(&self) -> Result<BackupStatus, Error> {
+        if !self.backup_status().await.enabled {
+            let message = "the backup is off; start all nodes with tier.backup.enable=true and the same tier.url";
+            return Err(Error::new(ErrorKind::Invalid, message));
+        }
+        self.at_controller(&WriteCheckpoint).await
+    }
+
+    async fn plan_restore(&self, request: &RestoreRequest) -> Result<RestorePlan, Error> {
+        Ok(self.plan(request).await?.summary)
+    }
+
+    async fn restore(
+        &self,
+        request: &RestoreRequest,
+    ) -> Result<BoxStream<'static, Result<String, Error>>, Error> {
+        self.begin_restore(request).await
+    }
+}
