@@ -2,7 +2,7 @@
 
 use super::TableName;
 use millstream_connect::{Error, Problem};
-use millstream_task::secret::has_reference;
+use millstream_secret::has_reference;
 use schemars::JsonSchema;
 use serde::Deserialize;
 

@@ -1,9 +1,10 @@
 //! Settings of the database sources.
 
+use millstream_types::internal_topics::is_hidden;
 use super::TableName;
 use super::table::split_unquoted;
 use millstream_connect::{Error, Problem};
-use millstream_task::secret::has_reference;
+use millstream_secret::has_reference;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::collections::HashMap;
@@ -111,7 +112,7 @@ impl Settings {
         }
         let is_legal = |letter: char| letter.is_ascii_alphanumeric() || "._-".contains(letter);
         if let Some(prefix) = &self.prefix
-            && (prefix.is_empty() || prefix.starts_with("__") || !prefix.chars().all(is_legal))
+            && (prefix.is_empty() || is_hidden(prefix) || !prefix.chars().all(is_legal))
         {
             let expected = "letters, digits, '.', '_' and '-', without \"__\" at the start";
             problems.push(problem("prefix", Some(prefix), expected.to_owned()));

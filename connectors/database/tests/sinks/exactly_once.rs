@@ -4,7 +4,7 @@ use crate::rig::{Rig, assert_has, engine, node};
 use millstream_connect::testing::{key, until, until_state};
 use millstream_connector_database::testing::Database;
 use millstream_runtime::Tasks;
-use millstream_task::memory::Operation;
+use millstream_task_memory::Operation;
 use millstream_task::{ResetTo, State};
 use millstream_types::{ErrorKind, Offset};
 use serde_json::json;

@@ -8,7 +8,7 @@ use crate::cloud_event::{CloudEvent, format_time};
 use crate::error::Error;
 use async_trait::async_trait;
 use millstream_runtime::Clock;
-use millstream_task::secret::Secrets;
+use millstream_secret::Secrets;
 use millstream_task::{
     Deployment, DeploymentKind, Error as TaskError, ErrorPolicy, Kind, OperatorError, Plan,
     SourceBatch, SourceOutput, SourcePlan, SourceWorker, Topics, Work,

@@ -1,7 +1,7 @@
 //! Errors of connectors before their tasks run.
 
 use crate::{Direction, Problem};
-use millstream_task::secret::Secrets;
+use millstream_secret::Secrets;
 use millstream_types::ErrorKind;
 
 /// Error of a connector before its tasks run.

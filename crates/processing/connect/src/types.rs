@@ -8,7 +8,7 @@ use crate::problem;
 use crate::{ConnectorType, Direction, Error, Problem, Sink, Source, Spec};
 use erased::Registered;
 use millstream_task::is_pattern;
-use millstream_task::secret::{self, Secrets};
+use millstream_secret::{self as secret, Secrets};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -6,10 +6,10 @@ use crate::values::latest_ids;
 use crate::{Caller, Error, FunctionSpec, KeyState, LogLine, Ports, Values};
 use async_trait::async_trait;
 use millstream_record::{Columns, Failure, Outcome};
+use millstream_secret as secret;
 use millstream_task::{
     Deployment, DeploymentKey, DeploymentKind, InputPartition, Kind, Operator, Plan, Rejection,
-    StatefulOperator, Work, secret,
-};
+    StatefulOperator, Work};
 use millstream_telemetry::Metrics;
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Last log lines of each function, in bounded memory.
 
 use millstream_runtime::Clock;
-use millstream_task::secret::Secrets;
+use millstream_secret::Secrets;
 use millstream_types::{PartitionIndex, TimestampMs};
 use millstream_wasm::{LogLevel, LogSink};
 use parking_lot::Mutex;

@@ -3,7 +3,7 @@
 use crate::{ComponentStore, Error, Logs};
 use millstream_schema::Registry;
 use millstream_task::Topics;
-use millstream_task::secret::Environment;
+use millstream_secret::Environment;
 use millstream_telemetry::Metrics;
 use millstream_wasm::{Compiled, ComponentHash, Engine};
 use std::sync::Arc;

@@ -15,6 +15,7 @@ use millstream_task::{
     Config, Deployment, DeploymentKey, DeploymentKind, DeploymentState, Host, State, Topics,
 };
 use millstream_telemetry::{Metrics, catalogue};
+use millstream_types::internal_topics::COMPONENTS_TOPIC;
 use millstream_types::{ErrorKind, Offset, PartitionIndex, TopicPartition};
 use millstream_wasm::{ComponentHash, Engine, EngineLimits};
 use serde_json::{Value, json};

@@ -37,3 +37,9 @@ impl Error {
         }
     }
 }
+
+impl From<millstream_secret::Error> for Error {
+    fn from(error: millstream_secret::Error) -> Self {
+        Self::new(error.kind, error.message)
+    }
+}

@@ -45,7 +45,6 @@ pub use ports::topics::{
     check_not_internal,
 };
 pub use source::handle::{OutputReader, SourceHandle};
-pub use source::positions::SOURCE_POSITIONS_TOPIC;
 pub use source::progress::{Phase, SourceProgress, TableProgress};
 pub use source::{
     Lag, RejectedRecord, SourceBatch, SourceFailure, SourceOutput, SourcePlan, SourceWorker,

@@ -7,11 +7,11 @@ pub(crate) mod positions;
 pub(crate) mod progress;
 pub(crate) mod task;
 
-use crate::secret::Secrets;
 use crate::{Error, ErrorPolicy, OperatorError, SourceHandle};
 use async_trait::async_trait;
 use bytes::Bytes;
 use millstream_record::Columns;
+use millstream_secret::Secrets;
 use serde::{Deserialize, Serialize};
 
 /// External input that could not be converted to a record.

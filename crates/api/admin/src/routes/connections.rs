@@ -6,7 +6,7 @@ use crate::ports::Node;
 use crate::response::{ApiResult, invalid};
 use axum::http::{HeaderName, HeaderValue};
 use millstream_bus::{Authorization, Connection, Destination, Parameters};
-use millstream_task::secret::mask_field;
+use millstream_secret::mask_field;
 use serde_json::{Value, json};
 
 const METHODS: [&str; 7] = ["POST", "PUT", "PATCH", "GET", "DELETE", "HEAD", "OPTIONS"];

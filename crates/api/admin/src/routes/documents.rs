@@ -9,7 +9,8 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
 use millstream_access::{Caller, Document, DocumentKind, Right};
-use millstream_task::{Error, secret};
+use millstream_secret as secret;
+use millstream_task::Error;
 use millstream_types::ErrorKind;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -86,7 +87,8 @@ pub async fn store<T: Resource>(
 
 /// Returns a spec with the value of each `${env:...}`.
 pub fn resolved<T: Resource>(node: &Node, spec: &T) -> ApiResult<T> {
-    parse(&secret::resolve(&json!(spec), &[], &node.connectors.environment)?.0)
+    let resolved = secret::resolve(&json!(spec), &[], &node.connectors.environment);
+    parse(&resolved.map_err(Error::from)?.0)
 }
 
 /// Checks a name by EventBridge's rules.

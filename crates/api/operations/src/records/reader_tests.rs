@@ -7,7 +7,7 @@ use crate::records::tail;
 use millstream_record::Columns;
 use millstream_schema::MemorySchemas;
 use millstream_task::Topics;
-use millstream_task::memory::MemoryTopics;
+use millstream_task_memory::MemoryTopics;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -5,7 +5,7 @@ use super::*;
 use millstream_runtime::{Runtime, SimDisk};
 use millstream_schema::{MemorySchemas, SchemaType};
 use millstream_task::Topics;
-use millstream_task::memory::{MemoryTopics, Operation};
+use millstream_task_memory::{MemoryTopics, Operation};
 use serde_json::{Value, json};
 use std::sync::Arc;
 

@@ -12,7 +12,7 @@ use millstream_operations::{Components, DryRun, FunctionState};
 use millstream_quorum::Handle as Quorum;
 use millstream_record::Columns;
 use millstream_runtime::Runtime;
-use millstream_task::secret::Environment;
+use millstream_secret::Environment;
 use millstream_task::{
     Deployment, DeploymentKind, DeploymentStore, Error as TaskError, FunctionRunner, Host, Topics,
 };

@@ -3,8 +3,10 @@
 
 use crate::endpoint::Endpoint;
 use crate::harness::{Harness, event, put, until};
-use millstream_bus::{DEAD_LETTER_TOPIC, RETRY_TOPIC, test};
-use millstream_task::{DeploymentKey, DeploymentKind, Error, ResetTo, Topics, secret};
+use millstream_bus::{DEAD_LETTER_TOPIC, test};
+use millstream_secret as secret;
+use millstream_task::{DeploymentKey, DeploymentKind, Error, ResetTo, Topics};
+use millstream_types::internal_topics::RULE_RETRIES_TOPIC;
 use millstream_types::ErrorKind;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -263,7 +265,7 @@ async fn retries_last_long_survive_a_restart_and_delay_no_other_subject() {
     // commits its progress.
     until("the progress", || committed(&harness) == 3).await;
     assert_eq!(
-        harness.topics.records(RETRY_TOPIC, 0).len(),
+        harness.topics.records(RULE_RETRIES_TOPIC, 0).len(),
         6,
         "three events with their attempts"
     );
@@ -298,7 +300,7 @@ async fn retries_last_long_survive_a_restart_and_delay_no_other_subject() {
 
 /// Number of records that compaction would keep in the retry topic.
 fn live(harness: &Harness) -> usize {
-    let records = harness.topics.records(RETRY_TOPIC, 0);
+    let records = harness.topics.records(RULE_RETRIES_TOPIC, 0);
     let last: BTreeMap<_, _> = records.keys.iter().zip(records.values.iter()).collect();
     last.values().filter(|value| value.is_some()).count()
 }

@@ -3,7 +3,7 @@
 
 use async_trait::async_trait;
 use millstream_record::Columns;
-use millstream_task::secret::Secrets;
+use millstream_secret::Secrets;
 use millstream_task::{Failure, Operator, OperatorError, Outcome, Report};
 use millstream_types::Offset;
 

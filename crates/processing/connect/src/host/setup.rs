@@ -3,7 +3,7 @@
 use super::ConnectorHost;
 use crate::{Error, Finding, SetupContext, Spec, Table};
 use millstream_task::DeploymentKey;
-use millstream_task::secret::Secrets;
+use millstream_secret::Secrets;
 use millstream_task::{is_pattern, matches_pattern};
 use millstream_types::ErrorKind;
 use serde_json::Value;

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use millstream_record::Columns;
 use millstream_runtime::Runtime;
 use millstream_schema::MemorySchemas;
-use millstream_task::memory::MemoryTopics;
+use millstream_task_memory::MemoryTopics;
 use millstream_task::{
     Deployment, DeploymentKey, DeploymentKind, DeploymentState, InputPartition, Rejection,
     StatefulOperator,

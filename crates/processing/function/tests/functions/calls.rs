@@ -5,7 +5,7 @@ use bytes::Bytes;
 use millstream_function::{ComponentStore, Runner, TopicComponents, compile_ahead};
 use millstream_record::{Columns, Outcome};
 use millstream_runtime::{Runtime, SimClock};
-use millstream_task::memory::MemoryTopics;
+use millstream_task_memory::MemoryTopics;
 use millstream_task::{FunctionReference, FunctionRunner, FunctionUse, Origin};
 use millstream_types::{ErrorKind, PartitionIndex};
 use millstream_wasm::{ComponentHash, Engine, EngineLimits};

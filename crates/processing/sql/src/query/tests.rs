@@ -4,7 +4,7 @@ use crate::{Engine, EngineConfig, Limits, NoSystem};
 use futures::StreamExt;
 use millstream_runtime::Runtime;
 use millstream_schema::MemorySchemas;
-use millstream_task::memory::MemoryTopics;
+use millstream_task_memory::MemoryTopics;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -182,7 +182,7 @@ async fn concurrent_queries_are_bounded() {
 async fn a_failed_read_keeps_its_kind() {
     let harness = flights().await;
     harness.topics.inner.fail_next(
-        millstream_task::memory::Operation::Read,
+        millstream_task_memory::Operation::Read,
         8,
         ErrorKind::Unavailable,
     );

@@ -13,6 +13,7 @@ use crate::input::Input;
 use crate::input::start;
 use crate::source::positions::CONFIGS;
 use millstream_record::Columns;
+use millstream_types::internal_topics::RULE_OFFSETS_TOPIC;
 use millstream_types::{ErrorKind, Offset, PartitionIndex, TopicPartition};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -21,7 +22,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use tokio::sync::{Mutex as AsyncMutex, MutexGuard};
 
-const TOPIC: &str = "__millstream_rule_offsets";
 /// Maximum number of log bytes per read.
 const READ_BYTES_MAX: usize = 1 << 20;
 /// Maximum number of records per append.
@@ -170,7 +170,7 @@ impl Table {
         }
         self.read_to = self.read_to.max(offsets.start);
         let input = Input {
-            topic: TOPIC.to_owned(),
+            topic: RULE_OFFSETS_TOPIC.to_owned(),
             partition,
             bytes_max: READ_BYTES_MAX,
         };
@@ -195,7 +195,9 @@ impl Table {
                 None => self.values.remove(&key),
                 Some(Ok(stored)) => self.values.insert(key, stored),
                 Some(Err(error)) => {
-                    let message = format!("the value of {key:?} in {TOPIC} can't be read: {error}");
+                    let message = format!(
+                        "the value of {key:?} in {RULE_OFFSETS_TOPIC} can't be read: {error}"
+                    );
                     return Err(Error::new(ErrorKind::Corrupt, message));
                 }
             };
@@ -206,15 +208,15 @@ impl Table {
 
 /// Returns whether any offset was ever stored.
 pub(super) fn exists(context: &Context) -> bool {
-    context.topics.topic(TOPIC).is_some()
+    context.topics.topic(RULE_OFFSETS_TOPIC).is_some()
 }
 
 /// Returns the only partition of the topic, which is created if necessary.
 pub(super) async fn partition(context: &Context) -> Result<TopicPartition, Error> {
     let topics = context.topics.as_ref();
     let configs = CONFIGS.map(|(name, value)| (name.to_owned(), value.to_owned()));
-    start::create_topic(topics, TOPIC, 1, &configs.into()).await?;
-    let topic = topics.topic(TOPIC);
+    start::create_topic(topics, RULE_OFFSETS_TOPIC, 1, &configs.into()).await?;
+    let topic = topics.topic(RULE_OFFSETS_TOPIC);
     let topic = topic.ok_or_else(|| unavailable("it does not exist yet"))?;
     Ok(TopicPartition::new(topic.id, PartitionIndex(0)))
 }
@@ -243,6 +245,6 @@ async fn append(context: &Context, changes: &[Change]) -> Result<(), Error> {
 }
 
 fn unavailable(reason: &str) -> Error {
-    let message = format!("the offsets in {TOPIC} are unavailable: {reason}");
+    let message = format!("the offsets in {RULE_OFFSETS_TOPIC} are unavailable: {reason}");
     Error::new(ErrorKind::Unavailable, message)
 }

@@ -9,8 +9,9 @@ use crate::input::pattern::Subscription;
 use crate::input::start;
 use crate::{
     Author, Deployment, DeploymentKey, DeploymentKind, DeploymentState, Error, Kind, OwnerRequest,
-    ResetTo, Span, State, StatefulMode, TopicView, Work, secret,
+    ResetTo, Span, State, StatefulMode, TopicView, Work,
 };
+use millstream_secret as secret;
 use millstream_types::ErrorKind;
 use serde_json::Value;
 use std::sync::Arc;
@@ -518,7 +519,8 @@ entry.shard.stop_others(&current).await?;
         stored: Option<&Deployment>,
     ) -> Result<Value, Error> {
         let declared = self.secret_fields(kind, &spec);
-        secret::restore(spec, stored.map(|stored| &stored.spec), declared)
+        let stored = stored.map(|stored| &stored.spec);
+        Ok(secret::restore(spec, stored, declared)?)
     }
 
     /// Validates a generation, and refuses it if it needs a resource of another deployment.

@@ -8,8 +8,9 @@
 use crate::input::pattern::Subscription;
 use crate::input::start;
 use crate::source::positions::Positions;
-use crate::{DeploymentKey, Error, SOURCE_POSITIONS_TOPIC, StartAt, Topics};
+use crate::{DeploymentKey, Error, StartAt, Topics};
 use millstream_types::TimestampMs;
+use millstream_types::internal_topics::SOURCE_POSITIONS_TOPIC;
 use serde_json::json;
 use std::collections::BTreeSet;
 

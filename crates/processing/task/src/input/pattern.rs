@@ -2,6 +2,7 @@
 
 use crate::input::start;
 use crate::{Error, Kind, Plan, TopicView, Topics};
+use millstream_types::internal_topics::is_hidden;
 
 /// Returns whether an input is a pattern. The name of a topic cannot contain `*`.
 #[must_use]
@@ -24,7 +25,7 @@ pub fn matches_pattern(pattern: &str, topic: &str) -> bool {
             .split('*')
             .try_fold(between, |left, part| Some(left.split_once(part)?.1))
     });
-    after_parts.is_some() && !topic.starts_with("__")
+    after_parts.is_some() && !is_hidden(topic)
 }
 
 /// Inputs of a plan.

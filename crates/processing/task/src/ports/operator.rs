@@ -244,7 +244,7 @@ pub trait Kind: Send + Sync + 'static {
     }
 
     /// Returns the names of the settings in `spec` whose values are secret, in addition to those
-    /// that [`secret`](crate::secret) recognizes by itself.
+    /// that [`millstream_secret`] recognizes by itself.
     fn secret_fields(&self, spec: &serde_json::Value) -> &'static [&'static str] {
         let _ = spec;
         &[]

@@ -5,6 +5,7 @@ use crate::{Error, Producer};
 use async_trait::async_trait;
 use bytes::Bytes;
 use millstream_record::{Columns, split};
+use millstream_types::internal_topics::is_internal;
 use millstream_types::{
     ErrorKind, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId, TopicPartition,
 };
@@ -13,20 +14,13 @@ use std::ops::{AddAssign, Range};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Topics in which Kafka's coordinators keep their state.
-const COORDINATOR_TOPICS: [&str; 3] = [
-    "__consumer_offsets",
-    "__transaction_state",
-    "__share_group_state",
-];
-
 /// Refuses a topic that holds the node's own state. If users or deployments wrote to it or deleted
 /// it, committed offsets, transactions or the components of functions would be lost.
 ///
 /// # Errors
 /// `Invalid` if the topic is internal.
 pub fn check_not_internal(name: &str) -> Result<(), Error> {
-    if COORDINATOR_TOPICS.contains(&name) || name.starts_with("__millstream_") {
+    if is_internal(name) {
         let message = format!(
             "topic {name:?} stores the node's internal state: only the node can write, create, extend or delete it"
         );

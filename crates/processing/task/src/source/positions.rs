@@ -4,15 +4,12 @@
 use crate::commit::transaction::Transaction;
 use crate::{DeploymentKey, Error, Topics};
 use millstream_record::{Columns, Limits, split};
+use millstream_types::internal_topics::SOURCE_POSITIONS_TOPIC;
 use millstream_types::{ErrorKind, Offset, TimestampMs, TopicPartition};
 use serde_json::Value;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use tokio::sync::{Mutex, MutexGuard};
-
-/// Topic for source positions. The key is "name/task"; the value is the position as JSON, the
-/// JSON `null` before the task's first commit, or a tombstone after a reset.
-pub const SOURCE_POSITIONS_TOPIC: &str = "__millstream_source_positions";
 
 /// Options of the topic. A node reads all of it before a source starts, and each commit
 /// adds a record and a marker, so compaction must remove them early.

@@ -145,7 +145,11 @@ impl SourceTask {
             self.progress
                 .error(State::Retrying, &error, context.runtime.clock.now());
             self.job.instruments.restarts.inc();
-            if context.back_off(&mut self.backoff, &self.shutdown).await.is_err() {
+            if context
+                .back_off(&mut self.backoff, &self.shutdown)
+                .await
+                .is_err()
+            {
                 return Ok(());
             }
         }

@@ -14,6 +14,7 @@ use crate::context::Context;
 use crate::input::Input;
 use crate::{DeploymentKey, Error, Topics};
 use millstream_record::{Columns, Limits, split};
+use millstream_types::internal_topics::changelog_topic;
 use millstream_types::{ErrorKind, Offset, PartitionIndex, TimestampMs, TopicId, TopicPartition};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -84,7 +85,7 @@ pub struct MissingRows {
 }
 
 fn topic_name(key: &DeploymentKey) -> String {
-    format!("__millstream_state_{}_{}", key.kind.as_str(), key.name)
+    changelog_topic(key.kind.as_str(), &key.name)
 }
 
 /// Deletes the state of a stopped deployment, if it has any.

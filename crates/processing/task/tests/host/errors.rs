@@ -2,7 +2,7 @@
 
 use crate::harness::{Node, key, spec, state, until};
 use millstream_task::State;
-use millstream_task::memory::Operation;
+use millstream_task_memory::Operation;
 use millstream_types::{ErrorKind, Offset};
 use serde_json::json;
 use std::sync::atomic::Ordering;

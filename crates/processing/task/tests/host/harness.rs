@@ -4,7 +4,7 @@
 use async_trait::async_trait;
 use millstream_record::Columns;
 use millstream_runtime::{Runtime, SimDisk};
-use millstream_task::memory::{MemoryDeployments, MemoryTopics};
+use millstream_task_memory::{MemoryDeployments, MemoryTopics};
 use millstream_task::{
     Config, Deployment, DeploymentKey, DeploymentKind, DeploymentStatus, Error, ErrorPolicy,
     Failure, Guarantee, Host, Kind, Operator, OperatorError, Outcome, Output, Plan, Ports, Report,

@@ -3,12 +3,9 @@
 use crate::harness::{Node, state, until};
 use async_trait::async_trait;
 use bytes::Bytes;
-use millstream_task::memory::Operation;
-use millstream_task::{
-    Deployment, DeploymentKey, DeploymentKind, Error, ErrorPolicy, Host, Kind, Lag, OperatorError,
-    Plan, ResetTo, SOURCE_POSITIONS_TOPIC, SourceBatch, SourceFailure, SourceOutput, SourcePlan,
-    SourceWorker, State, Work,
-};
+use millstream_task_memory::Operation;
+use millstream_task::{Deployment, DeploymentKey, DeploymentKind, Error, ErrorPolicy, Host, Kind, Lag, OperatorError, Plan, ResetTo, SourceBatch, SourceFailure, SourceOutput, SourcePlan, SourceWorker, State, Work};
+use millstream_types::internal_topics::SOURCE_POSITIONS_TOPIC;
 use millstream_types::ErrorKind;
 use serde_json::{Value, json};
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 use crate::harness::{Node, state, until};
 use async_trait::async_trait;
 use millstream_record::Columns;
-use millstream_task::memory::Operation;
+use millstream_task_memory::Operation;
 use millstream_task::{
     Deployment, DeploymentKey, DeploymentKind, Error, Failure, Host, InputPartition, Kind, Outcome,
     Plan, Rejection, ResetTo, State, StateSink, StatefulInput, StatefulMode, StatefulOperator,

@@ -11,7 +11,7 @@ use millstream_runtime::Runtime;
 use millstream_schema::{MemorySchemas, SchemaType, value_subject};
 use millstream_sql_dialect::{logical_plan, parse_continuous_query};
 use millstream_task::Topics;
-use millstream_task::memory::MemoryTopics;
+use millstream_task_memory::MemoryTopics;
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;

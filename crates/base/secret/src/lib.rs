@@ -5,14 +5,13 @@
 //! variable of the node, so that the secret is never stored. Connectors can also refer to a file
 //! with `${file:PATH}`. A secret written directly into a spec is stored with it and shown as `***`.
 //!
-//! Secret are the settings that a kind declares
-//! ([`Kind::secret_fields`](crate::Kind::secret_fields), called `declared` here), fields with names
+//! Secret are the settings that a kind of deployment declares (`declared` here), fields with names
 //! such as `password` or `token`, HTTP headers, and the credentials, query and path of URLs.
+#![warn(missing_docs)]
 
 mod masking;
 mod url;
 
-use crate::Error;
 use millstream_types::ErrorKind;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,6 +32,22 @@ const FILE_PREFIX: &str = "${file:";
 const MASKED_BYTES_MIN: usize = 4;
 /// Minimum length of a line of a secret that is masked on its own.
 const MASKED_LINE_BYTES_MIN: usize = 16;
+
+/// Error for a secret that cannot be resolved or restored.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub struct Error {
+    /// `Invalid` or `NotFound`.
+    pub kind: ErrorKind,
+    /// Message for the user. It contains no secret.
+    pub message: String,
+}
+
+impl Error {
+    fn new(kind: ErrorKind, message: String) -> Self {
+        Self { kind, message }
+    }
+}
 
 /// Secrets of one deployment, for masking them in messages.
 #[derive(Clone, Default)]

@@ -1,8 +1,8 @@
 //! Masks secrets in specs with `***`, and restores them when a masked spec is deployed again.
 
-use super::url::{MASK, MASKED_PATH, Url, mask};
-use super::{Secrets, has_reference};
 use crate::Error;
+use crate::url::{MASK, MASKED_PATH, Url, mask};
+use crate::{Secrets, has_reference};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use millstream_types::ErrorKind;
@@ -272,7 +272,7 @@ fn restore_value(
             restore_text(name, &text, known, parent).map(Value::String).ok_or_else(|| {
                 let message = format!(
                     "{path} is {MASK}, the mask of a stored secret, but no secret is stored for this address or component: write the secret itself or ${{env:{}...}}",
-                    super::SECRET_PREFIX
+                    crate::SECRET_PREFIX
                 );
                 Error::new(ErrorKind::Invalid, message)
             })
@@ -409,7 +409,7 @@ mod tests {
         let stored = spec("a1", "hush");
         assert_eq!(mask_spec(&stored, &[]), spec("a1", "***"));
         assert_eq!(
-            super::super::inline_secrets(&stored["settings"], &[]).mask_in("eu: hush"),
+            crate::inline_secrets(&stored["settings"], &[]).mask_in("eu: hush"),
             "eu: ***"
         );
         assert_eq!(
@@ -426,7 +426,7 @@ mod tests {
         assert_eq!(mask_spec(&stored, &[]), stored);
         assert_eq!(mask_spec(&stored, &["pin"]), spec("***"));
         assert_eq!(
-            super::super::inline_secrets(&stored["settings"], &["pin"]).mask_in("hush, shown"),
+            crate::inline_secrets(&stored["settings"], &["pin"]).mask_in("hush, shown"),
             "***, shown"
         );
         assert_eq!(

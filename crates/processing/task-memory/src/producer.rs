@@ -1,10 +1,10 @@
 //! In-memory transactions.
 
-use super::log::TxnState;
-use super::topics::{Operation, State};
-use crate::{CommittedOffset, Error, Producer};
+use crate::log::TxnState;
+use crate::topics::{Operation, State};
 use async_trait::async_trait;
 use millstream_record::Columns;
+use millstream_task::{CommittedOffset, Error, Producer};
 use millstream_types::{ErrorKind, Offset, TopicPartition};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;

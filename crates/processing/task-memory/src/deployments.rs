@@ -1,7 +1,7 @@
 //! In-memory deployment store.
 
-use crate::{Deployment, DeploymentKey, DeploymentStore, Error};
 use async_trait::async_trait;
+use millstream_task::{Deployment, DeploymentKey, DeploymentStore, Error};
 use millstream_types::ErrorKind;
 use tokio::sync::watch;
 

@@ -1,10 +1,10 @@
 //! In-memory log of one partition with Kafka's transaction semantics: markers take an offset, and
 //! readers stop at the last stable offset.
 
-use super::batch::{self, encode};
-use crate::{Bounds, Error};
+use crate::batch::{self, encode};
 use bytes::Bytes;
 use millstream_record::Columns;
+use millstream_task::{Bounds, Error};
 use millstream_types::{LeaderEpoch, Offset};
 use std::ops::Range;
 

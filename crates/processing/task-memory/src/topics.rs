@@ -1,10 +1,12 @@
 //! In-memory topics.
 
-use super::log::{Log, TxnState};
-use super::producer::{MemoryProducer, ProducerState};
-use crate::{Bounds, CommittedOffset, Compaction, Error, Fetched, Producer, TopicView, Topics};
+use crate::log::{Log, TxnState};
+use crate::producer::{MemoryProducer, ProducerState};
 use async_trait::async_trait;
 use millstream_record::Columns;
+use millstream_task::{
+    Bounds, CommittedOffset, Compaction, Error, Fetched, Producer, TopicView, Topics,
+};
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, TimestampMs, TopicId, TopicPartition};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap, VecDeque};

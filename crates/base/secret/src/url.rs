@@ -2,8 +2,8 @@
 //! query, and the path. Webhooks have their token in the path. The URL of a database has no secret
 //! but its password, and messages must be able to name its user and its database.
 
-use super::has_reference;
-use super::masking::has_secret_name;
+use crate::has_reference;
+use crate::masking::has_secret_name;
 
 /// Replacement for a secret.
 pub const MASK: &str = "***";
