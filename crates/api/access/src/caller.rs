@@ -6,6 +6,7 @@ use crate::passwords;
 use millstream_metadata::access::{self, Operation, Outcome, Permissions, Resource, ResourceType};
 use millstream_runtime::Claimant;
 use millstream_task::{Deployment, DeploymentKey, Error};
+use millstream_types::internal_topics::AUDIT_TOPIC;
 use millstream_types::ErrorKind;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -39,7 +40,7 @@ impl<'a> Right<'a> {
             Self::Write(topic) => (Operation::Write, Resource::topic(topic)),
             // As in Kafka, Create on the cluster covers every topic.
             Self::Create(name)
-                if name != access::AUDIT_TOPIC
+                if name != AUDIT_TOPIC
                     && permissions.allows(Operation::Create, Resource::CLUSTER) =>
             {
                 (Operation::Create, Resource::CLUSTER)

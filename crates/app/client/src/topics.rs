@@ -14,6 +14,7 @@ use kafka_protocol::messages::{
     BrokerId, DescribeConfigsRequest, DescribeLogDirsRequest, DescribeTopicPartitionsRequest,
 };
 use millstream_operations::{EffectiveOption, PartitionDetail, TopicDetail, TopicRow};
+use millstream_types::internal_topics::is_hidden;
 use millstream_types::TopicId;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -255,7 +256,7 @@ impl Statistics {
         let row = TopicRow {
             name: name.to_owned(),
             id: TopicId(topic.topic_id).to_string(),
-            internal: topic.is_internal || name.starts_with("__"),
+            internal: topic.is_internal || is_hidden(name),
             partitions: i32::try_from(partitions.len()).unwrap_or(i32::MAX),
             records: partitions.iter().filter_map(|one| one.records).sum(),
             records_estimated: partitions.iter().any(|one| one.records_estimated),

@@ -1,4 +1,5 @@
-//! Common types: ids, offsets, epochs, Kafka's configuration options and error kinds.
+//! Common types: ids, offsets, epochs, Kafka's configuration options, the names of internal topics
+//! and error kinds.
 //!
 //! This crate does no I/O and makes no decisions. Every other crate may use it.
 
@@ -8,6 +9,7 @@ mod decision;
 mod epoch;
 mod folder_identity;
 mod id;
+pub mod internal_topics;
 mod kind;
 mod offset;
 

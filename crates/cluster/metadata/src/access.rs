@@ -22,8 +22,6 @@ pub use terms::{Operation, PatternType, Permission, ResourceType, Role};
 
 /// User of a client that has not logged in.
 pub const ANONYMOUS: &str = "ANONYMOUS";
-/// Topic of the audit log.
-pub const AUDIT_TOPIC: &str = "__millstream_audit";
 /// Name of the only resource of the type cluster.
 pub const CLUSTER_NAME: &str = "kafka-cluster";
 /// Stands for all resource names, users or hosts.

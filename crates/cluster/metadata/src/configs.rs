@@ -4,6 +4,7 @@ use crate::election::RecordLoss;
 use crate::record::{BrokerConfigRecord, GroupConfigRecord, TopicConfigRecord};
 use crate::topics::{TopicRef, find};
 use crate::{Decision, Error, Image, Record, leaders};
+use millstream_types::internal_topics::{AUDIT_TOPIC, is_internal};
 use millstream_types::{
     BROKER_CONFIGS, BROKER_THROTTLES, BrokerId, ConfigDef, ConfigError, ConfigType, GROUP_CONFIGS,
     InvalidOffsetReset, ListenerOption, OffsetReset, TOPIC_CONFIGS, TopicConfig,

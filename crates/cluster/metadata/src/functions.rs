@@ -3,6 +3,7 @@
 
 use crate::deployments::SQL_FUNCTION;
 use crate::{DeploymentRecord, Error, Image};
+use millstream_types::internal_topics::is_hidden;
 use millstream_types::{PRODUCE_FUNCTION, TopicConfig};
 
 /// Kind of the deployments that are functions.
@@ -68,7 +69,7 @@ pub(crate) fn check_generation(image: &Image, record: &DeploymentRecord) -> Resu
 /// Checks the options by which a topic checks its records.
 pub(crate) fn check_topic(image: &Image, name: &str, config: &TopicConfig) -> Result<(), Error> {
     let refused = |reason| Error::ConfigRefused { reason };
-    if config.checks_records() && name.starts_with("__") {
+    if config.checks_records() && is_hidden(name) {
         return Err(refused(format!(
             "topic {name:?} is internal, so it can't have {PRODUCE_FUNCTION} or produce.schema.validation"
         )));

@@ -2,6 +2,7 @@
 
 use crate::topics::{self, Recover};
 use crate::{Decision, Error, Image, Record, owners};
+use millstream_types::internal_topics::is_internal;
 use millstream_types::{BrokerEpoch, BrokerId, ProducerId, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

@@ -4,6 +4,7 @@ use crate::placement::{Placement, Placer};
 use crate::record::{PartitionRecord, TopicConfigRecord, TopicRecord};
 use crate::replication::{AUTOMATIC, automatic_factor};
 use crate::{Decision, Error, Image, Record, Topic, configs};
+use millstream_types::internal_topics::METADATA_TOPIC;
 use millstream_types::{BrokerId, LeaderEpoch, PartitionIndex, TopicConfig, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

@@ -2,12 +2,12 @@
 
 use crate::codes::Failure;
 use crate::service::{Broker, Call};
-use millstream_coordinator::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
 use millstream_metadata::access::Resource;
 use millstream_metadata::topics::{Create, Created, Layout};
 use millstream_metadata::{Command, DeploymentKey, Image, Topic};
 use millstream_partition::PartitionHandle;
 use millstream_protocol::ResponseError;
+use millstream_types::internal_topics::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC, is_coordinator_topic, is_reserved};
 use millstream_types::{PartitionIndex, TopicId, TopicPartition};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -17,18 +17,11 @@ use std::time::Duration;
 /// Time limit for the first partition of a new topic to open.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Prefix of the topics in which the node keeps its own state.
-const RESERVED_PREFIX: &str = "__millstream_";
-
-/// Returns whether responses mark the topic as internal.
-pub(crate) fn is_internal(name: &str) -> bool {
-    [OFFSETS_TOPIC, TRANSACTIONS_TOPIC, SHARE_STATE_TOPIC].contains(&name)
-}
 
 /// Refuses to change a topic in which the node keeps its own state, such as the components of
 /// functions. Unlike Kafka's internal topics, these cannot be created again.
 pub(crate) fn check_not_reserved(name: &str) -> Result<(), Failure> {
-    if !name.starts_with(RESERVED_PREFIX) {
+    if !is_reserved(name) {
         return Ok(());
     }
     let message = format!(
@@ -140,7 +133,7 @@ impl Broker {
     /// client names them first.
     pub(crate) async fn auto_create(&self, call: &Call<'_>, name: &str) -> Result<(), Failure> {
         check_not_reserved(name)?;
-        if is_internal(name) {
+        if is_coordinator_topic(name) {
             return Ok(self.coordinator.ensure_topic(name).await?);
         }
         let layout = self.default_layout(

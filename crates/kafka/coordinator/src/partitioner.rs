@@ -3,12 +3,6 @@
 
 use millstream_types::PartitionIndex;
 
-/// Topic that stores groups and their offsets.
-pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
-/// Topic that stores transactions.
-pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
-/// Topic that stores the state of share partitions.
-pub const SHARE_STATE_TOPIC: &str = "__share_group_state";
 
 /// Java's `String.hashCode`, computed over UTF-16 code units.
 #[must_use]

@@ -13,11 +13,10 @@ use millstream_coordinator::group::{
 use millstream_coordinator::memory::{
     Fault, MemoryController, MemoryLog, MemoryParticipants, SingleNode,
 };
-use millstream_coordinator::{
-    Config, Controller, Error, Handle, LogError, OFFSETS_TOPIC, Ports, Service,
-};
+use millstream_coordinator::{Config, Controller, Error, Handle, LogError, Ports, Service};
 use millstream_runtime::{Runtime, SimDisk};
 use millstream_telemetry::{Metrics, catalogue};
+use millstream_types::internal_topics::OFFSETS_TOPIC;
 use millstream_types::{LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, TopicId};
 use std::sync::Arc;
 use std::time::Duration;

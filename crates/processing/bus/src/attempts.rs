@@ -3,10 +3,10 @@
 use crate::retry_topic::only_partition;
 use millstream_record::Columns;
 use millstream_task::{Error, Topics};
+use millstream_types::internal_topics::RULE_ATTEMPTS_TOPIC;
 use millstream_types::TimestampMs;
 use serde::{Deserialize, Serialize};
 
-pub const TOPIC: &str = "__millstream_rule_attempts";
 const CONFIGS: [(&str, &str); 3] = [
     ("cleanup.policy", "delete"),
     ("retention.ms", "604800000"),
@@ -33,7 +33,7 @@ impl FailedAttempt {
         let mut records = Columns::default();
         let value = serde_json::to_vec(self).unwrap_or_default();
         records.push(now.0, Some(key.as_bytes()), Some(&value), []);
-        let partition = only_partition(topics, TOPIC, &CONFIGS).await?;
+        let partition = only_partition(topics, RULE_ATTEMPTS_TOPIC, &CONFIGS).await?;
         topics.append(partition, &records).await.map(drop)
     }
 }

@@ -37,7 +37,6 @@ pub use connection::{Connections, Destination};
 pub use error::Error;
 pub use millstream_sender::{Authorization, Connection, Parameters};
 pub use receive::{EVENT_BYTES_MAX, EVENTS_PER_REQUEST_MAX, receive};
-pub use retry_topic::RULE_RETRIES_TOPIC;
 pub use rules::{Repeat, RulePorts, Rules, test};
 pub use schedule::{Schedule, Schedules};
 pub use spec::{

@@ -13,13 +13,12 @@ use crate::spec::DEFAULT_TARGET;
 use millstream_record::{Batch, Columns, Limits, split};
 use millstream_runtime::Runtime;
 use millstream_task::{Error, Fetched, Topics};
+use millstream_types::internal_topics::RULE_RETRIES_TOPIC;
 use millstream_types::{ErrorKind, Offset, PartitionIndex, TimestampMs, TopicPartition};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::Mutex;
 
-/// Topic with the events to retry.
-pub const RETRY_TOPIC: &str = "__millstream_rule_retries";
 
 /// Suffix of the key with the number of attempts.
 const ATTEMPTS: &str = "/attempts";
@@ -272,7 +271,7 @@ impl RetryTopic {
             ("cleanup.policy", "compact"),
             ("max.message.bytes", "2147483647"),
         ];
-        only_partition(self.topics.as_ref(), RETRY_TOPIC, &configs).await
+        only_partition(self.topics.as_ref(), RULE_RETRIES_TOPIC, &configs).await
     }
 
     /// Reads the new records of the topic into the index. Does nothing while the topic does not
@@ -280,7 +279,7 @@ impl RetryTopic {
     async fn catch_up(&self, index: &mut Index) -> Result<(), Error> {
         let partition = self
             .topics
-            .topic(RETRY_TOPIC)
+            .topic(RULE_RETRIES_TOPIC)
             .and_then(|topic| topic.topic_partitions().next());
         if index.partition != partition {
             *index = Index {
@@ -431,6 +430,6 @@ fn batches(fetched: Fetched) -> Result<Vec<Batch>, Error> {
 fn unreadable(error: millstream_record::Error) -> Error {
     Error::new(
         ErrorKind::Corrupt,
-        format!("{RETRY_TOPIC} can't be read: {error}"),
+        format!("{RULE_RETRIES_TOPIC} can't be read: {error}"),
     )
 }

@@ -6,7 +6,7 @@ mod topic;
 mod upkeep;
 
 pub use memory::MemoryComponents;
-pub use topic::{COMPONENTS_TOPIC, TopicComponents};
+pub use topic::TopicComponents;
 pub use upkeep::{compile_ahead, delete_unused};
 
 use crate::Error;

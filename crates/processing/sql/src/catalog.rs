@@ -1,6 +1,7 @@
 //! Catalog of one query. Every topic is a table in the schema `public`, records that do not match
 //! its schema are in `"topic$quarantine"`, and the schema `system` describes the node.
 
+use millstream_types::internal_topics::is_hidden;
 use crate::query::Context;
 use crate::system::SystemSchema;
 use crate::topic::latest::LatestTable;
@@ -19,8 +20,6 @@ pub(crate) const CATALOG: &str = "millstream";
 /// Schema of the topics.
 pub(crate) const PUBLIC: &str = "public";
 const SYSTEM: &str = "system";
-/// Prefix of internal topics, which can be queried but are not listed.
-const INTERNAL_PREFIX: &str = "__";
 
 #[derive(Debug)]
 pub(crate) struct Catalog(pub(crate) Arc<Context>);
@@ -94,7 +93,7 @@ impl Context {
             .topics()
             .into_iter()
             .map(|topic| topic.name)
-            .filter(|name| !name.starts_with(INTERNAL_PREFIX))
+            .filter(|name| !is_hidden(name))
             .collect()
     }
 }

@@ -9,6 +9,7 @@ mod series;
 
 pub use sampler::TrafficSources;
 
+use millstream_types::internal_topics::is_hidden;
 use self::sampler::Sampler;
 use self::series::{LastHour, Series, Subject};
 use crate::api::Api;
@@ -141,7 +142,7 @@ impl History {
         let sum = self
             .topics
             .iter()
-            .filter(|(topic, _)| !topic.starts_with("__"))
+            .filter(|(topic, _)| !is_hidden(topic))
             .fold(Rates::default(), |sum, (_, one)| Rates {
                 records_in: sum.records_in + one.records_in,
                 bytes_in: sum.bytes_in + one.bytes_in,

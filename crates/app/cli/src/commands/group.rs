@@ -1,5 +1,6 @@
 //! `millstream group`: consumer groups, their offsets and lag.
 
+use millstream_types::internal_topics::OFFSETS_TOPIC;
 use crate::args::Node;
 use crate::backend::Backend;
 use crate::error::Error;
@@ -138,13 +139,13 @@ pub async fn run(command: Group) -> Result<(), Error> {
 /// Names the damaged partitions of the offsets topic, whose groups are not listed.
 async fn warn_of_damaged_partitions(backend: &Backend) {
     // Without the offsets topic there are no groups.
-    let Ok(topic) = backend.topic("__consumer_offsets").await else {
+    let Ok(topic) = backend.topic(OFFSETS_TOPIC).await else {
         return;
     };
     for partition in topic["partition_details"].as_array().into_iter().flatten() {
         if let Some(problem) = partition["problem"].as_str() {
             eprintln!(
-                "groups in partition {} of __consumer_offsets may not be listed: {problem}",
+                "groups in partition {} of {OFFSETS_TOPIC} may not be listed: {problem}",
                 partition["partition"]
             );
         }

@@ -19,6 +19,7 @@ use millstream_peer::Identity;
 use millstream_quorum::Error as QuorumError;
 use millstream_router::{Figures, Router};
 use millstream_task::{Error, Host};
+use millstream_types::internal_topics::is_hidden;
 use millstream_types::{BrokerId, ErrorKind, TopicPartition};
 use std::collections::BTreeMap;
 use std::path::PathBuf;

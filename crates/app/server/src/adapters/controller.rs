@@ -2,10 +2,7 @@
 //! gains or loses leadership of its partitions.
 
 use async_trait::async_trait;
-use millstream_coordinator::{
-    Controller, ControllerError, CoordinatorLog, Handle as Coordinator, OFFSETS_TOPIC,
-    SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC,
-};
+use millstream_coordinator::{Controller, ControllerError, CoordinatorLog, Handle as Coordinator};
 use millstream_metadata::AUTOMATIC;
 use millstream_metadata::producer_ids::AllocateBlock;
 use millstream_metadata::topics::{Create, Ensure, Layout};
@@ -13,6 +10,7 @@ use millstream_partition::{PartitionHandle, Partitions};
 use millstream_quorum::{Error as QuorumError, Handle as Quorum};
 use millstream_router::new_topic_id;
 use millstream_runtime::Runtime;
+use millstream_types::internal_topics::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
 use millstream_types::{BrokerEpoch, LeaderEpoch, PartitionIndex, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

@@ -5,6 +5,7 @@
 use millstream_partition::Error as PartitionError;
 use millstream_router::Router;
 use millstream_task::{Host, State};
+use millstream_types::internal_topics::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
 use millstream_types::{BrokerId, PartitionIndex, TopicId, TopicPartition};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -104,13 +105,13 @@ fn check_coordinators(log: &Router) -> Result<(), String> {
     let local = log.quorum.node_id();
     let coordinator = &log.coordinator;
     let coordinates: [(&str, &dyn Fn(PartitionIndex) -> bool); 3] = [
-        ("__consumer_offsets", &|index| {
+        (OFFSETS_TOPIC, &|index| {
             coordinator.coordinates(index)
         }),
-        ("__transaction_state", &|index| {
+        (TRANSACTIONS_TOPIC, &|index| {
             coordinator.txn_coordinates(index)
         }),
-        ("__share_group_state", &|index| {
+        (SHARE_STATE_TOPIC, &|index| {
             coordinator.share_coordinates(index)
         }),
     ];

@@ -1,13 +1,13 @@
 //! The topic of the audit log.
 
 use crate::settings::AuditRetention;
-use millstream_metadata::access::AUDIT_TOPIC;
 use millstream_metadata::configs::{Replace, Resource};
 use millstream_metadata::topics::TopicRef;
 use millstream_metadata::{Topic, automatic_factor, default_min_isr};
 use millstream_record::Columns;
 use millstream_router::Router;
 use millstream_task::Topics;
+use millstream_types::internal_topics::AUDIT_TOPIC;
 use millstream_types::{PartitionIndex, TopicPartition};
 use std::collections::BTreeMap;
 

@@ -1,6 +1,7 @@
 //! The enumerations of permissions. Their names are stored, and their codes are those of Kafka's
 //! protocol.
 
+use millstream_types::internal_topics::is_hidden;
 use super::Resource;
 use crate::Error;
 use serde::{Deserialize, Serialize};
@@ -124,7 +125,7 @@ impl Role {
         match (self, resource.kind) {
             (Self::Admin, _) => true,
             // Internal topics hold the data of all users.
-            (_, ResourceType::Topic) if resource.name.starts_with("__") => false,
+            (_, ResourceType::Topic) if is_hidden(resource.name) => false,
             (_, ResourceType::DelegationToken | ResourceType::User) => false,
             (Self::ReadOnly, _) => describes || operation == Operation::Read,
             (Self::Write, ResourceType::Cluster) => {

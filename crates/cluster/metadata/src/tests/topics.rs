@@ -4,6 +4,7 @@ use super::{assigned, cluster, commit, create, one_broker};
 use crate::partitions::{Grow, create_partitions};
 use crate::topics::{self, Create, Layout, NAME_LEN_MAX, PARTITIONS_MAX, TopicRef, check_name};
 use crate::{Error, Image};
+use millstream_types::internal_topics::METADATA_TOPIC;
 use millstream_types::{BrokerId, ErrorKind, PartitionIndex, TopicId};
 use uuid::Uuid;
 
@@ -110,7 +111,7 @@ fn a_name_that_is_taken_or_collides_is_refused() {
         ),
         "the id is taken"
     );
-    let of_the_quorum = topics::create(&image, &create(topics::METADATA_TOPIC, 2));
+    let of_the_quorum = topics::create(&image, &create(METADATA_TOPIC, 2));
     assert!(
         matches!(of_the_quorum, Err(Error::InvalidRequest { .. })),
         "{of_the_quorum:?}"

@@ -1,9 +1,10 @@
 //! AddOffsetsToTxn: adds the partition that stores a group's offsets to a transaction.
 
+use millstream_types::internal_topics::OFFSETS_TOPIC;
 use crate::service::{Broker, Call};
 use crate::transactions::{code, transactional_producer};
 use kafka_protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
-use millstream_coordinator::{Error, OFFSETS_TOPIC};
+use millstream_coordinator::Error;
 use millstream_txn::{Partition, Version};
 
 /// First version with PRODUCER_FENCED.

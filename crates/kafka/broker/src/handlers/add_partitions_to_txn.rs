@@ -1,6 +1,7 @@
 //! AddPartitionsToTxn. Clients send one transaction; since version 4, brokers send several, either
 //! to add or only to verify partitions.
 
+use millstream_types::internal_topics::is_coordinator_topic;
 use crate::service::{Broker, Call};
 use crate::topics;
 use crate::transactions::{code, transactional_producer};
@@ -112,7 +113,7 @@ impl Broker {
         let refusal = |topic: &AddPartitionsToTxnTopic, index: i32| match () {
             // Only brokers write to internal topics. Kafka reports an authorization error to
             // clients.
-            () if call.version < BATCHED_SINCE && topics::is_internal(&topic.name) => {
+            () if call.version < BATCHED_SINCE && is_coordinator_topic(&topic.name) => {
                 Some(ResponseError::TopicAuthorizationFailed)
             }
             () if call.version < BATCHED_SINCE

@@ -12,6 +12,7 @@ use kafka_protocol::messages::create_topics_response::{
 use millstream_metadata::access::{Operation, Resource};
 use millstream_metadata::topics::{Create, Created, Layout, check_new};
 use millstream_protocol::{ResponseError, StrBytes};
+use millstream_types::internal_topics::METADATA_TOPIC;
 use millstream_types::{BrokerId, PRODUCE_FUNCTION};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -58,7 +59,7 @@ impl Broker {
         validate_only: bool,
     ) -> Result<CreatableTopicResult, Failure> {
         // The reserved name is invalid for everyone.
-        if topic.name.as_str() != millstream_metadata::topics::METADATA_TOPIC {
+        if topic.name.as_str() != METADATA_TOPIC {
             call.access.check_create(&topic.name)?;
         }
         crate::topics::check_not_reserved(&topic.name)?;

@@ -9,6 +9,7 @@ use kafka_protocol::messages::delete_records_response::{
 };
 use millstream_metadata::access::Operation;
 use millstream_protocol::ResponseError;
+use millstream_types::internal_topics::is_coordinator_topic;
 use millstream_types::Offset;
 use std::time::Duration;
 
@@ -67,7 +68,7 @@ impl Broker {
         call.access.topic(Operation::Delete, topic)?;
         let handle = self.partition(topic, partition)?;
         crate::topics::check_writable(&self.image(), topic)?;
-        if crate::topics::is_internal(topic) {
+        if is_coordinator_topic(topic) {
             let message =
                 format!("records of the internal topic {topic:?} can't be deleted by offset");
             return Err(Failure::new(ResponseError::InvalidTopicException, message));

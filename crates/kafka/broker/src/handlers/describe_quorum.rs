@@ -8,9 +8,9 @@ use kafka_protocol::messages::{
     BrokerId as WireBroker, DescribeQuorumRequest, DescribeQuorumResponse, TopicName,
 };
 use millstream_metadata::CLUSTER_LISTENER;
-use millstream_metadata::topics::METADATA_TOPIC;
 use millstream_protocol::{ResponseError, StrBytes};
 use millstream_quorum::{QuorumDescription, QuorumState};
+use millstream_types::internal_topics::METADATA_TOPIC;
 use millstream_types::BrokerId;
 
 /// First version with error messages, nodes and directory ids (KIP-853).

@@ -12,6 +12,7 @@ use kafka_protocol::messages::{
 use millstream_metadata::access::{Operation, Resource};
 use millstream_metadata::{Image, Partition, Topic};
 use millstream_protocol::{ResponseError, StrBytes};
+use millstream_types::internal_topics::is_coordinator_topic;
 use millstream_types::{BrokerId, TopicPartition};
 use std::collections::BTreeSet;
 
@@ -137,7 +138,7 @@ impl Page<'_> {
                     topic.name.to_string(),
                 ))))
                 .with_topic_id(topic.id.0)
-                .with_is_internal(crate::topics::is_internal(&topic.name))
+                .with_is_internal(is_coordinator_topic(&topic.name))
                 .with_partitions(entries),
         );
         next
@@ -173,7 +174,7 @@ fn failed(name: &str, code: ResponseError) -> DescribeTopicPartitionsResponseTop
     DescribeTopicPartitionsResponseTopic::default()
         .with_error_code(code.code())
         .with_name(Some(TopicName(StrBytes::from_string(name.to_owned()))))
-        .with_is_internal(crate::topics::is_internal(name))
+        .with_is_internal(is_coordinator_topic(name))
 }
 
 fn missing(name: &str) -> DescribeTopicPartitionsResponseTopic {

@@ -6,10 +6,10 @@ use crate::service::{Broker, Call};
 use kafka_protocol::messages::find_coordinator_response::{Coordinator, FindCoordinatorResponse};
 use kafka_protocol::messages::{BrokerId as WireBroker, FindCoordinatorRequest};
 use kafka_protocol::protocol::StrBytes;
-use millstream_coordinator::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
 use millstream_group::share::{InvalidShareKey, ShareKey};
 use millstream_metadata::access::Operation;
 use millstream_protocol::ResponseError;
+use millstream_types::internal_topics::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
 use millstream_types::BrokerId;
 
 /// First version with several keys per request.

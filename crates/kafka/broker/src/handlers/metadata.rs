@@ -13,6 +13,7 @@ use kafka_protocol::protocol::StrBytes;
 use millstream_metadata::access::{Operation, Resource};
 use millstream_metadata::{Image, Topic};
 use millstream_protocol::ResponseError;
+use millstream_types::internal_topics::is_coordinator_topic;
 use millstream_types::{BrokerId, TopicId, TopicPartition};
 use std::collections::BTreeSet;
 
@@ -143,7 +144,7 @@ impl Broker {
                 topic.name.to_string(),
             ))))
             .with_topic_id(topic.id.0)
-            .with_is_internal(crate::topics::is_internal(&topic.name))
+            .with_is_internal(is_coordinator_topic(&topic.name))
             .with_partitions(partitions.collect())
     }
 
@@ -204,7 +205,7 @@ fn brokers(image: &Image, call: &Call<'_>) -> Vec<MetadataResponseBroker> {
 fn failed(name: Option<TopicName>, id: TopicId, code: ResponseError) -> MetadataResponseTopic {
     let is_internal = name
         .as_ref()
-        .is_some_and(|name| crate::topics::is_internal(name));
+        .is_some_and(|name| is_coordinator_topic(name));
     MetadataResponseTopic::default()
         .with_error_code(code.code())
         .with_name(name)

@@ -8,12 +8,13 @@ use kafka_protocol::messages::offset_fetch_response::{
     OffsetFetchResponsePartitions, OffsetFetchResponseTopic, OffsetFetchResponseTopics,
 };
 use kafka_protocol::messages::{GroupId, TopicName};
-use millstream_coordinator::{OFFSETS_TOPIC, partition_of};
+use millstream_coordinator::partition_of;
 use millstream_group::{ByTopic, FetchRequest, FetchedOffset};
 use millstream_metadata::Image;
 use millstream_metadata::access::{Operation, Resource};
 use millstream_protocol::ResponseError;
 use millstream_protocol::messages::OffsetFetchRequest;
+use millstream_types::internal_topics::OFFSETS_TOPIC;
 use millstream_types::{LeaderEpoch, Offset, TopicId};
 use std::time::Duration;
 

@@ -33,6 +33,7 @@ use millstream_record::{Batch, Codec};
 use millstream_replica::Acks;
 use millstream_telemetry::catalogue::INVALID_BATCHES;
 use millstream_txn::Guard;
+use millstream_types::internal_topics::is_coordinator_topic;
 use millstream_types::{Offset, ProducerId, TimestampMs, TopicId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -229,7 +230,7 @@ impl Broker {
             ..*options.map_err(Clone::clone)?
         };
         topics::check_writable(&self.image(), &topic.name)?;
-        if topics::is_internal(&topic.name) {
+        if is_coordinator_topic(&topic.name) {
             let message = format!("only brokers write to {:?}", topic.name);
             return Err(Failure::new(ResponseError::InvalidTopicException, message).into());
         }

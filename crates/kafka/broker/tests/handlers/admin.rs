@@ -1,5 +1,6 @@
 //! Tests of the APIs for metadata, topics, partitions, records and the cluster.
 
+use millstream_types::internal_topics::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
 use crate::node::{ME, Node, batch, topic_name};
 use kafka_protocol::messages::create_partitions_request::{
     CreatePartitionsRequest, CreatePartitionsTopic,
@@ -14,7 +15,6 @@ use kafka_protocol::messages::delete_records_request::{
 use kafka_protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTopicsRequest};
 use kafka_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use kafka_protocol::messages::{BrokerId, DescribeClusterRequest, DescribeLogDirsRequest};
-use millstream_coordinator::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
 use millstream_protocol::{ResponseError as E, StrBytes};
 use uuid::Uuid;
 

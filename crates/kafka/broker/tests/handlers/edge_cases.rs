@@ -1,6 +1,7 @@
 //! Edge cases in which the differential tests found Apache Kafka's behavior: the order in which it
 //! validates a request, and the fields that it leaves out of a response.
 
+use millstream_types::internal_topics::OFFSETS_TOPIC;
 use crate::node::{Node, batch, produce, topic_name};
 use kafka_protocol::messages::add_partitions_to_txn_request::{
     AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
@@ -27,7 +28,6 @@ use kafka_protocol::messages::{
     AddPartitionsToTxnRequest, AlterConfigsRequest, BrokerId, ElectLeadersRequest, FetchRequest,
     GroupId, OffsetCommitRequest, ProducerId, TransactionalId, TxnOffsetCommitRequest,
 };
-use millstream_coordinator::OFFSETS_TOPIC;
 use millstream_protocol::ResponseError as E;
 
 const UNKNOWN_TOPIC: &str = "nowhere";

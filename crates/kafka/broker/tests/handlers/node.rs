@@ -11,10 +11,7 @@ use kafka_protocol::messages::produce_request::{
 use kafka_protocol::messages::{ProduceResponse, TopicName};
 use kafka_protocol::protocol::{Request, StrBytes};
 use millstream_broker::{Config, Deps, NodeOption, Sasl, Service};
-use millstream_coordinator::{
-    Config as GroupConfig, Controller, ControllerError, Handle as Coordinator, OFFSETS_TOPIC,
-    Ports, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC,
-};
+use millstream_coordinator::{Config as GroupConfig, Controller, ControllerError, Handle as Coordinator, Ports};
 use millstream_metadata::topics::{Create, Layout, ensure};
 use millstream_metadata::{Listener, producer_ids};
 use millstream_net::{Answer, Authentication, ConnectionContext, Frame, Handler, Part};
@@ -26,6 +23,7 @@ use millstream_quorum::{Config as QuorumConfig, Handle as Quorum, Service as Quo
 use millstream_record::{BatchBuilder, Codec};
 use millstream_runtime::{Runtime, SimDisk};
 use millstream_telemetry::Metrics;
+use millstream_types::internal_topics::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
 use millstream_types::{
     BrokerId, ConfigDef, ConfigType, LeaderEpoch, Offset, PartitionIndex, ProducerEpoch,
     ProducerId, TimestampMs, TopicId,

@@ -22,12 +22,12 @@ use kafka_protocol::messages::{
     delete_share_group_state_request,
 };
 use kafka_protocol::protocol::StrBytes;
-use millstream_coordinator::SHARE_STATE_TOPIC;
 use millstream_group::share::ShareKey;
 use millstream_protocol::ResponseError as E;
 use millstream_record::{BatchBuilder, Codec, split};
 use millstream_runtime::SimDisk;
 use millstream_telemetry::catalogue::SHARE_PARTITIONS;
+use millstream_types::internal_topics::SHARE_STATE_TOPIC;
 use millstream_types::{ProducerEpoch, ProducerId, TopicId};
 use std::collections::BTreeSet;
 use std::sync::Arc;

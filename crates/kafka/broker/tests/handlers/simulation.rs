@@ -24,7 +24,7 @@ use kafka_protocol::messages::offset_fetch_request::{OffsetFetchRequest, OffsetF
 use millstream_partition::{Isolation, PartitionHandle, ReadRequest};
 use millstream_record::{Batch, Limits};
 use millstream_runtime::{Random, Runtime, SeededRandom, SimClock, SimDisk};
-use millstream_task::SOURCE_POSITIONS_TOPIC;
+use millstream_types::internal_topics::SOURCE_POSITIONS_TOPIC;
 use millstream_types::{Offset, PartitionIndex, TopicPartition};
 use model::{Commits, ModelProducer, Topics};
 use std::sync::Arc;

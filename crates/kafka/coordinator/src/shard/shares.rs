@@ -3,7 +3,6 @@
 
 use super::{JobRunner, Shard, ShardEffects, Unavailable};
 use crate::error::Error;
-use crate::partitioner::SHARE_STATE_TOPIC;
 use crate::port::{CoordinatorLog, LogError};
 use crate::slot::Slot;
 use async_trait::async_trait;
@@ -12,6 +11,7 @@ use futures::future::BoxFuture;
 use millstream_group::share::{StateChange, StateConfig, StateEffects, StateReply, StateShard};
 use millstream_group::{Write, WriteError};
 use millstream_runtime::Clock;
+use millstream_types::internal_topics::SHARE_STATE_TOPIC;
 use millstream_types::{LeaderEpoch, Now, ProducerId, Ticket, TimestampMs};
 use std::convert::Infallible;
 use std::fmt::Display;

@@ -2,13 +2,13 @@
 
 use super::{QueuedWrite, Refusal, Shard, ShardEffects, Unavailable};
 use crate::error::Error;
-use crate::partitioner::TRANSACTIONS_TOPIC;
 use crate::port::{CoordinatorLog, LogError};
 use async_trait::async_trait;
 use millstream_record::StoredRecord;
 use millstream_txn::{
     Change, Config, Effects, Ending, Reply, Shard as Transactions, Write, WriteError,
 };
+use millstream_types::internal_topics::TRANSACTIONS_TOPIC;
 use millstream_types::{LeaderEpoch, Now, ProducerId, Ticket, TimestampMs};
 use std::convert::Infallible;
 use std::fmt::Display;

@@ -11,6 +11,7 @@ use millstream_record::{Columns, Limits, split};
 use millstream_task::{
     Deployment, DeploymentKey, DeploymentKind, Error, Host, Span, TaskStatus, TopicView,
 };
+use millstream_types::internal_topics::RULE_ATTEMPTS_TOPIC;
 use millstream_types::{ErrorKind, Offset, TimestampMs, TopicPartition};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -197,7 +198,7 @@ impl Rules {
         let key = attempts::key(bus, id);
         let wanted: Wanted =
             Arc::new(move |records, at| records.keys.get(at) == Some(key.as_bytes()));
-        let found = self.search_since(attempts::TOPIC, since, wanted).await?;
+        let found = self.search_since(RULE_ATTEMPTS_TOPIC, since, wanted).await?;
         let parse = |(_, record): Found| serde_json::from_slice(record.values.get(0)?).ok();
         Ok(found.into_iter().filter_map(parse).collect())
     }

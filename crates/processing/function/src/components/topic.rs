@@ -19,6 +19,7 @@ use bytes::{Bytes, BytesMut};
 use millstream_record::{Columns, Limits, split};
 use millstream_runtime::Clock;
 use millstream_task::{TopicView, Topics};
+use millstream_types::internal_topics::COMPONENTS_TOPIC;
 use millstream_types::{ErrorKind, Offset, TopicPartition};
 use millstream_wasm::ComponentHash;
 use std::collections::{BTreeMap, HashMap};

@@ -10,6 +10,7 @@ use crate::records::select::{Selection, Source};
 use crate::records::{READ_BYTES, Records};
 use millstream_record::Columns;
 use millstream_task::{Error, Producer, TopicView};
+use millstream_types::internal_topics::RESENDS_TOPIC;
 use millstream_types::{ErrorKind, Offset, PartitionIndex, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -17,7 +18,6 @@ use std::ops::Range;
 use std::time::Duration;
 use tokio::sync::Mutex;
 
-const TOPIC: &str = "__millstream_resends";
 /// Clients cannot use an id with the prefix of deployments, and no stream can have this name.
 const TRANSACTIONAL_ID: &str = "millstream-stream-$resend";
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(60);
@@ -226,7 +226,7 @@ impl Index {
         };
         let source = Source {
             topics: log.topics.clone(),
-            name: TOPIC.to_owned(),
+            name: RESENDS_TOPIC.to_owned(),
             selection: Selection::default(),
             read_bytes: READ_BYTES,
         };
@@ -236,7 +236,7 @@ impl Index {
             for at in chunk.selected.iter().map(|at| *at as usize) {
                 self.replay(&chunk.records, at).ok_or_else(|| {
                     let offset = chunk.records.offsets[at];
-                    let message = format!("the record at offset {offset} of {TOPIC} is malformed");
+                    let message = format!("the record at offset {offset} of {RESENDS_TOPIC} is malformed");
                     Error::new(ErrorKind::Corrupt, message)
                 })?;
             }
@@ -288,7 +288,7 @@ fn key(partition: TopicPartition, first: i64) -> String {
 
 /// Returns the only partition of the internal topic.
 fn find(log: &Records) -> Option<TopicPartition> {
-    log.topics.topic(TOPIC)?.topic_partitions().next()
+    log.topics.topic(RESENDS_TOPIC)?.topic_partitions().next()
 }
 
 /// Returns the only partition of the internal topic, which is created if necessary.
@@ -301,6 +301,6 @@ async fn create(log: &Records) -> Result<TopicPartition, Error> {
         ("cleanup.policy".to_owned(), "compact".to_owned()),
         ("max.message.bytes".to_owned(), i32::MAX.to_string()),
     ];
-    let topic = log.topics.create(TOPIC, 1, &configs.into()).await?;
+    let topic = log.topics.create(RESENDS_TOPIC, 1, &configs.into()).await?;
     Ok(TopicPartition::new(topic.id, PartitionIndex(0)))
 }
