@@ -18,10 +18,10 @@ mod rows;
 mod session;
 mod settings;
 mod setup;
-mod worker;
+mod writer;
 
 pub use rows::{Operation, Statement, Value};
 pub use session::{Column, Lines, Refusal, Session, Table, TableName, Violation, time_limit};
 pub use settings::{Mode, Settings};
 pub use setup::{cleanup, probe};
-pub use worker::worker;
+pub use writer::writer;

@@ -1,9 +1,9 @@
 //! Change data capture for any database: the part that the sources share.
 //!
 //! A database implements [`Database`]: it describes tables, reads its log and reads chunks of rows.
-//! The [`worker`] turns these into records, schemas, positions and progress.
+//! The [`reader`] turns these into records, schemas, positions and progress.
 //!
-//! A snapshot runs beside the log. The worker reads a chunk, follows the log up to the chunk's
+//! A snapshot runs beside the log. The reader reads a chunk, follows the log up to the chunk's
 //! marker, and then writes the rows whose keys did not change in between. So no row of a snapshot
 //! overwrites a newer change, and the last key of the chunk is enough to resume.
 
@@ -19,7 +19,7 @@ mod schemas;
 mod settings;
 mod sweep;
 mod table;
-mod worker;
+mod reader;
 
 pub use database::{
     Change, Chunk, ChunkRequest, Committed, Context, Database, Event, Operation, Status,
@@ -28,4 +28,4 @@ pub use position::snapshot;
 pub use row::{Row, Value};
 pub use settings::{Format, Settings, Tables};
 pub use table::{Column, Encoding, Table, TableName, Type, Unfit};
-pub use worker::worker;
+pub use reader::reader;

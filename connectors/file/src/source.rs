@@ -1,4 +1,4 @@
-//! The file source connector, and its worker, which polls the file on a compute thread.
+//! The file source connector, and its reader, which polls the file on a compute thread.
 
 use crate::position::Position;
 use crate::settings::Settings;
@@ -6,7 +6,7 @@ use crate::tracker::{Step, Tracker};
 use async_trait::async_trait;
 use millstream_connect::{
     About, Connector, Error, LocalPath, OperatorError, Source, SourceBatch, SourceContext,
-    SourceWorker,
+    SourceReader,
 };
 use millstream_types::ErrorKind;
 use std::sync::Arc;
@@ -42,11 +42,11 @@ impl Connector for FileSource {
 }
 
 impl Source for FileSource {
-    fn worker(
+    fn reader(
         &self,
         settings: &Arc<Settings>,
         context: SourceContext,
-    ) -> Result<Box<dyn SourceWorker>, Error> {
+    ) -> Result<Box<dyn SourceReader>, Error> {
         let position = context.position.clone().map(serde_json::from_value::<Position>).transpose().map_err(|error| {
             let message = format!("the stored position of connector {:?} is not a position in a file ({error}): reset it to read the file from its start", context.connector);
             Error::external(ErrorKind::Invalid, message)
@@ -56,7 +56,7 @@ impl Source for FileSource {
             context.policy,
             position,
         )));
-        Ok(Box::new(FileWorker {
+        Ok(Box::new(FileReader {
             poll_interval: Duration::from_millis(settings.poll_interval_ms),
             context,
             tracker,
@@ -64,7 +64,7 @@ impl Source for FileSource {
     }
 }
 
-struct FileWorker {
+struct FileReader {
     poll_interval: Duration,
     context: SourceContext,
     /// `None` while a compute thread uses it.
@@ -72,7 +72,7 @@ struct FileWorker {
 }
 
 #[async_trait]
-impl SourceWorker for FileWorker {
+impl SourceReader for FileReader {
     async fn poll(&mut self) -> Result<SourceBatch, OperatorError> {
         loop {
             let lost =

@@ -1,11 +1,11 @@
-//! The generator as a source connector, and its worker, which maintains the rate.
+//! The generator as a source connector, and its reader, which maintains the rate.
 
 use crate::event;
 use crate::settings::Settings;
 use async_trait::async_trait;
 use millstream_connect::{
     About, Connector, Error, Lag, LocalPath, OperatorError, Source, SourceBatch, SourceContext,
-    SourceOutput, SourceWorker,
+    SourceOutput, SourceReader,
 };
 use millstream_types::ErrorKind;
 use serde_json::{Value, json};
@@ -44,11 +44,11 @@ impl Connector for GeneratorSource {
 }
 
 impl Source for GeneratorSource {
-    fn worker(
+    fn reader(
         &self,
         settings: &Arc<Settings>,
         context: SourceContext,
-    ) -> Result<Box<dyn SourceWorker>, Error> {
+    ) -> Result<Box<dyn SourceReader>, Error> {
         let next = match &context.position {
             None => 0,
             Some(position) => position.get("next").and_then(Value::as_u64).ok_or_else(|| {
@@ -60,7 +60,7 @@ impl Source for GeneratorSource {
             })?,
         };
         let since = context.runtime.clock.elapsed();
-        Ok(Box::new(GeneratorWorker {
+        Ok(Box::new(GeneratorReader {
             settings: settings.clone(),
             context,
             next,
@@ -70,18 +70,18 @@ impl Source for GeneratorSource {
     }
 }
 
-struct GeneratorWorker {
+struct GeneratorReader {
     settings: Arc<Settings>,
     context: SourceContext,
     /// Number of the next event.
     next: u64,
-    /// Number of events created by this worker since `since`.
+    /// Number of events created by this reader since `since`.
     generated: u64,
     since: Duration,
 }
 
 #[async_trait]
-impl SourceWorker for GeneratorWorker {
+impl SourceReader for GeneratorReader {
     async fn poll(&mut self) -> Result<SourceBatch, OperatorError> {
         let left = self
             .settings
@@ -129,7 +129,7 @@ impl SourceWorker for GeneratorWorker {
     }
 }
 
-impl GeneratorWorker {
+impl GeneratorReader {
     fn position(&self) -> Value {
         json!({ "next": self.next })
     }

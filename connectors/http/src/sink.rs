@@ -1,4 +1,4 @@
-//! The http sink connector, and its worker, which sends the batches of one partition in order.
+//! The http sink connector, and its writer, which sends the batches of one partition in order.
 
 use crate::post::{Origin, Post, Progress, StatusClass, classify, posts, request_records_max};
 use crate::settings::{Method, PostFormat, SinkSettings};
@@ -16,7 +16,7 @@ use std::time::Duration;
 
 /// Upper limit for `retry-after`.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(900);
-/// Number of batches that the previous worker may have sent without committing their offsets: those
+/// Number of batches that the previous writer may have sent without committing their offsets: those
 /// since its last commit, and the one in progress.
 const SENT_BEFORE_MAX: u32 = 2;
 
@@ -47,7 +47,7 @@ impl Connector for HttpSink {
 }
 
 impl Sink for HttpSink {
-    fn worker(
+    fn writer(
         &self,
         settings: &Arc<SinkSettings>,
         context: SinkContext,
@@ -92,7 +92,7 @@ struct SinkOperator {
     has_advanced: bool,
     attempt: Attempt,
     started: Duration,
-    /// Records that the previous worker may have sent. `None` after the receiver accepted the first
+    /// Records that the previous writer may have sent. `None` after the receiver accepted the first
     /// new request.
     sent_before: Option<SentBefore>,
     /// No request is sent before this time (Retry-After).
@@ -100,7 +100,7 @@ struct SinkOperator {
     report: Option<Report>,
 }
 
-/// Records that the previous worker may have sent without committing their offsets.
+/// Records that the previous writer may have sent without committing their offsets.
 #[derive(Debug, Default)]
 struct SentBefore {
     batches: u32,
@@ -271,7 +271,7 @@ impl SinkOperator {
         let now = self.clock.elapsed();
         let timeout = Duration::from_millis(self.settings.timeout_ms);
         let since = *self.attempt.conflict_since.get_or_insert(now);
-        // The previous worker sent its last request before this worker started.
+        // The previous writer sent its last request before this writer started.
         let sent = if self.attempt.may_be_accepted {
             since
         } else {

@@ -1,11 +1,11 @@
-//! The http source connector, and its worker, which collects posted events into batches.
+//! The http source connector, and its reader, which collects posted events into batches.
 
 use crate::endpoint::{AppendResult, Endpoint, PostedEvents};
 use crate::settings::SourceSettings;
 use async_trait::async_trait;
 use millstream_connect::{
     About, Connector, Error, LocalPath, OperatorError, RejectedRecord, Source, SourceBatch,
-    SourceContext, SourceOutput, SourceWorker,
+    SourceContext, SourceOutput, SourceReader,
 };
 use millstream_types::ErrorKind;
 use std::collections::BTreeMap;
@@ -44,12 +44,12 @@ impl Source for HttpSource {
         (port != 0).then(|| format!("port {port}"))
     }
 
-    fn worker(
+    fn reader(
         &self,
         settings: &Arc<SourceSettings>,
         context: SourceContext,
-    ) -> Result<Box<dyn SourceWorker>, Error> {
-        Ok(Box::new(HttpWorker {
+    ) -> Result<Box<dyn SourceReader>, Error> {
+        Ok(Box::new(HttpReader {
             settings: settings.clone(),
             context,
             endpoint: None,
@@ -58,7 +58,7 @@ impl Source for HttpSource {
     }
 }
 
-struct HttpWorker {
+struct HttpReader {
     settings: Arc<SourceSettings>,
     context: SourceContext,
     endpoint: Option<Endpoint>,
@@ -74,7 +74,7 @@ struct PendingRequest {
 }
 
 #[async_trait]
-impl SourceWorker for HttpWorker {
+impl SourceReader for HttpReader {
     async fn poll(&mut self) -> Result<SourceBatch, OperatorError> {
         let endpoint = match &mut self.endpoint {
             Some(endpoint) => endpoint,

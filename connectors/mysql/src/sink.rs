@@ -72,13 +72,13 @@ impl Connector for MysqlSink {
 }
 
 impl Sink for MysqlSink {
-    fn worker(
+    fn writer(
         &self,
         settings: &Arc<Settings>,
         context: SinkContext,
     ) -> Result<Box<dyn Operator>, Error> {
         let server = server(settings, &context.runtime)?;
-        Ok(sink::worker::<MysqlSession>(
+        Ok(sink::writer::<MysqlSession>(
             server,
             settings,
             &self.schemas,

@@ -34,7 +34,7 @@ use async_trait::async_trait;
 use client::Client;
 use millstream_connect::{
     About, Connector, Error, Finding, LocalPath, OperatorError, SetupContext, Source,
-    SourceContext, SourceWorker, Table,
+    SourceContext, SourceReader, Table,
 };
 use millstream_connector_database::source::{self, Database, Settings};
 use millstream_runtime::Runtime;
@@ -103,12 +103,12 @@ impl Source for MysqlSource {
         true
     }
 
-    fn worker(
+    fn reader(
         &self,
         settings: &Arc<Settings>,
         context: SourceContext,
-    ) -> Result<Box<dyn SourceWorker>, Error> {
-        source::worker::<Session>(settings, context)
+    ) -> Result<Box<dyn SourceReader>, Error> {
+        source::reader::<Session>(settings, context)
     }
 
     fn snapshot(

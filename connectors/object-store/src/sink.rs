@@ -1,4 +1,4 @@
-//! The object-store sink connector, and its worker, which collects the records of one partition
+//! The object-store sink connector, and its writer, which collects the records of one partition
 //! into objects.
 
 use crate::content::Content;
@@ -63,7 +63,7 @@ impl Connector for ObjectStoreSink {
 }
 
 impl Sink for ObjectStoreSink {
-    fn worker(
+    fn writer(
         &self,
         settings: &Arc<Settings>,
         context: SinkContext,
@@ -93,11 +93,11 @@ impl Sink for ObjectStoreSink {
     }
 }
 
-/// An existing object of a previous worker.
+/// An existing object of a previous writer.
 struct ExistingObject {
     /// Records before this offset are in this object or an earlier one.
     to: i64,
-    /// Not set if a reset or retention made this worker start within the object.
+    /// Not set if a reset or retention made this writer start within the object.
     is_from_start: bool,
     /// The part that has not been compared with the topic's records yet.
     content: Content,
@@ -112,9 +112,9 @@ struct ObjectWriter {
     open: Option<OpenObject>,
     /// Records before this offset are in objects or in the open one.
     next: i64,
-    /// Objects of previous workers that this one has not reached yet, by folder.
+    /// Objects of previous writers that this one has not reached yet, by folder.
     existing: BTreeMap<String, Vec<Range>>,
-    /// The last object found from a previous worker.
+    /// The last object found from a previous writer.
     written: ExistingObject,
     /// Encoding errors by record offset. They are kept until their batch is complete.
     rejected: BTreeMap<i64, String>,
@@ -243,7 +243,7 @@ impl ObjectWriter {
         end
     }
 
-    /// Looks for an object of a previous worker that contains this offset. Returns the later offset
+    /// Looks for an object of a previous writer that contains this offset. Returns the later offset
     /// at which the next such object starts, which a new object must not reach.
     async fn recover(&mut self, folder: &str, offset: i64) -> Result<i64, OperatorError> {
         if offset < self.written.to {
@@ -303,7 +303,7 @@ impl ObjectWriter {
     }
 
     /// Skips records that are in an existing object, and reports those that could not be encoded.
-    /// The previous worker may have stopped before it could report them.
+    /// The previous writer may have stopped before it could report them.
     fn skip_existing(
         &mut self,
         folder: &str,

@@ -72,13 +72,13 @@ impl Connector for PostgresSink {
 }
 
 impl Sink for PostgresSink {
-    fn worker(
+    fn writer(
         &self,
         settings: &Arc<Settings>,
         context: SinkContext,
     ) -> Result<Box<dyn Operator>, Error> {
         let server = server(settings, &context.runtime)?;
-        Ok(sink::worker::<PostgresSession>(
+        Ok(sink::writer::<PostgresSession>(
             server,
             settings,
             &self.schemas,

@@ -17,7 +17,7 @@ use crate::address::Address;
 use async_trait::async_trait;
 use millstream_connect::{
     About, Connector, Error, Finding, LocalPath, OperatorError, SetupContext, Source,
-    SourceContext, SourceWorker, Table,
+    SourceContext, SourceReader, Table,
 };
 use millstream_connector_database::source::{self, Settings};
 use millstream_types::ErrorKind;
@@ -105,12 +105,12 @@ impl Source for PostgresSource {
         true
     }
 
-    fn worker(
+    fn reader(
         &self,
         settings: &Arc<Settings>,
         context: SourceContext,
-    ) -> Result<Box<dyn SourceWorker>, Error> {
-        source::worker::<Session>(settings, context)
+    ) -> Result<Box<dyn SourceReader>, Error> {
+        source::reader::<Session>(settings, context)
     }
 
     fn snapshot(

@@ -184,10 +184,10 @@ fn for_every_family<T: Send>(work: impl Fn(Family) -> T + Sync) -> Vec<T> {
         done
     };
     std::thread::scope(|scope| {
-        let workers = [scope.spawn(run), scope.spawn(run)];
-        workers
+        let threads = [scope.spawn(run), scope.spawn(run)];
+        threads
             .into_iter()
-            .flat_map(|worker| worker.join().unwrap())
+            .flat_map(|thread| thread.join().unwrap())
             .collect()
     })
 }

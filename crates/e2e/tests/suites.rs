@@ -210,10 +210,10 @@ fn apache_kafkas_own_tests_pass() {
         failures
     };
     let failures: Vec<String> = std::thread::scope(|scope| {
-        let workers: Vec<_> = (0..PARALLEL_RUNS).map(|_| scope.spawn(work)).collect();
-        workers
+        let threads: Vec<_> = (0..PARALLEL_RUNS).map(|_| scope.spawn(work)).collect();
+        threads
             .into_iter()
-            .flat_map(|worker| worker.join().unwrap())
+            .flat_map(|thread| thread.join().unwrap())
             .collect()
     });
     assert!(failures.is_empty(), "{}", failures.join("\n"));

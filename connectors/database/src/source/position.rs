@@ -30,7 +30,7 @@ impl<P: DeserializeOwned> Position<P> {
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct TablePosition {
-    /// Hash of the table's description, which shows a new worker whether the table was altered.
+    /// Hash of the table's description, which shows a new reader whether the table was altered.
     pub shape: u64,
     /// Number of rows that the last snapshot has read.
     pub copied: u64,

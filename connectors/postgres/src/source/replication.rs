@@ -130,7 +130,7 @@ impl Drop for Replication {
     }
 }
 
-/// Sends status updates, also while the worker waits for the log. They confirm only the position
+/// Sends status updates, also while the reader waits for the log. They confirm only the position
 /// whose records are durable, because the server then removes the WAL before it.
 async fn send_status(
     mut writer: WriteHalf<Box<dyn Socket>>,

@@ -14,7 +14,7 @@ mod ports;
 #[cfg(feature = "sql")]
 mod query_nodes;
 mod services;
-mod worker_calls;
+mod processing_calls;
 
 pub use balancing::start_balancing;
 pub use coordinator_nodes::CoordinatorNodes;
@@ -27,4 +27,4 @@ pub use ownership::{NodeOwners, is_cluster};
 pub use ports::cluster_ports;
 #[cfg(feature = "sql")]
 pub use query_nodes::share_queries;
-pub use worker_calls::{WorkerCalls, WorkerService};
+pub use processing_calls::{ProcessingCalls, ProcessingService};

@@ -14,7 +14,7 @@ mod http_listeners;
 mod postgres;
 #[cfg(test)]
 mod router_tests;
-mod workers;
+mod processing;
 
 pub use self::core::check_bucket;
 
@@ -22,7 +22,7 @@ use self::core::Core;
 use self::dynamic_options::{DynamicListener, Reconfigurer};
 use self::http::HttpServing;
 use self::http_listeners::HttpListeners;
-use self::workers::{Parts, Workers};
+use self::processing::{Parts, Processing};
 use crate::cluster::{Links, is_cluster};
 use crate::settings::ListenerLimits;
 use crate::{Error, Settings};
@@ -58,7 +58,7 @@ pub struct Bound {
 pub struct Node {
     runtime: Runtime,
     core: Core,
-    workers: Workers,
+    processing: Processing,
     serving: Vec<Serving>,
     http: HttpServing,
     bound: Bound,
@@ -124,14 +124,14 @@ impl Node {
             metrics,
             environment,
         };
-        let workers = workers::start(&runtime, &parts, &links)?;
-        routers.replace(&workers.routers);
+        let processing = processing::start(&runtime, &parts, &links)?;
+        routers.replace(&processing.routers);
         links
             .services
             .serve_http(Box::new(http.for_nodes(&routers)));
         #[cfg(feature = "sql")]
         let postgres =
-            postgres.map(|one| one.serve(&runtime, &parts.settings, workers.postgres.clone()));
+            postgres.map(|one| one.serve(&runtime, &parts.settings, processing.postgres.clone()));
         #[cfg(not(feature = "sql"))]
         let postgres = None;
         core.unfence().await?;
@@ -144,7 +144,7 @@ impl Node {
         Ok(Self {
             runtime,
             core,
-            workers,
+            processing,
             serving,
             http,
             bound,
@@ -179,20 +179,20 @@ impl Node {
         self.core.leadership().begin_drain().await;
         if is_cluster(&self.core.quorum.image()) {
             // The tasks commit while this node owns them. They move as soon as it is fenced.
-            self.workers.host.stop().await;
+            self.processing.host.stop().await;
         }
         self.core.leadership().resign().await;
         // The connections to the other nodes end before the quorum stops.
         self.core.quorum.transfer_leadership().await;
         // Responses with the rows of a query would otherwise use up the time that connections have
         // to finish.
-        self.workers.queries.stop();
+        self.processing.queries.stop();
         let kafka = self
             .serving
             .iter()
             .map(|serving| serving.stop_and_wait(CONNECTIONS_STOP_TIMEOUT));
         futures::future::join(futures::future::join_all(kafka), self.http.stop_and_wait()).await;
-        if !self.workers.host.stop().await {
+        if !self.processing.host.stop().await {
             tracing::warn!(
                 "some tasks did not finish their batch in time; they repeat it at the next start"
             );

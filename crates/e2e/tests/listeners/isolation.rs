@@ -155,7 +155,7 @@ fn http_connections_have_shares_and_health_checks_pass() {
 }
 
 #[test]
-fn follows_have_shares() {
+fn a_user_gets_half_of_the_free_follow_queries() {
     let node = Node::start(&[USERS]);
     populate(&node);
     let query = r#"{"query": "SELECT _value FROM t"}"#;

@@ -11,7 +11,7 @@ use millstream_runtime::Clock;
 use millstream_secret::Secrets;
 use millstream_task::{
     Deployment, DeploymentKind, Error as TaskError, ErrorPolicy, Kind, OperatorError, Plan,
-    SourceBatch, SourceOutput, SourcePlan, SourceWorker, Topics, Work,
+    SourceBatch, SourceOutput, SourcePlan, SourceReader, Topics, Work,
 };
 use millstream_types::{ErrorKind, TimestampMs};
 use serde::Deserialize;
@@ -175,7 +175,7 @@ impl Kind for Schedules {
             dead_letter_topic: None,
             tasks: vec!["0".to_owned()],
             secrets: Secrets::default(),
-            worker: Box::new(move |_, position, _| {
+            reader: Box::new(move |_, position, _| {
                 Ok(Box::new(Timer {
                     last: position.and_then(|position| schedule.last_in(&position)),
                     schedule: schedule.clone(),
@@ -187,7 +187,7 @@ impl Kind for Schedules {
     }
 }
 
-/// Worker of a schedule.
+/// Reader of a schedule.
 struct Timer {
     schedule: Schedule,
     clock: Arc<dyn Clock>,
@@ -209,7 +209,7 @@ impl Timer {
 }
 
 #[async_trait]
-impl SourceWorker for Timer {
+impl SourceReader for Timer {
     async fn poll(&mut self) -> Result<SourceBatch, OperatorError> {
         let mut now_ms = self.clock.now().0;
         let Some(last) = self.last else {

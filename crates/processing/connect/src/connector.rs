@@ -3,7 +3,7 @@
 use crate::{Error, Finding, Outgoing, SchemaRegistry, SetupContext, SharedState, Table};
 use async_trait::async_trait;
 use millstream_runtime::Runtime;
-use millstream_task::{ErrorPolicy, Operator, SourceHandle, SourceWorker};
+use millstream_task::{ErrorPolicy, Operator, SourceHandle, SourceReader};
 use millstream_types::{ErrorKind, TopicId};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -81,7 +81,7 @@ pub struct ConnectorType {
     pub settings: Value,
 }
 
-/// Parameters for creating a source's worker.
+/// Parameters for creating a source's reader.
 pub struct SourceContext {
     /// Clock, random numbers, compute threads and task spawning.
     pub runtime: Runtime,
@@ -101,7 +101,7 @@ pub struct SourceContext {
     pub schemas: Arc<dyn SchemaRegistry>,
 }
 
-/// Parameters for creating a sink's worker.
+/// Parameters for creating a sink's writer.
 pub struct SinkContext {
     /// Clock, random numbers, compute threads and task spawning.
     pub runtime: Runtime,
@@ -184,7 +184,7 @@ pub trait Connector: Send + Sync + 'static {
 /// A connector type that writes external records to the topics of its spec.
 pub trait Source: Connector {
     /// Returns whether the type names its topics itself, with [`SourceHandle::declare`]. Its spec
-    /// then has no `topics`, and its worker must call [`SourceHandle::report`].
+    /// then has no `topics`, and its reader must call [`SourceHandle::report`].
     fn declares_topics(&self) -> bool {
         false
     }
@@ -201,7 +201,7 @@ pub trait Source: Connector {
         vec!["0".to_owned()]
     }
 
-    /// Changes a stored position so that the next worker copies these tables again, or all tables
+    /// Changes a stored position so that the next reader copies these tables again, or all tables
     /// if the list is empty.
     ///
     /// # Errors
@@ -216,15 +216,15 @@ pub trait Source: Connector {
         Err(Error::no_snapshots(self.about().name))
     }
 
-    /// Creates the worker of one task. The worker opens its input at the first poll.
+    /// Creates the reader of one task. The reader opens its input at the first poll.
     ///
     /// # Errors
     /// The stored position is invalid.
-    fn worker(
+    fn reader(
         &self,
         settings: &Arc<Self::Settings>,
         context: SourceContext,
-    ) -> Result<Box<dyn SourceWorker>, Error>;
+    ) -> Result<Box<dyn SourceReader>, Error>;
 }
 
 /// A connector type that delivers the topics of its spec to an external system. Each partition has
@@ -234,7 +234,7 @@ pub trait Sink: Connector {
     ///
     /// # Errors
     /// The settings cannot work.
-    fn worker(
+    fn writer(
         &self,
         settings: &Arc<Self::Settings>,
         context: SinkContext,

@@ -7,7 +7,7 @@ mod transform;
 
 pub use folders::AllowedFolders;
 
-use crate::types::{SinkFactory, SourceFactory, WorkerFactory};
+use crate::types::{SinkFactory, SourceFactory, Factory};
 use crate::{Connections, ConnectorTypes, Error, LocalPath, Outgoing, SchemaRegistry, SharedState, SinkContext, SourceContext, Spec};
 use async_trait::async_trait;
 use masked::MaskedOperator;
@@ -138,14 +138,14 @@ impl Kind for ConnectorHost {
         let transform = self.transform(&spec).await?;
         Ok(
             match known
-                .worker_factory(&settings)
+                .factory(&settings)
                 .map_err(|error| error.mask_secrets(&secrets))?
             {
-                WorkerFactory::Source { tasks, create } => {
+                Factory::Source { tasks, create } => {
                     let create = transformed_source(create, transform, known.declares_topics());
                     Work::Source(self.source_plan(connector, spec, (tasks, create), secrets))
                 }
-                WorkerFactory::Sink(create) => {
+                Factory::Sink(create) => {
                     let create = transformed_sink(create, transform);
                     Work::Operator(self.sink_plan(connector, &spec, create, secrets))
                 }
@@ -261,7 +261,7 @@ impl ConnectorHost {
             dead_letter_topic,
             tasks,
             secrets,
-            worker: Box::new(move |task, position, handle| {
+            reader: Box::new(move |task, position, handle| {
                 let context = SourceContext {
                     runtime: runtime.clone(),
                     connector: connector.clone(),

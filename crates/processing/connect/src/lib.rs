@@ -41,5 +41,5 @@ pub use millstream_secret::{Environment, SECRET_PREFIX};
 pub use millstream_task::{
     ErrorPolicy, Failure, Lag, Operator, OperatorError, Outcome, OutputReader, Phase,
     RejectedRecord, Report, SourceBatch, SourceFailure, SourceHandle, SourceOutput, SourceProgress,
-    SourceWorker, TableProgress,
+    SourceReader, TableProgress,
 };

@@ -11,7 +11,7 @@
 
 use crate::{
     About, AllowedFolders, Connector, ConnectorHost, ConnectorTypes, Error, LocalPath, Source,
-    SourceContext, SourceWorker,
+    SourceContext, SourceReader,
 };
 use millstream_record::Columns;
 use millstream_runtime::{Runtime, SimDisk};
@@ -186,7 +186,7 @@ impl Connector for FakeSource {
 }
 
 impl Source for FakeSource {
-    fn worker(&self, _: &Arc<Value>, _: SourceContext) -> Result<Box<dyn SourceWorker>, Error> {
+    fn reader(&self, _: &Arc<Value>, _: SourceContext) -> Result<Box<dyn SourceReader>, Error> {
         Err(Error::external(
             ErrorKind::Invalid,
             "a fake source cannot run",

@@ -2,7 +2,7 @@
 
 mod erased;
 
-pub(crate) use erased::{ErasedType, SinkFactory, SourceFactory, WorkerFactory};
+pub(crate) use erased::{ErasedType, SinkFactory, SourceFactory, Factory};
 
 use crate::problem;
 use crate::{ConnectorType, Direction, Error, Problem, Sink, Source, Spec};

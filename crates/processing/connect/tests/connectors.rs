@@ -16,7 +16,7 @@ use async_trait::async_trait;
 use millstream_connect::testing::{TestNode, until};
 use millstream_connect::{
     About, Connector, ConnectorTypes, Error, LocalPath, Operator, OperatorError, Outcome,
-    Resources, Sink, SinkContext, Source, SourceBatch, SourceContext, SourceOutput, SourceWorker,
+    Resources, Sink, SinkContext, Source, SourceBatch, SourceContext, SourceOutput, SourceReader,
 };
 use millstream_record::Columns;
 use millstream_task::{DeploymentKey, DeploymentKind, State};
@@ -55,7 +55,7 @@ enum Mood {
 
 struct Echo;
 
-struct EchoWorker(Arc<Settings>);
+struct EchoReader(Arc<Settings>);
 
 impl Connector for Echo {
     type Settings = Settings;
@@ -77,17 +77,17 @@ impl Connector for Echo {
 }
 
 impl Source for Echo {
-    fn worker(
+    fn reader(
         &self,
         settings: &Arc<Settings>,
         _: SourceContext,
-    ) -> Result<Box<dyn SourceWorker>, Error> {
-        Ok(Box::new(EchoWorker(settings.clone())))
+    ) -> Result<Box<dyn SourceReader>, Error> {
+        Ok(Box::new(EchoReader(settings.clone())))
     }
 }
 
 #[async_trait]
-impl SourceWorker for EchoWorker {
+impl SourceReader for EchoReader {
     async fn poll(&mut self) -> Result<SourceBatch, OperatorError> {
         let mut output = SourceOutput::default();
         (0..self.0.count).for_each(|_| {
@@ -107,7 +107,7 @@ impl SourceWorker for EchoWorker {
 #[derive(Default, Clone)]
 struct RecordingSink(Arc<Mutex<Vec<String>>>);
 
-struct RecordingWorker(RecordingSink, String);
+struct RecordingWriter(RecordingSink, String);
 
 impl Connector for RecordingSink {
     type Settings = Settings;
@@ -129,8 +129,8 @@ impl Connector for RecordingSink {
 }
 
 impl Sink for RecordingSink {
-    fn worker(&self, _: &Arc<Settings>, context: SinkContext) -> Result<Box<dyn Operator>, Error> {
-        Ok(Box::new(RecordingWorker(
+    fn writer(&self, _: &Arc<Settings>, context: SinkContext) -> Result<Box<dyn Operator>, Error> {
+        Ok(Box::new(RecordingWriter(
             self.clone(),
             format!("{}-{}", context.topic, context.partition),
         )))
@@ -138,7 +138,7 @@ impl Sink for RecordingSink {
 }
 
 #[async_trait]
-impl Operator for RecordingWorker {
+impl Operator for RecordingWriter {
     async fn process(&mut self, input: &Columns) -> Result<Outcome, OperatorError> {
         let heard = input.values.iter().map(|value| {
             format!(

@@ -31,8 +31,8 @@ pub struct Pool {
     clock: Arc<dyn Clock>,
     /// Limits the instances in use.
     slots: Semaphore,
-    /// Unused workers with the time of their last call, latest last.
-    idle: Mutex<Vec<(Worker, Duration)>>,
+    /// Unused instances with the time of their last call, latest last.
+    idle: Mutex<Vec<(PooledInstance, Duration)>>,
     cpu: Mutex<Duration>,
     cpu_ms: Counter,
     memory: Gauge,
@@ -81,9 +81,9 @@ impl Pool {
 
     /// Configures one instance.
     pub async fn prepare(&self) -> Result<(), Error> {
-        let mut worker = self.take()?;
-        worker.instance.prepare().await?;
-        self.put_back(worker);
+        let mut pooled = self.take()?;
+        pooled.instance.prepare().await?;
+        self.put_back(pooled);
         Ok(())
     }
 
@@ -104,26 +104,26 @@ impl Pool {
         } else {
             self.slots.acquire().await.ok()
         };
-        let mut worker = self.take()?;
-        *worker.log.origin.lock() = (call.topic.to_owned(), PartitionIndex(call.partition));
-        worker.instance.set_inline(is_inline);
-        let before = worker.instance.cpu();
-        let result = worker.instance.call(records, call).await;
-        self.count_cpu(worker.instance.cpu().saturating_sub(before));
-        worker.report_memory();
-        let permit = worker.instance.take_permit();
+        let mut pooled = self.take()?;
+        *pooled.log.origin.lock() = (call.topic.to_owned(), PartitionIndex(call.partition));
+        pooled.instance.set_inline(is_inline);
+        let before = pooled.instance.cpu();
+        let result = pooled.instance.call(records, call).await;
+        self.count_cpu(pooled.instance.cpu().saturating_sub(before));
+        pooled.report_memory();
+        let permit = pooled.instance.take_permit();
         if let Mode::Task(retained) = mode {
             retained.permit = permit;
         }
-        self.put_back(worker);
+        self.put_back(pooled);
         result
     }
 
     /// Frees the instances that are evicted or have not been used for long.
     pub fn tick(&self) {
         let now = self.clock.elapsed();
-        self.idle.lock().retain_mut(|(worker, since)| {
-            worker.tick();
+        self.idle.lock().retain_mut(|(pooled, since)| {
+            pooled.tick();
             now.saturating_sub(*since) < IDLE_MAX
         });
     }
@@ -133,11 +133,11 @@ impl Pool {
         *self.cpu.lock()
     }
 
-    fn take(&self) -> Result<Worker, Error> {
-        if let Some((worker, _)) = self.idle.lock().pop() {
-            return Ok(worker);
+    fn take(&self) -> Result<PooledInstance, Error> {
+        if let Some((pooled, _)) = self.idle.lock().pop() {
+            return Ok(pooled);
         }
-        let log = Arc::new(WorkerLog {
+        let log = Arc::new(InstanceLog {
             logs: self.logs.clone(),
             function: self.config.function.clone(),
             origin: Mutex::new((NO_TOPIC.to_owned(), PartitionIndex(0))),
@@ -149,7 +149,7 @@ impl Pool {
             }),
             ..self.config.clone()
         })?;
-        Ok(Worker {
+        Ok(PooledInstance {
             instance,
             log,
             memory: self.memory.clone(),
@@ -157,10 +157,10 @@ impl Pool {
         })
     }
 
-    fn put_back(&self, mut worker: Worker) {
+    fn put_back(&self, mut pooled: PooledInstance) {
         // In a busy pool, no instance is idle at the time of a tick.
-        worker.tick();
-        self.idle.lock().push((worker, self.clock.elapsed()));
+        pooled.tick();
+        self.idle.lock().push((pooled, self.clock.elapsed()));
     }
 
     fn count_cpu(&self, used: Duration) {
@@ -173,14 +173,14 @@ impl Pool {
 }
 
 /// An instance with its share of the function's memory gauge.
-struct Worker {
+struct PooledInstance {
     instance: Instance,
-    log: Arc<WorkerLog>,
+    log: Arc<InstanceLog>,
     memory: Gauge,
     reported_bytes: i64,
 }
 
-impl Worker {
+impl PooledInstance {
     fn tick(&mut self) {
         self.instance.release_if_evicted();
         self.report_memory();
@@ -193,20 +193,20 @@ impl Worker {
     }
 }
 
-impl Drop for Worker {
+impl Drop for PooledInstance {
     fn drop(&mut self) {
         self.memory.add(-self.reported_bytes);
     }
 }
 
 /// Labels log lines with the partition of the instance's current batch.
-struct WorkerLog {
+struct InstanceLog {
     logs: Logs,
     function: String,
     origin: Mutex<(String, PartitionIndex)>,
 }
 
-impl LogSink for WorkerLog {
+impl LogSink for InstanceLog {
     fn line(&self, level: LogLevel, message: &str) {
         let (topic, partition) = self.origin.lock().clone();
         self.logs

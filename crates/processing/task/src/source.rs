@@ -60,7 +60,7 @@ pub struct SourceBatch {
     /// Inputs that could not be converted to records. Under [`ErrorPolicy::Fail`] the batch ends at
     /// the first one.
     pub failures: Vec<SourceFailure>,
-    /// Position after this batch, from which a new worker continues. Under [`ErrorPolicy::Fail`] it
+    /// Position after this batch, from which a new reader continues. Under [`ErrorPolicy::Fail`] it
     /// is before the failure, so that the failure occurs again. It is committed in one transaction
     /// with the records. `None` for sources without a position, which receive records instead of
     /// reading them and are at least once.
@@ -85,23 +85,23 @@ pub struct RejectedRecord {
     pub message: String,
 }
 
-/// Worker of one source task. After an error it is dropped, and a new worker starts at the
+/// Reader of one source task. After an error it is dropped, and a new reader starts at the
 /// committed position.
 #[async_trait]
-pub trait SourceWorker: Send {
-    /// Waits for more records and returns them. The future may be dropped together with the worker;
+pub trait SourceReader: Send {
+    /// Waits for more records and returns them. The future may be dropped together with the reader;
     /// then none of its records were written.
     async fn poll(&mut self) -> Result<SourceBatch, OperatorError>;
 
     /// Called when all records of the last poll are in the log, except for `refused`, so that the
-    /// worker can acknowledge them to their sender. Records with a position are not committed yet:
+    /// reader can acknowledge them to their sender. Records with a position are not committed yet:
     /// see [`SourceHandle::committed`].
     async fn appended(&mut self, refused: &[RejectedRecord]) {
         let _ = refused;
     }
 
-    /// Called once before the worker is dropped at a graceful stop. It releases resources that the
-    /// next worker needs, such as a listener's port.
+    /// Called once before the reader is dropped at a graceful stop. It releases resources that the
+    /// next reader needs, such as a listener's port.
     async fn close(&mut self) {}
 }
 
@@ -118,19 +118,19 @@ pub struct SourcePlan {
     pub dead_letter_topic: Option<String>,
     /// Names of the tasks, each with its own position: "0", or the name of the task's input.
     pub tasks: Vec<String>,
-    /// Secrets of the settings, which are masked in all messages of the workers.
+    /// Secrets of the settings, which are masked in all messages of the readers.
     pub secrets: Secrets,
-    /// Creates the worker of one task, starting at its stored position if there is one.
+    /// Creates the reader of one task, starting at its stored position if there is one.
     #[expect(
         clippy::type_complexity,
         reason = "a factory is a function, and this is its type"
     )]
-    pub worker: Box<
+    pub reader: Box<
         dyn Fn(
                 &str,
                 Option<serde_json::Value>,
                 SourceHandle,
-            ) -> Result<Box<dyn SourceWorker>, Error>
+            ) -> Result<Box<dyn SourceReader>, Error>
             + Send
             + Sync,
     >,

@@ -35,7 +35,7 @@ pub struct InstanceConfig {
     pub http: Option<Arc<dyn Http>>,
 }
 
-/// Worker of a function. It instantiates the component on first use, after a trap, and after its
+/// Instance of a function. It instantiates the component on first use, after a trap, and after its
 /// memory exceeded `Limits::recycle_threshold_bytes`.
 pub struct Instance {
     compiled: Compiled,
@@ -58,7 +58,7 @@ struct LiveInstance {
 }
 
 impl Compiled {
-    /// Creates a worker for a component without instantiating it.
+    /// Creates the handle of a component without instantiating it.
     ///
     /// # Errors
     /// [`Error::MemoryLimitTooHigh`] if the memory limit exceeds the engine's.

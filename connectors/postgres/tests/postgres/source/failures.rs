@@ -74,7 +74,7 @@ async fn slot_is_confirmed_only_after_the_commit() {
             pipeline.status().state == State::Retrying
         })
         .await;
-    // The status updates continue while the worker waits for the log.
+    // The status updates continue while the reader waits for the log.
     let now = pipeline.sql("SELECT now()");
     let replied = format!(
         "SELECT 1 FROM pg_stat_replication JOIN pg_replication_slots ON pid = active_pid

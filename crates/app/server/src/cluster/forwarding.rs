@@ -1,7 +1,7 @@
 //! Passes HTTP requests on to another node, over the connections between nodes.
 
 use super::ownership::stored_key;
-use super::worker_calls::{DeploymentLog, WorkerCalls};
+use super::processing_calls::{DeploymentLog, ProcessingCalls};
 use async_trait::async_trait;
 use axum::body::Body;
 use axum::extract::Request;
@@ -25,7 +25,7 @@ const FINISH_MAX: Duration = Duration::from_secs(2);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 pub struct Forwarder {
-    pub calls: Arc<WorkerCalls>,
+    pub calls: Arc<ProcessingCalls>,
     pub runtime: Runtime,
 }
 

@@ -1,6 +1,6 @@
 //! Connects the task host to the owners in the metadata, and runs their moves.
 
-use super::worker_calls::{AskOwner, DeleteDeployment, WorkerCalls};
+use super::processing_calls::{AskOwner, DeleteDeployment, ProcessingCalls};
 use async_trait::async_trait;
 use millstream_metadata::owners::{self, Ownership, shards};
 use millstream_metadata::{Decision, DeploymentKey as StoredKey, Image};
@@ -23,7 +23,7 @@ const BALANCE_INTERVAL: Duration = Duration::from_millis(500);
 /// The owners of deployments according to the metadata of this node.
 pub struct NodeOwners {
     pub router: Router,
-    pub calls: Arc<WorkerCalls>,
+    pub calls: Arc<ProcessingCalls>,
 }
 
 impl NodeOwners {

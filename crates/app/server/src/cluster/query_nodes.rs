@@ -1,6 +1,6 @@
 //! Connects the SQL engines of the nodes, for distributed queries.
 
-use super::{Links, WorkerCalls};
+use super::{Links, ProcessingCalls};
 use async_trait::async_trait;
 use millstream_peer::Channel;
 use millstream_runtime::Tasks;
@@ -9,7 +9,7 @@ use millstream_types::{BrokerId, TopicPartition};
 use std::sync::Arc;
 
 /// Lets `engine` use the other nodes, and serves their streams until `tasks` stop.
-pub fn share_queries(engine: Arc<Engine>, calls: Arc<WorkerCalls>, links: &Links, tasks: Tasks) {
+pub fn share_queries(engine: Arc<Engine>, calls: Arc<ProcessingCalls>, links: &Links, tasks: Tasks) {
     engine.use_nodes(calls);
     links.services.serve_sql(Box::new(move |stream| {
         let engine = engine.clone();
@@ -20,7 +20,7 @@ pub fn share_queries(engine: Arc<Engine>, calls: Arc<WorkerCalls>, links: &Links
 }
 
 #[async_trait]
-impl Nodes for WorkerCalls {
+impl Nodes for ProcessingCalls {
     fn local(&self) -> BrokerId {
         self.quorum.node_id()
     }

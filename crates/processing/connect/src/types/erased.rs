@@ -6,18 +6,18 @@ use crate::{
     Sink, SinkContext, Source, SourceContext, Table,
 };
 use async_trait::async_trait;
-use millstream_task::{Operator, SourceWorker};
+use millstream_task::{Operator, SourceReader};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::sync::Arc;
 
 pub(crate) type SourceFactory =
-    Box<dyn Fn(SourceContext) -> Result<Box<dyn SourceWorker>, Error> + Send + Sync>;
+    Box<dyn Fn(SourceContext) -> Result<Box<dyn SourceReader>, Error> + Send + Sync>;
 pub(crate) type SinkFactory =
     Box<dyn Fn(SinkContext) -> Result<Box<dyn Operator>, Error> + Send + Sync>;
 
-/// Creates the workers of a type for given settings.
-pub(crate) enum WorkerFactory {
+/// Creates the readers or writers of a type for given settings.
+pub(crate) enum Factory {
     Source {
         tasks: Vec<String>,
         create: SourceFactory,
@@ -46,7 +46,7 @@ pub(crate) trait ErasedType: Send + Sync {
         position: Value,
         tables: &[String],
     ) -> Result<Value, Error>;
-    fn worker_factory(&self, settings: &Value) -> Result<WorkerFactory, Error>;
+    fn factory(&self, settings: &Value) -> Result<Factory, Error>;
 }
 
 type Snapshot<C> = fn(&C, &<C as Connector>::Settings, Value, &[String]) -> Result<Value, Error>;
@@ -59,7 +59,7 @@ pub(super) struct Registered<C: Connector> {
     declares_topics: bool,
     claim: fn(&C, &C::Settings) -> Option<String>,
     snapshot: Snapshot<C>,
-    worker_factory: fn(Arc<C>, Arc<C::Settings>) -> WorkerFactory,
+    factory: fn(Arc<C>, Arc<C::Settings>) -> Factory,
 }
 
 impl<S: Source> Registered<S> {
@@ -71,9 +71,9 @@ impl<S: Source> Registered<S> {
             direction: Direction::Source,
             claim: S::claim,
             snapshot: S::snapshot,
-            worker_factory: |source, settings| WorkerFactory::Source {
+            factory: |source, settings| Factory::Source {
                 tasks: source.tasks(&settings),
-                create: Box::new(move |context| source.worker(&settings, context)),
+                create: Box::new(move |context| source.reader(&settings, context)),
             },
         }
     }
@@ -88,8 +88,8 @@ impl<S: Sink> Registered<S> {
             declares_topics: false,
             claim: |_, _| None,
             snapshot: |sink, _, _, _| Err(Error::no_snapshots(sink.about().name)),
-            worker_factory: |sink, settings| {
-                WorkerFactory::Sink(Box::new(move |context| sink.worker(&settings, context)))
+            factory: |sink, settings| {
+                Factory::Sink(Box::new(move |context| sink.writer(&settings, context)))
             },
         }
     }
@@ -177,8 +177,8 @@ impl<C: Connector> ErasedType for Registered<C> {
         (self.snapshot)(&self.connector, &parse(settings)?, position, tables)
     }
 
-    fn worker_factory(&self, settings: &Value) -> Result<WorkerFactory, Error> {
-        Ok((self.worker_factory)(
+    fn factory(&self, settings: &Value) -> Result<Factory, Error> {
+        Ok((self.factory)(
             self.connector.clone(),
             Arc::new(parse(settings)?),
         ))

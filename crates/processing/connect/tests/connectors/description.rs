@@ -2,7 +2,7 @@
 
 use millstream_connect::testing::{TestNode, key, until_state};
 use millstream_connect::{
-    About, Connector, ConnectorTypes, Error, LocalPath, Source, SourceContext, SourceWorker,
+    About, Connector, ConnectorTypes, Error, LocalPath, Source, SourceContext, SourceReader,
 };
 use millstream_task::{DeploymentKind, State};
 use millstream_types::ErrorKind;
@@ -55,10 +55,10 @@ impl Connector for Vault {
 }
 
 impl Source for Vault {
-    fn worker(&self, _: &Arc<Settings>, _: SourceContext) -> Result<Box<dyn SourceWorker>, Error> {
+    fn reader(&self, _: &Arc<Settings>, _: SourceContext) -> Result<Box<dyn SourceReader>, Error> {
         Err(Error::external(
             ErrorKind::Invalid,
-            "the worker was created",
+            "the reader was created",
         ))
     }
 }
@@ -103,7 +103,7 @@ async fn a_new_type_is_confined_to_the_allowed_folders() {
         .unwrap();
     let error = until_state(&host, State::Failed).await.error.unwrap();
     assert!(
-        error.message.contains("the worker was created"),
+        error.message.contains("the reader was created"),
         "{}",
         error.message
     );

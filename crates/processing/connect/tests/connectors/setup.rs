@@ -5,7 +5,7 @@ use async_trait::async_trait;
 use millstream_connect::testing::{TestNode, key, until, until_state};
 use millstream_connect::{
     About, Connector, ConnectorTypes, Error, Finding, LocalPath, OperatorError, SetupContext,
-    Source, SourceBatch, SourceContext, SourceOutput, SourceWorker,
+    Source, SourceBatch, SourceContext, SourceOutput, SourceReader,
 };
 use millstream_task::{ResetTo, State};
 use millstream_types::ErrorKind;
@@ -72,19 +72,19 @@ impl Source for System {
         Ok(json!(tables))
     }
 
-    fn worker(
+    fn reader(
         &self,
         _: &Arc<Settings>,
         context: SourceContext,
-    ) -> Result<Box<dyn SourceWorker>, Error> {
-        Ok(Box::new(Worker(context.position.unwrap_or_default())))
+    ) -> Result<Box<dyn SourceReader>, Error> {
+        Ok(Box::new(Reader(context.position.unwrap_or_default())))
     }
 }
 
-struct Worker(Value);
+struct Reader(Value);
 
 #[async_trait]
-impl SourceWorker for Worker {
+impl SourceReader for Reader {
     async fn poll(&mut self) -> Result<SourceBatch, OperatorError> {
         let mut output = SourceOutput::default();
         let value = self.0.to_string();

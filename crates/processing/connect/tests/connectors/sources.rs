@@ -6,7 +6,7 @@ use millstream_connect::testing::{TestNode, key, until, until_state};
 use millstream_connect::{
     About, Connector, ConnectorTypes, Error, LocalPath, OperatorError, Phase, SchemaRegistry,
     Source, SourceBatch, SourceContext, SourceFailure, SourceHandle, SourceOutput, SourceProgress,
-    SourceWorker,
+    SourceReader,
 };
 use millstream_record::Columns;
 use millstream_schema::{MemorySchemas, SchemaLookup, SchemaType};
@@ -41,7 +41,7 @@ enum Change {
 #[derive(Clone, Default)]
 struct Fake {
     log: watch::Sender<Vec<Change>>,
-    /// Handles of all workers.
+    /// Handles of all readers.
     handles: Arc<Mutex<Vec<SourceHandle>>>,
 }
 
@@ -74,14 +74,14 @@ impl Source for Fake {
         true
     }
 
-    fn worker(
+    fn reader(
         &self,
         settings: &Arc<Settings>,
         context: SourceContext,
-    ) -> Result<Box<dyn SourceWorker>, Error> {
+    ) -> Result<Box<dyn SourceReader>, Error> {
         self.handles.lock().push(context.handle.clone());
         let next = context.position.map(serde_json::from_value);
-        Ok(Box::new(Worker {
+        Ok(Box::new(Reader {
             log: self.log.subscribe(),
             next: next.map_or(0, Result::unwrap),
             handle: context.handle,
@@ -90,7 +90,7 @@ impl Source for Fake {
     }
 }
 
-struct Worker {
+struct Reader {
     log: watch::Receiver<Vec<Change>>,
     next: usize,
     handle: SourceHandle,
@@ -98,7 +98,7 @@ struct Worker {
 }
 
 #[async_trait]
-impl SourceWorker for Worker {
+impl SourceReader for Reader {
     async fn poll(&mut self) -> Result<SourceBatch, OperatorError> {
         let compacted = [("cleanup.policy", "compact")];
         let topic = self.handle.declare(TOPIC, &compacted).await?;

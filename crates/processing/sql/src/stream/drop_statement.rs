@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn name_is_parsed() {
+    fn drop_stream_takes_one_name_and_folds_it_unless_quoted() {
         assert_eq!(
             drop_stream_name("DROP STREAM Late_Flights;"),
             Ok(("late_flights".to_owned(), false))

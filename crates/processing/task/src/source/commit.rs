@@ -46,7 +46,7 @@ impl SourceCommit {
         }
     }
 
-    /// Returns the committed position, from which a new worker starts. Fences an earlier run first,
+    /// Returns the committed position, from which a new reader starts. Fences an earlier run first,
     /// whose transaction could still commit.
     pub async fn restore(&mut self) -> Result<Option<Value>, Error> {
         if self.transaction.is_none() {
@@ -85,7 +85,7 @@ impl SourceCommit {
         let timeout = context.config.transaction_timeout;
         let transaction = Transaction::take_over(context.clone(), id, timeout, Arc::default());
         let transaction = transaction.await.map_err(halt)?;
-        // Another run may have committed since the worker was created.
+        // Another run may have committed since the reader was created.
         let stored = positions.load(key, &self.task).await.map_err(halt)?;
         if stored != *self.committed.borrow() {
             let message = "another node has run this source; it continues from that position";
@@ -156,7 +156,7 @@ impl SourceCommit {
         self.transaction = None;
     }
 
-    /// Aborts the batches since the last commit. The next worker reads them again.
+    /// Aborts the batches since the last commit. The next reader reads them again.
     pub async fn abort(&mut self) {
         self.uncommitted = None;
         if let Some(transaction) = self.transaction.take() {

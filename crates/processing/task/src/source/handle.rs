@@ -1,4 +1,4 @@
-//! The handle by which a source's worker declares and reads its topics, follows its committed
+//! The handle by which a source's reader declares and reads its topics, follows its committed
 //! position, and reports its progress.
 
 use crate::context::Context;
@@ -20,10 +20,10 @@ const OUTPUTS_MAX: usize = 10_000;
 /// Maximum number of log bytes per read.
 const READ_BYTES_MAX: usize = 1 << 20;
 
-/// Request to commit all batches that the worker has returned. The task answers after the commit.
+/// Request to commit all batches that the reader has returned. The task answers after the commit.
 pub(crate) type CommitRequest = oneshot::Sender<()>;
 
-/// Access of one worker to the task runtime. It also works while the worker's poll waits.
+/// Access of one reader to the task runtime. It also works while the reader's poll waits.
 #[derive(Clone)]
 pub struct SourceHandle {
     pub(crate) job: Arc<SourceJob>,
@@ -31,7 +31,7 @@ pub struct SourceHandle {
     pub(crate) commit_requests: mpsc::Sender<CommitRequest>,
 }
 
-/// Reader of the committed records that an output topic had when the reader was created.
+/// Reads the committed records that an output topic had when this value was created.
 pub struct OutputReader {
     context: Arc<Context>,
     unread: VecDeque<(Input, Range<Offset>)>,
@@ -90,15 +90,15 @@ impl SourceHandle {
         self.job.board.update(|head| head.progress = Some(progress));
     }
 
-    /// Starts to read an output topic, including all batches that the worker has returned. It
-    /// returns only while the worker is polled, because the task commits these batches first.
+    /// Starts to read an output topic, including all batches that the reader has returned. It
+    /// returns only while the reader is polled, because the task commits these batches first.
     ///
     /// # Errors
-    /// The log cannot be read, or the worker was replaced.
+    /// The log cannot be read, or the reader was replaced.
     pub async fn read(&self, topic: usize) -> Result<OutputReader, OperatorError> {
         let (request, committed) = oneshot::channel();
         if self.commit_requests.send(request).await.is_err() || committed.await.is_err() {
-            let message = "the task has stopped this worker";
+            let message = "the task has stopped this reader";
             return Err(OperatorError::new(ErrorKind::Unavailable, message));
         }
         let name = self.job.output(topic)?;

@@ -46,7 +46,7 @@ pub struct SourceProgress {
 }
 
 impl SourceProgress {
-    /// Removes the measurements of a worker that has ended, which would look current.
+    /// Removes the measurements of a reader that has ended, which would look current.
     pub(crate) fn outdate(&mut self) {
         self.behind_ms = None;
         if self.retained_bytes.take().is_some() {

@@ -1,7 +1,7 @@
-//! One task of a source: polls its worker and writes its batches.
+//! One task of a source: polls its reader and writes its batches.
 //!
 //! Batches with a position are written exactly once, in a transaction with that position. Batches
-//! without one are appended directly, and their worker acknowledges them to their sender.
+//! without one are appended directly, and their reader acknowledges them to their sender.
 
 use crate::context::{Context, Halt};
 use crate::output::dead_letters::{self, DeadLetterTopic};
@@ -13,7 +13,7 @@ use crate::status::instruments::TaskMetrics;
 use crate::status::{Progress, StatusBoard};
 use crate::{
     DeploymentKey, Error, ErrorPolicy, Phase, RejectedRecord, SourceBatch, SourceFailure,
-    SourceHandle, SourcePlan, SourceProgress, SourceWorker, State,
+    SourceHandle, SourcePlan, SourceProgress, SourceReader, State,
 };
 use bytes::Bytes;
 use futures::future::try_join_all;
@@ -26,11 +26,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// Time after which a worker that was created after an error is considered healthy, even if it has
+/// Time after which a reader that was created after an error is considered healthy, even if it has
 /// returned no records yet.
 const HEALTHY_AFTER: Duration = Duration::from_secs(5);
 
-/// Duration of a poll after which the worker is considered to wait for more input.
+/// Duration of a poll after which the reader is considered to wait for more input.
 const IDLE_AFTER: Duration = Duration::from_millis(500);
 
 /// Maximum number of characters of a key or a position in a message.
@@ -82,7 +82,7 @@ impl SourceJob {
         })
     }
 
-    /// Masks secrets in an error of the worker, which may quote its settings.
+    /// Masks secrets in an error of the reader, which may quote its settings.
     fn masked(&self, error: Error) -> Error {
         Error::new(error.kind, self.plan.secrets.mask_in(&error.message))
     }
@@ -96,9 +96,9 @@ pub(crate) struct SourceTask {
     commit: SourceCommit,
     /// Set while a batch is only partly in the transaction.
     is_writing: bool,
-    /// Set once the worker has returned all input that existed. The status follows after the commit.
+    /// Set once the reader has returned all input that existed. The status follows after the commit.
     has_read_backlog: bool,
-    /// Set after an error until the next worker is healthy.
+    /// Set after an error until the next reader is healthy.
     is_retrying: bool,
     /// Number of batches, which distributes records without a key over the partitions.
     batches: i32,
@@ -127,10 +127,10 @@ impl SourceTask {
     }
 
     /// Runs until the task is stopped or finished (`Ok`), or fails (`Err`). After a retriable
-    /// error, a new worker continues from the committed position.
+    /// error, a new reader continues from the committed position.
     pub async fn run(mut self) -> Result<(), Error> {
         loop {
-            let error = match self.run_worker().await {
+            let error = match self.run_reader().await {
                 Ok(()) => {
                     self.progress.state(State::Finished);
                     self.progress.update(|task| task.caught_up = true);
@@ -155,8 +155,8 @@ impl SourceTask {
         }
     }
 
-    /// Runs one worker until it finishes (`Ok`). It leaves no transaction open.
-    async fn run_worker(&mut self) -> Result<(), Halt> {
+    /// Runs one reader until it finishes (`Ok`). It leaves no transaction open.
+    async fn run_reader(&mut self) -> Result<(), Halt> {
         let position = tokio::select! {
             biased;
             () = self.shutdown.requested() => return Err(Halt::Stopped),
@@ -168,27 +168,27 @@ impl SourceTask {
             committed: self.commit.subscribe(),
             commit_requests,
         };
-        let mut worker = (self.job.plan.worker)(&self.task, position, handle)
+        let mut reader = (self.job.plan.reader)(&self.task, position, handle)
             .map_err(|error| self.job.masked(error))?;
         if !self.is_retrying {
             self.progress.state(State::Running);
         }
-        let ended = self.poll_until_done(worker.as_mut(), &mut requests).await;
-        // A reader of the worker that waits for a commit must not block `close`.
+        let ended = self.poll_until_done(reader.as_mut(), &mut requests).await;
+        // An `OutputReader` that waits for a commit must not block `close`.
         drop(requests);
         let committed = self.end_transaction().await;
-        worker.close().await;
+        reader.close().await;
         self.job.board.update(|head| {
             head.progress.iter_mut().for_each(SourceProgress::outdate);
         });
         match ended {
             Err(Halt::Stopped) => ended,
-            // The worker must repeat aborted batches, even if it has failed after them.
+            // The reader must repeat aborted batches, even if it has failed after them.
             _ => committed.and(ended),
         }
     }
 
-    /// Commits the batches of a worker that has ended, or aborts them if the last one is
+    /// Commits the batches of a reader that has ended, or aborts them if the last one is
     /// incomplete.
     async fn end_transaction(&mut self) -> Result<(), Halt> {
         let committed = if self.is_writing {
@@ -203,16 +203,16 @@ impl SourceTask {
         committed
     }
 
-    /// Polls a worker until it finishes (`Ok`), it fails, or the task is stopped.
+    /// Polls a reader until it finishes (`Ok`), it fails, or the task is stopped.
     async fn poll_until_done(
         &mut self,
-        worker: &mut dyn SourceWorker,
+        reader: &mut dyn SourceReader,
         requests: &mut mpsc::Receiver<CommitRequest>,
     ) -> Result<(), Halt> {
         loop {
-            let batch = self.poll(worker, requests).await?;
+            let batch = self.poll(reader, requests).await?;
             let finished = batch.finished;
-            self.write_batch(batch, worker).await?;
+            self.write_batch(batch, reader).await?;
             if finished {
                 return Ok(());
             }
@@ -226,12 +226,12 @@ impl SourceTask {
     /// Waits for the next batch, and commits earlier ones in the meantime.
     async fn poll(
         &mut self,
-        worker: &mut dyn SourceWorker,
+        reader: &mut dyn SourceReader,
         requests: &mut mpsc::Receiver<CommitRequest>,
     ) -> Result<SourceBatch, Halt> {
         let clock = self.job.context.runtime.clock.clone();
         let began = clock.elapsed();
-        let mut poll = worker.poll();
+        let mut poll = reader.poll();
         loop {
             let due_in = self.commit.due_in();
             tokio::select! {
@@ -239,7 +239,7 @@ impl SourceTask {
                 () = self.shutdown.requested() => return Err(Halt::Stopped),
                 Some(request) = requests.recv() => {
                     self.commit().await?;
-                    // A reader that was dropped needs no answer.
+                    // A caller that was dropped needs no answer.
                     let _ = request.send(());
                 }
                 polled = &mut poll => return polled.map_err(|error| self.job.masked(error.into()).into()),
@@ -267,7 +267,7 @@ impl SourceTask {
         Ok(())
     }
 
-    /// Records that all batches of the worker have reached the log.
+    /// Records that all batches of the reader have reached the log.
     fn mark_healthy(&mut self) {
         self.backoff.reset();
         self.clear_error();
@@ -294,7 +294,7 @@ impl SourceTask {
     async fn write_batch(
         &mut self,
         mut batch: SourceBatch,
-        worker: &mut dyn SourceWorker,
+        reader: &mut dyn SourceReader,
     ) -> Result<(), Halt> {
         let policy = self.job.plan.policy;
         let has_position = batch.position.is_some();
@@ -317,8 +317,8 @@ impl SourceTask {
         if is_atomic && let Some(refused) = refused.first() {
             return self.apply_policy(&[self.explain(&batch, refused)?]).await;
         }
-        worker.appended(&refused).await;
-        // A worker without a position has reported the refused records to their sender.
+        reader.appended(&refused).await;
+        // A reader without a position has reported the refused records to their sender.
         for refused in refused.iter().filter(|_| has_position) {
             failures.push(self.explain(&batch, refused)?);
         }

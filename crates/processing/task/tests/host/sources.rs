@@ -1,10 +1,10 @@
-//! Tests of sources: stored positions, new workers after errors, policies, and finished sources.
+//! Tests of sources: stored positions, new readers after errors, policies, and finished sources.
 
 use crate::harness::{Node, state, until};
 use async_trait::async_trait;
 use bytes::Bytes;
 use millstream_task_memory::Operation;
-use millstream_task::{Deployment, DeploymentKey, DeploymentKind, Error, ErrorPolicy, Host, Kind, Lag, OperatorError, Plan, ResetTo, SourceBatch, SourceFailure, SourceOutput, SourcePlan, SourceWorker, State, Work};
+use millstream_task::{Deployment, DeploymentKey, DeploymentKind, Error, ErrorPolicy, Host, Kind, Lag, OperatorError, Plan, ResetTo, SourceBatch, SourceFailure, SourceOutput, SourcePlan, SourceReader, State, Work};
 use millstream_types::internal_topics::SOURCE_POSITIONS_TOPIC;
 use millstream_types::ErrorKind;
 use serde_json::{Value, json};
@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 #[derive(Default)]
 struct Numbers {
     polls_to_fail: Arc<AtomicU32>,
-    workers: Arc<AtomicU32>,
+    readers: Arc<AtomicU32>,
 }
 
 struct Counting {
@@ -46,7 +46,7 @@ impl Kind for Numbers {
             serde_json::from_value(policy.clone()).unwrap()
         });
         let polls_to_fail = self.polls_to_fail.clone();
-        let workers = self.workers.clone();
+        let readers = self.readers.clone();
         Ok(Work::Source(SourcePlan {
             outputs: vec!["numbers".into()],
             partitions: 1,
@@ -54,8 +54,8 @@ impl Kind for Numbers {
             dead_letter_topic: (policy == ErrorPolicy::DeadLetter).then(|| "dead".to_owned()),
             tasks: vec!["0".into()],
             secrets: Default::default(),
-            worker: Box::new(move |_, position, _| {
-                workers.fetch_add(1, Ordering::SeqCst);
+            reader: Box::new(move |_, position, _| {
+                readers.fetch_add(1, Ordering::SeqCst);
                 Ok(Box::new(Counting {
                     next: position.as_ref().and_then(Value::as_u64).unwrap_or(0),
                     end: spec["end"].as_u64().unwrap(),
@@ -69,7 +69,7 @@ impl Kind for Numbers {
 }
 
 #[async_trait]
-impl SourceWorker for Counting {
+impl SourceReader for Counting {
     async fn poll(&mut self) -> Result<SourceBatch, OperatorError> {
         if self
             .polls_to_fail
@@ -163,7 +163,7 @@ async fn a_source_writes_all_and_is_finished() {
     assert!(host.stop().await);
     let host = start(&node, &numbers);
     until("it looked again", || {
-        numbers.workers.load(Ordering::SeqCst) == 2
+        numbers.readers.load(Ordering::SeqCst) == 2
     })
     .await;
     assert_eq!(node.values("numbers", 0).len(), 4, "nothing is repeated");
@@ -183,8 +183,8 @@ async fn positions_survive_the_loss_of_their_topic() {
     .await;
     node.topics.delete_topic(SOURCE_POSITIONS_TOPIC);
     host.restart(&connector()).await.unwrap();
-    until("a new worker", || {
-        numbers.workers.load(Ordering::SeqCst) == 2
+    until("a new reader", || {
+        numbers.readers.load(Ordering::SeqCst) == 2
     })
     .await;
     until("the topic", || stored() > 0).await;
@@ -206,7 +206,7 @@ async fn a_source_resumes_after_its_last_written_record() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_transient_error_restarts_the_worker_at_the_written_position() {
+async fn a_transient_error_restarts_the_reader_at_the_written_position() {
     let node = Node::new();
     let numbers = Arc::new(Numbers::default());
     numbers.polls_to_fail.store(2, Ordering::SeqCst);
@@ -218,8 +218,8 @@ async fn a_transient_error_restarts_the_worker_at_the_written_position() {
     assert_eq!(retrying.error.unwrap().message, "the numbers are away");
     state(&host, &connector(), State::Finished).await;
     assert_eq!(node.values("numbers", 0), ["0", "1", "2", "3"]);
-    // A failed append aborts the transaction, so it also needs a new worker.
-    assert_eq!(numbers.workers.load(Ordering::SeqCst), 1 + 2 + 3);
+    // A failed append aborts the transaction, so it also needs a new reader.
+    assert_eq!(numbers.readers.load(Ordering::SeqCst), 1 + 2 + 3);
 }
 
 #[tokio::test(start_paused = true)]

@@ -662,7 +662,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rules_are_refused() {
+    fn a_schema_with_data_rules_is_refused() {
         let is_storable = |mut request: Value| {
             request["schema"] = json!("{}");
             serde_json::from_value::<SchemaRequest>(request)

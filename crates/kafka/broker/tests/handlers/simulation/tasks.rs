@@ -10,7 +10,7 @@ use millstream_runtime::Clock;
 use millstream_task::{
     Config, Deployment, DeploymentKey, DeploymentKind, Error, ErrorPolicy, Guarantee, Host, Kind,
     Operator, OperatorError, Outcome, Output, Plan, Ports, SourceBatch, SourceHandle, SourceOutput,
-    SourcePlan, SourceWorker, StartAt, Work,
+    SourcePlan, SourceReader, StartAt, Work,
 };
 use millstream_telemetry::Metrics;
 use millstream_types::ErrorKind;
@@ -136,7 +136,7 @@ impl Kind for Numbered {
             dead_letter_topic: None,
             tasks: vec!["0".into()],
             secrets: Default::default(),
-            worker: Box::new(move |_, position, handle| {
+            reader: Box::new(move |_, position, handle| {
                 let next = position.as_ref().and_then(Value::as_u64).unwrap_or(0);
                 Ok(Box::new(Reader {
                     next,
@@ -157,7 +157,7 @@ struct Reader {
 }
 
 #[async_trait]
-impl SourceWorker for Reader {
+impl SourceReader for Reader {
     async fn poll(&mut self) -> Result<SourceBatch, OperatorError> {
         let committed = self
             .handle

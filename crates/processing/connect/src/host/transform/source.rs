@@ -6,7 +6,7 @@ use bytes::Bytes;
 use millstream_record::Columns;
 use millstream_task::{
     ErrorPolicy, OperatorError, Origin, RejectedRecord, SourceBatch, SourceFailure, SourceHandle,
-    SourceWorker,
+    SourceReader,
 };
 use millstream_types::{ErrorKind, PartitionIndex};
 
@@ -17,7 +17,7 @@ const POSITION_CHARS_MAX: usize = 200;
 
 /// A source in front of a function.
 pub(crate) struct TransformedSource {
-    inner: Box<dyn SourceWorker>,
+    inner: Box<dyn SourceReader>,
     transform: Transform,
     handle: SourceHandle,
     /// Set if the source compares its topics with its tables to find deleted rows.
@@ -29,10 +29,10 @@ pub(crate) struct TransformedSource {
 }
 
 impl Transform {
-    /// Puts the function behind the worker of a source.
+    /// Puts the function behind the reader of a source.
     pub fn after(
         &self,
-        inner: Box<dyn SourceWorker>,
+        inner: Box<dyn SourceReader>,
         handle: SourceHandle,
         reads_topics: bool,
     ) -> TransformedSource {
@@ -48,7 +48,7 @@ impl Transform {
 }
 
 #[async_trait]
-impl SourceWorker for TransformedSource {
+impl SourceReader for TransformedSource {
     async fn poll(&mut self) -> Result<SourceBatch, OperatorError> {
         let mut batch = self.inner.poll().await?;
         let fails = self.transform.policy == ErrorPolicy::Fail;

@@ -23,7 +23,7 @@ const DESCRIPTION_AGE_MAX: Duration = Duration::from_secs(5);
 const REASON_BYTES_MAX: usize = 500;
 
 /// Creates the operator of one partition, without I/O.
-pub fn worker<S: Session>(
+pub fn writer<S: Session>(
     server: S::Server,
     settings: &Arc<Settings>,
     registry: &Arc<dyn SchemaLookup>,
@@ -32,7 +32,7 @@ pub fn worker<S: Session>(
     let pool = context
         .shared
         .get_or_init(|| Pool::<S>::new(server, settings.connections));
-    Box::new(Worker {
+    Box::new(Writer {
         reader: Reader::new(&context.topic, registry),
         offset_row: OffsetRow::new::<S>(settings.offsets_table(), &context),
         stored: Offset(0),
@@ -50,7 +50,7 @@ pub fn worker<S: Session>(
     })
 }
 
-struct Worker<S: Session> {
+struct Writer<S: Session> {
     reader: Reader,
     offset_row: OffsetRow,
     /// Offset that the target has.
@@ -91,7 +91,7 @@ enum OnRefusal {
 }
 
 #[async_trait]
-impl<S: Session> Operator for Worker<S> {
+impl<S: Session> Operator for Writer<S> {
     fn report_to(&mut self, report: Report) {
         self.target.report = Some(report);
     }
@@ -168,7 +168,7 @@ impl<S: Session> Operator for Worker<S> {
     }
 }
 
-impl<S: Session> Worker<S> {
+impl<S: Session> Writer<S> {
     /// Writes a batch in a transaction that stays open, and returns the records that have failed.
     async fn write(
         &mut self,

@@ -9,7 +9,7 @@ use crate::adapters::gauges::NodeGauges;
 use crate::adapters::log_tables::RouterLogTables;
 use crate::adapters::record_check::NodeCheck;
 use crate::adapters::schemas::QuorumSchemas;
-use crate::cluster::{Forwarder, Links, NodeOwners, WorkerCalls, WorkerService};
+use crate::cluster::{Forwarder, Links, NodeOwners, ProcessingCalls, ProcessingService};
 use crate::kinds;
 use crate::{Error, Settings};
 use millstream_access::Access;
@@ -23,7 +23,7 @@ use millstream_telemetry::Metrics;
 use std::sync::Arc;
 
 /// Tasks, queries and HTTP API of this node.
-pub struct Workers {
+pub struct Processing {
     pub host: Host,
     pub routers: Routers,
     components: Option<Arc<dyn millstream_operations::Components>>,
@@ -33,7 +33,7 @@ pub struct Workers {
     pub postgres: Arc<millstream_postgres::Server>,
 }
 
-/// Services of the node that the workers use.
+/// Services of the node that tasks, queries and the HTTP API use.
 pub struct Parts {
     /// Authentication of HTTP clients.
     pub access: Arc<Access>,
@@ -52,7 +52,7 @@ impl Parts {
         &self,
         runtime: &Runtime,
         topics: Arc<dyn Topics>,
-        calls: &Arc<WorkerCalls>,
+        calls: &Arc<ProcessingCalls>,
         functions: &Arc<dyn FunctionRunner>,
     ) -> (Host, Arc<ConnectorHost>) {
         let config = TaskConfig {
@@ -115,7 +115,7 @@ impl Parts {
         &self,
         api: Api,
         queries: &Tasks,
-        other_nodes: Arc<WorkerCalls>,
+        other_nodes: Arc<ProcessingCalls>,
         functions: Arc<dyn FunctionRunner>,
     ) -> Result<(Api, Arc<millstream_postgres::Server>), Error> {
         let ports = millstream_statements::Ports {
@@ -198,14 +198,14 @@ impl Parts {
 }
 
 /// Starts the task host, and creates the API.
-pub fn start(runtime: &Runtime, parts: &Parts, links: &Links) -> Result<Workers, Error> {
+pub fn start(runtime: &Runtime, parts: &Parts, links: &Links) -> Result<Processing, Error> {
     let core = &parts.core;
     let settings = &parts.settings;
     let metrics = &parts.metrics;
     let log = core.router.clone();
     let topics: Arc<dyn Topics> = Arc::new(log.clone());
     let deployments = QuorumDeployments::follow(core.quorum.clone(), &runtime.tasks);
-    let calls = Arc::new(WorkerCalls::new(
+    let calls = Arc::new(ProcessingCalls::new(
         core.quorum.clone(),
         deployments,
         core.router.links().clone(),
@@ -257,7 +257,7 @@ pub fn start(runtime: &Runtime, parts: &Parts, links: &Links) -> Result<Workers,
     };
     #[cfg(feature = "sql")]
     let (api, postgres) = parts.with_sql(api, &queries, calls.clone(), functions)?;
-    let workers = Workers {
+    let processing = Processing {
         components: api.components.clone(),
         host,
         routers: Routers::new(&Arc::new(api)),
@@ -265,13 +265,13 @@ pub fn start(runtime: &Runtime, parts: &Parts, links: &Links) -> Result<Workers,
         #[cfg(feature = "sql")]
         postgres,
     };
-    workers.run(calls, links);
-    Ok(workers)
+    processing.run(calls, links);
+    Ok(processing)
 }
 
-impl Workers {
+impl Processing {
     /// Runs the deployments of this node, and answers other nodes.
-    fn run(&self, calls: Arc<WorkerCalls>, links: &Links) {
+    fn run(&self, calls: Arc<ProcessingCalls>, links: &Links) {
         self.host.start();
         #[cfg(feature = "sql")]
         crate::cluster::share_queries(
@@ -280,7 +280,7 @@ impl Workers {
             links,
             self.queries.clone(),
         );
-        let service = WorkerService {
+        let service = ProcessingService {
             calls,
             components: self.components.clone(),
             host: self.host.clone(),

@@ -1,4 +1,4 @@
-//! The worker's snapshots: chunks beside the log, and tombstones for stale keys.
+//! The reader's snapshots: chunks beside the log, and tombstones for stale keys.
 
 use super::Session;
 use crate::source::capture::Capture;
@@ -18,7 +18,7 @@ const CHUNK_ROWS_MAX: usize = 8192;
 /// Size of a chunk while the size of the table's rows is unknown.
 const FIRST_CHUNK_ROWS: usize = 16;
 /// Maximum memory for the keys that change before a chunk's marker. With more, the chunk is read
-/// again, when the worker has caught up with the log.
+/// again, when the reader has caught up with the log.
 const CHANGED_BYTES_MAX: usize = 8 << 20;
 /// Pause after a chunk could not be read.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);

@@ -1,4 +1,4 @@
-//! The worker of a database source: follows the log, and watches the catalog.
+//! The reader of a database source: follows the log, and watches the catalog.
 
 mod snapshot;
 
@@ -11,7 +11,7 @@ use super::{
 use async_trait::async_trait;
 use millstream_connect::{
     Error, ErrorPolicy, OperatorError, Phase, SourceBatch, SourceContext, SourceOutput,
-    SourceProgress, SourceWorker,
+    SourceProgress, SourceReader,
 };
 use millstream_types::ErrorKind;
 use snapshot::Snapshots;
@@ -29,20 +29,20 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Minimum ratio of that interval to the duration of a check, which limits the database's load.
 const CHECK_PAUSES: u32 = 20;
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(5);
-/// Time that a batch waits for the rest of a transaction, so that readers usually see it whole.
+/// Time that a batch waits for the rest of a transaction, so that consumers usually see it whole.
 const TRANSACTION_WAIT: Duration = Duration::from_millis(50);
 
-/// Creates the worker of a source. It connects at the first poll.
+/// Creates the reader of a source. It connects at the first poll.
 ///
 /// # Errors
 /// The stored position is invalid.
-pub fn worker<D: Database>(
+pub fn reader<D: Database>(
     settings: &Arc<Settings>,
     context: SourceContext,
-) -> Result<Box<dyn SourceWorker>, Error> {
+) -> Result<Box<dyn SourceReader>, Error> {
     let stored = context.position.as_ref().map(Position::parse).transpose()?;
     context.handle.report(SourceProgress::default());
-    Ok(Box::new(Worker::<D> {
+    Ok(Box::new(Reader::<D> {
         settings: settings.clone(),
         context: Arc::new(context),
         stored,
@@ -50,7 +50,7 @@ pub fn worker<D: Database>(
     }))
 }
 
-struct Worker<D: Database> {
+struct Reader<D: Database> {
     settings: Arc<Settings>,
     context: Arc<SourceContext>,
     stored: Option<Position<D::Position>>,
@@ -58,7 +58,7 @@ struct Worker<D: Database> {
 }
 
 #[async_trait]
-impl<D: Database> SourceWorker for Worker<D> {
+impl<D: Database> SourceReader for Reader<D> {
     async fn poll(&mut self) -> Result<SourceBatch, OperatorError> {
         if let Some(session) = &mut self.session {
             return session.poll().await;
@@ -80,7 +80,7 @@ impl<D: Database> SourceWorker for Worker<D> {
     }
 }
 
-/// State of a worker that is connected.
+/// State of a reader that is connected.
 struct Session<D: Database> {
     database: D,
     context: Arc<SourceContext>,
@@ -216,7 +216,7 @@ impl<D: Database> Session<D> {
         Ok(())
     }
 
-    /// The worker is current if the log pauses before it has given a change for this batch.
+    /// The reader is current if the log pauses before it has given a change for this batch.
     fn note_pause(&mut self) {
         if self.batch_bytes == 0 && self.changes == 0 {
             self.behind_ms = Some(0);

@@ -20,7 +20,7 @@ const DELETE_TIMEOUT: Duration = Duration::from_secs(120);
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The calling side.
-pub struct WorkerCalls {
+pub struct ProcessingCalls {
     pub quorum: Quorum,
     pub deployments: Arc<QuorumDeployments>,
     pub links: Arc<Links>,
@@ -28,7 +28,7 @@ pub struct WorkerCalls {
     caught_up_at: Mutex<Instant>,
 }
 
-impl WorkerCalls {
+impl ProcessingCalls {
     pub fn new(quorum: Quorum, deployments: Arc<QuorumDeployments>, links: Arc<Links>) -> Self {
         Self {
             quorum,
@@ -56,7 +56,7 @@ impl WorkerCalls {
     }
 
     /// Calls another node once.
-    pub async fn call<C: Call<Service = WorkerService>>(
+    pub async fn call<C: Call<Service = ProcessingService>>(
         &self,
         node: BrokerId,
         call: &C,
@@ -77,7 +77,7 @@ impl WorkerCalls {
 
     /// Returns the answers of those other nodes that answer.
     #[cfg(feature = "sql")]
-    async fn call_others<C: Call<Service = WorkerService>>(&self, call: &C) -> Vec<C::Answer> {
+    async fn call_others<C: Call<Service = ProcessingService>>(&self, call: &C) -> Vec<C::Answer> {
         let mut nodes: Vec<_> = self.quorum.image().brokers().map(|one| one.id).collect();
         nodes.retain(|node| *node != self.quorum.node_id());
         let calls = nodes.into_iter().map(|node| self.call(node, call));
@@ -91,7 +91,7 @@ impl WorkerCalls {
 
 #[cfg(feature = "sql")]
 #[async_trait::async_trait]
-impl millstream_statements::OtherNodes for WorkerCalls {
+impl millstream_statements::OtherNodes for ProcessingCalls {
     async fn catch_up(&self) {
         Self::catch_up(self).await;
     }
@@ -106,15 +106,15 @@ impl millstream_statements::OtherNodes for WorkerCalls {
 }
 
 /// The answering side.
-pub struct WorkerService {
-    pub calls: Arc<WorkerCalls>,
+pub struct ProcessingService {
+    pub calls: Arc<ProcessingCalls>,
     pub host: Host,
     pub components: Option<Arc<dyn Components>>,
     #[cfg(feature = "sql")]
     pub postgres: Arc<millstream_postgres::Server>,
 }
 
-impl WorkerService {
+impl ProcessingService {
     /// Answers the calls of other nodes from now on.
     pub fn serve(self, handlers: &Handlers) {
         let node = &Arc::new(self);
@@ -128,7 +128,7 @@ impl WorkerService {
     }
 }
 
-impl Service for WorkerService {
+impl Service for ProcessingService {
     type Error = Error;
 }
 
@@ -139,10 +139,10 @@ pub struct AskOwner(pub OwnerRequest);
 impl Call for AskOwner {
     const API: Api = Api::AskOwner;
     const TIMEOUT: Duration = CALL_TIMEOUT;
-    type Service = WorkerService;
+    type Service = ProcessingService;
     type Answer = Vec<DeploymentStatus>;
 
-    async fn run(&self, node: &WorkerService) -> Outcome<Self> {
+    async fn run(&self, node: &ProcessingService) -> Outcome<Self> {
         node.host.answer(self.0.clone()).await
     }
 }
@@ -153,10 +153,10 @@ pub struct DeleteDeployment(pub OwnerRequest);
 impl Call for DeleteDeployment {
     const API: Api = Api::DeleteDeployment;
     const TIMEOUT: Duration = DELETE_TIMEOUT;
-    type Service = WorkerService;
+    type Service = ProcessingService;
     type Answer = Vec<DeploymentStatus>;
 
-    async fn run(&self, node: &WorkerService) -> Outcome<Self> {
+    async fn run(&self, node: &ProcessingService) -> Outcome<Self> {
         node.calls.catch_up().await;
         node.host.answer(self.0.clone()).await
     }
@@ -168,10 +168,10 @@ pub struct DeploymentLog(pub DeploymentKey);
 impl Call for DeploymentLog {
     const API: Api = Api::DeploymentLog;
     const TIMEOUT: Duration = CALL_TIMEOUT;
-    type Service = WorkerService;
+    type Service = ProcessingService;
     type Answer = NodeLog;
 
-    async fn run(&self, node: &WorkerService) -> Outcome<Self> {
+    async fn run(&self, node: &ProcessingService) -> Outcome<Self> {
         Ok(NodeLog::of(&node.host, node.components.as_deref(), &self.0))
     }
 }
@@ -184,10 +184,10 @@ struct ListQueries;
 impl Call for ListQueries {
     const API: Api = Api::ListQueries;
     const TIMEOUT: Duration = CALL_TIMEOUT;
-    type Service = WorkerService;
+    type Service = ProcessingService;
     type Answer = Vec<serde_json::Map<String, serde_json::Value>>;
 
-    async fn run(&self, node: &WorkerService) -> Outcome<Self> {
+    async fn run(&self, node: &ProcessingService) -> Outcome<Self> {
         Ok(node.postgres.statements().local_queries())
     }
 }
@@ -200,10 +200,10 @@ struct CancelStatement(millstream_statements::Cancel);
 impl Call for CancelStatement {
     const API: Api = Api::CancelStatement;
     const TIMEOUT: Duration = CALL_TIMEOUT;
-    type Service = WorkerService;
+    type Service = ProcessingService;
     type Answer = ();
 
-    async fn run(&self, node: &WorkerService) -> Outcome<Self> {
+    async fn run(&self, node: &ProcessingService) -> Outcome<Self> {
         node.postgres.cancel_locally(self.0);
         Ok(())
     }
