@@ -1,7 +1,7 @@
 //! `cargo xtask release`: builds an optimized binary in two passes. The first build records a
 //! profile while Kafka's own clients use a node, and the second build is optimized with it (PGO).
 //! LLVM's BOLT then reorders the code of the linked binary with a profile of the same clients. Code
-//! that the clients do not reach is compiled as in any release build.
+//! that the clients do not reach is compiled as in any build with the profile `dist`.
 
 use crate::clients;
 use crate::command::{host, output, passes, plain, target_folder};
@@ -77,7 +77,7 @@ pub fn run(root: &Path, cargo_args: &[String]) -> Result<(), String> {
     let host = host()?;
     let [counts, profile] = ["counts", "release.profdata"].map(|name| target.join(name));
     remove(&counts)?;
-    let built = target.join(&host).join("release/millstream");
+    let built = target.join(&host).join("dist/millstream");
 
     eprintln!("== 1 of 5: a build that counts what runs");
     build(
@@ -209,7 +209,7 @@ fn build(root: &Path, host: &str, cargo_args: &[String], flags: &str) -> Result<
     cargo
         .args([
             "build",
-            "--release",
+            "--profile=dist",
             "--package",
             "millstream-cli",
             "--target",
@@ -220,7 +220,7 @@ fn build(root: &Path, host: &str, cargo_args: &[String], flags: &str) -> Result<
     passes(
         cargo
             .env("RUSTFLAGS", flags)
-            .env("CARGO_PROFILE_RELEASE_DEBUG", "none")
+            .env("CARGO_PROFILE_DIST_DEBUG", "none")
             .current_dir(root),
     )
 }
