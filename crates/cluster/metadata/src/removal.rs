@@ -34,7 +34,7 @@ pub(crate) fn remove(image: &Image, &RemoveNode(node): &RemoveNode) -> Result<De
             ),
         });
     }
-    let mut records = mark(image, broker);
+    let mut records = mark(broker);
     if broker.fenced {
         records.extend(brokers::unregister(image, node)?.records);
     }
@@ -89,7 +89,7 @@ pub fn keep_only(image: &Image, survivor: BrokerId) -> Result<Decision<Recovery>
     }
     for other in image.brokers().filter(|other| other.id != survivor) {
         recovery.removed_nodes.push(other.id);
-        records.extend(mark(image, other));
+        records.extend(mark(other));
         records.push(unregistration(other));
     }
     let mut next = image.clone();
@@ -115,7 +115,7 @@ fn led_alone(current: &Partition, leader: BrokerId) -> Partition {
 
 /// Returns the records that remember a removed node. The first node has no [`Record::Node`] yet,
 /// and a call from an unknown node would make a single node take its own folder for an old copy.
-fn mark(image: &Image, broker: &Broker) -> Vec<Record> {
+fn mark(broker: &Broker) -> Vec<Record> {
     let node = broker.id;
     let directory = broker.directory;
     vec![

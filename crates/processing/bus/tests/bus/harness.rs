@@ -26,7 +26,6 @@ pub struct Harness {
     pub host: Host,
     pub buses: Buses,
     pub rules: Rules,
-    pub store: Arc<MemoryDeployments>,
     pub named: Arc<Named>,
 }
 
@@ -67,11 +66,10 @@ impl Harness {
             .create("bus.shop", 2, &BTreeMap::new())
             .await
             .unwrap();
-        let store = Arc::new(MemoryDeployments::new());
         let ports = Ports {
             runtime: runtime.clone(),
             topics: topics.clone(),
-            store: store.clone(),
+            store: Arc::new(MemoryDeployments::new()),
             metrics: Metrics::new(),
         };
         let host = Host::new(
@@ -99,7 +97,6 @@ impl Harness {
             host,
             buses,
             rules,
-            store,
             named,
         }
     }
