@@ -32,6 +32,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tasks::{INPUT, LINES, OUTPUT};
 
+const SEEDS: u64 = 12;
 const PARTITIONS: i32 = 3;
 /// Number of crashes per seed.
 const CRASHES: u64 = 4;
@@ -535,7 +536,7 @@ fn simulate(seed: u64) -> (u64, TransactionCounts) {
 
 #[test]
 fn acknowledged_writes_and_outputs_survive_crashes_exactly_once() {
-    let seeds = millstream_testing::seeds(12);
+    let seeds = millstream_testing::seeds(SEEDS);
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     let committed = AtomicU64::new(0);
     let aborted = AtomicU64::new(0);

@@ -3,7 +3,7 @@
 
 use millstream_types::internal_topics::SOURCE_POSITIONS_TOPIC;
 use super::tasks::{self, LINES};
-use super::{CRASHES, DURABLE, POLLS_MAX, Simulation, in_own_runtime, seeds};
+use super::{CRASHES, DURABLE, POLLS_MAX, SEEDS, Simulation, in_own_runtime};
 use crate::node::Node;
 use millstream_runtime::{Random, Runtime};
 use millstream_task::DeploymentKind;
@@ -39,7 +39,7 @@ async fn live(simulation: &mut Simulation, confirmed: &Arc<AtomicU64>) {
 
 #[test]
 fn a_source_writes_each_line_once_and_confirms_only_durable_ones() {
-    for seed in 0..seeds() {
+    for seed in millstream_testing::seeds(SEEDS).iter() {
         let mut simulation = Simulation::new(seed);
         let confirmed = Arc::default();
         for _ in 0..=CRASHES {
