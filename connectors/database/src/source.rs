@@ -14,18 +14,18 @@ mod encoder;
 pub mod json;
 mod layout;
 mod position;
+mod reader;
 mod row;
 mod schemas;
 mod settings;
 mod sweep;
 mod table;
-mod reader;
 
 pub use database::{
     Change, Chunk, ChunkRequest, Committed, Context, Database, Event, Operation, Status,
 };
 pub use position::snapshot;
+pub use reader::reader;
 pub use row::{Row, Value};
 pub use settings::{Format, Settings, Tables};
 pub use table::{Column, Encoding, Table, TableName, Type, Unfit};
-pub use reader::reader;

@@ -1,10 +1,10 @@
 //! Settings of the database sources.
 
-use millstream_types::internal_topics::is_hidden;
 use super::TableName;
 use super::table::split_unquoted;
 use millstream_connect::{Error, Problem};
 use millstream_secret::has_reference;
+use millstream_types::internal_topics::is_hidden;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::collections::HashMap;

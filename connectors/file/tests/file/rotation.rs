@@ -285,7 +285,11 @@ async fn a_rejected_line_duplicates_no_other_line() {
     let host = node.start();
     host.deploy(
         key(),
-        spec(&path, json!({"format": "lines"}), json!({"on_error": "fail"})),
+        spec(
+            &path,
+            json!({"format": "lines"}),
+            json!({"on_error": "fail"}),
+        ),
     )
     .await
     .unwrap();

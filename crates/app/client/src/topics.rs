@@ -14,8 +14,8 @@ use kafka_protocol::messages::{
     BrokerId, DescribeConfigsRequest, DescribeLogDirsRequest, DescribeTopicPartitionsRequest,
 };
 use millstream_operations::{EffectiveOption, PartitionDetail, TopicDetail, TopicRow};
-use millstream_types::internal_topics::is_hidden;
 use millstream_types::TopicId;
+use millstream_types::internal_topics::is_hidden;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 

@@ -2,7 +2,6 @@
 
 mod description;
 
-use millstream_peer::{Api, Call};
 use self::description::{Description, Position};
 use crate::figures::Measure;
 use crate::report::{REPORT_TIMEOUT, partitions_of};
@@ -11,6 +10,7 @@ use async_trait::async_trait;
 use futures::future::try_join_all;
 use millstream_coordinator::group::ListFilter;
 use millstream_operations::{GroupDetail, GroupOffset, Groups};
+use millstream_peer::{Api, Call};
 use millstream_task::Error;
 use millstream_types::internal_topics::OFFSETS_TOPIC;
 use millstream_types::{BrokerId, ErrorKind, Offset, PartitionIndex, TopicPartition};

@@ -61,7 +61,11 @@ impl Router {
 
     /// Copies all records of a topic to the object store. Returns the numbers of segments and bytes
     /// copied, and of bytes deleted locally.
-    pub async fn offload_topic(&self, topic: &str, drop_local: bool) -> Result<(usize, u64, u64), Error> {
+    pub async fn offload_topic(
+        &self,
+        topic: &str,
+        drop_local: bool,
+    ) -> Result<(usize, u64, u64), Error> {
         let mut total = Offloaded::default();
         for partition in self.cold_partitions(topic)? {
             let call = Offload {

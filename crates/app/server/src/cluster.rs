@@ -11,10 +11,10 @@ mod leadership;
 mod links;
 mod ownership;
 mod ports;
+mod processing_calls;
 #[cfg(feature = "sql")]
 mod query_nodes;
 mod services;
-mod processing_calls;
 
 pub use balancing::start_balancing;
 pub use coordinator_nodes::CoordinatorNodes;
@@ -25,6 +25,6 @@ pub use leadership::Leadership;
 pub use links::Links;
 pub use ownership::{NodeOwners, is_cluster};
 pub use ports::cluster_ports;
+pub use processing_calls::{ProcessingCalls, ProcessingService};
 #[cfg(feature = "sql")]
 pub use query_nodes::share_queries;
-pub use processing_calls::{ProcessingCalls, ProcessingService};

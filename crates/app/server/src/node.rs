@@ -12,9 +12,9 @@ mod http_client;
 mod http_listeners;
 #[cfg(feature = "sql")]
 mod postgres;
+mod processing;
 #[cfg(test)]
 mod router_tests;
-mod processing;
 
 pub use self::core::check_bucket;
 

@@ -37,7 +37,9 @@ fn random_histories_keep_committed_records() {
         .iter()
         .map(|seed| run(seed, MIN_ISR[seed as usize % MIN_ISR.len()]))
         .sum();
-    let Some(histories) = seeds.count() else { return };
+    let Some(histories) = seeds.count() else {
+        return;
+    };
     println!("{histories} histories, {committed} committed records");
     assert!(
         committed > histories / 3,

@@ -7,7 +7,9 @@ use millstream_metadata::topics::{Create, Created, Layout};
 use millstream_metadata::{Command, DeploymentKey, Image, Topic};
 use millstream_partition::PartitionHandle;
 use millstream_protocol::ResponseError;
-use millstream_types::internal_topics::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC, is_coordinator_topic, is_reserved};
+use millstream_types::internal_topics::{
+    OFFSETS_TOPIC, TRANSACTIONS_TOPIC, is_coordinator_topic, is_reserved,
+};
 use millstream_types::{PartitionIndex, TopicId, TopicPartition};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -16,7 +18,6 @@ use std::time::Duration;
 
 /// Time limit for the first partition of a new topic to open.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
-
 
 /// Refuses to change a topic in which the node keeps its own state, such as the components of
 /// functions. Unlike Kafka's internal topics, these cannot be created again.

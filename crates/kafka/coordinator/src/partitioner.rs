@@ -3,7 +3,6 @@
 
 use millstream_types::PartitionIndex;
 
-
 /// Java's `String.hashCode`, computed over UTF-16 code units.
 #[must_use]
 pub fn java_string_hash(text: &str) -> i32 {

@@ -89,7 +89,9 @@ fn histories_of_clusters_with_faults_are_clean() {
             *sums.entry(name).or_default() += count as u64;
         }
     }
-    let Some(clusters) = seeds.count() else { return };
+    let Some(clusters) = seeds.count() else {
+        return;
+    };
     println!("{clusters} clusters: {sums:?}");
     for (name, least) in [
         ("acknowledged", 40),

@@ -350,7 +350,10 @@ mod tests {
     #[test]
     fn an_older_format_is_refused() {
         let error = Manifest::decode("m/42.json", br#"{"format": 1}"#).unwrap_err();
-        assert!(matches!(error, Error::OlderFormat { found: 1, .. }), "{error}");
+        assert!(
+            matches!(error, Error::OlderFormat { found: 1, .. }),
+            "{error}"
+        );
     }
 
     #[test]

@@ -3,8 +3,8 @@
 use crate::retry_topic::only_partition;
 use millstream_record::Columns;
 use millstream_task::{Error, Topics};
-use millstream_types::internal_topics::RULE_ATTEMPTS_TOPIC;
 use millstream_types::TimestampMs;
+use millstream_types::internal_topics::RULE_ATTEMPTS_TOPIC;
 use serde::{Deserialize, Serialize};
 
 const CONFIGS: [(&str, &str); 3] = [

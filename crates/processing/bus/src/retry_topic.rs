@@ -19,7 +19,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::Mutex;
 
-
 /// Suffix of the key with the number of attempts.
 const ATTEMPTS: &str = "/attempts";
 /// Header with the time at which the rule received the event, in milliseconds since the Unix epoch.

@@ -295,7 +295,8 @@ impl Http {
         headers: &BTreeMap<String, String>,
     ) -> Result<(), Error> {
         for (name, value) in headers {
-            let is_name = millstream_sender::header::HeaderName::from_bytes(name.as_bytes()).is_ok();
+            let is_name =
+                millstream_sender::header::HeaderName::from_bytes(name.as_bytes()).is_ok();
             if !is_name || millstream_sender::header::HeaderValue::from_str(value).is_err() {
                 // Do not show the value, because it may be a secret.
                 return Err(invalid_field(

@@ -7,8 +7,11 @@ mod transform;
 
 pub use folders::AllowedFolders;
 
-use crate::types::{SinkFactory, SourceFactory, Factory};
-use crate::{Connections, ConnectorTypes, Error, LocalPath, Outgoing, SchemaRegistry, SharedState, SinkContext, SourceContext, Spec};
+use crate::types::{Factory, SinkFactory, SourceFactory};
+use crate::{
+    Connections, ConnectorTypes, Error, LocalPath, Outgoing, SchemaRegistry, SharedState,
+    SinkContext, SourceContext, Spec,
+};
 use async_trait::async_trait;
 use masked::MaskedOperator;
 use millstream_runtime::Runtime;

@@ -49,8 +49,7 @@ impl Spec {
     /// Returns the JSON Schema of a spec, without the settings of its type.
     #[must_use]
     pub fn schema() -> &'static Value {
-        static SCHEMA: LazyLock<Value> =
-            LazyLock::new(|| schemars::schema_for!(Spec).to_value());
+        static SCHEMA: LazyLock<Value> = LazyLock::new(|| schemars::schema_for!(Spec).to_value());
         &SCHEMA
     }
 

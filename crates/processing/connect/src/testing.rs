@@ -17,10 +17,10 @@ use millstream_record::Columns;
 use millstream_runtime::{Runtime, SimDisk};
 use millstream_schema::MemorySchemas;
 use millstream_sender::{Connection, Sender};
-use millstream_task_memory::{MemoryDeployments, MemoryTopics};
 use millstream_task::{
     Config, DeploymentKey, DeploymentKind, DeploymentStatus, Host, Ports, State, Topics,
 };
+use millstream_task_memory::{MemoryDeployments, MemoryTopics};
 use millstream_telemetry::Metrics;
 use millstream_types::{ErrorKind, PartitionIndex, TopicPartition};
 use serde_json::Value;

@@ -2,13 +2,13 @@
 
 mod erased;
 
-pub(crate) use erased::{ErasedType, SinkFactory, SourceFactory, Factory};
+pub(crate) use erased::{ErasedType, Factory, SinkFactory, SourceFactory};
 
 use crate::problem;
 use crate::{ConnectorType, Direction, Error, Problem, Sink, Source, Spec};
 use erased::Registered;
-use millstream_task::is_pattern;
 use millstream_secret::{self as secret, Secrets};
+use millstream_task::is_pattern;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -9,7 +9,8 @@ use millstream_record::{Columns, Failure, Outcome};
 use millstream_secret as secret;
 use millstream_task::{
     Deployment, DeploymentKey, DeploymentKind, InputPartition, Kind, Operator, Plan, Rejection,
-    StatefulOperator, Work};
+    StatefulOperator, Work,
+};
 use millstream_telemetry::Metrics;
 use std::sync::Arc;
 use std::time::Duration;

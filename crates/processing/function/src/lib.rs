@@ -23,7 +23,9 @@ mod stateful;
 mod values;
 
 pub use caller::Caller;
-pub use components::{ComponentStore, MemoryComponents, TopicComponents, compile_ahead, delete_unused};
+pub use components::{
+    ComponentStore, MemoryComponents, TopicComponents, compile_ahead, delete_unused,
+};
 pub use error::Error;
 pub use functions::Functions;
 pub use http::HttpClient;

@@ -2,8 +2,8 @@
 
 use crate::{ComponentStore, Error, Logs};
 use millstream_schema::Registry;
-use millstream_task::Topics;
 use millstream_secret::Environment;
+use millstream_task::Topics;
 use millstream_telemetry::Metrics;
 use millstream_wasm::{Compiled, ComponentHash, Engine};
 use std::sync::Arc;

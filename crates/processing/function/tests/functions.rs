@@ -10,10 +10,10 @@ use millstream_function::{ComponentStore, Functions, Logs, Ports, TopicComponent
 use millstream_record::{Columns, Outcome};
 use millstream_runtime::Runtime;
 use millstream_schema::{MemorySchemas, SchemaType};
-use millstream_task_memory::{MemoryDeployments, MemoryTopics};
 use millstream_task::{
     Config, Deployment, DeploymentKey, DeploymentKind, DeploymentState, Host, State, Topics,
 };
+use millstream_task_memory::{MemoryDeployments, MemoryTopics};
 use millstream_telemetry::{Metrics, catalogue};
 use millstream_types::internal_topics::COMPONENTS_TOPIC;
 use millstream_types::{ErrorKind, Offset, PartitionIndex, TopicPartition};
@@ -475,11 +475,7 @@ async fn an_invalid_component_is_not_stored() {
         .await
         .unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Invalid);
-    assert!(
-        node.topics
-            .topic(COMPONENTS_TOPIC)
-            .is_none()
-    );
+    assert!(node.topics.topic(COMPONENTS_TOPIC).is_none());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -537,15 +533,11 @@ async fn components_are_chunked_verified_and_found_by_another_reader() {
             .collect::<Vec<u8>>(),
     );
     let hash = store.put(large.clone()).await.unwrap();
-    let written = topics
-        .records(COMPONENTS_TOPIC, 0)
-        .len();
+    let written = topics.records(COMPONENTS_TOPIC, 0).len();
     assert_eq!(written, 6);
     assert_eq!(store.put(large.clone()).await.unwrap(), hash);
     assert_eq!(
-        topics
-            .records(COMPONENTS_TOPIC, 0)
-            .len(),
+        topics.records(COMPONENTS_TOPIC, 0).len(),
         written,
         "it is there already"
     );

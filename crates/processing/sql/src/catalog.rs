@@ -1,7 +1,6 @@
 //! Catalog of one query. Every topic is a table in the schema `public`, records that do not match
 //! its schema are in `"topic$quarantine"`, and the schema `system` describes the node.
 
-use millstream_types::internal_topics::is_hidden;
 use crate::query::Context;
 use crate::system::SystemSchema;
 use crate::topic::latest::LatestTable;
@@ -13,6 +12,7 @@ use async_trait::async_trait;
 use datafusion::catalog::{CatalogProvider, SchemaProvider, TableProvider};
 use datafusion::error::DataFusionError;
 use millstream_sql_dialect::LATEST_SUFFIX;
+use millstream_types::internal_topics::is_hidden;
 use std::sync::Arc;
 
 /// Name of the catalog.

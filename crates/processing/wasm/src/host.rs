@@ -259,25 +259,23 @@ pub(crate) fn linker(engine: &Shared, wasi: bool) -> Result<Linker<Host>, Error>
                 Ok(())
             },
         )?;
-            linker.instance(&interface("tables"))?.func_wrap(
-                "get",
-                |store: StoreContextMut<'_, Host>, (table, keys): (u32, WasmList<u8>)| {
-                    Ok((store.data().look_up(table, keys.as_le_slice(&store))?,))
-                },
-            )?;
-            let compute = engine.runtime.compute.clone();
-            linker
-                .instance(&interface("http"))?
-                .func_wrap_async(
-                    "send",
-                    move |mut store: StoreContextMut<'_, Host>, (requests,): (Vec<u8>,)| {
-                        let compute = compute.clone();
-                        Box::new(async move {
-                            let responses = http::send(store.data_mut(), &compute, requests).await;
-                            responses.map(|responses| (responses,))
-                        })
-                    },
-                )?;
+        linker.instance(&interface("tables"))?.func_wrap(
+            "get",
+            |store: StoreContextMut<'_, Host>, (table, keys): (u32, WasmList<u8>)| {
+                Ok((store.data().look_up(table, keys.as_le_slice(&store))?,))
+            },
+        )?;
+        let compute = engine.runtime.compute.clone();
+        linker.instance(&interface("http"))?.func_wrap_async(
+            "send",
+            move |mut store: StoreContextMut<'_, Host>, (requests,): (Vec<u8>,)| {
+                let compute = compute.clone();
+                Box::new(async move {
+                    let responses = http::send(store.data_mut(), &compute, requests).await;
+                    responses.map(|responses| (responses,))
+                })
+            },
+        )?;
         if wasi {
             wasmtime_wasi::p2::add_to_linker_async(&mut linker)?;
         }

@@ -134,9 +134,9 @@ impl Instance {
     /// instance was discarded unless `process` returned the error normally.
     pub async fn call(&mut self, records: &Columns, call: &Call<'_>) -> Result<Processed, Error> {
         let may_have_leaked = self
-                .live
-                .as_ref()
-                .is_some_and(|live| live.store.data().is_processing);
+            .live
+            .as_ref()
+            .is_some_and(|live| live.store.data().is_processing);
         match self.attempt(records, call).await {
             // Python leaks what it emits, so the batch may fit into a new instance.
             Err(Error::Memory { .. }) if may_have_leaked => self.attempt(records, call).await,
@@ -345,11 +345,7 @@ async fn start(
         .map_err(StartError::Guest)?;
     let export = |reason: String| StartError::Export(reason);
     let interface = instance
-        .get_export_index(
-            &mut *store,
-            None,
-            interface("transform").as_str(),
-        )
+        .get_export_index(&mut *store, None, interface("transform").as_str())
         .ok_or_else(|| export("it is missing".into()))?;
     let mut index = |name: &str| {
         instance

@@ -1,8 +1,8 @@
 //! Forms of transactions in the binlog.
 
 use super::harness::{Shop, numbers};
-use millstream_testing::scale;
 use millstream_connect::testing::key;
+use millstream_testing::scale;
 use serde_json::json;
 use std::collections::HashSet;
 

@@ -1,8 +1,8 @@
 //! Random changes during a snapshot, with restarts of the node and of the server.
 
 use super::harness::{Shop, numbers};
-use millstream_testing::scale;
 use millstream_runtime::{Random, SeededRandom};
+use millstream_testing::scale;
 use serde_json::json;
 use std::collections::{HashMap, HashSet};
 

@@ -1,8 +1,8 @@
 //! The slot, and databases and logs that fail.
 
 use super::{Pipeline, shared_server};
-use millstream_task_memory::Operation;
 use millstream_task::{ResetTo, State};
+use millstream_task_memory::Operation;
 use millstream_types::ErrorKind;
 use serde_json::json;
 

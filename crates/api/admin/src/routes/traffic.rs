@@ -9,7 +9,6 @@ mod series;
 
 pub use sampler::TrafficSources;
 
-use millstream_types::internal_topics::is_hidden;
 use self::sampler::Sampler;
 use self::series::{LastHour, Series, Subject};
 use crate::api::Api;
@@ -22,6 +21,7 @@ use axum::{Extension, Json};
 use millstream_access::{Caller, Right};
 use millstream_runtime::Runtime;
 use millstream_task::{DeploymentKey, DeploymentKind};
+use millstream_types::internal_topics::is_hidden;
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde_json::json;

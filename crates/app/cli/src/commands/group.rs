@@ -1,12 +1,12 @@
 //! `millstream group`: consumer groups, their offsets and lag.
 
-use millstream_types::internal_topics::OFFSETS_TOPIC;
 use crate::args::Node;
 use crate::backend::Backend;
 use crate::error::Error;
 use crate::output::{Format, confirm, counted, print, print_result};
 use crate::target::Target;
 use clap::{Args, Subcommand};
+use millstream_types::internal_topics::OFFSETS_TOPIC;
 use serde_json::{Value, json};
 
 const RESET_EXAMPLES: &str = r"Examples:

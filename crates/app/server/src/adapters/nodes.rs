@@ -6,7 +6,9 @@ use millstream_metadata::leaders::Elect;
 use millstream_metadata::owners::shards;
 use millstream_metadata::{Broker, CLUSTER_LISTENER, Image, Partition, Topic, automatic_factor};
 use millstream_operations::{BrokerRow, NodeStatus, UncleanElection};
-use millstream_quorum::{node_address, Error as QuorumError, Handle as Quorum, NodeHealth, QuorumState};
+use millstream_quorum::{
+    Error as QuorumError, Handle as Quorum, NodeHealth, QuorumState, node_address,
+};
 use millstream_types::{BrokerId, TopicPartition};
 use std::sync::Arc;
 
@@ -43,8 +45,7 @@ pub async fn statuses(quorum: &Quorum) -> Vec<NodeStatus> {
         }
         let safe_to_stop = row.at_risk.is_empty();
         row.at_risk = disks.problem.unwrap_or(row.at_risk);
-        let cluster_address =
-            node_address(&quorum.image(), BrokerId(row.node)).unwrap_or_default();
+        let cluster_address = node_address(&quorum.image(), BrokerId(row.node)).unwrap_or_default();
         NodeStatus {
             leaving: quorum.image().is_removed(BrokerId(row.node)),
             balancer,

@@ -105,9 +105,7 @@ fn check_coordinators(log: &Router) -> Result<(), String> {
     let local = log.quorum.node_id();
     let coordinator = &log.coordinator;
     let coordinates: [(&str, &dyn Fn(PartitionIndex) -> bool); 3] = [
-        (OFFSETS_TOPIC, &|index| {
-            coordinator.coordinates(index)
-        }),
+        (OFFSETS_TOPIC, &|index| coordinator.coordinates(index)),
         (TRANSACTIONS_TOPIC, &|index| {
             coordinator.txn_coordinates(index)
         }),

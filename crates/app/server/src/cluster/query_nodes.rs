@@ -9,7 +9,12 @@ use millstream_types::{BrokerId, TopicPartition};
 use std::sync::Arc;
 
 /// Lets `engine` use the other nodes, and serves their streams until `tasks` stop.
-pub fn share_queries(engine: Arc<Engine>, calls: Arc<ProcessingCalls>, links: &Links, tasks: Tasks) {
+pub fn share_queries(
+    engine: Arc<Engine>,
+    calls: Arc<ProcessingCalls>,
+    links: &Links,
+    tasks: Tasks,
+) {
     engine.use_nodes(calls);
     links.services.serve_sql(Box::new(move |stream| {
         let engine = engine.clone();

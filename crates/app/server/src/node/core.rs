@@ -13,6 +13,7 @@ use crate::node::{advertised, copied_folders};
 use crate::settings::{SettingsError, absolute};
 use crate::{Error, Settings};
 use millstream_access::{Access, AccessConfig};
+use millstream_backup::Backup;
 use millstream_broker::Service as Broker;
 use millstream_connect::ConnectorTypes;
 use millstream_coordinator::group::{ConsumerConfig, ShareConfig};
@@ -31,7 +32,6 @@ use millstream_quorum::{
     Config as QuorumConfig, DiskHealth, Handle as Quorum, RemotePeers, Service as QuorumService,
     Unfence,
 };
-use millstream_backup::Backup;
 use millstream_router::{Deps as RouterDeps, Router};
 use millstream_runtime::{Runtime, fill_reserve, release_for_start};
 use millstream_sasl::jwt::Verifier;
@@ -141,7 +141,8 @@ impl Core {
         router.serve(&links.services.handlers);
         let backup = Backup::start(router.clone(), &links.services.handlers);
         crate::cluster::start_balancing(&router, settings);
-        Ok(Self::new(router, backup, deletions, settings, tokens).with_audit(runtime, settings, links))
+        Ok(Self::new(router, backup, deletions, settings, tokens)
+            .with_audit(runtime, settings, links))
     }
 
     fn new(

@@ -159,7 +159,13 @@ impl Parts {
     }
 
     /// Registers rules with the host.
-    fn rules(&self, runtime: &Runtime, host: &Host, functions: Arc<dyn FunctionRunner>, sender: Arc<Sender>) -> Rules {
+    fn rules(
+        &self,
+        runtime: &Runtime,
+        host: &Host,
+        functions: Arc<dyn FunctionRunner>,
+        sender: Arc<Sender>,
+    ) -> Rules {
         let rules = Rules::new(RulePorts {
             runtime: runtime.clone(),
             topics: Arc::new(self.core.router.clone()),

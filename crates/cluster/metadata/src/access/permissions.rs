@@ -1,7 +1,10 @@
 //! Decides what one caller may do, by the rules of Kafka's StandardAuthorizer and by roles.
 
+use super::{
+    AccessState, Acl, AuditEvent, Authorizer, Operation, Outcome, PatternType, Permission,
+    Resource, ResourceType, Role, WILDCARD,
+};
 use millstream_types::internal_topics::{AUDIT_TOPIC, is_reserved};
-use super::{AccessState, Acl, AuditEvent, Authorizer, Operation, Outcome, PatternType, Permission, Resource, ResourceType, Role, WILDCARD};
 use std::fmt;
 use std::net::IpAddr;
 
@@ -70,8 +73,7 @@ impl Permissions {
         }
         // The node's own topics hold copies of records, which a wildcard or the default would
         // reveal despite a denial.
-        let is_own =
-            resource.kind == ResourceType::Topic && is_reserved(resource.name);
+        let is_own = resource.kind == ResourceType::Topic && is_reserved(resource.name);
         let mut has_acls = false;
         let mut is_allowed = false;
         for acl in self.state.acls_of(resource) {

@@ -1,9 +1,9 @@
 //! The enumerations of permissions. Their names are stored, and their codes are those of Kafka's
 //! protocol.
 
-use millstream_types::internal_topics::is_hidden;
 use super::Resource;
 use crate::Error;
+use millstream_types::internal_topics::is_hidden;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;

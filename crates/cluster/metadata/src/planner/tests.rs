@@ -1,9 +1,6 @@
 //! The planner on random clusters.
 
-#![expect(
-    clippy::disallowed_methods,
-    reason = "a test reads the clock"
-)]
+#![expect(clippy::disallowed_methods, reason = "a test reads the clock")]
 
 use super::*;
 use std::collections::{BTreeMap, BTreeSet};
@@ -208,7 +205,9 @@ fn random_clusters_converge_and_stay_still() {
             bound += lower_bound(&before, &after);
         }
     }
-    let Some(clusters) = seeds.count() else { return };
+    let Some(clusters) = seeds.count() else {
+        return;
+    };
     eprintln!("{clusters} clusters: {moved} copies without racks, lower bound {bound}");
     assert!(moved * 100 <= bound * 110);
 }

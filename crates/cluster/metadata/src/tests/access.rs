@@ -1,12 +1,15 @@
 //! Roles, tokens and the start of enforcement. The differential test compares the rules of ACLs
 //! with Kafka's.
 
-use millstream_types::internal_topics::AUDIT_TOPIC;
 use super::commit;
 use crate::access::Operation::{Alter, Describe, Read, Write};
-use crate::access::{ANONYMOUS, Acl, AclFilter, Authorizer, Caller, CreateAcls, CreateToken, DeleteAcls, DeleteUser, PatternType, Permission, Permissions, Policy, Resource, ResourceType, Role, SetRole, Token};
+use crate::access::{
+    ANONYMOUS, Acl, AclFilter, Authorizer, Caller, CreateAcls, CreateToken, DeleteAcls, DeleteUser,
+    PatternType, Permission, Permissions, Policy, Resource, ResourceType, Role, SetRole, Token,
+};
 use crate::scram::{AlterCredentials, Deletion, Upsertion};
 use crate::{Command, Image, decode, encode};
+use millstream_types::internal_topics::AUDIT_TOPIC;
 
 const T: Resource<'_> = Resource::topic("t");
 

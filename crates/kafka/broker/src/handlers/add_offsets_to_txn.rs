@@ -1,11 +1,11 @@
 //! AddOffsetsToTxn: adds the partition that stores a group's offsets to a transaction.
 
-use millstream_types::internal_topics::OFFSETS_TOPIC;
 use crate::service::{Broker, Call};
 use crate::transactions::{code, transactional_producer};
 use kafka_protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 use millstream_coordinator::Error;
 use millstream_txn::{Partition, Version};
+use millstream_types::internal_topics::OFFSETS_TOPIC;
 
 /// First version with PRODUCER_FENCED.
 const PRODUCER_FENCED_SINCE: i16 = 2;

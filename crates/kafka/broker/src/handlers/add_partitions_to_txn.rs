@@ -1,7 +1,6 @@
 //! AddPartitionsToTxn. Clients send one transaction; since version 4, brokers send several, either
 //! to add or only to verify partitions.
 
-use millstream_types::internal_topics::is_coordinator_topic;
 use crate::service::{Broker, Call};
 use crate::topics;
 use crate::transactions::{code, transactional_producer};
@@ -17,6 +16,7 @@ use millstream_coordinator::{Error, TransactionalProducer};
 use millstream_metadata::access::Operation;
 use millstream_protocol::ResponseError;
 use millstream_txn::{Partition, Version};
+use millstream_types::internal_topics::is_coordinator_topic;
 use std::collections::BTreeSet;
 
 /// First version with several transactions per request, which only brokers send.

@@ -9,8 +9,8 @@ use kafka_protocol::messages::delete_records_response::{
 };
 use millstream_metadata::access::Operation;
 use millstream_protocol::ResponseError;
-use millstream_types::internal_topics::is_coordinator_topic;
 use millstream_types::Offset;
+use millstream_types::internal_topics::is_coordinator_topic;
 use std::time::Duration;
 
 /// Kafka's value for "no low watermark".

@@ -10,8 +10,8 @@ use kafka_protocol::messages::{
 use millstream_metadata::CLUSTER_LISTENER;
 use millstream_protocol::{ResponseError, StrBytes};
 use millstream_quorum::{QuorumDescription, QuorumState};
-use millstream_types::internal_topics::METADATA_TOPIC;
 use millstream_types::BrokerId;
+use millstream_types::internal_topics::METADATA_TOPIC;
 
 /// First version with error messages, nodes and directory ids (KIP-853).
 const NODES_SINCE: i16 = 2;

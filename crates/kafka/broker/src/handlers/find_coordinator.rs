@@ -9,8 +9,8 @@ use kafka_protocol::protocol::StrBytes;
 use millstream_group::share::{InvalidShareKey, ShareKey};
 use millstream_metadata::access::Operation;
 use millstream_protocol::ResponseError;
-use millstream_types::internal_topics::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
 use millstream_types::BrokerId;
+use millstream_types::internal_topics::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
 
 /// First version with several keys per request.
 const BATCHED_SINCE: i16 = 4;

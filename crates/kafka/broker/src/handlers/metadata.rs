@@ -203,9 +203,7 @@ fn brokers(image: &Image, call: &Call<'_>) -> Vec<MetadataResponseBroker> {
 }
 
 fn failed(name: Option<TopicName>, id: TopicId, code: ResponseError) -> MetadataResponseTopic {
-    let is_internal = name
-        .as_ref()
-        .is_some_and(|name| is_coordinator_topic(name));
+    let is_internal = name.as_ref().is_some_and(|name| is_coordinator_topic(name));
     MetadataResponseTopic::default()
         .with_error_code(code.code())
         .with_name(name)

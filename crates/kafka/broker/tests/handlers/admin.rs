@@ -1,6 +1,5 @@
 //! Tests of the APIs for metadata, topics, partitions, records and the cluster.
 
-use millstream_types::internal_topics::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
 use crate::node::{ME, Node, batch, topic_name};
 use kafka_protocol::messages::create_partitions_request::{
     CreatePartitionsRequest, CreatePartitionsTopic,
@@ -16,6 +15,7 @@ use kafka_protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTo
 use kafka_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use kafka_protocol::messages::{BrokerId, DescribeClusterRequest, DescribeLogDirsRequest};
 use millstream_protocol::{ResponseError as E, StrBytes};
+use millstream_types::internal_topics::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
 use uuid::Uuid;
 
 fn creatable(name: &str, partitions: i32, factor: i16) -> CreatableTopic {

@@ -1,7 +1,6 @@
 //! Edge cases in which the differential tests found Apache Kafka's behavior: the order in which it
 //! validates a request, and the fields that it leaves out of a response.
 
-use millstream_types::internal_topics::OFFSETS_TOPIC;
 use crate::node::{Node, batch, produce, topic_name};
 use kafka_protocol::messages::add_partitions_to_txn_request::{
     AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
@@ -29,6 +28,7 @@ use kafka_protocol::messages::{
     GroupId, OffsetCommitRequest, ProducerId, TransactionalId, TxnOffsetCommitRequest,
 };
 use millstream_protocol::ResponseError as E;
+use millstream_types::internal_topics::OFFSETS_TOPIC;
 
 const UNKNOWN_TOPIC: &str = "nowhere";
 

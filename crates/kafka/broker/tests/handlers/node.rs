@@ -11,7 +11,9 @@ use kafka_protocol::messages::produce_request::{
 use kafka_protocol::messages::{ProduceResponse, TopicName};
 use kafka_protocol::protocol::{Request, StrBytes};
 use millstream_broker::{Config, Deps, NodeOption, Sasl, Service};
-use millstream_coordinator::{Config as GroupConfig, Controller, ControllerError, Handle as Coordinator, Ports};
+use millstream_coordinator::{
+    Config as GroupConfig, Controller, ControllerError, Handle as Coordinator, Ports,
+};
 use millstream_metadata::topics::{Create, Layout, ensure};
 use millstream_metadata::{Listener, producer_ids};
 use millstream_net::{Answer, Authentication, ConnectionContext, Frame, Handler, Part};

@@ -161,7 +161,9 @@ async fn acknowledged_records_survive_kills_cut_links_and_changes_of_the_leader(
         acknowledged += history.acknowledged.len();
         history.check().await;
     }
-    let Some(histories) = seeds.count() else { return };
+    let Some(histories) = seeds.count() else {
+        return;
+    };
     assert!(
         acknowledged > 8 * usize::try_from(histories).unwrap(),
         "only {acknowledged} records were acknowledged"

@@ -198,7 +198,9 @@ impl Rules {
         let key = attempts::key(bus, id);
         let wanted: Wanted =
             Arc::new(move |records, at| records.keys.get(at) == Some(key.as_bytes()));
-        let found = self.search_since(RULE_ATTEMPTS_TOPIC, since, wanted).await?;
+        let found = self
+            .search_since(RULE_ATTEMPTS_TOPIC, since, wanted)
+            .await?;
         let parse = |(_, record): Found| serde_json::from_slice(record.values.get(0)?).ok();
         Ok(found.into_iter().filter_map(parse).collect())
     }

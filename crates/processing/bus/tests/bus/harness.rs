@@ -7,11 +7,11 @@ use millstream_bus::{
 use millstream_record::Columns;
 use millstream_runtime::Runtime;
 use millstream_sender::Sender;
-use millstream_task_memory::{MemoryDeployments, MemoryTopics};
 use millstream_task::{
     Config as TaskConfig, DeploymentKey, DeploymentKind, Error, FunctionReference, FunctionRunner,
     FunctionUse, Host, OpenFunction, Ports, Topics,
 };
+use millstream_task_memory::{MemoryDeployments, MemoryTopics};
 use millstream_telemetry::Metrics;
 use millstream_types::{ErrorKind, PartitionIndex, TopicPartition};
 use parking_lot::Mutex;

@@ -2,8 +2,8 @@
 
 use crate::harness::{Harness, event, put};
 use millstream_bus::{Accepted, Buses};
-use millstream_task_memory::Operation;
 use millstream_task::{Topics, partition_of};
+use millstream_task_memory::Operation;
 use millstream_types::ErrorKind;
 use serde_json::json;
 

@@ -6,8 +6,8 @@ use crate::harness::{Harness, event, put, until};
 use millstream_bus::{DEAD_LETTER_TOPIC, test};
 use millstream_secret as secret;
 use millstream_task::{DeploymentKey, DeploymentKind, Error, ResetTo, Topics};
-use millstream_types::internal_topics::RULE_RETRIES_TOPIC;
 use millstream_types::ErrorKind;
+use millstream_types::internal_topics::RULE_RETRIES_TOPIC;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 

@@ -2,8 +2,8 @@
 
 use super::ConnectorHost;
 use crate::{Error, Finding, SetupContext, Spec, Table};
-use millstream_task::DeploymentKey;
 use millstream_secret::Secrets;
+use millstream_task::DeploymentKey;
 use millstream_task::{is_pattern, matches_pattern};
 use millstream_types::ErrorKind;
 use serde_json::Value;

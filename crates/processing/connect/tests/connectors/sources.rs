@@ -10,8 +10,8 @@ use millstream_connect::{
 };
 use millstream_record::Columns;
 use millstream_schema::{MemorySchemas, SchemaLookup, SchemaType};
-use millstream_task_memory::Operation;
 use millstream_task::{Host, Producer, ResetTo, State, Topics};
+use millstream_task_memory::Operation;
 use millstream_types::internal_topics::SOURCE_POSITIONS_TOPIC;
 use millstream_types::{ErrorKind, TopicPartition};
 use parking_lot::Mutex;

@@ -9,11 +9,11 @@ use bytes::Bytes;
 use millstream_record::Columns;
 use millstream_runtime::Runtime;
 use millstream_schema::MemorySchemas;
-use millstream_task_memory::MemoryTopics;
 use millstream_task::{
     Deployment, DeploymentKey, DeploymentKind, DeploymentState, InputPartition, Rejection,
     StatefulOperator,
 };
+use millstream_task_memory::MemoryTopics;
 use millstream_telemetry::Metrics;
 use millstream_types::{ErrorKind, TimestampMs};
 use millstream_wasm::{Engine, EngineLimits};

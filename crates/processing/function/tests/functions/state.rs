@@ -2,8 +2,8 @@
 
 use super::{Node, key, until};
 use millstream_record::Columns;
-use millstream_task_memory::Operation;
 use millstream_task::{ResetTo, State, Topics};
+use millstream_task_memory::Operation;
 use millstream_types::{ErrorKind, PartitionIndex, TopicPartition};
 use serde_json::{Value, json};
 

@@ -6,10 +6,10 @@ use millstream_record::{Batch, Columns, split};
 use millstream_runtime::Runtime;
 use millstream_schema::{Encoder, MemorySchemas, SchemaType, value_subject};
 use millstream_sql::{Engine, EngineConfig, Error, Limits, NoSystem, Stats, SystemTables};
-use millstream_task_memory::MemoryTopics;
 use millstream_task::{
     Bounds, CommittedOffset, Error as TaskError, Fetched, Producer, TopicView, Topics,
 };
+use millstream_task_memory::MemoryTopics;
 use millstream_types::{Offset, TimestampMs, TopicPartition};
 use parking_lot::Mutex;
 use serde_json::Value;

@@ -3,8 +3,8 @@
 
 use crate::harness::{Node, key, spec, state, until};
 use millstream_runtime::{Random, SeededRandom};
-use millstream_task_memory::Operation;
 use millstream_task::{Host, ResetTo, State, Topics};
+use millstream_task_memory::Operation;
 use millstream_types::{ErrorKind, LeaderEpoch, Offset};
 use serde_json::{Value, json};
 use std::sync::atomic::Ordering;

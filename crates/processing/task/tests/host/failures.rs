@@ -1,8 +1,8 @@
 //! Tests of error policies, retries, bisection, deleted input and invalid outcomes of operators.
 
 use crate::harness::{Node, header, key, spec, state, until};
-use millstream_task_memory::Operation;
 use millstream_task::{DeploymentStore, ResetTo, State, Topics};
+use millstream_task_memory::Operation;
 use millstream_types::{ErrorKind, Offset};
 use serde_json::json;
 use std::sync::atomic::Ordering;

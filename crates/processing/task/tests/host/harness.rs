@@ -4,12 +4,12 @@
 use async_trait::async_trait;
 use millstream_record::Columns;
 use millstream_runtime::{Runtime, SimDisk};
-use millstream_task_memory::{MemoryDeployments, MemoryTopics};
 use millstream_task::{
     Config, Deployment, DeploymentKey, DeploymentKind, DeploymentStatus, Error, ErrorPolicy,
     Failure, Guarantee, Host, Kind, Operator, OperatorError, Outcome, Output, Plan, Ports, Report,
     StartAt, State, Topics,
 };
+use millstream_task_memory::{MemoryDeployments, MemoryTopics};
 use millstream_telemetry::Metrics;
 use millstream_types::{ErrorKind, Offset, PartitionIndex, TopicPartition};
 use serde_json::{Value, json};

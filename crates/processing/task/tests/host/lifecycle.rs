@@ -2,8 +2,8 @@
 //! restarts.
 
 use crate::harness::{Node, key, spec, state, until};
-use millstream_task_memory::Operation;
 use millstream_task::{Error, ResetTo, State, Topics};
+use millstream_task_memory::Operation;
 use millstream_types::{ErrorKind, Offset, TimestampMs};
 use serde_json::json;
 use std::time::Duration;

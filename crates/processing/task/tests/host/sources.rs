@@ -3,10 +3,13 @@
 use crate::harness::{Node, state, until};
 use async_trait::async_trait;
 use bytes::Bytes;
+use millstream_task::{
+    Deployment, DeploymentKey, DeploymentKind, Error, ErrorPolicy, Host, Kind, Lag, OperatorError,
+    Plan, ResetTo, SourceBatch, SourceFailure, SourceOutput, SourcePlan, SourceReader, State, Work,
+};
 use millstream_task_memory::Operation;
-use millstream_task::{Deployment, DeploymentKey, DeploymentKind, Error, ErrorPolicy, Host, Kind, Lag, OperatorError, Plan, ResetTo, SourceBatch, SourceFailure, SourceOutput, SourcePlan, SourceReader, State, Work};
-use millstream_types::internal_topics::SOURCE_POSITIONS_TOPIC;
 use millstream_types::ErrorKind;
+use millstream_types::internal_topics::SOURCE_POSITIONS_TOPIC;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};

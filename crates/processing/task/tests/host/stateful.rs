@@ -3,12 +3,12 @@
 use crate::harness::{Node, state, until};
 use async_trait::async_trait;
 use millstream_record::Columns;
-use millstream_task_memory::Operation;
 use millstream_task::{
     Deployment, DeploymentKey, DeploymentKind, Error, Failure, Host, InputPartition, Kind, Outcome,
     Plan, Rejection, ResetTo, State, StateSink, StatefulInput, StatefulMode, StatefulOperator,
     StatefulOutput, StatefulPlan, Topics, Work,
 };
+use millstream_task_memory::Operation;
 use millstream_types::{ErrorKind, Offset, TimestampMs};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;

@@ -1,8 +1,8 @@
 //! Converts records to a packed input batch.
 
 use super::{
-    DIGITS_ROUNDED, EVENT_TIME, INPUT_HEADER, INPUT_MAGIC, INPUT_SECTIONS, KEYS_ASCII, LONG_DIGITS, NO_TIME,
-    STATES_ASCII, VALUES_ASCII, VERSION,
+    DIGITS_ROUNDED, EVENT_TIME, INPUT_HEADER, INPUT_MAGIC, INPUT_SECTIONS, KEYS_ASCII, LONG_DIGITS,
+    NO_TIME, STATES_ASCII, VALUES_ASCII, VERSION,
 };
 use crate::Call;
 use millstream_record::{BinaryColumn, Columns};
@@ -50,11 +50,7 @@ pub fn pack_call(records: &Columns, call: &Call<'_>, now: i64, to: &mut Vec<u8>)
 }
 
 /// Writes the header and the sections of the records.
-fn pack_records<'a>(
-    records: &Columns,
-    flags: u32,
-    to: &'a mut Vec<u8>,
-) -> Packer<'a> {
+fn pack_records<'a>(records: &Columns, flags: u32, to: &'a mut Vec<u8>) -> Packer<'a> {
     let headers = records.headers.header_count();
     let flags = flags
         | flag(KEYS_ASCII, records.keys.data().is_ascii())

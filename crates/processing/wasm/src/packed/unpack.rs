@@ -2,7 +2,8 @@
 //! guests are untrusted.
 
 use super::{
-    KEYS_LATIN1, OUTPUT_HEADER, OUTPUT_MAGIC, OUTPUT_SECTIONS, STATES_LATIN1, VALUES_LATIN1, VERSION, inherits,
+    KEYS_LATIN1, OUTPUT_HEADER, OUTPUT_MAGIC, OUTPUT_SECTIONS, STATES_LATIN1, VALUES_LATIN1,
+    VERSION, inherits,
 };
 use crate::StateChange;
 use std::borrow::Cow;

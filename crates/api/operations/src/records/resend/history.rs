@@ -236,7 +236,8 @@ impl Index {
             for at in chunk.selected.iter().map(|at| *at as usize) {
                 self.replay(&chunk.records, at).ok_or_else(|| {
                     let offset = chunk.records.offsets[at];
-                    let message = format!("the record at offset {offset} of {RESENDS_TOPIC} is malformed");
+                    let message =
+                        format!("the record at offset {offset} of {RESENDS_TOPIC} is malformed");
                     Error::new(ErrorKind::Corrupt, message)
                 })?;
             }

@@ -1,12 +1,12 @@
 //! Power failures of a node whose topics sync nothing by themselves. A source must still write each
 //! line once, and the position that it may confirm to its database is never ahead of the log.
 
-use millstream_types::internal_topics::SOURCE_POSITIONS_TOPIC;
 use super::tasks::{self, LINES};
 use super::{CRASHES, DURABLE, POLLS_MAX, SEEDS, Simulation, in_own_runtime};
 use crate::node::Node;
 use millstream_runtime::{Random, Runtime};
 use millstream_task::DeploymentKind;
+use millstream_types::internal_topics::SOURCE_POSITIONS_TOPIC;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
