@@ -4,12 +4,14 @@
 use crate::ports::Node;
 use axum::body::{Body, Bytes, HttpBody};
 use axum::extract::{Request, State};
+use axum::http::{HeaderValue, header};
 use axum::middleware::Next;
 use axum::response::Response;
 use futures::{Stream, StreamExt, stream};
 use millstream_runtime::Clock;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::oneshot;
 
 /// Time allowed for a body in addition to its size divided by the minimum rate.
 const GRACE_PERIOD: Duration = Duration::from_secs(30);
@@ -17,13 +19,24 @@ const GRACE_PERIOD: Duration = Duration::from_secs(30);
 const BYTES_PER_SECOND_MIN: u32 = 4 << 10;
 
 /// Wraps the request body so that reading it fails if it arrives too slowly.
+///
+/// The server may close a connection whose request was not read to its end, as after a refusal. The
+/// response then says so, or the client would send its next request into that connection.
 pub async fn limit(State(node): State<Arc<Node>>, request: Request, next: Next) -> Response {
     if request.body().is_end_stream() {
         return next.run(request).await;
     }
     let clock = node.runtime.clock.clone();
-    next.run(request.map(|body| Body::from_stream(with_timeout(body.into_data_stream(), clock))))
-        .await
+    let (read, mut was_read) = oneshot::channel();
+    let end = stream::once(async move { read.send(()) }).filter_map(|_| async { None });
+    let wrap = |body: Body| with_timeout(body.into_data_stream(), clock).chain(end);
+    let request = request.map(|body| Body::from_stream(wrap(body)));
+    let mut response = next.run(request).await;
+    if was_read.try_recv().is_err() {
+        let close = HeaderValue::from_static("close");
+        response.headers_mut().insert(header::CONNECTION, close);
+    }
+    response
 }
 
 /// Reason for an incomplete body.
