@@ -324,6 +324,7 @@ fn stable_counts(node: &Node, store: &Meter) -> (u64, u64) {
 }
 
 #[test]
+#[ignore = "a second size, beside `cold_reads`; `cargo xtask test --all` runs it"]
 fn reading_one_cold_record_fetches_at_most_8_mib() {
     const GIBIBYTE: u64 = 1 << 30;
     const FETCHED_BYTES_MAX: u64 = 8 << 20;

@@ -193,6 +193,7 @@ const CLUSTER_RUN: Run = Run {
 const PARALLEL_RUNS: usize = 4;
 
 #[test]
+#[ignore = "a second check of compatibility, beside `differential`; `cargo xtask test --all` runs it"]
 fn apache_kafkas_own_tests_pass() {
     let only = suite_filter();
     let is_wanted = |run: &&Run| match only.as_str() {

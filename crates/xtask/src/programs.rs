@@ -16,12 +16,14 @@ const END_TO_END: &str = "e2e";
 /// end.
 const FIRST: &[&str] = &[
     "e2e tour::",
-    "e2e suites::",
-    "e2e cluster::faults::",
+    "e2e differential::",
     "e2e browser::",
     "e2e verbs::",
-    "e2e databases::",
+    "e2e cluster::faults::",
     "e2e sdks::",
+    "function/",
+    "coordinator/",
+    "quorum",
     "connector-",
     "sql",
     "e2e cluster::",
@@ -30,7 +32,7 @@ const FIRST: &[&str] = &[
 /// idle time.
 const JOBS_PER_CORE_MAX: usize = 4;
 /// Share of idle CPU time during the last [`LOAD_INTERVAL`] that lets one more job start.
-const IDLE_PERCENT_MIN: u64 = 20;
+const IDLE_PERCENT_MIN: u64 = 15;
 const LOAD_INTERVAL: Duration = Duration::from_millis(500);
 
 /// One process: a test program, or one test of [`END_TO_END`].

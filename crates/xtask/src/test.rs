@@ -209,7 +209,7 @@ const LONG: &[Check] = &[
     ),
     Check(
         "all-hostile-sql",
-        "MILLSTREAM_SCALE=2 cargo test --workspace --test e2e views::hostile::",
+        "MILLSTREAM_SCALE=2 cargo test --workspace --test e2e views::hostile:: -- --include-ignored",
     ),
     Check(
         "all-differential",
@@ -225,7 +225,7 @@ const LONG: &[Check] = &[
     ),
     Check(
         "all-sdks",
-        "cargo test --workspace --test e2e -- --ignored sdks:: tour::",
+        "cargo test --workspace --test e2e --test function -- --ignored sdks:: tour:: project::",
     ),
     Check("all-fuzz", "cargo xtask fuzz --seconds 600"),
     Check("all-mutants", "cargo xtask mutants"),

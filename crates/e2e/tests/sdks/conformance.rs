@@ -17,13 +17,11 @@ fn javascript_conforms() {
 }
 
 #[test]
-#[ignore = "a second language; `cargo xtask test --all` runs it"]
 fn python_conforms() {
     suite("python");
 }
 
 #[test]
-#[ignore = "a second language; `cargo xtask test --all` runs it"]
 fn go_conforms() {
     suite("go");
 }

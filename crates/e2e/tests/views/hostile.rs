@@ -20,6 +20,7 @@ const FOLLOW: &str = "/* follow */";
 const HEALTHY: &str = "SELECT count(*) AS n, sum(_value::bigint) AS total FROM numbers";
 
 #[test]
+#[ignore = "a second set of statements; `cargo xtask test --all` runs it"]
 fn huge_statements_harm_only_themselves() {
     run(&statements()[0], "sql.time.ms=30000");
 }

@@ -65,11 +65,13 @@ async fn from_folder_to_answer(language: Language) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "the tutorial also builds one; `cargo xtask test --all` runs it"]
 async fn a_new_rust_function_builds_and_runs() {
     from_folder_to_answer(Language::Rust).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "README also builds one; `cargo xtask test --all` runs it"]
 async fn a_new_javascript_function_builds_and_runs() {
     from_folder_to_answer(Language::JavaScript).await;
 }
