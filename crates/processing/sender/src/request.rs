@@ -44,14 +44,25 @@ impl Request {
     }
 }
 
-/// The error lacks the value, which may be a secret.
+/// Parses a header. Its value may be a secret, so neither the error nor its `Debug` text has it.
 fn header(name: &str, value: &str) -> Result<(HeaderName, HeaderValue), Error> {
-    let parsed = name.parse::<HeaderName>().ok();
-    parsed
-        .zip(HeaderValue::from_str(value).ok())
-        .ok_or_else(|| {
-            Error::Refused(format!(
-                "the header {name:?} has characters that HTTP does not allow"
-            ))
-        })
+    let (Ok(parsed), Ok(mut value)) = (name.parse::<HeaderName>(), HeaderValue::from_str(value))
+    else {
+        return Err(Error::Refused(format!(
+            "the header {name:?} has characters that HTTP does not allow"
+        )));
+    };
+    value.set_sensitive(true);
+    Ok((parsed, value))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_value_of_a_header_is_never_printed() {
+        for value in ["hush", "hush\n"] {
+            let printed = format!("{:?}", super::header("x-key", value));
+            assert!(!printed.contains("hush"), "{printed}");
+        }
+    }
 }
