@@ -1,4 +1,4 @@
-//! `/v1/connections` and `/v1/destinations`: credentials and endpoints that rules share.
+//! `/v1/connections` and `/v1/destinations`: stored credentials and endpoints for outgoing HTTP.
 
 use super::documents::{self, Resource};
 use crate::api::Api;
