@@ -266,11 +266,6 @@ impl<'a> StoredReader<'a> {
     pub fn skip_tags(&mut self) -> Result<(), Malformed> {
         self.for_each_tag(|_, _| Ok(()))
     }
-
-    #[must_use]
-    pub const fn is_at_end(&self) -> bool {
-        self.rest.is_empty()
-    }
 }
 
 const fn truncated(field: &'static str) -> Malformed {
@@ -464,7 +459,7 @@ mod tests {
             let mut seen = Vec::new();
             reader.for_each_tag(|tag, mut field| { seen.push((tag, field.take(bytes.len(), "field")?.to_vec())); Ok(()) }).unwrap();
             prop_assert_eq!(seen, if is_flexible { vec![(7, bytes)] } else { Vec::new() });
-            prop_assert!(reader.is_at_end());
+            prop_assert!(reader.rest.is_empty());
         }
     }
 

@@ -80,11 +80,6 @@ impl Value {
 pub struct Histogram(prometheus::Histogram);
 
 impl Histogram {
-    /// Records a time in milliseconds.
-    pub fn observe_ms(&self, milliseconds: f64) {
-        self.0.observe(milliseconds);
-    }
-
     /// Records a time.
     pub fn observe(&self, time: std::time::Duration) {
         self.0.observe(time.as_secs_f64() * 1_000.0);
@@ -380,7 +375,7 @@ mod tests {
         metrics.gauge(&PARTITION_COUNT, &[]).set(3);
         metrics
             .histogram(&REQUEST_TOTAL_TIME, &["Produce"])
-            .observe_ms(0.2);
+            .observe(std::time::Duration::from_micros(200));
         let text = metrics.export();
         assert!(
             text.contains("kafka_server_brokertopicmetrics_messagesin_total{topic=\"orders\"} 7\n"),

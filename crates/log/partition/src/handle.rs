@@ -3,9 +3,7 @@
 use crate::after_append::ProducerSnapshots;
 use crate::partition::Partition;
 use crate::writer::Appending;
-use crate::{
-    AppendOptions, Appended, Bounds, EpochEnd, Error, Isolation, Meter, maintenance, producers,
-};
+use crate::{AppendOptions, Appended, Bounds, EpochEnd, Error, Meter, maintenance, producers};
 use millstream_record::{Batch, Codec, Compression, ValidationRules};
 use millstream_replica::Committed;
 use millstream_storage::{ClosedSegment, Epochs, Log, RecordCount};
@@ -371,12 +369,6 @@ impl PartitionHandle {
         Ok(start)
     }
 
-    /// Offset below which the object store is known to have everything.
-    #[must_use]
-    pub fn tiered_to(&self) -> Offset {
-        Offset(self.0.tiered_to.load(Ordering::Acquire))
-    }
-
     /// First offset on the disk of the leader that this replica follows. The leader has earlier
     /// records in its object store.
     #[must_use]
@@ -425,11 +417,5 @@ impl PartitionHandle {
             .check_epoch(epoch)
             .and_then(|()| replica.check_leader())
             .map_err(|error| self.0.refused(error))
-    }
-
-    /// Returns whether a reader with this isolation level can read a record at or after `from` now.
-    #[must_use]
-    pub fn has_more(&self, from: Offset, isolation: Isolation) -> bool {
-        from < self.0.bounds().end(isolation)
     }
 }

@@ -73,10 +73,10 @@ async fn a_segment_is_closed_when_its_first_batch_is_segment_ms_old() {
     .await;
     append(&log, [0, 500, 1000]).await;
     assert_eq!(log.segment_count(), 1);
-    assert_eq!(log.rolls_before(&[batch(1001)]), Some(Offset(3)));
     append(&log, [1001]).await;
     assert_eq!(log.segment_count(), 2);
-    assert_eq!(log.rolls_before(&[batch(1002)]), None);
+    append(&log, [1002]).await;
+    assert_eq!(log.segment_count(), 2);
 }
 
 #[tokio::test]

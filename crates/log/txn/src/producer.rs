@@ -122,12 +122,6 @@ impl ProducerState {
         self.last_timestamp
     }
 
-    /// Epoch of the coordinator that wrote the last marker, or -1.
-    #[must_use]
-    pub const fn coordinator_epoch(&self) -> i32 {
-        self.coordinator_epoch
-    }
-
     /// First offset of the open transaction.
     #[must_use]
     pub const fn current_txn_first_offset(&self) -> Option<Offset> {

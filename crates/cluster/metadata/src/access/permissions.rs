@@ -139,12 +139,6 @@ impl Permissions {
         })
     }
 
-    /// Returns whether the caller may alter the cluster, and so grant itself any other permission.
-    #[must_use]
-    pub fn is_admin(&self) -> bool {
-        self.allows(Operation::Alter, Resource::CLUSTER)
-    }
-
     /// Adds an event to the audit log. The texts must not contain secrets.
     pub fn audit(&self, outcome: Outcome, action: &str, resource: &str) {
         if let Some(log) = self.authorizer.audit.as_ref().filter(|_| self.is_audited) {

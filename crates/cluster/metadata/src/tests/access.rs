@@ -76,10 +76,10 @@ fn the_first_role_enables_enforcement_permanently() {
         ..Policy::default()
     };
     assert!(Authorizer::default().require_available(image).is_err());
-    assert!(of(&policy, image, "ann").is_admin());
+    assert!(of(&policy, image, "ann").allows(Alter, Resource::CLUSTER));
     run(image, role("ann", Role::ReadOnly));
     assert!(run(image, DeleteUser { user: "ann".into() }));
-    assert!(of(&policy, image, "root").is_admin());
+    assert!(of(&policy, image, "root").allows(Alter, Resource::CLUSTER));
     assert!(!of(&Policy::default(), image, "ann").allows(Describe, T));
     assert!(
         !of(
@@ -90,7 +90,7 @@ fn the_first_role_enables_enforcement_permanently() {
             image,
             "root"
         )
-        .is_admin()
+        .allows(Alter, Resource::CLUSTER)
     );
 }
 

@@ -87,12 +87,6 @@ impl Shard {
         self.groups.len()
     }
 
-    /// Number of offsets, stored or being written.
-    #[must_use]
-    pub fn offset_count(&self) -> usize {
-        self.groups.values().map(|group| group.offsets.len()).sum()
-    }
-
     /// DeleteGroups for groups of this shard.
     pub fn delete(&mut self, groups: &[String], waiter: Waiter, now: Now) -> Effects {
         self.with_context(now, |known, context| {

@@ -74,15 +74,6 @@ impl Observers {
         self.any.store(true, Ordering::SeqCst);
     }
 
-    fn remove(&self, changes: &ChangedPartitions) {
-        let mut all = self.all.lock();
-        let weak = Arc::downgrade(&changes.0);
-        all.retain(|observed| {
-            observed.changes.strong_count() > 0 && !observed.changes.ptr_eq(&weak)
-        });
-        self.any.store(!all.is_empty(), Ordering::SeqCst);
-    }
-
     /// Adds the partition to the sets. `wakes` ends the wait of followers.
     pub(crate) fn note(&self, wakes: bool) {
         if !self.any.load(Ordering::SeqCst) {
@@ -106,11 +97,6 @@ impl PartitionHandle {
     /// Adds later changes of this partition to `changes`.
     pub fn observe(&self, changes: &ChangedPartitions) {
         self.0.observers.add(self.id(), changes);
-    }
-
-    /// Stops adding changes of this partition to `changes`.
-    pub fn stop_observing(&self, changes: &ChangedPartitions) {
-        self.0.observers.remove(changes);
     }
 }
 
@@ -138,9 +124,6 @@ mod tests {
         observers[0].note(true);
         assert!(changes.woken().now_or_never().is_some());
         assert_eq!(changes.take(), [ids[0]]);
-        observers[0].remove(&changes);
-        observers[0].note(true);
-        assert_eq!(changes.take(), []);
     }
 
     #[test]

@@ -121,25 +121,6 @@ impl Log {
         })
     }
 
-    /// Returns the base offset of the segment that [`Log::append`] would start for these batches,
-    /// if any. The caller should write a producer snapshot at that offset first.
-    #[must_use]
-    pub fn rolls_before(&self, batches: &[Batch]) -> Option<Offset> {
-        let batch = batches.first()?;
-        let active = self.0.active().ok()?;
-        let base = self.log_end();
-        let next = NextBatch {
-            pending: 0,
-            pending_timestamp: None,
-            bytes: batch.size() as u64,
-            max_timestamp: batch.max_timestamp(),
-            last_offset: base + i64::from(batch.last_offset_delta()),
-        };
-        active
-            .is_full_for(&next, &self.config(), self.0.runtime.clock.now())
-            .then_some(base)
-    }
-
     /// Closes the active segment, unless it is empty, and starts a new one. Returns the base offset
     /// of the new segment.
     ///

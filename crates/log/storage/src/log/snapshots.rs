@@ -34,7 +34,7 @@ impl Shared {
 
 impl Log {
     /// Syncs the aborted transactions below `at` and stores the producer state as a snapshot. Call
-    /// it at the offset from [`Log::rolls_before`] and at a clean close.
+    /// it at the base offset of a new segment and at a clean close.
     ///
     /// # Errors
     /// I/O errors.
