@@ -18,7 +18,6 @@ pub(crate) struct Position {
     /// Line number at that offset, starting at 1.
     pub line: u64,
     /// Set if the rest of the line belongs to a skipped row.
-    #[serde(default)]
     pub discarding: bool,
     /// Configured path.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -16,9 +16,8 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Content {
     Lines(Bytes),
-    /// Timestamps by offset, and the topic's id unless the object is from a version that did not
-    /// store it. Timestamps alone are not enough, because functions and streams copy them to their
-    /// outputs.
+    /// Timestamps by offset, and the topic's id unless another program wrote the object. Timestamps
+    /// alone are not enough, because functions and streams copy them to their outputs.
     Rows(BTreeMap<i64, i64>, Option<String>),
 }
 

@@ -13,7 +13,6 @@ pub struct Join {
     /// Address under which other nodes reach it, as HOST:PORT.
     pub cluster_address: String,
     /// Id from `--node-id`. Without one, the node gets the next free id.
-    #[serde(default)]
     pub node: Option<BrokerId>,
 }
 

@@ -10,7 +10,7 @@
 //! missing 900 1800             optional, repeated: offsets whose files were deleted while the node was down
 //! aborted 900 2 81723          optional, repeated: base offset, entries and checksum of a transaction index
 //! counts 0 900 850 1           optional: for each range its start, end, records, and 1 if none of these is aborted
-//! crc32c 1290347               optional, last: CRC-32C of all lines before it
+//! crc32c 1290347               last: CRC-32C of all lines before it
 //! ```
 
 use crate::error::Error;
@@ -150,9 +150,8 @@ impl Checkpoint {
             }
         }
         // A changed digit of the log start offset would delete records.
-        if let Some((covered, crc)) = text.rsplit_once(CRC)
-            && crc.trim().parse::<u32>().ok() != Some(crc32c(&[covered.as_bytes()]))
-        {
+        let (covered, crc) = text.rsplit_once(CRC).unwrap_or_default();
+        if crc.trim().parse::<u32>().ok() != Some(crc32c(&[covered.as_bytes()])) {
             return Err(CheckpointError::Damaged(
                 "its CRC does not fit its lines".to_owned(),
             ));
@@ -296,8 +295,20 @@ mod tests {
 
     #[test]
     fn damage_is_distinguished_from_a_newer_version() {
-        let negative = &b"0\nlog-start-offset -1\nrecovery-point-offset 0\n"[..];
-        for damaged in [&b""[..], b"\xff\0", b"garbage", b"0\n", &[0; 60], negative] {
+        let negative = Checkpoint {
+            log_start: Offset(-1),
+            ..Checkpoint::default()
+        }
+        .text();
+        let no_crc = b"0\nlog-start-offset 0\nrecovery-point-offset 0\n";
+        for damaged in [
+            &b""[..],
+            b"\xff\0",
+            b"garbage",
+            no_crc,
+            &[0; 60],
+            negative.as_bytes(),
+        ] {
             assert!(
                 matches!(Checkpoint::parse(damaged), Err(CheckpointError::Damaged(_))),
                 "{damaged:?}"

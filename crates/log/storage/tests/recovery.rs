@@ -117,11 +117,10 @@ async fn a_recovery_point_where_no_batch_ends_is_not_trusted() {
         };
         let mut node = Node::new();
         node.fill_and_kill(synced, AFTER).await;
-        node.replace(
-            CHECKPOINT,
-            format!("0\nlog-start-offset 0\nrecovery-point-offset {point}\n").into(),
-        )
-        .await;
+        let lines = format!("0\nlog-start-offset 0\nrecovery-point-offset {point}\n");
+        let crc = millstream_record::crc32c(&[lines.as_bytes()]);
+        node.replace(CHECKPOINT, format!("{lines}crc32c {crc}\n").into())
+            .await;
         let log = node.open(Recovery::KILLED).await;
         assert!(!log.has_unchecked(), "{point}");
         assert_eq!(log.log_end(), Offset(if beyond { point } else { end }));

@@ -90,7 +90,6 @@ pub struct Manifest {
     pub segments: Vec<Segment>,
     /// Offsets from the end of the last segment to this one have no records: an operator has
     /// accepted their loss.
-    #[serde(default)]
     pub vacant_to: Offset,
     /// Transactions that are open at the end.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -85,7 +85,7 @@ pub struct Deployment {
     /// [`Deployment::HISTORY_MAX`].
     pub history: Vec<(u32, serde_json::Value)>,
     /// User whose rights the deployment needs to run. `None` if it was deployed on a node without
-    /// users, or by a version that stored no author.
+    /// users.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub author: Option<Author>,
     /// Set while the host has paused the deployment because its author's rights have ended.

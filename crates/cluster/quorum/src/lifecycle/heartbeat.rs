@@ -31,10 +31,8 @@ pub(crate) struct BrokerHeartbeat {
     /// Epoch of the sender's registration.
     pub epoch: BrokerEpoch,
     /// Set if the heartbeat must not extend the session: see `lifecycle/withdrawal.rs`.
-    #[serde(default)]
     pub is_withdrawn: bool,
     /// Unix time of the sender in milliseconds. It serves only to warn of a wrong clock.
-    #[serde(default)]
     pub sent_at_ms: Option<i64>,
 }
 

@@ -51,23 +51,17 @@ pub(crate) struct MemberCheckResponse {
     #[serde(flatten)]
     known_state: KnownState,
     /// Address of the controller, if it is a third node.
-    #[serde(default)]
     controller: Option<String>,
     /// Set if the answering member is the controller and has a majority without the asking node.
-    #[serde(default)]
     decides_without: bool,
     /// Set if the asking node is the only eligible leader of a partition that has other replicas.
-    #[serde(default)]
     is_last_in_sync: bool,
     /// Index of the last entry that the answering member has applied.
-    #[serde(default)]
     applied: Option<u64>,
     /// Voters according to the answering member.
-    #[serde(default)]
     voters: Vec<ReplicaId>,
     /// Registrations of the asking node's id below this epoch have ended: the node was removed, or
     /// has registered again.
-    #[serde(default)]
     ended_below: Option<BrokerEpoch>,
 }
 

@@ -30,7 +30,6 @@ pub(crate) struct Forwarded {
     /// travel in a circle.
     pub relayed: bool,
     /// The sender, if it was a member before its start.
-    #[serde(default)]
     pub member: Option<BrokerId>,
 }
 

@@ -28,7 +28,7 @@ pub struct StreamSpec {
     #[serde(default)]
     pub on_error: ErrorPolicy,
     /// Initial position in the input.
-    #[serde(default, rename = "from_earliest", with = "from_earliest")]
+    #[serde(default)]
     pub start_at: StartAt,
     /// Delivery guarantee.
     #[serde(default)]
@@ -65,24 +65,6 @@ pub struct StreamSpec {
     /// Time zone when the statement ran.
     #[serde(default)]
     pub semantics: Semantics,
-}
-
-/// Stored form of the initial position: true for the start of the log.
-mod from_earliest {
-    use millstream_task::StartAt;
-    use serde::{Deserialize, Deserializer, Serializer};
-
-    pub fn serialize<S: Serializer>(start_at: &StartAt, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_bool(*start_at == StartAt::Earliest)
-    }
-
-    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<StartAt, D::Error> {
-        Ok(if bool::deserialize(deserializer)? {
-            StartAt::Earliest
-        } else {
-            StartAt::Latest
-        })
-    }
 }
 
 impl StreamSpec {

@@ -57,21 +57,16 @@ pub(super) struct Checkpoint {
     /// Topic of each input, with the next offset of each partition.
     pub inputs: Vec<(TopicId, Vec<Offset>)>,
     /// Indexes of the inputs that are tables.
-    #[serde(default)]
     pub tables: Vec<usize>,
     /// Topic of the first output of a view or stream.
     pub output: Option<TopicId>,
     /// Watch of each partition of each input. Only tables have them.
-    #[serde(default)]
     pub tombstones: Vec<Vec<TombstoneWatch>>,
     /// Set if the results are in the changelog, and the output topic has those of an earlier state.
-    #[serde(default)]
     pub is_staging: bool,
     /// Set if a view without earlier results has not caught up yet.
-    #[serde(default)]
     pub is_partial: bool,
     /// Number of rows on which the query of a view fails.
-    #[serde(default)]
     pub failed_rows: u64,
 }
 

@@ -23,7 +23,6 @@ fn growing(options: &[(&str, &str)]) -> Image {
         options,
     );
     [2, 3].into_iter().for_each(|id| add_node(&mut image, id));
-    // Earlier versions have added replicas without a move, and their metadata can still have those.
     let grown = image.topic_named("t").unwrap();
     let (index, current) = grown.partitions().next().unwrap();
     let replicas = [1, 2, 3].map(BrokerId).to_vec();
