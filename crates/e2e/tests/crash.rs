@@ -16,6 +16,7 @@ use base64::engine::general_purpose::STANDARD;
 use driver::{Driver, Sent};
 use evidence::Kill;
 use millstream_e2e::{Family, Node, Record, Tap, eventually, run_script};
+use millstream_testing::Rng;
 use phases::{Acknowledged, GROUPED, GROUPED_RECORDS, PHASES, Phase};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -27,22 +28,6 @@ const PARTITIONS: u64 = 3;
 const TIMEOUT: Duration = Duration::from_secs(240);
 /// Minimum number of kills, out of 50, that must interrupt an append.
 const IN_FLIGHT_OF_50: usize = 30;
-
-/// SplitMix64, for the timing of the kills.
-struct Rng(u64);
-
-impl Rng {
-    fn below(&mut self, bound: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        (mixed ^ (mixed >> 31)) % bound
-    }
-
-    fn millis(&mut self, bound: u64) -> Duration {
-        Duration::from_millis(self.below(bound))
-    }
-}
 
 /// A growing file that a connector follows. A write may end within a line.
 struct Lines {

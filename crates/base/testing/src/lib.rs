@@ -1,10 +1,15 @@
-//! The two environment variables that make tests longer or replay them. Only tests use this crate.
+//! Seeded random numbers, and the two environment variables that make tests longer or replay them.
+//! Only tests use this crate.
 //!
 //! - `MILLSTREAM_SEEDS` is a count `N`, which runs the seeds below it, or a range `A..B`, which
 //!   replays these seeds.
 //! - `MILLSTREAM_SCALE` is a factor on the rounds, kills, rows or frames of a test.
 //!
 //! A malformed value is a panic.
+
+mod rng;
+
+pub use rng::Rng;
 
 use std::num::NonZeroU64;
 use std::ops::Range;

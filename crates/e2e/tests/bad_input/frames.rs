@@ -1,8 +1,9 @@
 //! Invalid frames: random bytes, truncated frames, negative and huge sizes, impossible counts, and
 //! half-open connections.
 
-use crate::bad_input::harness::{Body, Connection, Rng, TIMEOUT, api, request, resident_bytes};
+use crate::bad_input::harness::{Body, Connection, TIMEOUT, api, request, resident_bytes};
 use millstream_e2e::{Bystander, Node, eventually};
+use millstream_testing::Rng;
 
 /// Maximum memory growth of the node during a test, far less than the announced sizes.
 const GROWTH_BYTES_MAX: u64 = 128 << 20;
@@ -119,7 +120,7 @@ fn random_bytes_are_refused() {
     let mut rng = Rng(0x6261_6421);
     for round in 0..400_u32 {
         let mut connection = Connection::open(&node);
-        let count = (rng.next() % 4_000) as usize;
+        let count = (rng.next_u64() % 4_000) as usize;
         let mut bytes = rng.bytes(count);
         match round % 4 {
             0 => connection.raw(&bytes),
@@ -127,7 +128,7 @@ fn random_bytes_are_refused() {
             // A valid header followed by an invalid body, for every API.
             2 => connection.frame(&request(
                 (round / 4 % 75) as i16,
-                (rng.next() % 10) as i16,
+                (rng.next_u64() % 10) as i16,
                 &Body(bytes),
             )),
             _ => {

@@ -3,9 +3,10 @@
 //! Afterwards the node must serve the same APIs with about the same memory, and a client in the
 //! background must not be affected.
 
-use crate::bad_input::harness::{Rng, TIMEOUT, api, resident_bytes};
+use crate::bad_input::harness::{TIMEOUT, api, resident_bytes};
 use crate::bad_input::shapes::Shapes;
 use millstream_e2e::{Bystander, Node, eventually};
+use millstream_testing::Rng;
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -92,10 +93,10 @@ fn burst(address: &str, shapes: &Shapes, apis: &[(i16, i16)], rng: &mut Rng) -> 
     let mut met = FrameResults::default();
     let mut bytes = Vec::new();
     let mut awaited = BTreeMap::new();
-    for correlation in 0..(1 + rng.next() % BURST_MAX) as i32 {
-        let of = apis[(rng.next() % apis.len() as u64) as usize];
+    for correlation in 0..(1 + rng.next_u64() % BURST_MAX) as i32 {
+        let of = apis[(rng.next_u64() % apis.len() as u64) as usize];
         // A malformed frame ends its connection, so it must be the last of its burst.
-        let wrong = rng.next().is_multiple_of(4);
+        let wrong = rng.next_u64().is_multiple_of(4);
         let Some(made) = shapes.make(of, correlation, wrong, rng) else {
             continue;
         };

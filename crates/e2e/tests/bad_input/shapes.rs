@@ -2,7 +2,8 @@
 //! values. On demand, one place is malformed: a length, a count, a null, a tag or the end of the
 //! frame.
 
-use crate::bad_input::harness::{Body, Rng};
+use crate::bad_input::harness::Body;
+use millstream_testing::Rng;
 use std::collections::BTreeMap;
 
 const TABLE: &str = include_str!("../../../kafka/protocol/src/shape/kafka.shapes");
@@ -123,7 +124,7 @@ impl Shapes {
         if wrong {
             // The request is generated again from the same random state, with one of its places
             // malformed.
-            let at = writer.rng.next() % u64::from(writer.places.max(1));
+            let at = writer.rng.next_u64() % u64::from(writer.places.max(1));
             writer.rng.0 = start;
             (writer.wrong_at, writer.places, writer.is_silent) = (Some(at as u32), 0, false);
             writer.out.clear();
@@ -137,8 +138,8 @@ impl Shapes {
         let head = if is_flexible { head.raw(&[0]) } else { head };
         let is_silent = writer.is_silent;
         let mut frame = head.raw(&writer.out).0;
-        if wrong && rng.next().is_multiple_of(4) {
-            let cut = (rng.next() as usize) % (frame.len() - 10);
+        if wrong && rng.next_u64().is_multiple_of(4) {
+            let cut = (rng.next_u64() as usize) % (frame.len() - 10);
             frame.truncate(10 + cut);
         }
         Some(GeneratedRequest {
@@ -202,7 +203,7 @@ struct Writer<'a> {
 
 impl Writer<'_> {
     fn below(&mut self, bound: u64) -> u64 {
-        self.rng.next() % bound
+        self.rng.next_u64() % bound
     }
 
     fn varint(&mut self, mut number: u32) {
@@ -330,7 +331,7 @@ impl Writer<'_> {
             _ => &NAMES,
         };
         match self.below(20) {
-            0 if pool.len() > 1 => "a".repeat(self.rng.next() as usize % 3_000),
+            0 if pool.len() > 1 => "a".repeat(self.rng.next_u64() as usize % 3_000),
             _ => pool[self.below(pool.len() as u64) as usize].to_owned(),
         }
     }

@@ -1,8 +1,9 @@
 //! Kills the node while two file sources write, so that each also finds the open transaction of the
 //! other.
 
-use super::{Rng, TIMEOUT};
+use super::TIMEOUT;
 use millstream_e2e::{Node, eventually};
+use millstream_testing::Rng;
 use serde_json::Value;
 use std::fs::File;
 use std::io::Write as _;

@@ -1,6 +1,8 @@
 //! Generates patterns and events as JSON from a seed. There are few names and values, so that
 //! patterns often match events.
 
+use millstream_testing::Rng;
+
 const NAMES: [&str; 7] = ["a", "a", "b", "b", "c", "a.b", "é"];
 const STRINGS: [&str; 20] = [
     "x",
@@ -89,11 +91,11 @@ const WRONG: [&str; 21] = [
     r#"{"exactly":1}"#,
 ];
 
-pub struct Generator(u64);
+pub struct Generator(Rng);
 
 impl Generator {
     pub const fn new(seed: u64) -> Self {
-        Self(seed)
+        Self(Rng(seed))
     }
 
     /// Generates a pattern followed by `events` events.
@@ -104,16 +106,8 @@ impl Generator {
             .collect()
     }
 
-    /// SplitMix64.
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
-    }
-
     fn below(&mut self, limit: usize) -> usize {
-        usize::try_from(self.next() % limit as u64).unwrap()
+        self.0.index(limit)
     }
 
     fn one_of<'a>(&mut self, texts: &[&'a str]) -> &'a str {

@@ -3,11 +3,11 @@
 //! the coordinator crashes. After every step the guarantees of KIP-848 are checked.
 
 use crate::harness::{GROUP, Harness};
-use crate::rng::Rng;
 use millstream_group::{
     ByTopic, CommitRequest, Config, ConsumerConfig, ConsumerHeartbeatRequest, Error, FetchRequest,
     GroupState, HeartbeatResponse, OffsetCommit, Partitions, Waiter, WriteError,
 };
+use millstream_testing::Rng;
 use millstream_types::{LeaderEpoch, Offset, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -11,7 +11,6 @@ mod join;
 mod layout;
 mod migration;
 mod offsets;
-mod rng;
 mod share_assignor;
 mod share_group_simulation;
 mod share_members;

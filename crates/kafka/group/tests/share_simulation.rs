@@ -3,11 +3,11 @@
 //! truncated; transactions are aborted. After every step the partition is compared with a model
 //! that has a state for each offset.
 
-use crate::rng::Rng;
 use millstream_group::share::{
     Acknowledgement, AcquireRequest, Cause, Delivery, Limits, Read, ShareKey, SharePartition,
     ShareStates, StateWrite, WriteState,
 };
+use millstream_testing::Rng;
 use millstream_types::{TimestampMs, TopicId};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;

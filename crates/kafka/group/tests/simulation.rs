@@ -4,11 +4,11 @@
 
 use crate::harness;
 use crate::harness::{GROUP, Harness, commit_request, join_request};
-use crate::rng::Rng;
 use millstream_group::{
     CommitRequest, Config, Error, JoinRequest, JoinResponse, Protocol, Reply, SyncRequest,
     SyncResponse, Waiter, WriteError,
 };
+use millstream_testing::Rng;
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Clone)]

@@ -7,6 +7,7 @@ use crate::frames::golden;
 use bytes::Bytes;
 use millstream_protocol::shape::UNKNOWN_TAGS_MAX;
 use millstream_protocol::{ApiKey, decode};
+use millstream_testing::Rng;
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 
@@ -51,22 +52,6 @@ unsafe impl GlobalAlloc for Counting {
     }
 }
 
-/// SplitMix64, which is good enough to choose mutations.
-struct Rng(u64);
-
-impl Rng {
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
-    }
-
-    fn below(&mut self, bound: usize) -> usize {
-        (self.next() % bound.max(1) as u64) as usize
-    }
-}
-
 /// Encoded numbers that are known to break decoders.
 const HOSTILE: &[&[u8]] = &[
     &[0x7f, 0xff, 0xff, 0xff],
@@ -84,30 +69,30 @@ const HOSTILE: &[&[u8]] = &[
 
 fn mutate(frame: &[u8], rng: &mut Rng) -> Vec<u8> {
     let mut bytes = frame.to_vec();
-    for _ in 0..=rng.below(3) {
-        let at = rng.below(bytes.len());
-        match rng.below(6) {
+    for _ in 0..=rng.index(3) {
+        let at = rng.index(bytes.len());
+        match rng.index(6) {
             0 => bytes[at..]
                 .iter_mut()
                 .take(1)
-                .for_each(|byte| *byte ^= 1 << rng.below(8)),
+                .for_each(|byte| *byte ^= 1 << rng.index(8)),
             1 => bytes.truncate(at),
             2 => {
-                let hostile = HOSTILE[rng.below(HOSTILE.len())];
+                let hostile = HOSTILE[rng.index(HOSTILE.len())];
                 let end = bytes.len().min(at + hostile.len());
                 bytes.splice(at..end, hostile.iter().copied());
             }
             3 => {
-                let end = at + rng.below(bytes.len() - at);
+                let end = at + rng.index(bytes.len() - at);
                 let piece = bytes[at..end].to_vec();
                 bytes.splice(at..at, piece);
             }
             4 => {
-                let zeros = vec![rng.below(3) as u8; rng.below(2_000)];
+                let zeros = vec![rng.index(3) as u8; rng.index(2_000)];
                 bytes.splice(at..at, zeros);
             }
             _ => {
-                let end = bytes.len().min(at + rng.below(8));
+                let end = bytes.len().min(at + rng.index(8));
                 bytes.drain(at..end);
             }
         }
@@ -116,7 +101,7 @@ fn mutate(frame: &[u8], rng: &mut Rng) -> Vec<u8> {
         }
     }
     // The header usually stays intact, so that the decoder reaches the body.
-    if rng.below(8) != 0 && bytes.len() >= 8 {
+    if rng.index(8) != 0 && bytes.len() >= 8 {
         bytes[..8].copy_from_slice(&frame[..8]);
     }
     bytes
@@ -131,7 +116,7 @@ fn no_mutated_frame_panics_or_takes_much_memory() {
     let mut taken_in = 0u64;
     let mut refused = 0u64;
     for number in 0..FRAMES {
-        let frame = Bytes::from(mutate(&seeds[rng.below(seeds.len())], &mut rng));
+        let frame = Bytes::from(mutate(&seeds[rng.index(seeds.len())], &mut rng));
         let before = ALLOCATED.get();
         let outcome = std::panic::catch_unwind(|| decode(frame.clone()).is_ok());
         let taken = ALLOCATED.get() - before;

@@ -1,7 +1,6 @@
 //! State of the share group simulation: members, the node, and the events that affect them.
 
 use crate::harness::{GROUP, Harness};
-use crate::rng::Rng;
 use crate::share_group_simulation::coordinator::ShareCoordinator;
 use crate::share_group_simulation::partition::{LOCK_MS, PartitionModel};
 use crate::share_group_simulation::state::{Job, Opening, Writing};
@@ -10,6 +9,7 @@ use millstream_group::{
     ClusterWatch, Config, Error, GroupState, HeartbeatResponse, Partitions, ShareConfig,
     ShareHeartbeatRequest, Waiter, WriteError,
 };
+use millstream_testing::Rng;
 use millstream_types::TopicId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

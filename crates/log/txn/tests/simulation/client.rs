@@ -1,7 +1,8 @@
 //! A transactional producer with `transaction.version=2`: initializes, writes, ends transactions,
 //! and handles errors like Kafka's client.
 
-use crate::simulation::world::{Message, PARTITIONS, Rng, Tag};
+use crate::simulation::world::{Message, PARTITIONS, Tag};
+use millstream_testing::Rng;
 use millstream_txn::{Error, Identity, Outcome};
 
 /// Maximum number of records in a transaction.

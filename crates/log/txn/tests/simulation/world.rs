@@ -2,6 +2,7 @@
 //! clients got.
 
 use crate::simulation::client::{Client, ClientStep, ObservedOutcome};
+use millstream_testing::Rng;
 use millstream_txn::{
     AddRequest, Change, Config, Effects, EndRequest, Error, Guard, Identity, InitRequest, Marker,
     Now, Outcome, Partition, Producers, Sequenced, Shard, StoredRecord, Transaction,
@@ -16,23 +17,6 @@ const IDS: [&str; 2] = ["one", "two"];
 const TIMEOUT_MS: i32 = 5_000;
 /// Transaction timeout, and the interval at which it is checked.
 const LONG_MS: u64 = 16_000;
-
-/// SplitMix64.
-pub struct Rng(u64);
-
-impl Rng {
-    pub fn below(&mut self, bound: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        (mixed ^ (mixed >> 31)) % bound
-    }
-
-    pub fn index(&mut self, len: usize) -> usize {
-        usize::try_from(self.below(len as u64)).unwrap()
-    }
-}
 
 /// Identifies one transaction of one client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
