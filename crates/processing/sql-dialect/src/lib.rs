@@ -37,11 +37,13 @@ pub use grammar::Postgres;
 pub use moving_frames::window_aggregate;
 pub use plan::{build_session, logical_plan, optimize};
 pub use semantics::Semantics;
+pub use set_returning::call_with;
 pub use sizes::{array_bytes, constant_bytes_max};
 pub use statement::{
     StatementKind, first_words, identifier, parse_continuous_query, parse_query, statement_kind,
     unsupported,
 };
+pub use syntax::calls::cast;
 pub use syntax::latest::LATEST_SUFFIX;
 pub use syntax::using::rewrite as merge_using_columns;
 pub use tokens::{PositionedToken, split_statements, tokens};

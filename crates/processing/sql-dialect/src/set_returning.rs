@@ -158,7 +158,8 @@ fn unnest(list: Expr) -> Expr {
     call_with("unnest", [list])
 }
 
-pub(crate) fn call_with(name: &str, args: impl IntoIterator<Item = Expr>) -> Expr {
+/// Builds the call of a function with unnamed arguments.
+pub fn call_with(name: &str, args: impl IntoIterator<Item = Expr>) -> Expr {
     call(
         name,
         args.into_iter()

@@ -1,7 +1,7 @@
 //! Rewrites or refuses PostgreSQL's syntax that DataFusion lacks, ignores, or understands
 //! differently.
 
-mod calls;
+pub(crate) mod calls;
 pub(crate) mod float_literals;
 mod json_calls;
 pub(crate) mod latest;

@@ -2,13 +2,14 @@
 //! tables and the functions that a query names.
 
 use super::snapshot::PUBLIC;
-use super::syntax::{array, as_string, call, cast, normalized, null, path, sql_type, string, take};
+use super::syntax::{array, as_string, normalized, null, path, sql_type, string, take};
 use super::{PG_CATALOG, tables};
 use crate::values::{parameter, types};
 use datafusion::sql::sqlparser::ast::{
     ArrayElemTypeDef, BinaryOperator, DataType, Expr, Ident, ObjectName, Query, TableFactor, Value,
     VisitorMut,
 };
+use millstream_sql_dialect::{call_with, cast};
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
@@ -103,7 +104,7 @@ fn adjust(expr: &mut Expr) {
             ..
         } => {
             if let Some(escape) = escape_char.take() {
-                **pattern = call("like_escape", [take(pattern), Expr::Value(escape)]);
+                **pattern = call_with("like_escape", [take(pattern), Expr::Value(escape)]);
             }
         }
         _ => {}
@@ -224,19 +225,19 @@ fn plain_cast(value: &mut Expr, data_type: &DataType) -> Option<Expr> {
     let name = data_type.to_string().to_ascii_lowercase();
     let plain = name.trim_start_matches("pg_catalog.");
     if OID_ALIASES.contains(&plain) {
-        return Some(call(&format!("to_{plain}"), [take(value)]));
+        return Some(call_with(&format!("to_{plain}"), [take(value)]));
     }
     if let ("text" | "varchar", Expr::Function(inner)) = (plain, &*value)
         && let Some(alias) = OID_ALIASES
             .into_iter()
             .find(|alias| inner.name.to_string() == format!("to_{alias}"))
     {
-        return Some(call(&format!("{alias}out"), [take(value)]));
+        return Some(call_with(&format!("{alias}out"), [take(value)]));
     }
     let engine_type = match plain {
         // The catalog has the names of functions in the place of their oids.
         "regproc" => {
-            return Some(call(
+            return Some(call_with(
                 "replace",
                 [take(value), string("pg_catalog."), string("")],
             ));

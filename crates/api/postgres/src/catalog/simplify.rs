@@ -2,13 +2,14 @@
 //! defaults or triggers, so these catalog tables are always empty, and the queries about them use
 //! SQL that the engine cannot plan.
 
-use super::syntax::{array, boolean, call, cast, is_null, item_name, null, sql_type, take};
+use super::syntax::{array, boolean, is_null, item_name, null, sql_type, take};
 use super::{syntax, tables};
 use datafusion::execution::SessionState;
 use datafusion::sql::sqlparser::ast::{
     self, Expr, FunctionArguments, GroupByExpr, Ident, JoinOperator, Query, Select, SelectItem,
     SetExpr, TableFactor, TableWithJoins, VisitMut, Visitor, VisitorMut,
 };
+use millstream_sql_dialect::{call_with, cast};
 use std::collections::HashSet;
 use std::ops::ControlFlow;
 
@@ -86,7 +87,7 @@ impl Simplifier<'_> {
             && let [SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. }] =
                 &mut select.projection[..]
         {
-            *expr = call("max", [take(expr)]);
+            *expr = call_with("max", [take(expr)]);
         }
     }
 }

@@ -82,7 +82,8 @@ pub(super) fn replacement(call: &Function) -> Option<Expr> {
     })
 }
 
-pub(super) fn cast(expr: Expr, data_type: DataType) -> Expr {
+/// Builds `CAST(expr AS data_type)`.
+pub fn cast(expr: Expr, data_type: DataType) -> Expr {
     Expr::Cast {
         kind: CastKind::Cast,
         expr: Box::new(expr),

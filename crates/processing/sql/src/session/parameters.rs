@@ -9,12 +9,10 @@ use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::error::DataFusionError;
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{Expr as Planned, ExprSchemable, LogicalPlan};
-use datafusion::sql::sqlparser::ast::{
-    Array, CastKind, Expr, Statement, Value, visit_expressions_mut,
-};
+use datafusion::sql::sqlparser::ast::{Array, Expr, Statement, Value, visit_expressions_mut};
 use datafusion::sql::sqlparser::parser::Parser;
 use datafusion::sql::sqlparser::tokenizer::Token;
-use millstream_sql_dialect::Postgres;
+use millstream_sql_dialect::{Postgres, cast};
 use serde_json::Value as Json;
 use std::ops::ControlFlow;
 
@@ -188,13 +186,7 @@ fn expression(parameter: &Parameter) -> Result<Expr, Error> {
     let data_type = parsed.map_err(|error| Error::Syntax {
         reason: error.to_string(),
     })?;
-    Ok(Expr::Cast {
-        kind: CastKind::Cast,
-        expr: Box::new(value),
-        data_type,
-        array: false,
-        format: None,
-    })
+    Ok(cast(value, data_type))
 }
 
 fn literal(value: &Json) -> Expr {
