@@ -1,36 +1,18 @@
 //! Tests the index of aborted transactions: range lookups, truncation, and recovery after unclean
 //! stops.
+use crate::fixtures::{batch, id};
 use bytes::Bytes;
-use millstream_record::{Batch, BatchBuilder, Codec};
 use millstream_runtime::{Runtime, SimDisk};
-use millstream_storage::{AbortedTxn, Log, LogId, Recovery};
-use millstream_types::{
-    LeaderEpoch, Offset, PartitionIndex, ProducerId, TimestampMs, TopicConfig, TopicId,
-    TopicPartition,
-};
-use std::path::{Path, PathBuf};
+use millstream_storage::{AbortedTxn, Log, Recovery};
+use millstream_types::{LeaderEpoch, Offset, ProducerId, TopicConfig};
+use std::path::Path;
 use std::sync::Arc;
-
-fn id() -> LogId {
-    let topic: TopicId = "KIi5gVZMTOuxI9qTbIoNWA".parse().unwrap();
-    LogId {
-        dir: PathBuf::from("data"),
-        topic: "t".into(),
-        partition: TopicPartition::new(topic, PartitionIndex(0)),
-    }
-}
 
 fn config() -> TopicConfig {
     TopicConfig {
         segment_bytes: 500,
         ..TopicConfig::default()
     }
-}
-
-fn batch() -> Batch {
-    let mut builder = BatchBuilder::new(Codec::None);
-    builder.push(TimestampMs(0), None, Some(&[7; 100]), []);
-    builder.build(Offset(0), LeaderEpoch(0)).unwrap()
 }
 
 struct Node {
@@ -66,7 +48,7 @@ impl Node {
 
     async fn append(&mut self, count: usize) {
         for _ in 0..count {
-            self.log.append(&[batch()], LeaderEpoch(0)).await.unwrap();
+            self.log.append(&[batch(0)], LeaderEpoch(0)).await.unwrap();
         }
     }
 

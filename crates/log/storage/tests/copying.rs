@@ -1,27 +1,17 @@
 //! Copies a log to another data directory during appends, truncations and deletions, with random
 //! seeds.
+use crate::fixtures::id_in;
 use bytes::Bytes;
 use millstream_record::{Batch, BatchBuilder, Codec};
 use millstream_runtime::{Disk, Random, Runtime, SeededRandom, SimDisk};
 use millstream_storage::{
-    EncodedProducerState, Log, LogId, Pace, Recovery, copy_folder, is_complete_copy, promote_copy,
+    EncodedProducerState, Log, Pace, Recovery, copy_folder, is_complete_copy, promote_copy,
 };
-use millstream_types::{
-    LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicConfig, TopicId, TopicPartition,
-};
+use millstream_types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicConfig};
 use std::path::Path;
 use std::sync::Arc;
 
 const UNIQUE: u128 = 0xabc;
-
-fn id(dir: &str) -> LogId {
-    let topic: TopicId = "KIi5gVZMTOuxI9qTbIoNWA".parse().unwrap();
-    LogId {
-        dir: dir.into(),
-        topic: "t".into(),
-        partition: TopicPartition::new(topic, PartitionIndex(0)),
-    }
-}
 
 fn config() -> Arc<TopicConfig> {
     Arc::new(TopicConfig {
@@ -91,7 +81,7 @@ async fn a_copy_matches_a_log_that_changed_meanwhile() {
         for dir in ["from", "to"] {
             disk.create_dir_durable(Path::new(dir)).await.unwrap();
         }
-        let log = Log::open(runtime.clone(), id("from"), config(), Recovery::CLEAN)
+        let log = Log::open(runtime.clone(), id_in("from", 0), config(), Recovery::CLEAN)
             .await
             .unwrap();
         for _ in 0..random.below(8) {
@@ -133,7 +123,7 @@ async fn a_copy_matches_a_log_that_changed_meanwhile() {
             .await
             .unwrap();
         let runtime = Runtime::simulated(seed, disk.clone());
-        let log = Log::open(runtime, id("to"), config(), Recovery::CLEAN)
+        let log = Log::open(runtime, id_in("to", 0), config(), Recovery::CLEAN)
             .await
             .unwrap();
         assert_eq!((log.log_start(), log.log_end()), bounds, "seed {seed}");

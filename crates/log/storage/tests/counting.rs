@@ -1,13 +1,11 @@
 //! Compares `Log::count_records` with the records that reads return, while a log is written,
 //! trimmed, truncated, compacted and reopened.
 
+use crate::fixtures::id;
 use millstream_record::{BatchBuilder, Codec, Columns, Limits, split};
 use millstream_runtime::{Runtime, SimDisk};
-use millstream_storage::{AbortedTxn, CleaningBudget, Log, LogId, Pace, RecordCount, Recovery};
-use millstream_types::{
-    LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, ProducerId, TimestampMs, TopicConfig,
-    TopicPartition,
-};
+use millstream_storage::{AbortedTxn, CleaningBudget, Log, Pace, RecordCount, Recovery};
+use millstream_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs, TopicConfig};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
@@ -28,14 +26,12 @@ impl Node {
     async fn new(seed: u64, config: TopicConfig) -> Self {
         let disk = Arc::new(SimDisk::new());
         let runtime = Runtime::simulated(seed, disk.clone());
-        let topic = "KIi5gVZMTOuxI9qTbIoNWA".parse().unwrap();
-        let id = LogId {
-            dir: "data".into(),
-            topic: "t".into(),
-            partition: TopicPartition::new(topic, PartitionIndex(0)),
-        };
-        runtime.disk.create_dir_durable(&id.folder()).await.unwrap();
-        let log = Log::open(runtime.clone(), id, Arc::new(config), Recovery::CLEAN);
+        runtime
+            .disk
+            .create_dir_durable(&id().folder())
+            .await
+            .unwrap();
+        let log = Log::open(runtime.clone(), id(), Arc::new(config), Recovery::CLEAN);
         Self {
             log: log.await.unwrap(),
             disk,

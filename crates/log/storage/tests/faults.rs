@@ -1,26 +1,15 @@
 //! Tests damaged files: damage caused by a stop is truncated, other damage is reported, and damaged
 //! records are never served.
+use crate::fixtures::{id, stop_tasks};
 use millstream_record::{Batch, BatchBuilder, Codec, split};
 use millstream_runtime::{Disk, Fault, OpenMode, Runtime, SimDisk};
-use millstream_storage::{Error, Log, LogId, Recovery};
-use millstream_types::{
-    ErrorKind, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicConfig, TopicId,
-    TopicPartition,
-};
-use std::path::{Path, PathBuf};
+use millstream_storage::{Error, Log, Recovery};
+use millstream_types::{ErrorKind, LeaderEpoch, Offset, TimestampMs, TopicConfig};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 const FIRST: &str = "data/t-0/00000000000000000000.log";
-
-fn id() -> LogId {
-    let topic: TopicId = "KIi5gVZMTOuxI9qTbIoNWA".parse().unwrap();
-    LogId {
-        dir: PathBuf::from("data"),
-        topic: "t".into(),
-        partition: TopicPartition::new(topic, PartitionIndex(0)),
-    }
-}
 
 struct Node {
     disk: Arc<SimDisk>,
@@ -50,12 +39,7 @@ impl Node {
     }
 
     async fn background_ends(&mut self) {
-        assert!(
-            self.runtime
-                .tasks
-                .stop_and_wait(Duration::from_secs(10))
-                .await
-        );
+        stop_tasks(&self.runtime).await;
         self.runtime = Runtime::simulated(1, self.disk.clone());
     }
 

@@ -1,31 +1,14 @@
 //! Tests group sync: each log is as durable as with its own sync, and the failure of one log does
 //! not affect others.
+use crate::fixtures::{batch, id_in};
 use bytes::Bytes;
-use millstream_record::{Batch, BatchBuilder, Codec};
 use millstream_runtime::{Disk, Fault, Runtime, SimDisk};
-use millstream_storage::{Log, LogId, Recovery};
-use millstream_types::{
-    LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicConfig, TopicId, TopicPartition,
-};
-use std::path::{Path, PathBuf};
+use millstream_storage::{Log, Recovery};
+use millstream_types::{LeaderEpoch, Offset, TopicConfig};
+use std::path::Path;
 use std::sync::Arc;
 
 const LOGS: i32 = 40;
-
-fn id(partition: i32) -> LogId {
-    let topic: TopicId = "KIi5gVZMTOuxI9qTbIoNWA".parse().unwrap();
-    LogId {
-        dir: PathBuf::from("data"),
-        topic: "t".into(),
-        partition: TopicPartition::new(topic, PartitionIndex(partition)),
-    }
-}
-
-fn batch() -> Batch {
-    let mut builder = BatchBuilder::new(Codec::None);
-    builder.push(TimestampMs(7), None, Some(&[7; 100]), []);
-    builder.build(Offset(0), LeaderEpoch(0)).unwrap()
-}
 
 async fn open_all(disk: &Arc<SimDisk>, recovery: Recovery) -> Vec<Log> {
     disk.create_dir_durable(Path::new("data")).await.unwrap();
@@ -34,7 +17,7 @@ async fn open_all(disk: &Arc<SimDisk>, recovery: Recovery) -> Vec<Log> {
     for partition in 0..LOGS {
         let config = Arc::new(TopicConfig::default());
         logs.push(
-            Log::open(runtime.clone(), id(partition), config, recovery)
+            Log::open(runtime.clone(), id_in("data", partition), config, recovery)
                 .await
                 .unwrap(),
         );
@@ -47,7 +30,7 @@ async fn filled() -> (Arc<SimDisk>, Vec<Log>) {
     let logs = open_all(&disk, Recovery::CLEAN).await;
     for (number, log) in logs.iter().enumerate() {
         for _ in 0..=number % 3 {
-            log.append(&[batch()], LeaderEpoch(4)).await.unwrap();
+            log.append(&[batch(7)], LeaderEpoch(4)).await.unwrap();
         }
     }
     (disk, logs)
@@ -114,7 +97,7 @@ async fn logs_that_were_closed_together_open_as_clean() {
         .into_iter()
         .for_each(|outcome| outcome.unwrap());
     logs[0]
-        .append(&[batch()], LeaderEpoch(4))
+        .append(&[batch(7)], LeaderEpoch(4))
         .await
         .unwrap_err();
     disk.crash(|_| 0);

@@ -1,6 +1,7 @@
 //! Tests rolling by time, retention, replication, snapshots, remote storage and deletion.
+use crate::fixtures::{batch, id};
 use bytes::Bytes;
-use millstream_record::{Batch, BatchBuilder, Codec, TimestampType, split};
+use millstream_record::{BatchBuilder, Codec, TimestampType, split};
 use millstream_runtime::{Disk, Runtime, SimDisk};
 use millstream_storage::{EpochEnd, Error, Log, LogId, Recovery, remove_deleted};
 use millstream_types::{
@@ -9,21 +10,6 @@ use millstream_types::{
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-
-fn id() -> LogId {
-    let topic: TopicId = "KIi5gVZMTOuxI9qTbIoNWA".parse().unwrap();
-    LogId {
-        dir: PathBuf::from("data"),
-        topic: "t".into(),
-        partition: TopicPartition::new(topic, PartitionIndex(0)),
-    }
-}
-
-fn batch(timestamp: i64) -> Batch {
-    let mut builder = BatchBuilder::new(Codec::None);
-    builder.push(TimestampMs(timestamp), None, Some(&[7; 100]), []);
-    builder.build(Offset(0), LeaderEpoch(0)).unwrap()
-}
 
 fn config() -> TopicConfig {
     TopicConfig {

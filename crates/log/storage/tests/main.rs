@@ -7,6 +7,7 @@ mod compaction;
 mod copying;
 mod counting;
 mod faults;
+mod fixtures;
 mod golden;
 mod group_sync;
 mod lifecycle;

@@ -1,15 +1,13 @@
 //! Files of a log that were deleted while the node was down: no offset is used twice, and what is
 //! missing is reported.
+use crate::fixtures::{id, stop_tasks};
 use millstream_record::{BatchBuilder, Codec, split};
 use millstream_runtime::{Disk, Runtime, SimDisk};
-use millstream_storage::{ClosedPartition, Error, Log, LogId, Recovery};
-use millstream_types::{
-    LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicConfig, TopicPartition,
-};
+use millstream_storage::{ClosedPartition, Error, Log, Recovery};
+use millstream_types::{LeaderEpoch, Offset, TimestampMs, TopicConfig};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 const FOLDER: &str = "data/t-0";
 /// Records in the log before files are deleted.
@@ -48,32 +46,20 @@ impl Node {
     }
 
     async fn background_ends(&mut self) {
-        assert!(
-            self.runtime
-                .tasks
-                .stop_and_wait(Duration::from_secs(10))
-                .await
-        );
+        stop_tasks(&self.runtime).await;
         self.runtime = Runtime::simulated(1, self.disk.clone());
     }
 
     async fn open(&self, recovery: Recovery) -> Log {
-        let topic = "KIi5gVZMTOuxI9qTbIoNWA".parse().unwrap();
-        let partition = TopicPartition::new(topic, PartitionIndex(0));
         self.disk
             .create_dir_durable(Path::new("data"))
             .await
             .unwrap();
-        let id = LogId {
-            dir: "data".into(),
-            topic: "t".into(),
-            partition,
-        };
         let config = TopicConfig {
             segment_bytes: 1_000,
             ..TopicConfig::default()
         };
-        Log::open(self.runtime.clone(), id, Arc::new(config), recovery)
+        Log::open(self.runtime.clone(), id(), Arc::new(config), recovery)
             .await
             .unwrap()
     }

@@ -3,6 +3,7 @@
 mod node;
 mod preallocation;
 
+use crate::fixtures::id_in;
 use bytes::Bytes;
 use millstream_runtime::{Disk, OpenMode, Random, SeededRandom};
 use millstream_storage::{Error, Log, Pace, Recovery};
@@ -339,7 +340,7 @@ async fn a_log_takes_one_open_file() {
     for recovery in [Recovery::CLEAN, Recovery::KILLED] {
         let log = Log::open(
             runtime.clone(),
-            node::id(folder.path()),
+            id_in(folder.path(), 0),
             Default::default(),
             recovery,
         )

@@ -1,12 +1,11 @@
 //! Tests the repair of a partition that no node has open: which batches are found and removed, and
 //! whether the log is usable afterwards.
+use crate::fixtures::id_in;
 use millstream_record::{Batch, BatchBuilder, Codec, split};
 use millstream_runtime::{Disk, Runtime, SimDisk};
-use millstream_storage::{ClosedPartition, Damage, Error, Log, LogId, Recovery, Repaired};
-use millstream_types::{
-    LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicConfig, TopicId, TopicPartition,
-};
-use std::path::{Path, PathBuf};
+use millstream_storage::{ClosedPartition, Damage, Error, Log, Recovery, Repaired};
+use millstream_types::{LeaderEpoch, Offset, TimestampMs, TopicConfig};
+use std::path::Path;
 use std::sync::Arc;
 
 const BATCHES: i64 = 20;
@@ -18,16 +17,6 @@ fn batch() -> Batch {
     builder.push(TimestampMs(1), None, Some(&[7; 50]), []);
     builder.push(TimestampMs(2), None, Some(&[8; 50]), []);
     builder.build(Offset(0), LeaderEpoch(0)).unwrap()
-}
-
-fn id(partition: i32) -> LogId {
-    let topic: TopicId = "KIi5gVZMTOuxI9qTbIoNWA".parse().unwrap();
-    let partition = TopicPartition::new(topic, PartitionIndex(partition));
-    LogId {
-        dir: PathBuf::from("data"),
-        topic: "t".into(),
-        partition,
-    }
 }
 
 struct Harness {
@@ -63,7 +52,7 @@ impl Harness {
         };
         Log::open(
             self.runtime.clone(),
-            id(partition),
+            id_in("data", partition),
             Arc::new(config),
             recovery,
         )
@@ -84,7 +73,7 @@ impl Harness {
     }
 
     async fn damages(&self, partition: i32) -> Vec<Damage> {
-        let folder = id(partition).folder();
+        let folder = id_in("data", partition).folder();
         ClosedPartition::open(&self.runtime, &folder)
             .await
             .unwrap()
@@ -94,7 +83,7 @@ impl Harness {
     }
 
     async fn repair(&self) -> Vec<Repaired> {
-        let folder = id(0).folder();
+        let folder = id_in("data", 0).folder();
         let partition = ClosedPartition::open(&self.runtime, &folder).await.unwrap();
         let damages = partition.damages().await.unwrap();
         partition.repair(&damages).await.unwrap()

@@ -1,22 +1,14 @@
 //! Tests scrubbing of closed segments: which damage is found, and which records are still served.
-use millstream_record::{Batch, BatchBuilder, Codec, split};
+use crate::fixtures::{batch, id};
+use millstream_record::split;
 use millstream_runtime::{Runtime, SimDisk};
-use millstream_storage::{ClosedSegment, Error, Log, LogId, Pace, Recovery, Scrubbed};
-use millstream_types::{
-    LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicConfig, TopicId, TopicPartition,
-};
-use std::path::PathBuf;
+use millstream_storage::{ClosedSegment, Error, Log, Pace, Recovery, Scrubbed};
+use millstream_types::{LeaderEpoch, Offset, TopicConfig};
 use std::sync::Arc;
 
 /// Positions of the leader epoch and the length in a batch.
 const EPOCH_AT: usize = 12;
 const LENGTH_AT: usize = 8;
-
-fn batch() -> Batch {
-    let mut builder = BatchBuilder::new(Codec::None);
-    builder.push(TimestampMs(1), None, Some(&[7; 100]), []);
-    builder.build(Offset(0), LeaderEpoch(0)).unwrap()
-}
 
 struct Harness {
     disk: Arc<SimDisk>,
@@ -30,23 +22,16 @@ impl Harness {
     async fn new() -> Self {
         let disk = Arc::new(SimDisk::new());
         let runtime = Runtime::simulated(1, disk.clone());
-        let topic: TopicId = "KIi5gVZMTOuxI9qTbIoNWA".parse().unwrap();
-        let partition = TopicPartition::new(topic, PartitionIndex(0));
-        let id = LogId {
-            dir: PathBuf::from("data"),
-            topic: "t".into(),
-            partition,
-        };
         let config = TopicConfig {
             segment_bytes: 1000,
             index_interval_bytes: 200,
             ..TopicConfig::default()
         };
-        let log = Log::open(runtime.clone(), id, Arc::new(config), Recovery::CLEAN)
+        let log = Log::open(runtime.clone(), id(), Arc::new(config), Recovery::CLEAN)
             .await
             .unwrap();
         for number in 0..40 {
-            log.append(&[batch()], LeaderEpoch(number / 10))
+            log.append(&[batch(1)], LeaderEpoch(number / 10))
                 .await
                 .unwrap();
         }
@@ -68,7 +53,10 @@ impl Harness {
     /// Flips a bit in the third batch of a closed segment. Returns the batch's offset.
     fn flip(&self, segment: usize, byte: usize, bit: u8) -> Offset {
         let segment = &self.closed[segment];
-        assert!(self.disk.flip(&segment.log, 2 * batch().size() + byte, bit));
+        assert!(
+            self.disk
+                .flip(&segment.log, 2 * batch(1).size() + byte, bit)
+        );
         segment.base + 2
     }
 
@@ -145,7 +133,7 @@ async fn fields_outside_the_crc_are_checked() {
     assert!(
         world
             .disk
-            .flip(&world.closed[0].log, 2 * batch().size() + 6, 0x01),
+            .flip(&world.closed[0].log, 2 * batch(1).size() + 6, 0x01),
         "its base offset is 256 higher"
     );
     let scrubbed = world.scrub().await;

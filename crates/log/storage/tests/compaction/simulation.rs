@@ -2,13 +2,11 @@
 
 use crate::compaction::model::{LogScan, Marker, Model, ReadRecord, TxnOutcome, Written};
 use crate::compaction::stopping_disk::StoppingDisk;
+use crate::fixtures::id;
 use millstream_record::{Batch, BatchBuilder, Codec, Limits, split};
 use millstream_runtime::{Disk, Random, Runtime, SeededRandom, SimDisk};
-use millstream_storage::{AbortedTxn, Cleaned, CleaningBudget, Log, LogId, Pace, Recovery};
-use millstream_types::{
-    LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, ProducerId, TimestampMs, TopicConfig,
-    TopicId, TopicPartition,
-};
+use millstream_storage::{AbortedTxn, Cleaned, CleaningBudget, Log, Pace, Recovery};
+use millstream_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs, TopicConfig};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -29,15 +27,6 @@ pub struct Simulation {
     model: Model,
     cleaned_to: i64,
     done: BTreeMap<&'static str, u64>,
-}
-
-fn id() -> LogId {
-    let topic: TopicId = "KIi5gVZMTOuxI9qTbIoNWA".parse().unwrap();
-    LogId {
-        dir: PathBuf::from("data"),
-        topic: "t".into(),
-        partition: TopicPartition::new(topic, PartitionIndex(0)),
-    }
 }
 
 fn machine(seed: u64, sim: &Arc<SimDisk>) -> (Arc<StoppingDisk>, Runtime) {

@@ -1,17 +1,13 @@
 //! Log on a simulated disk, with its model and the random operations.
 
+use crate::fixtures::{id, stop_tasks};
 use bytes::Bytes;
 use millstream_record::{Batch, BatchBuilder, Codec, Limits, split};
 use millstream_runtime::{Disk, Fault, Random, Runtime, SeededRandom, SimDisk};
-use millstream_storage::{Error, Log, LogId, Recovery};
-use millstream_types::{
-    ErrorKind, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicConfig, TopicId,
-    TopicPartition,
-};
+use millstream_storage::{Error, Log, Recovery};
+use millstream_types::{ErrorKind, LeaderEpoch, Offset, TimestampMs, TopicConfig};
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
 /// Batch that the log must contain.
 #[derive(Clone)]
@@ -37,18 +33,6 @@ pub struct Harness {
     epoch: i32,
     clock: i64,
     done: BTreeMap<&'static str, u64>,
-}
-
-fn id() -> LogId {
-    let partition = TopicPartition::new(
-        TopicId("KIi5gVZMTOuxI9qTbIoNWA".parse::<TopicId>().unwrap().0),
-        PartitionIndex(0),
-    );
-    LogId {
-        dir: PathBuf::from("data"),
-        topic: "t".to_owned(),
-        partition,
-    }
 }
 
 impl Harness {
@@ -416,12 +400,7 @@ impl Harness {
     }
 
     async fn reopen(&mut self, recovery: Recovery) {
-        assert!(
-            self.runtime
-                .tasks
-                .stop_and_wait(Duration::from_secs(10))
-                .await
-        );
+        stop_tasks(&self.runtime).await;
         self.runtime = Runtime::simulated(self.seed, self.disk.clone());
         let log = Log::open(self.runtime.clone(), id(), self.config.clone(), recovery).await;
         self.log = log.unwrap_or_else(|error| panic!("seed {}: {recovery:?}: {error}", self.seed));
@@ -449,12 +428,7 @@ impl Harness {
 
     /// Simulates a power failure. Unsynced records may be lost from some offset on, and no others.
     async fn power_cut(&mut self) {
-        assert!(
-            self.runtime
-                .tasks
-                .stop_and_wait(Duration::from_secs(10))
-                .await
-        );
+        stop_tasks(&self.runtime).await;
         let synced = self.log.recovery_point().0.min(self.end).max(self.flushed);
         let random = &self.random;
         self.disk

@@ -1,15 +1,13 @@
 //! Log with one large segment on a simulated disk, and all queries on it.
 
+use crate::fixtures::{id, stop_tasks};
 use bytes::Bytes;
 use millstream_record::{Batch, BatchBuilder, Codec, split};
 use millstream_runtime::{Disk, OpenMode, Runtime, SimDisk};
-use millstream_storage::{Error, Log, LogId, Recovery};
-use millstream_types::{
-    LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicConfig, TopicId, TopicPartition,
-};
+use millstream_storage::{Error, Log, Recovery};
+use millstream_types::{LeaderEpoch, Offset, TimestampMs, TopicConfig};
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 pub const FIRST: &str = "data/t-0/00000000000000000000.log";
 pub const INDEX: &str = "data/t-0/00000000000000000000.index";
@@ -36,15 +34,6 @@ pub struct Facts {
     reads: Vec<(Offset, Offset, Bytes)>,
 }
 
-pub fn id(dir: &Path) -> LogId {
-    let topic: TopicId = "KIi5gVZMTOuxI9qTbIoNWA".parse().unwrap();
-    LogId {
-        dir: dir.to_owned(),
-        topic: "t".to_owned(),
-        partition: TopicPartition::new(topic, PartitionIndex(0)),
-    }
-}
-
 impl Node {
     pub fn new() -> Self {
         Self::with_interval(500)
@@ -60,13 +49,12 @@ impl Node {
     }
 
     pub async fn try_open(&self, recovery: Recovery) -> Result<Log, Error> {
-        let id = id(Path::new("data"));
-        self.disk.create_dir_durable(&id.dir).await.unwrap();
+        self.disk.create_dir_durable(&id().dir).await.unwrap();
         let config = TopicConfig {
             index_interval_bytes: self.interval,
             ..TopicConfig::default()
         };
-        Log::open(self.runtime.clone(), id, Arc::new(config), recovery).await
+        Log::open(self.runtime.clone(), id(), Arc::new(config), recovery).await
     }
 
     pub async fn open(&self, recovery: Recovery) -> Log {
@@ -74,12 +62,7 @@ impl Node {
     }
 
     pub async fn background_ends(&mut self) {
-        assert!(
-            self.runtime
-                .tasks
-                .stop_and_wait(Duration::from_secs(10))
-                .await
-        );
+        stop_tasks(&self.runtime).await;
         self.runtime = Runtime::simulated(1, self.disk.clone());
     }
 

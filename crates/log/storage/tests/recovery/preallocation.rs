@@ -1,6 +1,7 @@
 //! The file of a fast-growing log is longer than its records, which must not be visible to readers.
 
-use super::node::{self, FIRST, Node, RECORDS, fill, id};
+use super::node::{self, FIRST, Node, RECORDS, fill};
+use crate::fixtures::id_in;
 use millstream_runtime::{Random, Runtime, SeededRandom};
 use millstream_storage::{Log, Recovery};
 use millstream_types::{LeaderEpoch, Offset, TopicConfig};
@@ -55,7 +56,7 @@ async fn closing_or_rolling_trims_the_preallocation() {
 async fn space_is_preallocated_during_growth_and_released() {
     let folder = tempfile::tempdir().unwrap();
     let runtime = Runtime::real();
-    let id = id(folder.path());
+    let id = id_in(folder.path(), 0);
     let file = id.folder().join("00000000000000000000.log");
     let beyond = || {
         std::fs::metadata(&file)
