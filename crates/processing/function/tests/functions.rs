@@ -10,9 +10,7 @@ use millstream_function::{ComponentStore, Functions, Logs, Ports, TopicComponent
 use millstream_record::{Columns, Outcome};
 use millstream_runtime::Runtime;
 use millstream_schema::{MemorySchemas, SchemaType};
-use millstream_task::{
-    Config, Deployment, DeploymentKey, DeploymentKind, DeploymentState, Host, State, Topics,
-};
+use millstream_task::{Config, Deployment, DeploymentKey, DeploymentKind, Host, State, Topics};
 use millstream_task_memory::{MemoryDeployments, MemoryTopics};
 use millstream_telemetry::{Metrics, catalogue};
 use millstream_types::internal_topics::COMPONENTS_TOPIC;
@@ -645,20 +643,7 @@ async fn functions_take_turns_when_memory_or_instances_are_short_and_lose_nothin
 async fn a_dry_run_has_an_outcome_per_record_and_writes_nothing() {
     let node = Node::start();
     let spec = json!({"component": node.upload("filter/filter.wasm").await, "inputs": ["events"], "outputs": ["large"]});
-    let state = DeploymentState::Running;
-    let draft = Deployment {
-        key: key("f"),
-        generation: 1,
-        restarts: 0,
-        state,
-        spec,
-        history: Vec::new(),
-        author: None,
-        pause_reason: None,
-        failure: None,
-        preferred_node: None,
-        spans: Vec::new(),
-    };
+    let draft = Deployment::new(key("f"), spec);
     let mut records = Columns::default();
     for value in [event(1, "700.5"), "not JSON".to_owned(), event(2, "1.5")] {
         records.push(1, None, Some(value.as_bytes()), []);

@@ -118,6 +118,24 @@ pub struct Author {
 impl Deployment {
     /// Maximum number of stored earlier generations.
     pub const HISTORY_MAX: usize = 10;
+
+    /// Creates the first generation, which runs and has no author.
+    #[must_use]
+    pub const fn new(key: DeploymentKey, spec: serde_json::Value) -> Self {
+        Self {
+            key,
+            generation: 1,
+            restarts: 0,
+            state: DeploymentState::Running,
+            spec,
+            history: Vec::new(),
+            author: None,
+            pause_reason: None,
+            failure: None,
+            preferred_node: None,
+            spans: Vec::new(),
+        }
+    }
 }
 
 /// Port to the stored deployments, which are in the metadata log.

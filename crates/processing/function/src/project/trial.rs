@@ -10,8 +10,7 @@ use millstream_record::Columns;
 use millstream_runtime::Runtime;
 use millstream_schema::MemorySchemas;
 use millstream_task::{
-    Deployment, DeploymentKey, DeploymentKind, DeploymentState, InputPartition, Rejection,
-    StatefulOperator,
+    Deployment, DeploymentKey, DeploymentKind, InputPartition, Rejection, StatefulOperator,
 };
 use millstream_task_memory::MemoryTopics;
 use millstream_telemetry::Metrics;
@@ -129,26 +128,16 @@ fn deployment(trial: &Trial, component: &str) -> Deployment {
     if outputs.is_empty() {
         outputs.extend((0..OUTPUTS).map(|index| index.to_string()));
     }
-    Deployment {
-        key: DeploymentKey {
-            kind: DeploymentKind::Function,
-            name: FUNCTION.to_owned(),
-        },
-        generation: 1,
-        restarts: 0,
-        state: DeploymentState::Running,
-        spec: json!({
-            "component": component, "settings": trial.settings, "on_error": "skip",
-            "inputs": inputs, "outputs": outputs, "tables": tables,
-            "state": trial.state, "http": trial.http,
-        }),
-        history: Vec::new(),
-        spans: Default::default(),
-        author: None,
-        pause_reason: None,
-        failure: None,
-        preferred_node: None,
-    }
+    let key = DeploymentKey {
+        kind: DeploymentKind::Function,
+        name: FUNCTION.to_owned(),
+    };
+    let spec = json!({
+        "component": component, "settings": trial.settings, "on_error": "skip",
+        "inputs": inputs, "outputs": outputs, "tables": tables,
+        "state": trial.state, "http": trial.http,
+    });
+    Deployment::new(key, spec)
 }
 
 struct Run {

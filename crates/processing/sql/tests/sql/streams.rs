@@ -4,28 +4,17 @@ use crate::harness::{FLIGHTS, Harness, flights};
 use millstream_record::Columns;
 use millstream_sql::{Error, StreamKind, StreamSpec};
 use millstream_task::{
-    Deployment, DeploymentKey, DeploymentKind, DeploymentState, ErrorPolicy, Kind, Outcome, Topics,
+    Deployment, DeploymentKey, DeploymentKind, ErrorPolicy, Kind, Outcome, Topics,
 };
 use millstream_types::ErrorKind;
 use serde_json::{Value, json};
 
 pub fn deployment(spec: &StreamSpec) -> Deployment {
-    Deployment {
-        key: DeploymentKey {
-            kind: DeploymentKind::Stream,
-            name: spec.name.clone(),
-        },
-        generation: 1,
-        restarts: 0,
-        state: DeploymentState::Running,
-        spec: serde_json::to_value(spec).expect("json"),
-        history: Vec::new(),
-        author: None,
-        pause_reason: None,
-        failure: None,
-        preferred_node: None,
-        spans: Vec::new(),
-    }
+    let key = DeploymentKey {
+        kind: DeploymentKind::Stream,
+        name: spec.name.clone(),
+    };
+    Deployment::new(key, serde_json::to_value(spec).expect("json"))
 }
 
 /// Runs a stream on the first partition of its input.

@@ -30,19 +30,7 @@ pub(crate) fn check_name(key: &DeploymentKey) -> Result<(), Error> {
 /// Returns the first generation of a deployment, or the next one. A paused deployment stays paused.
 pub(crate) fn deploy(current: Option<&Deployment>, key: DeploymentKey, spec: Value) -> Deployment {
     let Some(current) = current else {
-        return Deployment {
-            key,
-            generation: 1,
-            restarts: 0,
-            state: DeploymentState::Running,
-            spec,
-            history: Vec::new(),
-            author: None,
-            pause_reason: None,
-            failure: None,
-            preferred_node: None,
-            spans: Vec::new(),
-        };
+        return Deployment::new(key, spec);
     };
     let mut next = current.clone();
     next.generation += 1;

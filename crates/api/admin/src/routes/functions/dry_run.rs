@@ -11,7 +11,7 @@ use axum::{Extension, Json};
 use millstream_access::{Caller, Right, Transfer};
 use millstream_operations::{Decode, Decoder};
 use millstream_record::Outcome;
-use millstream_task::{Deployment, DeploymentKey, DeploymentKind, DeploymentState, Error};
+use millstream_task::{Deployment, DeploymentKey, DeploymentKind, Error};
 use millstream_types::ErrorKind;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -83,20 +83,7 @@ async fn test(
         .records()
         .newest(&topic, count, INPUT_BYTES_MAX)
         .await?;
-    let state = DeploymentState::Running;
-    let draft = Deployment {
-        key,
-        generation: 1,
-        restarts: 0,
-        state,
-        spec,
-        history: Vec::new(),
-        author: None,
-        pause_reason: None,
-        failure: None,
-        preferred_node: None,
-        spans: Vec::new(),
-    };
+    let draft = Deployment::new(key, spec);
     let functions = components(&node)?;
     let run = tokio::select! {
         run = functions.dry_run(&draft, &topic, &records) => run?,
