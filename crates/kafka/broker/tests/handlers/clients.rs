@@ -1,5 +1,6 @@
 //! Tests of client quotas and client metrics.
 
+use crate::configs::set;
 use crate::fetching::{fetch, only};
 use crate::node::{Node, batch, produce};
 use bytes::Bytes;
@@ -10,14 +11,11 @@ use kafka_protocol::messages::create_partitions_request::{
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::describe_client_quotas_request::ComponentData;
-use kafka_protocol::messages::incremental_alter_configs_request::{
-    AlterConfigsResource, AlterableConfig,
-};
 use kafka_protocol::messages::{
     AlterClientQuotasRequest, ApiVersionsRequest, BrokerId, CreatePartitionsRequest,
     CreateTopicsRequest, DeleteTopicsRequest, DescribeClientQuotasRequest,
-    GetTelemetrySubscriptionsRequest, IncrementalAlterConfigsRequest, ListGroupsRequest,
-    OffsetCommitRequest, PushTelemetryRequest, TopicName, offset_commit_request,
+    GetTelemetrySubscriptionsRequest, ListGroupsRequest, OffsetCommitRequest, PushTelemetryRequest,
+    TopicName, offset_commit_request,
 };
 use kafka_protocol::protocol::StrBytes;
 use millstream_protocol::ResponseError;
@@ -48,21 +46,16 @@ async fn set_quota(
         .error_code
 }
 
+async fn limit_client(node: &Node, client_id: &'static str, key: &'static str, value: f64) {
+    let code = set_quota(node, "client-id", Some(client_id), key, value).await;
+    assert_eq!(code, 0);
+}
+
 #[tokio::test(start_paused = true)]
 async fn producer_above_its_quota_is_throttled() {
     let node = Node::start().await;
     node.topic("t", 1, &[]).await;
-    assert_eq!(
-        set_quota(
-            &node,
-            "client-id",
-            Some("test"),
-            "producer_byte_rate",
-            1_000.0
-        )
-        .await,
-        0
-    );
+    limit_client(&node, "test", "producer_byte_rate", 1_000.0).await;
     let big = "x".repeat(20_000);
     let answer = node
         .ask(9, &produce("t", 0, Some(batch(&[&big])), -1))
@@ -95,17 +88,7 @@ async fn lagging_consumer_is_limited_to_its_quota() {
     for _ in 0..100 {
         node.produce("t", batch(&[&"x".repeat(1_000)])).await;
     }
-    assert_eq!(
-        set_quota(
-            &node,
-            "client-id",
-            Some("test"),
-            "consumer_byte_rate",
-            1_000.0
-        )
-        .await,
-        0
-    );
+    limit_client(&node, "test", "consumer_byte_rate", 1_000.0).await;
     let begun = tokio::time::Instant::now();
     let mut bytes = 0;
     for _ in 0..20 {
@@ -127,10 +110,7 @@ async fn lagging_consumer_is_limited_to_its_quota() {
 async fn other_client_ids_are_not_throttled() {
     let node = Node::start().await;
     node.topic("t", 1, &[]).await;
-    assert_eq!(
-        set_quota(&node, "client-id", Some("other"), "producer_byte_rate", 1.0).await,
-        0
-    );
+    limit_client(&node, "other", "producer_byte_rate", 1.0).await;
     let answer = node.ask(9, &produce("t", 0, Some(batch(&["a"])), -1)).await;
     assert_eq!(answer.throttle_time_ms, 0);
 }
@@ -155,17 +135,7 @@ async fn partition_mutations_over_the_quota_are_throttled() {
     let near =
         |seconds: i32, exported: i32| (seconds * 1_000 - 200..=seconds * 1_000).contains(&exported);
     let node = Node::start().await;
-    assert_eq!(
-        set_quota(
-            &node,
-            "client-id",
-            Some("test"),
-            "controller_mutation_rate",
-            1.0
-        )
-        .await,
-        0
-    );
+    limit_client(&node, "test", "controller_mutation_rate", 1.0).await;
     // The bucket holds eleven tokens. A single request may exceed that.
     assert_eq!(create(&node, 7, "a", 20).await, (0, 0));
     let (code, wait) = create(&node, 7, "b", 1).await;
@@ -207,17 +177,7 @@ async fn partition_mutations_over_the_quota_are_throttled() {
 async fn unplaceable_partitions_count_against_the_quota() {
     let node = Node::start().await;
     node.topic("a", 1, &[]).await;
-    assert_eq!(
-        set_quota(
-            &node,
-            "client-id",
-            Some("test"),
-            "controller_mutation_rate",
-            1.0
-        )
-        .await,
-        0
-    );
+    limit_client(&node, "test", "controller_mutation_rate", 1.0).await;
     let nowhere = CreatePartitionsAssignment::default().with_broker_ids(vec![BrokerId(9)]);
     let grow = CreatePartitionsTopic::default()
         .with_name(TopicName("a".into()))
@@ -242,17 +202,7 @@ async fn unplaceable_partitions_count_against_the_quota() {
 #[tokio::test(start_paused = true)]
 async fn old_client_over_the_mutation_quota_is_only_throttled() {
     let node = Node::start().await;
-    assert_eq!(
-        set_quota(
-            &node,
-            "client-id",
-            Some("test"),
-            "controller_mutation_rate",
-            1.0
-        )
-        .await,
-        0
-    );
+    limit_client(&node, "test", "controller_mutation_rate", 1.0).await;
     let (code, wait) = create(&node, 5, "a", 20).await;
     assert!(
         code == 0 && (8_800..=9_000).contains(&wait),
@@ -326,15 +276,7 @@ async fn quotas_are_described_by_a_filter() {
 }
 
 async fn subscribe(node: &Node, option: &'static str, value: &'static str) -> i16 {
-    let config = AlterableConfig::default()
-        .with_name(option.into())
-        .with_value(Some(value.into()));
-    let resource = AlterConfigsResource::default()
-        .with_resource_type(16)
-        .with_resource_name("all".into())
-        .with_configs(vec![config]);
-    let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-    node.ask(1, &request).await.responses[0].error_code
+    set(node, 16, "all", option, value).await
 }
 
 /// Returns a gauge `a.b` with value 2.5 as OpenTelemetry protobuf.

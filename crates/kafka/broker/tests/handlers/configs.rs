@@ -17,7 +17,7 @@ use millstream_protocol::ResponseError as E;
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
 const LOGGERS: i8 = 8;
-const GROUP: i8 = 32;
+pub const GROUP: i8 = 32;
 const SET: i8 = 0;
 const DELETE: i8 = 1;
 const APPEND: i8 = 2;
@@ -75,6 +75,11 @@ async fn alter_all(node: &Node, resources: Vec<AlterConfigsResource>) -> Vec<i16
 
 async fn alter(node: &Node, kind: i8, name: &str, changes: &[(&str, i8, Option<&str>)]) -> i16 {
     alter_all(node, vec![resource(kind, name, changes)]).await[0]
+}
+
+/// Sets one option, and returns the error code.
+pub async fn set(node: &Node, kind: i8, name: &str, option: &str, value: &str) -> i16 {
+    alter(node, kind, name, &[(option, SET, Some(value))]).await
 }
 
 #[tokio::test(start_paused = true)]
@@ -137,16 +142,7 @@ async fn broker_options_include_topic_defaults() {
         E::InvalidRequest.code()
     );
     assert_eq!(describe(&node, BROKER, "").await.configs.len(), 0);
-    assert_eq!(
-        alter(
-            &node,
-            BROKER,
-            "",
-            &[("log.retention.ms", SET, Some("7000"))]
-        )
-        .await,
-        0
-    );
+    assert_eq!(set(&node, BROKER, "", "log.retention.ms", "7000").await, 0);
     assert_eq!(describe(&node, BROKER, "").await.configs.len(), 1);
     node.topic("t", 1, &[]).await;
     let inherited = describe(&node, TOPIC, "t").await;
@@ -159,7 +155,7 @@ async fn broker_options_include_topic_defaults() {
     );
     for fixed in ["num.partitions", "node.id"] {
         assert_eq!(
-            alter(&node, BROKER, "", &[(fixed, SET, Some("7"))]).await,
+            set(&node, BROKER, "", fixed, "7").await,
             E::InvalidRequest.code(),
             "{fixed}"
         );
@@ -170,7 +166,7 @@ async fn broker_options_include_topic_defaults() {
         );
     }
     assert_eq!(
-        alter(&node, BROKER, "", &[("num.partition", SET, Some("7"))]).await,
+        set(&node, BROKER, "", "num.partition", "7").await,
         E::InvalidConfig.code()
     );
     assert_eq!(
@@ -178,17 +174,11 @@ async fn broker_options_include_topic_defaults() {
         E::InvalidConfig.code()
     );
     assert_eq!(
-        alter(&node, BROKER, "2", &[("log.retention.ms", SET, Some("7"))]).await,
+        set(&node, BROKER, "2", "log.retention.ms", "7").await,
         E::InvalidRequest.code()
     );
     assert_eq!(
-        alter(
-            &node,
-            BROKER,
-            "",
-            &[("log.retention.ms", SET, Some("soon"))]
-        )
-        .await,
+        set(&node, BROKER, "", "log.retention.ms", "soon").await,
         E::InvalidRequest.code()
     );
 }
@@ -197,12 +187,9 @@ async fn broker_options_include_topic_defaults() {
 async fn a_listener_has_options_of_its_own() {
     let node = Node::with(&[("max.connections", "9")]).await;
     let own = "listener.name.plaintext.max.connections";
-    assert_eq!(alter(&node, BROKER, "", &[(own, SET, Some("7"))]).await, 0);
-    assert_eq!(alter(&node, BROKER, "1", &[(own, SET, Some("5"))]).await, 0);
-    assert_eq!(
-        alter(&node, BROKER, "", &[("max.connections", SET, Some("8"))]).await,
-        0
-    );
+    assert_eq!(set(&node, BROKER, "", own, "7").await, 0);
+    assert_eq!(set(&node, BROKER, "1", own, "5").await, 0);
+    assert_eq!(set(&node, BROKER, "", "max.connections", "8").await, 0);
     let reported = |result: DescribeConfigsResult| {
         let reported = config(&result, own);
         let synonyms = reported.synonyms.iter().map(|one| {
@@ -252,7 +239,7 @@ async fn a_listener_has_options_of_its_own() {
         ("ssl.keystore.location", "a.pem", option),
     ] {
         assert_eq!(
-            alter(&node, BROKER, "1", &[(name, SET, Some(value))]).await,
+            set(&node, BROKER, "1", name, value).await,
             code.code(),
             "{name}"
         );
@@ -265,26 +252,8 @@ async fn a_listener_has_options_of_its_own() {
 async fn per_broker_value_overrides_the_cluster_default() {
     let node = Node::start().await;
     node.topic("t", 1, &[]).await;
-    assert_eq!(
-        alter(
-            &node,
-            BROKER,
-            "",
-            &[("log.retention.ms", SET, Some("7000"))]
-        )
-        .await,
-        0
-    );
-    assert_eq!(
-        alter(
-            &node,
-            BROKER,
-            "1",
-            &[("log.retention.ms", SET, Some("8000"))]
-        )
-        .await,
-        0
-    );
+    assert_eq!(set(&node, BROKER, "", "log.retention.ms", "7000").await, 0);
+    assert_eq!(set(&node, BROKER, "1", "log.retention.ms", "8000").await, 0);
     let inherited = describe(&node, TOPIC, "t").await;
     let retention = config(&inherited, "retention.ms");
     assert_eq!(
@@ -365,7 +334,7 @@ async fn options_are_changed_one_by_one() {
         );
     }
     assert_eq!(
-        alter(&node, TOPIC, "no", &[("retention.ms", SET, Some("1"))]).await,
+        set(&node, TOPIC, "no", "retention.ms", "1").await,
         E::UnknownTopicOrPartition.code()
     );
 }
@@ -433,13 +402,7 @@ async fn non_list_option_is_reported_before_a_missing_name() {
     let node = Node::start().await;
     for kind in [TOPIC, GROUP] {
         assert_eq!(
-            alter(
-                &node,
-                kind,
-                "",
-                &[("share.session.timeout.ms", SET, Some("1"))]
-            )
-            .await,
+            set(&node, kind, "", "share.session.timeout.ms", "1").await,
             E::InvalidRequest.code()
         );
         assert_eq!(

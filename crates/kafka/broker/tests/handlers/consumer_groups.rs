@@ -1,5 +1,6 @@
 //! Tests of consumer protocol groups (KIP-848), from the view of clients and administrators.
 
+use crate::configs::{self, GROUP};
 use crate::node::{Node, topic_name};
 use bytes::Bytes;
 use kafka_protocol::messages::consumer_group_heartbeat_request::{
@@ -7,9 +8,6 @@ use kafka_protocol::messages::consumer_group_heartbeat_request::{
 };
 use kafka_protocol::messages::describe_configs_request::{
     DescribeConfigsRequest, DescribeConfigsResource,
-};
-use kafka_protocol::messages::incremental_alter_configs_request::{
-    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
 use kafka_protocol::messages::join_group_request::{JoinGroupRequest, JoinGroupRequestProtocol};
 use kafka_protocol::messages::offset_commit_request::{
@@ -24,7 +22,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use millstream_protocol::ResponseError as E;
 
-fn group() -> GroupId {
+pub fn group() -> GroupId {
     GroupId("g".into())
 }
 
@@ -39,7 +37,7 @@ fn join_heartbeat(member: &str) -> ConsumerGroupHeartbeatRequest {
 }
 
 /// Returns a node with topic "t" of two partitions and a loaded coordinator.
-async fn node() -> Node {
+pub async fn node() -> Node {
     let node = Node::start().await;
     node.topic("t", 2, &[]).await;
     node.ask(3, &FindCoordinatorRequest::default().with_key("g".into()))
@@ -265,21 +263,9 @@ async fn partitions_of_a_classic_member_are_not_reassigned_early() {
 #[tokio::test]
 async fn a_group_has_options_of_its_own() {
     let node = node().await;
-    let set = |value: &str| {
-        let config = AlterableConfig::default()
-            .with_name("consumer.heartbeat.interval.ms".into())
-            .with_value(Some(StrBytes::from_string(value.to_owned())));
-        let resource = AlterConfigsResource::default()
-            .with_resource_type(32)
-            .with_resource_name("g".into())
-            .with_configs(vec![config]);
-        IncrementalAlterConfigsRequest::default().with_resources(vec![resource])
-    };
-    assert_eq!(node.ask(1, &set("9000")).await.responses[0].error_code, 0);
-    assert_eq!(
-        node.ask(1, &set("90000")).await.responses[0].error_code,
-        E::InvalidConfig.code()
-    );
+    let set = |value| configs::set(&node, GROUP, "g", "consumer.heartbeat.interval.ms", value);
+    assert_eq!(set("9000").await, 0);
+    assert_eq!(set("90000").await, E::InvalidConfig.code());
     let resource = DescribeConfigsResource::default()
         .with_resource_type(32)
         .with_resource_name("g".into());

@@ -1,5 +1,7 @@
 //! Tests of share groups (KIP-932), from the view of members and administrators.
 
+use crate::configs::{GROUP, set};
+use crate::consumer_groups::{group, node};
 use crate::node::{Node, topic_name};
 use kafka_protocol::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestPartition,
@@ -15,9 +17,6 @@ use kafka_protocol::messages::describe_share_group_offsets_request::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup,
     DescribeShareGroupOffsetsRequestTopic,
 };
-use kafka_protocol::messages::incremental_alter_configs_request::{
-    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
-};
 use kafka_protocol::messages::share_group_heartbeat_request::ShareGroupHeartbeatRequest;
 use kafka_protocol::messages::{
     DeleteGroupsRequest, FindCoordinatorRequest, GroupId, ListGroupsRequest,
@@ -27,10 +26,6 @@ use kafka_protocol::protocol::StrBytes;
 use millstream_protocol::ResponseError as E;
 use millstream_protocol::messages as later;
 use millstream_types::TopicId;
-
-fn group() -> GroupId {
-    GroupId("g".into())
-}
 
 fn join_heartbeat(member: &str) -> ShareGroupHeartbeatRequest {
     ShareGroupHeartbeatRequest::default()
@@ -43,21 +38,6 @@ fn unchanged(epoch: i32) -> ShareGroupHeartbeatRequest {
     join_heartbeat("m")
         .with_subscribed_topic_names(None)
         .with_member_epoch(epoch)
-}
-
-/// Returns a node with topic "t" of two partitions and a loaded coordinator.
-async fn node() -> Node {
-    let node = Node::start().await;
-    node.topic("t", 2, &[]).await;
-    node.ask(3, &FindCoordinatorRequest::default().with_key("g".into()))
-        .await;
-    for _ in 0..1_000 {
-        if node.ask(0, &ListGroupsRequest::default()).await.error_code == 0 {
-            return node;
-        }
-        tokio::task::yield_now().await;
-    }
-    panic!("groups were not loaded");
 }
 
 /// Returns start offset, lag and error code of the partitions of "t".
@@ -279,16 +259,6 @@ async fn a_share_partition_has_a_coordinator() {
 #[tokio::test]
 async fn a_share_group_has_options_of_its_own() {
     let node = node().await;
-    let set = |name: &'static str, value: &str| {
-        let config = AlterableConfig::default()
-            .with_name(name.into())
-            .with_value(Some(StrBytes::from_string(value.to_owned())));
-        let resource = AlterConfigsResource::default()
-            .with_resource_type(32)
-            .with_resource_name("g".into())
-            .with_configs(vec![config]);
-        IncrementalAlterConfigsRequest::default().with_resources(vec![resource])
-    };
     for (name, value, code) in [
         ("share.heartbeat.interval.ms", "9000", 0),
         ("share.auto.offset.reset", "by_duration:PT1H", 0),
@@ -305,7 +275,7 @@ async fn a_share_group_has_options_of_its_own() {
         ("share.isolation.level", "none", E::InvalidConfig.code()),
     ] {
         assert_eq!(
-            node.ask(1, &set(name, value)).await.responses[0].error_code,
+            set(&node, GROUP, "g", name, value).await,
             code,
             "{name}={value}"
         );
