@@ -10,7 +10,7 @@ use millstream_connect::ConnectorTypes;
 use millstream_connect::testing::{TestNode, key, merged, until_state};
 use millstream_connector_http::{HttpSink, HttpSource};
 use millstream_runtime::Runtime;
-use millstream_task::{DeploymentKey, Host, State};
+use millstream_task::{DeploymentKey, DeploymentStatus, Host, State};
 use millstream_task_memory::Operation;
 use millstream_types::ErrorKind;
 use reqwest::Client;
@@ -59,6 +59,10 @@ impl Node {
             node,
             runtime: Runtime::real(),
         }
+    }
+
+    fn status(&self) -> DeploymentStatus {
+        self.host.deployment_status(&key()).unwrap()
     }
 
     /// Deploys a source and waits until it listens.
@@ -283,10 +287,7 @@ async fn events_are_acknowledged_only_after_their_append() {
             .starts_with("event 1: "),
         "{answer}"
     );
-    assert_eq!(
-        node.host.deployment_status(&key()).unwrap().state,
-        State::Running
-    );
+    assert_eq!(node.status().state, State::Running);
 }
 
 #[tokio::test]
@@ -297,13 +298,7 @@ async fn a_port_in_use_is_retried() {
     let spec = json!({"type": "http-source", "topics": ["t"], "settings": {"listen": address}});
     node.host.deploy(key(), spec).await.unwrap();
     until_state(&node.host, State::Retrying).await;
-    let message = node
-        .host
-        .deployment_status(&key())
-        .unwrap()
-        .error
-        .unwrap()
-        .message;
+    let message = node.status().error.unwrap().message;
     assert!(
         message.starts_with(&format!("could not listen on {address}")),
         "{message}"

@@ -169,7 +169,7 @@ async fn only_unaccepted_requests_are_retried() {
     sink(&node, &url, json!({"batch_max": 2}), "fail").await;
     until("all is committed", || node.committed() == Some(3)).await;
     assert_eq!(receiver.bodies(), ["[1,2]", "[3]"]);
-    let status = node.host.deployment_status(&key()).unwrap();
+    let status = node.status();
     assert!(
         status
             .last_error
@@ -234,14 +234,7 @@ async fn a_slow_idempotent_receiver_gets_no_duplicates() {
     until("all is committed", || node.committed() == Some(5)).await;
     assert_eq!(receiver.bodies(), ["[1,2]", "[3,4]", "[5]"]);
     assert!(*receiver.requests.lock() >= 6, "every request was retried");
-    assert_eq!(
-        node.host
-            .deployment_status(&key())
-            .unwrap()
-            .counts
-            .records_failed,
-        0
-    );
+    assert_eq!(node.status().counts.records_failed, 0);
 }
 
 #[tokio::test]
@@ -269,27 +262,14 @@ async fn requests_that_the_receiver_has_from_an_earlier_run_are_no_failures() {
     produce(&node, &["50"]).await;
     until("all is committed", || node.committed() == Some(51)).await;
     assert_eq!(numbers(&receiver), (0..51).collect::<Vec<_>>());
-    let notices = node
-        .host
-        .deployment_status(&key())
-        .unwrap()
-        .tasks
-        .remove(0)
-        .notices;
+    let notices = node.status().tasks.remove(0).notices;
     assert!(
         notices[0]
             .message
             .contains("got status 409 and counts as delivered"),
         "{notices:?}"
     );
-    assert_eq!(
-        node.host
-            .deployment_status(&key())
-            .unwrap()
-            .counts
-            .records_failed,
-        0
-    );
+    assert_eq!(node.status().counts.records_failed, 0);
 }
 
 #[tokio::test]
@@ -357,7 +337,7 @@ async fn a_wrong_connection_or_a_metadata_service_stops_the_sink_without_a_secre
         produce(&node, &["1"]).await;
         sink(&node, &url, settings, "fail").await;
         until_state(&node.host, State::Failed).await;
-        let status = node.host.deployment_status(&key()).unwrap();
+        let status = node.status();
         let message = status.error.unwrap().message;
         assert!(message.contains(words), "{message}");
     }
@@ -419,9 +399,7 @@ async fn retry_after_is_respected() {
     *receiver.retry_after.lock() = Some("600".to_owned());
     sink(&node, &url, json!({}), "fail").await;
     let message = || {
-        node.host
-            .deployment_status(&key())
-            .unwrap()
+        node.status()
             .error
             .map(|error| error.message)
             .unwrap_or_default()
@@ -451,14 +429,7 @@ async fn single_requests_carry_values_unchanged() {
     .await;
     until("all is committed", || node.committed() == Some(3)).await;
     assert_eq!(receiver.bodies(), ["a b", "c"]);
-    assert_eq!(
-        node.host
-            .deployment_status(&key())
-            .unwrap()
-            .counts
-            .records_failed,
-        1
-    );
+    assert_eq!(node.status().counts.records_failed, 1);
 }
 
 #[tokio::test]
@@ -470,15 +441,7 @@ async fn a_wrong_address_stops_the_sink_and_an_unreachable_one_is_retried() {
     receiver.next.lock().push_back(401);
     sink(&node, &url, json!({}), "skip").await;
     until_state(&node.host, State::Failed).await;
-    assert_eq!(
-        node.host
-            .deployment_status(&key())
-            .unwrap()
-            .error
-            .unwrap()
-            .kind,
-        ErrorKind::Unauthorized
-    );
+    assert_eq!(node.status().error.unwrap().kind, ErrorKind::Unauthorized);
     let nobody = free_port().await;
     sink(
         &node,
@@ -488,13 +451,7 @@ async fn a_wrong_address_stops_the_sink_and_an_unreachable_one_is_retried() {
     )
     .await;
     until_state(&node.host, State::Retrying).await;
-    let message = node
-        .host
-        .deployment_status(&key())
-        .unwrap()
-        .error
-        .unwrap()
-        .message;
+    let message = node.status().error.unwrap().message;
     assert!(
         message.contains("Connection refused") && !message.contains("t0ken"),
         "{message}"
@@ -588,11 +545,5 @@ async fn a_topic_that_is_named_twice_is_sent_once() {
     let spec = json!({"type": "http-sink", "topics": ["t", "t"], "settings": {"url": url}});
     node.host.deploy(key(), spec).await.unwrap();
     until("all is committed", || node.committed() == Some(1)).await;
-    assert_eq!(
-        (
-            node.host.deployment_status(&key()).unwrap().tasks.len(),
-            receiver.bodies().len()
-        ),
-        (1, 1)
-    );
+    assert_eq!((node.status().tasks.len(), receiver.bodies().len()), (1, 1));
 }

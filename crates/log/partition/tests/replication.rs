@@ -66,10 +66,7 @@ async fn followers_have_all_acknowledged_records() {
 #[tokio::test(start_paused = true)]
 async fn records_that_the_new_leader_does_not_have_are_removed() {
     let cluster = Cluster::start(&[A, B], &[]).await;
-    cluster
-        .append(A, batch(&["both"]), Acks::All)
-        .await
-        .unwrap();
+    cluster.produce(A, &["both"]).await;
     cluster.cut(B, A);
     for value in ["lost 1", "lost 2"] {
         cluster
@@ -91,27 +88,18 @@ async fn records_that_the_new_leader_does_not_have_are_removed() {
 #[tokio::test(start_paused = true)]
 async fn leaders_that_appended_nothing_hold_up_no_follower() {
     let cluster = Cluster::start(&[A, B], &[]).await;
-    cluster
-        .append(A, batch(&["first"]), Acks::All)
-        .await
-        .unwrap();
+    cluster.produce(A, &["first"]).await;
     for leader in [B, A, B, A, B] {
         cluster.elect(leader, &[A, B]).await;
     }
-    cluster
-        .append(B, batch(&["second"]), Acks::All)
-        .await
-        .unwrap();
+    cluster.produce(B, &["second"]).await;
     cluster.equal(T).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_late_fetch_makes_the_current_session_name_its_position_again() {
     let cluster = Cluster::start(&[A, B], &[]).await;
-    cluster
-        .append(A, batch(&["copied"]), Acks::All)
-        .await
-        .unwrap();
+    cluster.produce(A, &["copied"]).await;
     let leader = cluster.on(A, T);
     let session = ChangedPartitions::default();
     leader.observe(&session);
@@ -319,19 +307,13 @@ async fn a_compacted_log_is_copied_with_its_gaps() {
 async fn records_that_the_leader_deletes_are_deleted_on_followers() {
     let cluster = Cluster::start(&[A, B], &[("segment.bytes", "300")]).await;
     for _ in 0..20 {
-        cluster
-            .append(A, batch(&["a", "b", "c"]), Acks::All)
-            .await
-            .unwrap();
+        cluster.produce(A, &["a", "b", "c"]).await;
     }
     assert_eq!(
         cluster.on(A, T).delete_records(Offset(31)).await.unwrap(),
         Offset(31)
     );
-    cluster
-        .append(A, batch(&["wakes the follower"]), Acks::All)
-        .await
-        .unwrap();
+    cluster.produce(A, &["wakes the follower"]).await;
     cluster.equal(T).await;
     assert_eq!(cluster.on(B, T).bounds().log_start, Offset(31));
     assert_eq!(
@@ -348,10 +330,7 @@ async fn a_follower_leaves_offloaded_records_to_cold_storage() {
     )
     .await;
     for _ in 0..20 {
-        cluster
-            .append(A, batch(&["a", "b", "c"]), Acks::All)
-            .await
-            .unwrap();
+        cluster.produce(A, &["a", "b", "c"]).await;
     }
     assert!(
         cluster
@@ -361,10 +340,7 @@ async fn a_follower_leaves_offloaded_records_to_cold_storage() {
             .unwrap()
             > 0
     );
-    cluster
-        .append(A, batch(&["wakes the follower"]), Acks::All)
-        .await
-        .unwrap();
+    cluster.produce(A, &["wakes the follower"]).await;
     let dropped = cluster.on(A, T).bounds().local_start;
     until("the follower knows what its leader dropped", || async {
         cluster.on(B, T).leader_local_start() == dropped
@@ -380,7 +356,7 @@ async fn a_follower_leaves_offloaded_records_to_cold_storage() {
 #[tokio::test(start_paused = true)]
 async fn a_follower_that_is_too_far_behind_begins_at_the_leaders_log_start() {
     let mut cluster = Cluster::start(&[A, B], &[("segment.bytes", "300")]).await;
-    cluster.append(A, batch(&["old"]), Acks::All).await.unwrap();
+    cluster.produce(A, &["old"]).await;
     cluster.stop(B).await;
     cluster.elect(A, &[A]).await;
     for _ in 0..20 {
@@ -400,10 +376,7 @@ async fn a_follower_that_is_too_far_behind_begins_at_the_leaders_log_start() {
 async fn damaged_answers_are_fetched_again() {
     let cluster = Cluster::start(&[A, B], &[]).await;
     *cluster.world().damaged_answers.lock() = 2;
-    cluster
-        .append(A, batch(&["sound"]), Acks::All)
-        .await
-        .unwrap();
+    cluster.produce(A, &["sound"]).await;
     cluster.equal(T).await;
     assert_eq!(*cluster.world().damaged_answers.lock(), 0);
     split(content(&cluster.on(B, T)).await).unwrap()[0]
@@ -427,10 +400,7 @@ async fn a_broken_disk_of_one_replica_concerns_no_other() {
         .await
         .unwrap();
     for _ in 0..20 {
-        cluster
-            .append(A, batch(&["copied"]), Acks::All)
-            .await
-            .unwrap();
+        cluster.produce(A, &["copied"]).await;
     }
     assert_eq!(cluster.on(B, U).bounds().log_end, Offset(0));
     until("the replica is offline", || async {
@@ -454,10 +424,7 @@ async fn a_broken_disk_of_one_replica_concerns_no_other() {
 async fn a_disk_that_returns_without_its_newest_records_does_not_lead() {
     for fault in [Fault::Missing, Fault::WriteError] {
         let cluster = Cluster::start(&[A, B], &[]).await;
-        cluster
-            .append(A, batch(&["acknowledged"]), Acks::All)
-            .await
-            .unwrap();
+        cluster.produce(A, &["acknowledged"]).await;
         cluster.disk(A).set_fault(Some(fault));
         cluster.partitions(A).reopen_failed_now().await;
         cluster.disk(A).crash(|_| 0);
@@ -478,10 +445,7 @@ async fn a_full_disk_moves_all_leaders_until_it_has_ample_room() {
         [T, U].map(|id| cluster.state(id).isr) == [[B], [B]]
     })
     .await;
-    cluster
-        .append(B, batch(&["served"]), Acks::All)
-        .await
-        .unwrap();
+    cluster.produce(B, &["served"]).await;
     cluster.disk(A).set_fault(Some(Fault::NearlyFull(1 << 20)));
     tokio::time::sleep(Duration::from_secs(20)).await;
     assert_eq!(
@@ -521,10 +485,7 @@ async fn a_restarted_follower_resumes() {
 async fn deleted_files_of_a_follower_are_copied_again() {
     let mut cluster = Cluster::start(&[A, B], &[("segment.bytes", "300")]).await;
     for _ in 0..20 {
-        cluster
-            .append(A, batch(&["a", "b", "c"]), Acks::All)
-            .await
-            .unwrap();
+        cluster.produce(A, &["a", "b", "c"]).await;
     }
     let second = cluster.on(B, T).log().segment_bases(Offset(1))[0];
     cluster.stop(B).await;
@@ -546,10 +507,7 @@ async fn deleted_files_of_a_follower_are_copied_again() {
 #[tokio::test(start_paused = true)]
 async fn a_broker_whose_image_is_old_keeps_its_replicas() {
     let mut cluster = Cluster::start(&[A], &[]).await;
-    cluster
-        .append(A, batch(&["kept"]), Acks::All)
-        .await
-        .unwrap();
+    cluster.produce(A, &["kept"]).await;
     cluster.kill(A).await;
     cluster.run_behind(A).await;
     assert_eq!(values(&content(&cluster.on(A, T)).await), ["kept"]);
@@ -618,10 +576,7 @@ async fn a_disk_that_does_not_answer_delays_no_failover() {
     })
     .await;
     cluster.elect(B, &[A, B]).await;
-    cluster
-        .append(B, batch(&["served"]), Acks::All)
-        .await
-        .unwrap();
+    cluster.produce(B, &["served"]).await;
     assert!(cluster.partitions(B).get(NEW).is_err());
     disk.is_released.send_replace(true);
     cluster.equal(NEW).await;
@@ -630,10 +585,7 @@ async fn a_disk_that_does_not_answer_delays_no_failover() {
 #[tokio::test(start_paused = true)]
 async fn a_replica_is_deleted_when_it_is_assigned_to_others_only() {
     let cluster = Cluster::start(&[A, B, C], &[]).await;
-    cluster
-        .append(A, batch(&["value"]), Acks::All)
-        .await
-        .unwrap();
+    cluster.produce(A, &["value"]).await;
     cluster.reassign(T, &[A, C]);
     until("the replica is closed", || async {
         cluster.partitions(B).get(T).is_err()

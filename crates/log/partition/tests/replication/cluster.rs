@@ -1,5 +1,6 @@
 //! Several brokers in one process with one image, connected by links that can be cut.
 
+use crate::node::batch;
 use async_trait::async_trait;
 use bytes::Bytes;
 use millstream_metadata::{
@@ -338,6 +339,11 @@ impl Cluster {
             ..AppendOptions::new(Origin::Client)
         };
         self.on(broker, T).append(vec![batch], options).await
+    }
+
+    /// Appends one batch with `acks=all`, which must succeed.
+    pub async fn produce(&self, broker: BrokerId, values: &[&str]) {
+        self.append(broker, batch(values), Acks::All).await.unwrap();
     }
 
     /// Waits until all running brokers have the same log of a partition, byte for byte, and the

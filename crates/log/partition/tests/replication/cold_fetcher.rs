@@ -1,8 +1,6 @@
 //! Replicas that may be copied from an object store have their own connection to the leader.
 
 use super::cluster::{A, B, Cluster, T, U, until};
-use crate::node::batch;
-use millstream_replica::Acks;
 
 #[tokio::test(start_paused = true)]
 async fn a_slow_store_does_not_delay_replicas_in_sync() {
@@ -20,7 +18,7 @@ async fn a_slow_store_does_not_delay_replicas_in_sync() {
     *cluster.world().hanging.lock() = Some(U);
     cluster.heal();
     for _ in 0..3 {
-        cluster.append(A, batch(&["x"]), Acks::All).await.unwrap();
+        cluster.produce(A, &["x"]).await;
     }
     assert!(is_in_sync(T).await && !is_in_sync(U).await);
     *cluster.world().hanging.lock() = None;

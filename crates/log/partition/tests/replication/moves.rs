@@ -14,20 +14,14 @@ async fn a_throttled_replica_catches_up_with_a_faster_producer_and_never_delays_
     sleep(Duration::from_secs(1)).await;
     let value = "x".repeat(100_000);
     for _ in 0..30 {
-        cluster
-            .append(A, batch(&[&value]), Acks::All)
-            .await
-            .unwrap();
+        cluster.produce(A, &[&value]).await;
     }
     let begun = Instant::now();
     cluster.add_replica(T, B, 200_000);
     while !cluster.state(T).isr.contains(&B) {
         assert!(begun.elapsed() < Duration::from_secs(12));
         let sent = Instant::now();
-        cluster
-            .append(A, batch(&[&value]), Acks::All)
-            .await
-            .unwrap();
+        cluster.produce(A, &[&value]).await;
         assert!(sent.elapsed() < Duration::from_millis(200));
         sleep(Duration::from_millis(250)).await;
     }
@@ -54,7 +48,7 @@ async fn a_waiting_append_succeeds_if_its_leader_begins_the_next_epoch() {
 #[tokio::test(start_paused = true)]
 async fn a_replica_that_has_moved_is_deleted_at_the_next_start() {
     let mut cluster = Cluster::start(&[A, B], &[]).await;
-    cluster.append(A, batch(&["x"]), Acks::All).await.unwrap();
+    cluster.produce(A, &["x"]).await;
     cluster.stop(B).await;
     cluster.reassign(T, &[A]);
     cluster.run(B).await;

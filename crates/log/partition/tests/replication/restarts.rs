@@ -42,7 +42,7 @@ async fn filled(brokers: &[BrokerId], min_isr: &str) -> Cluster {
     )
     .await;
     for value in VALUES {
-        cluster.append(A, batch(&[value]), Acks::All).await.unwrap();
+        cluster.produce(A, &[value]).await;
     }
     tokio::time::sleep(Duration::from_millis(300)).await;
     cluster
@@ -192,10 +192,7 @@ async fn an_append_that_another_leader_replaced_is_not_acknowledged() {
     replaced.write();
     cluster.elect(B, &[B]).await;
     cluster.heal();
-    cluster
-        .append(B, batch(&["kept"]), Acks::All)
-        .await
-        .unwrap();
+    cluster.produce(B, &["kept"]).await;
     cluster.equal(T).await;
     cluster.elect(A, &[A, B]).await;
     assert!(replaced.done().await.is_err());
@@ -213,10 +210,7 @@ async fn a_topic_counts_as_synced_only_while_its_records_are_on_disk() {
             .is_some_and(|all| all.contains(&T.topic))
     };
     let unsynced = || [A, B].map(|broker| cluster.on(broker, T).log().unflushed_records());
-    cluster
-        .append(A, batch(&["before"]), Acks::All)
-        .await
-        .unwrap();
+    cluster.produce(A, &["before"]).await;
     assert!(!is_listed(A) && !is_listed(B));
     cluster.configure(T, "flush.messages", Some("1"));
     until("both brokers list the topic", || async {
@@ -224,10 +218,7 @@ async fn a_topic_counts_as_synced_only_while_its_records_are_on_disk() {
     })
     .await;
     assert_eq!(unsynced(), [0, 0]);
-    cluster
-        .append(A, batch(&["synced"]), Acks::All)
-        .await
-        .unwrap();
+    cluster.produce(A, &["synced"]).await;
     assert_eq!(unsynced(), [0, 0]);
     cluster.configure(T, "flush.messages", None);
     until("no broker lists the topic", || async {

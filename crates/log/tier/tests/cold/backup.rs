@@ -56,7 +56,7 @@ async fn a_segment_that_reaches_beyond_the_cut_ends_there() {
     let expected = harness.local().await;
     let cut = cut(&harness);
     harness.segments(2, 10).await;
-    harness.tier.offload(&harness.source).await.unwrap();
+    harness.offload().await;
     harness.tier.drop_local(&harness.source).await.unwrap();
     let saved = back_up(&harness, cut, None).await;
     assert!(restored(&harness, saved).await == expected);

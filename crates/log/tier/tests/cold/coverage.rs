@@ -82,7 +82,7 @@ async fn a_new_leader_with_an_old_manifest_finds_the_newer_one() {
 async fn a_local_segment_stays_if_its_copy_has_gone() {
     let harness = Harness::new(&[]).await;
     harness.segments(1, 10).await;
-    harness.tier.offload(&harness.source).await.unwrap();
+    harness.offload().await;
     harness.delete(".log").await;
     assert!(matches!(
         harness.tier.drop_local(&harness.source).await,

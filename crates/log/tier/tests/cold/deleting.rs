@@ -31,7 +31,7 @@ async fn reads_continue_after_local_retention() {
 async fn drop_local_removes_only_uploaded_segments() {
     let harness = Harness::new(&[]).await;
     harness.segments(2, 10).await;
-    harness.tier.offload(&harness.source).await.unwrap();
+    harness.offload().await;
     harness.segments(1, 10).await;
     let dropped = harness.tier.drop_local(&harness.source).await.unwrap();
     assert_eq!(harness.source.log.local_start(), Offset(60));
@@ -71,7 +71,7 @@ async fn retention_covers_the_store_and_moves_the_log_start() {
 async fn a_reader_reloads_a_stale_manifest() {
     let harness = Harness::new(&[("retention.ms", "1000")]).await;
     harness.segments(2, 10).await;
-    harness.tier.offload(&harness.source).await.unwrap();
+    harness.offload().await;
     let reader = harness.new_tier("other");
     reader.load(TOPIC, id()).await.unwrap();
     harness.tier.maintain(&harness.source).await.unwrap();
@@ -83,7 +83,7 @@ async fn a_reader_reloads_a_stale_manifest() {
 async fn records_deleted_by_request_are_gone_from_the_store_too() {
     let harness = Harness::new(&[]).await;
     harness.segments(3, 10).await;
-    harness.tier.offload(&harness.source).await.unwrap();
+    harness.offload().await;
     harness.source.log.delete_before(Offset(45)).await.unwrap();
     let tended = harness.tier.maintain(&harness.source).await.unwrap();
     assert_eq!(
@@ -104,7 +104,7 @@ async fn records_deleted_by_request_are_gone_from_the_store_too() {
 async fn deleting_a_topic_removes_only_its_objects() {
     let harness = Harness::new(&[]).await;
     harness.segments(2, 10).await;
-    harness.tier.offload(&harness.source).await.unwrap();
+    harness.offload().await;
     let mut other = harness.source.clone();
     other.topic = TopicDescription {
         name: "orders.v2".to_owned(),

@@ -20,7 +20,7 @@ async fn an_upload_that_fails_is_tried_again_within_the_round() {
         harness.segments(1, 10).await;
         let local = harness.local().await;
         harness.faults.puts(name, 2, fault);
-        harness.tier.offload(&harness.source).await.unwrap();
+        harness.offload().await;
         assert_eq!(
             read_all(&harness.tier, Offset(0), 1 << 20).await,
             local,
@@ -66,15 +66,7 @@ async fn rounds_back_off_after_a_failure_but_explicit_requests_do_not() {
             .segments,
         0
     );
-    assert_eq!(
-        harness
-            .tier
-            .offload(&harness.source)
-            .await
-            .unwrap()
-            .segments,
-        1
-    );
+    assert_eq!(harness.offload().await, 1);
     assert_eq!(harness.tier.status_of(id()).unwrap().error, None);
 }
 
@@ -83,7 +75,7 @@ async fn a_manifest_whose_answer_was_lost_counts() {
     let harness = Harness::new(&[]).await;
     harness.segments(1, 10).await;
     harness.faults.puts("manifest/", 1, Fault::LoseAnswer);
-    harness.tier.offload(&harness.source).await.unwrap();
+    harness.offload().await;
     assert_eq!(harness.objects("/manifest/").await.len(), 1);
     assert_eq!(harness.tier.status_of(id()).unwrap().manifest, 1);
 }
@@ -92,7 +84,7 @@ async fn a_manifest_whose_answer_was_lost_counts() {
 async fn a_crash_between_upload_and_manifest_leaves_garbage_that_a_sweep_removes() {
     let harness = Harness::new(&[]).await;
     harness.segments(1, 10).await;
-    harness.tier.offload(&harness.source).await.unwrap();
+    harness.offload().await;
     harness.segments(1, 10).await;
     harness.faults.puts("manifest/", 1, Fault::Refuse);
     harness.tier.offload(&harness.source).await.unwrap_err();
@@ -125,7 +117,7 @@ async fn an_unavailable_store_recovers() {
     let harness = Harness::new(&[]).await;
     harness.segments(1, 10).await;
     let local = harness.local().await;
-    harness.tier.offload(&harness.source).await.unwrap();
+    harness.offload().await;
     let restarted = harness.new_tier("other");
     // Until the partition is registered, "not found" would make consumers reset their position.
     assert_eq!(
@@ -151,7 +143,7 @@ async fn a_damaged_download_is_retried() {
     let harness = Harness::new(&[]).await;
     harness.segments(1, 10).await;
     let local = harness.local().await;
-    harness.tier.offload(&harness.source).await.unwrap();
+    harness.offload().await;
     // Load the chunk index first.
     harness.tier.read(id(), Offset(0), 1).await.unwrap();
     let restarted = harness.new_tier("other");
@@ -166,7 +158,7 @@ async fn a_corrupt_object_is_refused_by_name() {
     for kind in [".log", ".chunks", "/manifest/"] {
         let harness = Harness::new(&[]).await;
         harness.segments(1, 10).await;
-        harness.tier.offload(&harness.source).await.unwrap();
+        harness.offload().await;
         let name = harness.damage(kind).await;
         let restarted = harness.new_tier("other");
         restarted.register(TOPIC, id());
@@ -184,7 +176,7 @@ async fn a_missing_object_is_refused_by_name() {
     use object_store::ObjectStoreExt;
     let harness = Harness::new(&[]).await;
     harness.segments(1, 10).await;
-    harness.tier.offload(&harness.source).await.unwrap();
+    harness.offload().await;
     let [name] = harness.objects(".log").await.try_into().unwrap();
     harness.store.delete(&name).await.unwrap();
     let error = harness.tier.read(id(), Offset(0), 1).await.unwrap_err();

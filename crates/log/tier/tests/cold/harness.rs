@@ -137,6 +137,11 @@ impl Harness {
         }
     }
 
+    /// Offloads the closed segments, and returns their number.
+    pub async fn offload(&self) -> usize {
+        self.tier.offload(&self.source).await.unwrap().segments
+    }
+
     /// Returns the whole local log.
     pub async fn local(&self) -> Vec<u8> {
         let log = &self.source.log;

@@ -40,7 +40,7 @@ async fn bytes_read_back_are_the_bytes_that_were_written() {
 async fn a_read_begins_with_the_batch_that_has_the_offset() {
     let harness = Harness::new(&[]).await;
     harness.segments(2, 20).await;
-    harness.tier.offload(&harness.source).await.unwrap();
+    harness.offload().await;
     for offset in 0..120 {
         let records = harness.tier.read(id(), Offset(offset), 1).await.unwrap();
         assert_eq!(
@@ -61,43 +61,19 @@ async fn active_and_uploaded_segments_are_not_uploaded() {
     let harness = Harness::new(&[]).await;
     harness.segments(2, 5).await;
     harness.append(5, 0).await;
-    assert_eq!(
-        harness
-            .tier
-            .offload(&harness.source)
-            .await
-            .unwrap()
-            .segments,
-        2
-    );
+    assert_eq!(harness.offload().await, 2);
     let puts = harness.tier.stats().puts;
-    assert_eq!(
-        harness
-            .tier
-            .offload(&harness.source)
-            .await
-            .unwrap()
-            .segments,
-        0
-    );
+    assert_eq!(harness.offload().await, 0);
     assert_eq!(harness.tier.stats().puts, puts);
     harness.source.log.roll().await.unwrap();
-    assert_eq!(
-        harness
-            .tier
-            .offload(&harness.source)
-            .await
-            .unwrap()
-            .segments,
-        1
-    );
+    assert_eq!(harness.offload().await, 1);
 }
 
 #[tokio::test]
 async fn only_sequential_reads_prefetch_chunks() {
     let harness = Harness::new(&[]).await;
     harness.segments(1, 400).await;
-    harness.tier.offload(&harness.source).await.unwrap();
+    harness.offload().await;
     let reader = harness.new_tier("other");
     reader.load(crate::harness::TOPIC, id()).await.unwrap();
     let before = reader.stats();
@@ -139,7 +115,7 @@ async fn large_logs_use_multipart_uploads() {
         .unwrap();
     harness.source.log.roll().await.unwrap();
     let local = harness.local().await;
-    harness.tier.offload(&harness.source).await.unwrap();
+    harness.offload().await;
     assert_eq!(read_all(&harness.tier, Offset(0), 1).await, local);
 }
 
@@ -150,7 +126,7 @@ async fn a_timestamp_is_found_in_any_segment() {
     harness.source.log.roll().await.unwrap();
     harness.append(20, 4).await;
     harness.source.log.roll().await.unwrap();
-    harness.tier.offload(&harness.source).await.unwrap();
+    harness.offload().await;
     let found = async |ms: i64| {
         harness
             .tier
@@ -188,7 +164,7 @@ async fn a_topic_is_recovered_from_the_bucket() {
         .unwrap();
     harness.source.log.roll().await.unwrap();
     let local = harness.local().await;
-    harness.tier.offload(&harness.source).await.unwrap();
+    harness.offload().await;
 
     let dir = tempfile::tempdir().unwrap();
     let tier = harness.new_tier("other");
@@ -266,7 +242,7 @@ async fn aborted_transactions_are_recovered_from_the_bucket() {
         harness.source.log.add_aborted(noted).await.unwrap();
         harness.source.log.roll().await.unwrap();
     }
-    harness.tier.offload(&harness.source).await.unwrap();
+    harness.offload().await;
     assert_eq!(
         harness.objects("txnindex").await.len(),
         2,

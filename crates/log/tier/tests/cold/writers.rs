@@ -55,7 +55,7 @@ async fn an_overtaken_writer_continues_from_the_newer_manifest() {
 async fn a_returning_leader_reads_the_manifest_again() {
     let harness = Harness::new(&[]).await;
     harness.segments(1, 10).await;
-    harness.tier.offload(&harness.source).await.unwrap();
+    harness.offload().await;
     harness.segments(2, 10).await;
     let other = harness.new_tier("other");
     other.offload(&harness.source).await.unwrap();
@@ -77,7 +77,7 @@ async fn a_stale_leader_is_fenced() {
         .assign_epoch(LeaderEpoch(3))
         .await
         .unwrap();
-    harness.tier.offload(&harness.source).await.unwrap();
+    harness.offload().await;
 
     let dir = tempfile::tempdir().unwrap();
     let log = open(
@@ -114,7 +114,7 @@ async fn a_stale_leader_is_fenced() {
 async fn a_log_that_lost_its_folder_is_refused() {
     let harness = Harness::new(&[]).await;
     harness.segments(2, 10).await;
-    harness.tier.offload(&harness.source).await.unwrap();
+    harness.offload().await;
     let dir = tempfile::tempdir().unwrap();
     let log_id = LogId {
         dir: dir.path().to_owned(),
@@ -141,7 +141,7 @@ async fn only_recent_manifests_are_kept() {
     let harness = Harness::new(&[]).await;
     for _ in 0..13 {
         harness.segments(1, 1).await;
-        harness.tier.offload(&harness.source).await.unwrap();
+        harness.offload().await;
     }
     let names = harness.objects("/manifest/").await;
     assert_eq!(names.len(), 10);

@@ -1,9 +1,9 @@
 //! Tests of dead letters that their topic refuses at first.
 
-use crate::harness::{Node, header, key, spec, state, until};
+use crate::harness::{Node, header, key, spec, state};
 use millstream_record::Columns;
 use millstream_task::{State, Topics};
-use millstream_types::{Offset, PartitionIndex, TopicPartition};
+use millstream_types::{PartitionIndex, TopicPartition};
 use serde_json::{Value, json};
 
 /// Returns a spec for each processing guarantee.
@@ -16,10 +16,7 @@ fn specs() -> [Value; 2] {
 }
 
 async fn all_done(node: &Node, end: i64) {
-    until("all is committed", || {
-        node.committed(0) == Some(Offset(end))
-    })
-    .await;
+    node.until_committed(end).await;
 }
 
 #[tokio::test(start_paused = true)]

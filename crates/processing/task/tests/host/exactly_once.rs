@@ -206,10 +206,7 @@ async fn a_commit_with_a_lost_response_is_detected() {
         node.produce("in", 0, &["a", "b"]).await;
         until("all is committed", || node.committed(0) == Some(Offset(2))).await;
         node.produce("in", 0, &["c"]).await;
-        until("what comes after too", || {
-            node.committed(0) == Some(Offset(3))
-        })
-        .await;
+        node.until_committed(3).await;
         assert_eq!(node.values("out", 0), ["a", "b", "c"], "{operation:?}");
     }
 }
@@ -429,10 +426,7 @@ async fn exactly_once_can_change_to_at_least_once() {
     host.deploy(key(), spec(json!({}))).await.unwrap();
     node.produce("in", 0, &["b"]).await;
     until("both are there", || node.values("out", 0) == ["a", "b"]).await;
-    until("both are committed", || {
-        node.committed(0) == Some(Offset(2))
-    })
-    .await;
+    node.until_committed(2).await;
 }
 
 /// After random failures, the output must equal the input, exactly once and in order.

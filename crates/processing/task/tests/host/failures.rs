@@ -141,16 +141,10 @@ async fn damaged_input_follows_the_error_policy_and_is_never_forwarded() {
             message.starts_with("offsets 1 to 1 of in-0 are damaged"),
             "{message}"
         );
-        until("what came before is committed", || {
-            node.committed(0) == Some(Offset(1))
-        })
-        .await;
+        node.until_committed(1).await;
         assert_eq!(node.values("out", 0), ["a"]);
         host.deploy(key(), with("dead-letter")).await.unwrap();
-        until("the rest is committed", || {
-            node.committed(0) == Some(Offset(3))
-        })
-        .await;
+        node.until_committed(3).await;
         assert_eq!(node.values("out", 0), ["a", "b"]);
         let dead_letters = node.topics.records("dead", 0);
         assert_eq!((dead_letters.len(), dead_letters.values.get(0)), (1, None));
@@ -265,10 +259,7 @@ async fn input_deleted_before_it_was_read_stops_the_deployment_until_a_reset() {
     let host = node.start();
     host.deploy(key(), spec(json!({}))).await.unwrap();
     node.produce("in", 0, &["a"]).await;
-    until("the first is committed", || {
-        node.committed(0) == Some(Offset(1))
-    })
-    .await;
+    node.until_committed(1).await;
     host.pause(&key()).await.unwrap();
     state(&host, &key(), State::Paused).await;
     node.produce("in", 0, &["b", "c"]).await;
@@ -421,10 +412,7 @@ async fn a_rejected_output_duplicates_no_other_output() {
             .unwrap()
             .message;
         assert!(message.contains("rejected its output"), "{message}");
-        until("the first record is committed", || {
-            node.committed(0) == Some(Offset(1))
-        })
-        .await;
+        node.until_committed(1).await;
         node.topics.set_append_bytes_max(500);
         host.resume(&key()).await.unwrap();
         until("all is committed", || node.committed(0) == Some(Offset(3))).await;
@@ -486,10 +474,7 @@ async fn other_tasks_outlive_an_aborted_transaction_beside_a_failed_task() {
     host.deploy(key(), spec(json!({"exactly": 100})))
         .await
         .unwrap();
-    until("the first record is committed", || {
-        node.committed(0) == Some(Offset(1))
-    })
-    .await;
+    node.until_committed(1).await;
     node.topics
         .fail_next(Operation::End, 1, ErrorKind::Unavailable);
     node.produce("in", 1, &["b"]).await;
@@ -602,10 +587,7 @@ async fn outputs_that_are_older_than_their_retention_get_one_notice() {
     host.deploy(key(), spec(json!({}))).await.unwrap();
     for count in 1..=2 {
         node.produce("in", 0, &["of 1970"]).await;
-        until("it is committed", || {
-            node.committed(0) == Some(Offset(count))
-        })
-        .await;
+        node.until_committed(count).await;
     }
     let notices = host
         .deployment_status(&key())

@@ -78,6 +78,12 @@ impl Node {
         self.topics
             .committed_offset("millstream-function-f", "in", partition)
     }
+
+    /// Waits until the committed offset of partition 0 is `offset`.
+    pub async fn until_committed(&self, offset: i64) {
+        let what = format!("offset {offset} is committed");
+        until(&what, || self.committed(0) == Some(Offset(offset))).await;
+    }
 }
 
 pub fn texts(records: &Columns) -> Vec<String> {

@@ -59,10 +59,7 @@ async fn a_node_that_crashed_before_its_commit_repeats_and_skips_nothing() {
     let host = node.start();
     host.deploy(key(), spec(json!({}))).await.unwrap();
     node.produce("in", 0, &["a"]).await;
-    until("the first is committed", || {
-        node.committed(0) == Some(Offset(1))
-    })
-    .await;
+    node.until_committed(1).await;
     node.topics
         .fail_next(Operation::Commit, 1_000, ErrorKind::Unavailable);
     node.produce("in", 0, &["b", "c"]).await;
@@ -112,10 +109,7 @@ async fn from_latest_misses_no_record_after_the_deploy() {
     host.deploy(key(), spec(json!({"latest": true})))
         .await
         .unwrap();
-    until("its start is committed", || {
-        node.committed(0) == Some(Offset(1))
-    })
-    .await;
+    node.until_committed(1).await;
     host.pause(&key()).await.unwrap();
     state(&host, &key(), State::Paused).await;
     node.produce("in", 0, &["new"]).await;
@@ -202,10 +196,7 @@ async fn a_reset_rereads_from_its_position() {
     let host = node.start();
     host.deploy(key(), spec(json!({}))).await.unwrap();
     node.produce("in", 0, &["a", "b"]).await;
-    until("both are committed", || {
-        node.committed(0) == Some(Offset(2))
-    })
-    .await;
+    node.until_committed(2).await;
     host.reset(&key(), ResetTo::Offset(Offset(1)))
         .await
         .unwrap();
@@ -304,10 +295,7 @@ async fn a_buffering_sink_gets_its_uncommitted_records_again() {
     assert_eq!(node.committed(0), Some(Offset(3)));
     node.produce("in", 0, &["e", "f"]).await;
     let _host = node.start();
-    until("the held one came again", || {
-        node.committed(0) == Some(Offset(6))
-    })
-    .await;
+    node.until_committed(6).await;
 }
 
 #[tokio::test(start_paused = true)]
