@@ -3,6 +3,7 @@
 mod node;
 mod preallocation;
 
+use crate::fixtures::id_in;
 use bytes::Bytes;
 use millstream_runtime::{Disk, OpenMode, Random, SeededRandom};
 use millstream_storage::{Error, Log, Pace, Recovery};
@@ -117,11 +118,10 @@ async fn a_recovery_point_where_no_batch_ends_is_not_trusted() {
         };
         let mut node = Node::new();
         node.fill_and_kill(synced, AFTER).await;
-        node.replace(
-            CHECKPOINT,
-            format!("0\nlog-start-offset 0\nrecovery-point-offset {point}\n").into(),
-        )
-        .await;
+        let lines = format!("0\nlog-start-offset 0\nrecovery-point-offset {point}\n");
+        let crc = millstream_record::crc32c(&[lines.as_bytes()]);
+        node.replace(CHECKPOINT, format!("{lines}crc32c {crc}\n").into())
+            .await;
         let log = node.open(Recovery::KILLED).await;
         assert!(!log.has_unchecked(), "{point}");
         assert_eq!(log.log_end(), Offset(if beyond { point } else { end }));
@@ -340,7 +340,7 @@ async fn a_log_takes_one_open_file() {
     for recovery in [Recovery::CLEAN, Recovery::KILLED] {
         let log = Log::open(
             runtime.clone(),
-            node::id(folder.path()),
+            id_in(folder.path(), 0),
             Default::default(),
             recovery,
         )

@@ -85,7 +85,7 @@ pub struct Deployment {
     /// [`Deployment::HISTORY_MAX`].
     pub history: Vec<(u32, serde_json::Value)>,
     /// User whose rights the deployment needs to run. `None` if it was deployed on a node without
-    /// users, or by a version that stored no author.
+    /// users.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub author: Option<Author>,
     /// Set while the host has paused the deployment because its author's rights have ended.
@@ -118,6 +118,24 @@ pub struct Author {
 impl Deployment {
     /// Maximum number of stored earlier generations.
     pub const HISTORY_MAX: usize = 10;
+
+    /// Creates the first generation, which runs and has no author.
+    #[must_use]
+    pub const fn new(key: DeploymentKey, spec: serde_json::Value) -> Self {
+        Self {
+            key,
+            generation: 1,
+            restarts: 0,
+            state: DeploymentState::Running,
+            spec,
+            history: Vec::new(),
+            author: None,
+            pause_reason: None,
+            failure: None,
+            preferred_node: None,
+            spans: Vec::new(),
+        }
+    }
 }
 
 /// Port to the stored deployments, which are in the metadata log.
