@@ -46,12 +46,7 @@ impl Connector for PostgresSink {
     }
 
     fn local_paths(&self, settings: &Settings) -> Vec<LocalPath> {
-        let address = Address::parse(&settings.url).ok();
-        let file = address.as_ref().and_then(Address::ca_file);
-        Vec::from_iter(file.map(|file| LocalPath {
-            field: "url",
-            path: file.to_owned(),
-        }))
+        Address::parse(&settings.url).map_or_else(|_| Vec::new(), |address| address.local_paths())
     }
 
     fn check(&self, settings: &Settings) -> Result<(), Error> {
@@ -92,4 +87,20 @@ fn server(settings: &Settings, runtime: &Runtime) -> Result<Server, Error> {
         Address::parse(&settings.url).map_err(|expected| Settings::url_error(&expected))?;
     let address = address.with_password(settings.password.as_deref());
     Ok(Server::new(address, runtime.clone()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use millstream_schema::MemorySchemas;
+
+    #[test]
+    fn all_files_of_the_url_are_local_paths() {
+        let url = "postgres://ada@db/shop?sslrootcert=/ca&sslcert=/cert&sslkey=/key";
+        let settings = serde_json::from_value(serde_json::json!({"url": url})).unwrap();
+        let sink = PostgresSink::new(Arc::new(MemorySchemas::default()));
+        let paths = sink.local_paths(&settings);
+        let paths: Vec<_> = paths.iter().filter_map(|it| it.path.to_str()).collect();
+        assert_eq!(paths, ["/ca", "/cert", "/key"]);
+    }
 }
