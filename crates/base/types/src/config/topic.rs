@@ -74,7 +74,7 @@ pub const TOPIC_CONFIGS: &[ConfigDef] = &[
         "file.delete.delay.ms",
         Long,
         "60000",
-        "Time in milliseconds between removing a segment from the log and deleting its file.",
+        "Accepted for compatibility with Kafka. It has no effect: files are not kept.",
     )
     .min(0)
     .synonym("log.segment.delete.delay.ms"),
