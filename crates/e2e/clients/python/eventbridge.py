@@ -294,8 +294,8 @@ def permissions():
     native("POST", "webhooks", {"name": "own", "spec": {**spec, "secret": "${env:MILLSTREAM_SECRET_A}"}}, "writer", 403)
     native("POST", "webhooks", {"name": "own", "spec": spec}, "writer")
     native("POST", "webhooks", {"name": "login", "spec": {"bus": "private", "signature": "none"}})
-    refused = post("login", "{}", {}, 401)
-    assert refused.headers["connection"] == "close", "the body was not read, so the connection cannot be used again"
+    answer = post("login", "{}", {}, 401)
+    assert answer.headers["connection"] == "close", "the body was not read, so the connection cannot be used again"
     native("POST", "webhooks/login/events", {}, "reader", 403)
     native("POST", "webhooks/login/events", {}, "writer", 202)
     post("own", "{}", github("{}"), 202)
