@@ -35,7 +35,11 @@ impl Capture {
         stored: Option<TablePosition>,
     ) -> Result<Self, OperatorError> {
         let configs: &[_] = match format {
-            Format::Row => &[("cleanup.policy", "compact")],
+            // A reader that stops at a cut needs the rows that later transactions have replaced.
+            Format::Row => &[
+                ("cleanup.policy", "compact"),
+                ("min.compaction.lag.ms", "300000"),
+            ],
             Format::Debezium => &[],
         };
         let output = context.handle.declare(&topic, configs).await?;

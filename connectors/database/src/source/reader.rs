@@ -10,7 +10,7 @@ use super::{
 };
 use async_trait::async_trait;
 use millstream_connect::{
-    Error, ErrorPolicy, OperatorError, Phase, SourceBatch, SourceContext, SourceOutput,
+    Boundary, Error, ErrorPolicy, OperatorError, Phase, SourceBatch, SourceContext, SourceOutput,
     SourceProgress, SourceReader,
 };
 use millstream_types::ErrorKind;
@@ -29,8 +29,6 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Minimum ratio of that interval to the duration of a check, which limits the database's load.
 const CHECK_PAUSES: u32 = 20;
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(5);
-/// Time that a batch waits for the rest of a transaction, so that consumers usually see it whole.
-const TRANSACTION_WAIT: Duration = Duration::from_millis(50);
 
 /// Creates the reader of a source. It connects at the first poll.
 ///
@@ -199,12 +197,14 @@ impl<D: Database> Session<D> {
     /// Applies events until the batch is full, the log has no more, or other work is due.
     async fn follow_log(&mut self) -> Result<(), OperatorError> {
         let deadline = self.next_check.min(self.next_chunk());
-        while self.batch_bytes < BATCH_BYTES {
-            let wait = match (self.batch_bytes, self.changes) {
-                (0, _) => deadline.saturating_sub(self.elapsed()),
-                (_, 0) => self.next_batch.saturating_sub(self.elapsed()),
-                _ => TRANSACTION_WAIT,
+        // In a backlog every full batch ends inside a transaction, where the task cannot commit.
+        let began_inside = self.changes > 0;
+        while self.batch_bytes < BATCH_BYTES && !(began_inside && self.changes == 0) {
+            let until = match (self.batch_bytes, self.changes) {
+                (1.., 0) => self.next_batch,
+                _ => deadline,
             };
+            let wait = until.saturating_sub(self.elapsed());
             let Some(event) = self.database.next(wait).await? else {
                 self.note_pause();
                 break;
@@ -360,6 +360,10 @@ impl<D: Database> Session<D> {
         SourceBatch {
             outputs: outputs.collect(),
             position: Some(serde_json::json!(position)),
+            boundary: match self.changes {
+                0 => Boundary::Transaction,
+                _ => Boundary::InsideTransaction,
+            },
             ..std::mem::take(&mut self.batch)
         }
     }

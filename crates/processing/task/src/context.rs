@@ -1,5 +1,6 @@
 //! State shared by all tasks of a host: ports, limits and backoff.
 
+use crate::source::cuts::Cuts;
 use crate::{Config, Error, Topics};
 use millstream_runtime::{Backoff, Runtime, Shutdown};
 use millstream_telemetry::Metrics;
@@ -10,6 +11,7 @@ use std::sync::Arc;
 pub(crate) struct Context {
     pub runtime: Runtime,
     pub topics: Arc<dyn Topics>,
+    pub cuts: Arc<Cuts>,
     pub config: Config,
     pub metrics: Metrics,
 }

@@ -11,6 +11,7 @@ mod settle;
 pub use authors::AuthorRights;
 
 use crate::context::Context;
+use crate::source::cuts::Cuts;
 use crate::source::positions::Positions;
 use crate::status::StatusBoard;
 use crate::status::instruments;
@@ -88,6 +89,7 @@ impl Host {
         let positions = Arc::new(Positions::new(topics.clone()));
         let context = Arc::new(Context {
             runtime,
+            cuts: Arc::new(Cuts::new(topics.clone())),
             topics,
             config,
             metrics,
@@ -107,6 +109,10 @@ impl Host {
         Self {
             inner: Arc::new(inner),
         }
+    }
+
+    pub(crate) fn context(&self) -> &Context {
+        &self.inner.context
     }
 
     /// Registers a kind. Deployments of unregistered kinds are stored but do not run.

@@ -3,6 +3,7 @@
 pub(crate) mod latest;
 pub(crate) mod pattern;
 pub(crate) mod start;
+mod whole;
 
 use crate::context::Context;
 use crate::{Bounds, Error};
@@ -36,6 +37,10 @@ pub(crate) struct Batch {
     pub damage: Option<Damage>,
     /// End of the last range of offsets in the read whose records compaction has removed.
     pub gaps_end: Option<Offset>,
+    /// Set if the read has transactional batches or markers.
+    pub has_transactions: bool,
+    /// Start of the transactional batches after the last marker, if the read ends with any.
+    pub open_from: Option<Offset>,
 }
 
 /// Range of records that cannot be read because their batches are damaged.
@@ -111,6 +116,8 @@ impl Input {
                     bounds,
                     damage: Some(damage),
                     gaps_end: None,
+                    has_transactions: false,
+                    open_from: None,
                 });
             }
             Err(error) => return Err(self.explain(error)),
@@ -122,10 +129,16 @@ impl Input {
         let mut records = Columns::default();
         let mut next = from;
         let mut epoch = LeaderEpoch::NONE;
+        let mut has_transactions = false;
+        let mut open_from = None;
         'read: for bytes in fetched.batches {
             let batches = split(bytes).map_err(|error| self.corrupt(next, &error))?;
             for batch in batches.iter().filter(|batch| batch.next_offset() > from) {
-                if !batch.is_control() {
+                has_transactions |= batch.is_transactional();
+                if batch.is_control() {
+                    open_from = None;
+                } else {
+                    open_from = open_from.or(batch.is_transactional().then_some(next));
                     records
                         .append_batch(batch, from, &context.config.batch)
                         .map_err(|error| self.corrupt(batch.base_offset(), &error))?;
@@ -143,6 +156,8 @@ impl Input {
             bounds: fetched.bounds,
             damage: None,
             gaps_end,
+            has_transactions,
+            open_from,
         })
     }
 

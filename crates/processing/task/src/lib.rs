@@ -47,7 +47,8 @@ pub use ports::topics::{
 pub use source::handle::{OutputReader, SourceHandle};
 pub use source::progress::{Phase, SourceProgress, TableProgress};
 pub use source::{
-    Lag, RejectedRecord, SourceBatch, SourceFailure, SourceOutput, SourcePlan, SourceReader,
+    Boundary, Lag, RejectedRecord, SourceBatch, SourceFailure, SourceOutput, SourcePlan,
+    SourceReader,
 };
 pub use stateful::{
     InputPartition, MissingRows, QueryStatus, Rejection, StateSink, StatefulInput, StatefulMode,

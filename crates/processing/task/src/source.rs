@@ -1,6 +1,7 @@
 //! Source port: reads records from external systems. Source connectors implement it.
 
 pub(crate) mod commit;
+pub(crate) mod cuts;
 pub(crate) mod gauges;
 pub(crate) mod handle;
 pub(crate) mod positions;
@@ -52,6 +53,19 @@ pub struct SourceOutput {
     pub records: Columns,
 }
 
+/// Place of the end of a batch among the transactions of a source's input.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Boundary {
+    /// The input has no transactions.
+    #[default]
+    Record,
+    /// The batch ends between two transactions.
+    Transaction,
+    /// The batch ends inside a transaction. It is committed together with the rest of that
+    /// transaction, unless that needs more than 64 MiB or 20 seconds.
+    InsideTransaction,
+}
+
 /// Result of one poll.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct SourceBatch {
@@ -65,6 +79,8 @@ pub struct SourceBatch {
     /// with the records. `None` for sources without a position, which receive records instead of
     /// reading them and are at least once.
     pub position: Option<serde_json::Value>,
+    /// Place of `position` among the input's transactions.
+    pub boundary: Boundary,
     /// Remaining work, if known.
     pub lag: Option<Lag>,
     /// Message for the user that does not concern a single record, such as "app.log was truncated

@@ -13,6 +13,7 @@ mod staging;
 mod store;
 mod task;
 mod tombstones;
+mod whole;
 
 pub use changelog::{MissingRows, committed_state};
 

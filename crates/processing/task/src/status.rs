@@ -96,6 +96,8 @@ pub struct Counts {
     pub dead_letters: u64,
     /// Number of retries.
     pub retries: u64,
+    /// Commits that hold only a part of a transaction of the input, because it was too large.
+    pub split_commits: u64,
 }
 
 impl Counts {
@@ -106,6 +108,7 @@ impl Counts {
         self.records_dropped += other.records_dropped;
         self.dead_letters += other.dead_letters;
         self.retries += other.retries;
+        self.split_commits += other.split_commits;
     }
 }
 

@@ -6,8 +6,8 @@
 //! ```
 
 use crate::commit::pending::InputPosition;
-use crate::context::Halt;
-use crate::input::Batch;
+use crate::context::{Context, Halt};
+use crate::input::{Batch, Input};
 use crate::output::handle::TaskHandle;
 use crate::output::policy;
 use crate::{Error, ErrorPolicy, Failure, Operator, OperatorError, Outcome, State};
@@ -124,10 +124,13 @@ impl Task {
             if batch.next == self.position {
                 self.idle(&batch).await?;
             } else {
-                let next = batch.next;
-                let (done, more) =
-                    tokio::join!(self.process_in_parts(&batch), input.read(&context, next));
+                let more = read(&input, &context, batch.next, self.has_target_offset);
+                let (done, more) = tokio::join!(self.process_in_parts(&batch), more);
                 done?;
+                if self.has_target_offset && batch.open_from.is_some() {
+                    let progress = &self.handle.progress;
+                    progress.update(|task| task.counts.split_commits += 1);
+                }
                 // An error is ignored here, because the next read encounters and handles it.
                 ahead = more.ok();
             }
@@ -168,12 +171,8 @@ impl Task {
     async fn read(&mut self) -> Result<Batch, Halt> {
         let mut backoff = self.handle.job.context.backoff();
         loop {
-            match self
-                .handle
-                .input
-                .read(&self.handle.job.context, self.position)
-                .await
-            {
+            let TaskHandle { input, job, .. } = &self.handle;
+            match read(input, &job.context, self.position, self.has_target_offset).await {
                 Ok(batch) => {
                     if backoff.failures() > 0 {
                         self.recovered();
@@ -523,6 +522,19 @@ fn input_position(at: usize) -> u32 {
 fn held_bytes(records: &Columns) -> usize {
     records.payload_bytes()
         + (records.len() + records.headers.header_count()) * RECORD_OVERHEAD_BYTES
+}
+
+/// Reads once. A target with transactions gets whole transactions of the partition.
+async fn read(
+    input: &Input,
+    context: &Context,
+    from: Offset,
+    has_transactions: bool,
+) -> Result<Batch, Error> {
+    match has_transactions {
+        true => input.read_whole(context, from).await,
+        false => input.read(context, from).await,
+    }
 }
 
 /// Returns a range of a batch's records as a batch.

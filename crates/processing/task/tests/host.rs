@@ -21,3 +21,5 @@ mod lifecycle;
 mod sources;
 #[path = "host/stateful.rs"]
 mod stateful;
+#[path = "host/whole_transactions.rs"]
+mod whole_transactions;

@@ -46,6 +46,8 @@ pub(crate) struct Transaction {
     ended: Arc<Notify>,
     watched: Mutex<BTreeMap<TopicPartition, Arc<Progress>>>,
     commits: AtomicU64,
+    /// End of the last append to each partition.
+    ends: Mutex<BTreeMap<TopicPartition, Offset>>,
 }
 
 /// Permit for writing the results of a batch. Dropping it before [`Writing::done`] fails the
@@ -94,6 +96,7 @@ impl Transaction {
             ended,
             watched: Mutex::default(),
             commits: AtomicU64::new(0),
+            ends: Mutex::default(),
         })
     }
 
@@ -120,7 +123,15 @@ impl Transaction {
         partition: TopicPartition,
         records: &Columns,
     ) -> Result<Offset, Error> {
-        self.producer.append(partition, records).await
+        let first = self.producer.append(partition, records).await?;
+        let count = i64::try_from(records.len()).unwrap_or_default();
+        self.ends.lock().insert(partition, first + count);
+        Ok(first)
+    }
+
+    /// Returns the end of the last append to each partition since the last call.
+    pub fn take_ends(&self) -> BTreeMap<TopicPartition, Offset> {
+        std::mem::take(&mut self.ends.lock())
     }
 
     /// Marks all work since the last commit as failed.

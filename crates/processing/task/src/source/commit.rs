@@ -1,18 +1,22 @@
 //! The transaction of a source task, which commits records, dead letters and the position
-//! together.
+//! together. If the input has transactions, it commits only between them.
 
-use crate::Error;
 use crate::commit::pending::{ErrorScope, error_scope};
 use crate::commit::transaction::Transaction;
 use crate::context::Halt;
+use crate::source::cuts::{Cut, WHOLE_BYTES_MAX, WHOLE_TIME_MAX};
 use crate::source::positions::transactional_id;
 use crate::source::task::SourceJob;
 use crate::status::Progress;
+use crate::{Boundary, Error, SourceBatch};
 use millstream_types::ErrorKind;
 use serde_json::Value;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
+
+/// Timeout of a transaction that may have to wait for the rest of a transaction of the input.
+const WHOLE_TRANSACTION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Committed and uncommitted progress of one source task.
 pub(crate) struct SourceCommit {
@@ -25,12 +29,20 @@ pub(crate) struct SourceCommit {
     uncommitted: Option<Uncommitted>,
     /// End of the last commit, by the monotonic clock.
     committed_at: Option<Duration>,
+    /// The last committed cut; `None` if the input has no transactions.
+    cut: Option<Cut>,
 }
 
 /// Batches since the last commit.
 struct Uncommitted {
     position: Value,
     has_records: bool,
+    bytes: usize,
+    /// Set if the last batch ends inside a transaction of the input, to the time of the first batch
+    /// of that transaction.
+    inside_since: Option<Duration>,
+    /// Set if that transaction has exceeded a limit, so that its part is committed.
+    is_split: bool,
 }
 
 impl SourceCommit {
@@ -43,6 +55,7 @@ impl SourceCommit {
             transaction: None,
             uncommitted: None,
             committed_at: None,
+            cut: None,
         }
     }
 
@@ -65,6 +78,13 @@ impl SourceCommit {
         self.transaction.as_ref()
     }
 
+    /// Prepares for the batches of an input with transactions.
+    pub fn expect(&mut self, boundary: Boundary) {
+        if boundary != Boundary::Record && self.cut.is_none() {
+            self.cut = Some(Cut::default());
+        }
+    }
+
     /// Takes over the task's transactional id, unless the task has it.
     pub async fn begin(&mut self) -> Result<(), Halt> {
         if self.transaction.is_some() {
@@ -82,7 +102,10 @@ impl SourceCommit {
             .await
             .map_err(halt)?;
         let id = transactional_id(key, &self.task);
-        let timeout = context.config.transaction_timeout;
+        let mut timeout = context.config.transaction_timeout;
+        if self.cut.is_some() {
+            timeout = timeout.max(WHOLE_TRANSACTION_TIMEOUT);
+        }
         let transaction = Transaction::take_over(context.clone(), id, timeout, Arc::default());
         let transaction = transaction.await.map_err(halt)?;
         // Another run may have committed since the reader was created.
@@ -91,18 +114,41 @@ impl SourceCommit {
             let message = "another node has run this source; it continues from that position";
             return Err(Halt::Aborted(Error::new(ErrorKind::Fenced, message)));
         }
+        if let Some(cut) = &mut self.cut {
+            *cut = positions.cut(key, &self.task).await;
+        }
         self.transaction = Some(transaction);
         Ok(())
     }
 
-    /// Records that everything before `position` is in the transaction.
-    pub fn advance(&mut self, position: Value, has_records: bool) {
-        let has_records = has_records || self.has_records();
+    /// Records that `batch`, which ends at `position`, is in the transaction.
+    pub fn advance(&mut self, position: Value, batch: &SourceBatch, adds_records: bool) {
+        let has_records = adds_records || self.has_records();
         let is_new = has_records || self.committed.borrow().as_ref() != Some(&position);
+        let now = self.job.context.runtime.clock.elapsed();
+        let before = self.uncommitted.as_ref();
+        let added = batch.outputs.iter().map(|one| one.records.payload_bytes());
+        let bytes = before.map_or(0, |before| before.bytes) + added.sum::<usize>();
+        let inside_since = (batch.boundary == Boundary::InsideTransaction)
+            .then(|| before.and_then(|before| before.inside_since).unwrap_or(now));
+        // Only new records end a transaction early, so a database that hangs never does.
+        let is_split = adds_records
+            && inside_since
+                .is_some_and(|since| bytes > WHOLE_BYTES_MAX || now > since + WHOLE_TIME_MAX);
         self.uncommitted = is_new.then_some(Uncommitted {
             position,
             has_records,
+            bytes,
+            inside_since,
+            is_split,
         });
+    }
+
+    /// Returns whether a commit has to wait for the rest of a transaction of the input.
+    pub fn is_incomplete(&self) -> bool {
+        self.uncommitted
+            .as_ref()
+            .is_some_and(|open| open.inside_since.is_some() && !open.is_split)
     }
 
     /// Returns whether records wait for a commit.
@@ -112,9 +158,12 @@ impl SourceCommit {
             .is_some_and(|uncommitted| uncommitted.has_records)
     }
 
-    /// Returns the time until the next commit, or `None` if there is nothing to commit. The
+    /// Returns the time until the next commit, or `None` if none is possible. The
     /// interval counts from the last commit, so the first record after a pause does not wait.
     pub fn due_in(&self) -> Option<Duration> {
+        if self.is_incomplete() {
+            return None;
+        }
         let context = &self.job.context;
         let interval = if self.uncommitted.as_ref()?.has_records {
             context.config.commit_interval
@@ -131,23 +180,28 @@ impl SourceCommit {
             return Ok(());
         }
         self.begin().await?;
-        let (Some(Uncommitted { position, .. }), Some(transaction)) =
-            (self.uncommitted.take(), &self.transaction)
-        else {
+        let (Some(open), Some(transaction)) = (self.uncommitted.take(), &self.transaction) else {
             return Ok(());
         };
         let job = &self.job;
         let clock = &job.context.runtime.clock;
+        let ends = transaction.take_ends();
+        let cut = (self.cut.as_ref()).map(|cut| cut.advance(job.output_ids().into_iter(), &ends));
+        let stored = (&open.position, cut.as_ref());
         let committed = job
             .positions
-            .commit(transaction, (&job.key, &self.task), &position, clock.now())
+            .commit(transaction, (&job.key, &self.task), stored, clock.now())
             .await;
         if let Err(error) = committed {
             transaction.mark_failed(error.clone());
             return Err(halt(error));
         }
         self.committed_at = Some(clock.elapsed());
-        self.publish(Some(position));
+        self.cut = cut;
+        if open.has_records && open.inside_since.is_some() {
+            self.progress.update(|task| task.counts.split_commits += 1);
+        }
+        self.publish(Some(open.position));
         Ok(())
     }
 

@@ -1,12 +1,14 @@
 //! Positions of sources in their external input, in an internal compacted topic with one key per
-//! task of each connector.
+//! task of each connector. A database source has a second key for its [`Cut`].
 
 use crate::commit::transaction::Transaction;
+use crate::source::cuts::Cut;
 use crate::{DeploymentKey, Error, Topics};
 use millstream_record::{Columns, Limits, split};
 use millstream_types::internal_topics::SOURCE_POSITIONS_TOPIC;
 use millstream_types::{ErrorKind, Offset, TimestampMs, TopicPartition};
-use serde_json::Value;
+use serde::Deserialize;
+use serde_json::{Value, json};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use tokio::sync::{Mutex, MutexGuard};
@@ -21,6 +23,9 @@ pub(crate) const CONFIGS: [(&str, &str); 3] = [
 
 /// Maximum number of log bytes per read.
 const READ_BYTES_MAX: usize = 1 << 20;
+
+/// Start of the keys of cuts. No name of a position has a space before its slash.
+const CUT_PREFIX: &str = "cut of ";
 
 /// Cache of the stored positions, with the next offset of the topic to read.
 pub(crate) struct Positions {
@@ -56,6 +61,38 @@ impl Positions {
         let cache = self.current().await?;
         let position = cache.positions.get(&name(key, task));
         Ok(position.filter(|position| !position.is_null()).cloned())
+    }
+
+    /// Returns the stored cut of a task, as of the last read.
+    pub async fn cut(&self, key: &DeploymentKey, task: &str) -> Cut {
+        let cache = self.cache.lock().await;
+        let stored = cache.positions.get(&cut_name(key, task));
+        stored
+            .and_then(|cut| Cut::deserialize(cut).ok())
+            .unwrap_or_default()
+    }
+
+    /// Returns the cuts that are readable without a wait, with the names of their sources. While
+    /// the topic is unavailable no source commits, and the last known cuts remain.
+    pub async fn known_cuts(&self) -> Vec<(String, Cut)> {
+        let mut cache = self.cache.lock().await;
+        if let Some(partition) = self.existing_partition()
+            && let Err(error) = self.read_new(&mut cache, partition).await
+        {
+            tracing::debug!(%error, "the cuts of sources could not be read");
+        }
+        cache.cuts()
+    }
+
+    /// Returns the cuts of all commits that began before the call.
+    pub async fn current_cuts(&self) -> Result<Vec<(String, Cut)>, Error> {
+        let Some(partition) = self.existing_partition() else {
+            return Ok(Vec::new());
+        };
+        self.topics.settled_offsets(partition).await?;
+        let mut cache = self.cache.lock().await;
+        self.read_new(&mut cache, partition).await?;
+        Ok(cache.cuts())
     }
 
     /// Aborts the open transaction of a task, and returns its committed position.
@@ -105,14 +142,14 @@ impl Positions {
         &self,
         transaction: &Transaction,
         (key, task): (&DeploymentKey, &str),
-        position: &Value,
+        (position, cut): (&Value, Option<&Cut>),
         now: TimestampMs,
     ) -> Result<(), Error> {
         let partition = self.partition(&mut *self.cache.lock().await).await?;
-        let name = name(key, task);
-        let record = records(&[(name.clone(), Some(position.clone()))], now);
+        let mut entries = vec![(name(key, task), Some(position.clone()))];
+        entries.extend(cut.map(|cut| (cut_name(key, task), Some(json!(cut)))));
         transaction
-            .append(partition, &record)
+            .append(partition, &records(&entries, now))
             .await
             .map_err(|error| {
                 // The next attempt creates a deleted topic again.
@@ -125,8 +162,7 @@ impl Positions {
                 Error::new(kind, message)
             })?;
         transaction.commit_durably().await?;
-        let mut cache = self.cache.lock().await;
-        cache.positions.insert(name, position.clone());
+        self.cache.lock().await.apply(&entries);
         Ok(())
     }
 
@@ -148,11 +184,11 @@ impl Positions {
     pub async fn forget(&self, key: &DeploymentKey, now: TimestampMs) -> Result<(), Error> {
         self.fence(key).await?;
         let mut cache = self.cache.lock().await;
-        let prefix = name(key, "");
+        let prefixes = [name(key, ""), cut_name(key, "")];
         let entries: Vec<_> = cache
             .positions
             .keys()
-            .filter(|kept| kept.starts_with(&prefix))
+            .filter(|kept| prefixes.iter().any(|prefix| kept.starts_with(prefix)))
             .map(|kept| (kept.clone(), None))
             .collect();
         self.append(&mut cache, &entries, now).await
@@ -169,7 +205,8 @@ impl Positions {
     /// Returns the cache with the positions before the first open transaction.
     async fn readable(&self) -> Result<MutexGuard<'_, PositionCache>, Error> {
         let mut cache = self.cache.lock().await;
-        self.catch_up(&mut cache).await?;
+        let partition = self.partition(&mut cache).await?;
+        self.read_new(&mut cache, partition).await?;
         Ok(cache)
     }
 
@@ -186,13 +223,13 @@ impl Positions {
         self.topics
             .append(partition, &records(entries, now))
             .await?;
-        for (key, position) in entries {
-            match position {
-                Some(position) => cache.positions.insert(key.clone(), position.clone()),
-                None => cache.positions.remove(key),
-            };
-        }
+        cache.apply(entries);
         Ok(())
+    }
+
+    fn existing_partition(&self) -> Option<TopicPartition> {
+        let topic = self.topics.topic(SOURCE_POSITIONS_TOPIC)?;
+        topic.topic_partitions().next()
     }
 
     /// Returns the topic's only partition. If the topic was lost, it is created again with the
@@ -235,11 +272,16 @@ impl Positions {
         Ok(partition)
     }
 
-    async fn catch_up(&self, cache: &mut PositionCache) -> Result<(), Error> {
-        let partition = self.partition(cache).await?;
+    async fn read_new(
+        &self,
+        cache: &mut PositionCache,
+        partition: TopicPartition,
+    ) -> Result<(), Error> {
         // Compaction may have removed tombstones that other nodes have written since the last read.
         let compaction = self.topics.compaction(partition).await?;
-        if compaction.is_some_and(|compaction| compaction.cleaned_to > cache.read_to) {
+        if cache.partition.replace(partition) != Some(partition)
+            || compaction.is_some_and(|compaction| compaction.cleaned_to > cache.read_to)
+        {
             cache.positions.clear();
             cache.read_to = Offset(0);
         }
@@ -250,21 +292,21 @@ impl Positions {
                 .topics
                 .read(partition, cache.read_to, READ_BYTES_MAX)
                 .await?;
-            let before = cache.read_to;
+            let mut records = Columns::default();
+            let mut next = cache.read_to;
             for bytes in fetched.batches {
-                let batches = split(bytes).map_err(|error| unreadable(cache.read_to, &error))?;
-                for batch in batches {
-                    let mut records = Columns::default();
+                for batch in split(bytes).map_err(|error| unreadable(next, &error))? {
                     if !batch.is_control() {
-                        let appended =
-                            records.append_batch(&batch, cache.read_to, &Limits::default());
+                        let appended = records.append_batch(&batch, next, &Limits::default());
                         appended.map_err(|error| unreadable(batch.base_offset(), &error))?;
                     }
-                    cache.replay(&records)?;
-                    cache.read_to = cache.read_to.max(batch.next_offset());
+                    next = next.max(batch.next_offset());
                 }
             }
-            if cache.read_to == before {
+            cache.replay(&records)?;
+            let is_at_end = next == cache.read_to || next >= fetched.bounds.high_watermark;
+            cache.read_to = next;
+            if is_at_end {
                 return Ok(());
             }
         }
@@ -283,10 +325,28 @@ impl PositionCache {
             .collect()
     }
 
+    fn cuts(&self) -> Vec<(String, Cut)> {
+        let cut = |(key, cut): (&String, &Value)| {
+            let (source, _) = key.strip_prefix(CUT_PREFIX)?.split_once('/')?;
+            Some((source.to_owned(), Cut::deserialize(cut).ok()?))
+        };
+        self.positions.iter().filter_map(cut).collect()
+    }
+
+    fn apply(&mut self, entries: &[(String, Option<Value>)]) {
+        for (key, position) in entries {
+            match position {
+                Some(position) => self.positions.insert(key.clone(), position.clone()),
+                None => self.positions.remove(key),
+            };
+        }
+    }
+
+    /// Parses only the last record of each key, because a source writes several per second.
     fn replay(&mut self, records: &Columns) -> Result<(), Error> {
-        for at in 0..records.len() {
-            let key =
-                String::from_utf8_lossy(records.keys.get(at).unwrap_or_default()).into_owned();
+        let last: HashMap<_, _> = records.keys.iter().zip(0..).collect();
+        for (key, at) in last {
+            let key = String::from_utf8_lossy(key.unwrap_or_default()).into_owned();
             match records.values.get(at) {
                 None => self.positions.remove(&key),
                 Some(value) => {
@@ -330,6 +390,10 @@ fn name(key: &DeploymentKey, task: &str) -> String {
         return format!("schedule:{}/{task}", key.name);
     }
     format!("{}/{task}", key.name)
+}
+
+fn cut_name(key: &DeploymentKey, task: &str) -> String {
+    format!("{CUT_PREFIX}{}", name(key, task))
 }
 
 fn unreadable(at: Offset, error: &millstream_record::Error) -> Error {

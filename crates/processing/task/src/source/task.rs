@@ -19,7 +19,7 @@ use bytes::Bytes;
 use futures::future::try_join_all;
 use millstream_record::Columns;
 use millstream_runtime::{Backoff, Shutdown};
-use millstream_types::ErrorKind;
+use millstream_types::{ErrorKind, TopicId};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -57,6 +57,13 @@ impl SourceJob {
             let message = format!("the connector used output {index}; it has {count}");
             Error::new(ErrorKind::Internal, message)
         })
+    }
+
+    /// Returns the ids of the output topics that exist.
+    pub fn output_ids(&self) -> Vec<TopicId> {
+        let names = self.board.update(|head| head.outputs.clone());
+        let topics = names.iter().filter_map(|it| self.context.topics.topic(it));
+        topics.map(|topic| topic.id).collect()
     }
 
     pub fn output_count(&self) -> usize {
@@ -188,9 +195,10 @@ impl SourceTask {
         }
     }
 
-    /// Commits the batches of a reader that has ended, or aborts them if the last one is
-    /// incomplete.
+    /// Commits the batches of a reader that has ended, or aborts them if the last one or its
+    /// transaction is incomplete.
     async fn end_transaction(&mut self) -> Result<(), Halt> {
+        self.is_writing |= self.commit.is_incomplete();
         let committed = if self.is_writing {
             Ok(())
         } else {
@@ -216,7 +224,8 @@ impl SourceTask {
             if finished {
                 return Ok(());
             }
-            if self.commit.due_in().is_none_or(|wait| wait.is_zero()) {
+            let is_due = self.commit.due_in().is_none_or(|wait| wait.is_zero());
+            if is_due && !self.commit.is_incomplete() {
                 self.commit().await?;
                 self.mark_healthy();
             }
@@ -297,6 +306,7 @@ impl SourceTask {
         reader: &mut dyn SourceReader,
     ) -> Result<(), Halt> {
         let policy = self.job.plan.policy;
+        self.commit.expect(batch.boundary);
         let has_position = batch.position.is_some();
         // A batch has one position, so under this policy it is written completely or not at all.
         let is_atomic = has_position && policy == ErrorPolicy::Fail;
@@ -332,7 +342,7 @@ impl SourceTask {
             applied => applied,
         };
         if let Some(position) = batch.position.take() {
-            self.commit.advance(position, has_records);
+            self.commit.advance(position, &batch, has_records);
         }
         self.is_writing = false;
         self.show(batch);

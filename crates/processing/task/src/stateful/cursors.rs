@@ -26,11 +26,17 @@ pub(super) struct Cursor {
     pub tombstones: Option<TombstoneWatch>,
     /// `delete.retention.ms` at the last read, if the partition belongs to a compacted table.
     pub tombstone_retention: Option<Duration>,
+    /// Set once a read has found a transaction.
+    pub has_transactions: bool,
+    /// Offset at which the cursor waits for the next commit.
+    pub target: Option<Offset>,
+    /// Size of the records that were taken.
+    pub taken_bytes: usize,
     buffer: Option<Batch>,
     /// Number of records of `buffer` that were taken.
     taken: usize,
     /// End of the partition at the last read.
-    end: Offset,
+    pub end: Offset,
     /// End of the partition at the first read.
     backlog_end: Option<Offset>,
     /// Time of the last read with records, on the process clock.
@@ -55,6 +61,9 @@ impl Cursor {
             event_time: None,
             tombstones: None,
             tombstone_retention: None,
+            has_transactions: false,
+            target: None,
+            taken_bytes: 0,
             buffer: None,
             taken: 0,
             end: offset,
@@ -66,7 +75,7 @@ impl Cursor {
 
     /// Reads the next records if the buffer is empty.
     pub async fn fill(&mut self) -> Result<(), Error> {
-        if self.buffer.is_some() {
+        if self.buffer.is_some() || self.is_at_target() {
             return Ok(());
         }
         let batch = match self.is_table {
@@ -80,6 +89,7 @@ impl Cursor {
         };
         let context = &self.handle.job.context;
         self.end = batch.bounds.high_watermark;
+        self.has_transactions |= batch.has_transactions;
         self.backlog_end.get_or_insert(self.end);
         self.handle
             .progress
@@ -123,6 +133,11 @@ impl Cursor {
         Ok(batch)
     }
 
+    pub fn is_at_target(&self) -> bool {
+        self.target
+            .is_some_and(|target| self.position.offset >= target)
+    }
+
     pub fn is_behind(&self) -> bool {
         self.position.offset < self.end
     }
@@ -146,7 +161,8 @@ impl Cursor {
     pub fn head(&self) -> Option<i64> {
         Some(
             self.buffer
-                .as_ref()?
+                .as_ref()
+                .filter(|_| !self.is_at_target())?
                 .records
                 .timestamps
                 .get(self.taken)
@@ -159,8 +175,11 @@ impl Cursor {
     fn take(&mut self, time_max: i64, records_max: usize) -> Option<Batch> {
         let buffer = self.buffer.as_ref()?;
         let all = &buffer.records;
-        let stop = (self.taken + 1..all.len())
-            .find(|at| all.timestamps[*at] > time_max || at - self.taken >= records_max);
+        let target = self.target.map_or(i64::MAX, |target| target.0);
+        let stop = (self.taken..all.len()).find(|at| {
+            let is_later = all.timestamps[*at] > time_max || at - self.taken >= records_max;
+            all.offsets[*at] >= target || (*at > self.taken && is_later)
+        });
         if self.taken == 0 && stop.is_none() {
             return self.buffer.take();
         }
@@ -222,8 +241,7 @@ pub(super) fn take_oldest(
         .min()
         .map(|head| head.saturating_sub(i64::from(is_stream)));
     let records_max = records_max.filter(|_| is_stream).unwrap_or(usize::MAX);
-    Some((
-        at,
-        cursors[at].take(time_max.unwrap_or(i64::MAX), records_max)?,
-    ))
+    let batch = cursors[at].take(time_max.unwrap_or(i64::MAX), records_max)?;
+    cursors[at].taken_bytes += batch.records.payload_bytes();
+    Some((at, batch))
 }

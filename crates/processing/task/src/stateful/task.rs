@@ -29,7 +29,7 @@ use std::time::Duration;
 
 /// Interval of flushes without input. It is also the commit interval during a backlog, where a
 /// longer interval saves writes of keys that change again.
-const TICK: Duration = Duration::from_secs(1);
+pub(super) const TICK: Duration = Duration::from_secs(1);
 /// Total size of the read buffers of an input's partitions. The next two constants bound the size
 /// for one partition.
 const BUFFERS_BYTES: usize = 32 << 20;
@@ -89,6 +89,9 @@ impl StatefulTask<'_> {
             let left = (committed_at + interval).saturating_sub(clock.elapsed());
             if left.is_zero() || is_stopping {
                 self.add_partitions().await.map_err(halt)?;
+                if self.commits_whole() && (is_dirty || self.results != Results::Current) {
+                    self.complete_transactions().await?;
+                }
                 self.report_idleness().await?;
                 self.commit().await?;
                 committed_at = clock.elapsed();
@@ -208,7 +211,7 @@ impl StatefulTask<'_> {
 
     /// Fills the empty buffers. Tables are read last, so that a record finds every change that was
     /// written before it.
-    async fn fill(&mut self) -> Result<(), Halt> {
+    pub(super) async fn fill(&mut self) -> Result<(), Halt> {
         for is_table in [false, true] {
             let cursors = self
                 .cursors
@@ -242,7 +245,7 @@ impl StatefulTask<'_> {
     }
 
     /// Processes buffered records until a partition needs a read. Returns whether there were any.
-    async fn process_buffers(&mut self) -> Result<bool, Halt> {
+    pub(super) async fn process_buffers(&mut self) -> Result<bool, Halt> {
         let is_exact = self.plan.mode != StatefulMode::View;
         let clock = self.job.context.runtime.clock.clone();
         let deadline = clock.elapsed() + TICK;
@@ -296,6 +299,8 @@ impl StatefulTask<'_> {
         // after its first call, every attempt makes progress all the same.
         let is_first = self.plan.is_function() && self.transaction.commits() == 0;
         let is_due = match stop {
+            // The record may be inside a transaction of the input.
+            Some(_) if self.commits_whole() => false,
             // A commit without progress would reset the backoff.
             Some(Halt::Aborted(_)) => self.is_dirty,
             Some(_) => true,
@@ -438,7 +443,7 @@ impl StatefulTask<'_> {
         Ok(())
     }
 
-    fn has_caught_up(&self, emits_final: bool) -> bool {
+    pub(super) fn has_caught_up(&self, emits_final: bool) -> bool {
         self.cursors
             .iter()
             .all(|cursor| cursor.has_caught_up(emits_final))
@@ -548,14 +553,14 @@ impl StatefulTask<'_> {
     }
 
     /// Waits at most `limit` for input, a timer or the stop of the task.
-    async fn wait(&self, mut limit: Duration) -> Result<(), Halt> {
+    pub(super) async fn wait(&self, mut limit: Duration) -> Result<(), Halt> {
         let context = &self.job.context;
         if let Some(due) = self.store.next_timer().await {
             let left_ms = due.0.saturating_sub(context.runtime.clock.now().0).max(1);
             limit = limit.min(Duration::from_millis(left_ms.unsigned_abs()));
         }
         let mut waits = FuturesUnordered::new();
-        for cursor in &self.cursors {
+        for cursor in self.cursors.iter().filter(|one| !one.is_at_target()) {
             waits.push(async move {
                 if cursor.is_behind() {
                     // The last read returned nothing below the end of the partition, so this avoids

@@ -107,7 +107,7 @@ impl StatefulOperator for Counter {
 }
 
 #[derive(Default)]
-struct Counters {
+pub struct Counters {
     operators: Arc<AtomicU32>,
     /// One bit for each idle partition.
     idle: Arc<AtomicU32>,
@@ -165,14 +165,14 @@ impl Kind for Counters {
     }
 }
 
-fn key() -> DeploymentKey {
+pub fn key() -> DeploymentKey {
     DeploymentKey {
         kind: DeploymentKind::Stream,
         name: "counts".into(),
     }
 }
 
-async fn start() -> (Node, Host, Arc<Counters>) {
+pub async fn start() -> (Node, Host, Arc<Counters>) {
     let node = Node::new();
     let kind = Arc::new(Counters::default());
     node.topic("in", 2).await;
@@ -183,7 +183,7 @@ async fn start() -> (Node, Host, Arc<Counters>) {
     (node, host, kind)
 }
 
-async fn expect(node: &Node, expected: Value) {
+pub async fn expect(node: &Node, expected: Value) {
     // Each poll reads the whole topic, so the polling interval is longer than that of `until`.
     for _ in 0..2000 {
         let records = node.topics.records("out", 0);
