@@ -114,8 +114,10 @@ impl Statements {
 
 /// Moves the materialized views that depend on a topic to `found`, each after its own readers.
 pub(crate) fn take_readers(topic: &str, all: &mut Vec<StreamSpec>, found: &mut Vec<StreamSpec>) {
-    let reads =
-        |spec: &StreamSpec| spec.view.is_some() && spec.inputs().iter().any(|input| input == topic);
+    let reads = |spec: &StreamSpec| {
+        let mut inputs = spec.inputs().iter().chain(spec.inlined());
+        spec.view.is_some() && inputs.any(|input| input == topic)
+    };
     while let Some(index) = all.iter().position(reads) {
         let view = all.swap_remove(index);
         take_readers(&view.output, all, found);

@@ -6,6 +6,7 @@
 //! PostgreSQL's protocol a [`Connection`].
 
 mod connection;
+mod diamonds;
 mod dispatch;
 mod drop_table;
 mod functions;

@@ -13,9 +13,10 @@ impl Streams {
     pub(crate) async fn create_view(
         &self,
         client: &Client,
-        mut spec: StreamSpec,
+        spec: StreamSpec,
     ) -> Result<Created, Error> {
         let caller = &client.caller;
+        let (mut spec, diamond) = self.without_diamond(client, spec).await?;
         let existing_names = self
             .existing_names(caller, &stream_key(&spec.name), &spec.output)
             .await?;
@@ -53,6 +54,8 @@ impl Streams {
                             reader.name
                         )
                     }));
+                } else {
+                    readers = self.copies_to_rebuild(client, (old, &spec)).await?;
                 }
                 warnings.extend(zone_warning(old, &spec));
                 if creation == ViewCreation::Recreate {
@@ -60,7 +63,7 @@ impl Streams {
                 }
             }
         }
-        warnings.extend(spec.consistency_warning(&self.visible_specs(caller)));
+        warnings.extend(diamond);
         let warning = (!warnings.is_empty()).then(|| warnings.join("; "));
         let unused = existing_names
             .stream
@@ -79,15 +82,6 @@ impl Streams {
             readers,
             ..created
         })
-    }
-
-    fn visible_specs(&self, caller: &Caller) -> Vec<StreamSpec> {
-        self.host
-            .deployments()
-            .iter()
-            .filter(|one| caller.may_see(one))
-            .filter_map(StreamSpec::of)
-            .collect()
     }
 
     /// Deletes a stream or a view, but not its topics.
@@ -120,7 +114,7 @@ impl Streams {
         let reader = |deployment: &Deployment| {
             let (noun, inputs) = match StreamSpec::of(deployment) {
                 Some(spec) if except.contains(&spec) => return None,
-                Some(spec) => (spec.noun(), spec.inputs().to_vec()),
+                Some(spec) => (spec.noun(), [spec.inputs(), spec.inlined()].concat()),
                 None => (
                     deployment.key.kind.as_str(),
                     all.iter()

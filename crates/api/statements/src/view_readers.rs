@@ -19,15 +19,7 @@ impl Streams {
         (old, spec): (&StreamSpec, &StreamSpec),
         change: &str,
     ) -> Result<Vec<StreamSpec>, Error> {
-        // Their statements run again with the caller's rights, so they must be the caller's own.
-        let user = client.caller.author().map(|author| author.user);
-        let mut own = self.host.deployments();
-        own.retain(|one| {
-            one.state == DeploymentState::Running
-                && one.author.as_ref().map(|author| &author.user) == user.as_ref()
-                && client.require_stored_stream(one).is_ok()
-        });
-        let mut own: Vec<StreamSpec> = own.iter().filter_map(StreamSpec::of).collect();
+        let mut own = self.own_running_specs(client);
         let mut readers = Vec::new();
         take_readers(&old.output, &mut own, &mut readers);
         readers.reverse();
@@ -42,6 +34,18 @@ impl Streams {
             spec.check_history(reader, self.topics.as_ref()).await?;
         }
         Ok(readers)
+    }
+
+    /// Returns the streams and views whose statements may run again with the caller's rights.
+    pub(crate) fn own_running_specs(&self, client: &Client) -> Vec<StreamSpec> {
+        let user = client.caller.author().map(|author| author.user);
+        let mut own = self.host.deployments();
+        own.retain(|one| {
+            one.state == DeploymentState::Running
+                && one.author.as_ref().map(|author| &author.user) == user.as_ref()
+                && client.require_stored_stream(one).is_ok()
+        });
+        own.iter().filter_map(StreamSpec::of).collect()
     }
 
     /// Runs the statements of the readers again, each when its inputs have caught up. A reader that
@@ -76,7 +80,8 @@ impl Streams {
             time_zone: old.semantics.time_zone.clone(),
             ..Request::new(old.sql.clone())
         };
-        let mut spec = client.session.create_stream_spec(&request).await?;
+        let spec = client.session.create_stream_spec(&request).await?;
+        let (mut spec, _) = self.without_diamond(client, spec).await?;
         spec.partitions = old.partitions;
         let _guard = self.ddl_lock.lock().await;
         let key = stream_key(&old.name);

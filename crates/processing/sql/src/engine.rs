@@ -459,6 +459,8 @@ pub(crate) async fn execute_plan(
     };
     let rows = (CONSTANTS_BYTES_MAX / constant_bytes_max(&optimized)?.max(1)).clamp(1, rows_max);
     *state.config_mut() = state.config().clone().with_batch_size(rows);
+    let views = &context.materialized;
+    context.log.end_between_transactions(views).await?;
     let physical = state
         .query_planner()
         .create_physical_plan(&optimized, &state)

@@ -54,6 +54,7 @@ pub use table_references::Purpose;
 pub use topic::primary_key::primary_key;
 pub use user_function::{SqlFunction, SqlFunctions};
 pub use view::{
-    Follower, OwnedSchema, StateSpec, ViewCreation, ViewSpec, decide as decide_view, refuse_if_read,
+    Follower, Lineage, OwnedSchema, StateSpec, ViewCreation, ViewSpec, decide as decide_view,
+    refuse_if_read,
 };
 pub use worker::{Spool, WORKER_COMMAND, run_worker};

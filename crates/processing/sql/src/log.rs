@@ -1,5 +1,6 @@
 //! Access of queries to the log and the system tables.
 
+use crate::view::index::MaterializedViews;
 use crate::{Access, Error, Right, SystemTable, SystemTables};
 use async_trait::async_trait;
 use millstream_runtime::{Claimant, Compute};
@@ -104,6 +105,31 @@ impl Log {
             .await??;
         known.insert(partition, bounds);
         Ok(bounds)
+    }
+
+    /// Fixes the bounds of the topics of the plan that database sources write, so that the query
+    /// sees only whole transactions.
+    pub(crate) async fn end_between_transactions(
+        &self,
+        views: &MaterializedViews,
+    ) -> Result<(), Error> {
+        let names = self.referenced.lock().clone();
+        let topics = names.iter().filter_map(|name| self.topics.topic(name));
+        let partitions: Vec<_> = topics.flat_map(|topic| topic.topic_partitions()).collect();
+        let whole = match (views.node.get().cloned(), views.host.get().cloned()) {
+            _ if partitions.len() < 2 => return Ok(()),
+            (Some(node), _) => {
+                self.run(async move { node.whole_bounds(partitions).await })
+                    .await??
+            }
+            (None, Some(host)) => {
+                self.run(async move { host.whole_bounds(partitions).await })
+                    .await??
+            }
+            (None, None) => return Ok(()),
+        };
+        self.bounds.lock().await.extend(whole);
+        Ok(())
     }
 
     pub(crate) async fn read(

@@ -46,6 +46,8 @@ pub struct Request {
     /// Name in the IANA database; `None` for UTC.
     pub time_zone: Option<String>,
     pub purpose: crate::Purpose,
+    /// Queries that take the place of views in `CREATE MATERIALIZED VIEW`, by name.
+    pub inlined: std::collections::BTreeMap<String, String>,
     #[serde(skip)]
     pub frontend: Option<Arc<dyn Frontend>>,
 }
@@ -165,6 +167,7 @@ impl Session {
                 .head();
         }
         let context = self.context_in(request.time_zone.clone());
+        context.bindings.queries.lock().clone_from(&request.inlined);
         let spec = self
             .engine
             .stream_spec_in(context.clone(), &request.sql)

@@ -9,7 +9,7 @@ mod operator;
 pub(crate) mod ownership;
 pub(crate) mod rekey;
 mod spec;
-mod wildcard;
+pub(crate) mod wildcard;
 
 pub use drop_statement::{drop_stream_name, drops_view};
 pub use kind::StreamKind;

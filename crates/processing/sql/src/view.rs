@@ -22,6 +22,7 @@ mod replace;
 mod spec;
 pub(crate) mod table;
 
+pub use consistency::Lineage;
 pub use follow::Follower;
 pub use ownership::{ViewCreation, decide, refuse_if_read};
 pub use spec::{OwnedSchema, StateSpec, ViewSpec};

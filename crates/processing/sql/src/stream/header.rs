@@ -203,6 +203,9 @@ impl Header {
                 self.state.allows_history_loss =
                     value.parse().map_err(|_| invalid("true or false"))?;
             }
+            "inline" if self.is_view => {
+                self.state.inlines = value.parse().map_err(|_| invalid("true or false"))?;
+            }
             "topic" => {
                 check_name(value)?;
                 self.topic = Some(value.to_owned());

@@ -62,6 +62,16 @@ impl Kind for StreamKind {
         let Some(view) = StreamSpec::of(current).filter(|spec| spec.view.is_some()) else {
             return Ok(());
         };
+        if earlier.is_some()
+            && let Some(host) = self.0.host()
+        {
+            let all: Vec<_> = host
+                .deployments()
+                .iter()
+                .filter_map(StreamSpec::of)
+                .collect();
+            view.check_not_inlined(&all)?;
+        }
         let topics = self.0.topics();
         Ok(match earlier.and_then(StreamSpec::of) {
             Some(earlier) => earlier.check_rollback(&view, topics.as_ref()).await,

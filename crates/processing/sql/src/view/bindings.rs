@@ -2,6 +2,7 @@
 //! views, and the columns of other materialized views. Later changes cannot alter its plan.
 
 use crate::query::Context;
+use crate::stream::wildcard;
 use crate::{Access, Error, Purpose, Right, SavedViews};
 use datafusion::catalog::TableProvider;
 use datafusion::datasource::ViewTable;
@@ -49,7 +50,10 @@ pub(crate) fn plan_views<'a>(
                 );
                 return Err(DataFusionError::from(Error::Invalid { reason }));
             }
-            let inner = parse_continuous_query(&query)?;
+            let mut inner = parse_continuous_query(&query)?;
+            if context.materialized.spec(name).is_some() {
+                wildcard::narrow(&mut inner, context, true);
+            }
             plan_views(state, &inner, context, depth + 1).await?;
             let plan = context.plan(state, inner, Purpose::Read).await?;
             let view = Arc::new(ViewTable::new(plan, Some(query)));

@@ -92,6 +92,13 @@ pub(crate) fn spec(
     })?;
     let mut spec = header.spec(&first.topic, &program.schema)?;
     let records = program.sources.iter().filter(|source| !source.is_latest);
+    let plain_views = context.bindings.queries.lock().clone();
+    let is_materialized = |name: &&String| context.materialized.spec(name).is_some();
+    let inlined = plain_views
+        .keys()
+        .filter(is_materialized)
+        .cloned()
+        .collect();
     spec.state = Some(StateSpec {
         options: header.state.clone(),
         schema_ids: program
@@ -99,7 +106,8 @@ pub(crate) fn spec(
             .iter()
             .flat_map(|source| schema_ids(&source.topic, context))
             .collect(),
-        plain_views: context.bindings.queries.lock().clone(),
+        plain_views,
+        inlined,
         record_inputs: records.map(|source| source.topic.clone()).collect(),
         continues: None,
     });

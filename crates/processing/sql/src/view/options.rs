@@ -5,7 +5,7 @@ use crate::dataflow::{Emit, Options};
 use serde::{Deserialize, Serialize};
 
 /// Names of the options of a view.
-pub(crate) const VIEW_OPTIONS: [&str; 12] = [
+pub(crate) const VIEW_OPTIONS: [&str; 13] = [
     "key",
     "lateness",
     "emit",
@@ -18,6 +18,7 @@ pub(crate) const VIEW_OPTIONS: [&str; 12] = [
     "on_error",
     "commit_interval_ms",
     "allow_history_loss",
+    "inline",
 ];
 
 /// Ten years, so that sums of times do not overflow.
@@ -46,6 +47,8 @@ pub(crate) struct StateOptions {
     pub(crate) key: Vec<String>,
     /// Set if a view may be computed again from inputs that have lost records.
     pub(crate) allows_history_loss: bool,
+    /// Set if a view may copy the queries of its input views to stay consistent.
+    pub(crate) inlines: bool,
 }
 
 impl Default for StateOptions {
@@ -58,6 +61,7 @@ impl Default for StateOptions {
             follows_clock: false,
             key: Vec::new(),
             allows_history_loss: false,
+            inlines: true,
             state_bytes: Options::default().state_bytes_max,
         }
     }

@@ -94,7 +94,7 @@ impl StreamSpec {
     }
 
     /// Describes the records of an input that a new computation would miss.
-    async fn lost_records(
+    pub(super) async fn lost_records(
         &self,
         input: &str,
         topics: &dyn Topics,

@@ -19,6 +19,9 @@ pub struct StateSpec {
     /// Queries of the plain views that it reads, as they were when the statement ran.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) plain_views: BTreeMap<String, String>,
+    /// Those of `plain_views` that are materialized views.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) inlined: Vec<String>,
     /// Inputs of which every record counts, not only the newest of each key.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) record_inputs: Vec<String>,
@@ -113,9 +116,12 @@ impl StreamSpec {
     pub fn output_topic(&self) -> StatefulOutput {
         let configs: &[(&str, &str)] = match &self.view {
             // Only sealed segments are compacted, so small ones shorten the first read of a view.
-            Some(view) if view.key_schema.is_some() => {
-                &[("cleanup.policy", "compact"), ("segment.bytes", "67108864")]
-            }
+            // The lag keeps the rows of a commit for a reader that has not reached the next one.
+            Some(view) if view.key_schema.is_some() => &[
+                ("cleanup.policy", "compact"),
+                ("segment.bytes", "67108864"),
+                ("min.compaction.lag.ms", "300000"),
+            ],
             Some(_) => &[("cleanup.policy", "delete"), ("retention.ms", "-1")],
             None => &[],
         };

@@ -87,6 +87,13 @@ impl Proxy {
         Ok(Snapshot { entries, next })
     }
 
+    pub(crate) async fn whole_bounds(
+        &self,
+        partitions: Vec<TopicPartition>,
+    ) -> Result<Vec<(TopicPartition, Bounds)>, TaskError> {
+        self.ask(Read::WholeBounds(partitions)).await
+    }
+
     pub(super) fn lookup<T: DeserializeOwned>(&self, lookup: &Lookup) -> Result<T, Error> {
         let request = Message::new(lookup);
         if let Some(answer) = self

@@ -33,6 +33,7 @@ pub(super) enum Lookup {
 #[derive(Serialize, Deserialize)]
 pub(super) enum Read {
     Bounds(TopicPartition),
+    WholeBounds(Vec<TopicPartition>),
     LogEnd(TopicPartition),
     Compaction(TopicPartition),
     Batches(TopicPartition, Offset, usize),
@@ -127,6 +128,10 @@ impl Services {
         let topics = self.engine.topics();
         match read {
             Read::Bounds(partition) => Message::new(&topics.bounds(partition).await),
+            Read::WholeBounds(partitions) => Message::new(&match self.engine.host() {
+                Some(host) => host.whole_bounds(partitions).await,
+                None => Ok(Vec::new()),
+            }),
             Read::LogEnd(partition) => Message::new(&topics.log_end(partition).await),
             Read::Compaction(partition) => Message::new(&topics.compaction(partition).await),
             Read::Batches(partition, from, bytes_max) => {
