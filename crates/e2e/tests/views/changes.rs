@@ -329,7 +329,7 @@ fn a_compatible_schema_change_does_not_stop_a_view() {
 }
 
 #[test]
-fn a_join_of_views_of_one_topic_warns_and_names_the_single_statement() {
+fn a_join_of_views_of_one_topic_computes_them_itself_or_warns() {
     let node = Node::start(&[]);
     let shop = Shop(&node);
     let warning = |args: &[&str]| {
@@ -348,12 +348,29 @@ fn a_join_of_views_of_one_topic_warns_and_names_the_single_statement() {
         "CREATE TABLE t (n bigint); INSERT INTO t VALUES (1);
         {REPLACE} debits AS SELECT -sum(n) AS n, '€' AS unit FROM t; {REPLACE} credits AS SELECT sum(n) AS n FROM t"
     ));
-    let create = format!("{REPLACE} total AS SELECT d.n + c.n AS n, unit FROM debits d, credits c");
+    let query = "SELECT d.n + c.n AS n, unit FROM debits d, credits c";
+    let notice = warning(&["sql", "-c", &format!("{REPLACE} whole AS {query}")]).unwrap();
+    assert!(
+        notice.contains("computes credits, debits itself"),
+        "{notice}"
+    );
+    let insert = "INSERT INTO t VALUES (2); INSERT INTO t VALUES (3)";
+    shop.sql(&format!(
+        "{insert}; {REPLACE} debits AS SELECT -sum(n) AS n, '$' AS unit FROM t; {insert}"
+    ));
+    shop.expect("SELECT * FROM whole", &["0,$"]);
+    let published = node.ok(&["topic", "consume", "whole", "-f", "%v"]);
+    let mut rows = published.lines().filter(|value| value.starts_with('{'));
+    assert!(rows.all(|row| row.contains(r#""n":0,"#)), "{published}");
+    shop.refuses("DROP MATERIALIZED VIEW debits", "whole");
+    let refusal = node.fails(&["stream", "rollback", "debits"]);
+    assert!(refusal.contains("would not follow"), "{refusal}");
+    let create = format!("{REPLACE} total WITH (inline = false) AS {query}");
     let text = warning(&["sql", "-c", &create]).unwrap();
     assert_eq!(warning(&["stream", "create", &create]).unwrap(), text);
     let (_, single) = text.split_once("is consistent: ").unwrap();
     assert_eq!(warning(&["sql", "-c", single]), None);
-    assert_eq!(shop.rows("SELECT * FROM total"), ["0,€"]);
+    assert_eq!(shop.rows("SELECT * FROM total"), ["0,$"]);
 }
 
 #[test]
