@@ -1,8 +1,10 @@
 //! A cluster of several nodes, each the real binary in its own process.
 
-use crate::{Node, eventually};
+use crate::{Node, binary, eventually, run_program};
 use serde_json::Value;
+use std::process::Command;
 use std::time::Duration;
+use tokio::net::TcpSocket;
 
 /// Deadline for joins, elections and replication. Generous because the machine is shared.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -13,13 +15,49 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts a node, lets `size - 1` others join it, and waits until all replicas are in sync.
+    /// Starts nodes as the guide and the Helm chart do: all at once, with a token that was made
+    /// beforehand and the same list of addresses. Waits until all replicas are in sync. The nodes
+    /// are in the order of their ids.
     #[must_use]
     pub fn start(size: usize, settings: &[&str]) -> Self {
-        let first = Node::start(settings);
-        let mut cluster = Self { nodes: vec![first] };
-        cluster.grow(size, settings);
+        let ports: Vec<TcpSocket> = (0..size).map(|_| reserve_port()).collect();
+        let address = |port: &TcpSocket| port.local_addr().expect("it is bound").to_string();
+        let addresses: Vec<String> = ports.iter().map(address).collect();
+        let join = format!("cluster.join={}", addresses.join(","));
+        let token = join_token();
+        let start = |address: &String| {
+            let listener = format!("cluster.listener={address}");
+            let own = [listener.as_str(), join.as_str(), token.as_str()];
+            Node::start(&[settings, &own[..]].concat())
+        };
+        let nodes = std::thread::scope(|scope| {
+            let mut starting = Vec::new();
+            for address in &addresses {
+                starting.push(scope.spawn(move || start(address)));
+            }
+            let started = starting.into_iter().map(|node| node.join().unwrap());
+            started.collect()
+        });
+        let mut cluster = Self { nodes };
+        cluster.nodes.sort_by_key(node_id);
+        if size > 1 {
+            cluster.until_in_sync(size);
+        }
         cluster
+    }
+
+    /// Kills the nodes of [`Cluster::start`], deletes their data folders, and starts them with the
+    /// same options and ports.
+    pub fn lose_disks(&mut self) {
+        self.nodes.iter_mut().for_each(Node::kill);
+        std::thread::scope(|scope| {
+            for node in &mut self.nodes {
+                std::fs::remove_dir_all(node.data()).expect("the node has a data folder");
+                scope.spawn(move || node.restart());
+            }
+        });
+        self.nodes.sort_by_key(node_id);
+        self.until_in_sync(self.nodes.len());
     }
 
     /// Lets nodes join until there are `size`, and waits until all replicas are in sync.
@@ -90,6 +128,30 @@ impl Cluster {
             });
         }
     }
+}
+
+/// Returns the setting with the token of a cluster that does not exist yet.
+#[must_use]
+pub fn join_token() -> String {
+    let mut command = Command::new(binary());
+    let token = run_program(command.args(["cluster", "join-token", "--new"]), "");
+    format!("cluster.join.token={}", token.trim())
+}
+
+/// Binds a free port without listening, so that only a node that names it can get it.
+fn reserve_port() -> TcpSocket {
+    let socket = TcpSocket::new_v4().expect("a socket can be made");
+    socket.set_reuseaddr(true).expect("it has this option");
+    let any = ([127, 0, 0, 1], 0).into();
+    socket.bind(any).expect("there is a free port");
+    socket
+}
+
+fn node_id(node: &Node) -> i32 {
+    let file = node.data().join("meta.properties");
+    let text = std::fs::read_to_string(file).expect("a started node has an identity");
+    let id = text.lines().find_map(|line| line.strip_prefix("node.id="));
+    id.and_then(|id| id.parse().ok()).expect("it has a node id")
 }
 
 fn status(output: String) -> Vec<Value> {

@@ -22,7 +22,7 @@ mod wait;
 
 pub use bystander::{Bystander, Outcome};
 pub use client::{Family, Interactive, Record, clients_folder, run_script};
-pub use cluster::Cluster;
+pub use cluster::{Cluster, join_token};
 pub use kafka::{
     JavaProgram, Kafka, SASL_SETTINGS, SETTINGS, batches, event_ruler, kafka_tool,
     kafka_tool_with_input, kafka_tools,

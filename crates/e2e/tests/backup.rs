@@ -3,6 +3,7 @@
 mod checkpoints;
 mod disaster;
 mod offloaded;
+mod ownership;
 
 use millstream_e2e::{Node, binary, run_program, run_script};
 use serde_json::Value;

@@ -140,6 +140,21 @@ fn a_node_with_users_requires_the_token_on_localhost() {
     );
 }
 
+/// The Helm chart renders this for `replicas: 1`.
+#[test]
+fn a_node_that_joins_only_itself_forms_a_cluster_but_no_second_one() {
+    let mut cluster = Cluster::start(1, &[]);
+    cluster.nodes[0].ok(&["topic", "create", "kept"]);
+    cluster.nodes[0].kill_and_restart();
+    assert!(cluster.nodes[0].ok(&["topic", "list"]).contains("kept"));
+    cluster.grow(2, &[]);
+    cluster.nodes[0].kill();
+    let own = &cluster.nodes[0].cluster;
+    let listener = format!("cluster.listener={own}");
+    let error = start_error(&["--join", own, "--set", &listener]);
+    assert!(error.contains("has expected a member"), "{error}");
+}
+
 #[test]
 fn a_refused_join_names_its_reason() {
     let one = Node::start(&[]);
@@ -151,7 +166,7 @@ fn a_refused_join_names_its_reason() {
         .unwrap()
         .local_addr()
         .unwrap();
-    let own = port.to_string();
+    let twice = format!("{port},{port}");
     let listener = format!("cluster.listener={port}");
     let foreign = other.data().display().to_string();
     other.kill();
@@ -164,7 +179,7 @@ fn a_refused_join_names_its_reason() {
             &["--join", &one.cluster, "--node-id", "1"],
             "node id 1 is used by another node",
         ),
-        (&["--join", &own, "--set", &listener], "this node itself"),
+        (&["--join", &twice, "--set", &listener], "this node itself"),
         (
             &["--join", &one.cluster, "--data-dir", &foreign],
             "belongs to cluster",

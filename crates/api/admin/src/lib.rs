@@ -25,7 +25,7 @@ pub use routes::oidc::{OIDC_CALLBACK, Oidc, OidcConfig};
 pub use routes::traffic::{Traffic, TrafficSources};
 
 use crate::middleware::{
-    authentication, authorization, body_timeout, cross_site, forwarding, metrics, quotas,
+    authentication, authorization, body_timeout, cross_site, forwarding, metrics, quotas, waiting,
 };
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
@@ -44,6 +44,7 @@ pub fn router(node: Arc<Node>) -> Router {
     api.into_router()
         .fallback(console::file_or_error)
         .layer(DefaultBodyLimit::max(JSON_BYTES_MAX))
+        .layer(from_fn_with_state(node.clone(), waiting::postpone))
         .layer(from_fn_with_state(policies.clone(), quotas::pace))
         .layer(from_fn_with_state(policies.clone(), authorization::enforce))
         .layer(from_fn_with_state(node.clone(), forwarding::forward))

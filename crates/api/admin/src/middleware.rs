@@ -7,3 +7,4 @@ pub mod cross_site;
 pub mod forwarding;
 pub mod metrics;
 pub mod quotas;
+pub mod waiting;

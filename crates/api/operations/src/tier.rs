@@ -32,10 +32,14 @@ pub struct TierRow {
 /// State of the backup of the cluster.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct BackupStatus {
-    /// Value of `tier.backup.enable` on the controller.
+    /// Set if the cluster has decided to keep a backup.
     pub enabled: bool,
     /// Set if the cluster only reads the object store.
     pub rehearsal: bool,
+    /// Set while the cluster takes no writes, because its bucket may have a backup to restore.
+    pub waiting: bool,
+    /// Reason why the cluster waits or does not write to its bucket, with the remedy.
+    pub problem: Option<String>,
     /// Number of the newest checkpoint of this cluster.
     pub checkpoint: Option<u64>,
     /// A restore would lose the changes of this many seconds. Null without a known checkpoint.
@@ -110,6 +114,12 @@ pub trait Tiering: Send + Sync + 'static {
     async fn backup_status(&self) -> BackupStatus;
     /// Writes a checkpoint now, unless nothing has changed.
     async fn back_up(&self) -> Result<BackupStatus, Error>;
+    /// Starts or ends the backup of the cluster.
+    async fn set_backup(&self, is_on: bool) -> Result<BackupStatus, Error>;
+    /// Ends the wait for a restore, and leaves the bucket to its owner.
+    async fn declare_new_cluster(&self) -> Result<BackupStatus, Error>;
+    /// Returns `Unavailable` while the cluster waits for a restore.
+    fn check_not_waiting(&self) -> Result<(), Error>;
     /// Checks and describes a restore without changing anything.
     async fn plan_restore(&self, request: &RestoreRequest) -> Result<RestorePlan, Error>;
     /// Restores the metadata. The stream restores the topics, and yields the name or the error of

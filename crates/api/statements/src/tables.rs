@@ -228,14 +228,15 @@ impl Statements {
                 ),
             });
         }
-        let hint = "writing needs a topic, and CREATE TABLE creates one".to_owned();
-        self.streams
-            .topics
-            .topic(name)
-            .ok_or_else(|| Error::UnknownTable {
-                table: name.to_owned(),
-                hint,
-            })
+        if let Some(topic) = self.streams.topics.topic(name) {
+            return Ok(topic);
+        }
+        // The cluster may be waiting for the restore of this topic.
+        self.streams.topics.check_writable(name)?;
+        Err(Error::UnknownTable {
+            table: name.to_owned(),
+            hint: "writing needs a topic, and CREATE TABLE creates one".to_owned(),
+        })
     }
 }
 

@@ -4,8 +4,8 @@
 //! pause commits --> note the end of every partition --> resume --> leaders copy --> publish
 //! ```
 //!
-//! Without `tier.backup.enable`, a checkpoint has only the schemas and ids that topics with remote
-//! storage depend on.
+//! Without a backup, a checkpoint has only the schemas and ids that topics with remote storage
+//! depend on.
 
 mod cut;
 mod expiry;
@@ -13,8 +13,10 @@ mod writer;
 
 use self::cut::{Pause, Resume, TakeCuts};
 use self::writer::{CopyPartition, Writer};
+use crate::bucket::{Config, Monitor};
 use crate::restore::FillReplica;
 use futures::future::BoxFuture;
+use millstream_metadata::Image;
 use millstream_operations::BackupStatus;
 use millstream_peer::{Api, Call, Handlers, Service};
 use millstream_router::{Failure, REPORT_TIMEOUT, Router, STORE_TIMEOUT};
@@ -39,6 +41,7 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Clone)]
 pub struct Backup {
     router: Router,
+    config: Config,
     state: Arc<State>,
 }
 
@@ -63,6 +66,8 @@ struct State {
     /// Locked during a checkpoint.
     writer: tokio::sync::Mutex<Writer>,
     progress: Arc<Mutex<Progress>>,
+    /// Error of the last check of the bucket.
+    check_error: Mutex<Option<String>>,
     /// Attempt for which the commits of this node wait.
     pause: Mutex<Option<(u64, OwnedRwLockWriteGuard<()>)>>,
 }
@@ -76,8 +81,14 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    fn age_seconds(&self, now: TimestampMs) -> Option<i64> {
-        let (_, time) = self.saved?;
+    /// Returns `saved`, unless the cluster has ended its backup or lost its bucket since.
+    fn valid(&self, image: &Image) -> Option<(u64, TimestampMs)> {
+        let is_own = image.bucket_standing().problem().is_none();
+        self.saved.filter(|_| is_own && image.has_backup())
+    }
+
+    fn age_seconds(&self, image: &Image, now: TimestampMs) -> Option<i64> {
+        let (_, time) = self.valid(image)?;
         Some(((now.0 - time.0).max(0) + 999) / 1000)
     }
 }
@@ -86,9 +97,10 @@ impl Backup {
     /// Answers the calls of other nodes from now on, and writes checkpoints whenever this node is
     /// the controller.
     #[must_use]
-    pub fn start(router: Router, handlers: &Handlers) -> Self {
+    pub fn start(router: Router, config: Config, handlers: &Handlers) -> Self {
         let backup = Self {
             router,
+            config,
             state: Arc::default(),
         };
         let node = &Arc::new(backup.clone());
@@ -105,21 +117,24 @@ impl Backup {
     }
 
     fn spawn_writer(&self) {
-        let interval = self.tier.backup_interval();
-        if interval.is_some() {
-            let progress = self.state.progress.clone();
-            let clock = self.runtime.clock.clone();
-            self.metrics.read_at_export(move |readings| {
-                let age = progress.lock().age_seconds(clock.now());
+        let progress = self.state.progress.clone();
+        let clock = self.runtime.clock.clone();
+        let images = self.quorum.watch();
+        self.metrics.read_at_export(move |readings| {
+            let image = images.borrow().clone();
+            if image.has_backup() {
+                let age = progress.lock().age_seconds(&image, clock.now());
                 readings.gauge(&BACKUP_AGE, &[], age.unwrap_or(-1));
-            });
-        }
-        let tick = interval.map_or(TICK, |interval| TICK.min(interval / 4));
+            }
+        });
+        let tick = TICK.min(self.config.interval / 4);
         let node = self.clone();
         self.runtime
             .tasks
             .spawn_until_stopped("backup", async move {
+                let mut monitor = Monitor::default();
                 loop {
+                    monitor.step(&node).await;
                     node.runtime.clock.sleep(tick).await;
                     let mut writer = node.state.writer.lock().await;
                     if node.is_controller() && writer.is_due(&node, tick) {
@@ -141,16 +156,49 @@ impl Backup {
     /// Returns the status as the controller has last reported it to this node.
     pub(crate) fn known_backup_status(&self) -> BackupStatus {
         let progress = self.state.progress.lock().clone();
+        let image = self.quorum.image();
+        let problem = image.bucket_standing().problem();
         BackupStatus {
-            enabled: self.tier.backup_interval().is_some(),
-            rehearsal: self.quorum.image().is_rehearsal(),
-            checkpoint: progress.saved.map(|(number, _)| number),
-            age_seconds: progress.age_seconds(self.runtime.clock.now()),
-            error: progress.error,
+            enabled: image.has_backup(),
+            rehearsal: image.is_rehearsal(),
+            waiting: image.waits_for_restore(),
+            problem: problem.map(str::to_owned),
+            checkpoint: progress.valid(&image).map(|(number, _)| number),
+            age_seconds: progress.age_seconds(&image, self.runtime.clock.now()),
+            error: match problem {
+                Some(_) => self.state.check_error.lock().clone(),
+                None => progress.error,
+            },
         }
     }
 
-    fn is_controller(&self) -> bool {
+    pub(crate) const fn config(&self) -> Config {
+        self.config
+    }
+
+    pub(crate) fn set_check_error(&self, error: Option<String>) {
+        *self.state.check_error.lock() = error;
+    }
+
+    /// Interval of the checkpoints, or `None` without a backup.
+    pub(crate) fn backup_interval(&self) -> Option<Duration> {
+        let has_backup = self.quorum.image().has_backup();
+        has_backup.then_some(self.config.interval)
+    }
+
+    /// Checks that the store of this node outlasts its disks.
+    pub(crate) fn check_store(&self) -> Result<(), Error> {
+        if self.config.has_store {
+            return Ok(());
+        }
+        let message = format!(
+            "node {} has no tier.url, so a backup would be in its data folder; give all nodes the same tier.url, or end the backup with `millstream tier backup --end`",
+            self.quorum.node_id()
+        );
+        Err(Error::new(ErrorKind::Invalid, message))
+    }
+
+    pub(crate) fn is_controller(&self) -> bool {
         self.quorum.controller() == Some(self.quorum.node_id())
     }
 

@@ -4,7 +4,9 @@
 //! port `Tiering`. The formats of checkpoints and copies belong to the crate `tier`.
 
 mod backup;
+mod bucket;
 mod restore;
 mod tiering;
 
 pub use backup::Backup;
+pub use bucket::{Config, open_bucket};

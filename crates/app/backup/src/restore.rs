@@ -10,6 +10,7 @@ use crate::Backup;
 use futures::future::try_join_all;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
+use millstream_metadata::bucket::{Change, Finding};
 use millstream_metadata::restore::Finish;
 use millstream_offload::restore_replica;
 use millstream_operations::RestoreRequest;
@@ -39,6 +40,7 @@ impl Backup {
         }
         if let Some(checkpoint) = &plan.takeover {
             self.tier.publish(checkpoint).await.map_err(tier_error)?;
+            self.change_bucket(Change::Found(Finding::Own)).await?;
         }
         let mut running = Vec::new();
         for topic in plan.topics {

@@ -4,6 +4,7 @@ use crate::Backup;
 use crate::backup::{GetBackupStatus, WriteCheckpoint};
 use async_trait::async_trait;
 use futures::stream::BoxStream;
+use millstream_metadata::bucket::Change;
 use millstream_operations::{BackupStatus, RestorePlan, RestoreRequest, TierRow, Tiering};
 use millstream_task::Error;
 use millstream_types::ErrorKind;
@@ -16,7 +17,7 @@ impl Tiering for Backup {
 
     async fn offload(&self, topic: &str, drop_local: bool) -> Result<(usize, u64, u64), Error> {
         let total = self.offload_topic(topic, drop_local).await?;
-        if self.tier.backup_interval().is_none() {
+        if self.backup_interval().is_none() {
             // The records need their schemas. `tier status` shows a failure.
             let _ = self.at_controller(&WriteCheckpoint).await;
         }
@@ -33,11 +34,38 @@ impl Tiering for Backup {
     }
 
     async fn back_up(&self) -> Result<BackupStatus, Error> {
-        if !self.backup_status().await.enabled {
-            let message = "the backup is off; start all nodes with tier.backup.enable=true and the same tier.url";
+        let status = self.backup_status().await;
+        if !status.enabled && !status.rehearsal && status.problem.is_none() {
+            let message = "the backup is off; give all nodes the same tier.url, and run `millstream tier backup --start`";
             return Err(Error::new(ErrorKind::Invalid, message));
         }
         self.at_controller(&WriteCheckpoint).await
+    }
+
+    async fn set_backup(&self, is_on: bool) -> Result<BackupStatus, Error> {
+        if is_on {
+            self.check_store()?;
+        }
+        self.change_bucket(Change::SetBackup(is_on)).await?;
+        Ok(self.backup_status().await)
+    }
+
+    async fn declare_new_cluster(&self) -> Result<BackupStatus, Error> {
+        self.change_bucket(Change::NewCluster).await?;
+        if self.quorum.image().bucket_standing().problem().is_some() {
+            // The nodes may have got a prefix of their own during the wait.
+            self.check_bucket().await?;
+        }
+        Ok(self.backup_status().await)
+    }
+
+    fn check_not_waiting(&self) -> Result<(), Error> {
+        let image = self.quorum.image();
+        let problem = image.bucket_standing().problem();
+        match problem.filter(|_| image.waits_for_restore()) {
+            Some(problem) => Err(Error::new(ErrorKind::Unavailable, problem)),
+            None => Ok(()),
+        }
     }
 
     async fn plan_restore(&self, request: &RestoreRequest) -> Result<RestorePlan, Error> {

@@ -147,7 +147,12 @@ impl Topics for Router {
 
     fn check_writable(&self, name: &str) -> Result<(), Error> {
         check_not_internal(name)?;
-        let refusal = millstream_broker::view_refusal(&self.quorum.image(), name);
+        let image = self.quorum.image();
+        if image.waits_for_restore() && image.topic_named(name).is_none() {
+            let error = millstream_metadata::Error::WaitsForRestore(image.bucket_standing());
+            return Err(Error::new(error.kind(), error.to_string()));
+        }
+        let refusal = millstream_broker::view_refusal(&image, name);
         refusal.map_or(Ok(()), |message| {
             Err(Error::new(ErrorKind::Invalid, message))
         })

@@ -113,8 +113,7 @@ pub struct Settings {
     pub tier_cache_bytes: u64,
     /// Interval of checks for closed segments to upload.
     pub tier_interval: Duration,
-    /// Interval of checkpoints, or `None` without a backup.
-    pub backup_interval: Option<Duration>,
+    pub backup: millstream_backup::Config,
     /// Memory limit of one query.
     pub sql_memory_bytes: usize,
     /// Memory limit of all queries together.
@@ -244,7 +243,7 @@ impl Settings {
             node_options: values.node_options(),
             tier_url,
             tier_store,
-            backup_interval: values.backup_interval()?,
+            backup: values.backup()?,
             tier_cache_bytes: values.number("tier.cache.bytes")?,
             tier_interval: Duration::from_millis(values.number("tier.interval.ms")?),
             sql_memory_bytes: values.number("sql.memory.bytes")?,
@@ -286,20 +285,21 @@ impl Values<'_> {
         })
     }
 
-    fn backup_interval(&self) -> Result<Option<Duration>, SettingsError> {
-        if !self.text("tier.backup.enable").eq_ignore_ascii_case("true") {
-            return Ok(None);
-        }
-        if self.text("tier.url").is_empty() {
+    fn backup(&self) -> Result<millstream_backup::Config, SettingsError> {
+        let wants_backup = self.text("tier.backup.enable").eq_ignore_ascii_case("true");
+        let has_store = !self.text("tier.url").is_empty();
+        if wants_backup && !has_store {
             return Err(SettingsError::Value {
                 name: "tier.url",
                 value: String::new(),
                 expected: "a bucket or a shared folder, because tier.backup.enable is set".into(),
             });
         }
-        Ok(Some(Duration::from_millis(
-            self.number("tier.backup.interval.ms")?,
-        )))
+        Ok(millstream_backup::Config {
+            wants_backup,
+            interval: Duration::from_millis(self.number("tier.backup.interval.ms")?),
+            has_store,
+        })
     }
 
     fn with_prefix(&self, prefix: &str) -> BTreeMap<String, String> {

@@ -135,7 +135,7 @@ catalogue! {
     CounterDef TIER_FETCH_ERRORS = "kafka_server_brokertopicmetrics_remotefetcherrors_total", Count, ["topic"], "Failed reads from the object store.";
     CounterDef TIER_REQUESTS = "millstream_tier_requests_total", Count, ["operation"], "Requests to the object store.";
     GaugeDef TIER_LAG = "millstream_tier_lag_bytes", Bytes, ["topic"], "Size of closed segments that are not yet copied to the object store.";
-    GaugeDef BACKUP_AGE = "millstream_tier_backup_age_seconds", Seconds, [], "Age of the backup: a restore would lose the changes of this time. -1 while this node knows of no backup. Only with tier.backup.enable.";
+    GaugeDef BACKUP_AGE = "millstream_tier_backup_age_seconds", Seconds, [], "Age of the backup: a restore would lose the changes of this time. -1 while this node knows of no backup. Only while the backup is on.";
     GaugeDef TIER_CACHE = "millstream_tier_cache_bytes", Bytes, [], "Size of the local cache for data from the object store.";
 
     CounterDef EVENTS_IN = "millstream_bus_events_in_total", Count, ["bus"], "Events accepted by a bus.";

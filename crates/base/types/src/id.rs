@@ -90,6 +90,11 @@ uuid_id!(
     /// Id of a cluster, assigned when its metadata log is created.
     ClusterId
 );
+uuid_id!(
+    /// Id of a cluster as the owner of a bucket. Only the metadata has it, whereas empty nodes get
+    /// the [`ClusterId`] with their join token.
+    BucketOwner
+);
 
 /// The text is not a UUID in Kafka's format.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -23,7 +23,8 @@ pub use decision::{Now, Ticket, Waiter};
 pub use epoch::{BrokerEpoch, ControllerEpoch, LeaderEpoch, ProducerEpoch};
 pub use folder_identity::{FolderIdentity, InvalidFolderIdentity};
 pub use id::{
-    BrokerId, ClusterId, DirectoryId, PartitionIndex, ProducerId, TopicId, TopicPartition,
+    BrokerId, BucketOwner, ClusterId, DirectoryId, PartitionIndex, ProducerId, TopicId,
+    TopicPartition,
 };
 pub use kind::ErrorKind;
 pub use offset::{Offset, TimestampMs};

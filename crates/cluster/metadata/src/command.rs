@@ -5,9 +5,9 @@
 //! are never stored.
 
 use crate::{
-    Decision, Error, Image, access, balancer, brokers, client_metrics, configs, deployments, isr,
-    join, leaders, partitions, producer_ids, quotas, reassignment, removal, restore, schemas,
-    scram, topics,
+    Decision, Error, Image, access, balancer, brokers, bucket, client_metrics, configs,
+    deployments, isr, join, leaders, partitions, producer_ids, quotas, reassignment, removal,
+    restore, schemas, scram, topics,
 };
 use millstream_types::{BrokerEpoch, ClusterId, TopicPartition};
 use serde::{Deserialize, Serialize};
@@ -72,7 +72,9 @@ macro_rules! commands {
 
             fn decide(&self, image: &Image) -> Result<Decision<$answer>, Error> {
                 let decide: fn(&Image, &Self) -> Result<Decision<$answer>, Error> = $decide;
-                decide(image, self)
+                let decision = decide(image, self)?;
+                bucket::check_not_waiting(image, &decision.records)?;
+                Ok(decision)
             }
 
             fn into_request(self) -> Request {
@@ -99,6 +101,7 @@ commands! {
     Unregister: brokers::Unregister => () = |image, it| brokers::unregister(image, it.broker);
     CreateTopic: topics::Create => topics::Created = topics::create;
     EnsureTopic: topics::Ensure => topics::Created = |image, it| topics::ensure(image, &it.0);
+    ChangeBucket: bucket::Change => () = bucket::change;
     BeginRestore: restore::Begin => () = restore::begin;
     FinishRestore: restore::Finish => () = restore::finish;
     DeleteTopic: topics::Delete => topics::Deleted = |image, it| {

@@ -106,6 +106,9 @@ pub enum Error {
         "node {broker} runs with the cluster address {address} already; set cluster.listener to an address that only this node has and that the others can reach"
     )]
     AddressInUse { broker: BrokerId, address: String },
+    /// Kafka's LEADER_NOT_AVAILABLE, after which clients try again.
+    #[error("{}", .0.problem().unwrap_or_default())]
+    WaitsForRestore(crate::bucket::Standing),
     /// Kafka's UNKNOWN_SERVER_ERROR: all ids are used up.
     #[error("all {what} are used up")]
     IdsExhausted { what: Cow<'static, str> },
@@ -228,6 +231,7 @@ impl Error {
             | Self::SchemaReferenced { .. }
             | Self::SubjectChanged { .. } => ErrorKind::Conflict,
             Self::StaleBrokerEpoch { .. } => ErrorKind::Fenced,
+            Self::WaitsForRestore(_) => ErrorKind::Unavailable,
             Self::QuotaExceeded { .. } => ErrorKind::Throttled,
             Self::IdsExhausted { .. } => ErrorKind::Exhausted,
             Self::NewerRecord { .. } | Self::CorruptRecord { .. } | Self::Contradiction { .. } => {

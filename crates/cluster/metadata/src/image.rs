@@ -7,6 +7,7 @@ mod snapshot;
 pub(crate) use snapshot::broker_record;
 
 use crate::access::AccessState;
+use crate::bucket::{Bucket, Standing};
 use crate::deployments::has_tasks;
 use crate::owners::Owner;
 use crate::quotas::Entity;
@@ -55,6 +56,7 @@ pub struct Image {
     collisions: Map<Arc<str>, TopicId>,
     next_producer_id: ProducerId,
     restore: Option<Restore>,
+    bucket: Option<Bucket>,
     deployments: Map<DeploymentKey, Arc<Deployment>>,
     owners: Map<DeploymentKey, Owner>,
     owner_epoch: u64,
@@ -91,6 +93,7 @@ impl Default for Image {
             collisions: Map::default(),
             next_producer_id: ProducerId(0),
             restore: None,
+            bucket: None,
             deployments: Map::default(),
             owners: Map::default(),
             owner_epoch: 0,
@@ -479,6 +482,30 @@ impl Image {
     #[must_use]
     pub const fn restore(&self) -> Option<Restore> {
         self.restore
+    }
+
+    /// The cluster's relation to its bucket, or `None` before its first node has started.
+    #[must_use]
+    pub const fn bucket(&self) -> Option<Bucket> {
+        self.bucket
+    }
+
+    #[must_use]
+    pub fn bucket_standing(&self) -> Standing {
+        self.bucket.map_or(Standing::Own, |bucket| bucket.standing)
+    }
+
+    /// Returns whether the cluster takes no writes, because its bucket may have a backup to restore.
+    #[must_use]
+    pub fn waits_for_restore(&self) -> bool {
+        self.bucket_standing().waits()
+    }
+
+    /// Returns whether the cluster has decided to keep a backup in its bucket.
+    #[must_use]
+    pub fn has_backup(&self) -> bool {
+        self.bucket
+            .is_some_and(|bucket| bucket.has_backup == Some(true))
     }
 
     /// Returns whether the cluster only reads the object store.

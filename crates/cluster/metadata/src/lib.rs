@@ -10,6 +10,7 @@
 pub mod access;
 pub mod balancer;
 pub mod brokers;
+pub mod bucket;
 pub mod client_metrics;
 mod command;
 pub mod configs;

@@ -124,6 +124,9 @@ pub enum Record {
     /// A restore from the object store has begun.
     #[serde(rename = "restore.1")]
     Restore(crate::restore::Restore),
+    /// Replaces the cluster's relation to its bucket.
+    #[serde(rename = "bucket.1")]
+    Bucket(crate::bucket::Bucket),
     /// Sets [`crate::Topic::is_restoring`].
     #[serde(rename = "restoring.1")]
     Restoring { topic: TopicId, is_restoring: bool },

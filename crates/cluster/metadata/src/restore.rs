@@ -66,6 +66,7 @@ pub(crate) fn begin(image: &Image, request: &Begin) -> Result<Decision<()>, Erro
         check_empty(image, &request.known)?;
     }
     let mut records = vec![Record::Restore(request.restore)];
+    records.extend(crate::bucket::after_restore(image, request.restore));
     records.extend(id_gaps(&request.records));
     for record in &request.records {
         let is_wanted = belongs_to_records(record) || (is_whole && !belongs_to_topic(record));
@@ -218,6 +219,7 @@ const fn belongs_to_nodes(record: &Record) -> bool {
         | Record::ManualAssignment { .. }
         | Record::Owner { .. }
         | Record::OwnerEpoch { .. }
+        | Record::Bucket(_)
         | Record::Restore(_)
         | Record::Restoring { .. } => true,
         _ => false,

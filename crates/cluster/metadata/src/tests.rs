@@ -2,6 +2,7 @@
 
 mod access;
 mod brokers;
+mod bucket;
 mod commands;
 mod configs;
 mod deployments;

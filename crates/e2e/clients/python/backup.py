@@ -179,6 +179,29 @@ def write_and_kill(kafka, http, first, *pids):
     os._exit(0)
 
 
+def keep_running(kafka):
+    """A producer that may create its topic, and a consumer in a group. Neither is ever restarted."""
+    common = {"bootstrap.servers": kafka, "reconnect.backoff.max.ms": 500, "topic.metadata.refresh.interval.ms": 500, "log_level": 2}
+    producer = Producer({**common, "allow.auto.create.topics": True})
+    consumer = Consumer({**common, "group.id": "pulse", "auto.offset.reset": "earliest", "session.timeout.ms": 6000, "heartbeat.interval.ms": 500})
+    consumer.subscribe(["pulse"])
+    for n in itertools.count():
+        producer.produce("pulse", str(n))
+        producer.poll(0)
+        print(json.dumps({"sent": n}), flush=True)
+        for message in consumer.consume(1000, 0.2):
+            if not message.error():
+                print(json.dumps({"received": int(message.value())}), flush=True)
+
+
+def find_waiting(kafka, http):
+    """Empty nodes are ready, accept a login, and tell producers to wait instead of creating topics."""
+    assert requests.get(f"http://{http}/readyz").ok
+    call(http, "POST", "/v1/tokens", {"name": f"restore-{time.time_ns()}"})
+    topic = Producer({"bootstrap.servers": kafka}).list_topics("ledger", 60).topics["ledger"]
+    assert topic.error.code() == KafkaError.LEADER_NOT_AVAILABLE, topic.error
+
+
 def verify(kafka, http):
     """Checks a restored cluster, resumes its deployments, and returns its number of transactions."""
     ledger = read(kafka, "ledger", 3)

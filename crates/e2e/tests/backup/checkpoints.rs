@@ -57,18 +57,19 @@ fn a_rehearsal_only_reads_and_a_restore_takes_over() {
     assert_eq!(store.objects("*"), before);
 
     let new = store.node(&[BACKUP]);
+    ok(&new, "tier new-cluster");
     ok(&new, "topic create other");
     refused(
         &new,
         "tier backup",
-        &["belongs to the cluster", "its own prefix"],
+        &["belongs to another cluster", "its own prefix"],
     );
     refused(&new, "tier restore --yes", &["\"other\"", "empty nodes"]);
     ok(&new, "topic delete other");
     ok(&new, "tier restore plain --yes");
     ok(&new, "tier restore --yes");
-    refused(&old, "tier backup", &["belongs to the cluster"]);
-    assert!(ok(&old, "tier status").contains("no checkpoint of this cluster"));
+    refused(&old, "tier backup", &["belongs to another cluster"]);
+    assert!(ok(&old, "tier status").contains("belongs to another cluster"));
     refused(&old, "tier restore --yes", &["older copy", "empty nodes"]);
     ok(&old, "topic delete plain");
     eventually("the old cluster leaves the objects alone", TIMEOUT, || {

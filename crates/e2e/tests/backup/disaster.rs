@@ -1,13 +1,48 @@
-//! Three busy nodes lose all their disks. Each restored cluster is the victim of the next round.
+//! Three busy nodes lose all their disks. The test runs the commands of the guide, while clients
+//! keep running. Each restored cluster is the victim of the next round.
 //!
 //! `MILLSTREAM_TEST_MINIO` names a folder with `bin/minio`, which then replaces moto.
 
-use super::{BACKUP, ok, script};
-use millstream_e2e::{Cluster, Moto};
+use super::{BACKUP, TIMEOUT, ok, script};
+use millstream_e2e::{Cluster, Interactive, Moto, Node, eventually};
+
+const GUIDE: &str = include_str!("../../../../docs/guides/disaster-recovery.md");
+
+/// Runs the commands in the numbered steps of the guide, and returns their output. The script's
+/// `verify` resumes the deployments.
+fn follow_guide(node: &Node) -> String {
+    let (_, section) = GUIDE.split_once("## Restore after a disaster\n\n").unwrap();
+    let steps = section.split("\n\n").next().unwrap();
+    let quoted = steps.split('`').skip(1).step_by(2);
+    let commands = quoted.filter_map(|text| text.strip_prefix("millstream "));
+    // Capitals stand for names, in steps for other kinds of deployments.
+    let literal = commands.filter(|command| !command.contains(char::is_uppercase));
+    let run = |command: &str| match command {
+        "tier restore" => ok(node, "tier restore --yes"),
+        command => ok(node, command),
+    };
+    literal.map(run).collect()
+}
+
+/// Waits until the consumer of the clients has received a record that its producer sends from now
+/// on.
+fn until_delivery(clients: &Interactive) {
+    let last = |name: &str| {
+        clients
+            .seen()
+            .iter()
+            .filter_map(|line| line[name].as_u64())
+            .max()
+    };
+    let sent = last("sent");
+    eventually("the clients exchange a record", TIMEOUT, || {
+        (last("received") > sent).then_some(())
+    });
+}
 
 #[test]
 fn one_command_brings_back_three_nodes() {
-    let rounds = millstream_testing::scale();
+    let rounds = 1 + millstream_testing::scale();
     let objects = tempfile::tempdir().unwrap();
     let server = match std::env::var("MILLSTREAM_TEST_MINIO") {
         Ok(folder) => Moto::minio(folder.as_ref(), objects.path()),
@@ -41,13 +76,21 @@ fn one_command_brings_back_three_nodes() {
         "acl create ann --operation read --group books",
     );
     let acls = ok(&cluster.nodes[0], "acl list");
+    ok(&cluster.nodes[0], "topic create pulse -p 1");
+    let clients = Interactive::script("backup.py", &["keep_running", &cluster.bootstrap()]);
+    until_delivery(&clients);
     let mut first = 0;
     for round in 1..=rounds {
         let mut args = vec![first.to_string()];
         args.extend(cluster.nodes.iter().map(|node| node.pid().to_string()));
         let killed = run(&cluster, "write_and_kill", &args);
-        cluster = Cluster::start(3, &settings);
-        ok(&cluster.nodes[1], "tier restore --yes");
+        cluster.lose_disks();
+        run(&cluster, "find_waiting", &[]);
+        let printed = follow_guide(&cluster.nodes[1]);
+        for words in ["waiting for a restore", "restored "] {
+            assert!(printed.contains(words), "{printed}");
+        }
+        until_delivery(&clients);
         let restored = run(&cluster, "verify", &[]).as_u64().unwrap();
         assert!(
             Some(restored) >= killed["promised"].as_u64(),

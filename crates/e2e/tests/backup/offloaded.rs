@@ -83,6 +83,7 @@ fn records_keep_their_schemas() {
     assert_eq!(ok(&node, "topic consume amount"), "{\"amount\":7}\n");
 
     let other = store.node(&[]);
+    ok(&other, "tier new-cluster");
     register(&other, "age");
     refused(
         &other,

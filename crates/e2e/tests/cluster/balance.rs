@@ -129,7 +129,6 @@ fn one_of_three_disks_brings_the_cluster_back() {
 fn an_empty_disk_with_the_same_node_id_gets_its_replicas_and_its_vote() {
     let mut cluster = cluster_with_orders();
     wipe(&mut cluster.nodes[1]);
-    // The node gets another port, so its id is taken while its former process counts as running.
     cluster.until_fenced(1);
     cluster.nodes[1].restart_with("node.id=2");
     cluster.until_in_sync(3);

@@ -404,6 +404,14 @@ pub fn cold(line: &CommandLine, folder: &Path) {
                     .ok(&["tier", "offload", "kept", "--accept-loss"])
                     .contains("0 offsets given up")
             );
+            assert_eq!(
+                shell.rows(&["tier", "backup", "--end"])[0]["enabled"],
+                false
+            );
+            assert_eq!(
+                shell.rows(&["tier", "backup", "--start"])[0]["enabled"],
+                true
+            );
             checkpoint.replace(shell.rows(&["tier", "backup"])[0]["checkpoint"].to_string());
             let status = shell.rows(&["tier", "status", "kept"]);
             assert!(
@@ -419,6 +427,7 @@ pub fn cold(line: &CommandLine, folder: &Path) {
     std::fs::create_dir(&fresh).unwrap();
     with_node(line, &fresh, &[&store], |shell| {
         assert!(shell.rows(&["topic", "list"]).is_empty());
+        assert_eq!(shell.rows(&["tier", "new-cluster"])[0]["waiting"], false);
         let rehearse = ["tier", "restore", "--rehearsal"];
         shell.ok(&[&rehearse[..], &["--without", "kept"]].concat());
         assert!(shell.rows(&["topic", "list"]).is_empty());

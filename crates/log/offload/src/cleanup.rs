@@ -73,7 +73,10 @@ impl<'a> Cleanup<'a> {
                 && !log.config().remote_storage_enable
             {
                 log.start_at_local_start().await?;
-                self.tier.delete_partition(log.topic(), id).await?;
+                let has_backup = self.quorum.image().has_backup();
+                self.tier
+                    .delete_partition(log.topic(), id, has_backup)
+                    .await?;
                 self.emptied.insert(id, epoch);
             }
         }

@@ -106,7 +106,7 @@ impl Deletions {
             return Vec::new();
         }
         let mut state = self.state.lock().await;
-        let has_backup = self.tier.backup_interval().is_some();
+        let has_backup = image.has_backup();
         for topic in image.topics() {
             if has_backup || topic.config.remote_storage_enable {
                 let is_new = state.topics.insert(topic.id, topic.name.clone()).is_none();
@@ -143,13 +143,11 @@ impl Deletions {
         if deleted.is_empty() || self.quorum.catch_up().await.is_err() {
             return Ok(());
         }
-        let newest = self.tier.newest_checkpoint().await?.checkpoint;
-        let foreign = newest.filter(|newest| newest.cluster != self.quorum.cluster_id());
-        let foreign = foreign.map(|newest| newest.partitions).unwrap_or_default();
+        let is_foreign = self.tier.is_owner().await? == Some(false);
         deleted.retain(|id| self.quorum.image().topic(*id).is_none());
         for id in deleted {
-            if foreign.iter().any(|saved| saved.cut.partition.topic == id) {
-                tracing::warn!(topic = %id, "the objects of a deleted topic stay, because they belong to the backup of another cluster");
+            if is_foreign {
+                tracing::warn!(topic = %id, "the objects of a deleted topic stay, because the bucket has the backup of another cluster");
                 self.forget(id).await;
             } else {
                 self.tier.mark_deleted(id).await?;

@@ -5,10 +5,11 @@ use crate::backup::Cut;
 use crate::error::Error;
 use crate::layout;
 use crate::manifest::{self, Object};
+use crate::ownership::taking_over;
 use crate::store::Created;
 use crate::tier::Tier;
 use bytes::Bytes;
-use millstream_types::{ClusterId, TimestampMs, TopicId};
+use millstream_types::{BucketOwner, TimestampMs, TopicId};
 use object_store::path::Path;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -19,7 +20,7 @@ pub struct Checkpoint {
     /// Format version, see [`crate::FORMAT`].
     pub format: u32,
     pub number: u64,
-    pub cluster: ClusterId,
+    pub owner: BucketOwner,
     pub time: TimestampMs,
     /// Set if it has the whole cluster. Otherwise it has only the schemas and ids that topics with
     /// remote storage depend on.
@@ -98,18 +99,14 @@ impl Tier {
         newest.damaged.pop().map_or(Ok(newest), Err)
     }
 
-    /// Writes a checkpoint.
+    /// Writes a checkpoint, which makes its cluster the owner of the prefix.
     ///
     /// # Errors
     /// Errors of the store; [`Error::CheckpointExists`].
     pub async fn publish(&self, checkpoint: &Checkpoint) -> Result<(), Error> {
         let object = layout::numbered(&self.checkpoints(), checkpoint.number);
-        match self
-            .0
-            .store
-            .create(&object, manifest::encode(checkpoint))
-            .await?
-        {
+        let create = self.0.store.create(&object, manifest::encode(checkpoint));
+        match taking_over(create).await? {
             Created::Yes => Ok(()),
             Created::Exists => Err(Error::CheckpointExists {
                 object: object.to_string(),
@@ -161,7 +158,7 @@ impl Tier {
     }
 
     fn checkpoints(&self) -> Path {
-        layout::cluster_prefix(self.0.store.store.prefix()).join("checkpoints")
+        layout::checkpoints(self.0.store.store.prefix())
     }
 
     fn deletions(&self) -> Path {

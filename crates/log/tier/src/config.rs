@@ -24,8 +24,6 @@ pub struct Config {
     pub cache_dir: PathBuf,
     /// Folder in which a rehearsal keeps its manifests.
     pub rehearsal_dir: PathBuf,
-    /// Interval of the checkpoints of the whole cluster, or `None` without a backup.
-    pub backup_interval: Option<Duration>,
     /// Maximum size of the local cache; 0 disables it.
     pub cache_bytes_max: u64,
     /// Maximum memory for chunk indexes.
@@ -57,7 +55,6 @@ impl Config {
     pub fn new(cache_dir: PathBuf) -> Self {
         Self {
             rehearsal_dir: cache_dir.with_file_name("rehearsal"),
-            backup_interval: None,
             cache_dir,
             cache_bytes_max: 1 << 30,
             index_bytes_max: 64 << 20,

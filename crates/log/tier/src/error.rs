@@ -52,6 +52,11 @@ pub enum Error {
         "{object} is not changed: this cluster is a rehearsal, which only reads the bucket; to use the bucket, restore it on empty nodes without --rehearsal"
     )]
     Rehearsal { object: String },
+    /// Another cluster has written the newest checkpoint.
+    #[error(
+        "{object} is not changed: the checkpoints in {store} belong to another cluster; give each cluster its own prefix in tier.url, or take this one over with `millstream tier restore`"
+    )]
+    Foreign { object: String, store: String },
     /// The store of a follower lacks records that its leader has dropped.
     #[error(
         "{partition}: the leader has moved offset {offset} to its object store, but {store} does not have it, so this node keeps its local copy; give all nodes one tier.url that they all reach"
@@ -176,6 +181,7 @@ impl Error {
             | Self::NotShared { .. }
             | Self::Rehearsal { .. }
             | Self::Settings { .. } => ErrorKind::Invalid,
+            Self::Foreign { .. } => ErrorKind::Conflict,
             Self::Fenced { .. } => ErrorKind::Fenced,
             Self::Source { kind, .. } => *kind,
             Self::UnknownTopic { .. } => ErrorKind::NotFound,

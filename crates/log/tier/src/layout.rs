@@ -40,6 +40,11 @@ pub fn cluster_prefix(prefix: &Path) -> Path {
     prefix.clone().join(format!("{RESERVED}cluster"))
 }
 
+/// Folder of the checkpoints.
+pub fn checkpoints(prefix: &Path) -> Path {
+    cluster_prefix(prefix).join("checkpoints")
+}
+
 /// Name of an object of a copy, relative to the partition.
 pub fn backup_object(offset: Offset, unique: Uuid, extension: &str) -> String {
     format!("{BACKUP}/{:020}-{}.{extension}", offset.0, unique.simple())

@@ -30,6 +30,7 @@ mod lru;
 mod manifest;
 mod multipart;
 mod offload;
+mod ownership;
 mod plan;
 mod read;
 mod recover;

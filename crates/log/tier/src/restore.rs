@@ -5,6 +5,7 @@ use crate::checkpoint::{Checkpoint, SavedPartition};
 use crate::error::Error;
 use crate::layout::{self, Kind};
 use crate::manifest::{Manifest, Segment};
+use crate::ownership::taking_over;
 use crate::state::Partition;
 use crate::tier::{Shared, Tier};
 use crate::transactions::OpenTransaction;
@@ -73,7 +74,8 @@ impl Tier {
         let partition = Partition::new(&manifest.topic, manifest.id());
         // A repeated restore must not undo the uploads of this cluster.
         let change = |now: &Manifest| (now.leader_epoch < epoch).then(|| manifest.clone());
-        self.0.commit(&partition, epoch, change).await.map(drop)
+        let commit = self.0.commit(&partition, epoch, change);
+        taking_over(commit).await.map(drop)
     }
 
     /// Lets this node read a restored partition. A rehearsal keeps the manifest on the local disk.

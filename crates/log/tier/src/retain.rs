@@ -128,11 +128,16 @@ impl Tier {
     }
 
     /// Like [`Tier::delete_topic`], for the leader of one partition. The topic's own manifests go
-    /// with its first partition. Copies for checkpoints stay.
+    /// with its first partition. With `keeps_copies`, the copies for checkpoints stay.
     ///
     /// # Errors
     /// Errors of the store.
-    pub async fn delete_partition(&self, name: &str, id: TopicPartition) -> Result<usize, Error> {
+    pub async fn delete_partition(
+        &self,
+        name: &str,
+        id: TopicPartition,
+        keeps_copies: bool,
+    ) -> Result<usize, Error> {
         self.0.topics.lock().remove(&id.topic);
         self.forget(id);
         let prefix = self.0.store.store.prefix();
@@ -141,9 +146,9 @@ impl Tier {
             folders.push(layout::topic_manifests(prefix, name, id.topic));
         }
         folders.push(layout::manifests(prefix, name, id));
-        folders.push(match self.backup_interval() {
-            Some(_) => layout::segments(prefix, name, id),
-            None => layout::partition_prefix(prefix, name, id),
+        folders.push(match keeps_copies {
+            true => layout::segments(prefix, name, id),
+            false => layout::partition_prefix(prefix, name, id),
         });
         self.delete_folders(&folders).await
     }

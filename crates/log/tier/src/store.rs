@@ -4,6 +4,7 @@
 use crate::config::{MANIFEST_BYTES_MAX, PART_BYTES, PARTS_IN_FLIGHT};
 use crate::error::Error;
 use crate::multipart::{NotedUpload, note_of, noted_by};
+use crate::ownership::Ownership;
 use crate::stats::Counters;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
@@ -211,6 +212,7 @@ pub struct CountingStore {
     pub disk: Arc<dyn Disk>,
     /// Set in a rehearsal.
     pub is_read_only: AtomicBool,
+    pub(crate) ownership: Ownership,
 }
 
 /// Result of a create-if-absent write.
@@ -249,18 +251,18 @@ impl CountingStore {
         }
     }
 
-    fn require_writable(&self, object: &Path) -> Result<(), Error> {
+    async fn require_writable(&self, object: &Path) -> Result<(), Error> {
         if self.is_read_only.load(Ordering::Acquire) {
             return Err(Error::Rehearsal {
                 object: object.to_string(),
             });
         }
-        Ok(())
+        self.require_owner(object).await
     }
 
     /// Refuses to write `object` to a store without conditional writes.
     async fn require_conditional_writes(&self, object: &Path) -> Result<(), Error> {
-        self.require_writable(object)?;
+        self.require_writable(object).await?;
         let check = || async {
             match self.store.has_conditional_writes().await {
                 Ok(true) => {
@@ -400,7 +402,7 @@ impl CountingStore {
         let (Some(store), Some(object)) = (&self.store.multipart, noted_by(note)) else {
             return Ok(false);
         };
-        self.require_writable(note)?;
+        self.require_writable(note).await?;
         let id = match self.get(note).await {
             // Another node deletes the same topic.
             Err(Error::Missing { .. }) => return Ok(true),
@@ -490,7 +492,7 @@ impl CountingStore {
 
     /// Deletes an object. A missing object is not an error.
     pub async fn delete(&self, object: &Path) -> Result<(), Error> {
-        self.require_writable(object)?;
+        self.require_writable(object).await?;
         self.counters.deleted();
         match self.store.store.delete(object).await {
             Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),

@@ -7,6 +7,7 @@ use crate::error::Error;
 use crate::layout::Kind;
 use crate::lru::Lru;
 use crate::manifest::{Manifest, Segment, TopicDescription};
+use crate::ownership::Ownership;
 use crate::state::{Partition, PartitionStatus};
 use crate::stats::{Counters, Stats};
 use crate::store::{CountingStore, TierStore};
@@ -19,7 +20,6 @@ use millstream_types::{Offset, TopicId, TopicPartition};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use uuid::Uuid;
 
@@ -73,6 +73,7 @@ impl Tier {
                 store,
                 counters: Counters::new(metrics),
                 is_read_only: false.into(),
+                ownership: Ownership::new(runtime.clock.clone()),
                 disk,
             },
             config,
@@ -164,12 +165,6 @@ impl Tier {
     #[must_use]
     pub fn stats(&self) -> Stats {
         self.0.store.counters.stats()
-    }
-
-    /// See [`Config::backup_interval`].
-    #[must_use]
-    pub fn backup_interval(&self) -> Option<Duration> {
-        self.0.config.backup_interval
     }
 
     /// Name of the store in messages.

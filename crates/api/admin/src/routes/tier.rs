@@ -28,7 +28,8 @@ pub fn routes() -> Api {
     let offload_doc = RouteDoc::new(
         "Roll the active segments of a topic and copy all closed segments to the object store immediately.",
     );
-    let backup = json!({"enabled": true, "rehearsal": false, "checkpoint": 7, "age_seconds": 42, "error": null});
+    let backup = json!({"enabled": true, "rehearsal": false, "waiting": false, "problem": null,
+        "checkpoint": 7, "age_seconds": 42, "error": null});
     let plan = json!({"checkpoint": 7, "age_seconds": 42, "whole": true, "subjects": 1, "users": 2, "paused": ["function clean"],
         "topics": [{"topic": "orders", "partitions": 3, "bytes": 12300, "download_bytes": 0}], "warnings": []});
     Api::default()
@@ -57,6 +58,24 @@ pub fn routes() -> Api {
             "/v1/tier/backup",
             back_up,
             RouteDoc::new("Write a checkpoint of the cluster immediately.")
+                .response::<BackupStatus>(backup.clone()),
+        )
+        .post(
+            "/v1/tier/backup/start",
+            start_backup,
+            RouteDoc::new("Start the backup of the cluster.")
+                .response::<BackupStatus>(backup.clone()),
+        )
+        .post(
+            "/v1/tier/backup/end",
+            end_backup,
+            RouteDoc::new("End the backup of the cluster.")
+                .response::<BackupStatus>(backup.clone()),
+        )
+        .post(
+            "/v1/tier/new-cluster",
+            new_cluster,
+            RouteDoc::new("Take writes without a restore. The bucket stays with its owner.")
                 .response::<BackupStatus>(backup),
         )
         .post(
@@ -136,6 +155,18 @@ async fn backup_status(
 
 async fn back_up(State(node): State<Arc<Node>>) -> ApiResult<Json<BackupStatus>> {
     Ok(Json(node.tier.back_up().await?))
+}
+
+async fn start_backup(State(node): State<Arc<Node>>) -> ApiResult<Json<BackupStatus>> {
+    Ok(Json(node.tier.set_backup(true).await?))
+}
+
+async fn end_backup(State(node): State<Arc<Node>>) -> ApiResult<Json<BackupStatus>> {
+    Ok(Json(node.tier.set_backup(false).await?))
+}
+
+async fn new_cluster(State(node): State<Arc<Node>>) -> ApiResult<Json<BackupStatus>> {
+    Ok(Json(node.tier.declare_new_cluster().await?))
 }
 
 async fn plan_restore(

@@ -1,10 +1,11 @@
 //! Writes one checkpoint after another.
 
 use super::expiry::Expiry;
-use super::{GetBackupStatus, unavailable};
+use super::unavailable;
 use crate::Backup;
 use futures::StreamExt;
 use millstream_metadata::Image;
+use millstream_metadata::bucket::{Change, Finding, Standing};
 use millstream_metadata::restore::saved_records;
 use millstream_offload::PartitionSource;
 use millstream_peer::{Api, Call};
@@ -45,16 +46,21 @@ pub(super) struct Writer {
     /// Set if the last failure was a temporary one.
     was_retriable: bool,
     due: Duration,
+    /// Time of the next attempt after the end of the backup, even if nothing changes.
+    expiry_due: Duration,
 }
 
 impl Writer {
     /// Returns whether an attempt has to begin within `tick`.
     pub fn is_due(&mut self, node: &Backup, tick: Duration) -> bool {
         let image = node.quorum.image();
-        if image.is_rehearsal() || node.runtime.clock.elapsed() + tick < self.due {
+        let is_own = image.bucket_standing().problem().is_none();
+        if !is_own || image.is_rehearsal() || node.runtime.clock.elapsed() + tick < self.due {
             return false;
         }
-        if node.tier.backup_interval().is_some() {
+        // The checkpoints of an ended backup expire like others.
+        let is_expiry_due = has_ended(&image) && node.runtime.clock.elapsed() >= self.expiry_due;
+        if image.has_backup() || is_expiry_due {
             return true;
         }
         if self
@@ -75,7 +81,7 @@ impl Writer {
 
     /// Writes a checkpoint if anything has changed, and reports the outcome to all nodes.
     pub async fn attempt(&mut self, node: &Backup) -> Result<(), Error> {
-        let interval = node.tier.backup_interval();
+        let interval = node.backup_interval();
         let begun = node.runtime.clock.elapsed();
         let outcome = self.write(node).await;
         let mut progress = node.state.progress.lock().clone();
@@ -83,6 +89,7 @@ impl Writer {
             Ok(()) => {
                 self.failures = 0;
                 self.due = begun + interval.unwrap_or_default();
+                self.expiry_due = begun + node.config().interval;
                 progress.error = None;
             }
             Err(error) => {
@@ -118,30 +125,38 @@ impl Writer {
         let time = node.runtime.clock.now();
         let image = node.quorum.image();
         if highest == 0 && image.topics().all(|topic| is_internal(&topic.name)) {
-            // Empty nodes may be waiting for a restore, and must not claim the prefix.
+            // Empty nodes with a wrong tier.url must not claim the prefix.
             let message = "the first checkpoint follows the first topic; create one, or run `millstream tier restore`";
             return Err(Error::new(ErrorKind::NotFound, message));
         }
-        let is_whole = node.tier.backup_interval().is_some();
-        if !is_whole && self.newest.as_ref().is_some_and(|newest| newest.is_whole) {
-            check_backup_is_off(node).await?;
+        let is_whole = image.has_backup();
+        match is_whole {
+            true => node.check_store()?,
+            // The copies of an ended backup expire.
+            false => self.copies.clear(),
         }
         let partitions = match is_whole {
             true => self.copy_all(node, &image).await?,
             false => Vec::new(),
         };
         let records = json!(saved_records(&image, is_whole));
-        if !self.has(&records, &partitions) {
-            let checkpoint = Checkpoint {
+        // Two checkpoints always stay, so it takes two to replace a backup.
+        let ends_backup = !is_whole && self.newest.as_ref().is_some_and(|one| one.is_whole);
+        if ends_backup || !self.has(&records, &partitions) {
+            let mut checkpoint = Checkpoint {
                 format: FORMAT,
                 number: highest + 1,
-                cluster: node.quorum.cluster_id(),
+                owner: node.tier.owner(),
                 time,
                 is_whole,
                 records,
                 partitions,
             };
             node.tier.publish(&checkpoint).await.map_err(tier_error)?;
+            if ends_backup {
+                checkpoint.number += 1;
+                node.tier.publish(&checkpoint).await.map_err(tier_error)?;
+            }
             self.highest = Some(checkpoint.number);
             self.newest = Some(checkpoint);
         }
@@ -163,7 +178,6 @@ impl Writer {
 
     /// Reads the newest checkpoint if another node has written it. Returns the highest number.
     async fn load(&mut self, node: &Backup) -> Result<u64, Error> {
-        let own = node.quorum.cluster_id();
         let numbers = node.tier.checkpoint_numbers().await.map_err(tier_error)?;
         if self.highest != Some(numbers.last().copied().unwrap_or(0)) {
             let found = node.tier.newest_checkpoint().await.map_err(tier_error)?;
@@ -175,18 +189,24 @@ impl Writer {
             let usable = self
                 .newest
                 .as_ref()
-                .filter(|one| one.cluster == own && one.is_whole);
+                .filter(|one| node.tier.owns(one) && one.is_whole);
             let copies = usable.iter().flat_map(|one| &one.partitions);
             self.copies = copies.map(|one| (one.cut.partition, one.clone())).collect();
             node.state.progress.lock().saved = usable.map(|one| (one.number, one.time));
         }
-        if let Some(foreign) = self.newest.as_ref().filter(|one| one.cluster != own) {
-            let message = format!(
-                "{} belongs to the cluster {}, so this cluster ({own}) writes no checkpoints; to continue from that backup, run `millstream tier restore` on empty nodes; otherwise give each cluster its own prefix in tier.url",
-                node.tier.checkpoints_url(),
-                foreign.cluster
-            );
-            return Err(Error::new(ErrorKind::Conflict, message));
+        let found = match &self.newest {
+            None => Finding::Nothing,
+            Some(newest) if node.tier.owns(newest) => Finding::Own,
+            Some(_) => Finding::Foreign,
+        };
+        node.change_bucket(Change::Found(found)).await?;
+        // A restore may have begun meanwhile, and has not taken over yet.
+        let standing = match node.quorum.image().bucket_standing() {
+            Standing::Own if found == Finding::Foreign => Standing::Foreign,
+            standing => standing,
+        };
+        if let Some(problem) = standing.problem() {
+            return Err(Error::new(ErrorKind::Conflict, problem));
         }
         Ok(self.highest.unwrap_or(0))
     }
@@ -233,6 +253,12 @@ impl Writer {
         }
         self.due = Duration::ZERO;
     }
+}
+
+fn has_ended(image: &Image) -> bool {
+    image
+        .bucket()
+        .is_some_and(|bucket| bucket.has_backup == Some(false))
 }
 
 fn check_not_restoring(image: &Image) -> Result<(), Error> {
@@ -321,18 +347,4 @@ impl Call for CopyPartition {
         }
         Ok(saved)
     }
-}
-
-/// Checks that no node wants the backup, which checkpoints without records replace in time.
-async fn check_backup_is_off(node: &Backup) -> Result<(), Error> {
-    for (other, status) in node.report_with(node, &GetBackupStatus).await {
-        if status?.enabled {
-            let message = format!(
-                "tier.backup.enable is true on node {other}, but false on node {}, the controller, which therefore writes no checkpoints; give all nodes the same value",
-                node.quorum.node_id()
-            );
-            return Err(Error::new(ErrorKind::Conflict, message));
-        }
-    }
-    Ok(())
 }

@@ -160,7 +160,7 @@ impl Backup {
             begin,
             takeover: takeover.map(|(checkpoint, number)| Checkpoint {
                 number,
-                cluster: self.quorum.cluster_id(),
+                owner: self.tier.owner(),
                 ..checkpoint
             }),
             topics,
@@ -172,7 +172,7 @@ impl Backup {
         let is_foreign = newest
             .checkpoint
             .as_ref()
-            .is_some_and(|one| one.cluster != self.quorum.cluster_id());
+            .is_some_and(|one| !self.tier.owns(one));
         let mut checkpoint = newest.checkpoint;
         if let Some(number) = number {
             let numbers = self.tier.checkpoint_numbers().await.map_err(tier_error)?;
@@ -317,12 +317,6 @@ impl Backup {
             deployments.filter(|(_, one)| restore.is_whole && one.value["state"] == "running");
         let mut warnings = source.warnings.clone();
         warnings.extend(topics.iter().flat_map(|topic| topic.warnings.clone()));
-        if restore.is_whole && !restore.is_rehearsal && self.tier.backup_interval().is_none() {
-            warnings.push(
-                "this node lacks tier.backup.enable=true, so the backup ends with this restore"
-                    .to_owned(),
-            );
-        }
         RestorePlan {
             checkpoint: restore.checkpoint,
             age_seconds: whole.map(|one| (now.0 - one.time.0).max(0) / 1000),

@@ -2,7 +2,7 @@
 
 use super::*;
 use millstream_tier::FORMAT;
-use millstream_types::{ClusterId, TimestampMs, TopicId};
+use millstream_types::{BucketOwner, TimestampMs, TopicId};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
@@ -34,7 +34,7 @@ fn foreign() -> Source {
         checkpoint: Some(Checkpoint {
             format: FORMAT,
             number: 7,
-            cluster: ClusterId(Uuid::from_u128(1)),
+            owner: BucketOwner(Uuid::from_u128(1)),
             time: TimestampMs(0),
             is_whole: true,
             records: json!([]),

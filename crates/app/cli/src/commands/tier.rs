@@ -46,8 +46,18 @@ enum Verb {
         #[arg(long)]
         accept_loss: bool,
     },
-    /// Write a checkpoint of the cluster now. The nodes need tier.backup.enable=true.
-    Backup,
+    /// Write a checkpoint of the cluster now, or start or end its backup.
+    Backup {
+        /// Start the backup. All nodes need the same tier.url.
+        #[arg(long, conflicts_with = "end")]
+        start: bool,
+        /// End the backup, whatever tier.backup.enable says. Its checkpoints then expire.
+        #[arg(long)]
+        end: bool,
+    },
+    /// Let nodes that are waiting for a restore take writes without one. Another cluster's backup
+    /// stays as it is, so this cluster needs its own prefix in tier.url.
+    NewCluster,
     /// List what the object store has, and restore it. Run it again after an interruption.
     #[command(after_help = RESTORE_EXAMPLES)]
     Restore(restore::Restore),
@@ -100,17 +110,28 @@ pub async fn run(command: Tier) -> Result<(), Error> {
             }
             print_result(node.output, &sentence, &answer)
         }
-        Verb::Backup => {
-            let status = client
-                .call(Method::POST, "/v1/tier/backup", &json!({}))
-                .await?;
-            print_result(node.output, &describe_backup(&status), &status)
-        }
+        Verb::Backup { start: true, .. } => post(&client, node.output, "backup/start").await,
+        Verb::Backup { end: true, .. } => post(&client, node.output, "backup/end").await,
+        Verb::Backup { .. } => post(&client, node.output, "backup").await,
+        Verb::NewCluster => post(&client, node.output, "new-cluster").await,
         Verb::Restore(options) => restore::run(&client, node.output, options).await,
     }
 }
 
+/// Sends a command about the backup, and prints the status after it.
+async fn post(client: &Client, output: Format, command: &str) -> Result<(), Error> {
+    let path = format!("/v1/tier/{command}");
+    let status = client.call(Method::POST, &path, &json!({})).await?;
+    print_result(output, &describe_backup(&status), &status)
+}
+
 fn describe_backup(status: &Value) -> String {
+    if let Some(problem) = status["problem"].as_str() {
+        return match status["error"].as_str() {
+            Some(error) => format!("backup: {problem}\nthe check of the bucket fails: {error}"),
+            None => format!("backup: {problem}"),
+        };
+    }
     if status["rehearsal"] == true {
         return "backup: none; this cluster is a rehearsal, which only reads the bucket".to_owned();
     }

@@ -4,6 +4,9 @@
 //! records here that the cluster does not have. The node can't tell, unless a member calls it. If
 //! other machines can reach it, it therefore waits for `millstream cluster init`. That command is
 //! no option of `serve`, because an option would stay in the service's definition.
+//!
+//! A node whose `--join` names only itself is declared to be the whole cluster. It listens for
+//! calls too, but needs no command.
 
 use super::credentials::Credentials;
 use crate::node::advertised::is_loopback;
@@ -119,6 +122,7 @@ impl FirstNode<'_> {
             }
             let now = clock.elapsed();
             if self.bound.ip().is_loopback() && is_loopback(self.host)
+                || !self.settings.cluster.join.is_empty()
                 || is_allowed(&*self.runtime.disk, folder).await?
             {
                 if now - begun >= listens {

@@ -56,23 +56,22 @@ impl Links {
             what: "cluster",
             reason,
         })?;
+        let first = FirstNode {
+            runtime,
+            settings,
+            identity: &identity,
+            bound,
+            host: &advertised.host,
+        };
         if joins {
             if bound.ip().is_loopback() && settings.cluster.advertised.is_none() {
                 joining::check_members_are_local(settings).await?;
             }
-            join_or_form(runtime, settings, &client, &advertised, &mut credentials).await?;
+            join_or_form(&first, &client, &advertised, &stored, &mut credentials).await?;
         } else if found.is_some() {
             joining::check_member(settings, &client, stored.directory.is_some()).await?;
         } else {
-            FirstNode {
-                runtime,
-                settings,
-                identity: &identity,
-                bound,
-                host: &advertised.host,
-            }
-            .wait(&stored)
-            .await?;
+            first.wait(&stored).await?;
             identity.formed(
                 settings.node_id,
                 own_token(runtime, settings, None, &stored)?,
@@ -139,12 +138,15 @@ fn initial_identity(
 /// Joins the configured members, or forms the cluster if this node is the first of them and all are
 /// new.
 async fn join_or_form(
-    runtime: &Runtime,
-    settings: &Settings,
+    first: &FirstNode<'_>,
     client: &Client,
     advertised: &Advertised,
+    stored: &Credentials,
     credentials: &mut Credentials,
 ) -> Result<(), Error> {
+    let FirstNode {
+        runtime, settings, ..
+    } = *first;
     let disk = &*runtime.disk;
     let address = format!("{}:{}", advertised.host, advertised.port);
     let directory = *credentials
@@ -153,6 +155,10 @@ async fn join_or_form(
     // Saved before the cluster knows the id, so that a repeated start gets the same node id.
     credentials.write(disk, &settings.data_dir).await?;
     if !joining::join(runtime, settings, client, (directory, address)).await? {
+        if settings.cluster.join.len() == 1 {
+            // No other node has confirmed that the cluster is new.
+            first.wait(stored).await?;
+        }
         let token = own_token(runtime, settings, None, credentials)?;
         credentials.token = Some(token.clone());
         credentials.directory = None;

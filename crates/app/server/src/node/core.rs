@@ -13,7 +13,7 @@ use crate::node::{advertised, copied_folders};
 use crate::settings::{SettingsError, absolute};
 use crate::{Error, Settings};
 use millstream_access::{Access, AccessConfig};
-use millstream_backup::Backup;
+use millstream_backup::{Backup, open_bucket};
 use millstream_broker::Service as Broker;
 use millstream_connect::ConnectorTypes;
 use millstream_coordinator::group::{ConsumerConfig, ShareConfig};
@@ -85,6 +85,7 @@ impl Core {
         let quorum = start_quorum(runtime, settings, listeners, links).await?;
         links.services.read_users_from(quorum.clone());
         let tier = open_tier(runtime, metrics, settings, &quorum)?;
+        open_bucket(runtime, &quorum, &tier, settings.backup).await?;
         let cold = ColdStorage::new(runtime, tier.clone(), settings.tier_interval);
         cold.load(&quorum.image()).await;
         let layout = Layout {
@@ -139,7 +140,7 @@ impl Core {
         };
         let router = Router::new(deps, nodes.links.clone());
         router.serve(&links.services.handlers);
-        let backup = Backup::start(router.clone(), &links.services.handlers);
+        let backup = Backup::start(router.clone(), settings.backup, &links.services.handlers);
         crate::cluster::start_balancing(&router, settings);
         Ok(Self::new(router, backup, deletions, settings, tokens)
             .with_audit(runtime, settings, links))
@@ -306,7 +307,6 @@ fn open_tier(
     }
     let mut config = TierConfig::new(settings.data_dir.join("cold-cache"));
     config.cache_bytes_max = settings.tier_cache_bytes;
-    config.backup_interval = settings.backup_interval;
     let tier = Tier::new(runtime.clone(), metrics, store, config);
     if is_rehearsal {
         tier.begin_rehearsal();

@@ -49,7 +49,7 @@ const NODE_CONFIGS: &[ConfigDef] = &[
         "cluster.join",
         List,
         "",
-        "HOST:PORT of the cluster.listener of a member, or of several, separated by commas. A node without data joins their cluster at its first start. Later starts do not need it. If all nodes start empty with the same list, the first one in it forms the cluster.",
+        "HOST:PORT of the cluster.listener of a member, or of several, separated by commas. A node without data joins their cluster at its first start. Later starts do not need it. If all nodes start empty with the same list, the first one in it forms the cluster, also if it is the only one.",
     ),
     ConfigDef::new(
         "cluster.join.token",
@@ -158,7 +158,7 @@ const NODE_CONFIGS: &[ConfigDef] = &[
         "Interval in milliseconds at which functions, streams, connectors and rules commit their outputs and progress. A higher value costs less, delays exactly-once outputs and repeats more work after a crash.",
     )
     .min(1),
-    ConfigDef::new("tier.backup.enable", Boolean, "false", "Keeps a backup of the whole cluster in tier.url, for `millstream tier restore`. Set it on all nodes."),
+    ConfigDef::new("tier.backup.enable", Boolean, "false", "Starts a backup of the whole cluster in tier.url, for `millstream tier restore`. The cluster keeps that decision, also without the option, until `millstream tier backup --end`."),
     ConfigDef::new(
         "tier.backup.interval.ms",
         Long,

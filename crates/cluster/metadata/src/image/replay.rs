@@ -105,6 +105,7 @@ impl Image {
             Record::FixedReplication { topic } => self.topic_mut(*topic)?.fixed_replication = true,
             Record::ManualAssignment { topic } => self.topic_mut(*topic)?.manual_assignment = true,
             Record::Restore(restore) => self.restore = Some(*restore),
+            Record::Bucket(bucket) => self.bucket = Some(*bucket),
             Record::Restoring {
                 topic,
                 is_restoring,

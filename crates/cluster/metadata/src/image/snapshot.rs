@@ -34,6 +34,7 @@ impl Image {
             .into_iter()
             .chain(head)
             .chain(self.restore.map(Record::Restore))
+            .chain(self.bucket.map(Record::Bucket))
             .chain(self.node_records())
             .chain(self.broker_records())
             .chain(self.client_metrics_records())

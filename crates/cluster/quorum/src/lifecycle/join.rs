@@ -22,13 +22,13 @@ const FENCING_WAIT: Duration = Duration::from_secs(30);
 /// answers, and logs which members it is waiting for. The same request always gets the same id, so
 /// it can be repeated after a crash.
 ///
-/// Returns `None` if this node has to form the cluster: it has the first of several addresses, and
-/// all others have answered that they belong to no cluster either. All nodes can thus be started
-/// with the same address list.
+/// Returns `None` if this node has to form the cluster: it has the first address, and all others,
+/// if any, have answered that they belong to no cluster either. All nodes can thus be started with
+/// the same address list.
 ///
 /// # Errors
 /// [`Error::NotJoined`] if all other nodes refuse the connection, for example because of a wrong
-/// token, or if all addresses belong to this node; [`Error::Refused`] if the controller refuses the
+/// token, or if several addresses all belong to this node; [`Error::Refused`] if the controller refuses the
 /// request.
 pub async fn join(
     clock: &dyn Clock,
@@ -92,6 +92,9 @@ pub async fn join(
             };
             waits_for.push(format!("{address} ({reason})"));
         }
+        if is_first && addresses.len() == 1 {
+            return Ok(None);
+        }
         check_can_wait(addresses, waits_for.len(), refusals)?;
         if is_first && joining == waits_for.len() {
             return Ok(None);
@@ -120,7 +123,7 @@ fn check_can_wait(addresses: &[String], others: usize, refusals: Vec<String>) ->
     }
     let only_itself = || {
         format!(
-            "{} leads to this node itself; name the address of another node",
+            "{} all lead to this node itself; name each node once",
             addresses.join(", ")
         )
     };

@@ -169,6 +169,8 @@ impl Broker {
                 DENIED
             }
             Err(error) => Failure::from(error).code,
+            // Clients give up on an unknown topic, but wait for a leader.
+            Ok(()) if image.waits_for_restore() => ResponseError::LeaderNotAvailable,
             Ok(()) if create && self.settings.auto_create_topics => {
                 match self.auto_create(call, &name).await {
                     Ok(()) => ResponseError::LeaderNotAvailable,

@@ -3,7 +3,7 @@
 use crate::faulty::Fault;
 use crate::harness::{Harness, TOPIC, id, read_all};
 use millstream_tier::{Checkpoint, Cut, Error, FORMAT, SavedPartition};
-use millstream_types::{ClusterId, LeaderEpoch, Offset, TimestampMs};
+use millstream_types::{BucketOwner, LeaderEpoch, Offset, TimestampMs};
 
 fn cut(harness: &Harness) -> Cut {
     Cut {
@@ -31,7 +31,7 @@ async fn restored(harness: &Harness, saved: SavedPartition) -> Vec<u8> {
     let checkpoint = Checkpoint {
         format: FORMAT,
         number: 1,
-        cluster: ClusterId::ZERO,
+        owner: BucketOwner::ZERO,
         time: TimestampMs(0),
         is_whole: true,
         records: serde_json::Value::Null,

@@ -207,7 +207,8 @@ pub trait Topics: Send + Sync + 'static {
     /// Checks that clients and deployments may write to the topic of this name, or delete it.
     ///
     /// # Errors
-    /// `Invalid` if the topic is internal or belongs to a materialized view.
+    /// `Invalid` if the topic is internal or belongs to a materialized view; `Unavailable` while
+    /// the cluster waits for a restore.
     fn check_writable(&self, name: &str) -> Result<(), Error> {
         check_not_internal(name)
     }

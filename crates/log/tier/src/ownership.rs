@@ -1,0 +1,133 @@
+//! Ownership of the prefix. The cluster that wrote the newest checkpoint owns it, and the store
+//! refuses the writes and deletions of all other clusters.
+
+use crate::error::Error;
+use crate::store::CountingStore;
+use crate::tier::Tier;
+use crate::{Checkpoint, layout, manifest};
+use millstream_runtime::Clock;
+use millstream_types::BucketOwner;
+use object_store::ObjectMeta;
+use object_store::path::Path;
+use parking_lot::Mutex;
+use serde::Deserialize;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+/// Time for which one check permits writes.
+const LEASE: Duration = Duration::from_secs(5);
+
+tokio::task_local! {
+    /// Set within [`taking_over`].
+    static TAKEOVER: ();
+}
+
+pub(crate) struct Ownership {
+    clock: Arc<dyn Clock>,
+    owner: OnceLock<BucketOwner>,
+    /// End of the lease, by the clock's `elapsed`.
+    permitted_until: Mutex<Duration>,
+    /// Newest checkpoint at the last check that found this cluster to be the owner.
+    own: Mutex<Option<ObjectMeta>>,
+}
+
+impl Ownership {
+    pub fn new(clock: Arc<dyn Clock>) -> Self {
+        Self {
+            clock,
+            owner: OnceLock::new(),
+            permitted_until: Mutex::default(),
+            own: Mutex::default(),
+        }
+    }
+}
+
+/// Runs writes without the check. It is for the conditional writes of checkpoints and of restores.
+pub(crate) async fn taking_over<T>(writes: impl Future<Output = T>) -> T {
+    TAKEOVER.scope((), writes).await
+}
+
+impl Tier {
+    /// Sets the id of this cluster, once. A node calls it before its first write.
+    pub fn set_owner(&self, owner: BucketOwner) {
+        self.0.store.ownership.owner.get_or_init(|| owner);
+    }
+
+    /// Id of this cluster in its checkpoints.
+    #[must_use]
+    pub fn owner(&self) -> BucketOwner {
+        let owner = self.0.store.ownership.owner.get();
+        owner.copied().unwrap_or(BucketOwner::ZERO)
+    }
+
+    /// Returns whether this cluster has written the checkpoint.
+    #[must_use]
+    pub fn owns(&self, checkpoint: &Checkpoint) -> bool {
+        checkpoint.owner == self.owner()
+    }
+
+    /// Returns whether this cluster owns the prefix, or `None` if it has no checkpoint.
+    ///
+    /// # Errors
+    /// Those of [`Tier::newest_checkpoint`].
+    pub async fn is_owner(&self) -> Result<Option<bool>, Error> {
+        self.0.store.is_owner().await
+    }
+}
+
+impl CountingStore {
+    /// Refuses to change `object` if another cluster owns the prefix.
+    pub(crate) async fn require_owner(&self, object: &Path) -> Result<(), Error> {
+        let ownership = &self.ownership;
+        let is_permitted = ownership.owner.get().is_none()
+            || TAKEOVER.try_with(|_| ()).is_ok()
+            || ownership.clock.elapsed() < *ownership.permitted_until.lock();
+        if !is_permitted && self.is_owner().await? == Some(false) {
+            return Err(Error::Foreign {
+                object: object.to_string(),
+                store: self.store.name().to_owned(),
+            });
+        }
+        Ok(())
+    }
+
+    async fn is_owner(&self) -> Result<Option<bool>, Error> {
+        let ownership = &self.ownership;
+        let begun = ownership.clock.elapsed();
+        let mut objects = self.list(&layout::checkpoints(self.store.prefix())).await?;
+        objects.retain(|object| layout::number_of(&object.location).is_some());
+        objects.sort_by_key(|object| layout::number_of(&object.location));
+        let newest = objects.last().cloned();
+        let is_known = *ownership.own.lock() == newest;
+        let is_own = match newest {
+            None => None,
+            Some(_) if is_known => Some(true),
+            Some(_) => Some(self.author(&objects).await?.as_ref() == ownership.owner.get()),
+        };
+        let is_foreign = is_own == Some(false);
+        *ownership.own.lock() = newest.filter(|_| !is_foreign);
+        // Before the owner is set, a check only describes the bucket.
+        *ownership.permitted_until.lock() = match is_foreign || ownership.owner.get().is_none() {
+            true => Duration::ZERO,
+            false => begun + LEASE,
+        };
+        Ok(is_own)
+    }
+
+    /// Returns the author of the last of these checkpoints that is not damaged.
+    async fn author(&self, checkpoints: &[ObjectMeta]) -> Result<Option<BucketOwner>, Error> {
+        #[derive(Deserialize)]
+        struct Header {
+            owner: BucketOwner,
+        }
+        let mut outcome = Ok(None);
+        for object in checkpoints.iter().rev() {
+            let content = self.get(&object.location).await?;
+            match manifest::decode::<Header>(object.location.as_ref(), &content) {
+                Err(error @ Error::Corrupt { .. }) => outcome = Err(error),
+                header => return header.map(|header| Some(header.owner)),
+            }
+        }
+        outcome
+    }
+}
