@@ -19,6 +19,7 @@ pub(crate) use read_json::{as_f64, shown, to_f32};
 pub(crate) use resolve_json::Resolution;
 pub(crate) use shapes::nullable_branch;
 
+use crate::mismatch::Mismatch;
 use crate::schema::with_large_stack;
 use crate::shape::FieldShape;
 use crate::text::Json;
@@ -95,4 +96,11 @@ fn for_library(schema: &Json) -> String {
     let mut schema = schema.to_value();
     default_check::hide(&mut schema);
     schema.to_string()
+}
+
+/// Avro has no tags, so many texts are valid values: `7` is the number -28.
+pub(crate) fn no_schema_id() -> Box<Mismatch> {
+    let reason = "it has no schema id, without which Avro can't be told from other bytes; \
+        write it with a serializer that uses the registry, or with `millstream topic produce`";
+    Mismatch::new(reason.to_owned())
 }

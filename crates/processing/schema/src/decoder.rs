@@ -63,7 +63,7 @@ enum Reader {
 /// Plans for reading values of each writer schema.
 struct Writers {
     lookup: Arc<dyn SchemaLookup>,
-    /// Plan for values without a prefix and for values of the table's own schema.
+    /// Plan for values of the table's own schema.
     own: Arc<avro::Plan>,
     /// Plans by schema id. `None` if the id is unknown or does not belong to an Avro schema.
     known: HashMap<i32, Option<Arc<avro::Plan>>>,
@@ -92,9 +92,7 @@ impl Decoder {
             .map(|(index, field)| Column::new(&field.shape, projection.contains(&index)))
             .collect();
         let protobuf = match &table.schema.body {
-            Body::Protobuf(own) => {
-                Some(protobuf::Rows::new(own.clone(), table.id(), lookup.clone()))
-            }
+            Body::Protobuf(own) => Some(protobuf::Rows::new(own.clone(), &table, lookup.clone())),
             Body::Json(_) | Body::Avro(_) => None,
         };
         let reader = match &table.schema.body {
@@ -204,7 +202,7 @@ impl Decoder {
                 one.read(cursor, column, 0)
             }),
             Reader::Avro(writers) => {
-                let (plan, payload) = writers.plan(value, &self.table);
+                let (plan, payload) = writers.plan(value, &self.table)?;
                 plan.read(payload, &mut self.columns)
             }
         }
@@ -246,16 +244,16 @@ fn json_row(value: &[u8], read: impl FnOnce(&mut Cursor<'_>) -> DecodeResult) ->
 }
 
 impl Writers {
-    /// Returns the plan for `value` and the value without its prefix. An Avro value without a
-    /// prefix can also start with a zero byte, so a prefix is only recognized if its schema id is
-    /// known.
-    fn plan<'a>(&mut self, value: &'a [u8], table: &TableSchema) -> (Arc<avro::Plan>, &'a [u8]) {
+    /// Returns the plan for `value` and the value without its prefix.
+    fn plan<'a>(
+        &mut self,
+        value: &'a [u8],
+        table: &TableSchema,
+    ) -> DecodeResult<(Arc<avro::Plan>, &'a [u8])> {
         let framed = wire::split(value);
-        let Some(id) = framed.id else {
-            return (self.own.clone(), value);
-        };
+        let id = framed.id.ok_or_else(avro::no_schema_id)?;
         if id == table.id() {
-            return (self.own.clone(), framed.payload);
+            return Ok((self.own.clone(), framed.payload));
         }
         if self.known.len() >= WRITERS_MAX {
             self.known.clear();
@@ -265,8 +263,10 @@ impl Writers {
             .entry(id)
             .or_insert_with(|| written_by(id, table, self.lookup.as_ref()));
         match known {
-            Some(plan) => (plan.clone(), framed.payload),
-            None => (self.own.clone(), value),
+            Some(plan) => Ok((plan.clone(), framed.payload)),
+            None => Err(Mismatch::new(format!(
+                "its schema id {id} is not that of a registered Avro schema"
+            ))),
         }
     }
 }

@@ -69,11 +69,12 @@ impl JsonForm {
     /// Decodes a value that was written without a prefix.
     ///
     /// # Errors
-    /// The errors of [`Self::decode`].
+    /// The errors of [`Self::decode`]. Avro always needs the prefix.
     pub fn decode_bare<'a>(&self, value: &'a [u8]) -> Result<Cow<'a, [u8]>, Error> {
         match &self.schema.body {
-            Body::Protobuf(parsed) => Ok(Cow::Owned(parsed.to_json(parsed.first()?, value)?)),
-            Body::Json(_) | Body::Avro(_) => self.decode(value),
+            Body::Protobuf(parsed) => Ok(Cow::Owned(parsed.bare_to_json(value)?)),
+            Body::Avro(_) => Err(crate::avro::no_schema_id().into()),
+            Body::Json(_) => self.decode(value),
         }
     }
 

@@ -1,8 +1,8 @@
 //! Protocol Buffers: compiled schemas, their canonical text, and values as JSON.
 //!
 //! A schema is a `.proto` file, which can define several messages. After the registry's prefix, a
-//! value names its message by a path of indexes. The first message of the file is the default: it
-//! defines the columns of a topic, and values without a prefix have it.
+//! value names its message by a path of indexes. The first message of the file is the default:
+//! values without a prefix have it.
 
 mod builtin;
 mod compile;
@@ -17,6 +17,7 @@ mod write_json;
 
 pub(crate) use messages::{Field, Form, Label, Message, Messages, Type};
 pub(crate) use rows::Rows;
+pub(crate) use shapes::{MessageColumns, every_message};
 
 use crate::mismatch::{DecodeResult, Mismatch};
 use crate::schema::with_large_stack;
@@ -119,6 +120,12 @@ impl Parsed {
     /// Decodes a message to JSON text. Skips fields that the schema does not have.
     pub(crate) fn to_json(&self, message: &Message, bytes: &[u8]) -> DecodeResult<Vec<u8>> {
         write_json::whole(&self.messages, message, bytes, false)
+    }
+
+    /// Decodes a value without a prefix as the first message. Many texts are valid messages of
+    /// unknown fields, so these are an error.
+    pub(crate) fn bare_to_json(&self, value: &[u8]) -> DecodeResult<Vec<u8>> {
+        write_json::whole(&self.messages, self.first()?, value, true)
     }
 
     /// Checks that `bytes` are a message without unknown fields.

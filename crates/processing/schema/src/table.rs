@@ -1,5 +1,6 @@
 //! Table view of a topic's values with the columns of its registered schema.
 
+use crate::protobuf::{MessageColumns, every_message};
 use crate::schema::{Body, Schema};
 use crate::shape::FieldShape;
 use crate::{Error, Registered, SchemaLookup, SchemaType};
@@ -13,6 +14,8 @@ pub struct TableSchema {
     fields: Vec<FieldShape>,
     is_record: bool,
     pub(crate) schema: Schema,
+    /// Protobuf messages that are rows, if there are several.
+    pub(crate) messages: Vec<MessageColumns>,
 }
 
 impl TableSchema {
@@ -40,7 +43,22 @@ impl TableSchema {
             fields,
             is_record,
             schema,
+            messages: Vec::new(),
         })
+    }
+
+    /// Adds the columns of a Protobuf schema's further messages, and `_message` with the name of a
+    /// row's message. Messages that are a part of the first one get no columns.
+    #[must_use]
+    pub fn with_every_message(mut self) -> Self {
+        if let Body::Protobuf(parsed) = &self.schema.body
+            && let Some((fields, messages)) = every_message(&parsed.messages)
+        {
+            self.fields = fields;
+            self.messages = messages;
+            self.is_record = true;
+        }
+        self
     }
 
     /// Returns the schema id.

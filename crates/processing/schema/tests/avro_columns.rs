@@ -73,7 +73,12 @@ fn encode(schema: &str, value: Avro) -> Vec<u8> {
     let writer = apache_avro::writer::datum::GenericDatumWriter::builder(&schema)
         .build()
         .expect("a writer");
-    writer.write_value_to_vec(value).expect("a datum")
+    framed(&writer.write_value_to_vec(value).expect("a datum"))
+}
+
+/// Adds the prefix of the first schema.
+fn framed(payload: &[u8]) -> Vec<u8> {
+    [&wire::prefix(1)[..], payload].concat()
 }
 
 fn decode(schemas: &Arc<MemorySchemas>, subject: &str, values: &[Vec<u8>]) -> Decoded {
@@ -105,13 +110,11 @@ fn expected(i: i32, text: &str, next: Value) -> Value {
 #[test]
 fn every_type_becomes_its_column() {
     let schemas = Arc::new(MemorySchemas::new());
-    let id = schemas
+    schemas
         .register("t", SchemaType::Avro, ALL, &[])
-        .expect("a schema")
-        .id;
-    let plain = encode(ALL, value(7, "Zoë", None));
-    let framed = [&wire::prefix(id)[..], &encode(ALL, value(-3, "", None))].concat();
-    let decoded = decode(&schemas, "t", &[plain, framed]);
+        .expect("a schema");
+    let values = [value(7, "Zoë", None), value(-3, "", None)].map(|one| encode(ALL, one));
+    let decoded = decode(&schemas, "t", &values);
     assert_eq!(decoded.bad, []);
     assert_eq!(
         rows(&decoded),
@@ -146,10 +149,9 @@ fn an_older_writer_is_resolved_to_the_newest_schema() {
     let old = r#"{"type":"record","name":"R","fields":[{"name":"n","type":"int"},{"name":"gone","type":"string"},{"name":"was","type":"string"}]}"#;
     let new = r#"{"type":"record","name":"R","fields":[{"name":"extra","type":"string","default":"none"},{"name":"n","type":["null","double"]},
         {"name":"is","aliases":["was"],"type":"string"},{"name":"list","type":{"type":"array","items":"int"},"default":[1,2]}]}"#;
-    let id = schemas
+    schemas
         .register("t", SchemaType::Avro, old, &[])
-        .expect("old")
-        .id;
+        .expect("old");
     schemas
         .register("t", SchemaType::Avro, new, &[])
         .expect("new");
@@ -158,8 +160,7 @@ fn an_older_writer_is_resolved_to_the_newest_schema() {
         ("gone".into(), Avro::String("x".into())),
         ("was".into(), Avro::String("y".into())),
     ];
-    let framed = [&wire::prefix(id)[..], &encode(old, Avro::Record(fields))].concat();
-    let decoded = decode(&schemas, "t", &[framed]);
+    let decoded = decode(&schemas, "t", &[encode(old, Avro::Record(fields))]);
     assert_eq!(decoded.bad, []);
     assert_eq!(
         rows(&decoded),
@@ -172,15 +173,11 @@ fn types_that_do_not_resolve_are_bad_rows() {
     let schemas = Arc::new(MemorySchemas::new());
     let old = r#"{"type":"record","name":"R","fields":[{"name":"n","type":"string"}]}"#;
     let new = r#"{"type":"record","name":"R","fields":[{"name":"n","type":"int"}]}"#;
-    let id = schemas
-        .register("t", SchemaType::Avro, old, &[])
-        .expect("old")
-        .id;
-    schemas
-        .register("t", SchemaType::Avro, new, &[])
-        .expect("new");
-    let framed = [&wire::prefix(id)[..], &[2, b'x']].concat();
-    let decoded = decode(&schemas, "t", &[framed, vec![8]]);
+    let [_, newest] = [old, new].map(|text| {
+        let registered = schemas.register("t", SchemaType::Avro, text, &[]);
+        [&wire::prefix(registered.expect("a schema").id)[..], &[8]].concat()
+    });
+    let decoded = decode(&schemas, "t", &[framed(&[2, b'x']), newest]);
     assert_eq!(decoded.bad.len(), 1);
     assert_eq!(
         decoded.bad[0].reason,
@@ -229,7 +226,7 @@ fn a_claim_of_a_billion_empty_items_is_refused() {
             &[],
         )
         .expect("a schema");
-    let decoded = decode(&schemas, "t", &[vec![0x80, 0x94, 0xeb, 0xdc, 0x07, 0]]);
+    let decoded = decode(&schemas, "t", &[framed(&[0x80, 0x94, 0xeb, 0xdc, 0x07, 0])]);
     assert!(
         decoded.bad[0].reason.contains("items without a byte"),
         "{:?}",
@@ -248,7 +245,7 @@ fn nesting_without_an_end_is_refused() {
             &[],
         )
         .expect("a schema");
-    let decoded = decode(&schemas, "t", &[vec![2; 100_000]]);
+    let decoded = decode(&schemas, "t", &[framed(&[2; 100_000])]);
     assert!(
         decoded.bad[0].reason.contains("128 deep"),
         "{:?}",

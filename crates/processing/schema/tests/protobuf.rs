@@ -256,7 +256,7 @@ proptest! {
             let at = at % bytes.len();
             bytes[at] = byte;
         }
-        if let Ok(json) = FORM.decode_bare(&bytes) {
+        if let Ok(json) = FORM.decode(&[&[0][..], &bytes].concat()).map(Vec::from) {
             let value: Value = serde_json::from_slice(&json).unwrap();
             prop_assert_eq!(round_trip(&value), value);
         }

@@ -3,7 +3,7 @@
 use super::outputs::Encoding;
 use super::{Codec, Version};
 use millstream_schema::wire::{self, Framed};
-use millstream_schema::{Error, JsonForm, SchemaType, value_subject};
+use millstream_schema::{Error, JsonForm, value_subject};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -97,25 +97,7 @@ impl<'a> Batch<'a> {
 
     fn writer<'v>(&mut self, value: &'v [u8]) -> Result<(Writer, Framed<'v>), Error> {
         let framed = wire::split(value);
-        let error = match self.lookup(framed.id) {
-            Ok(writer) => return Ok((writer.clone(), framed)),
-            Err(error) => error.clone(),
-        };
-        // An Avro value without a prefix can begin with a zero byte too.
-        match self.lookup(None) {
-            Ok(Some(form))
-                if form.schema().schema_type() == SchemaType::Avro && form.check(value).is_ok() =>
-            {
-                Ok((
-                    Some(form.clone()),
-                    Framed {
-                        id: None,
-                        payload: value,
-                    },
-                ))
-            }
-            _ => Err(error),
-        }
+        Ok((self.lookup(framed.id).clone()?, framed))
     }
 
     fn lookup(&mut self, id: Option<i32>) -> &Result<Writer, Error> {

@@ -71,10 +71,15 @@ mod tests {
         records.push(
             0,
             None,
-            Some(&[&[0][..], &f64::INFINITY.to_le_bytes()].concat()),
+            Some(&[&[0, 0, 0, 0, 1, 0][..], &f64::INFINITY.to_le_bytes()].concat()),
             [],
         );
-        records.push(0, None, Some(&[&[4][..], &[0xff; 20]].concat()), []);
+        records.push(
+            0,
+            None,
+            Some(&[&[0, 0, 0, 0, 1, 4][..], &[0xff; 20]].concat()),
+            [],
+        );
         let decoded = Decoder::new(Arc::new(table), &[0], schemas)
             .decode(&records.values)
             .unwrap();

@@ -1,11 +1,13 @@
 //! Reads the values of a table as JSON. Protobuf resolves versions by field number, so the writer's
 //! schema is needed only for the name of the message.
 
-use super::Parsed;
+use super::shapes::MESSAGE;
+use super::{MessageColumns, Parsed};
 use crate::mismatch::{DecodeResult, Mismatch};
 use crate::schema::{Body, Schema};
-use crate::{SchemaLookup, wire};
-use std::collections::HashMap;
+use crate::{SchemaLookup, TableSchema, wire};
+use serde_json::value::{RawValue, to_raw_value};
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 /// Maximum number of cached writer schemas.
@@ -14,41 +16,51 @@ const WRITERS_MAX: usize = 128;
 pub(crate) struct Rows {
     table: Parsed,
     table_id: i32,
+    /// Empty if only the first message has columns.
+    messages: Vec<MessageColumns>,
     lookup: Arc<dyn SchemaLookup>,
     writers: HashMap<i32, Body>,
 }
 
 impl Rows {
-    pub(crate) fn new(table: Parsed, table_id: i32, lookup: Arc<dyn SchemaLookup>) -> Self {
+    pub(crate) fn new(parsed: Parsed, table: &TableSchema, lookup: Arc<dyn SchemaLookup>) -> Self {
         Self {
-            table,
-            table_id,
+            table: parsed,
+            table_id: table.id(),
+            messages: table.messages.clone(),
             lookup,
             writers: HashMap::new(),
         }
     }
 
-    /// Returns a value as the JSON of the table's message.
+    /// Returns a value as JSON with the names of the table's columns.
     pub(crate) fn json(&mut self, value: &[u8]) -> DecodeResult<Vec<u8>> {
         let framed = wire::split(value);
         let Some(id) = framed.id else {
-            return self.table.to_json(self.table.first()?, value);
+            let json = self.table.bare_to_json(value)?;
+            return as_row(json, self.messages.first());
         };
         self.load(id);
         let writer = match self.writers.get(&id) {
             Some(Body::Protobuf(writer)) => writer,
-            Some(_) => return Err(Mismatch::new(format!("its schema {id} is not Protobuf"))),
-            None => &self.table,
+            None if id == self.table_id => &self.table,
+            _ => {
+                return Err(Mismatch::new(format!(
+                    "its schema id {id} is not that of a registered Protobuf schema"
+                )));
+            }
         };
         let (written, bytes) = writer.split(framed.payload)?;
-        let read = self.table.first()?;
-        if written.name != read.name {
+        let first = self.table.first()?;
+        let columns = self.messages.iter().find(|one| one.name == written.name);
+        let read = self.table.named(&written.name);
+        let Some(read) = read.filter(|read| columns.is_some() || read.name == first.name) else {
             return Err(Mismatch::new(format!(
-                "it is a {0}, but the rows are of {1}, the first message of the topic's schema; to query it, register a version that begins with {0}",
-                written.name, read.name
+                "it is a {0}, which has no columns in a schema that begins with {1}; to read it, register a version that begins with {0}",
+                written.name, first.name
             )));
-        }
-        self.table.to_json(read, bytes)
+        };
+        as_row(self.table.to_json(read, bytes)?, columns)
     }
 
     fn load(&mut self, id: i32) {
@@ -62,4 +74,22 @@ impl Rows {
         let schema = registered.and_then(|found| Schema::of(&found, self.lookup.as_ref()).ok());
         self.writers.extend(schema.map(|schema| (id, schema.body)));
     }
+}
+
+/// Gives the JSON of a message the columns of a table with several messages.
+fn as_row(json: Vec<u8>, columns: Option<&MessageColumns>) -> DecodeResult<Vec<u8>> {
+    let Some(MessageColumns { name, renamed }) = columns else {
+        return Ok(json);
+    };
+    let convert = || -> serde_json::Result<Vec<u8>> {
+        let name = to_raw_value(name)?;
+        let mut fields: BTreeMap<&str, &RawValue> = serde_json::from_slice(&json)?;
+        for (field, column) in renamed {
+            let value = fields.remove(field.as_str());
+            fields.extend(value.map(|value| (column.as_str(), value)));
+        }
+        fields.insert(MESSAGE, &name);
+        serde_json::to_vec(&fields)
+    };
+    convert().map_err(|error| Mismatch::new(error.to_string()))
 }

@@ -1,9 +1,12 @@
-//! Converts the first message of a Protobuf schema to columns. Recursive messages become JSON text.
+//! Converts the messages of a Protobuf schema to columns. Recursive messages become JSON text.
 
 use super::{Field, Form, Label, Messages, Type};
 use crate::shape::{FieldShape, Shape};
 use arrow::datatypes::TimeUnit;
+use std::collections::BTreeSet;
 
+/// Column with the full name of the message of a row.
+pub(super) const MESSAGE: &str = "_message";
 /// Maximum nesting depth of messages in a column. Deeper values become JSON text.
 const DEPTH_MAX: usize = 12;
 /// Maximum number of columns per schema, including nested ones.
@@ -27,6 +30,105 @@ pub(super) fn fields(messages: &Messages) -> (Vec<FieldShape>, bool) {
             (vec![only], false)
         }
     }
+}
+
+/// A message whose values are rows of a table with several messages.
+#[derive(Debug, Clone)]
+pub(crate) struct MessageColumns {
+    /// Full name.
+    pub(super) name: String,
+    /// Names of the fields whose columns have other names, with those.
+    pub(super) renamed: Vec<(String, String)>,
+}
+
+/// Returns the columns of the first message, those of the other top-level messages that it does not
+/// contain, and [`MESSAGE`]. Returns `None` if there is no such other message.
+pub(crate) fn every_message(messages: &Messages) -> Option<(Vec<FieldShape>, Vec<MessageColumns>)> {
+    let first = *messages.top_level.first()?;
+    let parts = contained(messages, first);
+    let others = messages
+        .top_level
+        .iter()
+        .filter(|one| !parts.contains(*one));
+    let all = Vec::from_iter(std::iter::once(first).chain(others.copied()));
+    if all.len() == 1
+        || all
+            .iter()
+            .any(|one| messages.list[*one].form != Form::Object)
+    {
+        return None;
+    }
+    let mut walk = Walk {
+        messages,
+        path: Vec::new(),
+        fields: 0,
+    };
+    let mut columns = Vec::new();
+    let mut rows = Vec::new();
+    for index in all {
+        let name = messages.list[index].name.clone();
+        let fields = match walk.message(index) {
+            Shape::Struct(fields) => fields,
+            _ if messages.list[index].fields.is_empty() => Vec::new(),
+            // The schema has too many columns.
+            _ => continue,
+        };
+        let renamed = merge(&mut columns, fields, &name);
+        rows.push(MessageColumns { name, renamed });
+    }
+    columns.push(FieldShape {
+        name: MESSAGE.to_owned(),
+        shape: Shape::Text,
+        required: false,
+        nullable: true,
+    });
+    Some((columns, rows))
+}
+
+/// Adds the fields of a message to the columns. Fields of one name and type share a column, and one
+/// of another type gets the name of its message in front. Returns the changed names.
+fn merge(
+    columns: &mut Vec<FieldShape>,
+    fields: Vec<FieldShape>,
+    message: &str,
+) -> Vec<(String, String)> {
+    let prefix = message.rsplit('.').next().unwrap_or(message).to_lowercase();
+    let own = BTreeSet::from_iter(fields.iter().map(|field| field.name.clone()));
+    let mut renamed = Vec::new();
+    for field in fields {
+        let is_taken = |name: &str| name == MESSAGE || columns.iter().any(|one| one.name == name);
+        if columns
+            .iter()
+            .any(|one| one.name == field.name && one.shape == field.shape)
+        {
+            continue;
+        }
+        let mut name = field.name.clone();
+        while is_taken(&name) || (name != field.name && own.contains(&name)) {
+            name = format!("{prefix}_{name}");
+        }
+        if name != field.name {
+            renamed.push((field.name.clone(), name.clone()));
+        }
+        columns.push(FieldShape { name, ..field });
+    }
+    renamed
+}
+
+/// Returns a message and the messages of its fields, at any depth.
+fn contained(messages: &Messages, index: usize) -> BTreeSet<usize> {
+    let mut found = BTreeSet::from([index]);
+    let mut open = vec![index];
+    while let Some(index) = open.pop() {
+        for field in &messages.list[index].fields {
+            if let Type::Message(part) = field.kind
+                && found.insert(part)
+            {
+                open.push(part);
+            }
+        }
+    }
+    found
 }
 
 struct Walk<'a> {

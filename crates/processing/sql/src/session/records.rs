@@ -3,7 +3,7 @@
 
 use super::{CreateTable, Insert};
 use crate::Error;
-use crate::topic::layout::{KEY, Layout, METADATA, OFFSET, PARTITION, Part, Rows, VALUE};
+use crate::topic::layout::{KEY, Layout, METADATA, OFFSET, PARTITION, Part, VALUE};
 use crate::topic::primary_key::{key_partitions, primary_key, with_primary_key};
 use arrow::array::{
     Array, ArrayRef, AsArray, BinaryArray, RecordBatch, StringArray, TimestampMicrosecondArray,
@@ -46,7 +46,7 @@ pub fn table_schema(table: &CreateTable, columns: &Schema) -> Result<Option<Stri
 
 /// Returns the columns to which the values of a row go.
 pub fn target_columns(insert: &Insert, schemas: &dyn SchemaLookup) -> Result<Vec<FieldRef>, Error> {
-    let layout = Layout::of(&insert.topic, Rows::Valid, schemas)?;
+    let layout = Layout::for_writing(&insert.topic, schemas)?;
     let targets = if insert.columns.is_empty() {
         value_columns(&layout)
     } else {
@@ -89,7 +89,7 @@ impl RecordWriter {
     /// # Errors
     /// The columns are not those of the topic, or its schema is not usable.
     pub fn new(insert: &Insert, rows: &Schema, schemas: &dyn SchemaLookup) -> Result<Self, Error> {
-        let layout = Layout::of(&insert.topic, Rows::Valid, schemas)?;
+        let layout = Layout::for_writing(&insert.topic, schemas)?;
         let targets = if insert.columns.is_empty() {
             match_by_position(&layout, rows)
         } else {

@@ -75,10 +75,24 @@ pub(crate) struct Layout {
 impl Layout {
     /// Creates the columns for the rows of a topic.
     pub(crate) fn of(topic: &str, rows: Rows, schemas: &dyn SchemaLookup) -> Result<Self, Error> {
+        Self::new(topic, rows, schemas, TableSchema::with_every_message)
+    }
+
+    /// Creates the columns for new records. Those of Protobuf have the first message.
+    pub(crate) fn for_writing(topic: &str, schemas: &dyn SchemaLookup) -> Result<Self, Error> {
+        Self::new(topic, Rows::Valid, schemas, |table| table)
+    }
+
+    fn new(
+        topic: &str,
+        rows: Rows,
+        schemas: &dyn SchemaLookup,
+        extend: fn(TableSchema) -> TableSchema,
+    ) -> Result<Self, Error> {
         let values = match schemas.latest(&value_subject(topic)) {
             None => None,
             Some(registered) => {
-                let table = TableSchema::of(&registered, schemas);
+                let table = TableSchema::of(&registered, schemas).map(extend);
                 Some(Arc::new(table.map_err(|error| Error::Schema {
                     topic: topic.to_owned(),
                     reason: error.to_string(),
@@ -131,7 +145,8 @@ impl Layout {
 }
 
 pub(crate) fn key_schema(topic: &str, schemas: &dyn SchemaLookup) -> Option<TableSchema> {
-    TableSchema::of(&schemas.latest(&key_subject(topic))?, schemas).ok()
+    let table = TableSchema::of(&schemas.latest(&key_subject(topic))?, schemas);
+    table.ok().map(TableSchema::with_every_message)
 }
 
 /// Returns the columns that every topic has.

@@ -94,7 +94,7 @@ impl SavedScan {
             .ok_or_else(|| unusable(format!("schema {id} was deleted")))?;
         let schema = TableSchema::of(&registered, context.schemas.as_ref());
         schema
-            .map(Arc::new)
+            .map(|schema| Arc::new(schema.with_every_message()))
             .map_err(|error| unusable(error.to_string()))
     }
 }
