@@ -264,7 +264,11 @@ impl<'a> Session<'a> {
 
     async fn submit(&mut self, sql: &str, parameters: Vec<Parameter>) -> Result<Response, Error> {
         let (request, frontend) = self.request(sql, parameters);
-        match self.connection.execute(request).await? {
+        let outcome = self.connection.execute(request).await;
+        for warning in self.connection.take_warnings() {
+            self.writer.warn(&warning)?;
+        }
+        match outcome? {
             Outcome::Rows(rows) => Ok(Response::Rows(Box::new(Cursor::new(
                 frontend.columns(&rows.schema),
                 rows,

@@ -42,6 +42,12 @@ impl Connection {
         Load::start(self.statements.clone(), self.caller().clone(), &insert)
     }
 
+    /// Returns the new warnings about the views that statements have read.
+    #[must_use]
+    pub fn take_warnings(&self) -> Vec<String> {
+        self.client.take_warnings()
+    }
+
     /// Runs one statement. The next one sees its effect.
     pub async fn execute(&self, request: Request) -> Result<Outcome, Error> {
         self.statements.run(&self.client, request, false).await

@@ -136,6 +136,7 @@ impl Statements {
         });
         Client {
             caller,
+            warnings: Default::default(),
             session: Session {
                 engine: self.engine.clone(),
                 access,
@@ -238,9 +239,8 @@ impl Statements {
             sql: query.to_owned(),
             ..request.clone()
         }));
-        let query = planned.await.map_err(|error| {
-            measurement.fail(self.queries.explain_refusal(&running_query, error))
-        })?;
+        let query = planned.await.map_err(|error| measurement.fail(error))?;
+        client.warnings.lock().extend(query.warnings());
         measurement.set_stats(query.watch_stats());
         let rows = running_query.rows(query, destination);
         Ok(Rows {

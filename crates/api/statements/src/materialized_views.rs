@@ -6,7 +6,7 @@ use millstream_access::Caller;
 use millstream_schema::{key_subject, value_subject};
 use millstream_sql::system_rows::MaterializedViewRow;
 use millstream_sql::{StreamSpec, ViewCreation, decide_view, refuse_if_read};
-use millstream_task::{Deployment, DeploymentStatus, Error};
+use millstream_task::{Deployment, DeploymentState, DeploymentStatus, Error};
 
 impl Streams {
     /// Runs a `CREATE MATERIALIZED VIEW` statement that compiled to `spec`.
@@ -58,9 +58,11 @@ impl Streams {
                     readers = self.copies_to_rebuild(client, (old, &spec)).await?;
                 }
                 warnings.extend(zone_warning(old, &spec));
-                if creation == ViewCreation::Recreate {
-                    self.delete_view(old).await?;
-                }
+                let has_rows = existing_names
+                    .topic
+                    .as_ref()
+                    .is_some_and(|one| one.has_records);
+                self.retire(old, &mut spec, (creation, has_rows)).await?;
             }
         }
         warnings.extend(diamond);
@@ -82,6 +84,26 @@ impl Streams {
             readers,
             ..created
         })
+    }
+
+    /// Deletes the parts of `old` that `spec` cannot take over.
+    async fn retire(
+        &self,
+        old: &StreamSpec,
+        spec: &mut StreamSpec,
+        (creation, has_rows): (ViewCreation, bool),
+    ) -> Result<(), Error> {
+        let stored = self.host.deployment(&stream_key(&old.name));
+        let stays = spec.renews_own_topic(old)
+            && stored.is_some_and(|stored| stored.state == DeploymentState::Running);
+        if let Some(view) = spec.view.as_mut().filter(|_| stays && has_rows) {
+            view.outdated_topic = self.topics.topic(&old.output).map(|topic| topic.id);
+        }
+        match creation {
+            ViewCreation::Recreate if stays => self.delete_schemas(&old.output).await,
+            ViewCreation::Recreate => self.delete_view(old).await,
+            _ => Ok(()),
+        }
     }
 
     /// Deletes a stream or a view, but not its topics.
@@ -175,6 +197,10 @@ impl Streams {
         if let Some(topic) = self.topics.topic(name) {
             self.topics.delete(&topic).await?;
         }
+        self.delete_schemas(name).await
+    }
+
+    async fn delete_schemas(&self, name: &str) -> Result<(), Error> {
         for subject in [key_subject(name), value_subject(name)] {
             if self.lookup.latest(&subject).is_some() {
                 self.schemas

@@ -13,6 +13,7 @@ pub(crate) struct QueryMetrics {
     metrics: Metrics,
     rows: Counter,
     quarantined: Counter,
+    node_calls: Counter,
 }
 
 impl QueryMetrics {
@@ -22,6 +23,7 @@ impl QueryMetrics {
             metrics: metrics.clone(),
             rows: metrics.counter(&catalogue::QUERY_ROWS, &[]),
             quarantined: metrics.counter(&catalogue::ROWS_QUARANTINED, &[]),
+            node_calls: metrics.counter(&catalogue::QUERY_NODE_CALLS, &[]),
         }
     }
 
@@ -90,14 +92,15 @@ impl Drop for Measurement {
             .clock
             .elapsed()
             .saturating_sub(self.started);
+        if let Some(stats) = &self.stats {
+            let stats = stats();
+            self.query_metrics.node_calls.add(stats.node_calls);
+            self.query_metrics.rows.add(stats.rows_returned);
+            self.query_metrics.quarantined.add(stats.bad_rows);
+        }
         self.query_metrics
             .metrics
             .histogram(&catalogue::QUERY_TIME, &[self.outcome])
             .observe(elapsed);
-        if let Some(stats) = &self.stats {
-            let stats = stats();
-            self.query_metrics.rows.add(stats.rows_returned);
-            self.query_metrics.quarantined.add(stats.bad_rows);
-        }
     }
 }

@@ -11,9 +11,17 @@ use serde_json::{Map, Value, json};
 pub(crate) struct Client {
     pub(crate) caller: Caller,
     pub(crate) session: Session,
+    /// Warnings about the views that the caller's queries have read.
+    pub(crate) warnings: parking_lot::Mutex<std::collections::BTreeSet<String>>,
 }
 
 impl Client {
+    pub(crate) fn take_warnings(&self) -> Vec<String> {
+        std::mem::take(&mut *self.warnings.lock())
+            .into_iter()
+            .collect()
+    }
+
     /// Checks that the caller may deploy a stream or materialized view in the place of `stored`.
     pub(crate) fn require_new_stream(
         &self,

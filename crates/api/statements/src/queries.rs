@@ -121,27 +121,6 @@ impl Queries {
         Ok(())
     }
 
-    /// Adds the ids of the user's other queries to the refusal of a query beyond the user's share,
-    /// because `SHOW QUERIES` is refused too.
-    pub(crate) fn explain_refusal(&self, refused: &RunningQuery, mut error: Error) -> Error {
-        if let Error::Service {
-            kind: ErrorKind::Throttled,
-            message,
-        } = &mut error
-        {
-            let mut own = self.all();
-            own.retain(|one| {
-                one.row.user_name == refused.row.user_name && one.row.id != refused.row.id
-            });
-            let ids: Vec<String> = own.iter().map(|one| one.row.id.to_string()).collect();
-            if !ids.is_empty() {
-                message.push_str("; CANCEL QUERY stops one by its id, oldest first: ");
-                message.push_str(&ids.join(", "));
-            }
-        }
-        error
-    }
-
     pub(crate) fn cancel_locally(&self, id: u64) {
         let running_query = self.running.lock().get(&id).and_then(Weak::upgrade);
         if let Some(running_query) = running_query {

@@ -149,7 +149,7 @@ impl Statements {
             content_type,
             body,
             skipped: Box::new(move || total(&counts)),
-            warnings,
+            warnings: [client.take_warnings(), warnings].concat(),
         })
     }
 

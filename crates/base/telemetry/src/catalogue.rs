@@ -127,6 +127,7 @@ catalogue! {
 
     HistogramDef QUERY_TIME = "millstream_query_ms", Milliseconds, ["outcome"], "Duration of queries, by outcome.";
     CounterDef QUERY_ROWS = "millstream_query_rows_total", Count, [], "Rows returned by queries.";
+    CounterDef QUERY_NODE_CALLS = "millstream_query_node_calls_total", Count, [], "Calls of the workers of queries to their node, for names, offsets and records.";
     CounterDef ROWS_QUARANTINED = "millstream_rows_quarantined_total", Count, [], "Records read by queries that do not fit their schema.";
 
     CounterDef TIER_UPLOADED = "kafka_server_brokertopicmetrics_remotecopybytes_total", Bytes, ["topic"], "Bytes copied to the object store.";

@@ -68,31 +68,38 @@ fn until_queries(root: &Curl, count: usize) {
 }
 
 #[test]
-fn queries_have_shares_and_end_with_their_user() {
+fn queries_wait_for_their_share_and_end_with_their_user() {
     let node = Node::start(&[USERS, "sql.concurrency=2"]);
     let [root, ann, bob] = populate(&node);
-    // SHOW QUERIES takes a slot too, so an endless query may need several attempts.
-    let start = |count: usize, attempt: &dyn Fn() -> Child| {
-        let mut child = attempt();
-        eventually("the query runs", TIMEOUT, || {
-            if child.try_wait().unwrap().is_some() {
-                child = attempt();
-            }
-            let listed = root.expect(200, &sql("SHOW QUERIES"));
-            (listed.matches(ENDLESS).count() == count).then_some(())
-        });
+    let start = |count: usize, child: Child| {
+        until_queries(&root, count);
         child
     };
-    let cancelled = start(1, &|| spawn(ann.command(&sql(ENDLESS))));
-    let refusal = ann.expect(429, &sql("SHOW QUERIES"));
-    let (_, ids) = refusal.split_once("oldest first: ").unwrap();
-    let id: String = ids.chars().take_while(char::is_ascii_digit).collect();
-    ann.expect(200, &sql(&format!("CANCEL QUERY {id}")));
-    assert!(output(cancelled).contains("cancel"));
-    let of_ann = start(1, &|| spawn(ann.command(&sql(ENDLESS))));
-    assert!(ann.expect(429, &sql("SELECT 1")).contains("its share"));
-    let of_bob = start(2, &|| psql(&node, "bob", ENDLESS));
-    bob.expect(429, &sql("SELECT 1"));
+    let of_ann = || spawn(ann.command(&sql(ENDLESS)));
+    let cancel = |position: usize| {
+        let listed = ann.expect(200, &sql("SHOW QUERIES"));
+        let mut endless = listed.lines().filter(|line| line.contains(ENDLESS));
+        let row: serde_json::Value = serde_json::from_str(endless.nth(position).unwrap()).unwrap();
+        ann.expect(200, &sql(&format!("CANCEL QUERY {}", row["id"])));
+    };
+    let running = start(1, of_ann());
+    let waiting = start(2, of_ann());
+    let panels = [(); 20].map(|()| spawn(ann.command(&sql("SELECT 42 AS answer"))));
+    // The queries of ann wait for her share, and leave a slot for bob.
+    bob.expect(200, &sql("SELECT 1"));
+    eventually("the panels wait", TIMEOUT, || {
+        let listed = root.expect(200, &sql("SHOW QUERIES"));
+        (listed.matches("SELECT 42").count() == 20).then_some(())
+    });
+    cancel(1);
+    assert!(output(waiting).contains("cancel"));
+    cancel(0);
+    assert!(output(running).contains("cancel"));
+    for panel in panels.map(output) {
+        assert!(panel.contains(r#"{"answer":42}"#), "{panel}");
+    }
+    let of_ann = start(1, of_ann());
+    let of_bob = start(2, psql(&node, "bob", ENDLESS));
     node.ok(&["user", "delete", "ann"]);
     assert!(output(of_ann).contains("was deleted"));
     node.ok(&["user", "delete", "bob"]);

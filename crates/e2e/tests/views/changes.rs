@@ -1,7 +1,7 @@
 //! Views that stay right when their statements, their inputs or their rows change.
 
-use crate::views::shop::{Shop, TIMEOUT, customer, order};
-use millstream_e2e::{Node, binary, clients_folder, eventually};
+use crate::views::shop::{Shop, customer, order};
+use millstream_e2e::{Node, binary, clients_folder};
 use serde_json::json;
 use std::process::Command;
 
@@ -54,34 +54,6 @@ fn the_same_plan_keeps_history_and_another_asks_first() {
             .contains("allow_history_loss")
     );
     node.ok(&reset);
-}
-
-#[test]
-fn a_view_without_old_rows_gives_no_partial_answer() {
-    let node = Node::start(&[]);
-    let shop = Shop(&node);
-    shop.sql("CREATE TABLE t AS SELECT 'a' AS s");
-    // Another column makes the statement drop the view first.
-    for (name, column) in [("v", "n"), ("w", "other")] {
-        shop.sql(&format!(
-            "{REPLACE} {name} AS SELECT length(s)::bigint AS n FROM t"
-        ));
-        let count = format!("SELECT count(*) AS n FROM {name}");
-        let endless = format!(
-            "{REPLACE} {name} AS SELECT levenshtein(repeat(s, 1000000), repeat(upper(s), 1000000))::bigint AS {column} FROM t"
-        );
-        node.ok(&["stream", "create", "--no-wait", &endless]);
-        eventually("queries are refused", TIMEOUT, || {
-            let ended = node.run(&["sql", "-o", "csv", "-c", &count]);
-            assert!(
-                !ended.status.success() || ended.stdout == b"n\n1\n",
-                "{ended:?}"
-            );
-            String::from_utf8_lossy(&ended.stderr)
-                .contains("still being computed")
-                .then_some(())
-        });
-    }
 }
 
 #[test]

@@ -93,11 +93,6 @@ pub enum Error {
     /// The node stops.
     #[error("the query was cancelled because the node stops; run it again when the node is back")]
     Stopping,
-    /// Too many queries are running.
-    #[error(
-        "{limit} queries are running, which is the limit; wait for one to end, or raise sql.concurrency"
-    )]
-    TooManyQueries { limit: usize },
     /// Another service failed or refused: the log, the metadata, the task host or the authorizer.
     #[error("{message}")]
     Service { kind: ErrorKind, message: String },
@@ -130,7 +125,6 @@ impl Error {
                 ErrorKind::Exhausted
             }
             Self::TimeLimit { .. } => ErrorKind::Timeout,
-            Self::TooManyQueries { .. } => ErrorKind::Throttled,
             Self::Service { kind, .. } => *kind,
             Self::Aborted { .. } | Self::Stopping => ErrorKind::Unavailable,
             Self::Internal { .. } => ErrorKind::Internal,

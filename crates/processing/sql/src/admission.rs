@@ -1,20 +1,31 @@
-//! Admission of queries: limits their number and the share of each user, and evicts queries whose
-//! client has stopped reading.
+//! Admission of queries: limits their number and the share of each user, lets further ones wait,
+//! and evicts queries whose client has stopped reading.
 
 use crate::Error;
+use crate::limits::WAITING_MAX;
+use futures::future::BoxFuture;
 use millstream_runtime::{Claimant, Clock, NoSlot, Slot, Slots};
 use millstream_types::ErrorKind;
 use parking_lot::Mutex;
+use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{Mutex as AsyncMutex, Notify, watch};
 
-/// Running queries of an engine.
+/// Interval at which a waiting query looks for an idle one to evict.
+const EVICTION_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Running and waiting queries of an engine.
 pub(crate) struct Admission {
     clock: Arc<dyn Clock>,
     slots: Slots,
     idle_max: Duration,
     running: Mutex<Vec<Weak<Permit>>>,
+    waiting: Slots,
+    /// Queue of each user. Only its first query competes for a slot, so a long queue delays no other
+    /// user.
+    queues: Mutex<HashMap<Option<String>, Weak<AsyncMutex<()>>>>,
+    freed: Arc<Notify>,
 }
 
 /// Slot of one query. Dropping it frees the slot.
@@ -26,6 +37,7 @@ pub(crate) struct Permit {
     user: Option<String>,
     /// `None` after an eviction.
     slot: Mutex<Option<Slot>>,
+    freed: Arc<Notify>,
 }
 
 impl Admission {
@@ -35,12 +47,56 @@ impl Admission {
             slots: Slots::new(queries_max, "running queries"),
             idle_max,
             running: Mutex::default(),
+            waiting: Slots::new(WAITING_MAX, "queries that wait for their turn"),
+            queues: Mutex::default(),
+            freed: Arc::default(),
         }
+    }
+
+    /// Waits until a query gets a slot, or until `end` interrupts it.
+    pub(crate) async fn admit(
+        &self,
+        claimant: Option<Claimant>,
+        end: &mut BoxFuture<'static, Error>,
+    ) -> Result<Arc<Permit>, Error> {
+        let claimant = claimant.as_ref();
+        let _place = self.waiting.take(claimant).map_err(too_many)?;
+        let queue = self.queue(claimant);
+        let admitted = async {
+            let _first = queue.lock().await;
+            loop {
+                let freed = self.freed.notified();
+                if let Ok(permit) = self.try_admit(claimant) {
+                    break permit;
+                }
+                tokio::select! {
+                    () = freed => {}
+                    () = self.clock.sleep(EVICTION_INTERVAL) => {}
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            permit = admitted => Ok(permit),
+            error = end => Err(while_waiting(error)),
+        }
+    }
+
+    fn queue(&self, claimant: Option<&Claimant>) -> Arc<AsyncMutex<()>> {
+        let user = claimant.map(|claimant| claimant.user.clone());
+        let mut queues = self.queues.lock();
+        queues.retain(|_, queue| queue.strong_count() > 0);
+        let queue = queues
+            .get(&user)
+            .and_then(Weak::upgrade)
+            .unwrap_or_default();
+        queues.insert(user, Arc::downgrade(&queue));
+        queue
     }
 
     /// Admits a query. If it gets no slot, it takes that of the query that has been idle for
     /// longest. A user who has a query running can evict only its own.
-    pub(crate) fn admit(&self, claimant: Option<&Claimant>) -> Result<Arc<Permit>, Error> {
+    fn try_admit(&self, claimant: Option<&Claimant>) -> Result<Arc<Permit>, NoSlot> {
         let user = claimant.map(|claimant| claimant.user.clone());
         let mut running = self.running.lock();
         running.retain(|permit| {
@@ -69,7 +125,8 @@ impl Admission {
             idle_since: Mutex::default(),
             is_evicted: watch::Sender::new(false),
             user,
-            slot: Mutex::new(Some(slot.map_err(too_many)?)),
+            slot: Mutex::new(Some(slot?)),
+            freed: self.freed.clone(),
         });
         running.push(Arc::downgrade(&permit));
         Ok(permit)
@@ -102,12 +159,28 @@ impl Permit {
     }
 }
 
+impl Drop for Permit {
+    fn drop(&mut self) {
+        self.slot.get_mut().take();
+        self.freed.notify_waiters();
+    }
+}
+
 fn too_many(refusal: NoSlot) -> Error {
-    match refusal {
-        NoSlot::Full { limit, .. } => Error::TooManyQueries { limit },
-        share @ NoSlot::Share { .. } => Error::Service {
-            kind: ErrorKind::Throttled,
-            message: format!("{share}; wait for one to end, or raise sql.concurrency"),
-        },
+    Error::Service {
+        kind: ErrorKind::Throttled,
+        message: format!("{refusal}; run this one later, or raise sql.concurrency"),
+    }
+}
+
+fn while_waiting(error: Error) -> Error {
+    let Error::TimeLimit { limit_ms } = error else {
+        return error;
+    };
+    Error::Service {
+        kind: ErrorKind::Timeout,
+        message: format!(
+            "the query waited for its turn for {limit_ms} ms, which is sql.time.ms; stop others with SHOW QUERIES and CANCEL QUERY, or raise sql.concurrency"
+        ),
     }
 }

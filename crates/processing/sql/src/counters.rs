@@ -2,7 +2,7 @@
 
 use crate::Error;
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Counters of one running query. [`Self::stats`] reads them.
@@ -16,6 +16,10 @@ pub(crate) struct Counters {
     /// Maximum number of skipped records in a single scan, by topic and partition. A self-join
     /// scans a partition twice and skips the same records.
     left_out: Mutex<BTreeMap<(String, i32), u64>>,
+    /// Warnings about the views that the query reads. Its planning finds them.
+    warnings: Mutex<BTreeSet<String>>,
+    /// Number of calls that the worker has made to the node.
+    node_calls: AtomicU64,
     /// Error of a scan. An exchange between nodes would keep only its text.
     pub(crate) scan_error: Mutex<Option<Error>>,
 }
@@ -49,6 +53,8 @@ pub struct Stats {
     pub batches_skipped: u64,
     /// Number of returned rows.
     pub rows_returned: u64,
+    /// Number of calls that the worker has made to the node.
+    pub node_calls: u64,
 }
 
 impl Counters {
@@ -59,9 +65,18 @@ impl Counters {
         self.bytes_read.store(stats.bytes_read, Ordering::Relaxed);
         self.batches_skipped
             .store(stats.batches_skipped, Ordering::Relaxed);
+        self.node_calls.store(stats.node_calls, Ordering::Relaxed);
         for one in left_out {
             self.set_left_out(&one.topic, 0, one.records);
         }
+    }
+
+    pub(crate) fn warn(&self, warnings: Vec<String>) {
+        self.warnings.lock().extend(warnings);
+    }
+
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        self.warnings.lock().iter().cloned().collect()
     }
 
     pub(crate) fn add_rows(&self, good: usize, bad: usize) {
@@ -141,6 +156,7 @@ impl Counters {
             bytes_read: self.bytes_read.load(Ordering::Relaxed),
             batches_skipped: self.batches_skipped.load(Ordering::Relaxed),
             rows_returned: self.rows_returned.load(Ordering::Relaxed),
+            node_calls: self.node_calls.load(Ordering::Relaxed),
         }
     }
 }

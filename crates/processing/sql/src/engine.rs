@@ -5,7 +5,9 @@ use crate::admission::Admission;
 use crate::catalog::{CATALOG, Catalog, PUBLIC};
 use crate::counters::Counters;
 use crate::distributed::{self, Distribution};
-use crate::limits::{BATCH_ROWS_MAX, CONSTANTS_BYTES_MAX, SMALL_BATCH_ROWS_MAX, THREADS_MAX};
+use crate::limits::{
+    BATCH_ROWS_MAX, CONSTANTS_BYTES_MAX, LISTINGS_MAX, SMALL_BATCH_ROWS_MAX, THREADS_MAX,
+};
 use crate::log::{Log, SharedSystem};
 use crate::memory_pool::{QueryPool, SharedMemory};
 use crate::query::{Context, QueryStream, Threads};
@@ -59,7 +61,9 @@ pub struct Engine {
     /// type: the compiler would walk the whole syntax tree for each future that holds an engine, to
     /// prove that it is `Send`.
     base: Box<dyn Fn() -> SessionState + Send + Sync>,
-    admission: Admission,
+    pub(crate) admission: Admission,
+    /// Slots of `SHOW QUERIES`, which must answer while all others are taken.
+    pub(crate) listings: Admission,
     pub(crate) distribution: Distribution,
     memory: SharedMemory,
     functions: OnceLock<FunctionPorts>,
@@ -76,17 +80,16 @@ impl Engine {
         let base = base_session().map_err(|error| Error::Internal {
             reason: error.strip_backtrace(),
         })?;
-        let admission = Admission::new(
-            config.runtime.clock.clone(),
-            config.limits.queries_max,
-            config.limits.idle_max,
-        );
+        let [admission, listings] = [config.limits.queries_max, LISTINGS_MAX].map(|count| {
+            Admission::new(config.runtime.clock.clone(), count, config.limits.idle_max)
+        });
         let materialized = Arc::new(MaterializedViews::new(config.runtime.clock.clone()));
         Ok(Self {
             config,
             materialized,
             base: Box::new(move || base.clone()),
             admission,
+            listings,
             distribution: Distribution::default(),
             memory: SharedMemory::default(),
             functions: OnceLock::new(),
@@ -99,24 +102,26 @@ impl Engine {
     ///
     /// # Errors
     /// The statement cannot be parsed or planned, refers to something that does not exist, or too
-    /// many queries are running.
+    /// many queries wait for their turn.
     pub async fn query(&self, sql: &str) -> Result<QueryStream, Error> {
         let context = self.context();
         let state = self.session(&context)?;
         let sql = sql.to_owned();
         let inner = context.clone();
-        self.run(context, async move { start(state, &sql, &inner).await })
-            .await
+        let plan = async move { start(state, &sql, &inner).await };
+        self.run(&self.admission, context, plan).await
     }
 
-    /// Plans and runs a query within the limits, on threads of its own.
+    /// Waits for the turn of a query, and then plans and runs it within the limits, on threads of
+    /// its own.
     pub(crate) async fn run(
         &self,
+        admission: &Admission,
         context: Arc<Context>,
         plan: impl Future<Output = Result<SendableRecordBatchStream, Error>> + Send + 'static,
     ) -> Result<QueryStream, Error> {
-        let permit = self.admission.admit(context.log.claimant().as_ref())?;
         let mut end = self.interruption().boxed();
+        let permit = admission.admit(context.log.claimant(), &mut end).await?;
         // A query that runs in a worker needs no threads here.
         let compute = match self.workers() {
             Some(_) => Compute::inline(),
@@ -269,7 +274,10 @@ impl Engine {
     }
 
     /// Makes this the engine of a worker.
-    pub(crate) fn use_node(&self, node: Arc<Proxy>) {
+    pub(crate) fn use_node(self: &Arc<Self>, node: Arc<Proxy>) {
+        self.materialized
+            .engine
+            .get_or_init(|| Arc::downgrade(self));
         self.use_functions(node.clone(), node.clone());
         self.materialized.node.get_or_init(|| node);
     }
@@ -298,6 +306,10 @@ impl Engine {
 
     pub(crate) fn host(&self) -> Option<&millstream_task::Host> {
         self.materialized.host.get()
+    }
+
+    pub(crate) fn view_spec(&self, name: &str) -> Option<StreamSpec> {
+        self.materialized.spec(name)
     }
 
     pub(crate) fn topics(&self) -> Arc<dyn Topics> {

@@ -14,7 +14,7 @@ pub struct Limits {
     pub idle_max: Duration,
     /// Time limit of one query.
     pub time_max: Duration,
-    /// Maximum number of concurrent queries.
+    /// Maximum number of concurrent queries. Further ones wait.
     pub queries_max: usize,
     /// Size limit of one read from the log. Each partition of a query has one read at a time.
     pub read_bytes_max: usize,
@@ -36,6 +36,10 @@ impl Default for Limits {
     }
 }
 
+/// Maximum number of queries that wait for their turn.
+pub(crate) const WAITING_MAX: usize = 512;
+/// Maximum number of concurrent `SHOW QUERIES`.
+pub(crate) const LISTINGS_MAX: usize = 2;
 /// Number of batches buffered between a plan and its reader.
 pub(crate) const BUFFERED_BATCHES_MAX: usize = 2;
 /// Maximum number of threads of one query.

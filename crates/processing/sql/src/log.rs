@@ -85,6 +85,11 @@ impl Log {
         Some(topic)
     }
 
+    /// Returns the id of a topic, also of one that the caller may not see.
+    pub(crate) fn topic_id(&self, name: &str) -> Option<millstream_types::TopicId> {
+        self.topics.topic(name).map(|topic| topic.id)
+    }
+
     pub(crate) fn topics(&self) -> Vec<TopicView> {
         self.topics
             .topics()

@@ -154,6 +154,12 @@ impl QueryStream {
         self.context.counters.stats()
     }
 
+    /// Returns the warnings about the views that the query reads.
+    #[must_use]
+    pub fn warnings(&self) -> Vec<String> {
+        self.context.counters.warnings()
+    }
+
     /// Returns a function that reads the statistics. It can outlive the stream.
     pub fn watch_stats(&self) -> impl Fn() -> Stats + Send + 'static {
         let context = self.context.clone();

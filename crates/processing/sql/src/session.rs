@@ -223,16 +223,19 @@ impl Session {
     ) -> BoxFuture<'_, Result<QueryStream, Error>> {
         Box::pin(async move {
             let context = self.context_in(request.time_zone.clone());
+            let admission = match show::lists_queries(&request.sql) {
+                true => &self.engine.listings,
+                false => &self.engine.admission,
+            };
             if let Some(workers) = self.engine.workers() {
                 let plan = workers
                     .clone()
                     .query(self.clone(), context.clone(), request, goal);
-                return self.engine.run(context, plan).await;
+                return self.engine.run(admission, context, plan).await;
             }
             let planner = Planner::new(self.clone(), context.clone());
-            self.engine
-                .run(context, async move { planner.start(request, goal).await })
-                .await
+            let plan = async move { planner.start(request, goal).await };
+            self.engine.run(admission, context, plan).await
         })
     }
 

@@ -181,6 +181,7 @@ impl Rewriter<'_> {
         let topic = table.trim_end_matches(LATEST_SUFFIX);
         if self.has_wildcard.last() != Some(&true)
             || self.usage.hidden.is_empty()
+            || self.context.materialized.spec(topic).is_some()
             || !is_declared_table(topic, self.context.schemas.as_ref())
             || self.context.log.topic(topic).is_none()
         {

@@ -2,6 +2,7 @@
 
 mod dynamic_filter;
 pub(crate) mod exec;
+pub(crate) mod key_identity;
 pub(crate) mod latest;
 pub(crate) mod layout;
 pub(crate) mod optimizer_rules;

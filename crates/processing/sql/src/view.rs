@@ -11,7 +11,7 @@ mod consistency;
 mod dropped_columns;
 mod encoding;
 mod follow;
-mod health;
+pub(crate) mod health;
 pub(crate) mod index;
 mod input_rows;
 mod late;
@@ -20,6 +20,7 @@ pub(crate) mod options;
 mod ownership;
 mod replace;
 mod spec;
+mod substitute;
 pub(crate) mod table;
 
 pub use consistency::Lineage;

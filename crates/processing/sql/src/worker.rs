@@ -18,6 +18,7 @@ mod link;
 mod message;
 mod outcome;
 mod pool;
+mod prefetch;
 mod process;
 mod proxy;
 mod serve;

@@ -33,6 +33,12 @@ const DEFINITIONS: [(&str, SystemTable); 4] = [
     ("materialized view", SystemTable::MaterializedViews),
 ];
 
+/// Returns whether a statement is `SHOW QUERIES`.
+pub(super) fn lists_queries(sql: &str) -> bool {
+    let words = sql.split_whitespace().take(3);
+    words.map(str::to_ascii_lowercase).eq(["show", "queries"])
+}
+
 /// Returns the query that answers a statement, or `None` if it is not one of these `SHOW`
 /// statements.
 pub(super) async fn query(sql: &str, context: &Context) -> Result<Option<String>, Error> {

@@ -4,6 +4,7 @@
 //! Within a partition the higher offset is newer. If a key occurs in several partitions, the
 //! timestamps of its last records there decide, and then the higher partition.
 
+use super::key_identity::KeyIdentity;
 use super::layout::{Layout, Part};
 use super::table::TopicTable;
 use crate::limits::BATCH_ROWS_MAX;
@@ -54,6 +55,7 @@ impl TableProvider for LatestTable {
         _filters: &[Expr],
         limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>, DataFusionError> {
+        self.table.context.check_if_view(&self.table.topic).await?;
         let wanted = projection
             .cloned()
             .unwrap_or_else(|| (0..self.table.layout.parts.len()).collect());
@@ -71,6 +73,7 @@ impl TableProvider for LatestTable {
         let scan = LatestScan {
             records: table.scan(state, Some(&read), &[], None).await?,
             schema: schema.clone(),
+            identity: Arc::new(KeyIdentity::of(&self.table)),
         };
         Ok(Arc::new(StreamingTableExec::try_new(
             schema,
@@ -103,6 +106,7 @@ fn with_tombstones(layout: &Layout) -> Layout {
 struct LatestScan {
     records: Arc<dyn ExecutionPlan>,
     schema: SchemaRef,
+    identity: Arc<KeyIdentity>,
 }
 
 impl PartitionStream for LatestScan {
@@ -112,13 +116,14 @@ impl PartitionStream for LatestScan {
 
     fn execute(&self, context: Arc<TaskContext>) -> SendableRecordBatchStream {
         let records = self.records.clone();
+        let identity = self.identity.clone();
         let rows = async move {
             let mut newest =
                 NewestRows::new(MemoryConsumer::new("latest").register(context.memory_pool()));
             for partition in 0..records.output_partitioning().partition_count() {
                 let mut batches = records.execute(partition, context.clone())?;
                 while let Some(batch) = batches.try_next().await? {
-                    newest.push(batch)?;
+                    newest.push(batch, &identity)?;
                 }
                 newest.end_partition();
             }
@@ -166,10 +171,11 @@ impl NewestRows {
         }
     }
 
-    fn push(&mut self, batch: RecordBatch) -> Result<(), DataFusionError> {
+    fn push(&mut self, batch: RecordBatch, identity: &KeyIdentity) -> Result<(), DataFusionError> {
         let timestamps = batch.column(1).as_primitive::<TimestampMillisecondType>();
         let tombstones = batch.column(2).as_boolean();
-        for (index, key) in batch.column(0).as_string::<i32>().iter().enumerate() {
+        let keys = identity.identities(batch.column(0));
+        for (index, key) in keys.as_string::<i32>().iter().enumerate() {
             let Some(key) = key else { continue };
             let row = (!tombstones.value(index)).then_some((self.batches.len(), index));
             let record = Newest {

@@ -166,6 +166,7 @@ fn view_spec(program: &Program, format: RecordFormat) -> Result<ViewSpec, Error>
         key_schema,
         schema_ids: BTreeMap::new(),
         replaces_complete_rows: false,
+        outdated_topic: None,
     })
 }
 

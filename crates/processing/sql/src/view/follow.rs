@@ -5,9 +5,11 @@
 //! {"op":"upsert","key":{"user":"ada"},"row":{"user":"ada","total":7}}
 //! {"op":"delete","key":{"user":"ada"}}
 //! {"op":"insert","row":{"user":"ada","amount":3}}          rows without a key
+//! {"warning":"the materialized view \"v\" is out of date, ..."}
 //! ```
 
 use super::encoding::{RowEncoder, encoding_error};
+use super::health::OnPartial;
 use super::index::{Entry, Snapshot, decode, next_records};
 use crate::query::Context;
 use crate::stream::compile::Program;
@@ -55,6 +57,8 @@ struct Reader {
     positions: VecDeque<(TopicPartition, Offset)>,
     /// Set if a line with the position follows the changes.
     reports_position: bool,
+    /// Warnings of the last check of the view.
+    warnings: Vec<String>,
     _slot: Slot,
 }
 
@@ -105,6 +109,7 @@ impl Engine {
             context,
             program,
             reports_position: false,
+            warnings: Vec::new(),
             _slot: slot,
         };
         if let Some(position) = position {
@@ -188,21 +193,34 @@ impl Reader {
                 .await
                 .map_err(|error| self.current_topic().err().unwrap_or(error))?,
         };
-        if records.is_empty() {
-            self.context
-                .materialized
-                .check_current(&self.program.input)
-                .await?;
-        }
+        let warnings = match records.is_empty() {
+            true => self.warning_lines().await?,
+            false => String::new(),
+        };
         let outcome = self.program.run(&mut self.row_builder, &records, partition);
         let mut outcome = outcome.map_err(|error| Error::Invalid {
             reason: error.message,
         })?;
         let mut lines = self.render(&records, &outcome.outputs.pop().unwrap_or_default())?;
+        lines.extend(warnings.bytes());
         if self.reports_position && self.current.as_slice().is_empty() {
             lines.extend(self.position_line().bytes());
         }
         Ok(lines.into())
+    }
+
+    /// Checks a view, and returns a line for each warning that the last check did not have.
+    async fn warning_lines(&mut self) -> Result<String, Error> {
+        if self.context.materialized.spec(self.topic()).is_none() {
+            return Ok(String::new());
+        }
+        let topic = self.current_topic()?;
+        let health = self.context.view_health(&topic, OnPartial::Wait).await?;
+        let known = std::mem::replace(&mut self.warnings, health.warnings);
+        let new = self.warnings.iter().filter(|one| !known.contains(one));
+        Ok(new
+            .map(|one| json!({"warning": one}).to_string() + "\n")
+            .collect())
     }
 
     fn position_line(&self) -> String {

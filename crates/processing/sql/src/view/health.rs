@@ -1,9 +1,14 @@
-//! Refuses reads of a view whose rows are incomplete, or no longer follow its inputs.
+//! Tells the reader of a view when its rows are incomplete, or do not follow its inputs and its
+//! statement: by an error, or by a warning beside the rows.
 
 use super::index::MaterializedViews;
+use crate::query::Context;
 use crate::{Error, StreamSpec};
-use millstream_task::{Deployment, DeploymentKey, DeploymentKind, DeploymentState, Host, State};
+use millstream_task::{
+    Deployment, DeploymentKey, DeploymentKind, DeploymentState, Host, State, TopicView,
+};
 use millstream_types::ErrorKind;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -11,63 +16,274 @@ use std::time::Duration;
 const FIRST_RESULT_WAIT_MAX: Duration = Duration::from_secs(5);
 const FIRST_RESULT_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
-impl MaterializedViews {
-    /// Checks that neither the view `name` nor any view that it reads has failed. A paused view is
-    /// out of date on purpose.
-    pub(crate) async fn check_current(&self, name: &str) -> Result<(), Error> {
-        if let Some(node) = self.node.get() {
-            return node.check_view(name).await;
+/// State of a view that can be read.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Health {
+    pub(crate) warnings: Vec<String>,
+    /// Set if its topic is not complete yet, so that the reader must run the view's query.
+    pub(crate) is_partial: bool,
+}
+
+/// Reaction of a reader to a view that is still being computed.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum OnPartial {
+    Wait,
+    RunQuery,
+}
+
+/// Problems of a view and of the views that it reads, each with the name of its view.
+#[derive(Default)]
+struct Findings {
+    failure: Option<(String, Failure)>,
+    stale: Vec<(String, Staleness)>,
+}
+
+/// Reason why a view has no rows to read.
+enum Failure {
+    Task,
+    /// The view has neither caught up nor rows of an earlier computation.
+    Partial,
+    /// The task runs, but the query fails on this number of rows.
+    Rows(u64),
+    /// Neither the owner nor the last checkpoint is available.
+    Unknown(millstream_task::Error),
+}
+
+/// Reason why the rows of a view may not be those of its statement.
+enum Staleness {
+    Paused,
+    Retrying,
+    Recomputing,
+    FailedReplacement,
+    /// The plain view with this name has changed since the statement copied its query.
+    OldCopy(String),
+}
+
+impl Context {
+    /// Checks the view that writes to `topic`, and the views that it reads.
+    pub(crate) async fn view_health(
+        &self,
+        topic: &TopicView,
+        on_partial: OnPartial,
+    ) -> Result<Health, Error> {
+        if let Some(node) = self.materialized.node.get() {
+            return node.view_health(topic, on_partial).await;
         }
-        let deadline = self.clock.elapsed() + FIRST_RESULT_WAIT_MAX;
-        let mut found = find_failed(self.host.get(), name).await;
-        while self.clock.elapsed() < deadline {
-            match found {
-                Some((_, Failure::Partial)) => {}
-                Some((_, Failure::Unknown(_))) => self.check_inputs_online(name)?,
+        let name = &topic.name;
+        let clock = &self.materialized.clock;
+        let deadline = clock.elapsed() + FIRST_RESULT_WAIT_MAX;
+        let mut found = self.findings(name).await;
+        while clock.elapsed() < deadline {
+            match found.failure {
+                Some((_, Failure::Partial)) if on_partial == OnPartial::Wait => {}
+                Some((_, Failure::Unknown(_))) => self.materialized.check_inputs_online(name)?,
                 _ => break,
             }
-            self.clock.sleep(FIRST_RESULT_CHECK_INTERVAL).await;
-            found = find_failed(self.host.get(), name).await;
+            clock.sleep(FIRST_RESULT_CHECK_INTERVAL).await;
+            found = self.findings(name).await;
         }
-        let Some((failed, failure)) = found else {
-            return self.check_inputs_online(name);
-        };
-        let cause = if failed == name {
-            "it".to_owned()
-        } else {
-            format!("its input {failed:?}")
-        };
-        if matches!(failure, Failure::Partial) {
-            let message = format!(
-                "the materialized view {name:?} has no result yet, because {cause} is still being computed; \
-                 run the query again when `millstream stream describe {failed}` shows no lag"
-            );
-            let kind = ErrorKind::Unavailable;
-            return Err(Error::Service { kind, message });
+        let stale = found.stale.iter();
+        let mut warnings = Vec::from_iter(stale.map(|(view, why)| why.warning(name, view)));
+        let is_partial = found.failure.is_some();
+        match found.failure {
+            Some((view, Failure::Partial)) if on_partial == OnPartial::RunQuery => {
+                warnings.push(format!(
+                    "the rows of the materialized view {name:?} come from its query, which is slower, because {} is still being computed",
+                    cause(name, &view)
+                ));
+            }
+            Some((view, failure)) => return Err(failure.error(name, &view)),
+            None => {
+                self.materialized.check_inputs_online(name)?;
+                self.check_complete(topic).await?;
+            }
         }
-        if let Failure::Unknown(error) = failure {
-            let message = format!(
-                "the materialized view {name:?} may be incomplete, because {cause} is not running and its state can't be read: {error}. \
-                 Run the query again, or `millstream stream pause {failed}` to read the last rows"
-            );
-            let kind = ErrorKind::Unavailable;
-            return Err(Error::Service { kind, message });
-        }
-        // The error itself can quote records that the reader of the view may not read.
-        if let Failure::Rows(count) = failure {
-            let reason = format!(
-                "the materialized view {name:?} has no result at the moment, because {cause} fails on {count} of its rows; \
-                 row_error in system.materialized_views has the error. It goes away when these rows change, or when you correct the query"
-            );
-            return Err(Error::Invalid { reason });
-        }
-        let reason = format!(
-            "the materialized view {name:?} is out of date, because {cause} has failed; system.materialized_views has the error. \
-             Correct it or go back to an earlier statement with OR REPLACE, or run `millstream stream pause {failed}` to read the last rows"
-        );
-        Err(Error::Invalid { reason })
+        Ok(Health {
+            warnings,
+            is_partial,
+        })
     }
 
+    /// Checks a topic that is read as records, such as by `latest()`, if it is that of a view.
+    pub(crate) async fn check_if_view(&self, topic: &TopicView) -> Result<(), Error> {
+        if self.materialized.spec(&topic.name).is_some() {
+            let health = self.view_health(topic, OnPartial::Wait).await?;
+            self.counters.warn(health.warnings);
+        }
+        Ok(())
+    }
+
+    /// Checks that retention has deleted no rows. The view's task does so too, but not while it is
+    /// paused.
+    async fn check_complete(&self, topic: &TopicView) -> Result<(), Error> {
+        for partition in topic.topic_partitions() {
+            if self.log.bounds(partition).await?.log_start.0 > 0 {
+                let name = &topic.name;
+                let reason = format!(
+                    "the topic of the materialized view {name:?} has lost records through retention; run `millstream stream reset {name} --to earliest`"
+                );
+                return Err(Error::Invalid { reason });
+            }
+        }
+        Ok(())
+    }
+
+    async fn findings(&self, name: &str) -> Findings {
+        let mut found = Findings::default();
+        let Some(host) = self.materialized.host.get() else {
+            return found;
+        };
+        let mut seen = BTreeSet::new();
+        let mut open = vec![name.to_owned()];
+        while let Some(name) = open.pop() {
+            let kind = DeploymentKind::Stream;
+            if seen.insert(name.clone())
+                && let Some(stored) = host.deployment(&DeploymentKey { kind, name })
+                && let Some(spec) = StreamSpec::of(&stored).filter(|spec| spec.view.is_some())
+            {
+                match self.examine(host, &stored, &spec).await {
+                    Ok(stale) => found
+                        .stale
+                        .extend(stale.map(|why| (spec.name.clone(), why))),
+                    // The readers of a view with a new topic have failed until it has caught up.
+                    Err(Failure::Partial) => {
+                        found.failure = Some((spec.name.clone(), Failure::Partial));
+                    }
+                    Err(failure) => {
+                        found.failure.get_or_insert((spec.name.clone(), failure));
+                    }
+                }
+                if stored.state == DeploymentState::Running {
+                    open.extend_from_slice(spec.inputs());
+                }
+            }
+        }
+        found
+    }
+
+    async fn examine(
+        &self,
+        host: &Host,
+        stored: &Deployment,
+        spec: &StreamSpec,
+    ) -> Result<Option<Staleness>, Failure> {
+        if stored.state == DeploymentState::Paused {
+            return Ok(Some(Staleness::Paused));
+        }
+        let Some(status) = host.cluster_status_of(&stored.key).await else {
+            return Ok(None);
+        };
+        let is_old = status.generation != stored.generation;
+        if (is_old && status.partial)
+            || ((is_old || status.state == State::Starting) && self.has_outdated_topic(spec))
+        {
+            return Err(Failure::Partial);
+        }
+        match status.state {
+            _ if is_old => return Ok(Some(Staleness::Recomputing)),
+            State::Failed if spec.serves_old_rows(&status) => {
+                return Ok(Some(Staleness::FailedReplacement));
+            }
+            State::Failed => return Err(Failure::Task),
+            _ => {}
+        }
+        let missing = host.missing_rows(&status).await.map_err(Failure::Unknown)?;
+        match status.state {
+            _ if missing.is_partial => Err(Failure::Partial),
+            _ if missing.failed > 0 => Err(Failure::Rows(missing.failed)),
+            _ if status.recomputing => Ok(Some(Staleness::Recomputing)),
+            State::Retrying => Ok(Some(Staleness::Retrying)),
+            _ => Ok(self.changed_plain_view(spec).map(Staleness::OldCopy)),
+        }
+    }
+
+    fn has_outdated_topic(&self, spec: &StreamSpec) -> bool {
+        let outdated = spec.view.as_ref().and_then(|view| view.outdated_topic);
+        outdated.is_some_and(|id| self.log.topic_id(&spec.output) == Some(id))
+    }
+
+    fn changed_plain_view(&self, spec: &StreamSpec) -> Option<String> {
+        let (views, _) = self.bindings.saved.as_ref()?;
+        let mut copies = spec.state.as_ref()?.plain_views.iter();
+        let changed =
+            copies.find(|(name, copy)| views.query(name).is_some_and(|now| now != **copy));
+        changed.map(|(name, _)| name.clone())
+    }
+}
+
+impl Failure {
+    /// Returns the error for a reader of `name`. It is about `view`, which can be an input.
+    fn error(self, name: &str, view: &str) -> Error {
+        let cause = cause(name, view);
+        let unavailable = |message| Error::Service {
+            kind: ErrorKind::Unavailable,
+            message,
+        };
+        match self {
+            Self::Partial => unavailable(format!(
+                "the materialized view {name:?} has no result yet, because {cause} is still being computed; \
+                 run the query again when `millstream stream describe {view}` shows no lag"
+            )),
+            Self::Unknown(error) => unavailable(format!(
+                "the materialized view {name:?} may be incomplete, because {cause} is not running and its state can't be read: {error}. \
+                 Run the query again, or `millstream stream pause {view}` to read the last rows"
+            )),
+            // The error itself can quote records that the reader of the view may not read.
+            Self::Rows(count) => Error::Invalid {
+                reason: format!(
+                    "the materialized view {name:?} has no result at the moment, because {cause} fails on {count} of its rows; \
+                     row_error in system.materialized_views has the error. It goes away when these rows change, or when you correct the query"
+                ),
+            },
+            Self::Task => Error::Invalid {
+                reason: format!(
+                    "the materialized view {name:?} is out of date, because {cause} has failed; system.materialized_views has the error. \
+                     Correct it or go back to an earlier statement with OR REPLACE, or run `millstream stream pause {view}` to read the last rows"
+                ),
+            },
+        }
+    }
+}
+
+impl Staleness {
+    fn warning(&self, name: &str, view: &str) -> String {
+        let cause = cause(name, view);
+        let why = match self {
+            Self::Paused => format!(
+                "is paused: its rows do not change, and may be incomplete or those of an earlier statement; run `millstream stream resume {view}`"
+            ),
+            Self::Retrying => {
+                "is retrying after an error; system.materialized_views has the error".to_owned()
+            }
+            Self::Recomputing => {
+                "is being computed again, and keeps its old rows until then".to_owned()
+            }
+            Self::FailedReplacement => {
+                "has failed while it was computed again, and its old rows no longer change; \
+                 system.materialized_views has the error. Correct it or go back to an earlier statement with OR REPLACE".to_owned()
+            }
+            Self::OldCopy(plain) => format!(
+                "uses an earlier query of the view {plain:?}; repeat the statement of {view:?} with OR REPLACE"
+            ),
+        };
+        format!("the materialized view {name:?} is out of date, because {cause} {why}")
+    }
+}
+
+/// Returns the error of a view that is being computed and whose query can't replace its rows.
+pub(super) fn no_result_yet(name: &str) -> Error {
+    Failure::Partial.error(name, name)
+}
+
+fn cause(name: &str, view: &str) -> String {
+    if view == name {
+        "it".to_owned()
+    } else {
+        format!("its input {view:?}")
+    }
+}
+
+impl MaterializedViews {
     /// Checks that all partitions that the view reads, also through other views, have a leader.
     fn check_inputs_online(&self, name: &str) -> Result<(), Error> {
         let Some(outage) = self.outage.get() else {
@@ -93,61 +309,12 @@ impl MaterializedViews {
         Ok(())
     }
 
-    fn running_spec(&self, view: &str) -> Option<StreamSpec> {
+    pub(crate) fn running_spec(&self, view: &str) -> Option<StreamSpec> {
         let deployments = self.deployments.get()?.borrow();
         deployments
             .iter()
             .filter(|one| one.key.name == view && one.state == DeploymentState::Running)
             .find_map(StreamSpec::of)
             .filter(|spec| spec.view.is_some())
-    }
-}
-
-async fn find_failed(host: Option<&Host>, name: &str) -> Option<(String, Failure)> {
-    let host = host?;
-    let mut first = None;
-    let mut seen = BTreeSet::new();
-    let mut open = vec![name.to_owned()];
-    while let Some(name) = open.pop() {
-        if seen.insert(name.clone())
-            && let Some(stored) = host.deployment(&DeploymentKey {
-                kind: DeploymentKind::Stream,
-                name,
-            })
-            && stored.state == DeploymentState::Running
-            && let Some(spec) = StreamSpec::of(&stored).filter(|spec| spec.view.is_some())
-        {
-            match failure(host, &stored, &spec).await {
-                // The readers of a view with a new topic have failed until it has caught up.
-                Some(Failure::Partial) => return Some((spec.name, Failure::Partial)),
-                Some(failure) if first.is_none() => first = Some((spec.name.clone(), failure)),
-                _ => {}
-            }
-            open.extend_from_slice(spec.inputs());
-        }
-    }
-    first
-}
-
-enum Failure {
-    Task,
-    /// The view has neither caught up nor rows of an earlier computation.
-    Partial,
-    /// The task runs, but the query fails on this number of rows.
-    Rows(u64),
-    /// Neither the owner nor the last checkpoint is available.
-    Unknown(millstream_task::Error),
-}
-
-async fn failure(host: &Host, stored: &Deployment, spec: &StreamSpec) -> Option<Failure> {
-    let status = host.cluster_status_of(&stored.key).await?;
-    match status.state {
-        _ if status.generation != stored.generation => status.partial.then_some(Failure::Partial),
-        State::Failed => (!spec.serves_old_rows(&status)).then_some(Failure::Task),
-        _ => match host.missing_rows(&status).await {
-            Ok(missing) if missing.is_partial => Some(Failure::Partial),
-            Ok(missing) => (missing.failed > 0).then_some(Failure::Rows(missing.failed)),
-            Err(error) => Some(Failure::Unknown(error)),
-        },
     }
 }

@@ -6,7 +6,7 @@
 
 use crate::query::Context;
 use crate::worker::Proxy;
-use crate::{Error, StreamSpec};
+use crate::{Engine, Error, StreamSpec};
 use millstream_record::{Columns, Limits, split};
 use millstream_runtime::{Clock, Slots};
 use millstream_task::{Deployment, Fetched, Host, TopicView};
@@ -14,7 +14,7 @@ use millstream_types::{ErrorKind, Offset, TopicId};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Bound;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use tokio::sync::{Mutex as AsyncMutex, watch};
 
@@ -39,6 +39,8 @@ pub(crate) struct MaterializedViews {
     pub(crate) outage: OnceLock<Outage>,
     /// Set in a worker, whose node has the views and their indexes.
     pub(crate) node: OnceLock<Arc<Proxy>>,
+    /// Set in a worker, which runs the queries of the views that are not complete.
+    pub(crate) engine: OnceLock<Weak<Engine>>,
     pub(super) followers: Slots,
     indexes: Mutex<HashMap<TopicId, CachedIndex>>,
     pub(super) clock: Arc<dyn Clock>,
@@ -67,6 +69,7 @@ impl MaterializedViews {
             host: OnceLock::new(),
             outage: OnceLock::new(),
             node: OnceLock::new(),
+            engine: OnceLock::new(),
             followers,
             indexes: Mutex::default(),
             clock,

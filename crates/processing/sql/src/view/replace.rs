@@ -181,6 +181,14 @@ impl StreamSpec {
             .then(|| format!("{name:?} has no key by which to replace its rows"))
     }
 
+    /// Returns whether the task creates the new topic of this view itself, so that queries find
+    /// the view at every moment of its replacement. It does so for rows without a key.
+    #[must_use]
+    pub fn renews_own_topic(&self, old: &Self) -> bool {
+        let view = self.view.as_ref();
+        has_same_placement(old, self) && view.is_some_and(|view| view.key_schema.is_none())
+    }
+
     /// Refuses a rollback from `current` to this view that would lose history, or columns that
     /// others may read.
     pub(crate) async fn check_rollback(

@@ -5,6 +5,7 @@ use super::options::{RecordFormat, StateOptions};
 use crate::StreamSpec;
 use millstream_schema::{Registered, SchemaLookup, SchemaType, key_subject, value_subject};
 use millstream_task::{Deployment, DeploymentKind, StatefulOutput};
+use millstream_types::TopicId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -44,6 +45,9 @@ pub struct ViewSpec {
     /// Set if the statement replaced a view that had caught up and had no error.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) replaces_complete_rows: bool,
+    /// Topic with the rows of the replaced view, if the task must create it again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub outdated_topic: Option<TopicId>,
 }
 
 /// A schema to register before a deployment starts.

@@ -3,8 +3,10 @@
 
 use super::column_types;
 use super::encoding::RowEncoder;
+use super::health::OnPartial;
 use super::index::next_records;
 use super::spec::PinnedSchemas;
+use super::substitute::Substitute;
 use crate::query::Context;
 use crate::topic::layout::{Layout, Rows};
 use crate::topic::prune::Scope;
@@ -110,21 +112,6 @@ impl ViewTable {
             .map_or(&[], |view| &view.key_columns)
     }
 
-    /// Checks that retention has deleted no rows. The view's task does so too, but not while it is
-    /// paused.
-    async fn check_complete(&self) -> Result<(), Error> {
-        for partition in self.table.topic.topic_partitions() {
-            if self.table.context.log.bounds(partition).await?.log_start.0 > 0 {
-                let name = &self.spec.name;
-                let reason = format!(
-                    "the topic of the materialized view {name:?} has lost records through retention; run `millstream stream reset {name} --to earliest`"
-                );
-                return Err(Error::Invalid { reason });
-            }
-        }
-        Ok(())
-    }
-
     /// Returns the value that `filter` requires of a column, if equal values of its type have equal
     /// encodings.
     fn required_value(&self, column: &str, filter: &Expr) -> Option<ArrayRef> {
@@ -213,35 +200,43 @@ impl TableProvider for ViewTable {
         filters: &[Expr],
         limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>, DataFusionError> {
-        self.table
-            .context
-            .materialized
-            .check_current(&self.spec.name)
-            .await?;
-        self.check_complete().await?;
+        let context = &self.table.context;
+        let on_partial = match Substitute::is_possible(&self.spec) {
+            true => OnPartial::RunQuery,
+            false => OnPartial::Wait,
+        };
+        let health = context.view_health(&self.table.topic, on_partial).await?;
+        context.counters.warn(health.warnings);
         let projection = projection
             .cloned()
             .unwrap_or_else(|| (0..self.schema.fields().len()).collect());
-        if !self.has_key() {
-            return self.table.scan(state, Some(&projection), &[], limit).await;
-        }
         let schema = Arc::new(self.schema.project(&projection)?);
-        let prefix = self.key_prefix(filters)?;
-        let limit = limit.filter(|_| filters.is_empty()).unwrap_or(usize::MAX);
-        let scan = ViewScan {
-            table: self.table.clone(),
-            schema: schema.clone(),
-            projection,
-            prefix,
-            limit,
+        let limit = limit.filter(|_| filters.is_empty());
+        let scan: Arc<dyn PartitionStream> = if health.is_partial {
+            Arc::new(Substitute {
+                table: self.table.clone(),
+                spec: self.spec.clone(),
+                schema: schema.clone(),
+                projection,
+            })
+        } else if self.has_key() {
+            Arc::new(ViewScan {
+                table: self.table.clone(),
+                schema: schema.clone(),
+                projection,
+                prefix: self.key_prefix(filters)?,
+                limit: limit.unwrap_or(usize::MAX),
+            })
+        } else {
+            return self.table.scan(state, Some(&projection), &[], limit).await;
         };
         Ok(Arc::new(StreamingTableExec::try_new(
             schema,
-            vec![Arc::new(scan)],
+            vec![scan],
             None,
             [],
             false,
-            None,
+            limit.filter(|_| health.is_partial),
         )?))
     }
 }

@@ -112,6 +112,11 @@ impl Link {
         self.open(name, request).next().await
     }
 
+    /// Returns the number of calls that this side has made.
+    pub(super) fn calls(&self) -> u64 {
+        self.0.state.lock().opened
+    }
+
     pub(super) fn failure(&self) -> Option<Error> {
         self.0.state.lock().failure.clone()
     }

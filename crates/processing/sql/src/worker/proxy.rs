@@ -3,6 +3,7 @@
 use super::services::{Lookup, Read};
 use super::{Link, Message, decode_columns};
 use crate::query::Context;
+use crate::view::health::{Health, OnPartial};
 use crate::view::index::Snapshot;
 use crate::{
     Access, Error, LoadFrontend, Right, SavedViews, SqlFunction, SqlFunctions, StreamSpec,
@@ -55,11 +56,40 @@ impl Proxy {
         self.lookup(&Lookup::ViewSpec(name.to_owned())).ok()?
     }
 
-    pub(crate) async fn check_view(&self, name: &str) -> Result<(), Error> {
-        self.link
-            .call("view health", Message::new(&name))
-            .await
-            .map(drop)
+    /// Keeps answers that came with a query, each after its lookup.
+    pub(super) fn preload(&self, parts: Vec<Bytes>) {
+        if let Some(cache) = self.cache.lock().as_mut() {
+            for [lookup, json] in parts.as_chunks::<2>().0.iter().cloned() {
+                let parts = Vec::new();
+                cache.insert(lookup, Message { json, parts });
+            }
+        }
+    }
+
+    /// Returns whether a view has got another topic than the one that this query has found.
+    pub(super) async fn has_outdated_view(&self) -> bool {
+        let found = |(lookup, answer): (&Bytes, &Message)| {
+            let Lookup::Topic(name) = serde_json::from_slice(lookup).ok()? else {
+                return None;
+            };
+            let topic: Option<TopicView> = answer.head().ok()?;
+            Some((name, topic.map(|topic| topic.id)))
+        };
+        let topics = Vec::from_iter(self.cache.lock().iter().flatten().filter_map(found));
+        let answer = self
+            .link
+            .call("outdated views", Message::new(&topics))
+            .await;
+        answer.and_then(|answer| answer.head()).unwrap_or(false)
+    }
+
+    pub(crate) async fn view_health(
+        &self,
+        topic: &TopicView,
+        on_partial: OnPartial,
+    ) -> Result<Health, Error> {
+        let request = Message::new(&(topic, on_partial));
+        self.link.call("view health", request).await?.head()
     }
 
     pub(crate) async fn view_rows(

@@ -96,10 +96,11 @@ async fn serve(setup: Setup, load_frontend: LoadFrontend, compute: &Handle) -> i
         runtime: runtime.clone(),
         limits: setup.limits.clone(),
     })
+    .map(Arc::new)
     .map_err(io::Error::other)?;
     engine.use_node(proxy.clone());
     let session = Session {
-        engine: Arc::new(engine),
+        engine,
         access: proxy.clone(),
         views: proxy.clone(),
     };

@@ -2,13 +2,19 @@
 
 use super::message::malformed;
 use super::{Channel, Message, encode_columns, guest};
+use crate::query::Context;
 use crate::view::index::next_records;
 use crate::{Engine, Error, Right, Session, SystemTable};
 use millstream_runtime::Tasks;
 use millstream_task::{Error as TaskError, TopicView};
-use millstream_types::{Offset, TimestampMs, TopicPartition};
+use millstream_types::{Offset, TimestampMs, TopicId, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
+use std::time::Duration;
+
+/// Time that a failed query waits for the new topic of a view.
+const NEW_TOPIC_WAIT_MAX: Duration = Duration::from_secs(5);
+const NEW_TOPIC_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A call that the node answers from memory.
 #[derive(Serialize, Deserialize)]
@@ -64,16 +70,21 @@ impl Services {
 
     async fn handle(&self, name: &str, request: Message, channel: &Channel) -> Result<(), Error> {
         match name {
-            "lookup" => channel.send(self.lookup(request.head()?)?).await,
+            "lookup" => {
+                let lookup: Lookup = request.head()?;
+                channel
+                    .send(lookup.answer(&self.engine, self.session.as_ref())?)
+                    .await
+            }
             "read" => channel.send(self.read(request.head()?).await).await,
             "view health" => {
-                let view: String = request.head()?;
-                self.engine
-                    .context()
-                    .materialized
-                    .check_current(&view)
-                    .await?;
-                channel.send(Message::default()).await
+                let (topic, on_partial) = request.head()?;
+                let health = self.context().view_health(&topic, on_partial).await?;
+                channel.send(Message::new(&health)).await
+            }
+            "outdated views" => {
+                let is_outdated = self.has_outdated_view(request.head()?).await;
+                channel.send(Message::new(&is_outdated)).await
             }
             "view rows" => self.view_rows(request, channel).await,
             "guest" => guest::serve(&self.engine, request, channel).await,
@@ -85,43 +96,29 @@ impl Services {
         }
     }
 
-    fn lookup(&self, lookup: Lookup) -> Result<Message, Error> {
-        let engine = &self.engine;
-        let schemas = engine.schemas();
-        let views = self.session.as_ref().map(|session| &session.views);
-        let access = self.session.as_ref().map(|session| &session.access);
-        Ok(match lookup {
-            Lookup::Topic(name) => Message::new(&engine.topics().topic(&name)),
-            Lookup::Topics => {
-                let mut topics = engine.topics().topics();
-                topics
-                    .retain(|topic| access.is_none_or(|one| one.may(Right::Describe, &topic.name)));
-                Message::new(&topics)
+    fn context(&self) -> Arc<Context> {
+        let session = self.session.as_ref();
+        session.map_or_else(|| self.engine.context(), Session::context)
+    }
+
+    /// Returns whether one of these topics is that of a view and has another id now. It waits
+    /// while the view's task creates the topic again.
+    async fn has_outdated_view(&self, topics: Vec<(String, Option<TopicId>)>) -> bool {
+        let context = self.engine.context();
+        let clock = &self.engine.runtime().clock;
+        let deadline = clock.elapsed() + NEW_TOPIC_WAIT_MAX;
+        for (name, id) in topics {
+            if context.materialized.running_spec(&name).is_none() {
+                continue;
             }
-            Lookup::Retention(topic) => Message::new(&engine.topics().retention_ms(&topic)),
-            Lookup::LatestSchema(subject) => Message::new(&schemas.latest(&subject)),
-            Lookup::SchemaById(id) => Message::new(&schemas.by_id(id)),
-            Lookup::SchemaByVersion(subject, version) => {
-                Message::new(&schemas.by_version(&subject, version))
+            while context.log.topic_id(&name).is_none() && clock.elapsed() < deadline {
+                clock.sleep(NEW_TOPIC_CHECK_INTERVAL).await;
             }
-            Lookup::SchemaVersions(subject) => Message::new(&schemas.version_ids(&subject)),
-            Lookup::SavedView(name) => Message::new(&views.and_then(|views| views.query(&name))),
-            Lookup::SavedViews => {
-                Message::new(&views.map(|views| views.names()).unwrap_or_default())
+            if context.log.topic_id(&name) != id {
+                return true;
             }
-            Lookup::ViewSpec(name) => Message::new(&engine.context().materialized.spec(&name)),
-            Lookup::Function(name) => Message::new(&engine.function_ports()?.signatures.get(&name)),
-            Lookup::Component(name) => {
-                Message::new(&engine.function_ports()?.runner.component(&name)?)
-            }
-            Lookup::May(right, name) => {
-                Message::new(&access.is_none_or(|one| one.may(right, &name)))
-            }
-            Lookup::Require(right, name) => {
-                access.map_or(Ok(()), |one| one.require(right, &name))?;
-                Message::new(&())
-            }
-        })
+        }
+        false
     }
 
     async fn read(&self, read: Read) -> Message {
@@ -151,13 +148,7 @@ impl Services {
             Read::OffsetsAfter(partition, time) => {
                 Message::new(&topics.offsets_after(partition, time).await)
             }
-            Read::System(table) => {
-                let context = self
-                    .session
-                    .as_ref()
-                    .map_or_else(|| self.engine.context(), Session::context);
-                Message::new(&context.system.rows(table).await)
-            }
+            Read::System(table) => Message::new(&self.context().system.rows(table).await),
         }
     }
 
@@ -195,5 +186,46 @@ impl Services {
                 .await?;
         }
         Ok(())
+    }
+}
+
+impl Lookup {
+    /// Answers for the caller of `session`, or for the node itself.
+    pub(super) fn answer(
+        self,
+        engine: &Engine,
+        session: Option<&Session>,
+    ) -> Result<Message, Error> {
+        let schemas = engine.schemas();
+        let views = session.map(|session| &session.views);
+        let access = session.map(|session| &session.access);
+        Ok(match self {
+            Self::Topic(name) => Message::new(&engine.topics().topic(&name)),
+            Self::Topics => {
+                let mut topics = engine.topics().topics();
+                topics
+                    .retain(|topic| access.is_none_or(|one| one.may(Right::Describe, &topic.name)));
+                Message::new(&topics)
+            }
+            Self::Retention(topic) => Message::new(&engine.topics().retention_ms(&topic)),
+            Self::LatestSchema(subject) => Message::new(&schemas.latest(&subject)),
+            Self::SchemaById(id) => Message::new(&schemas.by_id(id)),
+            Self::SchemaByVersion(subject, version) => {
+                Message::new(&schemas.by_version(&subject, version))
+            }
+            Self::SchemaVersions(subject) => Message::new(&schemas.version_ids(&subject)),
+            Self::SavedView(name) => Message::new(&views.and_then(|views| views.query(&name))),
+            Self::SavedViews => Message::new(&views.map(|views| views.names()).unwrap_or_default()),
+            Self::ViewSpec(name) => Message::new(&engine.view_spec(&name)),
+            Self::Function(name) => Message::new(&engine.function_ports()?.signatures.get(&name)),
+            Self::Component(name) => {
+                Message::new(&engine.function_ports()?.runner.component(&name)?)
+            }
+            Self::May(right, name) => Message::new(&access.is_none_or(|one| one.may(right, &name))),
+            Self::Require(right, name) => {
+                access.map_or(Ok(()), |one| one.require(right, &name))?;
+                Message::new(&())
+            }
+        })
     }
 }

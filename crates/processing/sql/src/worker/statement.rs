@@ -1,12 +1,14 @@
 //! Statements that a node hands to a worker of its pool, with both ends of each call.
 
 use super::message::malformed;
-use super::{Channel, Message, Worker, Workers, batch, decode_columns};
+use super::prefetch::expected_lookups;
+use super::services::Lookup;
+use super::{Channel, Message, Proxy, Worker, Workers, batch, decode_columns};
 use crate::query::Context;
 use crate::session::Goal;
 use crate::{Engine, Error, Insert, LeftOut, Request, Session, SqlFunction, Stats, StreamKind};
 use arrow::array::RecordBatch;
-use arrow::datatypes::{Field, Schema};
+use arrow::datatypes::{Field, Schema, SchemaRef};
 use bytes::Bytes;
 use datafusion::error::DataFusionError;
 use datafusion::execution::SendableRecordBatchStream;
@@ -42,6 +44,7 @@ pub(crate) enum Call {
 struct Planned {
     frontend: Option<Value>,
     readable: BTreeSet<String>,
+    warnings: Vec<String>,
 }
 
 /// Further answers. Each can have a batch as its part.
@@ -91,9 +94,17 @@ impl Workers {
     ) -> Result<SendableRecordBatchStream, Error> {
         let worker = self.lease(&session.engine, Some(session.clone()))?;
         let frontend = request.frontend.as_ref().map(|frontend| frontend.save());
-        let channel = worker
-            .link()
-            .open("query", Message::new(&(&request, goal, frontend)));
+        let answered = |lookup: Lookup| {
+            let question = Message::new(&lookup).json;
+            Some([
+                question,
+                lookup.answer(&session.engine, Some(&session)).ok()?.json,
+            ])
+        };
+        let lookups = expected_lookups(&session, &request.sql).into_iter();
+        let message = Message::new(&(&request, goal, frontend));
+        let message = message.with(lookups.filter_map(answered).flatten());
+        let channel = worker.link().open("query", message);
         let answer = channel.next().await?;
         let planned: Planned = answer.head()?;
         if let Some((frontend, findings)) = request.frontend.zip(planned.frontend) {
@@ -101,6 +112,7 @@ impl Workers {
         }
         *context.log.readable.lock() = planned.readable;
         context.log.require_readable()?;
+        context.counters.warn(planned.warnings);
         let schema = batch::decode(&answer.part(0)?)?.schema();
         let rows = RemoteRows {
             channel,
@@ -169,53 +181,117 @@ pub(super) async fn serve_call(
 
 pub(super) async fn serve_query(
     session: &Session,
-    request: Message,
+    message: Message,
     channel: &Channel,
 ) -> Result<(), Error> {
     let proxy = session
         .engine
         .proxy()
         .ok_or_else(|| malformed("a query reached the node"))?;
+    let (mut request, goal, saved): (Request, Goal, Option<Value>) = message.head()?;
     proxy.set_caching(true);
-    let (mut request, goal, saved): (Request, Goal, Option<Value>) = request.head()?;
-    let frontend = saved
+    proxy.preload(message.parts);
+    request.frontend = saved
         .map(proxy.load_frontend)
         .transpose()
         .map_err(malformed)?;
-    request.frontend.clone_from(&frontend);
-    let planned = |schema, readable| {
-        let frontend = frontend.as_ref().map(|frontend| frontend.findings());
-        let schema = batch::encode(&RecordBatch::new_empty(schema))?;
-        Ok::<_, Error>(Message::new(&Planned { frontend, readable }).with([schema]))
+    let mut served = ServedQuery {
+        session,
+        proxy,
+        channel,
+        request,
+        goal,
+        calls_before: proxy.link.calls(),
+        schema: None,
+        has_rows: false,
     };
-    if goal == Goal::ParameterTypes {
-        let types = session.parameter_types(request).await?;
-        let fields = Vec::from_iter(types.into_iter().map(|one| Field::new("", one, true)));
-        return channel
-            .send(planned(Arc::new(Schema::new(fields)), BTreeSet::new())?)
-            .await;
+    let result = served.run().await;
+    // The replacement of a view can delete its topic under a query.
+    if result.is_err() && !served.has_rows && proxy.has_outdated_view().await {
+        proxy.set_caching(true);
+        return served.run().await;
     }
-    let mut query = session.start(request, goal).await?;
-    let context = query.context.clone();
-    let readable = context.log.readable.lock().clone();
-    channel.send(planned(query.schema(), readable)?).await?;
-    loop {
-        let (rows, is_last) = tokio::select! {
-            biased;
-            next = query.next() => match next {
-                Some(rows) => (Some(batch::encode(&rows?)?), false),
-                None => (None, true),
-            },
-            () = session.engine.runtime().clock.sleep(PROGRESS_INTERVAL) => (None, false),
-        };
-        let progress = Progress {
-            stats: context.counters.stats(),
-            left_out: context.counters.left_out(),
-            is_last,
-        };
-        channel.send(Message::new(&progress).with(rows)).await?;
-        if is_last {
-            return Ok(());
+    result
+}
+
+/// A query in its worker.
+struct ServedQuery<'a> {
+    session: &'a Session,
+    proxy: &'a Proxy,
+    channel: &'a Channel,
+    request: Request,
+    goal: Goal,
+    calls_before: u64,
+    /// Columns that the node has got.
+    schema: Option<SchemaRef>,
+    has_rows: bool,
+}
+
+impl ServedQuery<'_> {
+    async fn run(&mut self) -> Result<(), Error> {
+        let session = self.session;
+        if self.goal == Goal::ParameterTypes {
+            let types = session.parameter_types(self.request.clone()).await?;
+            let fields = Vec::from_iter(types.into_iter().map(|one| Field::new("", one, true)));
+            return self.announce(Arc::new(Schema::new(fields)), None).await;
         }
+        let mut query = session
+            .start(self.request.clone(), self.goal.clone())
+            .await?;
+        let context = query.context.clone();
+        self.announce(query.schema(), Some(&context)).await?;
+        loop {
+            let (rows, is_last) = tokio::select! {
+                biased;
+                next = query.next() => match next {
+                    Some(rows) => (Some(batch::encode(&rows?)?), false),
+                    None => (None, true),
+                },
+                () = session.engine.runtime().clock.sleep(PROGRESS_INTERVAL) => (None, false),
+            };
+            self.has_rows |= rows.is_some();
+            let progress = Progress {
+                stats: Stats {
+                    node_calls: self.proxy.link.calls() - self.calls_before,
+                    ..context.counters.stats()
+                },
+                left_out: context.counters.left_out(),
+                is_last,
+            };
+            self.channel
+                .send(Message::new(&progress).with(rows))
+                .await?;
+            if is_last {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Sends the result of planning, unless an earlier run has done so.
+    async fn announce(
+        &mut self,
+        schema: SchemaRef,
+        context: Option<&Context>,
+    ) -> Result<(), Error> {
+        match self.schema.replace(schema.clone()) {
+            Some(sent) if sent == schema => return Ok(()),
+            Some(_) => {
+                let reason =
+                    "a materialized view got other columns while it was read; run the query again";
+                return Err(Error::Aborted {
+                    reason: reason.to_owned(),
+                });
+            }
+            None => {}
+        }
+        let planned = Planned {
+            frontend: self.request.frontend.as_ref().map(|one| one.findings()),
+            readable: context.map_or_else(BTreeSet::new, |one| one.log.readable.lock().clone()),
+            warnings: context.map_or_else(Vec::new, |one| one.counters.warnings()),
+        };
+        let schema = batch::encode(&RecordBatch::new_empty(schema))?;
+        self.channel
+            .send(Message::new(&planned).with([schema]))
+            .await
     }
 }

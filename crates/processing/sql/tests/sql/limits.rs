@@ -161,21 +161,49 @@ async fn time_is_bounded_per_query() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn concurrent_queries_are_bounded() {
+async fn queries_beyond_the_limit_wait_in_a_bounded_queue() {
     let harness = Harness::limited(Limits {
-        queries_max: 2,
+        queries_max: 1,
         idle_max: Duration::MAX,
         ..Limits::default()
     });
-    let first = harness.engine.query("SELECT 1").await.expect("the first");
-    let _second = harness.engine.query("SELECT 1").await.expect("the second");
+    let running = harness.engine.query("SELECT 1").await.expect("a query");
+    let mut waiting = Vec::new();
+    for _ in 0..512 {
+        let mut query = Box::pin(harness.engine.query("SELECT 1"));
+        assert!(futures::poll!(&mut query).is_pending());
+        waiting.push(query);
+    }
     let error = harness.fails("SELECT 1").await;
-    assert_eq!(
-        (error.kind(), &error),
-        (ErrorKind::Throttled, &Error::TooManyQueries { limit: 2 })
+    assert_eq!(error.kind(), ErrorKind::Throttled);
+    assert!(
+        error.to_string().contains("512 queries that wait"),
+        "{error}"
     );
-    drop(first);
-    assert_eq!(harness.rows("SELECT 1").await.len(), 1);
+    // Cancelled queries leave the queue, and the others run in their order.
+    waiting.drain(..509).for_each(drop);
+    drop(running);
+    while !waiting.is_empty() {
+        let running = waiting.remove(0).await.expect("a query");
+        for later in &mut waiting {
+            assert!(futures::poll!(later).is_pending());
+        }
+        drop(running);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn waiting_counts_toward_the_time_limit() {
+    let harness = Harness::limited(Limits {
+        queries_max: 1,
+        idle_max: Duration::MAX,
+        time_max: Duration::from_secs(2),
+        ..Limits::default()
+    });
+    let _running = harness.engine.query("SELECT 1").await.expect("a query");
+    let error = harness.fails("SELECT 1").await;
+    assert_eq!(error.kind(), ErrorKind::Timeout);
+    assert!(error.to_string().contains("waited for its turn"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

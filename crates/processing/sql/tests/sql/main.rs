@@ -21,4 +21,5 @@ mod memory;
 mod outputs;
 mod postgres;
 mod queries;
+mod records;
 mod streams;

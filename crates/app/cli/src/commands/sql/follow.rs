@@ -104,6 +104,11 @@ impl Changes {
                 &serde_json::from_str(error.get()).map_err(malformed)?,
             ));
         }
+        if let Some(warning) = fields.get("warning") {
+            let warning: String = serde_json::from_str(warning.get()).map_err(malformed)?;
+            eprintln!("warning: {warning}");
+            return Ok(());
+        }
         if let Some(position) = fields.get("position") {
             self.position = serde_json::from_str(position.get()).map_err(malformed)?;
             return Ok(self.print(out)?);

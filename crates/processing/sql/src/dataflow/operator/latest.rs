@@ -11,6 +11,7 @@ use crate::dataflow::Input;
 use crate::dataflow::codec::Codec;
 use crate::dataflow::delta::Delta;
 use crate::dataflow::store::{Blob, NEVER, Slot, Store, after_number, number};
+use crate::topic::key_identity::KeyIdentity;
 use datafusion::common::{HashSet, Result};
 use std::collections::BTreeMap;
 
@@ -20,6 +21,7 @@ const PANE_MASK_MS: i64 = 1023;
 pub(crate) struct Latest {
     pub(crate) table: usize,
     pub(crate) key_column: String,
+    pub(crate) identity: KeyIdentity,
     pub(crate) keys: Codec,
     pub(crate) rows: Codec,
 }
@@ -31,7 +33,7 @@ impl Latest {
         delta: &Delta,
         step: &mut Step<'_>,
     ) -> Result<()> {
-        let key = column(input, &self.key_column)?;
+        let key = self.identity.identities(&column(input, &self.key_column)?);
         let keys = self.keys.encode(std::slice::from_ref(&key))?;
         let rows = self.rows.encode(delta.columns())?;
         let mut seen = HashSet::<&[u8]>::with_capacity(delta.len());

@@ -1,0 +1,83 @@
+//! Identity of record keys for `latest()`. A serializer writes the id of its schema into each key,
+//! so a new version of the schema gives the same key other bytes.
+
+use super::table::TopicTable;
+use arrow::array::{ArrayRef, AsArray, StringArray};
+use millstream_schema::{JsonForm, Schema, SchemaLookup, SchemaType, wire};
+use parking_lot::Mutex;
+use serde_json::value::RawValue;
+use std::borrow::Cow;
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+/// Maximum number of cached schemas.
+const WRITERS_MAX: usize = 128;
+
+/// Converts values of `_key` to texts that are equal for equal keys.
+pub(crate) struct KeyIdentity {
+    /// `None` for a topic without a schema for its keys.
+    schemas: Option<Arc<dyn SchemaLookup>>,
+    writers: Mutex<HashMap<i32, Option<JsonForm>>>,
+}
+
+impl std::fmt::Debug for KeyIdentity {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("KeyIdentity")
+    }
+}
+
+impl KeyIdentity {
+    pub(crate) fn of(table: &TopicTable) -> Self {
+        let has_schema = table.layout.keys.is_some();
+        Self {
+            schemas: has_schema.then(|| table.context.schemas.clone()),
+            writers: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn identities(&self, keys: &ArrayRef) -> ArrayRef {
+        let (Some(schemas), Some(texts)) = (&self.schemas, keys.as_string_opt::<i32>()) else {
+            return keys.clone();
+        };
+        let identities = texts.iter().map(|key| {
+            let key = key?;
+            let identity = self.identity(key, schemas.as_ref());
+            Some(identity.map_or(Cow::Borrowed(key), Cow::Owned))
+        });
+        Arc::new(identities.collect::<StringArray>())
+    }
+
+    /// Returns `None` for a key that no registered schema has written.
+    fn identity(&self, key: &str, schemas: &dyn SchemaLookup) -> Option<String> {
+        let bytes = match key.strip_prefix("\\x") {
+            Some(digits) => Cow::Owned(hex::decode(digits).ok()?),
+            None => Cow::Borrowed(key.as_bytes()),
+        };
+        let framed = wire::split(&bytes);
+        let id = framed.id?;
+        let mut writers = self.writers.lock();
+        if writers.len() > WRITERS_MAX {
+            writers.clear();
+        }
+        let load = || JsonForm::new(Schema::of(&schemas.by_id(id)?, schemas).ok()?).ok();
+        let writer = writers.entry(id).or_insert_with(load).as_ref()?;
+        match writer.schema().schema_type() {
+            SchemaType::Json => String::from_utf8(framed.payload.to_vec()).ok(),
+            SchemaType::Protobuf => Some(format!("\0{}", hex::encode(framed.payload))),
+            SchemaType::Avro => Some(format!(
+                "\0{}",
+                by_name(&writer.decode(framed.payload).ok()?)?
+            )),
+        }
+    }
+}
+
+/// Sorts the fields of a record and leaves out those that are null, because another version can
+/// reorder fields and add optional ones.
+fn by_name(json: &[u8]) -> Option<String> {
+    let Ok(mut fields) = serde_json::from_slice::<BTreeMap<String, &RawValue>>(json) else {
+        return String::from_utf8(json.to_vec()).ok();
+    };
+    fields.retain(|_, value| value.get() != "null");
+    serde_json::to_string(&fields).ok()
+}

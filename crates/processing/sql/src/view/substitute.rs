@@ -1,0 +1,101 @@
+//! The rows of a view whose topic is not complete yet, computed by running its query once.
+
+use super::encoding::RowEncoder;
+use super::health::no_result_yet;
+use super::spec::PinnedSchemas;
+use crate::engine::execute_plan;
+use crate::query::Context;
+use crate::stream::compile::logical;
+use crate::topic::prune::Scope;
+use crate::topic::rows::RowBuilder;
+use crate::topic::table::TopicTable;
+use crate::{Error, StreamSpec};
+use arrow::array::RecordBatch;
+use arrow::datatypes::SchemaRef;
+use datafusion::error::DataFusionError;
+use datafusion::execution::{SendableRecordBatchStream, TaskContext};
+use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
+use datafusion::physical_plan::streaming::PartitionStream;
+use futures::future::BoxFuture;
+use futures::{StreamExt, TryFutureExt, TryStreamExt};
+use millstream_record::Columns;
+use std::sync::{Arc, Weak};
+
+#[derive(Debug, Clone)]
+pub(super) struct Substitute {
+    /// The view's topic.
+    pub(super) table: Arc<TopicTable>,
+    pub(super) spec: StreamSpec,
+    pub(super) schema: SchemaRef,
+    pub(super) projection: Vec<usize>,
+}
+
+impl Substitute {
+    /// Returns whether the query of a view gives its rows. With a lateness they also depend on the
+    /// order of the records.
+    pub(super) fn is_possible(spec: &StreamSpec) -> bool {
+        spec.late_topic.is_none()
+    }
+}
+
+impl PartitionStream for Substitute {
+    fn schema(&self) -> &SchemaRef {
+        &self.schema
+    }
+
+    fn execute(&self, _task: Arc<TaskContext>) -> SendableRecordBatchStream {
+        let context = self.table.context.clone();
+        let mut row_builder = RowBuilder::new(
+            &self.table.layout,
+            &self.projection,
+            context.schemas.clone(),
+        );
+        let encoder = RowEncoder::of(&self.spec, &self.spec.subject());
+        let name = self.spec.name.clone();
+        let rows = run(context, self.spec.clone())
+            .try_flatten_stream()
+            .map(move |rows| through_records(&rows?, encoder, &mut row_builder))
+            // The cause can quote records that the reader of the view may not read.
+            .map_err(move |_| DataFusionError::from(no_result_yet(&name)));
+        Box::pin(RecordBatchStreamAdapter::new(self.schema.clone(), rows))
+    }
+}
+
+/// Starts the query as the view's task plans it, without the permissions of `reader`.
+fn run(
+    reader: Arc<Context>,
+    spec: StreamSpec,
+) -> BoxFuture<'static, Result<SendableRecordBatchStream, DataFusionError>> {
+    Box::pin(async move {
+        let engine = reader.materialized.engine.get().and_then(Weak::upgrade);
+        let engine = engine.ok_or(Error::Stopping)?;
+        let mut context = engine.stored_context(&spec);
+        if let Some(context) = Arc::get_mut(&mut context) {
+            context.counters = reader.counters.clone();
+            context.schemas = Arc::new(PinnedSchemas {
+                registry: engine.schemas(),
+                ids: context.bindings.schema_ids.clone(),
+            });
+        }
+        let state = engine.session(&context)?;
+        let plan = logical(&state, &spec.query, &context, true).await?;
+        execute_plan(state, &context, plan).await
+    })
+}
+
+/// Writes and reads the rows as records, which gives them the types and values of the view.
+fn through_records(
+    rows: &RecordBatch,
+    encoder: RowEncoder,
+    row_builder: &mut RowBuilder,
+) -> Result<RecordBatch, DataFusionError> {
+    let mut records = Columns::default();
+    for value in encoder.encode(rows)?.iter() {
+        records.push(0, None, value, []);
+    }
+    let converted = row_builder.build(&records, 0, &Scope::ALL)?;
+    match converted.bad.into_iter().next() {
+        Some(bad) => Err(DataFusionError::Execution(bad.reason)),
+        None => Ok(converted.batch),
+    }
+}
