@@ -43,6 +43,18 @@ impl Content {
         }
     }
 
+    /// Like [`Self::take`], but the object can have other records between those of `part`.
+    pub fn take_scattered(&mut self, part: &Self) -> bool {
+        let Self::Lines(lines) = part else {
+            return self.take(part);
+        };
+        lines.split_inclusive(|byte| *byte == b'\n').all(|line| {
+            let line = Self::Lines(lines.slice_ref(line));
+            self.skip_to(&line);
+            self.take(&line)
+        })
+    }
+
     /// Removes the records of `part` from the start. Returns false if the records differ.
     pub fn take(&mut self, part: &Self) -> bool {
         match (self, part) {
@@ -108,6 +120,13 @@ mod tests {
         let mut object = lines("1\n2\n3\n");
         assert!(object.take(&lines("1\n")) && object.take(&lines("2\n3\n")));
         assert!(!lines("1\n2\n").take(&lines("2\n")) && !lines("1\n").take(&lines("1\n2\n")));
+    }
+
+    #[test]
+    fn scattered_lines_are_found_in_their_order() {
+        let lines = |text: &'static str| Content::Lines(Bytes::from_static(text.as_bytes()));
+        assert!(lines("1\n2\n3\n4\n").take_scattered(&lines("1\n3\n")));
+        assert!(!lines("1\n2\n3\n").take_scattered(&lines("3\n1\n")));
     }
 
     #[test]

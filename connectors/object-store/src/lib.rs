@@ -9,6 +9,8 @@
 //! ```text
 //! {path}/{partition}-{first offset}-{last offset}.parquet        offsets of 20 digits, both ends included
 //! ```
+//!
+//! Records that follow a restore of their topic have its time as a fourth part of the name.
 
 mod content;
 mod destination;

@@ -1,4 +1,4 @@
-//! Object names: partition, first and last offset. Stored: a changed format would write records
+//! Object names: partition, first and last offset, and the restore that came before. Stored: a changed format would write records
 //! twice.
 
 /// Offsets of one object, both ends included.
@@ -7,13 +7,19 @@ pub(crate) struct Range {
     pub partition: i32,
     pub first: i64,
     pub last: i64,
+    /// Id of the branch of these offsets. A restored topic uses the offsets of lost records again.
+    pub branch: i64,
 }
 
 impl Range {
     /// Formats the object name without its path.
     pub fn name(&self, suffix: &str) -> String {
+        let branch = match self.branch {
+            0 => String::new(),
+            id => format!("-{id}"),
+        };
         format!(
-            "{}{:020}.{suffix}",
+            "{}{:020}{branch}.{suffix}",
             prefix(self.partition, self.first),
             self.last
         )
@@ -27,6 +33,7 @@ impl Range {
             partition: parts.next()?.parse().ok()?,
             first: parts.next()?.parse().ok()?,
             last: parts.next()?.parse().ok()?,
+            branch: parts.next().map_or(Ok(0), str::parse).ok()?,
         };
         (parts.next().is_none() && range.name(suffix) == name).then_some(range)
     }
@@ -44,8 +51,8 @@ mod tests {
 
     proptest! {
         #[test]
-        fn names_round_trip(partition in 0..i32::MAX, first in 0..i64::MAX, more in 0..1000i64) {
-            let range = Range { partition, first, last: first.saturating_add(more) };
+        fn names_round_trip(partition in 0..i32::MAX, first in 0..i64::MAX, more in 0..1000i64, branch in 0..3i64) {
+            let range = Range { partition, first, last: first.saturating_add(more), branch };
             prop_assert_eq!(Range::parse(&range.name("parquet"), "parquet"), Some(range));
             prop_assert!(range.name("parquet").starts_with(&prefix(partition, first)));
         }

@@ -180,13 +180,18 @@ impl ObjectWriter {
         // The columns of an object are fixed, so the fields that a newer schema adds would be lost
         // in it.
         let schema_id = self.schema_id();
+        let branch = self.context.history.branch_at(Offset(input.offsets[at]));
         let ends = |open: &OpenObject| {
-            open.folder != folder || open.schema_id != schema_id || open.is_full(&self.settings)
+            open.folder != folder
+                || open.schema_id != schema_id
+                || open.range.branch != branch.id
+                || open.is_full(&self.settings)
         };
         if self.open.as_ref().is_some_and(ends) {
             self.roll().await?;
         }
         let limit = self.recover(&folder, input.offsets[at]).await?;
+        let limit = limit.min(branch.end.0);
         let end = self
             .run_end(input, at)
             .min(input.offsets.partition_point(|offset| *offset < limit));
@@ -249,7 +254,10 @@ impl ObjectWriter {
         if offset < self.written.to {
             return Ok(i64::MAX);
         }
-        let ranges = self.existing(folder, offset).await?;
+        let branch = self.context.history.branch_at(Offset(offset));
+        // The objects of other branches have lost records at these offsets.
+        let mut ranges = self.existing(folder, offset).await?.to_vec();
+        ranges.retain(|range| range.branch == branch.id);
         let Some(range) = ranges
             .iter()
             .filter(|range| range.first <= offset)
@@ -269,7 +277,7 @@ impl ObjectWriter {
         let content = Content::read(self.settings.format, object)
             .map_err(|error| self.conflict_error(folder, &name, &error))?;
         self.written = ExistingObject {
-            to: range.last + 1,
+            to: branch.end.0.min(range.last + 1),
             is_from_start: range.first == offset,
             content,
         };
@@ -322,7 +330,13 @@ impl ObjectWriter {
             if !self.written.is_from_start {
                 self.written.content.skip_to(&part);
             }
-            if !self.written.content.take(&part) {
+            // A restore aborts open transactions, whose records the lost cluster may have written.
+            let branch = self.context.history.branch_at(Offset(self.written.to - 1));
+            let is_same = match branch.end {
+                Offset(i64::MAX) => self.written.content.take(&part),
+                _ => self.written.content.take_scattered(&part),
+            };
+            if !is_same {
                 return Err(self.conflict_error(
                     folder,
                     &format!("the object up to offset {}", self.written.to - 1),
@@ -370,6 +384,7 @@ impl ObjectWriter {
                         partition: self.context.partition,
                         first,
                         last,
+                        branch: self.context.history.branch_at(Offset(first)).id,
                     },
                     encoding: Arc::new(parking_lot::Mutex::new(encoding)),
                     bytes: 0,

@@ -1,12 +1,13 @@
 //! The table of offsets in the target: one row for each connector, topic id and partition.
 
 use super::{Lines, Session, TableName, definition};
-use millstream_connect::{OperatorError, SinkContext};
+use millstream_connect::{History, OperatorError, SinkContext};
+use millstream_record::Columns;
 use millstream_types::{ErrorKind, Offset};
 
 const DEFINITIONS: &str = "connector varchar(255) NOT NULL, topic_id varchar(36) NOT NULL, \
     topic_partition integer NOT NULL, topic varchar(255) NOT NULL, next_offset bigint NOT NULL, \
-    PRIMARY KEY (connector, topic_id, topic_partition)";
+    origin varchar(255) NOT NULL DEFAULT '', PRIMARY KEY (connector, topic_id, topic_partition)";
 
 /// The row of one task.
 pub(super) struct OffsetRow {
@@ -15,6 +16,11 @@ pub(super) struct OffsetRow {
     values: String,
     condition: String,
     action: String,
+    history: History,
+    /// Value of the column `origin` for the next commit.
+    origin: String,
+    /// Set once the target was found to have records that the topic has lost.
+    pub has_gone_back: bool,
 }
 
 impl OffsetRow {
@@ -32,27 +38,53 @@ impl OffsetRow {
             ),
             action: format!("update the offset in table {table}"),
             table,
+            history: context.history.clone(),
+            origin: String::new(),
+            has_gone_back: false,
         }
     }
 
-    /// Returns the stored offset, which is `initial` if there was none. The lock waits for a commit
-    /// that is still under way on a connection that was lost.
+    /// Returns the stored offset, which is `initial` if there was none, and is lowered if the topic
+    /// has lost records. The lock waits for a commit that is still under way on a lost connection.
     pub async fn load<S: Session>(
-        &self,
+        &mut self,
         session: &mut S,
         initial: Offset,
     ) -> Result<Offset, OperatorError> {
+        let fresh = self.history.origin(&Columns::default());
         let sql = format!(
-            "{}; INSERT INTO {} (connector, topic_id, topic_partition, topic, next_offset) VALUES ({}, {initial}) {}; {}; {}",
+            "{}; INSERT INTO {} (connector, topic_id, topic_partition, topic, next_offset, origin) VALUES ({}, {initial}, {}) {}; {}; {}",
             S::BEGIN,
             self.table.quoted::<S>(),
             self.values,
+            S::literal(&fresh),
             S::KEEP_OFFSET,
             self.lock::<S>(),
             S::COMMIT
         );
         let lines = session.run(&self.action, &sql).await?;
-        offset_in(&lines).ok_or_else(|| self.moved(ErrorKind::Unavailable, initial, None))
+        let stored =
+            offset_in(&lines).ok_or_else(|| self.moved(ErrorKind::Unavailable, initial, None))?;
+        self.origin = lines[0].get(1).cloned().flatten().unwrap_or_default();
+        let start = self
+            .history
+            .resume_at(stored, &self.origin, initial)
+            .await?;
+        if start < stored {
+            self.has_gone_back = true;
+            self.origin = fresh;
+            let begun = self.begin(session, stored).await;
+            begun.map_err(|error| OperatorError::new(ErrorKind::Unavailable, error.message))?;
+            self.commit(session, start).await?;
+        }
+        Ok(start)
+    }
+
+    /// Notes the records whose end the next commit stores.
+    pub fn observe(&mut self, records: &Columns) {
+        if !records.is_empty() {
+            self.origin = self.history.origin(records);
+        }
     }
 
     /// Creates the table if it does not exist.
@@ -90,7 +122,8 @@ impl OffsetRow {
         let table = self.table.quoted::<S>();
         let condition = &self.condition;
         let sql = format!(
-            "UPDATE {table} SET next_offset = {next} WHERE {condition}; {}",
+            "UPDATE {table} SET next_offset = {next}, origin = {} WHERE {condition}; {}",
+            S::literal(&self.origin),
             S::COMMIT
         );
         session.run(&self.action, &sql).await.map(drop)
@@ -99,7 +132,7 @@ impl OffsetRow {
     fn lock<S: Session>(&self) -> String {
         let table = self.table.quoted::<S>();
         format!(
-            "SELECT next_offset FROM {table} WHERE {} FOR UPDATE",
+            "SELECT next_offset, origin FROM {table} WHERE {} FOR UPDATE",
             self.condition
         )
     }

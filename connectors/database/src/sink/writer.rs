@@ -108,10 +108,17 @@ impl<S: Session> Operator for Writer<S> {
         };
         self.stored = load.await.inspect_err(|_| pool.close_idle())?;
         pool.release(lease);
+        if std::mem::take(&mut self.offset_row.has_gone_back) {
+            self.target.notice(format!(
+                "the topic has lost records that were written to table {}, and their rows stay. If the topic is compacted, `millstream connector snapshot {}` makes the table equal to it",
+                self.target.name, self.target.context.connector
+            ));
+        }
         Ok(Some(self.stored))
     }
 
     async fn process(&mut self, input: &Columns) -> Result<Outcome, OperatorError> {
+        self.offset_row.observe(input);
         // The first failure may come from an idle connection that the server has closed, from a
         // table that has changed, or from a row. A careful second attempt handles all of these.
         let failures = match self.write(input, OnRefusal::Abort).await {

@@ -163,7 +163,7 @@ impl Slot {
         let confirmed = self.confirmed(sql).await?;
         if confirmed > lsn {
             return Err(self.gap(&format!(
-                "replication slot {} is at {confirmed}, ahead of the connector's position {lsn}, so something else has read or recreated it",
+                "replication slot {} is at {confirmed}, ahead of the connector's position {lsn}, so the cluster was restored from a backup, or something else has read or recreated the slot",
                 self.name
             )));
         }

@@ -16,8 +16,8 @@ use millstream_peer::{Api, Call};
 use millstream_record::{Codec, Columns, encode};
 use millstream_runtime::Runtime;
 use millstream_task::{
-    Bounds, CommittedOffset, Compaction, Error, Fetched, Producer, RecordCount, TopicView, Topics,
-    check_not_internal,
+    Bounds, CommittedOffset, Compaction, Error, Fetched, Fork, Producer, RecordCount, TopicView,
+    Topics, check_not_internal,
 };
 use millstream_types::{ErrorKind, Offset, PartitionIndex, TimestampMs, TopicId, TopicPartition};
 use serde::{Deserialize, Serialize};
@@ -106,6 +106,18 @@ impl Topics for Router {
             .collect();
         topics.sort_by(|a, b| a.name.cmp(&b.name));
         topics
+    }
+
+    fn forks(&self, partition: TopicPartition) -> Vec<Fork> {
+        let image = self.quorum.image();
+        let index = usize::try_from(partition.partition.0).unwrap_or(usize::MAX);
+        let topic = image.topic(partition.topic).into_iter();
+        let forks = topic.flat_map(|topic| &topic.forks).map(|fork| Fork {
+            time: fork.time,
+            // The lost cluster may have had a partition that was added later.
+            offset: fork.ends.get(index).copied().unwrap_or(Offset::ZERO),
+        });
+        forks.collect()
     }
 
     async fn create(

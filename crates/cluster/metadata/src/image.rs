@@ -13,7 +13,7 @@ use crate::owners::Owner;
 use crate::quotas::Entity;
 use crate::reassignment::Reassignment;
 use crate::record::{BrokerRecord, Listener, LogReport, SchemaReference, SchemaType};
-use crate::restore::Restore;
+use crate::restore::{Fork, Restore};
 use crate::schemas::Mode;
 use crate::{Error, Map, Pages};
 use millstream_sasl::{Credential, Scram};
@@ -142,6 +142,8 @@ pub struct Topic {
     pub manual_assignment: bool,
     /// Set while the replicas get their records from the object store. They take no role until then.
     pub is_restoring: bool,
+    /// Restores of the topic, oldest first.
+    pub forks: Vec<Fork>,
     /// Options that are set for this topic, as text.
     pub overrides: BTreeMap<String, String>,
     /// Effective options. In order of precedence: topic, this broker, all brokers, startup options

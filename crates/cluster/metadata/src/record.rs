@@ -130,6 +130,12 @@ pub enum Record {
     /// Sets [`crate::Topic::is_restoring`].
     #[serde(rename = "restoring.1")]
     Restoring { topic: TopicId, is_restoring: bool },
+    /// Adds to [`crate::Topic::forks`].
+    #[serde(rename = "fork.1")]
+    Fork {
+        topic: TopicId,
+        fork: crate::restore::Fork,
+    },
     /// Sets [`crate::Image::is_spread`].
     #[serde(rename = "spread.1")]
     Spread {},

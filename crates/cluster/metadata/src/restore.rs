@@ -3,7 +3,7 @@
 use crate::topics::{self, Recover};
 use crate::{Decision, Error, Image, Record, owners};
 use millstream_types::internal_topics::is_internal;
-use millstream_types::{BrokerEpoch, BrokerId, ProducerId, TopicId};
+use millstream_types::{BrokerEpoch, BrokerId, Offset, ProducerId, TimestampMs, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -25,11 +25,21 @@ pub struct Restore {
     pub is_rehearsal: bool,
 }
 
+/// A restore of a topic. The offsets from `ends` on may have had other records before it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Fork {
+    /// Time of the restore, which identifies it.
+    pub time: TimestampMs,
+    /// End of the restored records of each partition.
+    pub ends: Vec<Offset>,
+}
+
 /// Request to restore metadata. The topics have no leaders until their [`Finish`].
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Begin {
     pub restore: Restore,
-    /// The [`saved_records`] of the checkpoint.
+    /// The [`saved_records`] of the checkpoint, and a new [`Record::Fork`] for each topic.
     pub records: Vec<Record>,
     pub topics: Vec<Recover>,
     /// All topics of the bucket. An earlier restore may have created some of them.
@@ -92,6 +102,10 @@ pub(crate) fn begin(image: &Image, request: &Begin) -> Result<Decision<()>, Erro
             topic: recover.create.id,
             is_restoring: true,
         });
+        let forks = request.records.iter().filter(
+            |record| matches!(record, Record::Fork { topic, .. } if *topic == recover.create.id),
+        );
+        created.extend(forks.cloned());
         next.replay_all(&created)?;
         records.extend(created);
     }
@@ -195,6 +209,7 @@ const fn belongs_to_topic(record: &Record) -> bool {
         Record::Topic(_)
             | Record::Partition(_)
             | Record::TopicConfig(_)
+            | Record::Fork { .. }
             | Record::FixedReplication { .. }
             | Record::WantedReplicas { .. }
             | Record::Reassignment { .. }

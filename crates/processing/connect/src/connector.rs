@@ -1,6 +1,6 @@
 //! Traits and descriptions of connector types.
 
-use crate::{Error, Finding, Outgoing, SchemaRegistry, SetupContext, SharedState, Table};
+use crate::{Error, Finding, History, Outgoing, SchemaRegistry, SetupContext, SharedState, Table};
 use async_trait::async_trait;
 use millstream_runtime::Runtime;
 use millstream_task::{ErrorPolicy, Operator, SourceHandle, SourceReader};
@@ -113,6 +113,8 @@ pub struct SinkContext {
     pub topic_id: TopicId,
     /// Input partition.
     pub partition: i32,
+    /// Restores of the partition, for a sink that keeps offsets in its target.
+    pub history: History,
     /// Handling of records that cannot be delivered.
     pub policy: ErrorPolicy,
     /// Set if the topic's `cleanup.policy` includes `compact`.

@@ -9,7 +9,7 @@ pub use folders::AllowedFolders;
 
 use crate::types::{Factory, SinkFactory, SourceFactory};
 use crate::{
-    Connections, ConnectorTypes, Error, LocalPath, Outgoing, SchemaRegistry, SharedState,
+    Connections, ConnectorTypes, Error, History, LocalPath, Outgoing, SchemaRegistry, SharedState,
     SinkContext, SourceContext, Spec,
 };
 use async_trait::async_trait;
@@ -326,6 +326,7 @@ impl ConnectorHost {
                     topic: topic.name,
                     topic_id: topic.id,
                     partition: partition.partition.0,
+                    history: History::new(topics.clone(), partition),
                     policy,
                 };
                 Ok(Box::new(MaskedOperator {

@@ -12,6 +12,7 @@
 
 mod connector;
 mod error;
+mod history;
 mod host;
 mod json_field;
 mod outgoing;
@@ -27,6 +28,7 @@ pub use connector::{
     About, Connector, ConnectorType, Direction, LocalPath, Sink, SinkContext, Source, SourceContext,
 };
 pub use error::Error;
+pub use history::{Branch, History};
 pub use host::{AllowedFolders, ConnectorHost};
 pub use json_field::field_text;
 pub use outgoing::{Connections, Outgoing};

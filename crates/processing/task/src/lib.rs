@@ -41,7 +41,7 @@ pub use ports::operator::{
 pub use ports::owners::{Owner, OwnerRequest, Owners};
 pub use ports::producer::Producer;
 pub use ports::topics::{
-    Bounds, CommittedOffset, Compaction, Fetched, RecordCount, TopicView, Topics,
+    Bounds, CommittedOffset, Compaction, Fetched, Fork, RecordCount, TopicView, Topics,
     check_not_internal,
 };
 pub use source::handle::{OutputReader, SourceHandle};

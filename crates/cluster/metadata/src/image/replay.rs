@@ -110,6 +110,7 @@ impl Image {
                 topic,
                 is_restoring,
             } => self.topic_mut(*topic)?.is_restoring = *is_restoring,
+            Record::Fork { topic, fork } => self.topic_mut(*topic)?.forks.push(fork.clone()),
             Record::Spread {} => self.is_spread = true,
             Record::Node { node, directory } => {
                 self.nodes.insert(*node, *directory);
@@ -208,6 +209,7 @@ impl Image {
             wanted_replicas: None,
             manual_assignment: false,
             is_restoring: false,
+            forks: Vec::new(),
             overrides,
             config,
         };

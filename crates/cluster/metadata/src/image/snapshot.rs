@@ -152,6 +152,10 @@ impl Image {
                 topic: topic.id,
                 is_restoring: true,
             });
+            let forks = topic.forks.iter().map(|fork| Record::Fork {
+                topic: topic.id,
+                fork: fork.clone(),
+            });
             let partitions = partition_records(topic)
                 .chain(eligible_records(topic))
                 .chain(adding_records(topic))
@@ -163,6 +167,7 @@ impl Image {
                 .chain(wanted)
                 .chain(manual)
                 .chain(restoring)
+                .chain(forks)
                 .chain(partitions)
                 .chain(config_records(topic))
         })

@@ -147,6 +147,15 @@ pub struct Compaction {
     pub tombstone_retention: Duration,
 }
 
+/// A restore of a partition from a backup.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Fork {
+    /// Time of the restore, which identifies it.
+    pub time: TimestampMs,
+    /// First offset that may have had another record before the restore.
+    pub offset: Offset,
+}
+
 /// Committed offset of a group in one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommittedOffset {
@@ -217,6 +226,12 @@ pub trait Topics: Send + Sync + 'static {
     async fn compaction(&self, partition: TopicPartition) -> Result<Option<Compaction>, Error> {
         let _ = partition;
         Ok(None)
+    }
+
+    /// Returns the restores of a partition, oldest first.
+    fn forks(&self, partition: TopicPartition) -> Vec<Fork> {
+        let _ = partition;
+        Vec::new()
     }
 
     /// Returns the current readable range of a partition.
