@@ -19,6 +19,7 @@ interface BackupStatus {
   enabled: boolean
   rehearsal: boolean
   age_seconds: number | null
+  old: { topic: string; reason: string }[]
   error: string | null
 }
 
@@ -67,6 +68,7 @@ function Backup() {
   return (
     <Card title="Backup">
       <Text size="sm">{describeBackup(status)}</Text>
+      {status.old.map((old) => <Text key={old.topic} size="sm" c="red" style={{ overflowWrap: 'anywhere' }}>The backup of {old.topic} is older: {old.reason}</Text>)}
       {status.error && !status.rehearsal && <Text size="sm" c="red" style={{ overflowWrap: 'anywhere' }}>Checkpoints fail: {status.error}</Text>}
     </Card>
   )

@@ -109,7 +109,7 @@ function Errors({ data, skip }: { data: DeploymentDetail; skip?: (partition: str
   const failed = data.status.tasks.filter((task) => task.state === 'failed')
   if (failed.length > 0) return failed.slice(0, ERRORS_MAX).map((task) => <Failure key={task.task} title={`The task ${task.task} has failed`} message={errorText(task.error) ?? ''} skip={skip} />)
   const [error, earlier] = [errorText(data.error), errorText(data.last_error)]
-  if (error) return <Failure title={data.state === 'failed' ? 'It has failed' : 'It is retrying'} message={error} />
+  if (error) return <Failure title={data.state === 'failed' ? 'It has failed' : data.state === 'paused' ? 'It stays paused' : 'It is retrying'} message={error} />
   return earlier && <Failure past title="Earlier error" message={earlier} />
 }
 

@@ -1,11 +1,13 @@
 //! The backup of a cluster in an object store, and `tier restore`.
 
+mod afterwards;
 mod checkpoints;
+mod databases;
 mod disaster;
 mod offloaded;
 mod ownership;
 
-use millstream_e2e::{Node, binary, run_program, run_script};
+use millstream_e2e::{Node, binary, eventually, run_program, run_script};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -52,6 +54,29 @@ fn produce(node: &Node, topic_and_options: &str, lines: &str) {
     let mut command = Command::new(binary());
     command.args(["topic", "produce", "--http", &node.http]);
     run_program(command.args(topic_and_options.split(' ')), lines);
+}
+
+/// Deploys the function `count`, which numbers the records of `events` in `counts`.
+fn deploy_counter(node: &Node) {
+    ok(node, "topic create events -p 1");
+    let guest = millstream_e2e::guest::conformance("rust");
+    let options = r#"--input events --to counts --state --settings {"mode":"count"}"#;
+    ok(
+        node,
+        &format!("function deploy count {} {options}", guest.display()),
+    );
+}
+
+/// Sends `more` events, and checks that the function has counted `total`, each once.
+fn count_events(node: &Node, more: usize, total: usize) {
+    produce(node, "events -k all", &"event\n".repeat(more));
+    let counts = eventually("the function counts the events", TIMEOUT, || {
+        Some(ok(node, "topic consume counts")).filter(|all| all.lines().count() >= total)
+    });
+    let expected: String = (1..=total)
+        .map(|n| format!("{{\"count\":{n}}}\n"))
+        .collect();
+    assert_eq!(counts, expected);
 }
 
 fn script(args: &[&str]) -> Value {

@@ -140,6 +140,19 @@ impl Footprint {
     }
 }
 
+/// Returns the names and patterns of the topics that a deployment reads or writes.
+#[must_use]
+pub fn topics_of_deployment(key: &DeploymentKey, spec: &Value) -> Vec<String> {
+    let Footprint { reads, writes, .. } = Footprint::of(key, spec, &ConnectorTypes::default());
+    let mut topics = [reads, writes].concat();
+    // A source without `topics` names them itself.
+    if key.kind == DeploymentKind::Connector && names(spec, &["topics"]).is_empty() {
+        let prefix = spec["settings"]["prefix"].as_str().unwrap_or(&key.name);
+        topics.push(format!("{prefix}.*"));
+    }
+    topics
+}
+
 /// Returns whether a function can reach the network or the node's secrets.
 fn has_grants(spec: &Value) -> bool {
     !names(spec, &["http"]).is_empty() || secret::has_reference(&spec["settings"].to_string())

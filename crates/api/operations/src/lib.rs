@@ -32,4 +32,6 @@ pub use records::{
 };
 pub use reset::{Reset, ResetOutcome, check_group_empty};
 pub use schemas::{Schemas, SchemasError};
-pub use tier::{BackupStatus, RestorePlan, RestoreRequest, RestoredTopic, TierRow, Tiering};
+pub use tier::{
+    BackupStatus, OldTopic, RestorePlan, RestoreRequest, RestoredTopic, TierRow, Tiering,
+};

@@ -44,8 +44,21 @@ pub struct BackupStatus {
     pub checkpoint: Option<u64>,
     /// A restore would lose the changes of this many seconds. Null without a known checkpoint.
     pub age_seconds: Option<i64>,
+    /// Topics of which a restore would lose more than that.
+    pub old: Vec<OldTopic>,
     /// Reason why checkpoints fail.
     pub error: Option<String>,
+}
+
+/// A topic of which the newest checkpoint could not save every partition.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct OldTopic {
+    /// Topic name.
+    pub topic: String,
+    /// A restore would lose its changes of this many seconds. Null if it was never saved.
+    pub age_seconds: Option<i64>,
+    /// Error of a partition.
+    pub reason: String,
 }
 
 /// Options of a restore.
@@ -80,9 +93,9 @@ pub struct RestorePlan {
     pub subjects: usize,
     /// Number of users with a password.
     pub users: usize,
-    /// Kind and name of each deployment that was running, and comes back paused.
+    /// Kind and name of each deployment that was running, and waits to be resumed.
     pub paused: Vec<String>,
-    /// Damage that does not prevent the restore.
+    /// Damage that does not prevent the restore, old topics, and deployments that stay paused.
     pub warnings: Vec<String>,
 }
 

@@ -7,21 +7,24 @@
 //! Without a backup, a checkpoint has only the schemas and ids that topics with remote storage
 //! depend on.
 
+mod copies;
 mod cut;
 mod expiry;
 mod writer;
 
+use self::copies::CopyPartition;
 use self::cut::{Pause, Resume, TakeCuts};
-use self::writer::{CopyPartition, Writer};
+use self::writer::Writer;
 use crate::bucket::{Config, Monitor};
 use crate::restore::FillReplica;
 use futures::future::BoxFuture;
 use millstream_metadata::Image;
-use millstream_operations::BackupStatus;
+use millstream_operations::{BackupStatus, OldTopic};
 use millstream_peer::{Api, Call, Handlers, Service};
 use millstream_router::{Failure, REPORT_TIMEOUT, Router, STORE_TIMEOUT};
 use millstream_task::Error;
 use millstream_telemetry::catalogue::BACKUP_AGE;
+use millstream_tier::UnsavedTopic;
 use millstream_types::{ErrorKind, TimestampMs};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -77,6 +80,8 @@ struct State {
 pub(crate) struct Progress {
     /// The newest checkpoint, and the last time at which it had everything.
     saved: Option<(u64, TimestampMs)>,
+    /// Topics that are older than that.
+    old: Vec<UnsavedTopic>,
     error: Option<String>,
 }
 
@@ -89,8 +94,23 @@ impl Progress {
 
     fn age_seconds(&self, image: &Image, now: TimestampMs) -> Option<i64> {
         let (_, time) = self.valid(image)?;
-        Some(((now.0 - time.0).max(0) + 999) / 1000)
+        Some(seconds_between(time, now))
     }
+
+    fn old_topics(&self, image: &Image, now: TimestampMs) -> Vec<OldTopic> {
+        let old = self.old.iter().filter(|_| self.valid(image).is_some());
+        let old = old.map(|topic| OldTopic {
+            topic: topic.name.clone(),
+            age_seconds: topic.time.map(|time| seconds_between(time, now)),
+            reason: topic.reason.clone(),
+        });
+        old.collect()
+    }
+}
+
+/// Rounds up.
+fn seconds_between(time: TimestampMs, now: TimestampMs) -> i64 {
+    ((now.0 - time.0).max(0) + 999) / 1000
 }
 
 impl Backup {
@@ -165,6 +185,7 @@ impl Backup {
             problem: problem.map(str::to_owned),
             checkpoint: progress.valid(&image).map(|(number, _)| number),
             age_seconds: progress.age_seconds(&image, self.runtime.clock.now()),
+            old: progress.old_topics(&image, self.runtime.clock.now()),
             error: match problem {
                 Some(_) => self.state.check_error.lock().clone(),
                 None => progress.error,

@@ -3,10 +3,12 @@
 //! One entry of the metadata log creates everything. A topic then has no leader until all its
 //! replicas are filled, so a second run can complete an interrupted one.
 
+mod holds;
 mod plan;
 
 use self::plan::PlannedTopic;
 use crate::Backup;
+use crate::backup::WriteCheckpoint;
 use futures::future::try_join_all;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
@@ -17,7 +19,7 @@ use millstream_operations::RestoreRequest;
 use millstream_peer::{Api, Call};
 use millstream_router::{Failure, STORE_TIMEOUT, tier_error};
 use millstream_task::Error;
-use millstream_tier::Manifest;
+use millstream_tier::{Checkpoint, Error as TierError, Manifest};
 use millstream_types::{ErrorKind, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -39,7 +41,7 @@ impl Backup {
             begun.map_err(|error| Error::new(error.kind(), error.to_string()))?;
         }
         if let Some(checkpoint) = &plan.takeover {
-            self.tier.publish(checkpoint).await.map_err(tier_error)?;
+            self.take_over(checkpoint).await.map_err(tier_error)?;
             self.change_bucket(Change::Found(Finding::Own)).await?;
         }
         let mut running = Vec::new();
@@ -53,9 +55,29 @@ impl Backup {
                 }
             });
         }
+        let node = self.clone();
+        let last = futures::stream::once(async move {
+            if node.quorum.image().has_backup() {
+                // Another loss must find the restored state. `tier status` shows a failure.
+                let _ = node.at_controller(&WriteCheckpoint).await;
+            }
+        });
         Ok(futures::stream::iter(running)
             .buffer_unordered(PARALLEL)
+            .chain(last.filter_map(|()| std::future::ready(None)))
             .boxed())
+    }
+
+    async fn take_over(&self, checkpoint: &Checkpoint) -> Result<(), TierError> {
+        let tier = &self.tier;
+        match tier.patiently(|| tier.publish(checkpoint)).await {
+            // An attempt may have lost only its response.
+            Err(error @ TierError::CheckpointExists { .. }) => {
+                let is_owner = tier.patiently(|| tier.is_owner()).await?;
+                (is_owner == Some(true)).then_some(()).ok_or(error)
+            }
+            published => published,
+        }
     }
 
     async fn restore_topic(&self, topic: PlannedTopic) -> Result<(), Error> {
@@ -84,8 +106,8 @@ impl Backup {
             ));
         };
         if topic.is_restoring && topic.config.remote_storage_enable && !image.is_rehearsal() {
-            let replaced = self.tier.replace_manifest(&manifest, state.leader_epoch);
-            replaced.await.map_err(tier_error)?;
+            let replace = || self.tier.replace_manifest(&manifest, state.leader_epoch);
+            self.tier.patiently(replace).await.map_err(tier_error)?;
         }
         let call = FillReplica(manifest);
         let mut running = Vec::new();

@@ -47,6 +47,10 @@ fn a_rehearsal_only_reads_and_a_restore_takes_over() {
     assert!(rehearsal.stop());
     rehearsal.restart();
     assert_eq!(ok(&rehearsal, "topic consume plain"), "one\nrehearsed\n");
+    ok(
+        &rehearsal,
+        "topic alter plain -c remote.storage.enable=true",
+    );
     for command in [
         "tier offload plain",
         "tier backup",
@@ -145,14 +149,10 @@ fn the_backup_catches_up_and_then_costs_no_writes() {
     std::fs::write(&obstacle, "").unwrap();
     ok(&node, "topic create blocked -p 1");
     produce(&node, "blocked", "kept\n");
-    eventually(
-        "the status and the metric show the failure",
-        TIMEOUT,
-        || {
-            let is_shown = ok(&node, "tier status").contains("checkpoints fail: write blocked/");
-            (is_shown && node.metric("millstream_tier_backup_age_seconds") > 1).then_some(())
-        },
-    );
+    eventually("the status shows the failure", TIMEOUT, || {
+        let status = ok(&node, "tier status");
+        (status.contains("\"blocked\" is old") && status.contains("write blocked/")).then_some(())
+    });
     std::fs::remove_file(obstacle).unwrap();
     for line in ["two\n", "three\n", "four\n"] {
         produce(&node, "plain", line);

@@ -263,12 +263,18 @@ impl Handle {
     }
 
     /// Makes EndTxn wait until the guard is dropped. Returns when every commit in these partitions
-    /// of `__transaction_state` has all its markers, so the caller needs a time limit.
-    pub async fn pause_commits(&self, led: &[PartitionIndex]) -> OwnedRwLockWriteGuard<()> {
+    /// of `__transaction_state` has all its markers, so the caller needs a time limit. It does not
+    /// wait for markers in the `stalled` partitions, which are given by topic name and index.
+    pub async fn pause_commits(
+        &self,
+        led: &[PartitionIndex],
+        stalled: &BTreeSet<(String, i32)>,
+    ) -> OwnedRwLockWriteGuard<()> {
+        let is_stalled = |one: &Partition| stalled.contains(&(one.topic.clone(), one.index));
         let guard = self.inner.endings.clone().write_owned().await;
         let is_settled = |index: &PartitionIndex| {
             self.inner.transactions.slot(*index).is_some_and(|slot| {
-                let found = slot.query_unless_damaged(|shard, _| shard.is_committing());
+                let found = slot.query_unless_damaged(|shard, _| shard.is_committing(is_stalled));
                 matches!(found, Ok(None | Some(false)))
             })
         };

@@ -2,6 +2,7 @@
 //!
 //! Every node lists the topics that may have objects in a file, and removes an entry after the
 //! objects. Every node deletes them, because each may have a folder of its own as the store.
+//! The objects of a topic in the backup stay until its last checkpoint expires.
 
 use crate::Error;
 use millstream_partition::Partitions;
@@ -91,7 +92,10 @@ impl Deletions {
             }
             let name = self.state.lock().await.topics.get(&id).cloned();
             if let Some(name) = name.filter(|_| self.quorum.image().topic(id).is_none()) {
-                self.tier.delete_topic(&name, id).await?;
+                match self.quorum.image().has_backup() {
+                    true => self.tier.delete_unless_saved(&name, id).await?,
+                    false => self.tier.delete_topic(&name, id).await?,
+                };
             }
             self.forget(id).await;
         }
@@ -106,6 +110,8 @@ impl Deletions {
             return Vec::new();
         }
         let mut state = self.state.lock().await;
+        // A restore can bring a deleted topic back.
+        state.marked.retain(|id| image.topic(*id).is_none());
         let has_backup = image.has_backup();
         for topic in image.topics() {
             if has_backup || topic.config.remote_storage_enable {
@@ -150,7 +156,9 @@ impl Deletions {
                 tracing::warn!(topic = %id, "the objects of a deleted topic stay, because the bucket has the backup of another cluster");
                 self.forget(id).await;
             } else {
-                self.tier.mark_deleted(id).await?;
+                let name = self.state.lock().await.topics.get(&id).cloned();
+                let Some(name) = name else { continue };
+                self.tier.mark_deleted(&name, id).await?;
                 self.state.lock().await.marked.insert(id);
             }
         }

@@ -33,8 +33,9 @@ async fn download(tier: &Tier, log: &Log, manifest: &Manifest) -> Result<(), Err
     let start = manifest.log_start;
     log.reset(start).await?;
     for segment in &manifest.segments {
-        let mut batches = tier.download(manifest, segment).await?;
-        batches.retain(|batch| batch.next_offset() > start);
+        let mut batches = tier.patiently(|| tier.download(manifest, segment)).await?;
+        let from = start.max(log.log_end());
+        batches.retain(|batch| batch.next_offset() > from && batch.base_offset() < segment.end);
         if let Some(first) = batches.first().filter(|first| first.base_offset() < start) {
             log.reset(first.base_offset()).await?;
         }

@@ -1,15 +1,16 @@
 //! Copies of a partition for checkpoints. A copy is an immutable manifest whose segments are ranges
 //! of the log, so no local segment has to be closed for it. It shares most of them with the
-//! previous copy, and leaves out the records that remote storage has.
+//! previous copy, and with remote storage. No object is deleted while a copy names it.
 
 mod garbage;
 mod range;
 
 pub use garbage::Garbage;
+pub(crate) use garbage::is_copy;
 
 use crate::checkpoint::SavedPartition;
 use crate::error::Error;
-use crate::layout;
+use crate::layout::{self, Kind};
 use crate::manifest::{Manifest, Object, Segment};
 use crate::source::SegmentSource;
 use crate::state::Partition;
@@ -70,7 +71,17 @@ impl Tier {
         copy.vacant_to = shared
             .extend(&partition, source, &mut copy.segments, start..cut.end)
             .await?;
+        let remote = cut
+            .has_remote_storage
+            .then(|| shared.register(&partition.topic, cut.partition));
+        let _pins = match &remote {
+            Some(remote) => Some(remote.pins.lock().await),
+            None => None,
+        };
         copy.log_start = log.log_start().min(copy.vacant_to);
+        if let Some(remote) = &remote {
+            shared.add_remote(remote, log, &mut copy).await?;
+        }
         copy.epochs = log.epochs().iter().collect();
         copy.epochs.retain(|(_, first)| *first < copy.vacant_to);
         let manifest = match previous {
@@ -174,6 +185,32 @@ impl Shared {
         }
     }
 
+    /// Adds the segments of remote storage that precede those of `copy`.
+    async fn add_remote(
+        &self,
+        partition: &Partition,
+        log: &Log,
+        copy: &mut Manifest,
+    ) -> Result<(), Error> {
+        let local_start = log.local_start();
+        let remote = self.manifest(partition).await?;
+        copy.log_start = copy.log_start.max(remote.log_start).min(copy.vacant_to);
+        let first = copy.segments.first();
+        let border = first.map_or(copy.vacant_to, |first| first.base);
+        if let Some(lost) = remote.lacks(&(copy.log_start..border.min(local_start))) {
+            return Err(Error::Incomplete {
+                folder: self.manifests(partition).to_string(),
+                first: lost.start,
+                last: lost.end + -1,
+            });
+        }
+        let mut segments = segments_before(&remote, border);
+        segments.append(&mut copy.segments);
+        segments.retain(|segment| segment.end > copy.log_start);
+        copy.segments = segments;
+        Ok(())
+    }
+
     /// Uploads the part of `offsets` that follows `segments`. Returns the offset that it reached.
     async fn extend(
         &self,
@@ -217,7 +254,7 @@ impl Shared {
 /// Returns the segments of the previous copy that the copy of `offsets` keeps.
 fn reusable(before: &Manifest, log: &Log, offsets: Range<Offset>) -> Vec<Segment> {
     let mut segments = before.segments.clone();
-    segments.retain(|segment| segment.end > offsets.start);
+    segments.retain(|segment| segment.end > offsets.start && !is_offloaded(segment));
     let (Some(first), Some(last)) = (segments.first(), segments.last()) else {
         return segments;
     };
@@ -243,6 +280,29 @@ fn reusable(before: &Manifest, log: &Log, offsets: Range<Offset>) -> Vec<Segment
         segments.pop();
     }
     segments
+}
+
+/// Returns the segments with the records below `end`. The object of the last one can have more.
+fn segments_before(manifest: &Manifest, end: Offset) -> Vec<Segment> {
+    let (whole, rest) = manifest.segments.split_at(manifest.ordinal_of(end));
+    let mut segments = whole.to_vec();
+    if let Some(next) = rest.first().filter(|next| next.base < end)
+        && whole.last().is_none_or(|last| last.end < end)
+    {
+        let mut part = next.clone();
+        part.end = end;
+        part.records = part.records.min((end - part.base).unsigned_abs());
+        part.min_timestamps.retain(|(first, _)| *first < end);
+        part.objects.remove(Kind::Snapshot.text());
+        segments.push(part);
+    }
+    segments
+}
+
+/// Returns whether remote storage has uploaded a segment.
+fn is_offloaded(segment: &Segment) -> bool {
+    let log = segment.object(Kind::Log);
+    log.is_some_and(|log| !log.name.starts_with(layout::BACKUP))
 }
 
 fn has_gaps(records: u64, offsets: &Range<Offset>) -> bool {

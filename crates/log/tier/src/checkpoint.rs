@@ -29,6 +29,18 @@ pub struct Checkpoint {
     pub records: serde_json::Value,
     /// Partitions that have ever had a record.
     pub partitions: Vec<SavedPartition>,
+    /// Topics of which some partitions could not be saved. These have the copies of an earlier
+    /// checkpoint, or none.
+    pub old: Vec<UnsavedTopic>,
+}
+
+/// A topic that is older than its checkpoint.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnsavedTopic {
+    pub name: String,
+    /// Last time at which the backup had all of it.
+    pub time: Option<TimestampMs>,
+    pub reason: String,
 }
 
 /// Copy of a partition up to a cut.
@@ -36,7 +48,7 @@ pub struct Checkpoint {
 pub struct SavedPartition {
     pub topic: String,
     pub cut: Cut,
-    /// Manifest of the copied records. The partition's own manifest has those before them.
+    /// Manifest of all records, also of those in remote storage.
     pub manifest: Object,
 }
 
@@ -123,16 +135,25 @@ impl Tier {
         self.0.store.delete(&object).await
     }
 
-    /// Marks a topic as deleted, so that no restore brings it back or misses its objects.
+    /// Marks a topic as deleted. Only a checkpoint that has the topic can then bring it back.
     ///
     /// # Errors
     /// Errors of the store.
-    pub async fn mark_deleted(&self, topic: TopicId) -> Result<(), Error> {
+    pub async fn mark_deleted(&self, name: &str, topic: TopicId) -> Result<(), Error> {
         let object = self.deletions().join(topic.to_string());
-        self.0
-            .store
-            .put(&object, Bytes::from_static(b"deleted"))
-            .await
+        let content = Bytes::from(name.to_owned());
+        self.0.store.put(&object, content).await
+    }
+
+    /// Deletes the objects of a topic that is marked as deleted.
+    ///
+    /// # Errors
+    /// Errors of the store.
+    pub async fn delete_marked(&self, topic: TopicId) -> Result<(), Error> {
+        let mark = self.deletions().join(topic.to_string());
+        let content = self.0.store.get(&mark).await?;
+        let name = String::from_utf8_lossy(&content);
+        self.delete_topic(&name, topic).await.map(drop)
     }
 
     /// Returns the topics that are marked as deleted, with the times of their marks.

@@ -35,7 +35,7 @@ pub enum Error {
         last: Offset,
         store: String,
     },
-    /// The manifest of a partition lacks records of a checkpoint.
+    /// The manifest of a partition lacks records that a checkpoint needs.
     #[error(
         "the manifest in {folder} lacks the records {first} to {last}; restore it from a copy of the bucket"
     )]

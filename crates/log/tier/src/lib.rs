@@ -47,7 +47,7 @@ mod transactions;
 mod upload;
 
 pub use backup::{Cut, Garbage};
-pub use checkpoint::{Checkpoint, Newest, SavedPartition};
+pub use checkpoint::{Checkpoint, Newest, SavedPartition, UnsavedTopic};
 pub use config::Config;
 pub use error::Error;
 pub use manifest::{FORMAT, Manifest, Object, Segment, TopicDescription};

@@ -1,7 +1,7 @@
 //! Manifests for the partitions of a restore. In such a manifest, `vacant_to` is the end of the
 //! restored log.
 
-use crate::checkpoint::{Checkpoint, SavedPartition};
+use crate::checkpoint::Checkpoint;
 use crate::error::Error;
 use crate::layout::{self, Kind};
 use crate::manifest::{Manifest, Segment};
@@ -11,11 +11,41 @@ use crate::tier::{Shared, Tier};
 use crate::transactions::OpenTransaction;
 use bytes::Bytes;
 use millstream_record::{Batch, split};
+use millstream_runtime::Backoff;
 use millstream_types::{LeaderEpoch, Offset, TopicPartition};
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// Time for which a restore repeats a request that the store fails.
+const OUTAGE_MAX: Duration = Duration::from_secs(60);
+/// The same before the store has answered at all, because its address may be wrong.
+const FIRST_OUTAGE_MAX: Duration = Duration::from_secs(10);
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
 
 impl Tier {
+    /// Waits a short time for the store to answer, before a restore.
+    ///
+    /// # Errors
+    /// Errors of the store.
+    pub async fn await_store(&self) -> Result<(), Error> {
+        let listed = self
+            .0
+            .retry_for(FIRST_OUTAGE_MAX, || self.checkpoint_numbers());
+        listed.await.map(drop)
+    }
+
+    /// Repeats a step of a restore during an outage of the store.
+    ///
+    /// # Errors
+    /// The error of the last attempt.
+    pub async fn patiently<T, F: Future<Output = Result<T, Error>>>(
+        &self,
+        attempt: impl Fn() -> F,
+    ) -> Result<T, Error> {
+        self.0.retry_for(OUTAGE_MAX, attempt).await
+    }
+
     /// Describes a partition at a checkpoint, or without one at the end of its remote storage.
     ///
     /// # Errors
@@ -36,7 +66,11 @@ impl Tier {
             .iter()
             .find(|one| one.cut.partition == id);
         let manifest = match saved {
-            Some(saved) => self.0.at_cut(&partition, &remote, saved).await?,
+            Some(saved) => Manifest {
+                leader_epoch: saved.cut.leader_epoch,
+                open: saved.cut.open.clone(),
+                ..self.0.copy(&partition, &saved.manifest).await?
+            },
             None => Manifest::empty(topic, id),
         };
         Ok(Manifest {
@@ -163,6 +197,27 @@ impl Shared {
         }
     }
 
+    async fn retry_for<T, F: Future<Output = Result<T, Error>>>(
+        &self,
+        limit: Duration,
+        attempt: impl Fn() -> F,
+    ) -> Result<T, Error> {
+        let clock = &self.runtime.clock;
+        let mut backoff = RETRY_BACKOFF;
+        let mut first_failure = None;
+        loop {
+            let error = match attempt().await {
+                Err(error @ Error::Store { .. }) => error,
+                outcome => return outcome,
+            };
+            let now = clock.elapsed();
+            if now.saturating_sub(*first_failure.get_or_insert(now)) >= limit {
+                return Err(error);
+            }
+            clock.sleep(backoff.next_delay()).await;
+        }
+    }
+
     fn local_manifest_path(&self, id: TopicPartition) -> PathBuf {
         let name = format!("{}-{}.json", id.topic, id.partition);
         self.config.rehearsal_dir.join(name)
@@ -181,53 +236,4 @@ impl Shared {
         remote.vacant_to = end.max(remote.log_start).max(remote.vacant_to);
         Ok(remote)
     }
-
-    /// Joins the segments of remote storage with those of the copy.
-    async fn at_cut(
-        &self,
-        partition: &Partition,
-        remote: &Manifest,
-        saved: &SavedPartition,
-    ) -> Result<Manifest, Error> {
-        let mut copy = self.copy(partition, &saved.manifest).await?;
-        let log_start = copy.log_start.max(remote.log_start).min(saved.cut.end);
-        let border = copy
-            .segments
-            .first()
-            .map_or(saved.cut.end, |first| first.base);
-        if saved.cut.has_remote_storage && log_start < border {
-            if let Some(lost) = remote.lacks(&(log_start..border)) {
-                return Err(Error::Incomplete {
-                    folder: self.manifests(partition).to_string(),
-                    first: lost.start,
-                    last: lost.end + -1,
-                });
-            }
-            copy.segments = [segments_before(remote, border), copy.segments].concat();
-        }
-        copy.segments.retain(|segment| segment.end > log_start);
-        Ok(Manifest {
-            log_start,
-            leader_epoch: saved.cut.leader_epoch,
-            open: saved.cut.open.clone(),
-            ..copy
-        })
-    }
-}
-
-/// Returns the segments with the records below `end`. The object of the last one can have more.
-fn segments_before(manifest: &Manifest, end: Offset) -> Vec<Segment> {
-    let (whole, rest) = manifest.segments.split_at(manifest.ordinal_of(end));
-    let mut segments = whole.to_vec();
-    if let Some(next) = rest.first().filter(|next| next.base < end)
-        && whole.last().is_none_or(|last| last.end < end)
-    {
-        let mut part = next.clone();
-        part.end = end;
-        part.records = part.records.min((end - part.base).unsigned_abs());
-        part.min_timestamps.retain(|(first, _)| *first < end);
-        part.objects.remove(Kind::Snapshot.text());
-        segments.push(part);
-    }
-    segments
 }

@@ -1,6 +1,7 @@
 //! Periodic maintenance of one partition: upload, retention in the store, local retention,
 //! unreferenced objects.
 
+use crate::backup::is_copy;
 use crate::error::Error;
 use crate::layout;
 use crate::manifest::{Manifest, Segment};
@@ -114,21 +115,32 @@ impl Tier {
     /// # Errors
     /// Errors of the store.
     pub async fn delete_topic(&self, name: &str, id: TopicId) -> Result<usize, Error> {
-        self.0.topics.lock().remove(&id);
-        self.0
-            .partitions
-            .lock()
-            .retain(|partition, _| partition.topic != id);
+        self.forget_topic(id);
         let prefix = self.0.store.store.prefix();
-        self.delete_folders(&[
+        let folders = [
             layout::topic_manifests(prefix, name, id),
             layout::topic_prefix(prefix, name, id),
-        ])
-        .await
+        ];
+        self.delete_folders(&folders, &BTreeSet::new()).await
+    }
+
+    /// Like [`Tier::delete_topic`], but keeps all objects if a checkpoint may have the topic.
+    ///
+    /// # Errors
+    /// Errors of the store.
+    pub async fn delete_unless_saved(&self, name: &str, id: TopicId) -> Result<usize, Error> {
+        self.forget_topic(id);
+        let folder = layout::topic_prefix(self.0.store.store.prefix(), name, id);
+        let listed = self.0.store.list(&folder).await?;
+        if listed.iter().any(|object| is_copy(&object.location)) {
+            return Ok(0);
+        }
+        self.delete_topic(name, id).await
     }
 
     /// Like [`Tier::delete_topic`], for the leader of one partition. The topic's own manifests go
-    /// with its first partition. With `keeps_copies`, the copies for checkpoints stay.
+    /// with its first partition. With `keeps_copies`, the copies for checkpoints stay, and so do
+    /// the segments that they name.
     ///
     /// # Errors
     /// Errors of the store.
@@ -138,6 +150,14 @@ impl Tier {
         id: TopicPartition,
         keeps_copies: bool,
     ) -> Result<usize, Error> {
+        let partition = self.0.register(name, id);
+        let _pins = partition.pins.lock().await;
+        let pinned = match keeps_copies {
+            true => self.0.pinned(&partition).await?,
+            false => BTreeSet::new(),
+        };
+        // A copy that waits for the lock must not take over the deleted segments.
+        partition.begin_epoch(LeaderEpoch::NONE, Manifest::empty(name, id));
         self.0.topics.lock().remove(&id.topic);
         self.forget(id);
         let prefix = self.0.store.store.prefix();
@@ -150,13 +170,26 @@ impl Tier {
             true => layout::segments(prefix, name, id),
             false => layout::partition_prefix(prefix, name, id),
         });
-        self.delete_folders(&folders).await
+        self.delete_folders(&folders, &pinned).await
     }
 
-    async fn delete_folders(&self, folders: &[Path]) -> Result<usize, Error> {
+    fn forget_topic(&self, id: TopicId) {
+        self.0.topics.lock().remove(&id);
+        let mut partitions = self.0.partitions.lock();
+        partitions.retain(|partition, _| partition.topic != id);
+    }
+
+    async fn delete_folders(
+        &self,
+        folders: &[Path],
+        except: &BTreeSet<Path>,
+    ) -> Result<usize, Error> {
         let mut deleted = 0;
         for folder in folders {
             for object in self.0.store.list(folder).await? {
+                if except.contains(&object.location) {
+                    continue;
+                }
                 self.0.store.abort_noted(&object.location).await?;
                 self.0.store.delete(&object.location).await?;
                 deleted += 1;
@@ -264,11 +297,13 @@ impl Shared {
             .iter()
             .filter(|old| next.segments.iter().all(|kept| kept.id != old.id))
             .collect();
-        for segment in &gone {
-            for object in segment.objects.values() {
-                self.store
-                    .delete(&self.object_path(partition, &object.name))
-                    .await?;
+        if !gone.is_empty() {
+            let _pins = partition.pins.lock().await;
+            let mut needed = self.pinned(partition).await?;
+            needed.extend(self.paths(partition, &next));
+            let before = self.paths(partition, &manifest);
+            for object in before.difference(&needed) {
+                self.store.delete(object).await?;
             }
         }
         let ids: Vec<Uuid> = gone.iter().map(|segment| segment.id).collect();
@@ -294,7 +329,7 @@ impl Shared {
         if manifest.leader_epoch > source.leader_epoch() || !source.still_leads().await {
             return Ok(0);
         }
-        let named: BTreeSet<String> = names(self, partition, &manifest);
+        let mut named = self.paths(partition, &manifest);
         let before = self
             .runtime
             .clock
@@ -303,9 +338,14 @@ impl Shared {
             .saturating_sub(i64::try_from(age.as_millis()).unwrap_or(i64::MAX));
         let segments = layout::segments(self.store.store.prefix(), &partition.topic, partition.id);
         let mut removed = 0;
-        for object in self.store.list(&segments).await? {
+        let listed = self.store.list(&segments).await?;
+        if listed.iter().any(|one| !named.contains(&one.location)) {
+            let _pins = partition.pins.lock().await;
+            named.extend(self.pinned(partition).await?);
+        }
+        for object in listed {
             let is_garbage = object.last_modified.timestamp_millis() <= before
-                && !named.contains(object.location.as_ref());
+                && !named.contains(&object.location);
             // This node leads and holds the writer lock, so no upload is in progress.
             if self.store.abort_noted(&object.location).await? || is_garbage {
                 self.store.delete(&object.location).await?;
@@ -322,14 +362,4 @@ impl Shared {
         }
         Ok(removed)
     }
-}
-
-fn names(shared: &Shared, partition: &Partition, manifest: &Manifest) -> BTreeSet<String> {
-    let objects = manifest
-        .segments
-        .iter()
-        .flat_map(|segment| segment.objects.values());
-    objects
-        .map(|object| shared.object_path(partition, &object.name).to_string())
-        .collect()
 }

@@ -21,6 +21,9 @@ pub struct Partition {
     pub writer: tokio::sync::Mutex<()>,
     /// Held while the manifest is read, over I/O. Others wait for the result.
     pub loader: tokio::sync::Mutex<()>,
+    /// Held while a copy for a checkpoint takes over the segments of the manifest, and while
+    /// segments that no copy has are deleted.
+    pub pins: tokio::sync::Mutex<()>,
     /// Set once the last batch in the store is known to be the one of the local log. A manifest of
     /// another writer clears it.
     pub matches_local_log: AtomicBool,
@@ -69,6 +72,7 @@ impl Partition {
             name: folder_name(topic, id.partition),
             writer: tokio::sync::Mutex::new(()),
             loader: tokio::sync::Mutex::new(()),
+            pins: tokio::sync::Mutex::new(()),
             matches_local_log: AtomicBool::new(false),
             state: Mutex::default(),
         }

@@ -91,6 +91,9 @@ pub struct Deployment {
     /// Set while the host has paused the deployment because its author's rights have ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pause_reason: Option<String>,
+    /// Reason why a restore keeps it paused. A reset or a restart removes it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore_hold: Option<String>,
     /// Error of a failure that lasts until a user resumes, restarts or deploys it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<String>,
@@ -131,6 +134,7 @@ impl Deployment {
             history: Vec::new(),
             author: None,
             pause_reason: None,
+            restore_hold: None,
             failure: None,
             preferred_node: None,
             spans: Vec::new(),

@@ -29,7 +29,7 @@ pub fn routes() -> Api {
         "Roll the active segments of a topic and copy all closed segments to the object store immediately.",
     );
     let backup = json!({"enabled": true, "rehearsal": false, "waiting": false, "problem": null,
-        "checkpoint": 7, "age_seconds": 42, "error": null});
+        "checkpoint": 7, "age_seconds": 42, "old": [], "error": null});
     let plan = json!({"checkpoint": 7, "age_seconds": 42, "whole": true, "subjects": 1, "users": 2, "paused": ["function clean"],
         "topics": [{"topic": "orders", "partitions": 3, "bytes": 12300, "download_bytes": 0}], "warnings": []});
     Api::default()
@@ -146,6 +146,9 @@ async fn backup_status(
     Extension(caller): Extension<Caller>,
 ) -> Json<BackupStatus> {
     let mut status = node.tier.backup_status().await;
+    status
+        .old
+        .retain(|old| caller.may(Right::Describe(&old.topic)));
     // The error can name any topic.
     if status.error.is_some() && !caller.may(Right::Admin) {
         status.error = Some("an administrator can see the reason".to_owned());

@@ -17,7 +17,7 @@ use millstream_types::internal_topics::{
 };
 use millstream_types::{BrokerId, Offset, PartitionIndex, TopicPartition};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Longest wait for the commits that have begun.
@@ -25,39 +25,56 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time after which commits continue without a call of the controller.
 const PAUSE_TIMEOUT: Duration = Duration::from_secs(3);
 
+#[derive(Default)]
+pub(super) struct Cuts {
+    /// Cuts of the partitions that have ever had a record.
+    pub taken: Vec<Cut>,
+    /// Partitions that can't be cut now.
+    pub failed: BTreeMap<TopicPartition, Error>,
+}
+
 impl Backup {
-    /// Returns the cuts of the partitions of `image` that have ever had a record. Fails if the
-    /// metadata changes meanwhile. Compaction stays on hold for `attempt`.
-    pub(super) async fn cut(&self, image: &Image, attempt: u64) -> Result<Vec<Cut>, Error> {
+    /// Cuts the partitions of `image`. Fails if the metadata changes meanwhile. Compaction stays on
+    /// hold for `attempt`.
+    pub(super) async fn cut(&self, image: &Image, attempt: u64) -> Result<Cuts, Error> {
         let mut pauses: BTreeMap<BrokerId, Pause> = BTreeMap::new();
         let mut steps: [BTreeMap<BrokerId, TakeCuts>; 3] = Default::default();
+        let mut cuts = Cuts::default();
+        let mut stalled = BTreeMap::new();
         for topic in image.topics() {
             for (id, state) in partitions_of(topic).zip(&topic.partitions) {
+                if state.leader == BrokerId::NONE || state.isr.len() < topic.min_isr(state) {
+                    stalled.insert(id, (topic.name.to_string(), id.partition.0));
+                }
                 if state.leader == BrokerId::NONE {
-                    return Err(self.offline(id));
+                    cuts.failed.insert(id, self.offline(id));
+                    continue;
                 }
                 let pause = pauses.entry(state.leader).or_default();
-                pause.attempt = attempt;
                 match step_of(&topic.name) {
                     Some(step) => steps[step].entry(state.leader).or_default().0.push(id),
                     None => pause.coordinated.push(id.partition),
                 }
             }
         }
+        for pause in pauses.values_mut() {
+            pause.attempt = attempt;
+            pause.stalled = stalled.values().cloned().collect();
+        }
         let resumes: BTreeMap<BrokerId, Resume> =
             pauses.keys().map(|node| (*node, Resume(attempt))).collect();
         let taken = async {
             self.on_nodes(&pauses).await?;
-            let mut cuts = Vec::new();
+            let mut all = Vec::new();
             for step in &steps {
                 let found = self.on_nodes(step).await?;
-                cuts.extend(found.into_iter().flatten());
+                all.extend(found.into_iter().flatten());
             }
-            Ok::<Vec<Cut>, Error>(cuts)
+            Ok::<_, Error>(all)
         };
         let taken = taken.await;
         let resumed = self.on_nodes(&resumes).await;
-        let mut cuts = taken?;
+        let taken = taken?;
         resumed?;
         self.confirm_controller().await?;
         if saved_records(&self.quorum.image(), true) != saved_records(image, true) {
@@ -65,7 +82,21 @@ impl Backup {
                 "the metadata changed during the checkpoint; the node retries".to_owned(),
             ));
         }
-        cuts.retain(|cut| cut.end > Offset::ZERO);
+        for (id, cut) in taken {
+            match cut {
+                // The other partitions of such a transaction may have its commit marker.
+                Ok(cut) if stalled.contains_key(&id) && !cut.open.is_empty() => {
+                    let name = self.name_of(id);
+                    let message =
+                        format!("{name}: too few replicas are in sync to end its transactions");
+                    cuts.failed.insert(id, unavailable(message));
+                }
+                Ok(cut) => cuts.taken.extend((cut.end > Offset::ZERO).then_some(cut)),
+                Err(error) => {
+                    cuts.failed.insert(id, error);
+                }
+            }
+        }
         Ok(cuts)
     }
 
@@ -104,6 +135,8 @@ pub(crate) struct Pause {
     attempt: u64,
     /// Partitions of the transactions topic that the node leads.
     coordinated: Vec<PartitionIndex>,
+    /// Partitions that take no markers now, by topic name and index.
+    stalled: BTreeSet<(String, i32)>,
 }
 
 impl Call for Pause {
@@ -116,7 +149,7 @@ impl Call for Pause {
         let attempt = self.attempt;
         let guard = tokio::select! {
             biased;
-            guard = node.coordinator.pause_commits(&self.coordinated) => guard,
+            guard = node.coordinator.pause_commits(&self.coordinated, &self.stalled) => guard,
             () = node.runtime.clock.sleep(SETTLE_TIMEOUT) => return Err(too_slow(node)),
         };
         *node.state.pause.lock() = Some((attempt, guard));
@@ -164,10 +197,11 @@ impl Call for TakeCuts {
     const IS_REPEATABLE: bool = true;
     const TIMEOUT: Duration = REPORT_TIMEOUT;
     type Service = Backup;
-    type Answer = Vec<Cut>;
+    type Answer = Vec<(TopicPartition, Result<Cut, Error>)>;
 
-    async fn run(&self, node: &Backup) -> Result<Vec<Cut>, Failure> {
-        self.0.iter().map(|id| cut_of(node, *id)).collect()
+    async fn run(&self, node: &Backup) -> Result<Self::Answer, Failure> {
+        let cut = |id: &TopicPartition| (*id, cut_of(node, *id).map_err(Error::from));
+        Ok(self.0.iter().map(cut).collect())
     }
 }
 

@@ -27,6 +27,8 @@ pub(super) struct Expiry {
     newest_before: Option<u64>,
     /// Copies at the last run.
     swept: BTreeMap<TopicPartition, Copies>,
+    /// Deleted topics whose objects are gone.
+    purged: BTreeSet<TopicId>,
 }
 
 impl Expiry {
@@ -39,7 +41,7 @@ impl Expiry {
         let mut kept = delete_checkpoints(node, oldest, newest)
             .await
             .map_err(tier_error)?;
-        unmark_topics(node, &kept).await.map_err(tier_error)?;
+        self.purge_topics(node, &kept).await?;
         let mut sweeps = Vec::new();
         for (id, copies) in &kept {
             if self.swept.get(id) != Some(copies) {
@@ -51,6 +53,36 @@ impl Expiry {
         kept.retain(|_, (_, copies)| !copies.is_empty());
         self.swept = kept;
         Ok(damaged.into_iter().flatten().collect())
+    }
+
+    /// Returns whether the next call of [`Self::run`] deletes.
+    pub const fn is_due(&self) -> bool {
+        (self.intervals + 1).is_multiple_of(INTERVALS_PER_RUN)
+    }
+
+    /// Deletes the objects of the deleted topics that no checkpoint has, and later their marks.
+    async fn purge_topics(
+        &mut self,
+        node: &Backup,
+        kept: &BTreeMap<TopicPartition, Copies>,
+    ) -> Result<(), Error> {
+        let marks = node.tier.deleted_topics().await.map_err(tier_error)?;
+        node.confirm_controller().await?;
+        self.purged.retain(|topic| marks.contains_key(topic));
+        let saved = kept.iter().filter(|(_, (_, copies))| !copies.is_empty());
+        let saved: BTreeSet<TopicId> = saved.map(|(id, _)| id.topic).collect();
+        for (topic, time) in marks {
+            let is_restored = node.quorum.image().topic(topic).is_some();
+            if !is_restored && !saved.contains(&topic) && !self.purged.contains(&topic) {
+                node.tier.delete_marked(topic).await.map_err(tier_error)?;
+                self.purged.insert(topic);
+            }
+            let is_old = node.runtime.clock.now().0 - time.0 > MARK_RETENTION_MS;
+            if is_restored || (is_old && self.purged.contains(&topic)) {
+                node.tier.unmark_deleted(topic).await.map_err(tier_error)?;
+            }
+        }
+        Ok(())
     }
 
     /// Returns the oldest checkpoint to keep, if a run is due.
@@ -96,19 +128,6 @@ async fn delete_checkpoints(
         }
     }
     Ok(kept)
-}
-
-async fn unmark_topics(
-    node: &Backup,
-    kept: &BTreeMap<TopicPartition, Copies>,
-) -> Result<(), TierError> {
-    let topics: BTreeSet<TopicId> = kept.keys().map(|id| id.topic).collect();
-    for (topic, time) in node.tier.deleted_topics().await? {
-        if !topics.contains(&topic) && node.runtime.clock.now().0 - time.0 > MARK_RETENTION_MS {
-            node.tier.unmark_deleted(topic).await?;
-        }
-    }
-    Ok(())
 }
 
 /// Returns the partition if its newest copy is damaged.

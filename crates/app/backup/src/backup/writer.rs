@@ -1,35 +1,26 @@
 //! Writes one checkpoint after another.
 
+use super::copies::Copies;
 use super::expiry::Expiry;
-use super::unavailable;
 use crate::Backup;
-use futures::StreamExt;
 use millstream_metadata::Image;
 use millstream_metadata::bucket::{Change, Finding, Standing};
 use millstream_metadata::restore::saved_records;
-use millstream_offload::PartitionSource;
-use millstream_peer::{Api, Call};
-use millstream_router::{Failure, STORE_TIMEOUT, tier_error};
+use millstream_router::tier_error;
 use millstream_runtime::Backoff;
 use millstream_task::Error;
-use millstream_tier::{Checkpoint, Cut, FORMAT, Object, SavedPartition};
+use millstream_tier::{Checkpoint, FORMAT, SavedPartition, UnsavedTopic};
+use millstream_types::ErrorKind;
 use millstream_types::internal_topics::is_internal;
-use millstream_types::{ErrorKind, TopicPartition};
-use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Partitions that are copied at the same time.
-const COPIES_MAX: usize = 16;
 /// Delay after a first failure. It doubles with each further one.
 const BACKOFF_MIN: Duration = Duration::from_millis(250);
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
 /// Temporary failures in a row that are normal while leaders move.
 const FAILURES_UNREPORTED: u32 = 2;
-/// Longest wait for the replicas to have the records of a cut.
-const COMMIT_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// The controller's knowledge of the store.
 #[derive(Default)]
@@ -37,8 +28,7 @@ pub(super) struct Writer {
     /// Highest number of a checkpoint, or `None` if the fields below must be read again.
     highest: Option<u64>,
     newest: Option<Checkpoint>,
-    /// Newest copy of each partition, also from failed attempts.
-    copies: BTreeMap<TopicPartition, SavedPartition>,
+    copies: Copies,
     /// Last image that was found to need no new checkpoint of its schemas.
     compared: Option<Arc<Image>>,
     expiry: Expiry,
@@ -74,7 +64,7 @@ impl Writer {
             .topics()
             .any(|topic| topic.config.remote_storage_enable);
         let is_due = has_remote_storage
-            && (self.failures > 0 || !self.has(&json!(saved_records(&image, false)), &[]));
+            && (self.failures > 0 || !self.has(&json!(saved_records(&image, false)), &[], &[]));
         self.compared = (!is_due).then_some(image);
         is_due
     }
@@ -133,16 +123,16 @@ impl Writer {
         match is_whole {
             true => node.check_store()?,
             // The copies of an ended backup expire.
-            false => self.copies.clear(),
+            false => self.copies.continue_from(None),
         }
-        let partitions = match is_whole {
-            true => self.copy_all(node, &image).await?,
-            false => Vec::new(),
+        let (partitions, old) = match is_whole {
+            true => self.copies.take(node, &image).await?,
+            false => Default::default(),
         };
         let records = json!(saved_records(&image, is_whole));
         // Two checkpoints always stay, so it takes two to replace a backup.
         let ends_backup = !is_whole && self.newest.as_ref().is_some_and(|one| one.is_whole);
-        if ends_backup || !self.has(&records, &partitions) {
+        if ends_backup || !self.has(&records, &partitions, &old) {
             let mut checkpoint = Checkpoint {
                 format: FORMAT,
                 number: highest + 1,
@@ -151,16 +141,27 @@ impl Writer {
                 is_whole,
                 records,
                 partitions,
+                old: old.clone(),
             };
+            for topic in &old {
+                tracing::warn!(
+                    topic = topic.name,
+                    reason = topic.reason,
+                    "a checkpoint has only an old copy of a topic"
+                );
+            }
             node.tier.publish(&checkpoint).await.map_err(tier_error)?;
             if ends_backup {
                 checkpoint.number += 1;
                 node.tier.publish(&checkpoint).await.map_err(tier_error)?;
             }
             self.highest = Some(checkpoint.number);
+            self.copies.publish(&checkpoint);
             self.newest = Some(checkpoint);
         }
-        node.state.progress.lock().saved = self
+        let mut progress = node.state.progress.lock();
+        progress.old = old;
+        progress.saved = self
             .highest
             .filter(|_| is_whole)
             .map(|number| (number, time));
@@ -168,11 +169,13 @@ impl Writer {
     }
 
     /// Returns whether the checkpoint with the highest number has exactly this content.
-    fn has(&self, records: &Value, partitions: &[SavedPartition]) -> bool {
+    fn has(&self, records: &Value, partitions: &[SavedPartition], old: &[UnsavedTopic]) -> bool {
+        let names = |old: &[UnsavedTopic]| Vec::from_iter(old.iter().map(|one| one.name.clone()));
         self.newest.as_ref().is_some_and(|newest| {
             Some(newest.number) == self.highest
                 && newest.records == *records
                 && newest.partitions == partitions
+                && names(&newest.old) == names(old)
         })
     }
 
@@ -190,9 +193,10 @@ impl Writer {
                 .newest
                 .as_ref()
                 .filter(|one| node.tier.owns(one) && one.is_whole);
-            let copies = usable.iter().flat_map(|one| &one.partitions);
-            self.copies = copies.map(|one| (one.cut.partition, one.clone())).collect();
-            node.state.progress.lock().saved = usable.map(|one| (one.number, one.time));
+            self.copies.continue_from(usable);
+            let mut progress = node.state.progress.lock();
+            progress.old = usable.map(|one| one.old.clone()).unwrap_or_default();
+            progress.saved = usable.map(|one| (one.number, one.time));
         }
         let found = match &self.newest {
             None => Finding::Nothing,
@@ -211,40 +215,13 @@ impl Writer {
         Ok(self.highest.unwrap_or(0))
     }
 
-    async fn copy_all(
-        &mut self,
-        node: &Backup,
-        image: &Image,
-    ) -> Result<Vec<SavedPartition>, Error> {
-        let attempt = node.runtime.random.next_u64();
-        let mut cuts = node.cut(image, attempt).await?;
-        let ids: BTreeSet<TopicPartition> = cuts.iter().map(|cut| cut.partition).collect();
-        self.copies.retain(|id, _| ids.contains(id));
-        // Compacted topics come first, because the hold of their compaction has a time limit.
-        cuts.sort_by_key(|cut| {
-            image
-                .topic(cut.partition.topic)
-                .map(|topic| !topic.config.compact)
-        });
-        let mut running = Vec::new();
-        for cut in cuts {
-            let previous = self.copies.get(&cut.partition).cloned();
-            running.push(copy(node, attempt, cut, previous));
-        }
-        let mut results = futures::stream::iter(running).buffer_unordered(COPIES_MAX);
-        let mut outcome = Ok(());
-        while let Some((saved, copied)) = results.next().await {
-            self.copies
-                .extend(saved.map(|saved| (saved.cut.partition, saved)));
-            outcome = outcome.and(copied);
-        }
-        outcome.map(|()| self.copies.values().cloned().collect())
-    }
-
     async fn expire(&mut self, node: &Backup) {
+        if self.expiry.is_due() {
+            self.copies.forget_unpublished();
+        }
         match self.expiry.run(node, self.highest.unwrap_or(0)).await {
             Ok(damaged) if damaged.is_empty() => return,
-            Ok(damaged) => self.copies.retain(|id, _| !damaged.contains(id)),
+            Ok(damaged) => self.copies.discard(&damaged),
             Err(error) if error.kind == ErrorKind::Corrupt => self.highest = None,
             Err(error) => {
                 tracing::warn!(%error, "could not delete old checkpoints; retrying later");
@@ -273,78 +250,4 @@ fn check_not_restoring(image: &Image) -> Result<(), Error> {
         None => return Ok(()),
     };
     Err(Error::new(ErrorKind::Conflict, message))
-}
-
-/// Brings the copy of a partition to `cut`. Also after an error it returns the newest copy.
-async fn copy(
-    node: &Backup,
-    attempt: u64,
-    cut: Cut,
-    mut saved: Option<SavedPartition>,
-) -> (Option<SavedPartition>, Result<(), Error>) {
-    let steps = async {
-        while saved.as_ref().is_none_or(|saved| saved.cut != cut) {
-            let call = CopyPartition {
-                attempt,
-                cut: cut.clone(),
-                previous: saved.as_ref().map(|saved| saved.manifest.clone()),
-            };
-            let next = node.at_leader_with(node, cut.partition, &call).await?;
-            if saved.is_none() {
-                node.tier.check_shared(&next).await.map_err(tier_error)?;
-            }
-            saved = Some(next);
-        }
-        Ok::<(), Error>(())
-    };
-    let outcome = steps.await;
-    (saved, outcome)
-}
-
-/// Lets the leader that took a cut copy the records before it.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct CopyPartition {
-    attempt: u64,
-    cut: Cut,
-    previous: Option<Object>,
-}
-
-impl Call for CopyPartition {
-    const API: Api = Api::CopyPartition;
-    const TIMEOUT: Duration = STORE_TIMEOUT;
-    type Service = Backup;
-    type Answer = SavedPartition;
-
-    async fn run(&self, node: &Backup) -> Result<SavedPartition, Failure> {
-        let id = self.cut.partition;
-        let failed = |problem: &str| {
-            let name = node.name_of(id);
-            Failure::Failed(unavailable(format!("{name}: {problem}; the node retries")))
-        };
-        let handle = node.led(id)?;
-        tokio::select! {
-            biased;
-            committed = handle.committed(self.cut.end) => committed?,
-            () = node.runtime.clock.sleep(COMMIT_TIMEOUT) => return Err(failed("too few replicas are in sync")),
-        }
-        if handle.bounds().leader_epoch != self.cut.leader_epoch {
-            return Err(failed("its leader changed during the checkpoint"));
-        }
-        let source = PartitionSource::new(&node.quorum, &handle);
-        let saved = node
-            .tier
-            .back_up(&source, &self.cut, self.previous.as_ref())
-            .await;
-        if node.quorum.image().topic(id.topic).is_none() {
-            // The deletion of the topic may have missed the newest objects.
-            let deleted = node.tier.delete_topic(handle.topic(), id.topic).await;
-            deleted.map_err(tier_error)?;
-            return Err(failed("it was deleted during the checkpoint"));
-        }
-        let saved = saved.map_err(tier_error)?;
-        if handle.config().compact && !node.partitions.holds_compaction(self.attempt) {
-            return Err(failed("its compaction continued during the checkpoint"));
-        }
-        Ok(saved)
-    }
 }

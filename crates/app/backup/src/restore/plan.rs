@@ -1,17 +1,17 @@
 //! Reads and checks what a restore needs, without changing anything.
 
+use super::holds;
 use crate::Backup;
 use futures::{StreamExt, TryStreamExt};
-use millstream_metadata::configs::check_topic;
-use millstream_metadata::restore::{Begin, Restore};
+use millstream_metadata::restore::{Begin, Fork, Restore};
 use millstream_metadata::topics::{Create, Layout, Recover};
 use millstream_metadata::{AUTOMATIC, Command, Image, Record, Topic};
 use millstream_operations::{RestorePlan, RestoreRequest, RestoredTopic};
 use millstream_router::tier_error;
 use millstream_task::Error;
-use millstream_tier::{Checkpoint, Error as TierError, Manifest, TopicDescription};
-use millstream_types::internal_topics::{TRANSACTIONS_TOPIC, is_internal};
-use millstream_types::{ErrorKind, LeaderEpoch, PartitionIndex, TopicPartition};
+use millstream_tier::{Checkpoint, Error as TierError, Manifest, TopicDescription, UnsavedTopic};
+use millstream_types::internal_topics::TRANSACTIONS_TOPIC;
+use millstream_types::{ErrorKind, LeaderEpoch, PartitionIndex, TimestampMs, TopicPartition};
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -43,12 +43,33 @@ struct Source {
     image: Image,
     /// Next number of a checkpoint, if another cluster owns the prefix.
     takeover: Option<u64>,
+    /// Leader epochs in the newest checkpoint, which an older one must not use again.
+    epochs: BTreeMap<TopicPartition, LeaderEpoch>,
     warnings: Vec<String>,
 }
 
 impl Source {
     fn is_whole(&self) -> bool {
         self.checkpoint.as_ref().is_some_and(|one| one.is_whole)
+    }
+
+    /// Keeps the deployments paused whose topics are old or left out.
+    fn hold_deployments(&mut self, without: &[String]) {
+        let old = self.checkpoint.iter().flat_map(|one| &one.old);
+        let old = old.map(|topic| &topic.name).chain(without);
+        let old: Vec<&str> = old.map(String::as_str).collect();
+        self.warnings.extend(holds::hold(&mut self.records, &old));
+    }
+
+    /// Returns the kind and name of each deployment that was running and is not held.
+    fn running_deployments(&self) -> Vec<String> {
+        let running = self.records.iter().filter_map(|record| match record {
+            Record::Deployment(one) if one.value.to_value()["state"] == "running" => {
+                Some(format!("{} {}", one.kind, one.name))
+            }
+            _ => None,
+        });
+        running.collect()
     }
 
     /// Removes the topics that the request leaves out or that an earlier restore has brought back.
@@ -114,7 +135,7 @@ impl Backup {
         let interrupted = image.restore().filter(|_| !pending.is_empty());
         check_mode(&image, interrupted, request)?;
         let number = interrupted.map_or(request.checkpoint, |restore| restore.checkpoint);
-        let source = self.source(&image, number).await?;
+        let mut source = self.source(&image, number).await?;
         let restore = interrupted.unwrap_or(Restore {
             checkpoint: source.checkpoint.as_ref().map(|one| one.number),
             is_whole: source.is_whole() && request.topics.is_empty(),
@@ -137,6 +158,13 @@ impl Backup {
         }
         let reads = futures::stream::iter(reads).buffered(PARALLEL);
         let mut topics: Vec<PlannedTopic> = reads.try_collect().await?;
+        if restore.is_whole {
+            source.hold_deployments(&request.without);
+        }
+        for topic in &topics {
+            let fork = fork(&source.image, topic, self.runtime.clock.now());
+            source.records.push(fork);
+        }
         let summary = self.summary(&source, &topics, restore);
         topics.sort_by_key(|topic| topic.row.download_bytes);
         // The backup of the other topics must outlast the restore of some.
@@ -168,21 +196,29 @@ impl Backup {
     }
 
     async fn source(&self, own: &Image, number: Option<u64>) -> Result<Source, Error> {
-        let newest = self.tier.newest_checkpoint().await.map_err(tier_error)?;
+        let tier = &self.tier;
+        tier.await_store().await.map_err(tier_error)?;
+        let newest = tier.patiently(|| tier.newest_checkpoint()).await;
+        let newest = newest.map_err(tier_error)?;
+        let cuts = newest.checkpoint.iter().flat_map(|one| &one.partitions);
+        let epochs = cuts.map(|saved| (saved.cut.partition, saved.cut.leader_epoch));
+        let epochs = epochs.collect();
         let is_foreign = newest
             .checkpoint
             .as_ref()
             .is_some_and(|one| !self.tier.owns(one));
         let mut checkpoint = newest.checkpoint;
         if let Some(number) = number {
-            let numbers = self.tier.checkpoint_numbers().await.map_err(tier_error)?;
+            let numbers = tier.patiently(|| tier.checkpoint_numbers()).await;
+            let numbers = numbers.map_err(tier_error)?;
             if !numbers.contains(&number) {
                 let url = self.tier.checkpoints_url();
                 let message =
                     format!("{url} has no checkpoint {number}; expected one of {numbers:?}");
                 return Err(Error::new(ErrorKind::NotFound, message));
             }
-            checkpoint = Some(self.tier.checkpoint(number).await.map_err(tier_error)?);
+            let chosen = tier.patiently(|| tier.checkpoint(number)).await;
+            checkpoint = Some(chosen.map_err(tier_error)?);
         }
         let records = checkpoint
             .as_ref()
@@ -204,6 +240,7 @@ impl Backup {
             records,
             image,
             takeover: is_foreign.then_some(newest.highest + 1),
+            epochs,
             warnings: skipped
                 .map(|error| format!("an older checkpoint is used: {error}"))
                 .collect(),
@@ -216,32 +253,54 @@ impl Backup {
         source: &Source,
         names: &[String],
     ) -> Result<Vec<TopicDescription>, Error> {
-        let deleted = self.tier.deleted_topics().await.map_err(tier_error)?;
+        let tier = &self.tier;
+        let deleted = tier.patiently(|| tier.deleted_topics()).await;
+        let deleted = deleted.map_err(tier_error)?;
         let mut wanted: BTreeSet<String> = names.iter().cloned().collect();
         if names.is_empty() && source.is_whole() {
             wanted.extend(source.image.topics().map(|topic| topic.name.to_string()));
             wanted.remove(TRANSACTIONS_TOPIC);
         } else if names.is_empty() {
-            wanted.extend(self.tier.topics().await.map_err(tier_error)?);
+            wanted.extend(tier.patiently(|| tier.topics()).await.map_err(tier_error)?);
         }
         let mut found = Vec::new();
         for name in wanted {
-            let topic = match source.image.topic_named(&name) {
-                Some(topic) => describe(topic),
-                None => match self.tier.stored_topic(&name).await {
-                    Err(TierError::UnknownTopic { .. }) if names.is_empty() => continue,
-                    topic => topic.map_err(tier_error)?,
-                },
+            // A later deletion does not change a checkpoint.
+            if let Some(topic) = source.image.topic_named(&name) {
+                found.push(describe(topic));
+                continue;
+            }
+            let error = match tier.patiently(|| tier.stored_topic(&name)).await {
+                Ok(topic) if !deleted.contains_key(&topic.id) => {
+                    found.push(topic);
+                    continue;
+                }
+                Ok(_) => {
+                    let message = format!("topic {name:?} was deleted, and no checkpoint has it");
+                    Error::new(ErrorKind::NotFound, message)
+                }
+                Err(error @ TierError::UnknownTopic { .. }) => tier_error(error),
+                Err(error) => return Err(tier_error(error)),
             };
-            if !deleted.contains_key(&topic.id) {
-                found.push(topic);
-            } else if !names.is_empty() {
-                let message =
-                    format!("topic {name:?} was deleted, which also deletes it in the bucket");
-                return Err(Error::new(ErrorKind::NotFound, message));
+            if !names.is_empty() {
+                return Err(self.find_elsewhere(&name).await.unwrap_or(error));
             }
         }
         Ok(found)
+    }
+
+    /// Returns an error that names the newest checkpoint with records of a topic, if there is one.
+    async fn find_elsewhere(&self, name: &str) -> Option<Error> {
+        for number in self.tier.checkpoint_numbers().await.ok()?.into_iter().rev() {
+            let checkpoint = self.tier.checkpoint(number).await;
+            if checkpoint.is_ok_and(|one| one.partitions.iter().any(|saved| saved.topic == name)) {
+                let message = format!(
+                    "topic {name:?} is not in this checkpoint; the newest one that has it is restored by `millstream tier restore --checkpoint {number} {name}`"
+                );
+                return Some(Error::new(ErrorKind::NotFound, message));
+            }
+        }
+        None
     }
 
     async fn plan_topic(
@@ -249,21 +308,28 @@ impl Backup {
         source: &Source,
         topic: TopicDescription,
     ) -> Result<PlannedTopic, Error> {
+        let tier = &self.tier;
+        let name = topic.name.as_str();
         let saved = source.image.topic(topic.id);
         let checkpoint = saved.and(source.checkpoint.as_ref());
         let mut reads = Vec::new();
         for index in 0..topic.partitions {
             let id = TopicPartition::new(topic.id, PartitionIndex(index));
-            reads.push(self.tier.restorable(&topic.name, id, checkpoint));
+            reads.push(tier.patiently(move || tier.restorable(name, id, checkpoint)));
         }
         let reads = futures::stream::iter(reads).buffered(PARALLEL);
         let manifests: Result<Vec<Manifest>, TierError> = reads.try_collect().await;
-        let manifests = manifests.map_err(|error| unusable(&topic.name, error))?;
+        let mut manifests = manifests.map_err(|error| unusable(name, error))?;
         let bytes: u64 = manifests.iter().map(Manifest::bytes).sum();
-        let (configs, stays_remote) = options(&source.image, &topic, bytes);
+        let (configs, stays_remote) = options(&source.image, &topic);
         let mut warnings = Vec::new();
+        for manifest in &mut manifests {
+            if let Some(epoch) = source.epochs.get(&manifest.id()) {
+                manifest.leader_epoch = manifest.leader_epoch.max(*epoch);
+            }
+        }
         for manifest in &manifests {
-            match self.tier.check_objects(manifest).await {
+            match tier.patiently(|| tier.check_objects(manifest)).await {
                 Err(error) if stays_remote && error.kind() == ErrorKind::Corrupt => {
                     warnings.push(format!(
                         "some records of {} will be unreadable: {error}",
@@ -312,10 +378,14 @@ impl Backup {
             .keys()
             .map(|(user, _)| user)
             .collect();
-        let deployments = source.image.deployments().iter();
-        let running =
-            deployments.filter(|(_, one)| restore.is_whole && one.value["state"] == "running");
-        let mut warnings = source.warnings.clone();
+        let mut warnings = Vec::new();
+        if let Some(checkpoint) = whole {
+            let old = checkpoint.old.iter().filter(|old| {
+                restore.is_whole || topics.iter().any(|topic| topic.row.topic == old.name)
+            });
+            warnings.extend(old.map(|old| old_warning(old, checkpoint.time)));
+        }
+        warnings.extend(source.warnings.clone());
         warnings.extend(topics.iter().flat_map(|topic| topic.warnings.clone()));
         RestorePlan {
             checkpoint: restore.checkpoint,
@@ -324,9 +394,10 @@ impl Backup {
             topics: topics.iter().map(|topic| topic.row.clone()).collect(),
             subjects: source.image.subjects().len(),
             users: if restore.is_whole { users.len() } else { 0 },
-            paused: running
-                .map(|(key, _)| format!("{} {}", key.kind, key.name))
-                .collect(),
+            paused: match restore.is_whole {
+                true => source.running_deployments(),
+                false => Vec::new(),
+            },
             warnings,
         }
     }
@@ -355,23 +426,40 @@ fn check_mode(
 }
 
 /// Returns the options of a restored topic, and whether its records stay in the store. They do if
-/// the topic can have remote storage.
-fn options(
-    image: &Image,
-    topic: &TopicDescription,
-    bytes: u64,
-) -> (BTreeMap<String, String>, bool) {
-    let mut remote = topic.configs.clone();
-    remote.insert("remote.storage.enable".to_owned(), "true".to_owned());
-    let was_remote = image
-        .topic(topic.id)
-        .is_none_or(|saved| saved.config.remote_storage_enable);
-    if was_remote || (bytes > 0 && !is_internal(&topic.name) && check_topic(image, &remote).is_ok())
-    {
-        (remote, true)
-    } else {
-        (topic.configs.clone(), false)
+/// it has remote storage.
+fn options(image: &Image, topic: &TopicDescription) -> (BTreeMap<String, String>, bool) {
+    let mut configs = topic.configs.clone();
+    let saved = image.topic(topic.id);
+    let is_remote = saved.is_none_or(|saved| saved.config.remote_storage_enable);
+    if is_remote {
+        configs.insert("remote.storage.enable".to_owned(), "true".to_owned());
     }
+    (configs, is_remote)
+}
+
+/// Returns the record of this restore of a topic. Its time is after that of all earlier ones.
+fn fork(image: &Image, topic: &PlannedTopic, now: TimestampMs) -> Record {
+    let saved = image.topic(topic.create.id);
+    let last = saved.and_then(|saved| saved.forks.last());
+    let fork = Fork {
+        time: last.map_or(now, |last| now.max(TimestampMs(last.time.0 + 1))),
+        ends: topic.manifests.iter().map(|one| one.vacant_to).collect(),
+    };
+    Record::Fork {
+        topic: topic.create.id,
+        fork,
+    }
+}
+
+fn old_warning(topic: &UnsavedTopic, checkpoint: TimestampMs) -> String {
+    let age = match topic.time {
+        Some(time) => format!("{} seconds older than", (checkpoint.0 - time.0) / 1000),
+        None => "missing in".to_owned(),
+    };
+    format!(
+        "partitions of {} are {age} the checkpoint ({}); they may lack parts of transactions, and groups that read them need `millstream group reset`",
+        topic.name, topic.reason
+    )
 }
 
 fn describe(topic: &Topic) -> TopicDescription {

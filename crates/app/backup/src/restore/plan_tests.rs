@@ -2,7 +2,7 @@
 
 use super::*;
 use millstream_tier::FORMAT;
-use millstream_types::{BucketOwner, TimestampMs, TopicId};
+use millstream_types::{BucketOwner, TopicId};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
@@ -39,10 +39,12 @@ fn foreign() -> Source {
             is_whole: true,
             records: json!([]),
             partitions: Vec::new(),
+            old: Vec::new(),
         }),
         records: Vec::new(),
         image: Image::default(),
         takeover: Some(8),
+        epochs: BTreeMap::new(),
         warnings: Vec::new(),
     }
 }
@@ -120,7 +122,7 @@ fn an_empty_prefix_is_refused() {
 
 #[test]
 fn a_topic_that_only_the_bucket_knows_stays_there() {
-    let (configs, stays_remote) = options(&Image::default(), &topic("a"), 0);
+    let (configs, stays_remote) = options(&Image::default(), &topic("a"));
     assert!(stays_remote);
     assert_eq!(configs["remote.storage.enable"], "true");
 }

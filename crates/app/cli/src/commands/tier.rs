@@ -15,7 +15,8 @@ const OFFLOAD_EXAMPLES: &str = r"Example:
 const RESTORE_EXAMPLES: &str = r"Examples:
   millstream tier restore --rehearsal
   millstream tier restore --yes
-  millstream tier restore orders payments";
+  millstream tier restore orders payments
+  millstream tier restore --checkpoint 41 orders";
 
 /// Cold storage and backup: status, offload, backup, restore.
 #[derive(Args)]
@@ -122,7 +123,14 @@ pub async fn run(command: Tier) -> Result<(), Error> {
 async fn post(client: &Client, output: Format, command: &str) -> Result<(), Error> {
     let path = format!("/v1/tier/{command}");
     let status = client.call(Method::POST, &path, &json!({})).await?;
-    print_result(output, &describe_backup(&status), &status)
+    print_result(output, &describe_backup(&status), &status)?;
+    match rows(status["old"].clone()).len() {
+        old if old > 0 && command == "backup" => Err(Error::Node(format!(
+            "the checkpoint has everything except {}; remove the cause or delete the topic, and run this command again",
+            counted(old, "old topic")
+        ))),
+        _ => Ok(()),
+    }
 }
 
 fn describe_backup(status: &Value) -> String {
@@ -135,7 +143,7 @@ fn describe_backup(status: &Value) -> String {
     if status["rehearsal"] == true {
         return "backup: none; this cluster is a rehearsal, which only reads the bucket".to_owned();
     }
-    let state = match status["age_seconds"].as_u64() {
+    let mut state = match status["age_seconds"].as_u64() {
         Some(age) => format!(
             "checkpoint {}; a restore would lose the changes of the last {}",
             status["checkpoint"],
@@ -144,6 +152,12 @@ fn describe_backup(status: &Value) -> String {
         None if status["enabled"] == true => "no checkpoint of this cluster is known".to_owned(),
         None => "off; a restore would bring back only offloaded segments and schemas".to_owned(),
     };
+    for old in rows(status["old"].clone()) {
+        let age = old["age_seconds"].as_u64().map(duration);
+        let age = age.map_or("never saved".to_owned(), |age| format!("saved {age} ago"));
+        let reason = old["reason"].as_str().unwrap_or_default();
+        state = format!("{state}\ntopic {} is old ({age}): {reason}", old["topic"]);
+    }
     match status["error"].as_str() {
         Some(error) => format!("backup: {state}\ncheckpoints fail: {error}"),
         None => format!("backup: {state}"),

@@ -4,6 +4,7 @@ use crate::faulty::Fault;
 use crate::harness::{Harness, TOPIC, id, read_all};
 use millstream_tier::{Checkpoint, Cut, Error, FORMAT, SavedPartition};
 use millstream_types::{BucketOwner, LeaderEpoch, Offset, TimestampMs};
+use std::time::Duration;
 
 fn cut(harness: &Harness) -> Cut {
     Cut {
@@ -36,6 +37,7 @@ async fn restored(harness: &Harness, saved: SavedPartition) -> Vec<u8> {
         is_whole: true,
         records: serde_json::Value::Null,
         partitions: vec![saved],
+        old: Vec::new(),
     };
     let tier = harness.new_tier("restored");
     let manifest = tier
@@ -102,4 +104,40 @@ async fn the_search_for_garbage_finds_a_missing_object() {
         .unwrap();
     let found = harness.tier.garbage(TOPIC, id(), &[saved.manifest]).await;
     assert!(matches!(found, Err(Error::Missing { .. })));
+}
+
+#[tokio::test]
+async fn offloaded_segments_outlast_their_deletion_until_the_copy_expires() {
+    for disables in [false, true] {
+        let harness = Harness::new(&[]).await;
+        harness.segments(2, 10).await;
+        harness.append(1, 0).await;
+        let expected = harness.local().await;
+        harness.offload().await;
+        harness.tier.drop_local(&harness.source).await.unwrap();
+        let before = back_up(&harness, cut(&harness), None).await;
+
+        harness.source.log.delete_before(Offset(60)).await.unwrap();
+        if disables {
+            let deleted = harness.tier.delete_partition(TOPIC, id(), true);
+            deleted.await.unwrap();
+        } else {
+            harness.tier.maintain(&harness.source).await.unwrap();
+        }
+        let swept = harness.tier.sweep(&harness.source, Duration::ZERO);
+        swept.await.unwrap();
+        let after = back_up(&harness, cut(&harness), Some(&before)).await;
+        let kept = [before.manifest.clone(), after.manifest.clone()];
+        let garbage = harness.tier.garbage(TOPIC, id(), &kept).await.unwrap();
+        harness.tier.delete_garbage(garbage).await.unwrap();
+        assert!(restored(&harness, before).await == expected);
+
+        // Without the manifest of the restore, only the older copy needs the segments.
+        let deleted = harness.tier.delete_partition(TOPIC, id(), true);
+        deleted.await.unwrap();
+        assert!(!harness.objects("/segments/").await.is_empty());
+        let garbage = harness.tier.garbage(TOPIC, id(), &kept[1..]).await.unwrap();
+        harness.tier.delete_garbage(garbage).await.unwrap();
+        assert!(harness.objects("/segments/").await.is_empty());
+    }
 }

@@ -1,10 +1,10 @@
 //! DescribeTransactions and ListTransactions.
 
-use super::Shard;
+use super::{Shard, Step};
 use crate::Error;
 use crate::request::ListFilter;
 use crate::state::TransactionState;
-use crate::transaction::Transaction;
+use crate::transaction::{Partition, Transaction};
 use millstream_types::TimestampMs;
 use std::sync::Arc;
 
@@ -32,14 +32,18 @@ impl Shard {
     }
 
     /// Returns whether a commit is being stored, or some of its partitions may lack their marker.
+    /// The markers of partitions that are `ignored` do not count.
     #[must_use]
-    pub fn is_committing(&self) -> bool {
-        let stored = self.entries.values().map(|entry| &entry.transaction);
+    pub fn is_committing(&self, ignored: impl Fn(&Partition) -> bool) -> bool {
+        let stored = self.entries.values().filter(
+            |entry| !matches!(&entry.step, Step::WritingMarkers(left) if left.iter().all(&ignored)),
+        );
         let pending = self
             .pending_writes
             .iter()
             .filter_map(|write| write.next.as_ref());
         stored
+            .map(|entry| &entry.transaction)
             .chain(pending)
             .any(|transaction| transaction.state == TransactionState::PrepareCommit)
     }

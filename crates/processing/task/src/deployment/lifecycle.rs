@@ -87,7 +87,7 @@ pub(crate) fn with_state(current: &Deployment, state: DeploymentState) -> Option
 /// Returns the deployment with an author whose rights were just checked. That ends a pause for the
 /// rights of the previous author, but not one that a user has requested.
 pub(crate) fn with_author(mut deployment: Deployment, author: Option<Author>) -> Deployment {
-    if deployment.pause_reason.take().is_some() {
+    if deployment.pause_reason.take().is_some() && deployment.restore_hold.is_none() {
         deployment.state = DeploymentState::Running;
     }
     Deployment {
@@ -100,6 +100,7 @@ pub(crate) fn with_author(mut deployment: Deployment, author: Option<Author>) ->
 pub(crate) fn restart(current: &Deployment) -> Deployment {
     Deployment {
         failure: None,
+        restore_hold: None,
         restarts: current.restarts.wrapping_add(1),
         ..current.clone()
     }

@@ -72,15 +72,21 @@ impl Inner {
         let board = entry.board();
         let status = board.status();
         let shown = status.error.map(|error| error.message);
+        let reasons = [
+            (ErrorKind::Unauthorized, &deployment.pause_reason),
+            (ErrorKind::Conflict, &deployment.restore_hold),
+        ];
+        let error = reasons
+            .into_iter()
+            .find_map(|(kind, reason)| Some(Error::new(kind, reason.clone()?)));
         if status.state == State::Paused
             && status.generation == deployment.generation
-            && shown == deployment.pause_reason
+            && shown.as_ref() == error.as_ref().map(|error| &error.message)
         {
             return;
         }
         board.pause(deployment.generation);
-        if let Some(reason) = &deployment.pause_reason {
-            let error = Error::new(ErrorKind::Unauthorized, reason.clone());
+        if let Some(error) = error {
             board.error(State::Paused, &error, self.context.runtime.clock.now());
         }
     }

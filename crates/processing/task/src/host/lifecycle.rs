@@ -127,8 +127,12 @@ impl Host {
     /// Starts the deployment's tasks after a pause or a failure.
     ///
     /// # Errors
-    /// `NotFound`, `Conflict` if the author lacks the rights, or an error of the store.
+    /// `NotFound`, `Conflict` if the author lacks the rights or a restore holds it, or an error of
+    /// the store.
     pub async fn resume(&self, key: &DeploymentKey) -> Result<Deployment, Error> {
+        if let Some(reason) = self.existing(key)?.restore_hold {
+            return Err(Error::new(ErrorKind::Conflict, reason));
+        }
         self.inner.require_author(&self.existing(key)?)?;
         let failed = self
             .cluster_status_of(key)

@@ -10,7 +10,8 @@ use serde_json::{Value, json};
 
 #[derive(Args)]
 pub struct Restore {
-    /// Only these topics, and the schemas. The default is everything in the bucket.
+    /// Only these topics, and the schemas. The default is everything in the bucket. This also
+    /// undoes a `topic delete`.
     topics: Vec<String>,
     /// Never write to the bucket, so that its cluster can keep running. The nodes stay a rehearsal.
     #[arg(long)]
@@ -44,7 +45,13 @@ pub async fn run(client: &Client, output: Format, options: Restore) -> Result<()
     for warning in texts(&plan["warnings"]) {
         eprintln!("warning: {warning}");
     }
-    if !options.yes && !options.rehearsal {
+    let asks = !options.yes && !options.rehearsal;
+    if asks && !options.topics.is_empty() {
+        confirm(
+            "No other cluster may use these topics any more. Restore?",
+            "restore these topics, or --rehearsal to only read the bucket",
+        )?;
+    } else if asks {
         confirm(
             "This cluster takes over the bucket, so the old one must not run any more. Restore?",
             "restore this and take over the bucket, or --rehearsal to only read it",
@@ -55,7 +62,7 @@ pub async fn run(client: &Client, output: Format, options: Restore) -> Result<()
     let paused = texts(&plan["paused"]);
     if !paused.is_empty() {
         sentence = format!(
-            "{sentence}; paused until you resume them: {}",
+            "{sentence}; paused until you resume them: {}\nfirst reset sources of databases, and sinks that keep a table up to date: see docs/guides/disaster-recovery.md",
             paused.join(", ")
         );
     }
