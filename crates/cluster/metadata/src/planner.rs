@@ -55,6 +55,8 @@ pub(crate) struct Assignment {
     pub topic: usize,
     /// The preferred leader is first.
     pub replicas: Vec<usize>,
+    /// Nodes whose replica has been offline for so long that it counts as lost.
+    pub lost: Vec<usize>,
     /// Number of replicas, if there are enough nodes.
     pub factor: usize,
     pub bytes: u64,
@@ -127,13 +129,14 @@ impl Layout {
         assignment.mobility == Mobility::Free
             && self.nodes[to].state == State::Up
             && !assignment.replicas.contains(&to)
+            && !assignment.lost.contains(&to)
             && self.has_room(partition, to)
             && (!self.shares_rack(partition, to, Some(from))
                 || self.shares_rack(partition, from, Some(from)))
     }
 }
 
-/// Removes surplus replicas, replaces those of lost and leaving nodes, and adds missing ones.
+/// Removes surplus replicas, replaces lost ones and those of leaving nodes, and adds missing ones.
 fn repair(spread: &mut Spread<'_>, partition: usize) {
     let assignment = spread.layout.partitions[partition].clone();
     if assignment.mobility == Mobility::Frozen {
@@ -144,7 +147,7 @@ fn repair(spread: &mut Spread<'_>, partition: usize) {
         let replicas = layout.partitions[partition].replicas.iter().copied();
         let surplus = replicas.max_by_key(|one| {
             (
-                layout.nodes[*one].state != State::Up,
+                layout.nodes[*one].state != State::Up || assignment.lost.contains(one),
                 layout.shares_rack(partition, *one, Some(*one)),
                 spread.load(Some(assignment.topic), *one),
             )
@@ -153,7 +156,7 @@ fn repair(spread: &mut Spread<'_>, partition: usize) {
     }
     for from in spread.layout.partitions[partition].replicas.clone() {
         let state = spread.layout.nodes[from].state;
-        if matches!(state, State::Up | State::Away) {
+        if matches!(state, State::Up | State::Away) && !assignment.lost.contains(&from) {
             continue;
         }
         let to = spread.best_target(partition, Some(from), |_| true);

@@ -1,9 +1,11 @@
-//! Outages of the nodes as one controller has seen them. A new controller counts from zero.
+//! Outages of nodes and replicas as one controller has seen them. A new controller counts from
+//! zero.
 
+use super::plan::partitions;
 use crate::Image;
 use crate::planner::State;
-use millstream_types::BrokerId;
-use std::collections::BTreeMap;
+use millstream_types::{BrokerId, TopicPartition};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Number of recent outages from which a node counts as flapping.
@@ -56,5 +58,37 @@ impl Outages {
         nodes.find_map(|(node, history)| {
             (history.returns.len() >= FLAPPING_OUTAGES).then_some(*node)
         })
+    }
+}
+
+/// Replicas on running nodes that spare nodes take, like those of a lost node.
+pub(super) type LostReplicas = BTreeSet<(TopicPartition, BrokerId)>;
+
+/// Time since which each replica is offline.
+#[derive(Debug, Default)]
+pub(super) struct ReplicaOutages(BTreeMap<(TopicPartition, BrokerId), Duration>);
+
+impl ReplicaOutages {
+    /// Returns the replicas that have been offline for `timeout`. A partition whose leader is
+    /// offline too has no replica from which a new one is sure to get all records.
+    pub(super) fn observe(
+        &mut self,
+        image: &Image,
+        now: Duration,
+        timeout: Duration,
+    ) -> LostReplicas {
+        let earlier = std::mem::take(&mut self.0);
+        let mut lost = LostReplicas::new();
+        for (id, _, current) in partitions(image) {
+            for node in &current.offline {
+                let replica = (id, *node);
+                let since = earlier.get(&replica).copied().unwrap_or(now);
+                self.0.insert(replica, since);
+                if now - since >= timeout && !current.offline.contains(&current.leader) {
+                    lost.insert(replica);
+                }
+            }
+        }
+        lost
     }
 }

@@ -1,5 +1,6 @@
 //! Translates between the metadata and the planner.
 
+use super::outages::LostReplicas;
 use crate::planner::{self, Assignment, Goal, Layout, Mobility, Node, State};
 use crate::reassignment::{self, Origin, Reassignment, wanted_factor};
 use crate::replication::REPLICAS;
@@ -44,6 +45,7 @@ impl PlannedMove {
 #[derive(Debug)]
 pub struct PlanRequest {
     pub(super) states: BTreeMap<BrokerId, State>,
+    pub(super) lost: LostReplicas,
     pub(super) goal: Goal,
 }
 
@@ -84,7 +86,11 @@ impl PlanRequest {
                 to,
                 replaces: None,
             };
-            if needs_repair(image, &self.states, topic, current) {
+            if needs_repair(
+                image,
+                (&self.states, &self.lost),
+                (partition, topic, current),
+            ) {
                 repairs.push(one);
             } else if !current.offline.iter().any(|node| one.to.contains(node)) {
                 others.push(one);
@@ -136,6 +142,9 @@ impl PlanRequest {
                     .iter()
                     .filter_map(|one| ids.binary_search(one).ok())
                     .collect(),
+                lost: (0..ids.len())
+                    .filter(|node| self.lost.contains(&(id, ids[*node])))
+                    .collect(),
                 factor: factor(image, topic, current),
                 bytes: sizes.get(&id).copied().unwrap_or(0),
                 mobility: mobility(topic, current),
@@ -158,7 +167,10 @@ pub fn start_moves(image: &Image, moves: &[PlannedMove]) -> Decision<()> {
         let may_move = match mobility(topic, current) {
             _ if one.replaces.is_some() => one.replaces == current.reassignment,
             Mobility::Frozen => false,
-            Mobility::RepairOnly => one.from.iter().any(|node| !image.takes_work(*node)),
+            Mobility::RepairOnly => one
+                .from
+                .iter()
+                .any(|node| !image.takes_work(*node) || current.offline.contains(node)),
             Mobility::Free => true,
         };
         if !may_move || current.replicas != one.from {
@@ -212,15 +224,17 @@ fn reachable_target(
     Some(target)
 }
 
-/// Returns whether a partition that is not moving has the wrong number of replicas, or one on a
-/// node that is lost or leaves.
+/// Returns whether a partition that is not moving has the wrong number of replicas, one that is
+/// lost, or one on a node that is lost or leaves.
 pub(super) fn needs_repair(
     image: &Image,
-    states: &BTreeMap<BrokerId, State>,
-    topic: &Topic,
-    current: &Partition,
+    (states, lost): (&BTreeMap<BrokerId, State>, &LostReplicas),
+    (id, topic, current): (TopicPartition, &Topic, &Partition),
 ) -> bool {
-    let goes = |node: &BrokerId| matches!(states.get(node), Some(State::Lost | State::Leaving));
+    let goes = |node: &BrokerId| {
+        matches!(states.get(node), Some(State::Lost | State::Leaving))
+            || lost.contains(&(id, *node))
+    };
     let wanted = factor(image, topic, current);
     let possible = states
         .keys()

@@ -1,6 +1,6 @@
 //! Decides when the controller plans, and starts the moves of a plan a few at a time.
 
-use super::outages::Outages;
+use super::outages::{LostReplicas, Outages, ReplicaOutages};
 use super::plan::{Plan, PlanRequest, PlannedMove, needs_repair, partitions, redirections};
 use super::{ENABLE, is_paused, option};
 use crate::planner::{Goal, State};
@@ -22,7 +22,9 @@ const INCOMING_BYTES_MAX: u64 = 1 << 30;
 #[derive(Debug, Default)]
 pub struct Schedule {
     outages: Outages,
+    replica_outages: ReplicaOutages,
     states: BTreeMap<BrokerId, State>,
+    lost: LostReplicas,
     queued: Vec<PlannedMove>,
     running: Vec<PlannedMove>,
     next_balance: Duration,
@@ -37,13 +39,15 @@ impl Schedule {
         let timeout = option(image, "cluster.balancer.node.timeout.ms").parse();
         let timeout = Duration::from_millis(timeout.unwrap_or(u64::MAX));
         let states = self.outages.observe(image, now, timeout);
+        let lost = self.replica_outages.observe(image, now, timeout);
         let halt = halt_reason(image);
-        if states != self.states || halt.is_some() {
+        if states != self.states || !lost.is_subset(&self.lost) || halt.is_some() {
             self.states = states;
             self.queued.clear();
             self.next_balance = now;
             self.next_repair = now;
         }
+        self.lost = lost;
         let queued = self.queued.len();
         let backlog =
             (queued > 0).then(|| format!("{queued} planned moves wait for the running ones"));
@@ -52,7 +56,7 @@ impl Schedule {
             return None;
         }
         let damaged = partitions(image)
-            .filter(|(_, topic, current)| needs_repair(image, &self.states, topic, current))
+            .filter(|one| needs_repair(image, (&self.states, &self.lost), *one))
             .count();
         let wait = self.wait_reason(image, timeout);
         let is_balance_due = wait.is_none() && now >= self.next_balance;
@@ -65,6 +69,7 @@ impl Schedule {
         });
         (is_balance_due || damaged > 0 && now >= self.next_repair).then(|| PlanRequest {
             states: self.states.clone(),
+            lost: self.lost.clone(),
             goal,
         })
     }

@@ -97,6 +97,7 @@ impl<'a> Spread<'a> {
         let spare = layout.running().filter(|to| {
             is_allowed(*to)
                 && !assignment.replicas.contains(to)
+                && !assignment.lost.contains(to)
                 && layout.nodes[*to].fits(assignment.bytes, REPAIR_DISK_PERCENT)
         });
         spare.min_by_key(|to| {

@@ -37,6 +37,7 @@ fn add(layout: &mut Layout, topic: usize, replicas: Vec<usize>, bytes: u64) {
     }
     layout.partitions.push(Assignment {
         topic,
+        lost: Vec::new(),
         factor: replicas.len(),
         replicas,
         bytes,

@@ -234,6 +234,32 @@ fn a_flapping_node_moves_no_replica_until_it_stays_down() {
 }
 
 #[test]
+fn a_replica_that_stays_offline_is_rebuilt_on_a_spare_node() {
+    for layout in [automatic(1), assigned(&[&[1, 2, 3]])] {
+        let mut image = cluster(4);
+        topic(&mut image, layout, &[]);
+        let schedule = &mut Schedule::default();
+        let before = state(&image).replicas.clone();
+        let failed = before[0];
+        // A disk that returns in between is not given up.
+        for (minute, health) in [
+            (0, ReplicaHealth::Failed),
+            (10, ReplicaHealth::Online),
+            (11, ReplicaHealth::Failed),
+            (25, ReplicaHealth::Failed),
+        ] {
+            super::offline_replicas::report_disk(&mut image, failed.0, health);
+            let round = balancer_round(&image, schedule, minute, Goal::Leaders);
+            assert_eq!(round.records, [], "minute {minute}");
+        }
+        balance_at(&mut image, schedule, 26);
+        let after = state(&image);
+        assert!(image.is_alive(failed) && !after.replicas.contains(&failed));
+        assert_eq!((after.replicas.len(), after.isr.len()), (3, 3));
+    }
+}
+
+#[test]
 fn a_fixed_factor_returns_after_a_node_was_removed_and_another_added() {
     let mut image = cluster(3);
     topic(
