@@ -14,6 +14,7 @@ mod error;
 mod fencing;
 mod figures;
 mod groups;
+mod healing;
 mod moves;
 mod offsets;
 mod producer;

@@ -4,6 +4,7 @@ use crate::appends::{Append, Empty};
 use crate::disks::ReportDisks;
 use crate::figures::{Followers, Measure, Traffic};
 use crate::groups::{DeleteGroup, DescribeGroup, ListGroups};
+use crate::healing::ReadIntact;
 use crate::moves::CatchUp;
 use crate::offsets::{Commit, Committed, DeleteOffsets};
 use crate::reads::{GetBounds, GetCompaction, OffsetForTime, OffsetsAfter, Read};
@@ -26,6 +27,7 @@ impl Router {
     pub fn serve(&self, handlers: &Handlers) {
         let node = &Arc::new(self.clone());
         handlers.add::<Read>(node);
+        handlers.add::<ReadIntact>(node);
         handlers.add::<GetBounds>(node);
         handlers.add::<GetCompaction>(node);
         handlers.add::<OffsetForTime>(node);

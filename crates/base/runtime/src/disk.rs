@@ -155,7 +155,7 @@ pub trait DiskFile: Send + Sync + 'static {
     /// page cache is read by the disk pool.
     async fn read_at(&self, position: u64, len: usize) -> io::Result<Bytes>;
 
-    /// Overwrites existing bytes, such as a checkpoint within an index. Not for logs.
+    /// Overwrites existing bytes, such as a checkpoint within an index or a damaged batch.
     async fn write_at(&self, position: u64, content: Bytes) -> io::Result<()>;
 
     /// Syncs the file content (fdatasync) on the disk pool or by [`Disk::with_inline_sync`].

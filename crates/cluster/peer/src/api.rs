@@ -84,6 +84,8 @@ table! {
     ReportDisks = 122 on Control,
     Offload = 123 on Control,
     AcceptLoss = 124 on Control,
+    ReadIntact = 140 on Reads,
+    ListProblems = 141 on Control,
 
     // Backup and restore.
     Pause = 200 on Control,

@@ -156,7 +156,7 @@ impl From<millstream_partition::Error> for Failure {
     fn from(error: millstream_partition::Error) -> Self {
         use millstream_partition::Error as E;
         let code = match &error {
-            E::NotHere { .. } | E::NotOpen { .. } | E::Closed { .. } => {
+            E::NotHere { .. } | E::NotOpen { .. } | E::Closed { .. } | E::Healing { .. } => {
                 ResponseError::NotLeaderOrFollower
             }
             E::Replica { source, .. } => replica_code(source),

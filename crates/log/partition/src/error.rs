@@ -55,6 +55,15 @@ pub enum Error {
         name: Arc<str>,
         source: Arc<millstream_storage::Error>,
     },
+    /// Records are damaged here, and another replica may have them.
+    #[error(
+        "partition {name} waits for another replica to repair it; try again, and start all nodes: {source}"
+    )]
+    Healing {
+        /// Folder name of the partition.
+        name: Arc<str>,
+        source: Arc<millstream_storage::Error>,
+    },
     /// Cold data could not be read.
     #[error("partition {name}: {source}")]
     Cold {
@@ -171,9 +180,10 @@ impl Error {
     #[must_use]
     pub fn kind(&self) -> ErrorKind {
         match self {
-            Self::NotHere { .. } | Self::NotOpen { .. } | Self::Closed { .. } => {
-                ErrorKind::NotLeader
-            }
+            Self::NotHere { .. }
+            | Self::NotOpen { .. }
+            | Self::Closed { .. }
+            | Self::Healing { .. } => ErrorKind::NotLeader,
             Self::Replica { source, .. } => source.kind(),
             Self::Producer { source, .. } => source.kind(),
             Self::Check { source, .. } => match source {

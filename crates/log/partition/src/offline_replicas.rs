@@ -1,8 +1,8 @@
 //! Tells the controller which replicas take no writes, so that other replicas lead and no producer
 //! waits for them.
 //!
-//! A replica is offline if its log can't be opened, if its own writes fail, or if its data folder
-//! is full, has failed or hangs.
+//! A replica is offline if its log can't be opened, if its own writes fail, if it has damaged
+//! records, or if its data folder is full, has failed or hangs.
 
 use crate::partition::Partition;
 use crate::service::{Shared, Slot};
@@ -111,7 +111,11 @@ fn health(slot: &Slot, now: Duration) -> ReplicaHealth {
     } = &*replica.0;
     if folder.is_broken(now) {
         ReplicaHealth::Failed
-    } else if last_write.has_failed(now) || log.failure().is_some() || folder.is_full() {
+    } else if last_write.has_failed(now)
+        || log.failure().is_some()
+        || folder.is_full()
+        || log.damage_count() > 0
+    {
         ReplicaHealth::ReadOnly
     } else {
         ReplicaHealth::Online
@@ -137,7 +141,7 @@ async fn report(shared: &Shared, replicas: Vec<(TopicPartition, ReplicaHealth)>)
             tracing::error!(
                 offline,
                 online,
-                "replicas take no writes; other nodes take over until they work again"
+                "replicas take no writes or are damaged; other nodes take over until they work again"
             );
         }
         Ok(()) => tracing::info!(online, "replicas take writes again"),

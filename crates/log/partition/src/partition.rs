@@ -13,6 +13,7 @@ use millstream_txn::Producers;
 use millstream_types::{BrokerId, Offset, TopicConfig, TopicPartition};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use tokio::sync::{Notify, watch};
@@ -82,6 +83,10 @@ pub(crate) struct Partition {
     pub(crate) has_earlier_records: AtomicBool,
     /// Number of damaged ranges of the log that the gauge of the node includes.
     pub(crate) counted_damage: AtomicI64,
+    /// Damaged offsets that no other replica has either.
+    pub(crate) lost_everywhere: Mutex<Vec<Range<Offset>>>,
+    /// Offset at which the leader has sent a damaged batch, until the leader is asked to check it.
+    pub(crate) damaged_on_leader: Mutex<Option<Offset>>,
     pub(crate) last_write: LastWrite,
     /// Set once a restore has filled the log. Locked while it does so.
     pub(crate) is_restored: tokio::sync::Mutex<bool>,
@@ -160,6 +165,8 @@ impl Partition {
             is_moving: AtomicBool::new(false),
             has_earlier_records: AtomicBool::new(checkpointed_bytes > 0),
             counted_damage: AtomicI64::new(0),
+            lost_everywhere: Mutex::default(),
+            damaged_on_leader: Mutex::default(),
             last_write: LastWrite::default(),
             is_restored: tokio::sync::Mutex::new(false),
             tiered_to: AtomicI64::new(Offset::ZERO.0),
@@ -277,9 +284,30 @@ impl Partition {
                 name: self.name.clone(),
             };
         }
-        Error::Storage {
-            name: self.name.clone(),
-            source: Arc::new(error),
+        let is_repairable = self.is_repairable(&error);
+        let name = self.name.clone();
+        let source = Arc::new(error);
+        match is_repairable {
+            true => Error::Healing { name, source },
+            false => Error::Storage { name, source },
+        }
+    }
+
+    /// Returns whether another replica may have the damaged records. Readers must then wait, and
+    /// neither stop nor skip them.
+    fn is_repairable(&self, error: &millstream_storage::Error) -> bool {
+        let millstream_storage::Error::Corrupt { offsets, .. } = error else {
+            return false;
+        };
+        let image = self.isr_changes.image();
+        let state = image.partition(self.id);
+        if state.is_none_or(|state| state.replicas.len() == 1) {
+            return false;
+        }
+        let lost = [self.lost_everywhere.lock().clone(), self.log.missing()].concat();
+        match offsets {
+            Some(offsets) => lost.iter().all(|lost| !lost.contains(&offsets.start)),
+            None => lost.is_empty() && self.log.damage_count() > 0,
         }
     }
 }

@@ -73,13 +73,14 @@ impl PartitionHandle {
                 )
             }
             Err(error) => {
+                let is_damaged = error.kind() == ErrorKind::Corrupt;
                 let error = partition.failed(error);
-                if error.kind() == ErrorKind::Corrupt && partition.count_damage() {
+                if is_damaged && partition.count_damage() {
                     tracing::error!(partition = %partition.name, %error, "a reader found damaged records; they are not served from this disk");
                 }
                 // The object store may have an intact copy of a damaged batch.
                 let is_tiered = request.from.0 < partition.tiered_to.load(Ordering::Acquire);
-                if error.kind() == ErrorKind::Corrupt && partition.cold.is_some() && is_tiered {
+                if is_damaged && partition.cold.is_some() && is_tiered {
                     return Box::pin(read_cold(partition, request, bounds))
                         .await
                         .ok()

@@ -21,6 +21,7 @@
 
 mod checkpoint;
 mod clean;
+mod consent;
 mod epochs;
 mod error;
 mod index;
@@ -36,6 +37,7 @@ mod tally;
 mod txn_index;
 
 pub use clean::{Cleaned, CleaningBudget, Dirty, LastRecord};
+pub use consent::MarkerFile;
 pub use epochs::{EpochEnd, Epochs};
 pub use error::Error;
 pub use log::{
@@ -52,6 +54,6 @@ pub use producer_snapshot::{
     ProducerSnapshotEntry, decode_producer_snapshot, encode_producer_snapshot,
 };
 pub use repair::{ClosedPartition, Repaired};
-pub use segment::Damage;
+pub use segment::{Damage, INTACT_BYTES, Intact};
 pub use tally::RecordCount;
 pub use txn_index::{AbortedTxn, decode as decode_txn_index, encode as encode_txn_index};

@@ -18,7 +18,7 @@ use crate::error::Error;
 use crate::log::{ExpectedFiles, Listing, MISSING, add_missing, find_missing};
 use crate::names::{self, CLEANED, Suffix};
 use crate::scan::RECOVERY_CHUNK_BYTES;
-use crate::segment::{Damage, RecoveryScope, Segment};
+use crate::segment::{Damage, Intact, RecoveryScope, Segment};
 use bytes::Bytes;
 use millstream_record::{Batch, check_stored};
 use millstream_runtime::{DiskFile, EntryKind, OpenMode, Runtime};
@@ -150,6 +150,49 @@ impl<'a> ClosedPartition<'a> {
         );
         damages.sort_by_key(|damage| damage.offsets.start);
         Ok(damages)
+    }
+
+    /// Returns the first intact batches at these offsets, for the repair of another replica.
+    ///
+    /// # Errors
+    /// I/O errors.
+    pub async fn read_intact(&self, offsets: &Range<Offset>) -> Result<Intact, Error> {
+        let intact = Intact::read(&self.segments_with(offsets).await?, offsets).await?;
+        Ok(Intact {
+            skips_damage: true,
+            ..intact
+        })
+    }
+
+    /// Writes the batches of another replica over damage, if they are the damaged ones. Returns
+    /// whether the damage has become smaller.
+    ///
+    /// # Errors
+    /// I/O errors.
+    pub async fn patch(
+        &self,
+        damage: &Damage,
+        copy: &Intact,
+        is_compacted: bool,
+    ) -> Result<bool, Error> {
+        let segments = self.segments_with(&damage.offsets).await?;
+        let segment = segments.into_iter().find(|one| one.path() == damage.path);
+        match segment.zip(copy.patch_for(damage, &self.epochs, is_compacted)) {
+            Some((segment, patch)) => segment.patch(damage, patch).await,
+            None => Ok(false),
+        }
+    }
+
+    async fn segments_with(&self, offsets: &Range<Offset>) -> Result<Vec<Arc<Segment>>, Error> {
+        let mut segments = Vec::new();
+        for (at, base) in self.bases.iter().enumerate() {
+            let next = self.bases.get(at + 1).copied().unwrap_or(Offset(i64::MAX));
+            if *base < offsets.end && offsets.start < next {
+                let segment = Segment::open_closed(self.runtime, self.folder, *base, next);
+                segments.push(Arc::new(segment.await?));
+            }
+        }
+        Ok(segments)
     }
 
     /// Returns the offset ranges whose files are missing. The recovery point reveals a missing

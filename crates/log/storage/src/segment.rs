@@ -4,6 +4,7 @@ mod cleaned;
 mod count;
 mod damage;
 mod lookup;
+mod patch;
 mod preallocation;
 mod recover;
 mod roll;
@@ -11,6 +12,7 @@ mod scrub;
 mod times;
 
 pub use damage::Damage;
+pub use patch::{INTACT_BYTES, Intact};
 pub use recover::{Cut, RecoveryScope};
 pub use roll::NextBatch;
 

@@ -84,7 +84,13 @@ impl Shared {
         let id = Uuid::from_u128(self.runtime.random.next_u128());
         let sidecars = self.sidecars(source, closed).await?;
         let log_name = segment_object(closed.base, id, Kind::Log);
-        let verified = self.upload_log(partition, &log_name, closed).await?;
+        let verified = self.upload_log(partition, &log_name, closed).await;
+        if let Err(Error::Corrupt { .. }) = &verified {
+            // Only damage that the log knows is repaired. The error of the upload matters more.
+            let bytes = usize::try_from(closed.size).unwrap_or_default();
+            let _ = source.log().check_near(closed.base, bytes).await;
+        }
+        let verified = verified?;
         let log = Object {
             name: log_name,
             bytes: closed.size,

@@ -8,7 +8,7 @@ use crate::error::Error;
 use crate::output::{Format, counted, print, print_result};
 use clap::{Args, Subcommand};
 use millstream_runtime::{DiskFile, EntryKind, Runtime, lock_folder};
-use millstream_storage::{ClosedPartition, Damage, parse_folder_name};
+use millstream_storage::{ClosedPartition, Damage, MarkerFile, parse_folder_name};
 use millstream_types::FolderIdentity;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
@@ -35,7 +35,9 @@ enum Verb {
     },
     /// Remove damaged batches, so that the other records can be read again. Stop the node first.
     /// The offsets of other records do not change, and the damaged bytes are saved to a .damaged
-    /// file in the same folder. A repair of the metadata keeps every readable entry.
+    /// file in the same folder. On a node of a cluster the command changes no log: after its start
+    /// the node copies the batches from other replicas, and removes only those that no replica has.
+    /// A repair of the metadata keeps every readable entry.
     Repair {
         /// A partition's folder, such as data/orders-0, or a data folder with all its partitions.
         folder: PathBuf,
@@ -59,7 +61,7 @@ pub async fn run(command: Log) -> Result<(), Error> {
                 folder.display()
             );
             Err(Error::Local(format!(
-                "{}; to repair this, {advice}",
+                "{}; a node repairs the logs that have other replicas when it reads them. Otherwise {advice}",
                 found.summary()
             )))
         }
@@ -184,6 +186,18 @@ fn row(partition: &Path, damage: &Damage) -> Value {
 
 async fn repair(runtime: &Runtime, found: LogDamage, output: Format) -> Result<(), Error> {
     for (path, damages) in found {
+        if leave_to_node(runtime, &path).await? {
+            let sentence = format!(
+                "{}: start the node; it copies the damaged records from other replicas, and removes only those that no replica has",
+                path.display()
+            );
+            print_result(
+                output,
+                &sentence,
+                &json!({"partition": path, "left_to_node": true}),
+            )?;
+            continue;
+        }
         let repaired = async {
             ClosedPartition::open(runtime, &path)
                 .await?
@@ -225,6 +239,19 @@ async fn repair(runtime: &Runtime, found: LogDamage, output: Format) -> Result<(
         }
     }
     Ok(())
+}
+
+/// Stores the consent to a loss if the partition can have other replicas. Returns whether it can.
+async fn leave_to_node(runtime: &Runtime, partition: &Path) -> Result<bool, Error> {
+    let disk = &*runtime.disk;
+    let failed = |error: millstream_storage::Error| Error::Local(error.to_string());
+    let data = partition.join("..");
+    let is_replicated = MarkerFile::REPLICATED.is_in(disk, &data).await;
+    if !is_replicated.map_err(failed)? {
+        return Ok(false);
+    }
+    let written = MarkerFile::LOSS_ACCEPTED.write(disk, partition).await;
+    written.map(|()| true).map_err(failed)
 }
 
 /// Returns `folder` if it is a partition's folder, otherwise the partition folders in it.

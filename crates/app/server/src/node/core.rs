@@ -141,6 +141,7 @@ impl Core {
         let router = Router::new(deps, nodes.links.clone());
         router.serve(&links.services.handlers);
         let backup = Backup::start(router.clone(), settings.backup, &links.services.handlers);
+        router.partitions.start_healing(Arc::new(router.clone()));
         crate::cluster::start_balancing(&router, settings);
         Ok(Self::new(router, backup, deletions, settings, tokens)
             .with_audit(runtime, settings, links))

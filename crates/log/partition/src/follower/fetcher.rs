@@ -382,6 +382,9 @@ impl Fetcher {
             Err(Failure::Outdated) => return,
             Err(Failure::Refused(refused)) if is_leadership_change(&refused) => ROLE_PAUSE,
             Err(failure) => {
+                if matches!(failure, Failure::Damaged(_) | Failure::Epoch { .. }) {
+                    *followed.partition.damaged_on_leader.lock() = Some(position.offset);
+                }
                 if !std::mem::replace(&mut followed.is_failing, true) {
                     tracing::warn!(partition = %followed.partition.name, leader = %self.leader, %failure, "could not copy records of a partition; trying again");
                 }

@@ -264,7 +264,7 @@ async fn take_dirtiest(shared: &Arc<Shared>) -> Option<Due> {
                 }
             }
             Ok(None) => {}
-            Err(error) => back_off(shared, partition, &error),
+            Err(error) => back_off(shared, partition, &error).await,
         }
     }
     shared
@@ -319,7 +319,7 @@ async fn clean(shared: &Arc<Shared>, due: &Due) -> bool {
         }
         Ok(Ok(None)) => false,
         Ok(Err(error)) => {
-            back_off(shared, &partition, &error);
+            back_off(shared, &partition, &error).await;
             true
         }
         Err(lost) => {
@@ -351,12 +351,18 @@ fn last_records(partition: &Partition) -> BTreeMap<ProducerId, LastRecord> {
 }
 
 /// Excludes a log for a while after a failed compaction.
-fn back_off(shared: &Shared, partition: &Partition, error: &LogError) {
+async fn back_off(shared: &Shared, partition: &Partition, error: &LogError) {
     if partition.check_open().is_err() {
         return;
     }
+    if error.kind() == ErrorKind::Corrupt && partition.log.damage_count() == 0 {
+        // Only damage that the log knows is repaired. The error of the compaction is logged below.
+        let _ = partition.log.scrub(&shared.cleaners.pace).await;
+        partition.count_damage();
+    }
+    let is_alone = partition.replica.lock().assignment().replicas.len() == 1;
     let until = match error.kind() {
-        ErrorKind::Corrupt => None,
+        ErrorKind::Corrupt if is_alone => None,
         _ => Some(shared.runtime.clock.elapsed() + RETRY),
     };
     let next = if until.is_some() {

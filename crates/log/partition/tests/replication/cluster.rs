@@ -10,11 +10,12 @@ use millstream_metadata::{
 use millstream_partition::{
     AppendOptions, Appended, ClusterPorts, Config, Controller, Deps, Error, Folders, FollowerFetch,
     FollowerRead, IsrChange, IsrRefused, Layout, LeaderSession, Leaders, Origin, PartitionHandle,
-    Partitions, ReplicaFetch, ReplicaFetched, ReplicaRecords, ReplicaRefused,
+    Partitions, ReplicaFetch, ReplicaFetched, ReplicaRecords, ReplicaRefused, Replicas,
 };
 use millstream_record::Batch;
 use millstream_replica::{Acks, Error as Refused};
 use millstream_runtime::{Disk, Runtime, SimDisk, Tasks};
+use millstream_storage::Intact;
 use millstream_telemetry::Metrics;
 use millstream_types::{
     BrokerEpoch, BrokerId, DirectoryId, LeaderEpoch, Offset, PartitionIndex, TopicId,
@@ -23,6 +24,7 @@ use millstream_types::{
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -144,12 +146,13 @@ impl Cluster {
             cold: None,
             cluster: Some(ClusterPorts {
                 controller: link.clone(),
-                leaders: link,
+                leaders: link.clone(),
             }),
         };
         let partitions = Partitions::start(Config::new(broker), folders, deps)
             .await
             .unwrap();
+        partitions.start_healing(link);
         self.world.running.lock().insert(
             broker,
             Running {
@@ -526,6 +529,21 @@ impl Leaders for Link {
         };
         session.leader()?;
         Ok(Box::new(session))
+    }
+}
+
+#[async_trait]
+impl Replicas for Link {
+    async fn read_intact(
+        &self,
+        node: BrokerId,
+        partition: TopicPartition,
+        offsets: Range<Offset>,
+    ) -> Option<Intact> {
+        let is_cut = self.world.cut.lock().contains(&(self.broker, node));
+        let running = self.world.running.lock().get(&node).cloned();
+        let partitions = running.filter(|_| !is_cut)?.partitions;
+        partitions.read_intact(partition, offsets).await.ok()
     }
 }
 

@@ -75,10 +75,8 @@ async fn the_last_in_sync_replica_does_not_lead_without_its_records() {
         for broker in [A, B, C] {
             cluster.run(broker).await;
         }
-        tokio::time::sleep(Duration::from_secs(2)).await;
-        // A log with a torn batch that was synced stays closed until `log repair`.
-        let is_closed = matches!((loss, is_killed), (Loss::LastByte, false));
-        for broker in [B, C].into_iter().chain((!is_closed).then_some(A)) {
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        for broker in [A, B, C] {
             assert_eq!(
                 values(&content(&cluster.on(broker, T)).await),
                 VALUES,

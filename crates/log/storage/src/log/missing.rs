@@ -114,12 +114,8 @@ impl Log {
                 .collect();
             ranges.join(", ")
         };
-        let damaged = self
-            .0
-            .segments()
-            .iter()
-            .flat_map(|segment| segment.damaged_offsets())
-            .collect::<Vec<_>>();
+        let damages = self.damages().into_iter();
+        let damaged: Vec<_> = damages.map(|damage| damage.offsets).collect();
         let missing = self.missing();
         let repair = format!("`millstream log repair {} --yes`", self.folder().display());
         match (missing.is_empty(), damaged.is_empty()) {
@@ -129,7 +125,7 @@ impl Log {
                 ranges(missing)
             )),
             (true, false) => Some(format!(
-                "records {} are damaged; stop the node and run {repair} to take them out",
+                "records {} are damaged; if no other replica has them, stop the node and run {repair} to take them out",
                 ranges(damaged)
             )),
         }

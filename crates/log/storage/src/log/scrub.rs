@@ -3,8 +3,9 @@
 use super::Log;
 use crate::error::Error;
 use crate::pace::Pace;
-use crate::segment::{Damage, Segment};
+use crate::segment::{Damage, Intact, Segment};
 use millstream_types::Offset;
+use std::ops::Range;
 use std::sync::Arc;
 
 /// Result of a scrub.
@@ -55,6 +56,45 @@ impl Log {
             Some(segment) => segment.check_near(from, max_bytes).await,
             None => Ok(Vec::new()),
         }
+    }
+
+    /// Returns the first intact batches at these offsets, for the repair of another replica.
+    ///
+    /// # Errors
+    /// I/O errors.
+    pub async fn read_intact(&self, offsets: &Range<Offset>) -> Result<Intact, Error> {
+        self.0.usable()?;
+        let mut intact = Intact::read(&self.0.segments(), offsets).await?;
+        intact.skips_damage |= !self.missing().is_empty();
+        Ok(intact)
+    }
+
+    /// Writes the batches of another replica over known damage, if they are the damaged ones.
+    /// Returns whether the damage has become smaller.
+    ///
+    /// # Errors
+    /// I/O errors.
+    pub async fn patch(&self, damage: &Damage, copy: &Intact) -> Result<bool, Error> {
+        let _writer = self.0.writer.lock().await;
+        let _removal_guard = self.0.removal_lock.lock().await;
+        self.0.writable()?;
+        // A truncation or a compaction may have removed the damage meanwhile.
+        let segment = self.0.segments().into_iter().find(|segment| {
+            segment.path() == damage.path
+                && (segment.damages().iter()).any(|known| known.bytes == damage.bytes)
+        });
+        let patch = copy.patch_for(damage, &self.epochs(), self.config().compact);
+        match segment.zip(patch) {
+            Some((segment, patch)) => segment.patch(damage, patch).await,
+            None => Ok(false),
+        }
+    }
+
+    /// Returns the known damage in log order.
+    #[must_use]
+    pub fn damages(&self) -> Vec<Damage> {
+        let segments = self.0.segments();
+        segments.iter().flat_map(|one| one.damages()).collect()
     }
 
     /// Returns the number of known damaged ranges.

@@ -286,15 +286,6 @@ impl Segment {
         })
     }
 
-    /// Returns the offsets of the known damage, in order.
-    pub fn damaged_offsets(&self) -> Vec<Range<Offset>> {
-        self.damages
-            .lock()
-            .iter()
-            .map(|damage| damage.offsets.clone())
-            .collect()
-    }
-
     /// Returns the number of known damaged ranges.
     pub fn damage_count(&self) -> usize {
         self.damages.lock().len()

@@ -48,7 +48,13 @@ impl Shared {
         let mut from = offsets.start;
         while from < offsets.end && (range.content.len() as u64) < SEGMENT_BYTES {
             let slice = log.read(from, offsets.end, self.config.chunk_bytes, true);
-            let slice = slice.await.map_err(failed)?;
+            let slice = slice.await;
+            // Only damage that the log knows is repaired.
+            let locate_damage = || log.check_near(from, self.config.chunk_bytes);
+            if let Err(millstream_storage::Error::Corrupt { .. }) = &slice {
+                locate_damage().await.map_err(failed)?;
+            }
+            let slice = slice.map_err(failed)?;
             let Some(file) = slice.records else {
                 from = offsets.end;
                 break;
@@ -59,12 +65,15 @@ impl Shared {
                 source,
             })?;
             let (batches, damage) = check_stored(bytes.clone());
+            if damage.is_some() {
+                locate_damage().await.map_err(failed)?;
+            }
             let chunk = Chunk::of(&batches, &bytes, range.content.len() as u64);
             let chunk = chunk.filter(|_| damage.is_none()).ok_or_else(|| Error::Source {
                 partition: partition.name.clone(),
                 kind: millstream_types::ErrorKind::Corrupt,
                 message: format!(
-                    "records after offset {from} are damaged on this node's disk; run `millstream log repair`"
+                    "records after offset {from} are damaged on this node's disk; see `millstream cluster status`"
                 ),
             })?;
             for batch in &batches {
