@@ -1,4 +1,4 @@
-// Event buses with their sources of events, and the connections and destinations that rules call.
+// Event buses with their sources of events, the destinations that rules call, and the connections of rules and http-sink.
 
 import { Button, Code, NativeSelect, PasswordInput, Tabs, Text, TextInput } from '@mantine/core'
 import { notifications } from '@mantine/notifications'
@@ -136,7 +136,7 @@ const editConnection = (old?: Connection) => ask(old ? `Replace ${old.name}` : '
   return send('POST', '/v1/connections', { name, spec: { authorization: { [type!]: credentials } }, replace: Boolean(old) })
 })
 
-const Connections = () => <List<Connection> path="/v1/connections" noun="connection" about="A connection has the credentials for the HTTP targets of rules." add={() => editConnection()} columns={[
+const Connections = () => <List<Connection> path="/v1/connections" noun="connection" about="A connection has the credentials for the HTTP targets of rules, and for http-sink connectors." add={() => editConnection()} columns={[
   NAME,
   { title: 'Type', cell: (one) => TYPES[one.type] },
   { title: 'User, header or client', cell: (one) => one.identity },

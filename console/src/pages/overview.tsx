@@ -4,7 +4,7 @@ import { Alert, Anchor, Code, List, SimpleGrid, Skeleton, Stack, Text } from '@m
 import { IconAlertTriangle, IconCircleCheck, IconCircleX } from '@tabler/icons-react'
 import { Suspense, lazy, useState } from 'react'
 import useSWR from 'swr'
-import { KINDS, SESSION, errorText, lines, request, send, url, useApi, type Broker, type Deployment, type Group as ConsumerGroup, type GroupDetail, type Kind, type Record_, type Topic, type Traffic } from '../api'
+import { KINDS, SESSION, lines, request, send, useApi, type Broker, type Deployment, type Group as ConsumerGroup, type GroupDetail, type Record_, type Topic, type Traffic } from '../api'
 import { Card, Empty, Figure, Heading, Problem, State } from '../components'
 import { isDemoIncomplete } from '../demo'
 import { bytes, count, many, measure, rate } from '../format'
@@ -24,7 +24,15 @@ const LETTERS_MAX = 100
 /** Something that needs a person, with the page that helps. */
 interface Need {
   text: string
+  remedy?: string
   to: string
+}
+
+interface ClusterProblem {
+  kind: string
+  subject: string
+  message: string
+  remedy: string
 }
 
 export function useDeployments() {
@@ -78,7 +86,7 @@ function Health({ needs, deadLetters, growing }: { needs: Need[]; deadLetters: T
   }
   return (
     <Alert color="red" icon={<IconCircleX />} title={needs.length === 1 ? 'One thing needs you' : `${needs.length} things need you`} mb="md">
-      <List size="sm">{needs.slice(0, NEEDS_MAX).map((need) => <List.Item key={need.text}><Anchor href={need.to} size="sm" c="inherit" underline="always" lineClamp={2} style={{ overflowWrap: 'anywhere' }}>{need.text}</Anchor></List.Item>)}</List>
+      <List size="sm">{needs.slice(0, NEEDS_MAX).map((need) => <List.Item key={need.text}><Anchor href={need.to} size="sm" c="inherit" underline="always" lineClamp={2} style={{ overflowWrap: 'anywhere' }}>{need.text}</Anchor>{need.remedy && <Text size="xs" c="dimmed">Next: {need.remedy}</Text>}</List.Item>)}</List>
       {needs.length > NEEDS_MAX && <Text size="sm" c="dimmed">and {needs.length - NEEDS_MAX} more</Text>}
       {lags.length + letters.length > 0 && <Text size="sm" fw={600} mt="xs">Also worth a look</Text>}
       {lags}
@@ -87,24 +95,15 @@ function Health({ needs, deadLetters, growing }: { needs: Need[]; deadLetters: T
   )
 }
 
-/** Reasons why the node is not ready, and its partitions with damaged or missing records. */
-function useReadiness(): string[] {
-  const { data = '' } = useSWR('/readyz', (path) => fetch(url(path)).then((response) => (response.headers.get('content-type')?.startsWith('text/plain') ? response.text() : '')), { refreshInterval: 5000 })
-  return data.split('\n').filter((line) => line !== '' && line !== 'ready').map((line) => line.replace(/^not ready/, 'The node is not ready'))
-}
-
-function useNeeds(brokers: Broker[] | undefined, deployments: (Deployment & { kind: Kind })[], traffic: Traffic | undefined): Need[] {
-  const failed = deployments.filter((one) => one.state === 'failed' || errorText(one.error)).map((one) => ({
-    text: one.pause_reason ? `${one.name} is ${one.pause_reason}` : `${one.name} ${one.state === 'failed' ? 'has failed' : 'is retrying'}: ${errorText(one.error) ?? 'open it to see why'}`,
-    to: link([one.kind, one.name]),
-  }))
-  const away = (brokers ?? []).filter((broker) => broker.fenced).map((broker) => ({ text: `Node ${broker.node} is not part of the cluster now`, to: '#/cluster' }))
-  const full = (traffic?.disk ?? [])
-    .filter((disk) => disk.free_bytes < 0.05 * (disk.free_bytes + disk.used_bytes))
-    .map((disk) => ({ text: `The disk of ${disk.folder} is almost full: ${bytes(disk.free_bytes)} left`, to: '#/topics' }))
-  const lagging = (brokers ?? []).filter((broker) => !broker.fenced && broker.out_of_sync > 0).map((broker) => ({ text: `Node ${broker.node} has ${many(broker.out_of_sync, 'replica')} out of sync`, to: '#/cluster' }))
-  const unready = useReadiness().map((text) => ({ text, to: '#/cluster' }))
-  return [...unready, ...away, ...full, ...failed, ...lagging]
+/** The problems of the cluster, each with the page that helps. */
+function useNeeds(): Need[] {
+  const { data = [], error } = useApi<ClusterProblem[]>('/v1/cluster/problems', 5000)
+  if (error) return [{ text: 'The node does not list the problems of the cluster', to: '#/cluster' }]
+  return data.map(({ kind, subject, message, remedy }) => {
+    const [noun, name] = subject.split(' ')
+    const page = kind === 'deployment_blocked' && KINDS.find((one) => one === `${noun}s`)
+    return { text: `${message.charAt(0).toUpperCase()}${message.slice(1)}`, remedy, to: page ? link([page, name ?? '']) : '#/cluster' }
+  })
 }
 
 /** Free space, and how long it lasts at the rate of the last hour if retention deletes nothing. */
@@ -133,7 +132,7 @@ export function Overview() {
   const { all: deployments, loaded } = useDeployments()
   const { user } = useSession()
   const [progress, setStep] = useState<string>()
-  const needs = useNeeds(brokers.data, deployments, traffic.data)
+  const needs = useNeeds()
   if (topics.error && !topics.data) return <Problem title="The overview cannot be loaded" error={topics.error} />
   if (!topics.data || !loaded) return <Stack>{[70, 90, 220].map((height) => <Skeleton key={height} height={height} />)}</Stack>
   const own = topics.data.filter((topic) => !topic.internal)

@@ -94,7 +94,8 @@ impl Cluster {
             let rows = status(
                 self.nodes
                     .iter()
-                    .find_map(|node| node.run_if_alive(&["cluster", "status", "-o", "json"]))?,
+                    .map(|node| node.status("json"))
+                    .find(|rows| !rows.is_empty())?,
             );
             let is_fine = |row: &Value| {
                 row["fenced"] == false && row["out_of_sync"] == 0 && row["at_risk"] == ""
@@ -106,7 +107,7 @@ impl Cluster {
     /// Returns the rows of `cluster status` on the node `observer`, in the order of joining.
     #[must_use]
     pub fn status(&self, observer: usize) -> Vec<Value> {
-        status(self.nodes[observer].ok(&["cluster", "status", "-o", "json"]))
+        status(self.nodes[observer].status("json"))
     }
 
     /// Returns the index of the node with the most deployments, and then the most leaders.

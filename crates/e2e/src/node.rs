@@ -367,6 +367,14 @@ impl Node {
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
+    /// Returns the standard output of `cluster status` in this format, also with critical problems.
+    /// It is empty if the node does not answer.
+    #[must_use]
+    pub fn status(&self, format: &str) -> String {
+        let output = self.run(&["cluster", "status", "-o", format]);
+        String::from_utf8_lossy(&output.stdout).into_owned()
+    }
+
     /// Runs a command that may fail, and returns its standard output if it succeeds.
     #[must_use]
     pub fn run_if_alive(&self, args: &[&str]) -> Option<String> {

@@ -6,7 +6,7 @@ mod batches;
 mod connectors;
 mod cross_site;
 mod events;
-mod folders;
+pub mod folders;
 mod frames;
 mod guests;
 pub mod harness;

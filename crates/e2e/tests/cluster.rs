@@ -15,7 +15,7 @@ mod owners;
 mod pipeline;
 mod power_failure;
 mod reboot;
-mod recovery;
+pub mod recovery;
 mod rolling_restart;
 mod router;
 mod rules;

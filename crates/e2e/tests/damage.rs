@@ -1,7 +1,7 @@
-//! A changed byte on disk: every reader gets an error, the damaged record is not copied, and a
-//! command repairs the partition.
+//! A changed byte on disk: every reader gets an error, the damaged record is not copied, and
+//! another replica or a command repairs the partition.
 
-use millstream_e2e::{Node, binary, eventually, run_program};
+use millstream_e2e::{Cluster, Node, binary, eventually, run_program};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -82,6 +82,96 @@ fn damaged_records_are_reported_skipped_and_repaired() {
         "fourth",
     );
     assert_eq!(node.ok(&["topic", "consume", "orders"]), "second\nfourth\n");
+}
+
+#[test]
+fn replicas_repair_each_other_and_give_up_only_what_none_has() {
+    let patience = Duration::from_secs(60);
+    let mut cluster = Cluster::start(3, &[]);
+    let first = &cluster.nodes[0];
+    first.ok(&["topic", "create", "orders", "--partitions", "1"]);
+    for value in VALUES {
+        let mut produce = Command::new(binary());
+        run_program(
+            produce.args(["topic", "produce", "orders", "--http", &first.http]),
+            value,
+        );
+    }
+    let intact = std::fs::read(log(first)).unwrap();
+    let consume = ["topic", "consume", "orders"];
+    let until_equal = |cluster: &Cluster, content: &[u8]| {
+        eventually("the logs are equal", patience, || {
+            let is_equal =
+                |node: &Node| std::fs::read(log(node)).is_ok_and(|stored| stored == content);
+            cluster.nodes.iter().all(is_equal).then_some(())
+        });
+    };
+
+    // The first reader waits for the repair.
+    let described = first.ok(&["topic", "describe", "orders", "-o", "json"]);
+    let described: serde_json::Value = serde_json::from_str(&described).unwrap();
+    let leader = &described["partition_details"][0]["leader"];
+    let leader = cluster
+        .status(0)
+        .iter()
+        .position(|row| row["node"] == *leader);
+    damage(&cluster.nodes[leader.unwrap()], "second");
+    assert_eq!(first.ok(&consume), "first\nsecond\nthird\n");
+    until_equal(&cluster, &intact);
+
+    // `log repair` removes nothing that another replica has.
+    let repair = |node: &mut Node| {
+        let answer = node.ok(&["log", "repair", &node.data().display().to_string(), "--yes"]);
+        assert!(answer.contains("start the node"), "{answer}");
+        node.restart();
+    };
+    assert!(cluster.nodes[1].stop());
+    damage(&cluster.nodes[1], "third");
+    repair(&mut cluster.nodes[1]);
+    until_equal(&cluster, &intact);
+    cluster.until_in_sync(3);
+
+    cluster.nodes.iter().for_each(|node| damage(node, "second"));
+    let error = cluster.nodes[0].fails(&consume);
+    assert!(error.contains("(offset 1)"), "{error}");
+    let error = cluster.nodes[0].fails(&["cluster", "status"]);
+    assert!(error.contains("critical problem"), "{error}");
+    let status = cluster.nodes[0].status("table");
+    assert!(status.contains("records 1 to 1 are damaged"), "{status}");
+    assert!(cluster.nodes[2].stop());
+    repair(&mut cluster.nodes[2]);
+    for node in &cluster.nodes {
+        eventually("every node has given up the record", patience, || {
+            let folder = node.data().join("orders-0").display().to_string();
+            node.run_if_alive(&["log", "check", &folder])?;
+            (node.run_if_alive(&consume)? == "first\nthird\n").then_some(())
+        });
+    }
+}
+
+#[test]
+fn a_blocked_deployment_is_a_problem_until_it_is_paused() {
+    let node = Node::start(&["offsets.topic.num.partitions=1"]);
+    node.ok(&["topic", "create", "orders", "--partitions", "1"]);
+    let create = "CREATE STREAM amounts AS SELECT (_value->>'n')::bigint AS n FROM orders";
+    node.ok(&["stream", "create", create]);
+    let mut produce = Command::new(binary());
+    run_program(
+        produce.args(["topic", "produce", "orders", "--http", &node.http]),
+        r#"{"n":"x"}"#,
+    );
+    let series = r#"millstream_problems{severity="warning",kind="deployment_blocked",subject="stream amounts"}"#;
+    let until = |count| {
+        eventually(
+            "the metric follows the stream",
+            Duration::from_secs(60),
+            || (node.metric(series) == count).then_some(()),
+        );
+        node.ok(&["cluster", "status"])
+    };
+    assert!(until(1).contains("warning: stream amounts has failed: "));
+    node.ok(&["stream", "pause", "amounts"]);
+    assert!(!until(0).contains("amounts"));
 }
 
 #[test]

@@ -3,6 +3,7 @@
 #![cfg(test)]
 #![allow(clippy::disallowed_methods, reason = "tests use real time and threads")]
 
+mod alerts;
 mod backup;
 mod bad_input;
 mod browser;

@@ -12,11 +12,12 @@ struct Check(&'static str, &'static str);
 
 /// Servers and tools from conda-forge, which are installed for the checks that name them, as in
 /// `MILLSTREAM_TEST_MYSQL={mysql}`.
-const SERVERS: [(&str, &[&str]); 4] = [
+const SERVERS: [(&str, &[&str]); 5] = [
     ("containers", &["kubernetes-helm=4", "docker-compose=5"]),
     ("minio", &["minio-server=2025.01.20.14.49.07"]),
     ("mysql", &["mysql-server=8.4", "mysql-client=8.4"]),
     ("postgres", &["postgresql=18"]),
+    ("prometheus", &["prometheus"]),
 ];
 
 /// The checks of `cargo xtask lint`, with the fastest first.
@@ -87,6 +88,10 @@ const LONG: &[Check] = &[
         "all-backup",
         "MILLSTREAM_SCALE=30 MILLSTREAM_TEST_MINIO={minio} \
          cargo test --workspace --test e2e backup:: -- --include-ignored --nocapture",
+    ),
+    Check(
+        "all-alerts",
+        "MILLSTREAM_TEST_PROMETHEUS={prometheus} cargo test --workspace --test e2e alerts:: -- --ignored",
     ),
     Check(
         "all-sql-tools",

@@ -6,7 +6,7 @@ use futures::stream::BoxStream;
 use millstream_access::{Access, Caller};
 use millstream_connect::{ConnectorHost, ConnectorTypes};
 use millstream_operations::{
-    Buses, Cluster, Components, ComputedGauges, Condition, CreatedStream, Format, Groups,
+    Buses, Cluster, Components, ComputedGauges, Condition, CreatedStream, Format, Groups, Problems,
     QueryResult, Records, ResendHistory, Schemas, Tiering,
 };
 use millstream_runtime::Runtime;
@@ -28,6 +28,7 @@ pub struct Node {
     pub gauges: Arc<dyn ComputedGauges>,
     /// Topics and brokers.
     pub cluster: Arc<dyn Cluster>,
+    pub problems: Arc<dyn Problems>,
     /// Rates of the last hour.
     pub traffic: Arc<crate::Traffic>,
     /// Access to records.

@@ -178,9 +178,7 @@ pub trait Cluster: Send + Sync + 'static {
     fn data_folders(&self) -> Vec<PathBuf>;
     /// Describes partitions of this node with damaged or missing records, and what to do about
     /// them.
-    fn problems(&self) -> Vec<String> {
-        Vec::new()
-    }
+    fn damage(&self) -> Vec<String>;
     /// Lists all topics by name.
     async fn topics(&self) -> Vec<TopicRow>;
     /// Returns the traffic counters of each node that answers.

@@ -10,6 +10,7 @@ mod deployments;
 mod groups;
 mod options;
 mod position;
+mod problems;
 mod query;
 mod records;
 mod reset;
@@ -24,6 +25,7 @@ pub use deployments::{Buses, Components, DryRun, FunctionState};
 pub use groups::{GroupDetail, GroupMember, GroupOffset, GroupRow, Groups};
 pub use options::{EffectiveOption, OptionSource};
 pub use position::TopicPosition;
+pub use problems::{Problem, ProblemKind, Problems, Severity};
 pub use query::{Condition, CreatedStream, Format, Matches, QueryResult, SkippedRecords};
 pub use records::{
     Appended, Consume, Decode, Decoder, Headers, Produce, ReadPosition, Reader, Records,

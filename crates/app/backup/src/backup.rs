@@ -202,7 +202,8 @@ impl Backup {
     }
 
     /// Interval of the checkpoints, or `None` without a backup.
-    pub(crate) fn backup_interval(&self) -> Option<Duration> {
+    #[must_use]
+    pub fn backup_interval(&self) -> Option<Duration> {
         let has_backup = self.quorum.image().has_backup();
         has_backup.then_some(self.config.interval)
     }

@@ -9,6 +9,7 @@ pub mod gauges;
 #[cfg(feature = "sql")]
 pub mod log_tables;
 pub mod nodes;
+pub mod problems;
 pub mod quotas;
 pub mod readiness;
 pub mod record_check;

@@ -82,6 +82,7 @@ catalogue! {
     GaugeDef CLEANER_DIRTY_PERCENT = "kafka_log_logcleanermanager_max_dirty_percent", Count, [], "Highest share of uncompacted data among compacted logs.";
     GaugeDef CLEANER_UNCLEANABLE = "kafka_log_logcleanermanager_uncleanable_partitions_count", Count, [], "Logs whose last compaction failed.";
 
+    GaugeDef PROBLEMS = "millstream_problems", Count, ["severity", "kind", "subject"], "1 for each problem of `millstream cluster status` that this node knows. A node without a majority reports no_majority, and leaves out the counts of brokers, topics and partitions that come from its metadata.";
     GaugeDef ACTIVE_CONTROLLERS = "kafka_controller_kafkacontroller_activecontrollercount", Count, [], "1 if this node is the active controller, otherwise 0.";
     GaugeDef ACTIVE_BROKERS = "kafka_controller_kafkacontroller_activebrokercount", Count, [], "Nodes of the cluster that are not fenced.";
     GaugeDef FENCED_BROKERS = "kafka_controller_kafkacontroller_fencedbrokercount", Count, [], "Nodes of the cluster that are fenced: stopped, silent or starting.";

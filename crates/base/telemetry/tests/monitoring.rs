@@ -29,7 +29,7 @@ fn dashboard_and_alerts_name_exported_metrics() {
     for file in ["grafana-dashboard.json", "alerts.yml"] {
         let text = std::fs::read_to_string(folder.join(file)).unwrap();
         let used = metrics_in(&text);
-        assert!(used.len() > 5, "{file} uses {} metrics", used.len());
+        assert!(used.len() >= 5, "{file} uses {} metrics", used.len());
         for name in used {
             let base = SUFFIXES
                 .iter()

@@ -215,7 +215,7 @@ fn foreign_meta_properties_are_refused(data: &Path) {
 
 /// A small file system in its own namespace. It disappears with the process that holds the
 /// namespace.
-struct SmallDisk {
+pub struct SmallDisk {
     holder: Child,
     _stdin: ChildStdin,
     mount: PathBuf,
@@ -223,7 +223,7 @@ struct SmallDisk {
 
 impl SmallDisk {
     /// Mounts the file system at `mount`. In a user namespace, any user can mount a tmpfs.
-    fn mount(mount: &Path, size: &str) -> Self {
+    pub fn mount(mount: &Path, size: &str) -> Self {
         std::fs::create_dir(mount).unwrap();
         let script = format!(
             "mount -t tmpfs -o size={size} tmpfs \"$0\" && echo mounted && exec cat > /dev/null"
@@ -251,7 +251,7 @@ impl SmallDisk {
     }
 
     /// Returns the command prefix that runs a program in the namespace.
-    fn runner(&self) -> Vec<String> {
+    pub fn runner(&self) -> Vec<String> {
         let target = self.holder.id().to_string();
         [
             "nsenter",
@@ -266,7 +266,7 @@ impl SmallDisk {
     }
 
     /// Returns the path of a file on the small disk, as seen from outside the namespace.
-    fn path(&self, name: &str) -> PathBuf {
+    pub fn path(&self, name: &str) -> PathBuf {
         let inside = self.mount.strip_prefix("/").unwrap();
         Path::new("/proc")
             .join(self.holder.id().to_string())
@@ -276,7 +276,7 @@ impl SmallDisk {
     }
 
     /// Fills the file system completely.
-    fn fill(&self) {
+    pub fn fill(&self) {
         let mut file = std::fs::File::create(self.path("filler")).unwrap();
         for size in [1 << 20, 4 << 10, 1] {
             let piece = vec![1; size];

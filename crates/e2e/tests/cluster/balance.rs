@@ -108,9 +108,7 @@ fn one_of_three_disks_brings_the_cluster_back() {
     let mut survivor = cluster.nodes.pop().unwrap();
     cluster.nodes.iter_mut().for_each(wipe);
     eventually("the status names the command", PATIENCE, || {
-        survivor
-            .ok(&["cluster", "status", "-o", "json"])
-            .find("cluster recover-quorum")
+        survivor.status("json").find("cluster recover-quorum")
     });
     let data = survivor.data();
     let recover = ["cluster", "recover-quorum", data.to_str().unwrap()];

@@ -103,7 +103,7 @@ fn kafkas_tool_raises_and_lowers_a_replication_factor() {
     eventually("the throttled moves are shown", PATIENCE, || {
         (json_lines(&node.ok(&["sql", "-c", query, "-o", "json"])) == expected).then_some(())
     });
-    let status = cli(node, "cluster status");
+    let status = node.status("table");
     assert!(status.contains("node 1, which shares 1 KiB/s"), "{status}");
 
     let output = reassign(node, &["big"], &[1, 2, 3], &["--cancel", "--execute"]);
@@ -156,7 +156,7 @@ fn a_move_survives_the_death_of_its_target_and_of_the_controller() {
     );
     cluster.nodes[0].kill();
     cluster.until_fenced(0);
-    let status = cli(&cluster.nodes[1], "cluster status");
+    let status = cluster.nodes[1].status("table");
     assert!(
         status.contains("waits for node 1, which is down"),
         "{status}"

@@ -78,7 +78,7 @@ fn fail_power(node: &mut Node) {
 
 fn until_survivors_are_in_sync(node: &Node) {
     eventually("the two running nodes are in sync", PATIENCE, || {
-        let rows = json_lines(&node.run_if_alive(&["cluster", "status", "-o", "json"])?);
+        let rows = json_lines(&node.status("json"));
         let in_sync = rows
             .iter()
             .filter(|row| row["fenced"] == false && row["out_of_sync"] == 0);

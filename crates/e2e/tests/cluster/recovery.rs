@@ -195,13 +195,13 @@ fn a_wiped_first_node_forms_no_second_cluster() {
     cluster.nodes[1..]
         .iter()
         .for_each(|node| node.signal("CONT"));
-    let status = || json_lines(&cluster.nodes[1].ok(&["cluster", "status", "-o", "json"]));
+    let status = || json_lines(&cluster.nodes[1].status("json"));
     let join = format!(
         "cluster.join={}",
         status()[2]["cluster_address"].as_str().unwrap()
     );
     cluster.nodes[0].restart_with(&join);
-    let rows = json_lines(&cluster.nodes[1].ok(&["cluster", "status", "-o", "json"]));
+    let rows = json_lines(&cluster.nodes[1].status("json"));
     assert_eq!(
         (rows.len(), &rows[0]["answers"]),
         (3, &json!(true)),
@@ -340,9 +340,7 @@ fn an_old_backup_of_the_last_in_sync_replica_needs_an_accepted_loss() {
     let copy = &cluster.nodes[0];
     assert!(
         copy.log().contains("cluster accept-loss")
-            && copy
-                .ok(&["cluster", "status"])
-                .contains("cluster accept-loss")
+            && copy.status("table").contains("cluster accept-loss")
     );
     let elected = json_lines(&copy.ok(&["cluster", "accept-loss", "-o", "json"]));
     assert!(
@@ -386,7 +384,7 @@ fn the_others_take_over_while_a_data_folder_is_offline() {
     }
     eventually("the status names the folder", PATIENCE, || {
         cluster.nodes[1]
-            .ok(&["cluster", "status"])
+            .status("table")
             .contains("second takes no writes")
             .then_some(())
     });
@@ -551,7 +549,7 @@ fn check_missing_majority_is_shown(cluster: &mut Cluster) {
     cluster.nodes[1].signal("STOP");
     eventually("the status names the missing majority", PATIENCE, || {
         first
-            .ok(&["cluster", "status", "-o", "json"])
+            .status("json")
             .contains("less than a majority of the voters")
             .then_some(())
     });
@@ -560,6 +558,17 @@ fn check_missing_majority_is_shown(cluster: &mut Cluster) {
             .contains("not ready: this node has not reached a controller")
             .then_some(())
     });
+    let error = first.fails(&["cluster", "status"]);
+    assert!(error.contains("has not reached a controller"), "{error}");
+    let metrics = probe(&first.http, "/metrics");
+    assert!(metrics.contains("kind=\"no_majority\""), "{metrics}");
+    for stale in [
+        "\nkafka_brokers ",
+        "offlinepartitionscount 0",
+        "underreplicatedpartitions ",
+    ] {
+        assert!(!metrics.contains(stale), "{stale}");
+    }
     assert!(
         first
             .fails(&["cluster", "remove", "2"])
@@ -578,7 +587,7 @@ fn check_missing_majority_is_shown(cluster: &mut Cluster) {
     cluster.nodes[..2].iter_mut().for_each(Node::kill);
     cluster.nodes[2].signal("CONT");
     eventually("the last node names the missing majority", PATIENCE, || {
-        let status = cluster.nodes[2].ok(&["cluster", "status", "-o", "json"]);
+        let status = cluster.nodes[2].status("json");
         let answers: Vec<_> = json_lines(&status)
             .iter()
             .map(|row| row["answers"].clone())

@@ -19,7 +19,7 @@ use millstream_runtime::{refill_reserve, release_for_deletion, restore_reserve};
 use millstream_storage::{Error as LogError, Log};
 use millstream_telemetry::catalogue::{
     LEADER_COUNT, LOG_FLUSH_TIME, OFFLINE_FOLDERS, OFFLINE_REPLICAS, PARTITION_COUNT,
-    REFUSING_FOLDERS, UNDER_MIN_ISR, UNDER_REPLICATED,
+    REFUSING_FOLDERS,
 };
 use millstream_types::{ErrorKind, Offset};
 use std::future::Future;
@@ -413,8 +413,6 @@ async fn write_checkpoints(shared: &Arc<Shared>, folder: &Arc<Folder>) -> Result
 pub(crate) fn update_gauges(shared: &Shared) {
     let partitions = shared.partitions.read();
     let mut leaders = 0;
-    let mut behind = 0;
-    let mut below_min = 0;
     let mut failed = 0;
     let folders_offline = shared
         .folders
@@ -434,20 +432,12 @@ pub(crate) fn update_gauges(shared: &Shared) {
             continue;
         };
         failed += i64::from(handle.0.log.failure().is_some());
-        let replica = handle.0.replica.lock();
-        let assignment = replica.assignment();
-        if replica.is_leader() {
-            leaders += 1;
-            behind += i64::from(assignment.isr.len() < assignment.replicas.len());
-            below_min += i64::from(assignment.isr.len() < assignment.min_isr);
-        }
+        leaders += i64::from(handle.0.replica.lock().is_leader());
     }
     let all = i64::try_from(partitions.len()).unwrap_or(i64::MAX);
     for (gauge, value) in [
         (&PARTITION_COUNT, all),
         (&LEADER_COUNT, leaders),
-        (&UNDER_REPLICATED, behind),
-        (&UNDER_MIN_ISR, below_min),
         (&OFFLINE_REPLICAS, failed),
         (
             &OFFLINE_FOLDERS,

@@ -183,6 +183,16 @@ impl Host {
             .collect()
     }
 
+    /// Returns the status of every shard that this node owns, under the key of the shard.
+    #[must_use]
+    pub fn shard_status(&self) -> Vec<DeploymentStatus> {
+        let keys = self.keys();
+        let shards = keys.iter().flat_map(|key| self.inner.shards_of(key));
+        shards
+            .filter_map(|shard| self.deployment_status(&shard))
+            .collect()
+    }
+
     /// Returns the status of a deployment if this node owns it.
     #[must_use]
     pub fn deployment_status(&self, key: &DeploymentKey) -> Option<DeploymentStatus> {

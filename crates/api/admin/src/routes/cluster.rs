@@ -9,8 +9,11 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
 use millstream_access::{Caller, Right};
-use millstream_operations::{EffectiveOption, MoveStatus, NodeStatus, UncleanElection};
+use millstream_operations::{
+    EffectiveOption, MoveStatus, NodeStatus, Problem, ProblemKind, UncleanElection,
+};
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 pub fn routes() -> Api {
@@ -34,7 +37,13 @@ pub fn routes() -> Api {
     let moves_doc = RouteDoc::new("List the partitions whose replicas are moving.")
         .needs(Permission::Login)
         .response::<Vec<MoveStatus>>(moving);
+    let problem = json!([{"severity": "warning", "kind": "node_down", "subject": "node 2",
+        "message": "node 2 is not part of the cluster now", "remedy": "start it"}]);
+    let problems_doc = RouteDoc::new("List the problems of the cluster, the most urgent first.")
+        .needs(Permission::Login)
+        .response::<Vec<Problem>>(problem);
     Api::default()
+        .get("/v1/cluster/problems", problems, problems_doc)
         .get("/v1/cluster/moves", moves, moves_doc)
         .get(
             "/v1/options",
@@ -74,6 +83,32 @@ async fn status(
         }
     }
     Json(nodes)
+}
+
+async fn problems(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+) -> Json<Vec<Problem>> {
+    let mut problems = node.problems.list().await;
+    let mut deployments = node.host.deployments();
+    deployments.retain(|one| caller.may_see(one));
+    let visible: BTreeSet<String> = deployments
+        .iter()
+        .map(|one| format!("{} {}", one.key.kind.as_str(), one.key.name))
+        .collect();
+    let is_of_deployment = |one: &Problem| one.kind == ProblemKind::DeploymentBlocked;
+    problems.retain(|one| !is_of_deployment(one) || visible.contains(&one.subject));
+    if !caller.may(Right::DescribeCluster) {
+        // The others name topics and folders.
+        for one in problems.iter_mut().filter(|one| !is_of_deployment(one)) {
+            let kind = one.kind.as_str();
+            "cluster".clone_into(&mut one.subject);
+            one.message =
+                format!("{kind}: the details need the permission to describe the cluster");
+        }
+        problems.dedup();
+    }
+    Json(problems)
 }
 
 async fn moves(

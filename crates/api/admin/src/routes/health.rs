@@ -47,7 +47,7 @@ async fn readiness(State(node): State<Arc<Node>>, caller: Option<Extension<Calle
         Err(_) if is_brief => (StatusCode::SERVICE_UNAVAILABLE, "not ready\n").into_response(),
         // Everything else on the node works, so it stays in service.
         Ok(()) => {
-            let problems = node.cluster.problems().into_iter();
+            let problems = node.cluster.damage().into_iter();
             problems
                 .fold("ready\n".to_owned(), |text, problem| {
                     format!("{text}{problem}\n")

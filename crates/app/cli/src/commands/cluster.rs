@@ -47,7 +47,8 @@ pub struct Cluster {
 #[derive(Subcommand)]
 enum Verb {
     /// Show the nodes: their leaders and deployments, the controller, replicas that are not in
-    /// sync, and whether each node is safe to stop now.
+    /// sync, and whether each node is safe to stop now. Then list the problems of the cluster.
+    /// Without --wait, exits with 1 if one of them is critical.
     Status {
         /// Wait until this many nodes run with all replicas in sync, 3 by default. If NODES is 3 or
         /// more, also wait until any single one could die without a loss.
@@ -296,14 +297,41 @@ fn report_balancer(nodes: &[Value]) {
     }
 }
 
-/// Prints the nodes and, in a table for people, the moves of replicas.
+/// Prints the nodes and the problems. Only a table for people has the moves of replicas, and has
+/// the problems on standard output.
 async fn print_status(node: &Node, client: &Client) -> Result<(), Error> {
-    let nodes = rows(client.get("/v1/cluster").await?);
+    let (nodes, problems) = tokio::join!(
+        client.get("/v1/cluster"),
+        client.get("/v1/cluster/problems")
+    );
+    let nodes = rows(nodes?);
     print(node.output, &COLUMNS, &nodes)?;
-    if node.output != Format::Table {
-        return Ok(());
+    let problems = rows(problems?);
+    let mut lines = String::new();
+    for problem in &problems {
+        let [severity, message, remedy] = ["severity", "message", "remedy"]
+            .map(|name| problem[name].as_str().unwrap_or_default());
+        lines.extend(["\n", severity, ": ", message, "\n  next: ", remedy]);
     }
-    report_balancer(&nodes);
+    if node.output == Format::Table {
+        report_balancer(&nodes);
+        print_moves(node, client).await?;
+        if !lines.is_empty() {
+            print_result(node.output, &format!("\nProblems:{lines}"), &Value::Null)?;
+        }
+    } else if !lines.is_empty() {
+        eprintln!("problems:{lines}");
+    }
+    match problems.iter().find(|one| one["severity"] == "critical") {
+        Some(first) => Err(Error::Node(format!(
+            "the cluster has a critical problem: {}",
+            first["message"].as_str().unwrap_or_default()
+        ))),
+        None => Ok(()),
+    }
+}
+
+async fn print_moves(node: &Node, client: &Client) -> Result<(), Error> {
     // The status of the nodes is useful even if the moves are not available.
     let moves = client
         .get("/v1/cluster/moves")

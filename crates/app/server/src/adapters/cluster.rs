@@ -194,7 +194,7 @@ impl Cluster for QuorumCluster {
             .collect()
     }
 
-    fn problems(&self) -> Vec<String> {
+    fn damage(&self) -> Vec<String> {
         let problems = self.log.partitions.problems(PROBLEMS_MAX).into_iter();
         problems
             .map(|(partition, problem)| format!("partition {partition}: {problem}"))

@@ -1,13 +1,16 @@
-//! Gauges that are computed when `/metrics` is read: consumer groups and their lag, and the
-//! controller's counts.
+//! Gauges that are computed when `/metrics` is read: problems, consumer groups and their lag, and
+//! the counts of the metadata.
 
+use super::problems::NodeProblems;
 use async_trait::async_trait;
-use millstream_operations::{ComputedGauges, GroupDetail};
+use millstream_operations::{ComputedGauges, GroupDetail, Problem};
+use millstream_quorum::Handle as Quorum;
 use millstream_router::Router;
-use millstream_telemetry::{GaugeDef, Metrics, catalogue};
+use millstream_telemetry::{GaugeDef, Metrics, Readings, catalogue};
 use millstream_types::BrokerId;
 use std::collections::BTreeMap;
-use tokio::sync::Mutex;
+use std::sync::Arc;
+use tokio::sync::{Mutex, watch};
 
 /// One exported series: the metric's name and its label values.
 type Series = (&'static str, Vec<String>);
@@ -16,14 +19,27 @@ type Series = (&'static str, Vec<String>);
 pub struct NodeGauges {
     log: Router,
     metrics: Metrics,
+    problems: Arc<NodeProblems>,
+    /// Problems at the last refresh.
+    found: watch::Sender<Vec<Problem>>,
     /// The series that the last refresh exported. Series that a refresh no longer produces are
     /// removed. The lock is held for a whole refresh, so that two concurrent ones do not mix.
     exported: Mutex<BTreeMap<Series, &'static GaugeDef>>,
 }
 
 impl NodeGauges {
-    /// Creates the gauges of the node behind `log` and records its start time.
-    pub fn new(log: Router, metrics: Metrics) -> Self {
+    /// Creates the gauges of the node and records its start time.
+    pub fn new(problems: Arc<NodeProblems>, metrics: Metrics) -> Self {
+        let log = problems.cluster.log.clone();
+        let quorum = log.quorum.clone();
+        let (found, latest) = watch::channel(Vec::<Problem>::new());
+        metrics.read_at_export(move |readings| {
+            read_metadata(&quorum, readings);
+            for one in latest.borrow().iter() {
+                let labels = [one.severity.as_str(), one.kind.as_str(), &one.subject];
+                readings.gauge(&catalogue::PROBLEMS, &labels, 1);
+            }
+        });
         metrics
             .gauge(&catalogue::START_TIME, &[])
             .set(log.runtime.clock.now().0 / 1000);
@@ -33,42 +49,9 @@ impl NodeGauges {
         Self {
             log,
             metrics,
+            problems,
+            found,
             exported: Mutex::default(),
-        }
-    }
-
-    fn set(&self, gauge: &GaugeDef, value: usize) {
-        self.metrics.gauge(gauge, &[]).set(count(value));
-    }
-
-    /// Counts the metadata image. Only the active controller reports the counts of the cluster, as
-    /// in Kafka.
-    fn refresh_controller(&self) {
-        let image = self.log.quorum.image();
-        let active = self.log.quorum.controller() == Some(self.log.quorum.node_id());
-        self.set(&catalogue::ACTIVE_CONTROLLERS, usize::from(active));
-        self.set(&catalogue::EXPORTER_BROKERS, image.brokers().count());
-        let partitions = || image.topics().flat_map(|topic| topic.partitions.iter());
-        let counts = [
-            (
-                &catalogue::ACTIVE_BROKERS,
-                image.brokers().filter(|broker| !broker.fenced).count(),
-            ),
-            (
-                &catalogue::FENCED_BROKERS,
-                image.brokers().filter(|broker| broker.fenced).count(),
-            ),
-            (&catalogue::GLOBAL_TOPICS, image.topic_count()),
-            (&catalogue::GLOBAL_PARTITIONS, partitions().count()),
-            (
-                &catalogue::OFFLINE_PARTITIONS,
-                partitions()
-                    .filter(|one| one.leader == BrokerId::NONE)
-                    .count(),
-            ),
-        ];
-        for (gauge, count) in counts {
-            self.set(gauge, if active { count } else { 0 });
         }
     }
 
@@ -131,6 +114,51 @@ impl NodeGauges {
     }
 }
 
+/// Counts the metadata image. Only the active controller reports the counts of the cluster, as in
+/// Kafka. A node without a majority reports none, because its image may be outdated.
+fn read_metadata(quorum: &Quorum, readings: &mut Readings) {
+    let local = quorum.node_id();
+    let is_current = quorum.reaches_majority();
+    let is_active = is_current && quorum.controller() == Some(local);
+    readings.gauge(&catalogue::ACTIVE_CONTROLLERS, &[], i64::from(is_active));
+    if !is_current {
+        return;
+    }
+    let image = quorum.image();
+    let mut partitions = 0;
+    let mut offline = 0;
+    let mut behind = 0;
+    let mut below_min = 0;
+    for topic in image.topics() {
+        for (_, one) in topic.partitions() {
+            partitions += 1;
+            offline += usize::from(one.leader == BrokerId::NONE);
+            if one.leader == local {
+                behind += usize::from(one.isr.len() < one.replicas.len());
+                below_min += usize::from(one.isr.len() < topic.min_isr(one));
+            }
+        }
+    }
+    let brokers = image.brokers().count();
+    let fenced = image.brokers().filter(|broker| broker.fenced).count();
+    let of_controller = |value: usize| if is_active { value } else { 0 };
+    for (gauge, value) in [
+        (&catalogue::EXPORTER_BROKERS, brokers),
+        (&catalogue::UNDER_REPLICATED, behind),
+        (&catalogue::UNDER_MIN_ISR, below_min),
+        (&catalogue::ACTIVE_BROKERS, of_controller(brokers - fenced)),
+        (&catalogue::FENCED_BROKERS, of_controller(fenced)),
+        (
+            &catalogue::GLOBAL_TOPICS,
+            of_controller(image.topic_count()),
+        ),
+        (&catalogue::GLOBAL_PARTITIONS, of_controller(partitions)),
+        (&catalogue::OFFLINE_PARTITIONS, of_controller(offline)),
+    ] {
+        readings.gauge(gauge, &[], count(value));
+    }
+}
+
 fn count(value: usize) -> i64 {
     i64::try_from(value).unwrap_or(i64::MAX)
 }
@@ -160,7 +188,7 @@ fn export_group(detail: &GroupDetail, export: &mut impl FnMut(&'static GaugeDef,
 impl ComputedGauges for NodeGauges {
     async fn refresh(&self) {
         self.log.coordinator.refresh_metrics();
-        self.refresh_controller();
+        self.found.send_replace(self.problems.local().await);
         self.refresh_free_bytes().await;
         self.refresh_groups_and_topics().await;
     }

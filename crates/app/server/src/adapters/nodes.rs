@@ -148,7 +148,7 @@ pub fn check_in_sync(image: &Image, node: BrokerId) -> Result<(), String> {
 }
 
 /// Counts the matching partitions and names their topics, if there are any.
-fn describe_partitions(
+pub fn describe_partitions(
     image: &Image,
     matches: impl Fn(&Topic, &Partition) -> bool,
 ) -> Option<String> {

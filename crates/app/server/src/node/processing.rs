@@ -7,6 +7,7 @@ use crate::adapters::deployments::QuorumDeployments;
 use crate::adapters::gauges::NodeGauges;
 #[cfg(feature = "sql")]
 use crate::adapters::log_tables::RouterLogTables;
+use crate::adapters::problems::{ListProblems, NodeProblems};
 use crate::adapters::record_check::NodeCheck;
 use crate::adapters::schemas::QuorumSchemas;
 use crate::cluster::{Forwarder, Links, NodeOwners, ProcessingCalls, ProcessingService};
@@ -188,6 +189,20 @@ impl Parts {
         Traffic::start(runtime, sources)
     }
 
+    /// Lets other nodes ask for the problems of this one.
+    fn problems(&self, host: &Host, links: &Links) -> Result<Arc<NodeProblems>, Error> {
+        let router = self.core.router.clone();
+        let identity = links.client.identity().clone();
+        let cluster = QuorumCluster::new(router, host.clone(), &self.settings, identity)?;
+        let problems = Arc::new(NodeProblems {
+            cluster: Arc::new(cluster),
+            backup: self.core.backup.clone(),
+            host: host.clone(),
+        });
+        links.services.handlers.add::<ListProblems>(&problems);
+        Ok(problems)
+    }
+
     fn oidc(&self) -> Result<Option<Oidc>, Error> {
         let oidc = self
             .settings
@@ -227,18 +242,15 @@ pub fn start(runtime: &Runtime, parts: &Parts, links: &Links) -> Result<Processi
     let sender = connectors.sender.clone();
     let buses = kinds::buses::start(runtime, metrics, topics.clone());
     let queries = runtime.tasks.child();
-    let cluster = Arc::new(QuorumCluster::new(
-        log.clone(),
-        host.clone(),
-        settings,
-        links.client.identity().clone(),
-    )?);
+    let problems = parts.problems(&host, links)?;
+    let cluster = problems.cluster.clone();
     let api = Api {
         runtime: runtime.clone(),
         access: parts.access.clone(),
         oidc: parts.oidc()?,
         metrics: metrics.clone(),
-        gauges: Arc::new(NodeGauges::new(log.clone(), metrics.clone())),
+        gauges: Arc::new(NodeGauges::new(problems.clone(), metrics.clone())),
+        problems,
         traffic: parts.traffic(runtime, cluster.clone(), &host),
         cluster,
         topics,

@@ -8,7 +8,7 @@ use super::definition::ConfigType::{Boolean, Double, Int, List, Long, String};
 pub const BROKER_CONFIGS: &[ConfigDef] = &[
     ConfigDef::new("auto.create.topics.enable", Boolean, "true", "Creates a topic automatically when a client asks for one that does not exist."),
     ConfigDef::new("cluster.balancer.enable", Boolean, "true", "Lets the cluster move replicas, leaders and deployments for balance and repair. false pauses that; moves in progress still end. Set it for all nodes.").dynamic(),
-    ConfigDef::new("cluster.balancer.node.timeout.ms", Long, "900000", "A node that is down for this many milliseconds loses its replicas and its vote to spare nodes. A higher value avoids copying during long maintenance. Set it for all nodes.").min(1_000).dynamic(),
+    ConfigDef::new("cluster.balancer.node.timeout.ms", Long, "900000", "A node that is down for this many milliseconds loses its replicas and its vote to spare nodes. A replica on a full or failed disk moves after the same time. A higher value avoids copying during long maintenance. Set it for all nodes.").min(1_000).dynamic(),
     ConfigDef::new("connection.failed.authentication.delay.ms", Int, "100", "Delay in milliseconds before a failed login is answered. A higher value slows down password guessing.").min(0),
     ConfigDef::new("connections.max.idle.ms", Long, "600000", "Idle connections are closed after this many milliseconds.").min(-1),
     ConfigDef::new("default.replication.factor", Int, "1", "Replication factor for topics created without one. If the option is not set, each partition gets a replica on up to three brokers, also later, when brokers are added.").min(1),

@@ -1,0 +1,104 @@
+//! The problems of the cluster: one list for `cluster status`, the console, the API and the
+//! metrics.
+
+use async_trait::async_trait;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// A state that needs an operator if it lasts.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+pub struct Problem {
+    /// Follows from the kind.
+    pub severity: Severity,
+    /// With the subject, it identifies the problem while it lasts.
+    pub kind: ProblemKind,
+    /// The affected thing, such as `cluster`, `node 2` or `connector shop`.
+    pub subject: String,
+    /// Description of the problem.
+    pub message: String,
+    /// Next step for the operator.
+    pub remedy: String,
+}
+
+impl Problem {
+    #[must_use]
+    pub fn new(kind: ProblemKind, subject: String, message: String) -> Self {
+        let (_, severity, remedy) = kind.properties();
+        Self {
+            severity,
+            kind,
+            subject,
+            message,
+            remedy: remedy.to_owned(),
+        }
+    }
+}
+
+/// Urgency of a problem.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Severity {
+    /// Clients can't read or write some records, or a disk has failed.
+    Critical,
+    /// Clients are served, but there is less protection, or background work waits.
+    Warning,
+}
+
+impl Severity {
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Critical => "critical",
+            Self::Warning => "warning",
+        }
+    }
+}
+
+macro_rules! kinds {
+    ($($kind:ident $name:literal $severity:ident $remedy:literal,)*) => {
+        /// Kind of a problem.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+        #[serde(rename_all = "snake_case")]
+        pub enum ProblemKind {
+            $($kind,)*
+        }
+
+        impl ProblemKind {
+            const fn properties(self) -> (&'static str, Severity, &'static str) {
+                match self {
+                    $(Self::$kind => ($name, Severity::$severity, $remedy),)*
+                }
+            }
+        }
+    };
+}
+
+kinds! {
+    NoMajority "no_majority" Critical "start more nodes, or repair the network; if their disks are lost for good, see `millstream cluster recover-quorum --help`",
+    WaitingForRestore "waiting_for_restore" Critical "see `millstream tier status`",
+    PartitionsOffline "partitions_offline" Critical "start all nodes; if that does not help, `millstream cluster accept-loss` goes on with the longest log",
+    TooFewInSync "too_few_in_sync" Critical "start the missing nodes, or repair their disks",
+    FolderFailed "folder_failed" Critical "free space on the disk, or repair it",
+    ReplicaFailed "replica_failed" Critical "start all nodes, so that other replicas can repair it, and check the disk",
+    NodeDown "node_down" Warning "start it, or remove it for good with `millstream cluster remove`",
+    NodeNotReady "node_not_ready" Warning "read its log if this lasts",
+    ReplicasOutOfSync "replicas_out_of_sync" Warning "if this lasts, check its disks and network; the table system.replicas has the lags",
+    DiskAlmostFull "disk_almost_full" Warning "free space, lower the retention of large topics, or add a node",
+    BucketFailing "bucket_failing" Warning "see `millstream tier status`",
+    BackupBehind "backup_behind" Warning "see `millstream tier status`; `millstream tier backup` tries now",
+    DeploymentBlocked "deployment_blocked" Warning "remove the cause and resume it, or pause it if it is not needed",
+}
+
+impl ProblemKind {
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        self.properties().0
+    }
+}
+
+/// Port to the problems of the cluster.
+#[async_trait]
+pub trait Problems: Send + Sync + 'static {
+    /// Asks all nodes. The most urgent problems come first.
+    async fn list(&self) -> Vec<Problem>;
+}

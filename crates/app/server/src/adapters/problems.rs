@@ -1,0 +1,281 @@
+//! Finds the problems of the cluster.
+//!
+//! Each node finds its own problems without a call, and exports them as metrics. The list of the
+//! cluster is their union. A node without a majority derives nothing from its metadata, because
+//! they may be outdated.
+
+use super::cluster::QuorumCluster;
+use super::nodes::describe_partitions;
+use async_trait::async_trait;
+use millstream_backup::Backup;
+use millstream_metadata::Image;
+use millstream_operations::{
+    BackupStatus, Cluster, Problem, ProblemKind as Kind, Problems, Tiering,
+};
+use millstream_peer::{Api, Call, Service};
+use millstream_router::{Failure, partitions_of};
+use millstream_task::{DeploymentStatus, Host, State};
+use millstream_types::BrokerId;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Share of free space below which a disk is almost full.
+const FREE_PERCENT_MIN: u64 = 10;
+/// Age from which a backup is behind, unless three of its intervals are longer.
+const BACKUP_AGE_MAX: Duration = Duration::from_secs(900);
+/// Limit of the failed replicas that one node lists. Each is a series of the metric.
+const REPLICAS_MAX: usize = 20;
+const CLUSTER: &str = "cluster";
+
+/// Sources of the problems of this node.
+pub struct NodeProblems {
+    pub cluster: Arc<QuorumCluster>,
+    pub backup: Backup,
+    pub host: Host,
+}
+
+impl NodeProblems {
+    /// Returns the problems that this node knows.
+    pub async fn local(&self) -> Vec<Problem> {
+        let quorum = &self.cluster.log.quorum;
+        let image = quorum.image();
+        let mut problems = self.of_folders().await;
+        if let Err(reason) = quorum.check_majority() {
+            problems.push(Problem::new(Kind::NoMajority, CLUSTER.to_owned(), reason));
+        } else if problems.iter().all(|one| one.kind != Kind::FolderFailed)
+            && let Err(reason) = self.cluster.ready()
+        {
+            let message = format!("{} is not ready: {reason}", self.node());
+            problems.push(Problem::new(Kind::NodeNotReady, self.node(), message));
+        }
+        problems.extend(self.of_replicas(&image));
+        problems.extend(self.host.shard_status().iter().filter_map(of_deployment));
+        if quorum.reaches_majority() {
+            problems.extend(of_metadata(&image));
+            problems.extend(self.of_cold_storage(&image));
+            if quorum.controller() == Some(quorum.node_id())
+                && image.bucket_standing().problem().is_none()
+            {
+                let interval = self.backup.backup_interval().unwrap_or_default();
+                let age_max = BACKUP_AGE_MAX.max(interval * 3);
+                problems.extend(of_backup(&self.backup.backup_status().await, age_max));
+            }
+        }
+        distinct(problems)
+    }
+
+    fn node(&self) -> String {
+        format!("node {}", self.cluster.log.quorum.node_id())
+    }
+
+    async fn of_folders(&self) -> Vec<Problem> {
+        let log = &self.cluster.log;
+        let mut problems = Vec::new();
+        for folder in log.partitions.folders() {
+            let subject = format!("{} {}", self.node(), folder.path.display());
+            let name = format!(
+                "the data folder {} of {}",
+                folder.path.display(),
+                self.node()
+            );
+            let hangs = folder.is_broken.then(|| "its disk hangs".to_owned());
+            if let Some(cause) = folder.failure.or(folder.refusal).or(hangs) {
+                let message = format!("{name} takes no writes: {cause}");
+                problems.push(Problem::new(Kind::FolderFailed, subject, message));
+            } else if let Ok((free, total)) = log.runtime.disk.space(&folder.path).await
+                && free < total / 100 * FREE_PERCENT_MIN
+            {
+                let message = format!(
+                    "the disk of {name} has only {} of {} MiB free",
+                    free >> 20,
+                    total >> 20
+                );
+                problems.push(Problem::new(Kind::DiskAlmostFull, subject, message));
+            }
+        }
+        problems
+    }
+
+    /// The replicas in a failed folder are part of that folder's problem.
+    fn of_replicas(&self, image: &Image) -> Vec<Problem> {
+        let log = &self.cluster.log;
+        let ids = image.topics().flat_map(|topic| partitions_of(topic));
+        let problems = ids.filter_map(|id| {
+            let problem = log.partitions.problem(id);
+            let problem = problem.filter(|_| !log.partitions.is_offline(id))?;
+            let subject = format!("{} {}", self.node(), log.name_of(id));
+            let message = format!(
+                "partition {} on {}: {problem}",
+                log.name_of(id),
+                self.node()
+            );
+            Some(Problem::new(Kind::ReplicaFailed, subject, message))
+        });
+        problems.take(REPLICAS_MAX).collect()
+    }
+
+    fn of_cold_storage(&self, image: &Image) -> Option<Problem> {
+        let log = &self.cluster.log;
+        let mut failing = log.tier.status().into_iter().filter_map(|status| {
+            let topic = image.topic(status.id.topic)?;
+            let is_led = topic.partition(status.id.partition)?.leader == log.quorum.node_id();
+            let error = status
+                .error
+                .filter(|_| is_led && topic.config.remote_storage_enable)?;
+            Some(format!("{}: {error}", log.name_of(status.id)))
+        });
+        let first = failing.next()?;
+        let count = failing.count() + 1;
+        let message = format!(
+            "{} can't offload {count} partitions, such as {first}",
+            self.node()
+        );
+        Some(Problem::new(Kind::BucketFailing, self.node(), message))
+    }
+}
+
+#[async_trait]
+impl Problems for NodeProblems {
+    async fn list(&self) -> Vec<Problem> {
+        let log = &self.cluster.log;
+        let voters = log.quorum.state().voters;
+        let mut problems = Vec::new();
+        let mut silent_voters = 0;
+        for (node, answer) in log.report_with(self, &ListProblems).await {
+            match answer {
+                Ok(found) => problems.extend(found),
+                Err(error) => {
+                    // A fenced node is not asked, and may run and vote.
+                    let is_silent = log.quorum.image().is_alive(node);
+                    silent_voters += usize::from(is_silent && voters.contains(&node));
+                    let subject = format!("node {node}");
+                    problems.push(Problem::new(Kind::NodeDown, subject, error.message));
+                }
+            }
+        }
+        // The node itself waits for the time of a failover before it says so.
+        if silent_voters > 0 && silent_voters * 2 >= voters.len() {
+            let message = format!("{silent_voters} of {} voters do not answer", voters.len());
+            problems.push(Problem::new(Kind::NoMajority, CLUSTER.to_owned(), message));
+        }
+        distinct(problems)
+    }
+}
+
+/// Sorts the problems, and keeps the first one of each kind and subject.
+fn distinct(mut problems: Vec<Problem>) -> Vec<Problem> {
+    problems.sort_by_cached_key(|one| (one.severity, one.kind, one.subject.clone()));
+    problems.dedup_by(|a, b| a.kind == b.kind && a.subject == b.subject);
+    problems
+}
+
+fn of_metadata(image: &Image) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    let mut add = |kind, message: Option<String>| {
+        problems.extend(message.map(|message| Problem::new(kind, CLUSTER.to_owned(), message)));
+    };
+    let offline = describe_partitions(image, |topic, one| {
+        one.leader == BrokerId::NONE && !topic.is_restoring
+    });
+    add(
+        Kind::PartitionsOffline,
+        offline.map(|which| format!("{which} have no leader")),
+    );
+    let few = describe_partitions(image, |topic, one| {
+        one.leader != BrokerId::NONE && one.isr.len() < topic.min_isr(one)
+    });
+    add(
+        Kind::TooFewInSync,
+        few.map(|which| format!("{which} refuse writes with acks=all")),
+    );
+    let restoring = describe_partitions(image, |topic, _| topic.is_restoring);
+    let kind = match image.waits_for_restore() {
+        true => Kind::WaitingForRestore,
+        false => Kind::BucketFailing,
+    };
+    add(kind, image.bucket_standing().problem().map(str::to_owned));
+    add(
+        Kind::WaitingForRestore,
+        restoring.map(|which| {
+            format!(
+                "{which} are not restored yet; repeat `millstream tier restore` if it has ended"
+            )
+        }),
+    );
+    for broker in image.brokers() {
+        let node = format!("node {}", broker.id);
+        let lagging = describe_partitions(image, |_, one| {
+            one.leader != BrokerId::NONE
+                && one.replicas.contains(&broker.id)
+                && !one.isr.contains(&broker.id)
+                && !one.adding.contains(&broker.id)
+        });
+        if broker.fenced {
+            let message = format!("{node} is not part of the cluster now");
+            problems.push(Problem::new(Kind::NodeDown, node, message));
+        } else if let Some(which) = lagging {
+            let message = format!("{node} is out of sync in {which}");
+            problems.push(Problem::new(Kind::ReplicasOutOfSync, node, message));
+        }
+    }
+    problems
+}
+
+fn of_backup(status: &BackupStatus, age_max: Duration) -> Option<Problem> {
+    let problem = |kind, message| Some(Problem::new(kind, "backup".to_owned(), message));
+    if let Some(error) = &status.error {
+        return problem(Kind::BucketFailing, format!("checkpoints fail: {error}"));
+    }
+    if !status.enabled || status.rehearsal {
+        return None;
+    }
+    let message = match (status.old.first(), status.age_seconds) {
+        (Some(old), _) => format!(
+            "{} topics are old in the backup, such as {}: {}",
+            status.old.len(),
+            old.topic,
+            old.reason
+        ),
+        (None, None) => "the cluster has no checkpoint yet".to_owned(),
+        (None, Some(age)) if age.unsigned_abs() > age_max.as_secs() => {
+            format!("the backup is {age} s old")
+        }
+        (None, Some(_)) => return None,
+    };
+    problem(Kind::BackupBehind, message)
+}
+
+/// A deployment that was paused on purpose has no error. Any other pause shows its reason as one.
+fn of_deployment(status: &DeploymentStatus) -> Option<Problem> {
+    let error = status.error.as_ref().map(|error| error.message.as_str());
+    let state = match status.state {
+        State::Failed => "has failed",
+        State::Retrying => "is retrying",
+        State::Paused => error.and(Some("is stopped"))?,
+        State::Starting | State::Running | State::Finished => error.and(Some("is blocked"))?,
+    };
+    let key = status.key.deployment();
+    let subject = format!("{} {}", key.kind.as_str(), key.name);
+    let message = format!("{subject} {state}: {}", error.unwrap_or("see its log"));
+    Some(Problem::new(Kind::DeploymentBlocked, subject, message))
+}
+
+impl Service for NodeProblems {
+    type Error = Failure;
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct ListProblems;
+
+impl Call for ListProblems {
+    const API: Api = Api::ListProblems;
+    const IS_REPEATABLE: bool = true;
+    const TIMEOUT: Duration = Duration::from_secs(2);
+    type Service = NodeProblems;
+    type Answer = Vec<Problem>;
+
+    async fn run(&self, node: &NodeProblems) -> Result<Vec<Problem>, Failure> {
+        Ok(node.local().await)
+    }
+}
