@@ -11,7 +11,7 @@ use millstream_record::{Codec, Columns, ValidationRules, encode};
 use millstream_replica::Error as ReplicaError;
 use millstream_task::Error;
 use millstream_txn::{Guard, Identity, Partition, VerificationRequest, Version};
-use millstream_types::{ErrorKind, Offset, ProducerEpoch, ProducerId, TopicPartition};
+use millstream_types::{ErrorKind, LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -57,15 +57,13 @@ impl Append {
         }
         router.at_leader(self.partition, self).await
     }
-}
 
-impl Call for Append {
-    const API: Api = Api::Append;
-    const IS_REPEATABLE: bool = false;
-    type Service = Router;
-    type Answer = Offset;
-
-    async fn run(&self, node: &Router) -> Result<Offset, Failure> {
+    /// Appends on the leader, and with `epoch` only in that leader epoch.
+    pub async fn run_in(
+        &self,
+        node: &Router,
+        epoch: Option<LeaderEpoch>,
+    ) -> Result<Offset, Failure> {
         let handle = node.led(self.partition)?;
         node.check_sender(self.sender.as_ref())?;
         // Batches of tasks must pass the same checks as those of a producer, such as the size limit
@@ -77,7 +75,7 @@ impl Call for Append {
             options.guard = transaction.join(node, &handle).await?;
             options.version = Version::EpochBump;
         }
-        options.leader_epoch = handle.bounds().leader_epoch;
+        options.leader_epoch = epoch.unwrap_or_else(|| handle.bounds().leader_epoch);
         let outcome = match handle.begin_append(batches, options) {
             Ok(appending) => appending.done().await,
             // Later, this kind of error can also follow the write.
@@ -93,6 +91,17 @@ impl Call for Append {
             ) => Err(not_written(&error)),
             outcome => Ok(outcome?.base_offset),
         }
+    }
+}
+
+impl Call for Append {
+    const API: Api = Api::Append;
+    const IS_REPEATABLE: bool = false;
+    type Service = Router;
+    type Answer = Offset;
+
+    async fn run(&self, node: &Router) -> Result<Offset, Failure> {
+        self.run_in(node, None).await
     }
 
     fn batches(&self) -> &[Bytes] {

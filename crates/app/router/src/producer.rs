@@ -2,6 +2,7 @@
 
 use crate::Router;
 use crate::appends::{Append, InTransaction};
+use crate::conditional_appends::ConditionalAppend;
 use crate::error::coordinator_error;
 use crate::offsets::Commit;
 use async_trait::async_trait;
@@ -75,16 +76,17 @@ impl LogProducer {
             .or_default()
             .clone()
     }
-}
 
-#[async_trait]
-impl Producer for LogProducer {
-    async fn append(&self, partition: TopicPartition, records: &Columns) -> Result<Offset, Error> {
-        let next = self.sequence_of(partition);
-        let mut sequence = next.lock().await;
+    /// Returns the call that appends records from `sequence` on, and the sequence after them.
+    fn call(
+        &self,
+        partition: TopicPartition,
+        records: &Columns,
+        sequence: i32,
+    ) -> Result<(Append, i32), Error> {
         let Identity { producer, epoch } = self.current.lock().identity;
         let mut builder = BatchBuilder::new(Codec::None)
-            .producer(producer, epoch, *sequence)
+            .producer(producer, epoch, sequence)
             .transactional();
         builder.push_columns(records, 0..records.len());
         let batch = builder
@@ -98,13 +100,40 @@ impl Producer for LogProducer {
                 id: self.id.clone(),
                 producer,
                 epoch,
-                first_sequence: *sequence,
+                first_sequence: sequence,
             }),
             batch: batch.into_bytes(),
         };
+        Ok((call, next_sequence(last_sequence(sequence, count))))
+    }
+}
+
+#[async_trait]
+impl Producer for LogProducer {
+    async fn append(&self, partition: TopicPartition, records: &Columns) -> Result<Offset, Error> {
+        let next = self.sequence_of(partition);
+        let mut sequence = next.lock().await;
+        let (call, after) = self.call(partition, records, *sequence)?;
         let base_offset = call.send(&self.log).await?;
-        *sequence = next_sequence(last_sequence(*sequence, count));
+        *sequence = after;
         Ok(base_offset)
+    }
+
+    async fn append_unless_changed(
+        &self,
+        partition: TopicPartition,
+        records: &Columns,
+        seen: Offset,
+    ) -> Result<bool, Error> {
+        let next = self.sequence_of(partition);
+        let mut sequence = next.lock().await;
+        let (append, after) = self.call(partition, records, *sequence)?;
+        let call = ConditionalAppend { append, seen };
+        let is_written = self.log.at_leader(partition, &call).await?;
+        if is_written {
+            *sequence = after;
+        }
+        Ok(is_written)
     }
 
     async fn commit(&self, group: &str, offsets: &[CommittedOffset]) -> Result<(), Error> {

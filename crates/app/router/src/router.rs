@@ -1,6 +1,7 @@
 //! Finds the node for a call, and repeats the call while the leader changes.
 
 use crate::Failure;
+use crate::conditional_appends::LastAppends;
 use crate::error::{partition_error, unavailable};
 use crate::waits::Waits;
 use futures::future::BoxFuture;
@@ -45,6 +46,7 @@ pub(crate) struct Shared {
     deps: Deps,
     links: Arc<Links>,
     pub waits: Waits,
+    pub last_appends: LastAppends,
 }
 
 impl Deref for Router {
@@ -62,6 +64,7 @@ impl Router {
             Arc::new(Shared {
                 links,
                 waits: Waits::default(),
+                last_appends: LastAppends::default(),
                 deps,
             }),
             None,

@@ -1,6 +1,7 @@
 //! Answers the calls of other nodes.
 
 use crate::appends::{Append, Empty};
+use crate::conditional_appends::ConditionalAppend;
 use crate::disks::ReportDisks;
 use crate::figures::{Followers, Measure, Traffic};
 use crate::groups::{DeleteGroup, DescribeGroup, ListGroups};
@@ -34,6 +35,7 @@ impl Router {
         handlers.add::<OffsetsAfter>(node);
         handlers.add::<Wait>(node);
         handlers.add::<Append>(node);
+        handlers.add::<ConditionalAppend>(node);
         handlers.add::<Empty>(node);
         handlers.add::<CheckLeads>(node);
         handlers.add::<AwaitConfig>(node);

@@ -1,6 +1,7 @@
 //! The port `Topics`: names and options come from the metadata, and everything else from calls.
 
 use crate::appends::{Append, Empty, refusal};
+use crate::conditional_appends::ConditionalAppend;
 use crate::error::{coordinator_error, refusal_error};
 use crate::figures::Measure;
 use crate::offsets::{Commit, Committed, DeleteOffsets};
@@ -228,15 +229,18 @@ impl Topics for Router {
     }
 
     async fn append(&self, partition: TopicPartition, records: &Columns) -> Result<Offset, Error> {
-        let batch = encode(records, Codec::None);
-        let batch = batch.map_err(|error| Error::new(ErrorKind::Invalid, error.to_string()))?;
-        let call = Append {
-            partition,
-            sender: self.sender()?,
-            transaction: None,
-            batch: batch.into_bytes(),
-        };
-        call.send(self).await
+        self.plain_append(partition, records)?.send(self).await
+    }
+
+    async fn append_unless_changed(
+        &self,
+        partition: TopicPartition,
+        records: &Columns,
+        seen: Offset,
+    ) -> Result<bool, Error> {
+        let append = self.plain_append(partition, records)?;
+        self.at_leader(partition, &ConditionalAppend { append, seen })
+            .await
     }
 
     async fn refusals(&self, topic: &str, records: &Columns) -> Vec<(usize, String)> {
@@ -337,6 +341,17 @@ impl Router {
     /// Waits until the leader has opened a partition.
     pub async fn await_leader(&self, partition: TopicPartition) -> Result<(), Error> {
         self.at_leader(partition, &CheckLeads(partition)).await
+    }
+
+    fn plain_append(&self, partition: TopicPartition, records: &Columns) -> Result<Append, Error> {
+        let batch = encode(records, Codec::None);
+        let batch = batch.map_err(|error| Error::new(ErrorKind::Invalid, error.to_string()))?;
+        Ok(Append {
+            partition,
+            sender: self.sender()?,
+            transaction: None,
+            batch: batch.into_bytes(),
+        })
     }
 }
 

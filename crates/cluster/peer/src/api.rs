@@ -86,6 +86,7 @@ table! {
     AcceptLoss = 124 on Control,
     ReadIntact = 140 on Reads,
     ListProblems = 141 on Control,
+    ConditionalAppend = 130 on Appends,
 
     // Backup and restore.
     Pause = 200 on Control,

@@ -3,7 +3,7 @@
 use crate::{CommittedOffset, Error};
 use async_trait::async_trait;
 use millstream_record::Columns;
-use millstream_types::{Offset, TopicPartition};
+use millstream_types::{ErrorKind, Offset, TopicPartition};
 
 /// Exclusive transactional producer: it fences the previous producer with the same transactional
 /// id, and is fenced by the next one.
@@ -20,6 +20,21 @@ pub trait Producer: Send + Sync + 'static {
     /// `Invalid` for records that the log refuses, `NotFound` for a deleted partition, `Fenced` if
     /// another producer has taken over the id.
     async fn append(&self, partition: TopicPartition, records: &Columns) -> Result<Offset, Error>;
+
+    /// Like [`crate::Topics::append_unless_changed`], in the open transaction. A producer for
+    /// tasks keeps the default, which refuses.
+    ///
+    /// # Errors
+    /// See [`Producer::append`].
+    async fn append_unless_changed(
+        &self,
+        partition: TopicPartition,
+        _records: &Columns,
+        _seen: Offset,
+    ) -> Result<bool, Error> {
+        let message = format!("partition {partition} has no conditional appends");
+        Err(Error::new(ErrorKind::Invalid, message))
+    }
 
     /// Atomically commits the appended records and a group's offsets. Both are visible to readers
     /// of committed records when it returns. It must not be called during an append.

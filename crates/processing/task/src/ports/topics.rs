@@ -285,6 +285,19 @@ pub trait Topics: Send + Sync + 'static {
     /// Appends records to one partition (acks=all) and returns the offset of the first one.
     async fn append(&self, partition: TopicPartition, records: &Columns) -> Result<Offset, Error>;
 
+    /// Like [`Topics::append`], for writers that must know each other's records. Returns false and
+    /// writes nothing if an earlier call, here or on a [`Producer`], may have appended at or after
+    /// `seen`. Other appends do not count. A port for readers keeps the default, which refuses.
+    async fn append_unless_changed(
+        &self,
+        partition: TopicPartition,
+        _records: &Columns,
+        _seen: Offset,
+    ) -> Result<bool, Error> {
+        let message = format!("partition {partition} has no conditional appends");
+        Err(Error::new(ErrorKind::Invalid, message))
+    }
+
     /// Returns the index of each record that the topic would refuse, with the reason, without
     /// writing anything. An append can still refuse others, because the topic's options can change.
     async fn refusals(&self, topic: &str, records: &Columns) -> Vec<(usize, String)> {
