@@ -34,7 +34,7 @@
     {# A query that fails must leave the old relation. #}
     {% do run_query('explain analyze ' ~ sql) %}
     {% do millstream_drop(existing) %}
-  {% elif existing and type == 'materialized_view' and should_full_refresh() and millstream_readers(existing.identifier) %}
+  {% elif existing and type == 'materialized_view' and should_full_refresh() and millstream_readers(millstream_topic(existing)) %}
     {# Its readers would prevent the loss of a column or of its type. #}
     {% if millstream_columns('select * from ' ~ existing) | reject('in', millstream_columns(sql)) | list %}
       {% do millstream_drop(existing) %}
@@ -55,6 +55,11 @@
   {{ return({'relations': [relation]}) }}
 {% endmacro %}
 
+{# A schema other than public is a prefix of names. #}
+{% macro millstream_topic(relation) %}
+  {{ return(relation.identifier if relation.schema == 'public' else relation.schema ~ '.' ~ relation.identifier) }}
+{% endmacro %}
+
 {# Returns the materialized views above a relation, each after its own readers. #}
 {% macro millstream_readers(name) %}
   {% set found = [] %}
@@ -66,7 +71,15 @@
 
 {# Without a full refresh, the node refuses to drop a reader whose history would be lost. #}
 {% macro millstream_drop(relation) %}
-  {% set readers = millstream_readers(relation.identifier) %}
+  {# The node would refuse too, but only after the readers are gone. #}
+  {% set foreign %}
+    select 1 from system.topics where name = {{ dbt.string_literal(millstream_topic(relation)) }}
+      and configs is not null and coalesce(configs->>'sql.table', '') <> 'true'
+  {% endset %}
+  {% if relation.type == 'table' and run_query(foreign) | length %}
+    {% do exceptions.raise_compiler_error('The topic ' ~ millstream_topic(relation) ~ ' was not created by CREATE TABLE, so dbt does not replace it; give the model another name or schema') %}
+  {% endif %}
+  {% set readers = millstream_readers(millstream_topic(relation)) %}
   {% for name in readers if should_full_refresh() %}
     {% do run_query('drop materialized view if exists ' ~ adapter.quote(name)) %}
   {% endfor %}
@@ -87,7 +100,7 @@
 
 {# Returns whether a table has readers, and the same rows as a query or a seed would give it. #}
 {% macro millstream_can_keep(table, query, seed=none) %}
-  {% if should_full_refresh() or not millstream_readers(table.identifier) %}
+  {% if should_full_refresh() or not millstream_readers(millstream_topic(table)) %}
     {{ return(false) }}
   {% endif %}
   {% set new = make_intermediate_relation(table) %}
@@ -129,7 +142,7 @@
   drop materialized view if exists {{ relation }}
 {% endmacro %}
 
-{# There is no TRUNCATE, so a changed seed is dropped and created again. #}
+{# TRUNCATE is refused while views read a table without a key, so a changed seed is dropped and created again. #}
 {% macro postgres__reset_csv_table(model, full_refresh, old_relation, agate_table) %}
   {% if not millstream_can_keep(old_relation, none, agate_table) %}
     {% do millstream_drop(old_relation) %}

@@ -1,5 +1,5 @@
 //! PostgreSQL's clients against a node: psql, the JDBC driver, psycopg, SQLAlchemy, asyncpg, pgx,
-//! pandas, polars and dbt.
+//! pandas, polars, ADBC and dbt.
 
 use millstream_e2e::{Cluster, Node, binary, clients_folder, eventually, run_program};
 use std::ffi::OsStr;
@@ -42,16 +42,17 @@ fn script(node: &Node, name: &str) {
 }
 
 fn script_in(environment: &Path, node: &Node, name: &str) {
+    run_program(&mut python(environment, node, name), "");
+    assert!(!node.log().contains("panicked"), "{}", node.log());
+}
+
+fn python(environment: &Path, node: &Node, name: &str) -> Command {
     let path = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("clients/python/postgres")
         .join(name);
-    run_program(
-        client(environment.join("bin/python"), node)
-            .arg("-B")
-            .arg(path),
-        "",
-    );
-    assert!(!node.log().contains("panicked"), "{}", node.log());
+    let mut command = client(environment.join("bin/python"), node);
+    command.arg("-B").arg(path);
+    command
 }
 
 fn refusal(command: &mut Command) -> String {
@@ -267,6 +268,31 @@ fn clients_copy_rows_and_use_cursors_and_arrays() {
 #[test]
 fn tables_with_a_primary_key_change_and_drop() {
     script(&Node::start(&[]), "tables.py");
+}
+
+#[test]
+fn tables_keep_their_rows_and_change_their_shape() {
+    script(
+        &Node::start(&["log.retention.bytes=1000000"]),
+        "table_changes.py",
+    );
+}
+
+#[test]
+fn transactions_write_all_rows_or_none() {
+    script(
+        &Node::start(&["sql.memory.bytes=67108864"]),
+        "transactions.py",
+    );
+}
+
+#[test]
+fn updates_on_two_nodes_are_not_lost() {
+    let cluster = Cluster::start(3, &[]);
+    let (_, port) = cluster.nodes[1].postgres.split_once(':').unwrap();
+    let environment = clients_folder().join("python");
+    let mut script = python(&environment, &cluster.nodes[0], "conflicts.py");
+    run_program(script.env("OTHER_PORT", port), "");
 }
 
 #[test]

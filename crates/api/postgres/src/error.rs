@@ -16,11 +16,14 @@ pub(crate) mod code {
     pub const INVALID_BINARY: &str = "22P03";
     pub const BAD_COPY_FORMAT: &str = "22P04";
     pub const READ_ONLY_TRANSACTION: &str = "25006";
+    pub const NO_TRANSACTION: &str = "25P01";
     pub const FAILED_TRANSACTION: &str = "25P02";
     pub const UNKNOWN_STATEMENT: &str = "26000";
     pub const INVALID_AUTHORIZATION: &str = "28000";
     pub const INVALID_PASSWORD: &str = "28P01";
     pub const UNKNOWN_PORTAL: &str = "34000";
+    pub const UNKNOWN_SAVEPOINT: &str = "3B001";
+    pub const SERIALIZATION_FAILURE: &str = "40001";
     pub const INSUFFICIENT_PRIVILEGE: &str = "42501";
     pub const SYNTAX: &str = "42601";
     pub const UNDEFINED_COLUMN: &str = "42703";
@@ -94,6 +97,7 @@ impl From<Sql> for Error {
             Sql::UnknownTable { .. } => code::UNDEFINED_TABLE,
             Sql::MemoryLimit { .. } => code::OUT_OF_MEMORY,
             Sql::Cancelled { .. } => code::CANCELLED,
+            Sql::ConcurrentUpdate { .. } => code::SERIALIZATION_FAILURE,
             Sql::Stopping => code::SHUTDOWN,
             Sql::Invalid { reason } if reason.starts_with("division by zero") => {
                 code::DIVISION_BY_ZERO

@@ -137,6 +137,7 @@ impl Server {
             caller
                 .require_valid_credentials()
                 .map_err(|_| login_ended())?;
+            session.is_sync_next = reader.next_tag() == Some(Message::SYNC);
             let timeout = session.statement_timeout();
             let handle = async {
                 if matches!(tag, Message::QUERY | Message::PARSE) {

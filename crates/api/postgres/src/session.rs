@@ -7,6 +7,7 @@ mod declared;
 mod extended;
 mod registry;
 mod statement;
+mod transaction;
 mod transfer;
 
 use self::cursor::Cursor;
@@ -22,8 +23,8 @@ use crate::settings::Settings;
 use crate::values::Column;
 use crate::wire::Writer;
 use bytes::Bytes;
-use millstream_sql::{Outcome, Parameter, Request, split_statements};
-use millstream_statements::Connection;
+use millstream_sql::{Command, Outcome, Parameter, Request, split_statements};
+use millstream_statements::{Connection, Savepoint, Transaction};
 use pgwire::messages::extendedquery::PortalSuspended;
 use pgwire::messages::response::{
     CommandComplete, EmptyQueryResponse, ReadyForQuery, TransactionStatus,
@@ -42,10 +43,14 @@ pub(crate) struct Session<'a> {
     settings: Settings,
     /// Values of the settings as the client knows them.
     reported: HashMap<&'static str, String>,
-    /// Clients expect this status, although every statement commits by itself.
+    /// `Idle` also during the implicit transaction of a simple query, or of the messages before a
+    /// `Sync`.
     transaction: TransactionStatus,
-    /// Set if a statement since `BEGIN` has changed something.
-    has_changed: bool,
+    changes: Transaction,
+    /// Names and positions, oldest first.
+    savepoints: Vec<(String, Savepoint)>,
+    /// Set if the message after the current one is known to be `Sync`.
+    pub(crate) is_sync_next: bool,
     /// Set from an error in the extended protocol to the next `Sync`.
     is_skipping: bool,
     prepared: Registry<Arc<Prepared>>,
@@ -79,7 +84,9 @@ impl<'a> Session<'a> {
             settings,
             reported: HashMap::new(),
             transaction: TransactionStatus::Idle,
-            has_changed: false,
+            changes: Transaction::default(),
+            savepoints: Vec::new(),
+            is_sync_next: false,
             is_skipping: false,
             upload: None,
             script: None,
@@ -125,10 +132,9 @@ impl<'a> Session<'a> {
             Message::Execute { portal, rows_max } => self.execute(portal, rows_max).await,
             Message::Close(target) => self.close(&target),
             Message::Flush => self.writer.flush().await,
+            Message::Sync => self.commit_implicit().await,
             // A client goes on sending the data of a failed COPY.
-            Message::Sync | Message::CopyData(_) | Message::CopyDone | Message::CopyFail(_) => {
-                Ok(())
-            }
+            Message::CopyData(_) | Message::CopyDone | Message::CopyFail(_) => Ok(()),
         }
     }
 
@@ -179,13 +185,6 @@ impl<'a> Session<'a> {
         self.writer.flush().await
     }
 
-    fn end_transaction(&mut self) {
-        (self.transaction, self.has_changed) = (TransactionStatus::Idle, false);
-        self.portals.clear();
-        self.cursors.retain(|declared| declared.is_held);
-        self.settings.end_transaction();
-    }
-
     async fn query(&mut self, text: &str) -> Result<(), Error> {
         let statements = split_statements(text)?;
         if statements.is_empty() {
@@ -207,6 +206,9 @@ impl<'a> Session<'a> {
             self.respond(&mut response, &Formats::default(), 0).await?;
             self.writer.flush_if_full().await?;
         }
+        if self.upload.is_none() {
+            self.commit_implicit().await?;
+        }
         Ok(())
     }
 
@@ -226,6 +228,7 @@ impl<'a> Session<'a> {
             Statement::Control(control) => {
                 return self
                     .control(control)
+                    .await
                     .map(|tag| Response::Done(tag.to_owned()));
             }
             Statement::Show(name) => return Ok(Response::Rows(Box::new(self.show(name)?))),
@@ -246,6 +249,12 @@ impl<'a> Session<'a> {
 
     /// Starts the query of another statement.
     async fn open(&mut self, query: &str, parameters: Vec<Parameter>) -> Result<Cursor, Error> {
+        if Command::parse(query)? != Command::Query {
+            return Err(Error::new(
+                code::NOT_SUPPORTED,
+                "the query of COPY or DECLARE can't have INTO; leave it out",
+            ));
+        }
         match self.submit(query, parameters).await? {
             Response::Rows(cursor) => Ok(*cursor),
             _ => Err(Error::new(code::INTERNAL, "a query has no result")),
@@ -264,7 +273,7 @@ impl<'a> Session<'a> {
 
     async fn submit(&mut self, sql: &str, parameters: Vec<Parameter>) -> Result<Response, Error> {
         let (request, frontend) = self.request(sql, parameters);
-        let outcome = self.connection.execute(request).await;
+        let outcome = self.execute_request(request).await;
         for warning in self.connection.take_warnings() {
             self.writer.warn(&warning)?;
         }
@@ -284,7 +293,6 @@ impl<'a> Session<'a> {
                     self.writer.warn(&warning)?;
                 }
                 cursor::warn_left_out(&left_out, self.writer)?;
-                self.has_changed = true;
                 Ok(Response::Done(tag))
             }
         }
@@ -321,7 +329,7 @@ impl<'a> Session<'a> {
             },
             Response::Fetch(fetch) => self.fetch(fetch, formats, rows_max).await,
             Response::Upload => Ok(()),
-            Response::Done(tag) => self.writer.send(&CommandComplete::new(tag.clone())),
+            Response::Done(tag) => self.complete(tag.clone()).await,
         }
     }
 }

@@ -61,6 +61,11 @@ impl Reader {
         }
     }
 
+    /// Returns the type of the next message if it has begun to arrive.
+    pub(crate) fn next_tag(&self) -> Option<u8> {
+        self.buffer.first().copied()
+    }
+
     /// Returns when the client has closed the connection.
     pub(crate) async fn closed(&mut self) -> Error {
         while self.buffer.len() < BUFFER_BYTES {

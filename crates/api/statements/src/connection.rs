@@ -1,7 +1,7 @@
 //! Statements of one caller over a long-lived connection, such as one of PostgreSQL's protocol.
 
 use crate::permissions::Client;
-use crate::{Load, Statements};
+use crate::{Load, Statements, Transaction};
 use millstream_access::Caller;
 use millstream_sql::{Error, Insert, Outcome, Request, Session};
 use std::sync::Arc;
@@ -33,13 +33,23 @@ impl Connection {
     }
 
     /// Starts to collect rows for these columns of a topic, or for all its fields.
-    pub fn load(&self, topic: &str, columns: &[String]) -> Result<Load, Error> {
+    pub fn load(
+        &self,
+        topic: &str,
+        columns: &[String],
+        transaction: &Transaction,
+    ) -> Result<Load, Error> {
         let insert = Insert {
             topic: topic.to_owned(),
             columns: columns.to_vec(),
             query: String::new(),
         };
-        Load::start(self.statements.clone(), self.caller().clone(), &insert)
+        Load::start(
+            &self.statements,
+            self.caller().clone(),
+            &insert,
+            transaction,
+        )
     }
 
     /// Returns the new warnings about the views that statements have read.
@@ -48,8 +58,25 @@ impl Connection {
         self.client.take_warnings()
     }
 
-    /// Runs one statement. The next one sees its effect.
-    pub async fn execute(&self, request: Request) -> Result<Outcome, Error> {
-        self.statements.run(&self.client, request, false).await
+    /// Runs one statement in a transaction, or commits it by itself. The next one sees its effect.
+    /// After an error, the transaction must be dropped or rolled back to a savepoint.
+    pub async fn execute(
+        &self,
+        request: Request,
+        transaction: Option<&mut Transaction>,
+    ) -> Result<Outcome, Error> {
+        match transaction {
+            Some(transaction) => {
+                self.statements
+                    .run_in(&self.client, request, transaction)
+                    .await
+            }
+            None => self.statements.run(&self.client, request, false).await,
+        }
+    }
+
+    /// Writes the changes of a transaction, all or none.
+    pub async fn commit(&self, transaction: Transaction) -> Result<(), Error> {
+        self.statements.commit(self.caller(), transaction).await
     }
 }

@@ -1,14 +1,15 @@
 //! Runs one statement for a caller, whatever its protocol.
 
+use crate::commits::Commits;
 use crate::functions::QuorumFunctions;
 use crate::metrics::QueryMetrics;
 use crate::permissions::{CallerAccess, Client};
 use crate::queries::{Destination, Queries};
+use crate::records::RecordMemory;
 use crate::saved_views::QuorumViews;
 use crate::streams::{Created, Streams};
 use crate::system::System;
-use crate::writes::Writes;
-use crate::{OtherNodes, Ports};
+use crate::{OtherNodes, Ports, Transaction};
 use futures::future::BoxFuture;
 use millstream_access::Caller;
 use millstream_runtime::Runtime;
@@ -25,7 +26,8 @@ pub struct Statements {
     pub(crate) streams: Streams,
     pub(crate) views: Arc<QuorumViews>,
     pub(crate) functions: Arc<QuorumFunctions>,
-    pub(crate) writes: Arc<Writes>,
+    pub(crate) memory: RecordMemory,
+    pub(crate) commits: Arc<Commits>,
     pub(crate) queries: Arc<Queries>,
     pub(crate) query_metrics: QueryMetrics,
 }
@@ -82,16 +84,15 @@ impl Statements {
             },
             limits: limits.clone(),
         })?);
-        let writes = Arc::new(Writes::new(
-            engine.clone(),
+        let commits = Arc::new(Commits::new(
             runtime.clone(),
             topics.clone(),
-            &limits,
+            limits.time_max,
             ports.quorum.node_id(),
         ));
         runtime.tasks.spawn_until_stopped(
             "abort an unfinished INSERT",
-            writes.clone().abort_unfinished(),
+            commits.clone().abort_unfinished(),
         );
         let functions = Arc::new(QuorumFunctions(ports.quorum.clone()));
         engine.use_functions(functions.clone(), ports.functions.clone());
@@ -103,11 +104,12 @@ impl Statements {
         host.register(Arc::new(StreamKind::new(engine.clone())));
         let query_metrics = QueryMetrics::new(runtime, &ports.metrics);
         Ok(Arc::new(Self {
+            memory: RecordMemory::new(engine.clone(), runtime.clone(), &limits),
             engine,
             streams,
             views,
             functions,
-            writes,
+            commits,
             queries,
             query_metrics,
         }))
@@ -141,6 +143,7 @@ impl Statements {
                 engine: self.engine.clone(),
                 access,
                 views: self.views.clone(),
+                uncommitted: None,
             },
         }
     }
@@ -160,8 +163,14 @@ impl Statements {
                     .rows(client, &request, &request.sql, Destination::Client)
                     .await
                     .map(Outcome::Rows),
-                Command::Insert(insert) => self.insert(client, &request, &insert, "INSERT 0").await,
-                Command::Modify(modify) => self.modify(client, &request, &modify).await,
+                Command::Write(write) => self.write_alone(client, &request, &write).await,
+                Command::AddColumns(columns) => self.add_columns(client, &request, &columns).await,
+                Command::CreateSchema(name) => Ok(done(
+                    "CREATE SCHEMA",
+                    format!(
+                        "the schema {name} has the tables and views whose names begin with \"{name}.\""
+                    ),
+                )),
                 Command::DropTable(table) => self.drop_table(client, &table).await,
                 Command::CreateIndex(table) => self.create_index(client, &table),
                 Command::CreateTable(table) => self.create_table(client, &request, &table).await,
@@ -202,6 +211,39 @@ impl Statements {
                     .await
                     .map(|()| done("CANCEL", format!("query {id} cancelled"))),
             }
+        })
+    }
+
+    /// Runs one statement that sees the changes of a transaction. Only changes of rows become part
+    /// of it.
+    pub(crate) fn run_in<'a>(
+        &'a self,
+        client: &'a Client,
+        request: Request,
+        transaction: &'a mut Transaction,
+    ) -> BoxFuture<'a, Result<Outcome, Error>> {
+        Box::pin(async move {
+            let command = Command::parse(&request.sql)?;
+            if let Command::Write(write) = &command {
+                client.caller.require_not_revoked()?;
+                return self.write(client, &request, write, transaction).await;
+            }
+            let dropped = match &command {
+                Command::DropTable(table) => self.streams.topics.topic(&table.name),
+                _ => None,
+            };
+            let (client, request) = transaction.changes().show(client, &request);
+            let mut outcome = self.run(&client, request, false).await?;
+            if let Outcome::Done { warning, .. } = &mut outcome {
+                transaction.dropped.extend(dropped.map(|topic| topic.id));
+                transaction.has_lasting_effects = true;
+                if command == Command::CreateStream && !transaction.is_empty() {
+                    let late = "streams and materialized views get the rows of this transaction only after COMMIT";
+                    let both = warning.as_ref().map(|first| format!("{first}; {late}"));
+                    *warning = Some(both.unwrap_or_else(|| late.to_owned()));
+                }
+            }
+            Ok(outcome)
         })
     }
 

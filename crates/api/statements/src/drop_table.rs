@@ -1,14 +1,13 @@
-//! `DROP TABLE`.
+//! `DROP TABLE` and `DROP TOPIC`.
 
 use crate::Statements;
 use crate::dispatch::done;
 use crate::permissions::Client;
 use crate::streams::{describe_for, stream_key};
-use millstream_access::Right;
+use crate::tables::require_sql_table;
+use millstream_access::{Caller, Right};
 use millstream_sql::{DropTable, Error, Outcome, StreamSpec};
 use millstream_task::check_not_internal;
-
-const TAG: &str = "DROP TABLE";
 
 impl Statements {
     /// Deletes a topic with its schemas. All checks precede the first deletion.
@@ -18,18 +17,30 @@ impl Statements {
         table: &DropTable,
     ) -> Result<Outcome, Error> {
         let name = &table.name;
+        let tag = if table.is_topic {
+            "DROP TOPIC"
+        } else {
+            "DROP TABLE"
+        };
         client.caller.require(Right::Delete(name))?;
         check_not_internal(name)?;
         let _guard = self.streams.ddl_lock.lock().await;
-        if self.streams.topics.topic(name).is_none() {
+        let Some(topic) = self.streams.topics.topic(name) else {
             let error = Error::UnknownTable {
                 table: name.clone(),
                 hint: "SHOW TOPICS lists the tables, and DROP VIEW drops a view".to_owned(),
             };
             return table
                 .if_exists
-                .then(|| done(TAG, format!("topic {name} does not exist")))
+                .then(|| done(tag, format!("topic {name} does not exist")))
                 .ok_or(error);
+        };
+        if !table.is_topic {
+            require_sql_table(
+                &topic,
+                tag,
+                "write DROP TOPIC, or DROP MATERIALIZED VIEW for a view",
+            )?;
         }
         let mut views = Vec::new();
         if table.cascades {
@@ -47,10 +58,10 @@ impl Statements {
                 .audit_change("DROP MATERIALIZED VIEW", &format!("stream:{}", view.name));
         }
         self.streams.delete_topic(name).await?;
-        client.caller.audit_change(TAG, &format!("topic:{name}"));
+        client.caller.audit_change(tag, &format!("topic:{name}"));
         let names: Vec<&str> = views.iter().map(|view| view.name.as_str()).collect();
         Ok(Outcome::Done {
-            tag: TAG.to_owned(),
+            tag: tag.to_owned(),
             message: format!("topic {name} deleted"),
             left_out: Vec::new(),
             warning: (!names.is_empty()).then(|| {
@@ -69,6 +80,27 @@ impl Statements {
         name: &str,
         views: &[StreamSpec],
     ) -> Result<(), Error> {
+        for view in views {
+            if let Some(stored) = self.streams.host.deployment(&stream_key(&view.name)) {
+                client.require_stored_stream(&stored)?;
+            }
+        }
+        let Some(user) = self.dependent(&client.caller, name, views).await else {
+            return Ok(());
+        };
+        let reason = format!(
+            "{name:?} can't be dropped, because {user} depends on it; drop that first. CASCADE drops only the materialized views that read a table"
+        );
+        Err(Error::Invalid { reason })
+    }
+
+    /// Describes a deployment outside of `views` that uses them or the table.
+    pub(crate) async fn dependent(
+        &self,
+        caller: &Caller,
+        name: &str,
+        views: &[StreamSpec],
+    ) -> Option<String> {
         let statuses = self.streams.host.cluster_status().await;
         let is_deleted = |topic: &String| {
             topic == name
@@ -81,7 +113,6 @@ impl Statements {
                 .iter()
                 .any(|view| stream_key(&view.name) == deployment.key)
             {
-                client.require_stored_stream(deployment)?;
                 continue;
             }
             let (noun, is_user) = match StreamSpec::of(deployment) {
@@ -101,14 +132,10 @@ impl Statements {
                 ),
             };
             if is_user {
-                let user = describe_for(&client.caller, noun, deployment);
-                let reason = format!(
-                    "{name:?} can't be dropped, because {user} depends on it; drop that first. CASCADE drops only the materialized views that read a table"
-                );
-                return Err(Error::Invalid { reason });
+                return Some(describe_for(caller, noun, deployment));
             }
         }
-        Ok(())
+        None
     }
 }
 

@@ -5,6 +5,7 @@
 //! views and deployments, and fills the system tables. The HTTP API calls [`Statements`], and
 //! PostgreSQL's protocol a [`Connection`].
 
+mod commits;
 mod connection;
 mod diamonds;
 mod dispatch;
@@ -16,11 +17,13 @@ mod metrics;
 mod permissions;
 mod ports;
 mod queries;
+mod records;
 mod requests;
 mod saved_views;
 mod streams;
 mod system;
 mod tables;
+mod transaction;
 mod view_readers;
 mod writes;
 
@@ -28,3 +31,4 @@ pub use connection::Connection;
 pub use dispatch::Statements;
 pub use load::Load;
 pub use ports::{Cancel, LogTables, OtherNodes, Ports};
+pub use transaction::{Savepoint, Transaction};

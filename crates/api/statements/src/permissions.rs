@@ -5,14 +5,18 @@ use millstream_access::{Caller, Right};
 use millstream_runtime::Claimant;
 use millstream_sql::{Access, Error, Right as TableRight, Session, StreamSpec, SystemTable};
 use millstream_task::{Deployment, DeploymentKey, DeploymentKind, Host};
+use parking_lot::Mutex;
 use serde_json::{Map, Value, json};
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
 /// A caller with its view of the engine.
+#[derive(Clone)]
 pub(crate) struct Client {
     pub(crate) caller: Caller,
     pub(crate) session: Session,
     /// Warnings about the views that the caller's queries have read.
-    pub(crate) warnings: parking_lot::Mutex<std::collections::BTreeSet<String>>,
+    pub(crate) warnings: Arc<Mutex<BTreeSet<String>>>,
 }
 
 impl Client {

@@ -345,7 +345,7 @@ impl Streams {
         };
         let mut has_records = false;
         for partition in view.topic_partitions() {
-            has_records |= self.topics.bounds(partition).await?.high_watermark.0 > 0;
+            has_records |= self.topics.log_end(partition).await?.0 > 0;
         }
         let others = self
             .host

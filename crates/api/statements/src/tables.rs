@@ -1,85 +1,61 @@
-//! `INSERT`, `UPDATE`, `DELETE` and `CREATE TABLE`.
+//! `CREATE TABLE` and `ALTER TABLE`.
 
 use crate::Statements;
 use crate::dispatch::done;
 use crate::permissions::Client;
 use crate::queries::Destination;
+use crate::records::Usage;
 use crate::streams::schemas_error;
+use crate::transaction::{Change, Changes, Target};
 use millstream_access::Right;
 use millstream_metadata::schemas::Register;
 use millstream_metadata::{Schema, SchemaType as StoredType};
 use millstream_schema::{MemorySchemas, SchemaType, value_subject};
 use millstream_sql::{
-    CreateTable, Error, Insert, Modify, Outcome, Purpose, RecordWriter, Request, primary_key,
+    AddColumns, CreateTable, Error, Insert, Outcome, Purpose, RecordWriter, Request, is_sql_table,
     table_schema,
 };
 use millstream_task::{TopicView, check_not_internal};
-use tokio::sync::OwnedMutexGuard;
+use std::sync::Arc;
 
 const CREATE_TABLE: &str = "CREATE TABLE";
 
 impl Statements {
-    pub(crate) async fn insert(
+    pub(crate) async fn add_columns(
         &self,
         client: &Client,
         request: &Request,
-        insert: &Insert,
-        tag: &str,
+        columns: &AddColumns,
     ) -> Result<Outcome, Error> {
-        client.caller.require(Right::Write(&insert.topic))?;
-        let topic = self.writable_topic(&insert.topic)?;
-        let guard = self.lock_table(&topic).await?;
-        let query = client.session.insert_query(insert).await?;
-        let request = match insert.columns.is_empty() {
-            true => &for_writing(request),
-            false => request,
-        };
-        let mut rows = self
-            .rows(client, request, &query, Destination::Topic)
-            .await?;
-        let writer = RecordWriter::new(insert, &rows.schema, self.streams.lookup.as_ref())?
-            .with_time_zone(request.time_zone.clone());
-        let records = self
-            .writes
-            .collect(
-                &client.caller,
-                &mut rows,
-                writer,
-                (topic.partitions, &topic.configs),
-            )
-            .await?;
-        let count = self.writes.commit(&topic, records, guard).await?;
-        let message = format!("{}: {count} records appended", topic.name);
-        Ok(Outcome::Done {
-            tag: format!("{tag} {count}"),
-            message,
-            left_out: (rows.left_out)(),
-            warning: None,
-        })
-    }
-
-    pub(crate) async fn modify(
-        &self,
-        client: &Client,
-        request: &Request,
-        modify: &Modify,
-    ) -> Result<Outcome, Error> {
-        client.caller.require(Right::Write(&modify.table))?;
-        self.writable_topic(&modify.table)?;
-        let insert = modify.to_insert(self.streams.lookup.as_ref())?;
-        self.insert(client, request, &insert, modify.verb()).await
-    }
-
-    /// Makes this node's writes to a table with a primary key take turns, so that an `UPDATE` does
-    /// not overwrite a change that it has not read.
-    pub(crate) async fn lock_table(
-        &self,
-        table: &TopicView,
-    ) -> Result<Option<OwnedMutexGuard<()>>, Error> {
-        if primary_key(&table.name, self.streams.lookup.as_ref()).is_empty() {
-            return Ok(None);
+        const TAG: &str = "ALTER TABLE";
+        let name = &columns.table;
+        client.caller.require(Right::Create(name))?;
+        client.caller.require(Right::Write(name))?;
+        if columns.if_exists && self.streams.topics.topic(name).is_none() {
+            return Ok(done(TAG, format!("table {name} does not exist")));
         }
-        self.writes.lock(table).await.map(Some)
+        require_sql_table(
+            &self.writable_topic(name)?,
+            TAG,
+            "register a new version of its schema",
+        )?;
+        let types = self
+            .rows(client, request, &columns.query, Destination::Topic)
+            .await?
+            .schema;
+        let _guard = self.streams.ddl_lock.lock().await;
+        let subject = value_subject(name);
+        let lookup = self.streams.lookup.as_ref();
+        let latest = lookup.latest(&subject).ok_or_else(|| Error::Invalid {
+            reason: format!("{name:?} has only whole values and no schema; copy its rows to a table with columns"),
+        })?;
+        if let Some(text) = columns.schema(&latest, &types, lookup)? {
+            draft_registry(name, Some(&text))?;
+            self.register_schema(subject, text, Some(latest.version))
+                .await?;
+            client.caller.audit_change(TAG, &format!("topic:{name}"));
+        }
+        Ok(done(TAG, format!("table {name} altered")))
     }
 
     pub(crate) fn create_index(&self, client: &Client, table: &str) -> Result<Outcome, Error> {
@@ -134,19 +110,24 @@ impl Statements {
         };
         let writer = RecordWriter::new(&insert, &rows.schema, &schemas)?
             .with_time_zone(request.time_zone.clone());
+        let options = (table.partitions, &table.configs);
         let records = self
-            .writes
             .collect(
                 &client.caller,
-                &mut rows,
-                writer,
-                (table.partitions, &table.configs),
+                (&mut rows, writer),
+                options,
+                Usage::default(),
             )
             .await?;
-        let topic = self.create_topic(client, table, schema).await?;
-        let count = self
-            .writes
-            .commit(&topic, records, None)
+        let count = records.count;
+        let target = Target {
+            topic: self.create_topic(client, table, schema).await?,
+            has_key: false,
+            offsets: Vec::new(),
+        };
+        let changes = Changes::of(&Arc::new(Change::appending(target, records)));
+        self.commits
+            .commit(changes)
             .await
             .map_err(|error| Error::Service {
                 kind: error.kind(),
@@ -176,7 +157,6 @@ impl Statements {
         let _guard = self.streams.ddl_lock.lock().await;
         client.check_no_view(&table.name)?;
         let subject = value_subject(&table.name);
-        let schemas = &self.streams.schemas;
         let registered = self
             .streams
             .lookup
@@ -197,21 +177,29 @@ impl Statements {
             .caller
             .audit_change(CREATE_TABLE, &format!("topic:{}", table.name));
         if let Some(text) = schema.filter(|_| registered.is_none()) {
-            let schema = Schema {
+            self.register_schema(subject, text, None).await?;
+        }
+        Ok(topic)
+    }
+
+    /// Registers a JSON Schema, unless the subject's newest version differs from `latest`.
+    async fn register_schema(
+        &self,
+        subject: String,
+        text: String,
+        latest: Option<i32>,
+    ) -> Result<(), Error> {
+        let register = Register {
+            subject,
+            schema: Schema {
                 schema_type: StoredType::Json,
                 text,
                 references: Vec::new(),
-            };
-            schemas
-                .register(Register {
-                    subject,
-                    schema,
-                    checked_against: Some(None),
-                })
-                .await
-                .map_err(schemas_error)?;
-        }
-        Ok(topic)
+            },
+            checked_against: Some(latest),
+        };
+        let registered = self.streams.schemas.register(register).await;
+        Ok(registered.map(drop).map_err(schemas_error)?)
     }
 
     pub(crate) fn writable_topic(&self, name: &str) -> Result<TopicView, Error> {
@@ -253,11 +241,27 @@ fn draft_registry(topic: &str, schema: Option<&str>) -> Result<MemorySchemas, Er
     Ok(schemas)
 }
 
-fn for_writing(request: &Request) -> Request {
+pub(crate) fn for_writing(request: &Request) -> Request {
     Request {
         purpose: Purpose::Write,
         ..request.clone()
     }
+}
+
+/// Keeps routine statements, which tools send by themselves, away from the topics of producers.
+pub(crate) fn require_sql_table(
+    topic: &TopicView,
+    statement: &str,
+    instead: &str,
+) -> Result<(), Error> {
+    if is_sql_table(topic) {
+        return Ok(());
+    }
+    let reason = format!(
+        "{statement} is refused, because the topic {:?} was not created by CREATE TABLE; if you mean this topic, {instead}",
+        topic.name
+    );
+    Err(Error::Invalid { reason })
 }
 
 /// Checks that the caller may give this name to a topic or view.

@@ -1,344 +1,333 @@
-//! Writes the rows of a statement to a topic, all or none. They are collected first, so that a slow
-//! query does not keep a transaction open, which would hold back the topic's readers.
+//! `INSERT`, `UPDATE`, `DELETE` and `TRUNCATE`, which add changes to a transaction, and `COMMIT`.
 
-use arrow::array::RecordBatch;
+use crate::commits::CONFLICT_BACKOFF;
+use crate::permissions::Client;
+use crate::queries::Destination;
+use crate::records::{Records, Usage};
+use crate::tables::{for_writing, require_sql_table};
+use crate::transaction::{Change, Changes, Target};
+use crate::{Statements, Transaction};
+use arrow::util::display::array_value_to_string;
 use futures::TryStreamExt;
-use millstream_access::{Caller, Transfer};
-use millstream_record::Columns;
-use millstream_runtime::Runtime;
-use millstream_sql::{Engine, Error, Limits, RecordWriter, Rows, Spool};
-use millstream_task::{Error as TaskError, TopicView, Topics, partition_of};
-use millstream_types::{BrokerId, ErrorKind, PartitionIndex, TimestampMs, TopicPartition};
+use millstream_access::{Caller, Right};
+use millstream_sql::{
+    EXCLUDED, Error, Insert, LeftOut, Modify, Outcome, RecordWriter, Request, Rows, Upsert, Write,
+    primary_key,
+};
+use millstream_task::TopicView;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Mutex, OwnedMutexGuard, OwnedSemaphorePermit, Semaphore, oneshot};
 
-/// Kafka clients cannot use an id with the prefix of streams, and no stream has a `$` in its name.
-const ID_PREFIX: &str = "millstream-stream-$insert";
-const TRANSACTION_TIME_MAX: Duration = Duration::from_secs(60);
-const ABORT_RETRY_INTERVAL: Duration = Duration::from_millis(500);
-const BATCH_BYTES_MAX: usize = 512 << 10;
-/// Upper bound for the bytes that a record or header needs besides its content.
-const OVERHEAD_BYTES: usize = 32;
-/// Every statement may collect this much whatever the others use, so that large ones do not stop
-/// small ones.
-const GUARANTEED_BYTES: usize = 1 << 20;
-/// Beyond this size, the records of a statement wait in a worker process.
-const LOCAL_BYTES_MAX: usize = 8 << 20;
+/// Time for which a single statement runs again after conflicts.
+const RETRY_TIME_MAX: Duration = Duration::from_secs(30);
 
-pub(crate) struct Writes {
-    engine: Arc<Engine>,
-    runtime: Runtime,
-    topics: Arc<dyn Topics>,
-    /// One permit per byte that the collected records of all statements may have.
-    memory: Arc<Semaphore>,
-    memory_bytes_max: usize,
-    time_max: Duration,
-    /// Held during a transaction, because all statements of a node share one transactional id.
-    transaction: Mutex<()>,
-    transactional_id: String,
-    table_locks: parking_lot::Mutex<BTreeMap<String, Arc<Mutex<()>>>>,
-}
-
-/// State of a statement that collects records.
-pub(crate) struct Collector {
-    writer: Arc<RecordWriter>,
-    placement: Placement,
-    now: TimestampMs,
-    bytes: usize,
-    pub(crate) records: Records,
-}
-
-/// Collected records of a statement.
-#[derive(Default)]
-pub(crate) struct Records {
-    /// Batches with their sizes, by partition.
-    batches: BTreeMap<i32, Vec<(Columns, usize)>>,
-    /// Batches that precede those in `batches`.
-    spool: Option<Spool>,
-    /// Size of `batches`.
-    local_bytes: usize,
+/// A statement that changes rows. Its queries see the changes of the statements before it.
+struct Writing<'a> {
+    statements: &'a Statements,
+    client: Client,
+    request: Request,
+    transaction: &'a mut Transaction,
+    /// Rows that it has written.
     count: usize,
-    memory: Vec<OwnedSemaphorePermit>,
+    left_out: Vec<LeftOut>,
 }
 
-/// Rules for distributing records to batches.
-#[derive(Clone, Copy)]
-struct Placement {
-    partitions: i32,
-    /// Partition of the records without a key. They share one, so that they keep their order.
-    keyless: i32,
-    batch_bytes_max: usize,
-}
-
-impl Writes {
-    pub(crate) fn new(
-        engine: Arc<Engine>,
-        runtime: Runtime,
-        topics: Arc<dyn Topics>,
-        limits: &Limits,
-        node: BrokerId,
-    ) -> Self {
-        let memory_bytes_max = limits.memory_bytes_max.min(Semaphore::MAX_PERMITS);
-        Self {
-            engine,
-            runtime,
-            topics,
-            memory: Arc::new(Semaphore::new(memory_bytes_max)),
-            memory_bytes_max,
-            time_max: limits.time_max,
-            transaction: Mutex::default(),
-            table_locks: parking_lot::Mutex::default(),
-            transactional_id: format!("{ID_PREFIX}-{node}"),
+impl Statements {
+    /// Runs a statement in a transaction of its own, and again after a conflict.
+    pub(crate) async fn write_alone(
+        &self,
+        client: &Client,
+        request: &Request,
+        write: &Write,
+    ) -> Result<Outcome, Error> {
+        let table = match write {
+            Write::Insert(insert) => Some(&insert.topic),
+            Write::Upsert(upsert) => Some(&upsert.insert.topic),
+            Write::Modify(modify) => Some(&modify.table),
+            Write::Truncate(_) => None,
+        };
+        let _turn = match table.filter(|table| self.has_key(table)) {
+            Some(table) => Some(self.commits.take_turn(table).await),
+            None => None,
+        };
+        let clock = &self.streams.clock;
+        let deadline = clock.elapsed() + RETRY_TIME_MAX;
+        let mut backoff = CONFLICT_BACKOFF;
+        loop {
+            let mut transaction = Transaction::default();
+            let result = match self.write(client, request, write, &mut transaction).await {
+                Ok(outcome) => self
+                    .commit(&client.caller, transaction)
+                    .await
+                    .map(|()| outcome),
+                Err(error) => Err(error),
+            };
+            if !matches!(result, Err(Error::ConcurrentUpdate { .. })) || clock.elapsed() > deadline
+            {
+                return result;
+            }
+            clock.sleep(backoff.next_delay()).await;
         }
     }
 
-    /// Converts all rows to batches for a topic with these partitions and options, as fast as the
-    /// caller's produce quota allows.
+    /// Adds the changes of a statement to a transaction. After an error, some may have been added.
+    pub(crate) async fn write(
+        &self,
+        client: &Client,
+        request: &Request,
+        write: &Write,
+        transaction: &mut Transaction,
+    ) -> Result<Outcome, Error> {
+        let (client, request) = transaction.changes().show(client, request);
+        let mut writing = Writing {
+            statements: self,
+            client,
+            request,
+            transaction,
+            count: 0,
+            left_out: Vec::new(),
+        };
+        let (verb, table) = match write {
+            Write::Insert(insert) => {
+                let target = writing.target(&insert.topic).await?;
+                writing.insert(target, insert).await?;
+                ("INSERT 0", &insert.topic)
+            }
+            Write::Upsert(upsert) => {
+                writing.upsert(upsert).await?;
+                ("INSERT 0", &upsert.insert.topic)
+            }
+            Write::Modify(modify) => {
+                writing.modify(modify).await?;
+                (modify.verb(), &modify.table)
+            }
+            Write::Truncate(tables) => {
+                for table in tables {
+                    writing.truncate(table).await?;
+                }
+                let message = format!("{}: all rows deleted", tables.join(", "));
+                return Ok(crate::dispatch::done("TRUNCATE TABLE", message));
+            }
+        };
+        let count = writing.count;
+        Ok(Outcome::Done {
+            tag: format!("{verb} {count}"),
+            message: format!("{table}: {count} records appended"),
+            left_out: writing.left_out,
+            warning: None,
+        })
+    }
+
+    /// Writes the changes of a transaction, if the caller may still make them.
+    pub(crate) async fn commit(
+        &self,
+        caller: &Caller,
+        transaction: Transaction,
+    ) -> Result<(), Error> {
+        let changes = transaction.changes();
+        drop(transaction);
+        let mut last = None;
+        for one in changes.0.values() {
+            let topic = &one.target().topic;
+            if last.replace(topic.id) == Some(topic.id) {
+                continue;
+            }
+            caller.require_not_revoked()?;
+            caller.require(Right::Write(&topic.name))?;
+            if self
+                .streams
+                .topics
+                .topic(&topic.name)
+                .is_none_or(|now| now.id != topic.id)
+            {
+                return Err(Error::UnknownTable {
+                    table: topic.name.clone(),
+                    hint: "it was dropped during the transaction, so no row was written".to_owned(),
+                });
+            }
+            if one.truncated().is_some() {
+                self.check_truncation(caller, topic).await?;
+                caller.audit_change("TRUNCATE", &format!("topic:{}", topic.name));
+            }
+        }
+        self.commits.commit(changes).await
+    }
+
+    /// Converts all rows to records for a topic with these partitions and options.
     pub(crate) async fn collect(
         &self,
         caller: &Caller,
-        rows: &mut Rows,
-        writer: RecordWriter,
+        (rows, writer): (&mut Rows, RecordWriter),
         topic: (i32, &BTreeMap<String, String>),
+        usage: Usage,
     ) -> Result<Records, Error> {
-        let mut collector = self.collector(writer, topic);
+        let mut collector = self.memory.collector(writer, topic, usage)?;
         while let Some(batch) = rows.batches.try_next().await? {
-            self.add(caller, &mut collector, batch).await?;
+            collector.add(caller, batch).await?;
         }
         Ok(collector.records)
     }
 
-    pub(crate) fn collector(
-        &self,
-        writer: RecordWriter,
-        (partitions, configs): (i32, &BTreeMap<String, String>),
-    ) -> Collector {
-        let topic_max = configs
-            .get("max.message.bytes")
-            .and_then(|bytes| bytes.parse().ok())
-            .unwrap_or(usize::MAX);
-        let partitions = writer.partitions(partitions);
-        let keyless = partition_of(&self.runtime.random.next_u64().to_be_bytes(), partitions);
-        let placement = Placement {
-            partitions,
-            keyless,
-            batch_bytes_max: BATCH_BYTES_MAX.min(topic_max / 2),
+    pub(crate) fn has_key(&self, table: &str) -> bool {
+        !primary_key(table, self.streams.lookup.as_ref()).is_empty()
+    }
+
+    /// Checks that the records of a table without a key may be deleted.
+    async fn check_truncation(&self, caller: &Caller, topic: &TopicView) -> Result<(), Error> {
+        let name = &topic.name;
+        caller.require(Right::Delete(name))?;
+        let policy = topic.configs.get("cleanup.policy");
+        let obstacle = if policy.is_some_and(|policy| !policy.contains("delete")) {
+            Some("its cleanup.policy keeps its records".to_owned())
+        } else {
+            let user = self.dependent(caller, name, &[]).await;
+            user.map(|user| format!("{user} depends on it and would not see deletes"))
         };
-        Collector {
-            writer: Arc::new(writer),
-            placement,
-            now: self.runtime.clock.now(),
-            bytes: 0,
-            records: Records::default(),
-        }
-    }
-
-    /// Converts one batch. The collector loses its records if this fails.
-    pub(crate) async fn add(
-        &self,
-        caller: &Caller,
-        collector: &mut Collector,
-        batch: RecordBatch,
-    ) -> Result<(), Error> {
-        let Collector { placement, now, .. } = *collector;
-        let writer = collector.writer.clone();
-        let mut records = std::mem::take(&mut collector.records);
-        let added = self.runtime.compute.run(async move {
-            writer
-                .records(&batch, records.count, now)
-                .map(|new| (records.add(&new, placement), records))
-        });
-        let bytes;
-        (bytes, collector.records) = added.await.map_err(|error| Error::Aborted {
-            reason: error.to_string(),
-        })??;
-        collector.bytes += bytes;
-        if collector.bytes > GUARANTEED_BYTES {
-            collector.records.memory.push(self.reserve(bytes)?);
-        }
-        if collector.records.local_bytes > LOCAL_BYTES_MAX {
-            self.move_to_spool(&mut collector.records).await?;
-        }
-        caller.pace(Transfer::Produce, bytes).await;
-        Ok(())
-    }
-
-    /// Aborts the transaction that a crash of this node has left open, which would hide all later
-    /// records of its topic until its timeout.
-    pub(crate) async fn abort_unfinished(self: Arc<Self>) {
-        let clock = &self.runtime.clock;
-        let deadline = clock.elapsed() + TRANSACTION_TIME_MAX;
-        while clock.elapsed() < deadline {
-            let guard = self.transaction.lock().await;
-            if self.topics.abort(&self.transactional_id).await.is_ok() {
-                return;
-            }
-            drop(guard);
-            clock.sleep(ABORT_RETRY_INTERVAL).await;
-        }
-    }
-
-    /// Waits for this node's other writes to a table, and then until all acknowledged records are
-    /// readable: an open transaction hides those behind it.
-    pub(crate) async fn lock(&self, table: &TopicView) -> Result<OwnedMutexGuard<()>, Error> {
-        let guard = self.table_lock(&table.name).lock_owned().await;
-        let settled = async {
-            for partition in table.topic_partitions() {
-                self.topics.settled_offsets(partition).await?;
-            }
-            Ok::<_, Error>(guard)
-        };
-        tokio::select! {
-            biased;
-            result = settled => result,
-            () = self.runtime.clock.sleep(self.time_max) => Err(Error::Service {
-                kind: ErrorKind::Timeout,
-                message: format!(
-                    "a producer's transaction on {:?} stayed open for longer than sql.time.ms, so no row was written; end it, and try again",
-                    table.name
+        obstacle.map_or(Ok(()), |obstacle| {
+            Err(Error::Unsupported {
+                what: format!("TRUNCATE of {name:?}"),
+                instead: format!(
+                    "it has no primary key, and {obstacle}; use a table with a primary key"
                 ),
-            }),
-        }
-    }
-
-    fn table_lock(&self, name: &str) -> Arc<Mutex<()>> {
-        let mut locks = self.table_locks.lock();
-        locks.retain(|_, lock| Arc::strong_count(lock) > 1);
-        locks.entry(name.to_owned()).or_default().clone()
-    }
-
-    /// Writes the records and returns their number. The write continues if the caller goes away,
-    /// so it takes over the lock of the table.
-    pub(crate) async fn commit(
-        self: &Arc<Self>,
-        topic: &TopicView,
-        records: Records,
-        guard: Option<OwnedMutexGuard<()>>,
-    ) -> Result<usize, Error> {
-        let writes = self.clone();
-        let topic = topic.clone();
-        let (sender, written) = oneshot::channel();
-        self.runtime
-            .tasks
-            .spawn_until_stopped("write the rows of a statement", async move {
-                // The caller may have gone.
-                let _ = sender.send(writes.write(&topic, &records).await.map(|()| records.count));
-                drop(guard);
-            });
-        let stopped = |_| {
-            TaskError::new(
-                ErrorKind::Unavailable,
-                "the node stops; check whether the rows were written",
-            )
-        };
-        Ok(written.await.map_err(stopped)??)
-    }
-
-    async fn write(&self, topic: &TopicView, records: &Records) -> Result<(), TaskError> {
-        let mut batches = Vec::new();
-        for (index, of_partition) in &records.batches {
-            let partition = TopicPartition::new(topic.id, PartitionIndex(*index));
-            batches.extend(of_partition.iter().map(|(batch, _)| (partition, batch)));
-        }
-        match batches[..] {
-            _ if records.spool.is_some() => {}
-            [] => return Ok(()),
-            [(partition, batch)] => return self.topics.append(partition, batch).await.map(drop),
-            _ => {}
-        }
-        let _guard = self.transaction.lock().await;
-        let written = self.transact(topic, records.spool.as_ref(), &batches).await;
-        if written.is_err()
-            && let Err(error) = self.topics.abort(&self.transactional_id).await
-        {
-            tracing::warn!(%error, "the transaction of a failed INSERT stays open until its timeout");
-        }
-        written
-    }
-
-    async fn transact(
-        &self,
-        topic: &TopicView,
-        spool: Option<&Spool>,
-        batches: &[(TopicPartition, &Columns)],
-    ) -> Result<(), TaskError> {
-        let producer = self
-            .topics
-            .producer(&self.transactional_id, TRANSACTION_TIME_MAX)
-            .await?;
-        while let Some(spool) = spool
-            && let Some((index, batch)) = spool.pop().await?
-        {
-            let partition = TopicPartition::new(topic.id, PartitionIndex(index));
-            producer.append(partition, &batch).await?;
-        }
-        for (partition, batch) in batches {
-            producer.append(*partition, batch).await?;
-        }
-        producer.commit(&self.transactional_id, &[]).await
-    }
-
-    async fn move_to_spool(&self, records: &mut Records) -> Result<(), Error> {
-        if records.spool.is_none() {
-            records.spool = Spool::start(&self.engine, self.memory_bytes_max)?;
-        }
-        let Some(spool) = &records.spool else {
-            return Ok(());
-        };
-        records.local_bytes = 0;
-        for (partition, batches) in std::mem::take(&mut records.batches) {
-            for (batch, _) in batches {
-                spool.push(partition, &batch).await?;
-            }
-        }
-        Ok(())
-    }
-
-    fn reserve(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Error> {
-        let permit = u32::try_from(bytes)
-            .ok()
-            .and_then(|bytes| self.memory.clone().try_acquire_many_owned(bytes).ok());
-        permit.ok_or_else(|| Error::MemoryLimit {
-            limit: self.memory_bytes_max,
-            reason: "rows to write are kept until their query ends, unlike those of CREATE STREAM"
-                .to_owned(),
+            })
         })
     }
 }
 
-impl Records {
-    /// Adds records and returns their size.
-    fn add(&mut self, new: &Columns, placement: Placement) -> usize {
-        let mut total = 0;
-        for index in 0..new.len() {
-            let key = new.keys.get(index);
-            let value = new.values.get(index);
-            let size = |name: usize, value: Option<&[u8]>| {
-                OVERHEAD_BYTES + name + value.map_or(0, <[u8]>::len)
-            };
-            let headers: usize = new
-                .headers
-                .get(index)
-                .map(|(name, value)| size(name.len(), value))
-                .sum();
-            let bytes = size(key.map_or(0, <[u8]>::len), value) + headers;
-            let batches = self
-                .batches
-                .entry(key.map_or(placement.keyless, |key| {
-                    partition_of(key, placement.partitions)
-                }))
-                .or_default();
-            let (mut batch, used) = batches
-                .pop_if(|(_, used)| *used + bytes <= placement.batch_bytes_max)
-                .unwrap_or_default();
-            batch.push(new.timestamps[index], key, value, new.headers.get(index));
-            batches.push((batch, used + bytes));
-            total += bytes;
+impl Writing<'_> {
+    /// Finds a table. This must precede the reading of its schema and its rows.
+    async fn target(&self, name: &str) -> Result<Target, Error> {
+        let statements = self.statements;
+        self.client.caller.require(Right::Write(name))?;
+        let mut target = Target {
+            topic: statements.writable_topic(name)?,
+            has_key: statements.has_key(name),
+            offsets: Vec::new(),
+        };
+        if target.has_key {
+            self.note_offsets(&mut target).await?;
+            // Rows within these offsets can have a column that another node has just added.
+            statements.other_nodes().catch_up().await;
         }
-        self.count += new.len();
-        self.local_bytes += total;
-        total
+        Ok(target)
+    }
+
+    async fn note_offsets(&self, target: &mut Target) -> Result<(), Error> {
+        let commits = &self.statements.commits;
+        for partition in target.topic.topic_partitions() {
+            let offsets = commits.settled(&target.topic.name, partition).await?;
+            target.offsets.push(offsets);
+        }
+        Ok(())
+    }
+
+    async fn insert(&mut self, target: Target, insert: &Insert) -> Result<(), Error> {
+        let change = self.records(target, insert).await?;
+        self.count += change.records.count;
+        self.transaction.push(change);
+        Ok(())
+    }
+
+    async fn records(&mut self, target: Target, insert: &Insert) -> Result<Change, Error> {
+        let statements = self.statements;
+        let client = &self.client;
+        let query = client.session.insert_query(insert).await?;
+        let request = match insert.columns.is_empty() {
+            true => &for_writing(&self.request),
+            false => &self.request,
+        };
+        let mut rows = statements
+            .rows(client, request, &query, Destination::Topic)
+            .await?;
+        let writer = RecordWriter::new(insert, &rows.schema, statements.streams.lookup.as_ref())?
+            .with_time_zone(request.time_zone.clone());
+        let topic = (target.topic.partitions, &target.topic.configs);
+        let usage = self.transaction.usage();
+        let records = statements
+            .collect(&client.caller, (&mut rows, writer), topic, usage)
+            .await?;
+        for one in (rows.left_out)() {
+            if self.left_out.iter().all(|known| known.topic != one.topic) {
+                self.left_out.push(one);
+            }
+        }
+        Ok(Change::appending(target, records))
+    }
+
+    async fn modify(&mut self, modify: &Modify) -> Result<(), Error> {
+        let target = self.target(&modify.table).await?;
+        let insert = modify.to_insert(self.statements.streams.lookup.as_ref())?;
+        self.insert(target, &insert).await
+    }
+
+    async fn upsert(&mut self, upsert: &Upsert) -> Result<(), Error> {
+        let statements = self.statements;
+        let schemas = statements.streams.lookup.as_ref();
+        let target = self.target(&upsert.insert.topic).await?;
+        if !upsert.has_key(schemas)? {
+            return self.insert(target, &upsert.insert).await;
+        }
+        let changed_rows = upsert.changed_rows(schemas)?;
+        let proposed = Arc::new(self.records(target.clone(), &upsert.insert).await?);
+        let mut changes = self.transaction.changes();
+        changes.add(EXCLUDED, &proposed);
+        (self.client, self.request) = changes.show(&self.client, &self.request);
+        if let Some(query) = upsert.repeated_key().filter(|_| proposed.records.count > 1) {
+            self.refuse_repeated_key(&query).await?;
+        }
+        self.insert(target.clone(), &upsert.new_rows(schemas)?)
+            .await?;
+        if let Some(insert) = changed_rows {
+            self.insert(target, &insert).await?;
+            // A row that another writer adds or deletes between the two queries is in both or none.
+            statements.commits.check(&Changes::of(&proposed)).await?;
+        }
+        Ok(())
+    }
+
+    async fn refuse_repeated_key(&self, query: &str) -> Result<(), Error> {
+        let rows = self
+            .statements
+            .rows(&self.client, &self.request, query, Destination::Topic);
+        let mut batches = rows.await?.batches;
+        while let Some(batch) = batches.try_next().await? {
+            if batch.num_rows() > 0 {
+                let key = array_value_to_string(batch.column(0), 0).unwrap_or_default();
+                let reason = format!(
+                    "ON CONFLICT DO UPDATE command cannot affect row a second time: several rows have the key {key}; give each key once"
+                );
+                return Err(Error::Invalid { reason });
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes the rows of a table with a key one by one, so that its readers see that.
+    async fn truncate(&mut self, name: &str) -> Result<(), Error> {
+        let statements = self.statements;
+        let mut target = self.target(name).await?;
+        require_sql_table(
+            &target.topic,
+            "TRUNCATE",
+            "`millstream topic empty` deletes its records",
+        )?;
+        if target.has_key {
+            let schemas = statements.streams.lookup.as_ref();
+            return self
+                .insert(target, &Modify::delete_all(name).to_insert(schemas)?)
+                .await;
+        }
+        statements
+            .check_truncation(&self.client.caller, &target.topic)
+            .await?;
+        self.note_offsets(&mut target).await?;
+        let records = statements.memory.no_records(self.transaction.usage())?;
+        self.transaction.push(Change {
+            target,
+            records,
+            truncates: true,
+        });
+        Ok(())
     }
 }

@@ -63,6 +63,11 @@ pub enum Error {
         /// Current use of the name, and possible solutions.
         reason: String,
     },
+    /// Another transaction has changed rows that this one changes.
+    #[error(
+        "could not serialize access due to concurrent update: rows of {table:?} were changed after this transaction had read them, so it wrote no row; run it again"
+    )]
+    ConcurrentUpdate { table: String },
     /// A query exceeded its memory limit.
     #[error(
         "the query needs more than its {limit} bytes of memory ({reason}); narrow it by WHERE or LIMIT, or raise sql.memory.bytes"
@@ -119,7 +124,9 @@ impl Error {
             | Self::UnknownColumn { .. }
             | Self::Invalid { .. }
             | Self::Schema { .. } => ErrorKind::Invalid,
-            Self::AlreadyExists { .. } | Self::Cancelled { .. } => ErrorKind::Conflict,
+            Self::AlreadyExists { .. } | Self::ConcurrentUpdate { .. } | Self::Cancelled { .. } => {
+                ErrorKind::Conflict
+            }
             Self::UnknownTable { .. } => ErrorKind::NotFound,
             Self::MemoryLimit { .. } | Self::TotalMemoryLimit { .. } | Self::StateLimit { .. } => {
                 ErrorKind::Exhausted

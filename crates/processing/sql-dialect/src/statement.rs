@@ -3,7 +3,7 @@
 
 use crate::grammar::Postgres;
 use crate::limits::PARSER_DEPTH_MAX;
-use crate::syntax::{latest, time_windows};
+use crate::syntax::{latest, schemas, time_windows};
 use crate::tokens::{PositionedToken, first_tokens, split_statements, tokens};
 use crate::{Error, set_returning};
 use datafusion::sql::parser::{DFParserBuilder, Statement};
@@ -149,6 +149,7 @@ fn parse(sql: &str) -> Result<Statement, Error> {
     let mut statements = parsed.map_err(|error| crate::error_messages::syntax_error(&error))?;
     let mut statement = statements.pop_front().ok_or(Error::Empty)?;
     time_windows::rewrite(&mut statement);
+    schemas::rewrite(&mut statement);
     latest::rewrite(&mut statement)?;
     Ok(statement)
 }
@@ -224,7 +225,7 @@ fn check(statement: &Statement) -> Result<(), Error> {
         )),
         Sql::Drop { .. } => Err(unsupported(
             "DROP",
-            "use DROP STREAM, DROP [MATERIALIZED] VIEW, DROP FUNCTION or DROP TABLE",
+            "use DROP STREAM, DROP [MATERIALIZED] VIEW, DROP FUNCTION, DROP TABLE or DROP TOPIC",
         )),
         Sql::Set(_) | Sql::Reset(_) | Sql::Use(_) => Err(unsupported(
             "a session setting",

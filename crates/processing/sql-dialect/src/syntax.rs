@@ -7,6 +7,7 @@ mod json_calls;
 pub(crate) mod latest;
 mod named_windows;
 mod row_values;
+pub(crate) mod schemas;
 mod sort_keys;
 pub(crate) mod time_windows;
 pub(crate) mod using;

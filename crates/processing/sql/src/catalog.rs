@@ -7,6 +7,7 @@ use crate::topic::latest::LatestTable;
 use crate::topic::layout::{Layout, QUARANTINE_SUFFIX, Rows};
 use crate::topic::primary_key::primary_key;
 use crate::topic::table::TopicTable;
+use crate::uncommitted::{EXCLUDED, EXCLUDED_SUFFIX};
 use crate::view::table::ViewTable;
 use async_trait::async_trait;
 use datafusion::catalog::{CatalogProvider, SchemaProvider, TableProvider};
@@ -44,6 +45,7 @@ struct PublicSchema(Arc<Context>);
 impl PublicSchema {
     fn split(name: &str) -> (&str, Rows) {
         let name = name.strip_suffix(LATEST_SUFFIX).unwrap_or(name);
+        let name = name.strip_suffix(EXCLUDED_SUFFIX).unwrap_or(name);
         name.strip_suffix(QUARANTINE_SUFFIX)
             .map_or((name, Rows::Valid), |topic| (topic, Rows::Quarantined))
     }
@@ -67,11 +69,15 @@ impl SchemaProvider for PublicSchema {
             return Ok(Some(Arc::new(ViewTable::new(self.0.clone(), view, spec)?)));
         }
         let layout = Arc::new(Layout::of(topic, rows, self.0.schemas.as_ref())?);
-        let table = TopicTable {
+        let mut table = TopicTable {
             context: self.0.clone(),
             topic: view,
             layout,
         };
+        if name.ends_with(EXCLUDED_SUFFIX) {
+            table.topic.id = EXCLUDED;
+            return Ok(Some(Arc::new(table)));
+        }
         let has_key =
             rows == Rows::Valid && !primary_key(topic, self.0.schemas.as_ref()).is_empty();
         Ok(Some(if name.ends_with(LATEST_SUFFIX) || has_key {

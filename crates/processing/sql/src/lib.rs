@@ -27,6 +27,7 @@ mod stream;
 mod system;
 mod table_references;
 mod topic;
+mod uncommitted;
 mod user_function;
 mod view;
 mod windows;
@@ -41,9 +42,10 @@ pub use millstream_sql_dialect::{Error, parse_instant, split_statements};
 pub use output::{Format, encode};
 pub use query::{QueryStream, batch_bytes};
 pub use session::{
-    Access, Command, CreateTable, CreateView, DropTable, Frontend, Insert, LoadFrontend, Modify,
-    OnExisting, Outcome, Parameter, RecordWriter, Relation, RelationKind, Relations, Request,
-    Right, Rows, SavedViews, Session, Words, parameter_count, quoted, table_schema, target_columns,
+    Access, AddColumns, Command, CreateTable, CreateView, DropTable, Frontend, Insert,
+    LoadFrontend, Modify, OnExisting, Outcome, Parameter, RecordWriter, Relation, RelationKind,
+    Relations, Request, Right, Rows, SavedViews, Session, Upsert, Words, Write, parameter_count,
+    quoted, table_schema, target_columns,
 };
 pub use stream::{
     Creation, ExistingNames, ExistingTopic, StreamKind, StreamSpec, decide as decide_stream,
@@ -51,7 +53,8 @@ pub use stream::{
 };
 pub use system::{NoSystem, SystemTable, SystemTables, rows as system_rows};
 pub use table_references::Purpose;
-pub use topic::primary_key::primary_key;
+pub use topic::primary_key::{is_sql_table, primary_key};
+pub use uncommitted::{EXCLUDED, Tail, Uncommitted};
 pub use user_function::{SqlFunction, SqlFunctions};
 pub use view::{
     Follower, Lineage, OwnedSchema, StateSpec, ViewCreation, ViewSpec, decide as decide_view,

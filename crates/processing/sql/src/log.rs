@@ -1,5 +1,6 @@
 //! Access of queries to the log and the system tables.
 
+use crate::uncommitted::Overlay;
 use crate::view::index::MaterializedViews;
 use crate::{Access, Error, Right, SystemTable, SystemTables};
 use async_trait::async_trait;
@@ -21,6 +22,8 @@ pub(crate) struct Log {
     compute: Compute,
     /// Bounds by partition, read once: every scan of a topic in a query returns the same records.
     bounds: Arc<Mutex<HashMap<TopicPartition, Bounds>>>,
+    /// Changes of the query's transaction, which only the scans of topics see.
+    pub(crate) uncommitted: Option<Arc<Overlay>>,
     /// Permissions of the caller; `None` for the node itself.
     access: Option<Arc<dyn Access>>,
     /// Topics that were found by name. Every kind of table over a topic begins with that lookup.
@@ -35,6 +38,7 @@ impl Log {
             topics,
             compute,
             bounds: Arc::default(),
+            uncommitted: None,
             access: None,
             referenced: Arc::default(),
             readable: Arc::default(),
@@ -155,6 +159,10 @@ impl Log {
         partition: TopicPartition,
         time: TimestampMs,
     ) -> Result<Option<Offset>, Error> {
+        // Uncommitted records have no index, so the scan reads everything.
+        if self.tail(partition).is_some() {
+            return Ok(Some(Offset::ZERO));
+        }
         let topics = self.topics.clone();
         Ok(self
             .run(async move { topics.offset_for_time(partition, time).await })
@@ -167,6 +175,9 @@ impl Log {
         partition: TopicPartition,
         time: TimestampMs,
     ) -> Result<Vec<Range<Offset>>, Error> {
+        if self.tail(partition).is_some() {
+            return Ok(Vec::new());
+        }
         let topics = self.topics.clone();
         let ranges = self.run(async move { topics.offsets_after(partition, time).await });
         // The ranges only save work, and the scan reports errors.

@@ -2,6 +2,7 @@
 //! use.
 
 mod access;
+mod add_columns;
 mod command;
 mod create_function;
 mod frontend;
@@ -14,24 +15,29 @@ mod saved_views;
 mod show;
 mod table_columns;
 mod typed_values;
+mod upsert;
 mod words;
 
 pub use access::{Access, Right};
-pub use command::{Command, CreateTable, CreateView, DropTable, Insert, OnExisting};
+pub use add_columns::AddColumns;
+pub use command::{Command, CreateTable, CreateView, DropTable, Insert, OnExisting, Write};
 pub use frontend::{Frontend, LoadFrontend, Relation, RelationKind, Relations};
 pub use modify::Modify;
 pub use outcome::{Outcome, Rows};
 pub use parameters::{Parameter, parameter_count};
 pub use records::{RecordWriter, table_schema, target_columns};
 pub use saved_views::SavedViews;
+pub use upsert::Upsert;
 pub use words::{Words, quoted};
 
 use self::access::VisibleRows;
 pub(crate) use self::planner::Goal;
 use self::planner::Planner;
+pub(crate) use self::words::topic_of;
 use crate::query::Context;
+use crate::uncommitted::Overlay;
 use crate::worker::statement::Call;
-use crate::{Engine, Error, Follower, QueryStream, StreamSpec};
+use crate::{Engine, Error, Follower, QueryStream, StreamSpec, Tail, Uncommitted};
 use arrow::datatypes::{DataType, SchemaRef};
 use futures::future::BoxFuture;
 use millstream_sql_dialect::unsupported;
@@ -46,6 +52,8 @@ pub struct Request {
     /// Name in the IANA database; `None` for UTC.
     pub time_zone: Option<String>,
     pub purpose: crate::Purpose,
+    /// Partitions for which [`Session::uncommitted`] has changes.
+    pub tails: Vec<Tail>,
     /// Queries that take the place of views in `CREATE MATERIALIZED VIEW`, by name.
     pub inlined: std::collections::BTreeMap<String, String>,
     #[serde(skip)]
@@ -68,6 +76,8 @@ pub struct Session {
     pub engine: Arc<Engine>,
     pub access: Arc<dyn Access>,
     pub views: Arc<dyn SavedViews>,
+    /// Records of the caller's open transaction.
+    pub uncommitted: Option<Arc<dyn Uncommitted>>,
 }
 
 impl Session {
@@ -93,26 +103,42 @@ impl Session {
     /// # Errors
     /// The engine cannot plan now. The errors of the statement itself are reported when it runs.
     pub async fn parameter_types(&self, request: Request) -> Result<Vec<DataType>, Error> {
+        let mut update = None;
         let insert = match Command::parse(&request.sql)? {
             // A worker gets the whole statement.
-            Command::Insert(insert) if self.engine.workers().is_none() => Some(insert),
-            Command::Modify(modify) if self.access.may(Right::Write, &modify.table) => {
+            Command::Write(Write::Insert(insert)) if self.engine.workers().is_none() => {
+                Some(insert)
+            }
+            Command::Write(Write::Upsert(upsert)) if self.engine.workers().is_none() => {
+                update = upsert
+                    .changed_rows(self.engine.schemas().as_ref())
+                    .ok()
+                    .flatten();
+                Some(upsert.insert)
+            }
+            Command::Write(Write::Modify(modify))
+                if self.access.may(Right::Write, &modify.table) =>
+            {
                 modify.to_insert(self.engine.schemas().as_ref()).ok()
             }
             _ => None,
         };
-        let sql = insert
-            .as_ref()
-            .map_or(request.sql, |insert| insert.query.clone());
-        let inferred = self
-            .start(Request { sql, ..request }, Goal::ParameterTypes)
-            .await?
-            .schema();
-        let mut types: Vec<DataType> = inferred
-            .fields()
-            .iter()
-            .map(|field| field.data_type().clone())
-            .collect();
+        let first = insert.as_ref().map_or(&request.sql, |insert| &insert.query);
+        let mut queries = vec![first.clone()];
+        queries.extend(update.map(|update| update.query));
+        let mut types = vec![DataType::Null; request.parameters.len()];
+        for sql in queries {
+            let part = Request {
+                sql,
+                ..request.clone()
+            };
+            let inferred = self.start(part, Goal::ParameterTypes).await?.schema();
+            for (known, field) in types.iter_mut().zip(inferred.fields()) {
+                if known.is_null() {
+                    known.clone_from(field.data_type());
+                }
+            }
+        }
         if let Some(insert) = insert.filter(|insert| self.access.may(Right::Write, &insert.topic)) {
             let columns = records::target_columns(&insert, self.engine.schemas().as_ref())?;
             for (parameter, column) in parameters::in_values(&insert.query)? {
@@ -166,7 +192,7 @@ impl Session {
                 .await?
                 .head();
         }
-        let context = self.context_in(request.time_zone.clone());
+        let context = self.context_in(request.time_zone.clone(), &[]);
         context.bindings.queries.lock().clone_from(&request.inlined);
         let spec = self
             .engine
@@ -222,7 +248,7 @@ impl Session {
         goal: Goal,
     ) -> BoxFuture<'_, Result<QueryStream, Error>> {
         Box::pin(async move {
-            let context = self.context_in(request.time_zone.clone());
+            let context = self.context_in(request.time_zone.clone(), &request.tails);
             let admission = match show::lists_queries(&request.sql) {
                 true => &self.engine.listings,
                 false => &self.engine.admission,
@@ -242,12 +268,13 @@ impl Session {
     /// Creates the context of one query, without the topics and system rows that the caller may not
     /// see.
     pub(crate) fn context(&self) -> Arc<Context> {
-        self.context_in(None)
+        self.context_in(None, &[])
     }
 
-    fn context_in(&self, time_zone: Option<String>) -> Arc<Context> {
+    fn context_in(&self, time_zone: Option<String>, tails: &[Tail]) -> Arc<Context> {
         let mut context = self.engine.unshared_context();
         context.semantics.time_zone = time_zone;
+        context.log.uncommitted = Overlay::of(tails, self.uncommitted.as_ref());
         context.log.restrict(self.access.clone());
         context.functions.access = Some(self.access.clone());
         context.bindings.saved = Some((self.views.clone(), self.access.clone()));

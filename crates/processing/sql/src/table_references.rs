@@ -1,6 +1,7 @@
 //! Rewrites the tables after `FROM`. `public.t` becomes `t`, so that both have the same plan. Under
 //! a `*`, a table of `CREATE TABLE` loses the metadata columns that the statement does not name.
 
+use crate::Error;
 use crate::catalog::{CATALOG, PUBLIC};
 use crate::query::Context;
 use crate::topic::layout::METADATA;
@@ -15,7 +16,7 @@ use datafusion::sql::sqlparser::ast::{
     Visitor, VisitorMut, WildcardAdditionalOptions,
 };
 use datafusion::sql::sqlparser::parser::Parser;
-use millstream_sql_dialect::{LATEST_SUFFIX, Postgres, identifier};
+use millstream_sql_dialect::{LATEST_SUFFIX, Postgres, identifier, unsupported};
 use std::convert::Infallible;
 use std::ops::ControlFlow;
 
@@ -36,22 +37,28 @@ impl Context {
         mut statement: Statement,
         purpose: Purpose,
     ) -> Result<LogicalPlan, DataFusionError> {
-        rewrite(&mut statement, self, purpose);
+        rewrite(&mut statement, self, purpose)?;
         self.functions.plan(state, statement).await
     }
 }
 
-fn rewrite(statement: &mut Statement, context: &Context, purpose: Purpose) {
+fn rewrite(statement: &mut Statement, context: &Context, purpose: Purpose) -> Result<(), Error> {
     let sql = match statement {
         Statement::Explain(explain) => return rewrite(&mut explain.statement, context, purpose),
         Statement::Statement(sql) => sql,
-        _ => return,
+        _ => return Ok(()),
     };
     let mut usage = Usage {
         hidden: METADATA.to_vec(),
         ..Usage::default()
     };
     let ControlFlow::Continue(()) = Visit::visit(&*sql, &mut usage);
+    if usage.has_locks {
+        return Err(unsupported(
+            "FOR UPDATE or FOR SHARE",
+            "rows have no locks; compute the new value in the UPDATE, or check the old one in its WHERE",
+        ));
+    }
     match purpose {
         Purpose::Write if usage.tables == 1 && !usage.has_distinct => usage.hidden.clear(),
         Purpose::Stream => usage.hidden.clear(),
@@ -64,6 +71,7 @@ fn rewrite(statement: &mut Statement, context: &Context, purpose: Purpose) {
         has_wildcard: Vec::new(),
     };
     let ControlFlow::Continue(()) = VisitMut::visit(sql, &mut rewriter);
+    Ok(())
 }
 
 /// Facts about a whole statement.
@@ -75,6 +83,7 @@ struct Usage {
     foreign: Vec<String>,
     tables: usize,
     has_distinct: bool,
+    has_locks: bool,
 }
 
 impl Usage {
@@ -104,6 +113,11 @@ impl Usage {
 
 impl Visitor for Usage {
     type Break = Infallible;
+
+    fn pre_visit_query(&mut self, query: &Query) -> ControlFlow<Infallible> {
+        self.has_locks |= !query.locks.is_empty();
+        ControlFlow::Continue(())
+    }
 
     fn pre_visit_select(&mut self, select: &Select) -> ControlFlow<Infallible> {
         self.has_distinct |= select.distinct.is_some();

@@ -1,7 +1,7 @@
 //! PostgreSQL's functions about the session and the catalog. They work row by row on text, which
 //! suffices for a catalog.
 
-use super::snapshot::{PUBLIC, Snapshot, namespace};
+use super::snapshot::{PUBLIC, Snapshot};
 use super::tables;
 use crate::settings::{DATABASE, VERSION};
 use crate::values::types;
@@ -88,9 +88,11 @@ fn relation_function(name: &str) -> Option<(DataType, Body)> {
             Some(if relation.schema == PUBLIC {
                 name
             } else {
-                format!("{}.{name}", relation.schema)
+                format!("{}.{name}", quote_ident(&relation.schema))
             })
         }),
+        "to_regnamespace" => integer(|all, args| Some(all.namespace(args.get(0)?)?.1.to_string())),
+        "regnamespaceout" => text(|all, args| Some(all.namespace(args.get(0)?)?.0.clone())),
         "pg_table_is_visible" => boolean(|all, args| {
             Some((all.table(args.get(0)?)?.relation.schema == PUBLIC).to_string())
         }),
@@ -129,7 +131,8 @@ fn session_function(name: &str) -> Option<(DataType, Body)> {
         }
         "pg_backend_pid" => integer(|all, _| Some(all.settings.process.to_string())),
         "pg_encoding_to_char" => text(|_, _| Some("UTF8".to_owned())),
-        "pg_is_in_recovery" => boolean(|_, _| Some(false.to_string())),
+        "pg_is_in_recovery" | "pg_is_other_temp_schema" => boolean(|_, _| Some(false.to_string())),
+        "pg_my_temp_schema" => integer(|_, _| Some(0.to_string())),
         "pg_type_is_visible" | "has_schema_privilege" | "has_database_privilege" => {
             boolean(|_, _| Some(true.to_string()))
         }
@@ -152,8 +155,6 @@ fn session_function(name: &str) -> Option<(DataType, Body)> {
                     .to_string(),
             )
         }),
-        "to_regnamespace" => integer(|_, args| Some(namespace(args.get(0)?)?.0.to_string())),
-        "regnamespaceout" => text(|_, args| Some(namespace(args.get(0)?)?.1.to_owned())),
         "quote_ident" => text(|_, args| args.get(0).map(quote_ident)),
         "format" => text(|_, args| format(args)),
         "like_escape" => text(|_, args| like_escape(args.get(0)?, args.get(1)?.chars().next())),

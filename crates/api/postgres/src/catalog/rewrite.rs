@@ -2,7 +2,7 @@
 //! tables and the functions that a query names.
 
 use super::snapshot::PUBLIC;
-use super::syntax::{array, as_string, normalized, null, path, sql_type, string, take};
+use super::syntax::{array, as_string, expr_name, normalized, null, path, sql_type, string, take};
 use super::{PG_CATALOG, tables};
 use crate::values::{parameter, types};
 use datafusion::sql::sqlparser::ast::{
@@ -140,6 +140,14 @@ fn equivalent(expr: &mut Expr) -> Option<Expr> {
                     .map(string),
             ))
         }
+        // The catalog has the names of functions in the place of their oids.
+        Expr::BinaryOp {
+            left,
+            op: BinaryOperator::NotEq,
+            right,
+        } if is_function_column(left) && right.to_string() == "0" => {
+            Some(Expr::IsNotNull(Box::new(take(left))))
+        }
         // The engine's own `any` does not coerce the elements.
         Expr::AnyOp {
             left,
@@ -159,6 +167,11 @@ fn equivalent(expr: &mut Expr) -> Option<Expr> {
         } if lists_search_path(subquery) => in_list(expr, &array([string(PUBLIC)]), *negated),
         _ => None,
     }
+}
+
+fn is_function_column(expr: &Expr) -> bool {
+    matches!(expr, Expr::Identifier(_) | Expr::CompoundIdentifier(_))
+        && expr_name(expr).is_some_and(|name| ["typreceive", "typsend"].contains(&name.as_str()))
 }
 
 /// Converts a comparison with the elements of an array literal.

@@ -4,12 +4,13 @@ use super::{INFORMATION_SCHEMA, PG_CATALOG};
 use crate::settings::Settings;
 use crate::values::Column;
 use millstream_sql::{Error, Relation, Relations, Words};
+use millstream_sql_dialect::split_schema;
 use std::collections::{BTreeMap, HashMap};
 
 pub(super) const PUBLIC: &str = "public";
 /// Oid of the caller's role, the only one in the catalog.
 pub(super) const ROLE: i32 = 10;
-pub(super) const NAMESPACES: [(i32, &str); 4] = [
+const NAMESPACES: [(i32, &str); 4] = [
     (11, PG_CATALOG),
     (2_200, PUBLIC),
     (13_000, INFORMATION_SCHEMA),
@@ -21,6 +22,8 @@ const OID_MIN: i32 = 16_384;
 pub(super) struct Snapshot {
     pub(super) settings: Settings,
     pub(super) tables: BTreeMap<i32, Table>,
+    /// Oids by name.
+    pub(super) namespaces: BTreeMap<String, i32>,
     /// Oids by schema and name.
     oids: HashMap<(String, String), i32>,
 }
@@ -37,6 +40,7 @@ impl Snapshot {
         Self {
             settings,
             tables: BTreeMap::new(),
+            namespaces: NAMESPACES.map(|(oid, name)| (name.to_owned(), oid)).into(),
             oids: HashMap::new(),
         }
     }
@@ -56,7 +60,8 @@ impl Snapshot {
                         .zip(schema.fields().iter().map(|field| field.is_nullable())),
                 );
             }
-            let mut oid = preferred_oid(&relation);
+            self.add_namespace(&relation.schema);
+            let mut oid = preferred_oid(&relation.schema, &relation.name);
             while self.tables.contains_key(&oid) {
                 oid += 1;
             }
@@ -80,24 +85,35 @@ impl Snapshot {
             let mut words = Words::new(text).ok()?;
             let mut path = words.path().ok().filter(|_| words.end().is_ok())?;
             let name = path.pop()?;
-            self.oids
-                .get(&(path.pop().unwrap_or_else(|| PUBLIC.to_owned()), name))
-                .copied()
+            let schema = path.pop().unwrap_or_else(|| PUBLIC.to_owned());
+            let parts = split_schema(&name).filter(|_| schema == PUBLIC);
+            let prefixed = parts.map(|(schema, name)| (schema.to_owned(), name.to_owned()));
+            let found = self.oids.get(&(schema, name));
+            found.or_else(|| self.oids.get(&prefixed?)).copied()
         };
         self.tables.get(&text.parse().ok().or_else(named)?)
     }
-}
 
-/// Finds a namespace by its oid or name.
-pub(super) fn namespace(text: &str) -> Option<(i32, &'static str)> {
-    NAMESPACES
-        .into_iter()
-        .find(|(oid, name)| *name == text || text.parse() == Ok(*oid))
+    /// Finds a namespace by its oid or name.
+    pub(super) fn namespace(&self, text: &str) -> Option<(&String, &i32)> {
+        let mut all = self.namespaces.iter();
+        all.find(|(name, oid)| *name == text || text.parse() == Ok(**oid))
+    }
+
+    fn add_namespace(&mut self, name: &str) {
+        if !self.namespaces.contains_key(name) {
+            let mut oid = preferred_oid(name, "");
+            while self.namespaces.values().any(|taken| *taken == oid) {
+                oid += 1;
+            }
+            self.namespaces.insert(name.to_owned(), oid);
+        }
+    }
 }
 
 /// Hashes the name (FNV-1a), so that an oid is the same in every statement and on every node.
-fn preferred_oid(relation: &Relation) -> i32 {
-    let bytes = relation.schema.bytes().chain(relation.name.bytes());
+fn preferred_oid(schema: &str, name: &str) -> i32 {
+    let bytes = schema.bytes().chain(name.bytes());
     let hash = bytes.fold(0x811c_9dc5_u32, |hash, byte| {
         (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193)
     });

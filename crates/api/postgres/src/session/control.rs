@@ -15,20 +15,19 @@ const ALL: &str = "all";
 
 impl Session<'_> {
     /// Runs a statement and returns its command tag.
-    pub(super) fn control(&mut self, control: &Control) -> Result<&'static str, Error> {
+    pub(super) async fn control(&mut self, control: &Control) -> Result<&'static str, Error> {
         match control {
             Control::Begin(modes) => {
                 self.transaction = TransactionStatus::Transaction;
                 self.set_modes(modes, false).map(|()| "BEGIN")
             }
             Control::Commit if self.transaction != TransactionStatus::Error => {
-                self.end_transaction();
-                Ok("COMMIT")
+                self.commit().await.map(|()| "COMMIT")
             }
-            Control::Commit | Control::Rollback => {
-                self.roll_back().inspect(|_| self.end_transaction())
-            }
-            Control::RollbackToSavepoint => self.roll_back(),
+            Control::Commit | Control::Rollback => self.roll_back().map(|()| "ROLLBACK"),
+            Control::Savepoint(name) => self.add_savepoint(name).map(|()| "SAVEPOINT"),
+            Control::Release(name) => self.release(name).map(|()| "RELEASE"),
+            Control::RollbackTo(name) => self.roll_back_to(name).map(|()| "ROLLBACK"),
             Control::SetModes { modes, is_default } => {
                 self.set_modes(modes, *is_default).map(|()| "SET")
             }
@@ -93,17 +92,6 @@ impl Session<'_> {
             left_out: Box::new(Vec::new),
         };
         Ok(Cursor::new(Column::all(&rows.schema), rows, None))
-    }
-
-    fn roll_back(&mut self) -> Result<&'static str, Error> {
-        if self.has_changed {
-            self.writer
-                .warn("the changes since BEGIN stay, because every statement commits by itself")?;
-        }
-        if self.transaction == TransactionStatus::Error {
-            self.transaction = TransactionStatus::Transaction;
-        }
-        Ok("ROLLBACK")
     }
 
     fn set_modes(&mut self, modes: &Modes, is_default: bool) -> Result<(), Error> {

@@ -47,7 +47,9 @@ pub(super) enum Control {
     Begin(Modes),
     Commit,
     Rollback,
-    RollbackToSavepoint,
+    Savepoint(String),
+    Release(String),
+    RollbackTo(String),
     /// `SET TRANSACTION`, or `SET SESSION CHARACTERISTICS` for the default.
     SetModes {
         modes: Modes,
@@ -109,7 +111,7 @@ impl Statement {
         matches!(
             self,
             Self::Empty
-                | Self::Control(Control::Commit | Control::Rollback | Control::RollbackToSavepoint)
+                | Self::Control(Control::Commit | Control::Rollback | Control::RollbackTo(_))
         )
     }
 }
@@ -128,11 +130,11 @@ fn control(verb: &str, words: &mut Words<'_>) -> Result<Option<Control>, Error> 
         "BEGIN" | "START" => Control::Begin(modes(words)),
         "COMMIT" | "END" => Control::Commit,
         "ROLLBACK" if words.skip_over("TO") => {
-            object(words, "SAVEPOINT").map(|_| Control::RollbackToSavepoint)?
+            object(words, "SAVEPOINT").map(Control::RollbackTo)?
         }
         "ROLLBACK" | "ABORT" => Control::Rollback,
-        "SAVEPOINT" => words.value().map(|_| Control::Ignored("SAVEPOINT"))?,
-        "RELEASE" => object(words, "SAVEPOINT").map(|_| Control::Ignored("RELEASE"))?,
+        "SAVEPOINT" => words.value().map(Control::Savepoint)?,
+        "RELEASE" => object(words, "SAVEPOINT").map(Control::Release)?,
         "UNLISTEN" if words.skip_over("*") => Control::Ignored("UNLISTEN"),
         "SET" => set(words)?,
         "RESET" => Control::Reset(name(words)?),

@@ -10,7 +10,6 @@ use millstream_schema::UTC;
 use millstream_sql::quoted;
 use millstream_statements::Load;
 use pgwire::messages::copy::{CopyData, CopyDone, CopyInResponse, CopyOutResponse};
-use pgwire::messages::response::CommandComplete;
 
 /// Columns that follow the fields of a topic. `COPY` has them only if it names them.
 const METADATA: [&str; 6] = [
@@ -41,7 +40,9 @@ impl Session<'_> {
     ) -> Result<Response, Error> {
         let cursor = match transfer {
             Transfer::TableIn(table) => {
-                let load = self.connection.load(&table.name, &table.columns)?;
+                let load = self
+                    .connection
+                    .load(&table.name, &table.columns, &self.changes)?;
                 let count = load.columns().len();
                 let is_binary = options.is_binary();
                 let width = width(count, &Formats::default())?;
@@ -99,10 +100,11 @@ impl Session<'_> {
             Message::CopyDone => {
                 let rows = upload.decoder.finish()?;
                 upload.add(&rows, &zone).await?;
-                let count = upload.load.commit().await?;
-                self.has_changed = true;
-                self.writer
-                    .send(&CommandComplete::new(format!("COPY {count}")))?;
+                let count = upload.load.finish(&mut self.changes);
+                self.complete(format!("COPY {count}")).await?;
+                if self.script.is_none() {
+                    return Ok(());
+                }
                 return self.continue_query().await;
             }
             Message::CopyFail(reason) => {

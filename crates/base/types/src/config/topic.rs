@@ -9,6 +9,9 @@ const COMPRESSION: &[&str] = &["producer", "uncompressed", "gzip", "snappy", "lz
 /// Topic option that names the function which checks produced records.
 pub const PRODUCE_FUNCTION: &str = "produce.function";
 
+/// Topic option that marks the topics of `CREATE TABLE`.
+pub const SQL_TABLE: &str = "sql.table";
+
 /// Topic options, sorted by name.
 pub const TOPIC_CONFIGS: &[ConfigDef] = &[
     ConfigDef::new(
@@ -259,6 +262,12 @@ pub const TOPIC_CONFIGS: &[ConfigDef] = &[
     .min(1)
     .synonym("log.roll.ms")
     .fallback_synonyms(&[("log.roll.hours", 3_600_000)]),
+    ConfigDef::new(
+        SQL_TABLE,
+        Boolean,
+        "false",
+        "Allows DROP TABLE, TRUNCATE and ALTER TABLE on the topic. CREATE TABLE sets it.",
+    ),
     ConfigDef::new(
         "unclean.leader.election.enable",
         Boolean,

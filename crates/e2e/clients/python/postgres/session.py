@@ -25,7 +25,7 @@ STARTUP = message(b"", struct.pack(">I", 3 << 16) + b"user\0ada\0\0")
 db, other = Client(), Client(max_protocol_version="latest")
 
 for sql, state in [("SELEC 1", "42601"), ("SELECT * FROM nope", "42P01"), ("SELECT nope", "42703"), ("SELECT nope()", "42883"),
-                   ("SELECT 1 / 0", "22012"), ("TRUNCATE t", "0A000"), ("SET TIME ZONE 'Asia/Nowhere'", "22023"), ("SHOW nope", "42704")]:
+                   ("SELECT 1 / 0", "22012"), ("LISTEN t", "0A000"), ("SET TIME ZONE 'Asia/Nowhere'", "22023"), ("SHOW nope", "42704")]:
     db.fails(sql, state)
 
 db.run("SET application_name TO 'report'; BEGIN READ ONLY; SET LOCAL application_name = part")
@@ -35,7 +35,7 @@ db.fails("SELECT 1", "25P02")
 same(db.run("COMMIT").statusmessage, "ROLLBACK")
 db.lists("SHOW application_name", ["report"])
 db.run("BEGIN; CREATE VIEW one AS SELECT 1 AS n; ROLLBACK")
-same(db.notices, ["the changes since BEGIN stay, because every statement commits by itself"])
+same(db.notices, ["CREATE, ALTER and DROP since BEGIN stay, because each commits by itself"])
 
 running = db.start_endless()
 eventually(other.endless_ids)

@@ -1,4 +1,5 @@
 """dbt builds, rebuilds and tests a project with a seed, a view, a table and a materialized view."""
+import json
 import os
 import tempfile
 from pathlib import Path
@@ -12,7 +13,8 @@ LARGEST = "{{ config(materialized='table') }} select max(amount) / %d as amount 
 FILES = {
     "dbt_project.yml": "{name: shop, profile: shop, flags: {send_anonymous_usage_stats: false}}",
     "profiles.yml": """shop: {target: dev, outputs: {dev: {type: postgres, host: %(PGHOST)s, port: %(PGPORT)s,
-        user: ada, password: '', dbname: millstream, schema: public}}}""" % os.environ,
+        user: ada, password: '', dbname: millstream, schema: public},
+        own: {type: postgres, host: %(PGHOST)s, port: %(PGPORT)s, user: ada, password: '', dbname: millstream, schema: dbt_ada}}}""" % os.environ,
     "macros/millstream.sql": (Path(__file__).resolve().parents[5] / "packaging/dbt/millstream.sql").read_text(),
     "seeds/members.csv": "who\nada\nbob\n",
     "models/paid.sql": "select who, amount from {{ source('public', 'orders') }} where amount > 0",
@@ -67,3 +69,22 @@ same(failures("run"), ["largest"])
 db.lists("SELECT amount FROM largest", [10])
 db.run("INSERT INTO orders VALUES ('eve', 1)")
 same(failures("test"), ["accepted_values_paid_who__ada__bob"])
+
+# A model does not replace a topic of producers, or drop the views above it.
+db.run("CREATE STREAM events AS SELECT who FROM orders; DROP STREAM events; CREATE MATERIALIZED VIEW seen AS SELECT count(*) AS n FROM events")
+for kind in ["table", "view", "materialized_view"]:
+    Path("models/events.sql").write_text("{{ config(materialized='%s') }} select who from orders where false" % kind)
+    same(failures("run", "-s", "events", "--full-refresh"), ["events"], kind)
+db.gives("SELECT count(*), max(n) FROM events, seen", [(5, 5)])
+Path("models/events.sql").unlink()
+
+Path("models/largest.sql").write_text(LARGEST % 2)
+for members in ["ada", "bob"]:
+    Path("seeds/members.csv").write_text(f"who\n{members}\n")
+    same(failures("build", "--target", "own", "--exclude-resource-type", "test"), [])
+    db.lists("SELECT who FROM dbt_ada.totals", [members])
+db.gives("SELECT own.amount, largest.amount FROM dbt_ada.largest AS own, largest", [(5, 10)])
+assert dbtRunner().invoke(["docs", "generate", "--target", "own"]).success
+catalog = json.loads(Path("target/catalog.json").read_text())
+same(sorted(catalog["nodes"]), ["model.shop.largest", "model.shop.paid", "model.shop.totals", "seed.shop.members"])
+same(catalog["sources"]["source.shop.public.orders"]["columns"]["amount"]["type"], "bigint")

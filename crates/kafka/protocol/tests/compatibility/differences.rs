@@ -16,6 +16,7 @@ pub struct Difference {
 }
 
 pub const PRODUCE_CHECKS: &str = "schemas and functions can check records before they are stored";
+pub const SQL_TABLES: &str = "it marks the topics that SQL has created";
 pub const DEAD_LETTER_QUEUES: &str =
     "dead-letter queues of share groups (KIP-1191), which a later Kafka version has";
 const CLASSIC_GROUP_STORED_LATER: &str = "a classic group is stored once its members have their partitions; Kafka also stores it when the first member joins";
@@ -307,6 +308,13 @@ pub const DIFFERENCES: &[Difference] = &[
         field: "Topics[].Configs[produce.schema.validation]",
         behavior: "an additional option",
         reason: PRODUCE_CHECKS,
+    },
+    Difference {
+        api: "CreateTopics",
+        versions: "5-7",
+        field: "Topics[].Configs[sql.table]",
+        behavior: "an additional option",
+        reason: SQL_TABLES,
     },
     Difference {
         api: "ShareGroupHeartbeat",

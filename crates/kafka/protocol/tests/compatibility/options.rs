@@ -1,6 +1,6 @@
 //! Differences from Apache Kafka 4.3 in configuration options that a broker returns and accepts.
 
-use super::differences::{DEAD_LETTER_QUEUES, Difference, ELR, PRODUCE_CHECKS};
+use super::differences::{DEAD_LETTER_QUEUES, Difference, ELR, PRODUCE_CHECKS, SQL_TABLES};
 use super::served::STREAMS;
 
 const INTERVALS: &str = "a new member gets its partitions immediately instead of with its next heartbeat; set the option if many members join at the same time";
@@ -155,6 +155,13 @@ pub const OPTIONS: &[Difference] = &[
         field: "Results[2].Configs[produce.schema.validation]",
         behavior: "an additional option",
         reason: PRODUCE_CHECKS,
+    },
+    Difference {
+        api: "DescribeConfigs",
+        versions: "all",
+        field: "Results[2].Configs[sql.table]",
+        behavior: "an additional option",
+        reason: SQL_TABLES,
     },
     Difference {
         api: "DescribeConfigs",

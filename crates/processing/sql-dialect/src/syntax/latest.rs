@@ -61,9 +61,8 @@ fn topic_of(args: &[FunctionArg]) -> Option<String> {
             Some(identifier(&name.value, name.quote_style.is_some()))
         }
         [FunctionArg::Unnamed(FunctionArgExpr::Expr(Expr::CompoundIdentifier(path)))] => {
-            let mut path: Vec<String> = path.iter().map(super::normalized).collect();
-            let name = path.pop()?;
-            (path == ["public"] || path == ["millstream", "public"]).then_some(name)
+            let path: Vec<String> = path.iter().map(super::normalized).collect();
+            super::schemas::topic_name(&path)
         }
         [FunctionArg::Unnamed(FunctionArgExpr::Expr(Expr::Value(text)))] => {
             text.value.clone().into_string()

@@ -43,7 +43,10 @@ pub(crate) async fn execute(
     logical: &LogicalPlan,
     mut plan: Plan,
 ) -> Result<SendableRecordBatchStream> {
-    if let Some(node) = context.materialized.node.get() {
+    // Other nodes do not have the uncommitted rows.
+    if let Some(node) = context.materialized.node.get()
+        && context.log.uncommitted.is_none()
+    {
         let coordinator = Coordinator {
             state,
             context,

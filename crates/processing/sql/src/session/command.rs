@@ -2,9 +2,10 @@
 //! contain.
 
 use super::table_columns::TableColumns;
-use super::{Modify, Words, create_function};
+use super::{AddColumns, Modify, Upsert, Words, create_function};
 use crate::{Error, SqlFunction};
-use millstream_sql_dialect::{StatementKind, statement_kind};
+use millstream_sql_dialect::{StatementKind, statement_kind, unsupported};
+use millstream_types::SQL_TABLE;
 use std::collections::BTreeMap;
 
 /// A statement by its effect.
@@ -27,13 +28,25 @@ pub enum Command {
         if_exists: bool,
     },
     CreateTable(CreateTable),
-    Insert(Insert),
-    Modify(Modify),
+    AddColumns(AddColumns),
+    Write(Write),
     DropTable(DropTable),
+    /// `CREATE SCHEMA`. It has no effect, because a schema is a prefix of names.
+    CreateSchema(String),
     /// `CREATE INDEX` on this table. It has no effect, but tools such as pandas send it.
     CreateIndex(String),
     /// `CANCEL QUERY id`.
     Cancel(u64),
+}
+
+/// A statement that changes rows, and is part of its transaction.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Write {
+    Insert(Insert),
+    Upsert(Box<Upsert>),
+    Modify(Modify),
+    /// `TRUNCATE` of these tables.
+    Truncate(Vec<String>),
 }
 
 /// Effect of a `CREATE` statement whose name is in use.
@@ -70,13 +83,15 @@ pub struct CreateTable {
     pub query: String,
 }
 
-/// `DROP TABLE [IF EXISTS] name [CASCADE | RESTRICT]`.
+/// `DROP TABLE | TOPIC [IF EXISTS] name [CASCADE | RESTRICT]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DropTable {
     pub name: String,
     pub if_exists: bool,
     /// Set if the materialized views that read the table are dropped too.
     pub cascades: bool,
+    /// Set for `DROP TOPIC`, which also drops what SQL did not create.
+    pub is_topic: bool,
 }
 
 /// `INSERT INTO topic [(column, ...)] query`.
@@ -96,13 +111,23 @@ impl Command {
     pub fn parse(sql: &str) -> Result<Self, Error> {
         let words = &mut Words::new(sql)?;
         if words.skip_over("INSERT INTO") {
-            insert(words)
+            insert(words).map(Self::Write)
         } else if words.skip_over("UPDATE") {
-            Modify::parse(words, true)
+            Modify::parse(words, true).map(|update| Self::Write(Write::Modify(update)))
         } else if words.skip_over("DELETE FROM") {
-            Modify::parse(words, false)
+            Modify::parse(words, false).map(|delete| Self::Write(Write::Modify(delete)))
+        } else if words.skip_over("TRUNCATE") {
+            truncate(words).map(Self::Write)
+        } else if words.skip_over("ALTER TABLE") {
+            AddColumns::parse(words).map(Self::AddColumns)
         } else if words.skip_over("DROP TABLE") {
-            drop_table(words)
+            drop_table(words, false)
+        } else if words.skip_over("DROP TOPIC") {
+            drop_table(words, true)
+        } else if words.skip_over("CREATE SCHEMA") {
+            words.skip_over("IF NOT EXISTS");
+            let name = words.name()?;
+            words.end().map(|()| Self::CreateSchema(name))
         } else if words.follows("CREATE INDEX") {
             words.text_until(&["ON"])?;
             words.require("ON")?;
@@ -135,6 +160,8 @@ impl Command {
                 .and_then(|id| id.parse().ok())
                 .ok_or(error)?;
             words.end().map(|()| Self::Cancel(id))
+        } else if let Some(table) = select_into(words, sql)? {
+            Ok(Self::CreateTable(table))
         } else {
             Ok(match statement_kind(sql)? {
                 StatementKind::Query => Self::Query,
@@ -145,8 +172,11 @@ impl Command {
     }
 }
 
-fn insert(words: &mut Words<'_>) -> Result<Command, Error> {
-    let topic = words.table()?;
+fn insert(words: &mut Words<'_>) -> Result<Write, Error> {
+    let mut table = Modify::target(words)?;
+    if words.skip_over("AS") {
+        table.alias(words)?;
+    }
     let has_columns = words.follows("(")
         && !["( SELECT", "( WITH", "( VALUES ("]
             .iter()
@@ -156,11 +186,83 @@ fn insert(words: &mut Words<'_>) -> Result<Command, Error> {
     } else {
         Vec::new()
     };
-    Ok(Command::Insert(Insert {
-        topic,
+    let mut insert = Insert {
+        topic: table.table.clone(),
         columns,
         query: words.query()?,
+    };
+    let source = words.text_until(&["ON CONFLICT"])?;
+    if !words.skip_over("ON CONFLICT") {
+        return Ok(Write::Insert(insert));
+    }
+    insert.query = source.to_owned();
+    Upsert::parse(words, insert, table).map(|upsert| Write::Upsert(Box::new(upsert)))
+}
+
+fn truncate(words: &mut Words<'_>) -> Result<Write, Error> {
+    words.skip_over("TABLE");
+    let mut tables = Vec::new();
+    while tables.is_empty() || words.skip_over(",") {
+        words.skip_over("ONLY");
+        tables.push(words.table()?);
+    }
+    // Tables have no sequences and no foreign keys.
+    for phrase in [
+        "RESTART IDENTITY",
+        "CONTINUE IDENTITY",
+        "CASCADE",
+        "RESTRICT",
+    ] {
+        words.skip_over(phrase);
+    }
+    words.end().map(|()| Write::Truncate(tables))
+}
+
+/// Parses `SELECT ... INTO [TABLE] name ...`. Returns `None` for other statements.
+fn select_into(words: &mut Words<'_>, sql: &str) -> Result<Option<CreateTable>, Error> {
+    if !words.follows("SELECT") && !words.follows("WITH") {
+        return Ok(None);
+    }
+    // After these words, `into` does not begin the clause.
+    words.text_until(&["INTO", "AS INTO", ". INTO", "INSERT INTO", "FROM"])?;
+    let before = &sql[..words.offset()];
+    if !words.skip_over("INTO") {
+        return Ok(None);
+    }
+    if ["TEMP", "TEMPORARY"].iter().any(|word| words.follows(word)) {
+        return Err(unsupported(
+            "a temporary table",
+            "leave TEMP out, and drop the table afterwards",
+        ));
+    }
+    words.skip_over("TABLE");
+    Ok(Some(CreateTable {
+        name: words.table()?,
+        if_not_exists: false,
+        partitions: 1,
+        primary_key: Vec::new(),
+        not_null: Vec::new(),
+        configs: with_table_defaults(BTreeMap::new(), false),
+        query: format!("{before} {}", &sql[words.offset()..]),
     }))
+}
+
+/// Adds the options with which a table keeps its rows, whatever the node's defaults for events are.
+fn with_table_defaults(
+    mut configs: BTreeMap<String, String>,
+    has_key: bool,
+) -> BTreeMap<String, String> {
+    for (name, value) in [
+        ("cleanup.policy", if has_key { "compact" } else { "delete" }),
+        ("retention.bytes", "-1"),
+        ("retention.ms", "-1"),
+        (SQL_TABLE, "true"),
+    ] {
+        configs
+            .entry(name.to_owned())
+            .or_insert_with(|| value.to_owned());
+    }
+    configs
 }
 
 fn create_view(words: &mut Words<'_>, on_existing: OnExisting) -> Result<Command, Error> {
@@ -202,11 +304,7 @@ fn create_table(words: &mut Words<'_>) -> Result<Command, Error> {
         not_null,
         ..
     } = columns.unwrap_or_default();
-    if !primary_key.is_empty() {
-        configs
-            .entry("cleanup.policy".to_owned())
-            .or_insert_with(|| "compact".to_owned());
-    }
+    let configs = with_table_defaults(configs, !primary_key.is_empty());
     Ok(Command::CreateTable(CreateTable {
         name,
         primary_key,
@@ -218,7 +316,7 @@ fn create_table(words: &mut Words<'_>) -> Result<Command, Error> {
     }))
 }
 
-fn drop_table(words: &mut Words<'_>) -> Result<Command, Error> {
+fn drop_table(words: &mut Words<'_>, is_topic: bool) -> Result<Command, Error> {
     let if_exists = words.skip_over("IF EXISTS");
     let name = words.table()?;
     let cascades = !words.skip_over("RESTRICT") && words.skip_over("CASCADE");
@@ -227,6 +325,7 @@ fn drop_table(words: &mut Words<'_>) -> Result<Command, Error> {
         name,
         if_exists,
         cascades,
+        is_topic,
     }))
 }
 

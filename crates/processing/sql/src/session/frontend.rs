@@ -5,13 +5,14 @@ use super::Right;
 use super::planner::Planner;
 use super::saved_views::WithViews;
 use crate::catalog::PUBLIC;
-use crate::{Error, SystemTable};
+use crate::{Error, SystemTable, is_sql_table};
 use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
 use datafusion::catalog::CatalogProvider;
 use datafusion::error::DataFusionError;
 use datafusion::execution::SessionState;
 use datafusion::sql::sqlparser::ast::Statement;
+use millstream_sql_dialect::{split_schema, topic_name};
 use serde_json::Value;
 use std::sync::Arc;
 
@@ -92,9 +93,19 @@ impl Relations {
             };
             let is_readable = kind == RelationKind::View || access.may(Right::Read, &name);
             let is_writable = kind == RelationKind::Topic && access.may(Right::Write, &name);
+            // The dots in the names of other topics do not make schemas.
+            let is_of_sql = kind != RelationKind::Topic
+                || self
+                    .0
+                    .context
+                    .log
+                    .topic(&name)
+                    .is_some_and(|topic| is_sql_table(&topic));
+            let parts = split_schema(&name).filter(|_| is_of_sql);
+            let (schema, name) = parts.unwrap_or((schema.as_str(), name.as_str()));
             Relation {
-                schema: schema.clone(),
-                name,
+                schema: schema.to_owned(),
+                name: name.to_owned(),
                 kind,
                 definition,
                 is_readable,
@@ -115,7 +126,12 @@ impl Relations {
     /// Returns the columns of a table, or `None` if it is gone or its schema or query cannot be
     /// used.
     pub async fn columns(&self, relation: &Relation) -> Option<SchemaRef> {
-        let tables = WithViews(self.0.clone()).schema(&relation.schema)?;
-        Some(tables.table(&relation.name).await.ok()??.schema())
+        let topic = topic_name(&[relation.schema.clone(), relation.name.clone()]);
+        let (schema, name) = match &topic {
+            Some(topic) => (PUBLIC, topic),
+            None => (relation.schema.as_str(), &relation.name),
+        };
+        let tables = WithViews(self.0.clone()).schema(schema)?;
+        Some(tables.table(name).await.ok()??.schema())
     }
 }

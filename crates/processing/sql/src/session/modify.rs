@@ -1,8 +1,8 @@
 //! `UPDATE` and `DELETE`. Both become an `INSERT` of a query over their table: of the changed rows,
 //! or of tombstones.
 
-use super::words::quoted;
-use super::{Command, Insert, Words, records};
+use super::words::{quoted, topic_of};
+use super::{Insert, Words, records};
 use crate::Error;
 use crate::topic::layout::KEY;
 use crate::topic::primary_key::primary_key;
@@ -14,45 +14,71 @@ use millstream_sql_dialect::unsupported;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Modify {
     pub table: String,
-    alias: String,
+    /// Text after `FROM`.
+    pub(super) source: String,
+    /// Name of the table in `source`, in quotes.
+    pub(super) qualifier: String,
     /// Columns with their new values; empty for `DELETE`.
-    assignments: Vec<(String, String)>,
+    pub(super) assignments: Vec<(String, String)>,
     condition: String,
 }
 
 impl Modify {
-    pub(super) fn parse(words: &mut Words<'_>, is_update: bool) -> Result<Command, Error> {
-        let table = words.table()?;
-        let has_alias = words.skip_over("AS")
-            || !(words.follows("SET") || words.follows("WHERE") || words.end().is_ok());
-        let alias = if has_alias {
-            words.name()?
-        } else {
-            table.clone()
-        };
-        let mut assignments = Vec::new();
+    /// Returns the `DELETE` of all rows of a table.
+    #[must_use]
+    pub fn delete_all(table: &str) -> Self {
+        Self {
+            table: table.to_owned(),
+            source: quoted(table),
+            qualifier: quoted(table),
+            assignments: Vec::new(),
+            condition: "true".to_owned(),
+        }
+    }
+
+    pub(super) fn parse(words: &mut Words<'_>, is_update: bool) -> Result<Self, Error> {
+        let mut modify = Self::target(words)?;
+        if words.skip_over("AS")
+            || !(words.follows("SET") || words.follows("WHERE") || words.end().is_ok())
+        {
+            modify.alias(words)?;
+        }
+        modify.clauses(words, is_update)
+    }
+
+    /// Reads the name of the table.
+    pub(super) fn target(words: &mut Words<'_>) -> Result<Self, Error> {
+        let path = words.path()?;
+        let mut parts: Vec<String> = path.iter().map(|part| quoted(part)).collect();
+        Ok(Self {
+            source: parts.join("."),
+            qualifier: parts.pop().unwrap_or_default(),
+            ..Self::delete_all(&topic_of(&path)?)
+        })
+    }
+
+    /// Reads the alias of the table.
+    pub(super) fn alias(&mut self, words: &mut Words<'_>) -> Result<(), Error> {
+        self.qualifier = quoted(&words.name()?);
+        self.source = format!("{} AS {}", self.source, self.qualifier);
+        Ok(())
+    }
+
+    /// Reads `SET` and `WHERE`, which end the statement.
+    pub(super) fn clauses(mut self, words: &mut Words<'_>, is_update: bool) -> Result<Self, Error> {
         if is_update {
             words.require("SET")?;
         }
-        while is_update && (assignments.is_empty() || words.skip_over(",")) {
+        while is_update && (self.assignments.is_empty() || words.skip_over(",")) {
             let column = words.name()?;
             words.require("=")?;
-            assignments.push((
-                column,
-                words.text_until(&[",", "WHERE", "RETURNING"])?.to_owned(),
-            ));
+            let value = words.text_until(&[",", "WHERE", "RETURNING"])?;
+            self.assignments.push((column, value.to_owned()));
         }
-        let condition = match words.skip_over("WHERE") {
-            true => words.text_until(&["RETURNING"])?.to_owned(),
-            false => "true".to_owned(),
-        };
-        words.end()?;
-        Ok(Command::Modify(Self {
-            table,
-            alias,
-            assignments,
-            condition,
-        }))
+        if words.skip_over("WHERE") {
+            self.condition = words.text_until(&["RETURNING"])?.to_owned();
+        }
+        words.end().map(|()| self)
     }
 
     /// Returns `UPDATE` or `DELETE`.
@@ -99,7 +125,7 @@ impl Modify {
                     "{} AS {name}",
                     typed(&unused.remove(index).1, field.data_type())
                 ),
-                None => name,
+                None => format!("{}.{name}", self.qualifier),
             });
             insert.columns.push(field.name().clone());
         }
@@ -110,13 +136,12 @@ impl Modify {
             );
             return Err(Error::Invalid { reason });
         }
-        values.push(KEY.to_owned());
+        values.push(format!("{}.{KEY}", self.qualifier));
         insert.columns.push(KEY.to_owned());
         insert.query = format!(
-            "SELECT {} FROM {} AS {} WHERE ({}\n)",
+            "SELECT {} FROM {} WHERE ({}\n)",
             values.join(", "),
-            quoted(&self.table),
-            quoted(&self.alias),
+            self.source,
             self.condition
         );
         Ok(insert)

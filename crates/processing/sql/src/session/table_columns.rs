@@ -55,7 +55,7 @@ impl TableColumns {
         )
     }
 
-    fn item(&mut self, words: &mut Words<'_>) -> Result<(), Error> {
+    pub(super) fn item(&mut self, words: &mut Words<'_>) -> Result<(), Error> {
         if words.skip_over("CONSTRAINT") {
             words.name()?;
         }

@@ -1,9 +1,8 @@
 //! Reads the start of a statement word by word. It is not recursive, so it is safe on any thread.
 
 use crate::Error;
-use crate::catalog::{CATALOG, PUBLIC};
 use datafusion::sql::sqlparser::tokenizer::Token;
-use millstream_sql_dialect::{PositionedToken, tokens};
+use millstream_sql_dialect::{PositionedToken, tokens, topic_name};
 
 /// A position in the tokens of a statement, without white space and comments.
 pub struct Words<'a> {
@@ -118,16 +117,7 @@ impl<'a> Words<'a> {
 
     /// Reads the name of a topic or view, with or without its schema.
     pub fn table(&mut self) -> Result<String, Error> {
-        let path = self.path()?;
-        match path.iter().map(String::as_str).collect::<Vec<_>>()[..] {
-            [name] | [PUBLIC, name] | [CATALOG, PUBLIC, name] => Ok(name.to_owned()),
-            _ => Err(Error::Invalid {
-                reason: format!(
-                    "{} is not in the schema public; a name with dots needs double quotes",
-                    path.join(".")
-                ),
-            }),
-        }
+        topic_of(&self.path()?)
     }
 
     /// Reads items that are separated by commas, in parentheses.
@@ -230,6 +220,16 @@ impl Iterator for Words<'_> {
         self.next += 1;
         Some(token)
     }
+}
+
+/// Returns the topic or view that a path names.
+pub(crate) fn topic_of(path: &[String]) -> Result<String, Error> {
+    topic_name(path).ok_or_else(|| Error::Invalid {
+        reason: format!(
+            "{} can't be a table: expected name or schema.name outside of the built-in schemas; a name with more dots needs double quotes",
+            path.join(".")
+        ),
+    })
 }
 
 /// Writes a name in double quotes.

@@ -6,7 +6,7 @@
 //! ```
 
 use super::rekey;
-use crate::catalog::{CATALOG, PUBLIC};
+use crate::session::topic_of;
 use crate::view::options::{RecordFormat, StateOptions, VIEW_OPTIONS};
 use crate::{Error, StreamSpec};
 use arrow::array::RecordBatch;
@@ -86,9 +86,7 @@ impl Header {
                 .try_for_each(|word| rest.word(word))?;
             existing = Existing::Keep;
         }
-        rest.skip_qualifier(CATALOG);
-        rest.skip_qualifier(PUBLIC);
-        let name = rest.name()?;
+        let name = topic_of(&rest.path()?)?;
         check_name(&name)?;
         let mut header = Self {
             name,
@@ -352,13 +350,14 @@ impl<'a> Tokens<'a> {
         }
     }
 
-    /// Skips a name and the dot after it, if they follow.
-    fn skip_qualifier(&mut self, qualifier: &str) {
-        let mut ahead = Tokens(self.0);
-        if ahead.name().is_ok_and(|name| name == qualifier) && ahead.next() == Some(&Token::Period)
-        {
-            *self = ahead;
+    /// Reads names that are joined by dots.
+    fn path(&mut self) -> Result<Vec<String>, Error> {
+        let mut path = vec![self.name()?];
+        while Tokens(self.0).next() == Some(&Token::Period) {
+            self.next();
+            path.push(self.name()?);
         }
+        Ok(path)
     }
 
     fn name(&mut self) -> Result<String, Error> {

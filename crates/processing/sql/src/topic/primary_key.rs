@@ -2,6 +2,8 @@
 //! Schema.
 
 use millstream_schema::{SchemaLookup, SchemaType, value_subject};
+use millstream_task::TopicView;
+use millstream_types::SQL_TABLE;
 use serde_json::Value;
 
 const COLUMNS: &str = "millstream.primaryKey";
@@ -19,6 +21,14 @@ pub fn primary_key(topic: &str, schemas: &dyn SchemaLookup) -> Vec<String> {
 pub(crate) fn key_partitions(topic: &str, schemas: &dyn SchemaLookup) -> Option<i32> {
     let count = keyword(topic, PARTITIONS, schemas)?.as_i64()?;
     i32::try_from(count).ok().filter(|count| *count > 0)
+}
+
+/// Returns whether `CREATE TABLE` has created the topic. Its schema does not tell, because a schema
+/// outlives a deleted topic.
+#[must_use]
+pub fn is_sql_table(topic: &TopicView) -> bool {
+    let option = topic.configs.get(SQL_TABLE);
+    option.is_some_and(|value| value.eq_ignore_ascii_case("true"))
 }
 
 /// Returns whether `CREATE TABLE` has written the topic's schema.

@@ -375,7 +375,7 @@ impl ScanState {
         let scan = &self.scan;
         let fetched = scan
             .log
-            .read(scan.partition, self.chunk.next, scan.read_bytes_max)
+            .read_visible(scan.partition, self.chunk.next, scan.read_bytes_max)
             .await
             .inspect_err(|error| *scan.counters.scan_error.lock() = Some(error.clone()))?;
         // Retention can delete records during the query. The scan then continues at the new log

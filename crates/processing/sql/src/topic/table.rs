@@ -119,7 +119,7 @@ impl TopicTable {
         partition: TopicPartition,
         scope: &Scope,
     ) -> Result<Option<(Offset, Offset)>, Error> {
-        let bounds = self.context.log.bounds(partition).await?;
+        let bounds = self.context.log.visible_bounds(partition).await?;
         let mut from = bounds.log_start.max(Offset(scope.offsets.0));
         let to = bounds
             .high_watermark

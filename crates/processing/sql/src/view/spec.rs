@@ -126,7 +126,11 @@ impl StreamSpec {
                 ("segment.bytes", "67108864"),
                 ("min.compaction.lag.ms", "300000"),
             ],
-            Some(_) => &[("cleanup.policy", "delete"), ("retention.ms", "-1")],
+            Some(_) => &[
+                ("cleanup.policy", "delete"),
+                ("retention.bytes", "-1"),
+                ("retention.ms", "-1"),
+            ],
             None => &[],
         };
         let configs = configs

@@ -7,7 +7,7 @@ use crate::view::health::{Health, OnPartial};
 use crate::view::index::Snapshot;
 use crate::{
     Access, Error, LoadFrontend, Right, SavedViews, SqlFunction, SqlFunctions, StreamSpec,
-    SystemTable, SystemTables,
+    SystemTable, SystemTables, Uncommitted,
 };
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -300,6 +300,14 @@ impl SchemaLookup for Proxy {
 impl SystemTables for Proxy {
     async fn rows(&self, table: SystemTable) -> Result<Vec<Map<String, Value>>, TaskError> {
         self.ask(Read::System(table)).await
+    }
+}
+
+#[async_trait]
+impl Uncommitted for Proxy {
+    async fn records(&self, partition: TopicPartition, skipped: usize) -> Result<Columns, Error> {
+        let request = Message::new(&(partition, skipped));
+        decode_columns(self.link.call("uncommitted", request).await?.into_part()?)
     }
 }
 

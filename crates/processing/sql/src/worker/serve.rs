@@ -66,7 +66,7 @@ async fn handle(
 ) -> Result<(), Error> {
     match name {
         "query" => statement::serve_query(session, request, channel).await,
-        "spool" => super::spool::serve(channel).await,
+        "spool" => super::spool::serve(request, channel).await,
         "statement" => statement::serve_call(session, request, channel).await,
         "follow" => follow::serve(session, request, channel).await,
         "plan" => continuous::serve_plan(session, request, channel).await,
@@ -103,6 +103,7 @@ async fn serve(setup: Setup, load_frontend: LoadFrontend, compute: &Handle) -> i
         engine,
         access: proxy.clone(),
         views: proxy.clone(),
+        uncommitted: Some(proxy.clone()),
     };
     limit_memory(setup.limits.memory_bytes_max)?;
     link.run(socket, |name, request, channel| {

@@ -87,6 +87,7 @@ impl Services {
                 channel.send(Message::new(&is_outdated)).await
             }
             "view rows" => self.view_rows(request, channel).await,
+            "uncommitted" => self.uncommitted(request, channel).await,
             "guest" => guest::serve(&self.engine, request, channel).await,
             "placement" => {
                 crate::distributed::serve_placement(&self.engine, request, channel).await
@@ -150,6 +151,17 @@ impl Services {
             }
             Read::System(table) => Message::new(&self.context().system.rows(table).await),
         }
+    }
+
+    async fn uncommitted(&self, request: Message, channel: &Channel) -> Result<(), Error> {
+        let (partition, skipped) = request.head()?;
+        let session = self.session.as_ref();
+        let source = session.and_then(|session| session.uncommitted.as_ref());
+        let source = source.ok_or_else(|| malformed("the query has no transaction"))?;
+        let records = source.records(partition, skipped).await?;
+        channel
+            .send(Message::default().with([encode_columns(&records)]))
+            .await
     }
 
     /// Sends the size of a snapshot of a view's index, and then its rows in batches.

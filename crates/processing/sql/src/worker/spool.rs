@@ -1,13 +1,15 @@
-//! Records that wait in a worker's memory for the end of their statement.
+//! Records that wait in a worker's memory for the end of their transaction.
 
+use super::message::malformed;
 use super::{Channel, Message, Worker, decode_columns, encode_columns};
 use crate::{Engine, Error};
+use bytes::Bytes;
 use millstream_record::Columns;
+use parking_lot::Mutex;
 
-/// A queue of batches outside the node. All are pushed before the first is taken.
+/// A list of batches outside the node.
 pub struct Spool {
-    channel: Channel,
-    _worker: Worker,
+    worker: Worker,
 }
 
 impl Spool {
@@ -17,39 +19,33 @@ impl Spool {
             return Ok(None);
         };
         let worker = workers.dedicated(engine, bytes_max)?;
-        let channel = worker.link().open("spool", Message::default());
-        Ok(Some(Self {
-            channel,
-            _worker: worker,
-        }))
+        Ok(Some(Self { worker }))
     }
 
-    /// Adds a batch for a partition.
-    pub async fn push(&self, partition: i32, records: &Columns) -> Result<(), Error> {
-        self.channel
-            .send(Message::new(&partition).with([encode_columns(records)]))
-            .await
+    /// Adds a batch, and returns its index.
+    pub async fn push(&self, records: &Columns) -> Result<usize, Error> {
+        let request = Message::default().with([encode_columns(records)]);
+        self.worker.link().call("spool", request).await?.head()
     }
 
-    /// Takes the oldest batch with its partition.
-    pub async fn pop(&self) -> Result<Option<(i32, Columns)>, Error> {
-        let answer = self.channel.ask(Message::default()).await?;
-        let Some(part) = answer.parts.first() else {
-            return Ok(None);
-        };
-        Ok(Some((answer.head()?, decode_columns(part.clone())?)))
+    /// Returns a copy of a batch.
+    pub async fn get(&self, index: usize) -> Result<Columns, Error> {
+        let answer = self.worker.link().call("spool", Message::new(&index));
+        decode_columns(answer.await?.into_part()?)
     }
 }
 
-/// Keeps the messages with a batch, and answers each other one with the oldest of them.
-pub(super) async fn serve(channel: &Channel) -> Result<(), Error> {
-    let mut kept = std::collections::VecDeque::new();
-    while let Some(message) = channel.recv().await? {
-        if message.parts.is_empty() {
-            channel.send(kept.pop_front().unwrap_or_default()).await?;
-        } else {
-            kept.push_back(message);
-        }
-    }
-    Ok(())
+/// Keeps the batch of a request, or returns the one with the request's index.
+pub(super) async fn serve(request: Message, channel: &Channel) -> Result<(), Error> {
+    // The process ends with its spool.
+    static KEPT: Mutex<Vec<Bytes>> = Mutex::new(Vec::new());
+    let answer = if let Some(batch) = request.parts.first() {
+        let mut kept = KEPT.lock();
+        kept.push(batch.clone());
+        Message::new(&(kept.len() - 1))
+    } else {
+        let batch = KEPT.lock().get(request.head::<usize>()?).cloned();
+        Message::default().with([batch.ok_or_else(|| malformed("a batch is not in the spool"))?])
+    };
+    channel.send(answer).await
 }

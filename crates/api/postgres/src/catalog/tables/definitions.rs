@@ -1,6 +1,6 @@
 //! Columns and rows of the catalog tables, as in PostgreSQL 15.
 
-use crate::catalog::snapshot::{NAMESPACES, ROLE, Snapshot, Table, namespace};
+use crate::catalog::snapshot::{ROLE, Snapshot, Table};
 use crate::values::{Column, types};
 use millstream_sql::RelationKind;
 use serde_json::{Value, json};
@@ -101,7 +101,8 @@ pub(super) const DEFINITIONS: &[Definition] = &[
     table(
         "schemata",
         |snapshot| {
-            NAMESPACES.map(|(_, name)| json!({"schema_name": name, "schema_owner": snapshot.settings.user})).into()
+            let row = |name: &String| json!({"schema_name": name, "schema_owner": snapshot.settings.user});
+            snapshot.namespaces.keys().map(row).collect()
         },
         "catalog_name=millstream schema_name schema_owner",
     ),
@@ -157,7 +158,7 @@ fn classes(snapshot: &Snapshot) -> Vec<Value> {
             RelationKind::View => "v",
             RelationKind::MaterializedView => "m",
         };
-        let namespace = namespace(&relation.schema).map(|(oid, _)| oid);
+        let namespace = snapshot.namespaces.get(&relation.schema);
         json!({"oid": oid, "relname": relation.name, "relnamespace": namespace, "relkind": kind})
     };
     snapshot.tables.values().map(row).collect()
@@ -188,10 +189,18 @@ fn data_types(_: &Snapshot) -> Vec<Value> {
         let scalar = &known.scalar;
         let array = &known.array;
         let name = known.scalar.name();
+        // ADBC's driver recognizes types by the names of these functions.
+        let has_separator = matches!(known.category, "D" | "T")
+            || matches!(name, "numeric" | "json" | "jsonb" | "uuid");
+        let prefix = if has_separator {
+            format!("{name}_")
+        } else {
+            name.to_owned()
+        };
         [
             json!({
                 "oid": scalar.oid(), "typname": name, "typlen": types::size(scalar), "typcategory": known.category,
-                "typarray": array.oid(), "typinput": format!("{name}in"), "typreceive": format!("{name}recv"),
+                "typarray": array.oid(), "typinput": format!("{prefix}in"), "typreceive": format!("{prefix}recv"),
             }),
             json!({
                 "oid": array.oid(), "typname": array.name(), "typcategory": "A", "typelem": scalar.oid(),
@@ -202,10 +211,9 @@ fn data_types(_: &Snapshot) -> Vec<Value> {
     types::ALL.iter().flat_map(rows).collect()
 }
 
-fn namespaces(_: &Snapshot) -> Vec<Value> {
-    NAMESPACES
-        .map(|(oid, name)| json!({"oid": oid, "nspname": name}))
-        .into()
+fn namespaces(snapshot: &Snapshot) -> Vec<Value> {
+    let row = |(name, oid): (&String, &i32)| json!({"oid": oid, "nspname": name});
+    snapshot.namespaces.iter().map(row).collect()
 }
 
 fn of_kind(snapshot: &Snapshot, kind: RelationKind, prefix: &str) -> Vec<Value> {

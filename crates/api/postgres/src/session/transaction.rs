@@ -1,0 +1,128 @@
+//! Transactions and savepoints. As in PostgreSQL, statements outside of `BEGIN` form an implicit
+//! transaction that ends with their simple query, or at `Sync`.
+
+use super::Session;
+use crate::error::{Error, code};
+use millstream_sql::{Command, Outcome, Request};
+use millstream_statements::Transaction;
+use pgwire::messages::response::{CommandComplete, TransactionStatus};
+
+const SAVEPOINTS_MAX: usize = 10_000;
+/// PostgreSQL ignores the rest of a name.
+const NAME_BYTES_MAX: usize = 63;
+
+impl Session<'_> {
+    /// Runs a statement of the engine in the current transaction.
+    pub(super) async fn execute_request(&mut self, request: Request) -> Result<Outcome, Error> {
+        // A script expects that a new view has the rows that it has just inserted.
+        if !self.changes.is_empty() && Command::parse(&request.sql)? == Command::CreateStream {
+            self.commit_implicit().await?;
+        }
+        // The engine can repeat a statement after a conflict only if it is the whole transaction.
+        let is_alone = self.transaction == TransactionStatus::Idle
+            && self.changes.is_empty()
+            && self.is_last();
+        let transaction = (!is_alone).then_some(&mut self.changes);
+        Ok(self.connection.execute(request, transaction).await?)
+    }
+
+    /// Sends the tag of a statement. The last one of an implicit transaction commits first, so that
+    /// the client gets either the tag or an error.
+    pub(super) async fn complete(&mut self, tag: String) -> Result<(), Error> {
+        if self.is_last() {
+            self.commit_implicit().await?;
+        }
+        self.writer.send(&CommandComplete::new(tag))
+    }
+
+    pub(super) async fn commit_implicit(&mut self) -> Result<(), Error> {
+        if self.transaction != TransactionStatus::Idle {
+            return Ok(());
+        }
+        let changes = std::mem::take(&mut self.changes);
+        Ok(self.connection.commit(changes).await?)
+    }
+
+    /// Ends the transaction, even if the commit fails or is cancelled.
+    pub(super) async fn commit(&mut self) -> Result<(), Error> {
+        let changes = self.end_transaction();
+        Ok(self.connection.commit(changes).await?)
+    }
+
+    pub(super) fn roll_back(&mut self) -> Result<(), Error> {
+        self.warn_of_lasting_effects()?;
+        self.end_transaction();
+        Ok(())
+    }
+
+    /// Returns the changes that are not committed.
+    pub(super) fn end_transaction(&mut self) -> Transaction {
+        self.transaction = TransactionStatus::Idle;
+        self.savepoints.clear();
+        self.portals.clear();
+        self.cursors.retain(|declared| declared.is_held);
+        self.settings.end_transaction();
+        std::mem::take(&mut self.changes)
+    }
+
+    pub(super) fn add_savepoint(&mut self, name: &str) -> Result<(), Error> {
+        if self.transaction == TransactionStatus::Idle {
+            return Err(Error::new(
+                code::NO_TRANSACTION,
+                "SAVEPOINT needs a transaction; send BEGIN first",
+            ));
+        }
+        if self.savepoints.len() >= SAVEPOINTS_MAX {
+            let message = format!(
+                "the transaction has {SAVEPOINTS_MAX} savepoints, which is the limit; RELEASE some"
+            );
+            return Err(Error::new(code::LIMIT_EXCEEDED, message));
+        }
+        self.savepoints
+            .push((shortened(name).to_owned(), self.changes.savepoint()));
+        Ok(())
+    }
+
+    pub(super) fn release(&mut self, name: &str) -> Result<(), Error> {
+        let index = self.find_savepoint(name)?;
+        self.savepoints.truncate(index);
+        Ok(())
+    }
+
+    pub(super) fn roll_back_to(&mut self, name: &str) -> Result<(), Error> {
+        let index = self.find_savepoint(name)?;
+        self.savepoints.truncate(index + 1);
+        self.changes.roll_back_to(self.savepoints[index].1);
+        self.transaction = TransactionStatus::Transaction;
+        self.warn_of_lasting_effects()
+    }
+
+    fn find_savepoint(&self, name: &str) -> Result<usize, Error> {
+        let found = self
+            .savepoints
+            .iter()
+            .rposition(|(known, _)| known == shortened(name));
+        found.ok_or_else(|| {
+            let message = format!("savepoint {name:?} does not exist; SAVEPOINT creates one");
+            Error::new(code::UNKNOWN_SAVEPOINT, message)
+        })
+    }
+
+    fn warn_of_lasting_effects(&mut self) -> Result<(), Error> {
+        if self.changes.has_lasting_effects() {
+            self.writer
+                .warn("CREATE, ALTER and DROP since BEGIN stay, because each commits by itself")?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether no statement can follow the current one in an implicit transaction.
+    fn is_last(&self) -> bool {
+        let rest = self.script.as_ref();
+        rest.map_or(self.is_sync_next, |rest| rest.as_slice().is_empty())
+    }
+}
+
+fn shortened(name: &str) -> &str {
+    &name[..name.floor_char_boundary(NAME_BYTES_MAX)]
+}

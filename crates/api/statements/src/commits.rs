@@ -1,0 +1,357 @@
+//! Writes the changes of a transaction, all or none, unless another writer has changed their rows.
+//!
+//! A commit checks the records that have arrived since its statements read a partition, and then
+//! appends on the condition that no other commit has come in between. From its first append on, its
+//! open Kafka transaction makes the others wait. All commits take partitions in the same order, so
+//! they do not deadlock.
+
+use crate::records::{Batch, batch_bytes_max, concatenate};
+use crate::transaction::{Changes, PartitionChanges};
+use millstream_record::{Columns, Limits as RecordLimits, split};
+use millstream_runtime::{Backoff, Runtime};
+use millstream_sql::Error;
+use millstream_task::{Fetched, Producer, Topics};
+use millstream_types::{BrokerId, ErrorKind, Offset, TopicPartition};
+use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Mutex, OwnedMutexGuard, oneshot};
+
+/// Kafka clients cannot use an id with the prefix of streams, and no stream has a `$` in its name.
+const ID_PREFIX: &str = "millstream-stream-$insert";
+const TRANSACTION_TIME_MAX: Duration = Duration::from_secs(60);
+const ABORT_RETRY_INTERVAL: Duration = Duration::from_millis(500);
+const READ_BYTES_MAX: usize = 1 << 20;
+/// A commit counts as a conflict if the keys that others have changed need more memory than this.
+const CHANGED_BYTES_MAX: usize = 16 << 20;
+/// Estimated memory of such a key, besides its bytes.
+const KEY_BYTES: usize = 64;
+/// Delays after another writer was faster.
+pub(crate) const CONFLICT_BACKOFF: Backoff =
+    Backoff::new(Duration::from_millis(1), Duration::from_millis(50));
+
+pub(crate) struct Commits {
+    runtime: Runtime,
+    topics: Arc<dyn Topics>,
+    time_max: Duration,
+    /// Held during a Kafka transaction, because all commits of a node share one transactional id.
+    transaction: Mutex<()>,
+    transactional_id: String,
+    table_locks: parking_lot::Mutex<BTreeMap<String, Arc<Mutex<()>>>>,
+}
+
+/// The end of the checked records, for each partition whose writers can conflict.
+type Checked = BTreeMap<TopicPartition, Offset>;
+
+impl Commits {
+    pub(crate) fn new(
+        runtime: Runtime,
+        topics: Arc<dyn Topics>,
+        time_max: Duration,
+        node: BrokerId,
+    ) -> Self {
+        Self {
+            runtime,
+            topics,
+            time_max,
+            transaction: Mutex::default(),
+            table_locks: parking_lot::Mutex::default(),
+            transactional_id: format!("{ID_PREFIX}-{node}"),
+        }
+    }
+
+    /// Aborts the transaction that a crash of this node has left open, which would hide all later
+    /// records of its topics until its timeout.
+    pub(crate) async fn abort_unfinished(self: Arc<Self>) {
+        let clock = &self.runtime.clock;
+        let deadline = clock.elapsed() + TRANSACTION_TIME_MAX;
+        while clock.elapsed() < deadline {
+            let guard = self.transaction.lock().await;
+            if self.topics.abort(&self.transactional_id).await.is_ok() {
+                return;
+            }
+            drop(guard);
+            clock.sleep(ABORT_RETRY_INTERVAL).await;
+        }
+    }
+
+    /// Makes this node's single statements on a table take turns, which saves them conflicts.
+    pub(crate) async fn take_turn(&self, table: &str) -> OwnedMutexGuard<()> {
+        let lock = {
+            let mut locks = self.table_locks.lock();
+            locks.retain(|_, lock| Arc::strong_count(lock) > 1);
+            locks.entry(table.to_owned()).or_default().clone()
+        };
+        lock.lock_owned().await
+    }
+
+    /// Waits until all acknowledged records of a partition are readable, and returns the readable
+    /// offsets. An open transaction hides the records behind it.
+    pub(crate) async fn settled(
+        &self,
+        table: &str,
+        partition: TopicPartition,
+    ) -> Result<Range<Offset>, Error> {
+        let settled = async {
+            let end = self.topics.log_end(partition).await?;
+            let mut bounds = self.topics.bounds(partition).await?;
+            if bounds.high_watermark < end {
+                self.topics.readable(partition, Offset(end.0 - 1)).await?;
+                bounds = self.topics.bounds(partition).await?;
+            }
+            Ok::<_, Error>(bounds.log_start..bounds.high_watermark)
+        };
+        tokio::select! {
+            biased;
+            result = settled => result,
+            () = self.runtime.clock.sleep(self.time_max) => Err(Error::Service {
+                kind: ErrorKind::Timeout,
+                message: format!(
+                    "a producer's transaction on {table:?} stayed open for longer than sql.time.ms, so no row was written; end it, and try again"
+                ),
+            }),
+        }
+    }
+
+    /// Fails if another writer has changed a row of these changes since their statements began.
+    pub(crate) async fn check(&self, changes: &Changes) -> Result<Checked, Error> {
+        let mut checked = Checked::new();
+        for one in changes.0.values() {
+            if one.target().has_key || one.truncated().is_some() {
+                checked.insert(one.partition, self.check_from(one, Offset::ZERO).await?);
+            }
+        }
+        Ok(checked)
+    }
+
+    /// Writes the changes. Once the first record is on its way, this continues even if the caller
+    /// goes away.
+    pub(crate) async fn commit(self: &Arc<Self>, changes: Changes) -> Result<(), Error> {
+        if changes.0.is_empty() {
+            return Ok(());
+        }
+        // Checking all partitions first leaves aborted records only after rare races.
+        let checked = self.check(&changes).await?;
+        let commits = self.clone();
+        let (sender, written) = oneshot::channel();
+        let tasks = &self.runtime.tasks;
+        tasks.spawn_until_stopped("write the rows of a transaction", async move {
+            let result = match commits.write(&changes, &checked).await {
+                Ok(()) => commits.truncate(&changes).await,
+                Err(error) => Err(error),
+            };
+            // The caller's next statement needs the memory.
+            drop(changes);
+            // The caller may have gone.
+            let _ = sender.send(result);
+        });
+        written.await.map_err(|_| Error::Service {
+            kind: ErrorKind::Unavailable,
+            message: "the node stops; check whether the rows were written".to_owned(),
+        })?
+    }
+
+    async fn write(&self, changes: &Changes, checked: &Checked) -> Result<(), Error> {
+        let appends: usize = changes.0.values().map(|one| groups(one).len()).sum();
+        if appends <= 1 {
+            return self.append_all(changes, checked, None).await;
+        }
+        let id = &self.transactional_id;
+        let _guard = self.transaction.lock().await;
+        let written = self.transact(changes, checked).await;
+        if written.is_err()
+            && let Err(error) = self.topics.abort(id).await
+        {
+            tracing::warn!(%error, "the transaction of a failed commit stays open until its timeout");
+        }
+        written
+    }
+
+    async fn transact(&self, changes: &Changes, checked: &Checked) -> Result<(), Error> {
+        let id = &self.transactional_id;
+        let producer = self.topics.producer(id, TRANSACTION_TIME_MAX).await?;
+        self.append_all(changes, checked, Some(&producer)).await?;
+        Ok(producer.commit(id, &[]).await?)
+    }
+
+    async fn append_all(
+        &self,
+        changes: &Changes,
+        checked: &Checked,
+        producer: Option<&Arc<dyn Producer>>,
+    ) -> Result<(), Error> {
+        let clock = &self.runtime.clock;
+        for one in changes.0.values() {
+            let deadline = clock.elapsed() + self.time_max;
+            let mut backoff = CONFLICT_BACKOFF;
+            let mut seen = checked.get(&one.partition).copied();
+            for group in groups(one) {
+                let records = concatenate(&group, 0).await?;
+                while !self.append(one.partition, &records, seen, producer).await? {
+                    if clock.elapsed() > deadline {
+                        return Err(conflict(one));
+                    }
+                    clock.sleep(backoff.next_delay()).await;
+                    seen = Some(self.check_from(one, seen.unwrap_or_default()).await?);
+                }
+                // The others wait now. They must still learn of the next batches.
+                seen = seen.map(|_| Offset(i64::MAX));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns false if another commit has appended at or after `seen`.
+    async fn append(
+        &self,
+        partition: TopicPartition,
+        records: &Columns,
+        seen: Option<Offset>,
+        producer: Option<&Arc<dyn Producer>>,
+    ) -> Result<bool, Error> {
+        Ok(match (producer, seen) {
+            (Some(producer), Some(seen)) => {
+                producer
+                    .append_unless_changed(partition, records, seen)
+                    .await?
+            }
+            (None, Some(seen)) => {
+                self.topics
+                    .append_unless_changed(partition, records, seen)
+                    .await?
+            }
+            (Some(producer), None) => producer.append(partition, records).await.map(|_| true)?,
+            (None, None) => self.topics.append(partition, records).await.map(|_| true)?,
+        })
+    }
+
+    /// Deletes the old rows of tables without a key. It comes last, because it can't be undone.
+    async fn truncate(&self, changes: &Changes) -> Result<(), Error> {
+        for one in changes.0.values() {
+            if let Some(offsets) = one.truncated().filter(|offsets| !offsets.is_empty())
+                && let Err(error) = self.topics.delete_records(one.partition, offsets.end).await
+            {
+                let message = format!(
+                    "the transaction has written its rows, but TRUNCATE may have left old rows in {:?}: {error}",
+                    one.target().topic.name
+                );
+                return Err(Error::Service {
+                    kind: error.kind,
+                    message,
+                });
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks the records of a partition from `checked` on, and returns their end.
+    async fn check_from(
+        &self,
+        changes: &PartitionChanges,
+        checked: Offset,
+    ) -> Result<Offset, Error> {
+        let readable = self
+            .settled(&changes.target().topic.name, changes.partition)
+            .await?;
+        if changes
+            .truncated()
+            .is_some_and(|offsets| offsets != readable)
+        {
+            return Err(conflict(changes));
+        }
+        let batches = changes.batches();
+        let oldest = batches.iter().filter_map(|(known, _)| *known).min();
+        let from = oldest.unwrap_or(readable.end).max(checked);
+        let changed = self.changed_keys(changes, from..readable.end).await?;
+        for (known, batch) in batches {
+            let Some(known) = known.filter(|_| !changed.is_empty()) else {
+                continue;
+            };
+            let is_newer = |key: &[u8]| changed.get(key).is_some_and(|offset| *offset >= known.0);
+            if batch.load().await?.keys.iter().flatten().any(is_newer) {
+                return Err(conflict(changes));
+            }
+        }
+        Ok(readable.end)
+    }
+
+    /// Returns the last offset of each key in a range. A range that can't be read is a conflict.
+    async fn changed_keys(
+        &self,
+        changes: &PartitionChanges,
+        mut offsets: Range<Offset>,
+    ) -> Result<HashMap<Vec<u8>, i64>, Error> {
+        let mut changed = HashMap::new();
+        let mut bytes = 0;
+        while !offsets.is_empty() {
+            let from = offsets.start;
+            let fetched = self
+                .topics
+                .read(changes.partition, from, READ_BYTES_MAX)
+                .await?;
+            let is_deleted = fetched.bounds.log_start > from;
+            let (records, next) = decode(fetched, from).map_err(|error| Error::Service {
+                kind: error.kind(),
+                message: error.to_string(),
+            })?;
+            for (key, offset) in records.keys.iter().zip(&records.offsets) {
+                if let Some(key) = key
+                    && changed.insert(key.to_vec(), *offset).is_none()
+                {
+                    bytes += key.len() + KEY_BYTES;
+                }
+            }
+            if is_deleted || next <= from || bytes > CHANGED_BYTES_MAX {
+                return Err(conflict(changes));
+            }
+            offsets.start = next;
+        }
+        Ok(changed)
+    }
+}
+
+/// Groups the batches of a partition into appends, so that many small statements need few.
+fn groups(changes: &PartitionChanges) -> Vec<Vec<&Batch>> {
+    let bytes_max = batch_bytes_max(&changes.target().topic.configs);
+    let mut groups: Vec<Vec<&Batch>> = Vec::new();
+    let mut bytes = 0;
+    for (_, batch) in changes.batches() {
+        bytes += batch.bytes;
+        match groups.last_mut() {
+            Some(group) if bytes <= bytes_max => group.push(batch),
+            _ => {
+                bytes = batch.bytes;
+                groups.push(vec![batch]);
+            }
+        }
+    }
+    groups
+}
+
+/// Returns the first records of a read from `from` on, and the offset after them.
+fn decode(
+    fetched: Fetched,
+    mut from: Offset,
+) -> Result<(Columns, Offset), millstream_record::Error> {
+    let mut records = Columns::default();
+    for bytes in fetched.batches {
+        for batch in split(bytes)? {
+            // A small read of compressed batches can hold gigabytes.
+            if records.payload_bytes() > CHANGED_BYTES_MAX {
+                return Ok((records, from));
+            }
+            if !batch.is_control() && batch.next_offset() > from {
+                records.append_batch(&batch, from, &RecordLimits::default())?;
+            }
+            from = from.max(batch.next_offset());
+        }
+    }
+    Ok((records, from))
+}
+
+fn conflict(changes: &PartitionChanges) -> Error {
+    Error::ConcurrentUpdate {
+        table: changes.target().topic.name.clone(),
+    }
+}

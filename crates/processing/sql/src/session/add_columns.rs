@@ -1,0 +1,120 @@
+//! `ALTER TABLE ... ADD COLUMN`, which adds optional properties to the table's JSON Schema.
+
+use super::Words;
+use super::table_columns::TableColumns;
+use crate::Error;
+use crate::topic::layout::{Layout, Rows, VALUE};
+use arrow::datatypes::Schema;
+use millstream_schema::{Registered, SchemaLookup, SchemaType, json_schema};
+use millstream_sql_dialect::unsupported;
+use serde_json::value::RawValue;
+
+/// `ALTER TABLE [IF EXISTS] name ADD [COLUMN] [IF NOT EXISTS] column type, ...`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AddColumns {
+    pub table: String,
+    pub if_exists: bool,
+    /// A query with the new columns and no rows.
+    pub query: String,
+    /// Set for each column with `IF NOT EXISTS`.
+    may_exist: Vec<bool>,
+}
+
+impl AddColumns {
+    /// Parses the text after `ALTER TABLE`.
+    pub(super) fn parse(words: &mut Words<'_>) -> Result<Self, Error> {
+        let if_exists = words.skip_over("IF EXISTS");
+        words.skip_over("ONLY");
+        let table = words.table()?;
+        let mut columns = TableColumns::default();
+        let mut may_exist = Vec::new();
+        while may_exist.is_empty() || words.skip_over(",") {
+            if !words.skip_over("ADD") {
+                return Err(unsupported(
+                    "ALTER TABLE other than ADD COLUMN",
+                    "copy the rows with CREATE TABLE ... AS; dbt needs the macros of packaging/dbt/millstream.sql",
+                ));
+            }
+            words.skip_over("COLUMN");
+            may_exist.push(words.skip_over("IF NOT EXISTS"));
+            columns.item(words)?;
+        }
+        if !columns.primary_key.is_empty() || !columns.not_null.is_empty() {
+            return Err(unsupported(
+                "adding NOT NULL or a primary key",
+                "the existing rows stay as they are; copy them to a new table",
+            ));
+        }
+        words.end()?;
+        Ok(Self {
+            table,
+            if_exists,
+            query: columns.query(),
+            may_exist,
+        })
+    }
+
+    /// Returns the schema that follows `latest`, or `None` if nothing is new. `columns` are those
+    /// of [`Self::query`].
+    ///
+    /// # Errors
+    /// A column exists, or `latest` is not the JSON Schema of an object.
+    pub fn schema(
+        &self,
+        latest: &Registered,
+        columns: &Schema,
+        schemas: &dyn SchemaLookup,
+    ) -> Result<Option<String>, Error> {
+        let layout = Layout::of(&self.table, Rows::Valid, schemas)?;
+        let mut fields = Vec::new();
+        for (field, may_exist) in columns.fields().iter().zip(&self.may_exist) {
+            let name = field.name();
+            if name != VALUE && layout.schema.index_of(name).is_err() {
+                fields.push(field.clone());
+            } else if !may_exist {
+                let reason = format!(
+                    "the column {name:?} of {:?} already exists; choose another name, or write IF NOT EXISTS",
+                    self.table
+                );
+                return Err(Error::AlreadyExists { reason });
+            }
+        }
+        if fields.is_empty() {
+            return Ok(None);
+        }
+        let added = json_schema(&self.table, &Schema::new(fields));
+        let text = merge_properties(&latest.text, &added)
+            .filter(|_| latest.schema_type == SchemaType::Json);
+        text.map(Some).ok_or_else(|| Error::Schema {
+            topic: self.table.clone(),
+            reason:
+                "ADD COLUMN expects the JSON Schema of an object; register the new version yourself"
+                    .to_owned(),
+        })
+    }
+}
+
+/// Appends the properties of `added` to those of `schema`. It edits the text, because a JSON map
+/// would sort them.
+fn merge_properties(schema: &str, added: &str) -> Option<String> {
+    let old = properties(schema)?;
+    let start = old.as_ptr().addr() - schema.as_ptr().addr();
+    Some(format!(
+        "{}{},{}{}",
+        &schema[..start],
+        old.strip_suffix('}')?,
+        properties(added)?.strip_prefix('{')?,
+        &schema[start + old.len()..]
+    ))
+}
+
+/// Returns the part of a schema's text that is the value of `properties`.
+fn properties(schema: &str) -> Option<&str> {
+    #[derive(serde::Deserialize)]
+    struct Object<'a> {
+        #[serde(borrow)]
+        properties: &'a RawValue,
+    }
+    let object: Object<'_> = serde_json::from_str(schema).ok()?;
+    Some(object.properties.get())
+}
