@@ -50,6 +50,8 @@ pub(super) struct State {
     faults: HashMap<Operation, VecDeque<Error>>,
     record_bytes_max: Option<usize>,
     delays_acks: bool,
+    tombstone_retention: Option<Duration>,
+    reads: u64,
 }
 
 impl MemoryTopics {
@@ -109,7 +111,7 @@ impl MemoryTopics {
     }
 
     /// Removes the batches that end at these offsets, like compaction with a `delete.retention.ms`
-    /// of one minute.
+    /// of one minute, unless [`Self::set_tombstone_retention`] has changed it.
     pub fn compact(&self, topic: &str, partition: i32, offsets: Range<i64>) {
         let mut state = self.state.lock();
         if let Some(log) = state
@@ -118,6 +120,17 @@ impl MemoryTopics {
         {
             log.compact(offsets);
         }
+    }
+
+    /// Sets `delete.retention.ms` of all topics.
+    pub fn set_tombstone_retention(&self, retention: Duration) {
+        self.state.lock().tombstone_retention = Some(retention);
+    }
+
+    /// Returns the number of reads so far.
+    #[must_use]
+    pub fn reads(&self) -> u64 {
+        self.state.lock().reads
     }
 
     /// Makes each append wait between its write and its result, like a log that waits for its
@@ -308,10 +321,11 @@ impl Topics for MemoryTopics {
     }
 
     async fn compaction(&self, partition: TopicPartition) -> Result<Option<Compaction>, Error> {
-        let cleaned_to = self.state.lock().log(partition)?.cleaned_to;
+        let state = self.state.lock();
+        let cleaned_to = state.log(partition)?.cleaned_to;
         Ok(cleaned_to.map(|to| Compaction {
             cleaned_to: Offset(to),
-            tombstone_retention: Duration::from_secs(60),
+            tombstone_retention: state.tombstone_retention.unwrap_or(Duration::from_secs(60)),
         }))
     }
 
@@ -343,6 +357,7 @@ impl Topics for MemoryTopics {
     ) -> Result<Fetched, Error> {
         let mut state = self.state.lock();
         state.fault(Operation::Read)?;
+        state.reads += 1;
         let log = state.log(partition)?;
         if from.0 > log.stable() {
             let message = format!(

@@ -7,6 +7,7 @@ mod entry;
 mod lag;
 mod lifecycle;
 mod settle;
+mod sinks;
 
 pub use authors::AuthorRights;
 

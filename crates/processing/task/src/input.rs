@@ -1,8 +1,10 @@
 //! Reads a task's partition and decodes committed batches to columns.
 
+pub(crate) mod guarded;
 pub(crate) mod latest;
 pub(crate) mod pattern;
 pub(crate) mod start;
+pub(crate) mod tombstones;
 mod whole;
 
 use crate::context::Context;

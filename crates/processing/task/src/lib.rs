@@ -14,6 +14,7 @@ mod error;
 mod fan_out;
 mod host;
 mod input;
+mod notes;
 mod output;
 mod ports;
 mod runner;

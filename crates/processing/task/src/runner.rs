@@ -8,9 +8,11 @@ use crate::context::{Context, Halt};
 use crate::deployment::shards::Shard;
 use crate::fan_out::Lanes;
 use crate::input::Input;
+use crate::input::guarded::GuardedReader;
 use crate::input::latest;
 use crate::input::pattern::Subscription;
 use crate::input::start;
+use crate::notes::Notes;
 use crate::output::handle::{Job, TaskHandle};
 use crate::source::positions::Positions;
 use crate::source::task::{SourceJob, SourceTask};
@@ -494,7 +496,10 @@ impl Runner {
             transaction,
         };
         let epoch = LeaderEpoch::NONE;
+        let notes = Notes::new(&self.context, &self.positions, &job.key);
         let task = Task {
+            reader: Arc::new(GuardedReader::new(handle.clone(), notes.clone())),
+            notes,
             handle,
             operator,
             position,

@@ -12,7 +12,6 @@ mod run;
 mod staging;
 mod store;
 mod task;
-mod tombstones;
 mod whole;
 
 pub use changelog::{MissingRows, committed_state};

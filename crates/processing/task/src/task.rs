@@ -6,15 +6,21 @@
 //! ```
 
 use crate::commit::pending::InputPosition;
-use crate::context::{Context, Halt};
-use crate::input::{Batch, Input};
+use crate::context::Halt;
+use crate::input::Batch;
+use crate::input::guarded::GuardedReader;
+use crate::notes::Notes;
 use crate::output::handle::TaskHandle;
 use crate::output::policy;
-use crate::{Error, ErrorPolicy, Failure, Operator, OperatorError, Outcome, State};
+use crate::{
+    DeploymentKind, Error, ErrorPolicy, Failure, Operator, OperatorError, Outcome, Report, State,
+};
 use millstream_record::Columns;
 use millstream_types::{ErrorKind, LeaderEpoch, Offset};
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Minimum tick interval of an idle operator.
@@ -31,6 +37,8 @@ const RECORD_OVERHEAD_BYTES: usize = 32;
 /// Task of one input partition.
 pub(crate) struct Task {
     pub handle: TaskHandle,
+    pub reader: Arc<GuardedReader>,
+    pub notes: Notes,
     pub operator: Box<dyn Operator>,
     /// Offset up to which all records are processed and written.
     pub position: Offset,
@@ -49,7 +57,10 @@ impl Task {
     /// committed.
     pub async fn run(mut self) -> Result<(), Error> {
         self.handle.progress.state(State::Running);
-        self.operator.report_to(self.handle.report());
+        self.operator.report_to(Report {
+            notes: Some(self.notes.clone()),
+            ..self.handle.report()
+        });
         let Err(halt) = self.work_from_target_offset().await;
         if halt == Halt::Stopped
             && let Err(error) = self.operator.close().await
@@ -102,12 +113,14 @@ impl Task {
         if target_offset < self.committed {
             // The target was restored from a backup. The group follows it at the next commit.
             self.committed = target_offset + -1;
+            self.reader.rewind();
         }
     }
 
     async fn work(&mut self) -> Result<Infallible, Halt> {
         let context = self.handle.job.context.clone();
-        let input = self.handle.input.clone();
+        let reader = self.reader.clone();
+        let mut is_first = true;
         let mut last_commit = context.runtime.clock.elapsed();
         let mut ahead: Option<Batch> = None;
         loop {
@@ -118,13 +131,17 @@ impl Task {
                 Some(batch) => batch,
                 None => self.read().await?,
             };
+            if std::mem::take(&mut is_first) && batch.next == self.position {
+                // The task counts as caught up from now on, so a sink must have made its table.
+                self.tick().await?;
+            }
             self.handle
                 .progress
                 .update(|task| task.observe_end(batch.bounds.high_watermark));
             if batch.next == self.position {
                 self.idle(&batch).await?;
             } else {
-                let more = read(&input, &context, batch.next, self.has_target_offset);
+                let more = reader.read(self.position..batch.next, self.has_target_offset);
                 let (done, more) = tokio::join!(self.process_in_parts(&batch), more);
                 done?;
                 if self.has_target_offset && batch.open_from.is_some() {
@@ -171,8 +188,8 @@ impl Task {
     async fn read(&mut self) -> Result<Batch, Halt> {
         let mut backoff = self.handle.job.context.backoff();
         loop {
-            let TaskHandle { input, job, .. } = &self.handle;
-            match read(input, &job.context, self.position, self.has_target_offset).await {
+            let at = self.position;
+            match self.reader.read(at..at, self.has_target_offset).await {
                 Ok(batch) => {
                     if backoff.failures() > 0 {
                         self.recovered();
@@ -266,6 +283,7 @@ impl Task {
         } else {
             policy::dropped(len, &outcome)
         };
+        let failed: BTreeSet<u32> = outcome.failures.iter().map(|one| one.input).collect();
         let settled = self.write_results(batch, outcome).await;
         // A task that stops at a record has processed the records before it.
         let processed = batch
@@ -276,6 +294,11 @@ impl Task {
         self.handle
             .progress
             .update(|task| task.counts.records_in += processed);
+        if self.handle.job.key.kind == DeploymentKind::Connector {
+            let refused = failed.iter().filter(|at| u64::from(**at) < processed);
+            let delivered = processed - refused.count() as u64;
+            self.handle.report().delivered(delivered);
+        }
         settled?;
         self.operator.outputs_written();
         self.handle
@@ -409,6 +432,9 @@ impl Task {
     async fn tick(&mut self) -> Result<(), Halt> {
         let mut backoff = self.handle.job.context.backoff();
         while let Err(error) = self.operator.tick().await {
+            if error.kind == ErrorKind::Fenced && self.has_target_offset {
+                return Err(Halt::Aborted(error.into()));
+            }
             self.handle.retry(error.into(), &mut backoff).await?;
         }
         if backoff.failures() > 0 {
@@ -522,19 +548,6 @@ fn input_position(at: usize) -> u32 {
 fn held_bytes(records: &Columns) -> usize {
     records.payload_bytes()
         + (records.len() + records.headers.header_count()) * RECORD_OVERHEAD_BYTES
-}
-
-/// Reads once. A target with transactions gets whole transactions of the partition.
-async fn read(
-    input: &Input,
-    context: &Context,
-    from: Offset,
-    has_transactions: bool,
-) -> Result<Batch, Error> {
-    match has_transactions {
-        true => input.read_whole(context, from).await,
-        false => input.read(context, from).await,
-    }
 }
 
 /// Returns a range of a batch's records as a batch.

@@ -5,7 +5,7 @@ use crate::endpoint::Endpoint;
 use crate::harness::{Harness, event, put, until};
 use millstream_bus::{DEAD_LETTER_TOPIC, test};
 use millstream_secret as secret;
-use millstream_task::{DeploymentKey, DeploymentKind, Error, ResetTo, Topics};
+use millstream_task::{DeploymentKey, DeploymentKind, Error, ResetTo, State, Topics};
 use millstream_types::ErrorKind;
 use millstream_types::internal_topics::RULE_RETRIES_TOPIC;
 use serde_json::{Value, json};
@@ -523,4 +523,33 @@ async fn an_event_over_the_match_budget_becomes_a_dead_letter() {
     })
     .await;
     assert_eq!(harness.values(DEAD_LETTER_TOPIC).len(), 2);
+}
+
+#[tokio::test]
+async fn a_rule_that_can_have_missed_a_tombstone_stops_until_a_reset() {
+    let harness = Harness::new().await;
+    let Harness { host, topics, .. } = &harness;
+    harness.produce("rows", &[r#"{"n":0}"#]).await;
+    topics.compact("rows", 0, 0..0);
+    let pattern = json!({"n": [{"exists": true}]});
+    let spec = json!({"input": {"topic": "rows"}, "pattern": pattern, "target": {"topic": "out"}});
+    let key = harness.rule(spec).await.unwrap();
+    until("the first row", || harness.values("out").len() == 1).await;
+    let state = || host.deployment_status(&key).unwrap().state;
+    for (round, retention_s) in [(0, 60), (1, 0)] {
+        until("the row", || harness.values("out").len() == round + 1).await;
+        host.pause(&key).await.unwrap();
+        until("the pause", || state() == State::Paused).await;
+        harness.produce("rows", &["removed"]).await;
+        harness.produce("rows", &[r#"{"n":1}"#]).await;
+        let removed = 2 * i64::try_from(round).unwrap() + 1;
+        topics.compact("rows", 0, removed..removed + 1);
+        topics.set_tombstone_retention(std::time::Duration::from_secs(retention_s));
+        host.resume(&key).await.unwrap();
+    }
+    until("the failure", || state() == State::Failed).await;
+    let error = host.deployment_status(&key).unwrap().error.unwrap();
+    assert!(error.message.contains("can have been missed"), "{error:?}");
+    host.reset(&key, ResetTo::Earliest).await.unwrap();
+    until("all rows", || harness.values("out").len() == 5).await;
 }

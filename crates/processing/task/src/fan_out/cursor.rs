@@ -176,16 +176,21 @@ impl Cursor {
         if !offsets.is_empty() {
             input.check(offsets.start, bounds)?;
         }
+        let watch = lanes.tombstones(plan, partition).await;
+        let watch = watch.map_err(|error| input.explain(error))?;
         let shared = &lanes.shared;
         let ports = (shared.context.clone(), shared.store.clone());
         let start = || Feed::start(ports, lane.filters.clone(), input, bounds.high_watermark);
         let running = shared.feeds.get(partition, start);
         let key = lanes.cursor(plan, partition);
-        let wake = running
-            .feed
-            .members
-            .lock()
-            .join(lane.id, key.clone(), offsets);
+        let wake = {
+            let mut members = running.feed.members.lock();
+            let wake = members.join(lane.id, key.clone(), offsets);
+            if let Some(watch) = watch {
+                members.watch(lane.id, watch, lanes.key.clone());
+            }
+            wake
+        };
         running.feed.behind.notify_one();
         Ok(Arc::new(Self {
             lane: lane.clone(),

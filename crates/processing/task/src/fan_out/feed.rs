@@ -1,7 +1,7 @@
 //! Reads one partition for all its cursors on this node. One loop follows the end of the log,
 //! another reads for the cursors that are behind, and a third stores the checkpoint.
 
-use super::members::{LaneId, Members, Pick, Scan};
+use super::members::{Gaps, LaneId, Members, Pick, Scan};
 use super::store::{self, Store};
 use super::{Filter, Lane, Selector};
 use crate::context::Context;
@@ -127,6 +127,7 @@ impl Filters {
             records: Arc::new(records),
             picks,
             unknown_from: compiled.unknown_from,
+            gaps: None,
         }
     }
 }
@@ -276,6 +277,7 @@ impl Feed {
             records: Arc::default(),
             picks: BTreeMap::new(),
             unknown_from: LaneId::MAX,
+            gaps: None,
         })
     }
 
@@ -285,9 +287,22 @@ impl Feed {
             return Ok(None);
         }
         let runtime = &self.context.runtime;
+        let mut gaps = None;
+        if let Some(end) = batch.gaps_end {
+            let compaction = self.context.topics.compaction(self.input.partition).await?;
+            gaps = compaction.map(|compaction| Gaps {
+                input: self.input.clone(),
+                end,
+                now: runtime.clock.now(),
+                retention: compaction.tombstone_retention,
+            });
+        }
         let filters = self.filters.clone();
         let clock = runtime.clock.clone();
-        let scan = async move { Some(filters.scan(from, batch, clock.as_ref()).await) };
+        let scan = async move {
+            let scan = filters.scan(from, batch, clock.as_ref()).await;
+            Some(Scan { gaps, ..scan })
+        };
         let scan = runtime.compute.run(scan).await;
         scan.map_err(|lost| Error::new(ErrorKind::Unavailable, lost.to_string()))
     }
@@ -300,6 +315,7 @@ impl Feed {
             // Members that keep up have passed this offset after the interval.
             let offset = self.members.lock().head.max(stored);
             runtime.clock.sleep(CHECKPOINT_INTERVAL).await;
+            self.observe_end().await;
             let _alone = self.checkpointing.write().await;
             // The write needs an owner epoch, so that a node that was replaced stores nothing.
             let owner = self
@@ -322,6 +338,23 @@ impl Feed {
                 tracing::debug!(%error, "a feed could not store its checkpoint");
                 self.needs_session.store(true, Ordering::SeqCst);
             }
+        }
+    }
+
+    /// Advances the tombstone watches of the members. After an error they overestimate the lag.
+    async fn observe_end(&self) {
+        if !self.members.lock().is_watching() {
+            return;
+        }
+        let topics = &self.context.topics;
+        let now = self.context.runtime.clock.now();
+        if let Ok(Some(compaction)) = topics.compaction(self.input.partition).await
+            && let Ok(bounds) = topics.bounds(self.input.partition).await
+        {
+            let retention = compaction.tombstone_retention;
+            self.members
+                .lock()
+                .observe(now, bounds.high_watermark, retention);
         }
     }
 

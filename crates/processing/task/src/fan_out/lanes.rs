@@ -6,6 +6,7 @@ use super::store::{self, Change, Store};
 use super::{FanOutPlan, Lane, NO_END};
 use crate::context::Context;
 use crate::input::start;
+use crate::input::tombstones::TombstoneWatch;
 use crate::{DeploymentKey, Error, Owner, Owners, RecordCount, ResetTo, TopicView};
 use millstream_types::{ErrorKind, Offset, TopicId, TopicPartition};
 use parking_lot::Mutex;
@@ -158,6 +159,21 @@ impl Lanes {
     /// Returns the key of a cursor in the store.
     pub(super) fn cursor(&self, lane: &Lane, partition: TopicPartition) -> String {
         format!("{}/{}/{partition}", self.key.name, lane.name)
+    }
+
+    /// Returns the stored or a new watch of a cursor, if its topic is compacted.
+    pub(super) async fn tombstones(
+        &self,
+        lane: &Lane,
+        partition: TopicPartition,
+    ) -> Result<Option<TombstoneWatch>, Error> {
+        let Some(compaction) = self.context.topics.compaction(partition).await? else {
+            return Ok(None);
+        };
+        let table = self.shared.store.load(&self.context, self.owner.epoch);
+        let stored = table.await?.tombstones(&self.cursor(lane, partition));
+        let new = TombstoneWatch::new(self.context.runtime.clock.now(), compaction.cleaned_to);
+        Ok(stored.or(Some(new)))
     }
 
     /// Returns the offset at which a cursor continues, or `None` for the start of the log.

@@ -5,12 +5,15 @@
 //! *detached*, and attaches when it meets the head.
 
 use super::store::{self, Change, Stored};
-use crate::Error;
+use crate::input::Input;
+use crate::input::tombstones::{self, TombstoneWatch};
+use crate::{DeploymentKey, Error};
 use millstream_record::Columns;
-use millstream_types::Offset;
+use millstream_types::{Offset, TimestampMs};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::Notify;
 
 /// Size of the batches in a queue at which its member detaches. Members share these batches.
@@ -32,6 +35,16 @@ pub(super) struct Scan {
     pub picks: BTreeMap<LaneId, Vec<Pick>>,
     /// Lanes from this number on are newer than the selector.
     pub unknown_from: LaneId,
+    pub gaps: Option<Gaps>,
+}
+
+/// Offsets of a batch whose records compaction has removed.
+pub(super) struct Gaps {
+    pub input: Arc<Input>,
+    pub end: Offset,
+    pub now: TimestampMs,
+    /// `delete.retention.ms`.
+    pub retention: Duration,
 }
 
 /// The records of one batch that a member has selected; at least one.
@@ -63,6 +76,10 @@ pub(super) struct Member {
     unfinished: Option<Offset>,
     error: Option<Error>,
     mark: Option<Stored>,
+    /// The watch of a member that reads a compacted topic, with its deployment.
+    tombstones: Option<(TombstoneWatch, DeploymentKey)>,
+    /// Set if the next checkpoint must store the watch.
+    has_outdated_watch: bool,
     /// Records passed and selected since the last report.
     passed: u64,
     selected: u64,
@@ -86,6 +103,14 @@ impl Member {
         self.queue_bytes += selection.bytes();
         self.queue.push_back(selection);
         self.wake.notify_one();
+    }
+
+    fn mark_at(&self, offset: Offset, session: Option<u64>) -> Stored {
+        Stored {
+            offset,
+            session,
+            tombstones: self.tombstones.as_ref().map(|(watch, _)| *watch),
+        }
     }
 
     fn position(&self, next: Offset) -> Offset {
@@ -125,6 +150,30 @@ impl Members {
         wake
     }
 
+    /// Guards a member against tombstones that compaction removes before it has read them.
+    pub fn watch(&mut self, id: LaneId, watch: TombstoneWatch, deployment: DeploymentKey) {
+        if let Some(member) = self.all.get_mut(&id) {
+            member.tombstones = Some((watch, deployment));
+        }
+    }
+
+    pub fn is_watching(&self) -> bool {
+        self.all.values().any(|member| member.tombstones.is_some())
+    }
+
+    /// Notes that the partition ended at `end` at the time `now`.
+    pub fn observe(&mut self, now: TimestampMs, end: Offset, retention: Duration) {
+        for (id, member) in &mut self.all {
+            let position = member.position(*self.detached.get(id).unwrap_or(&self.head));
+            let stored = member.mark.and_then(|mark| mark.tombstones);
+            if let Some((watch, _)) = &mut member.tombstones {
+                watch.observe(now, position, end);
+                member.has_outdated_watch =
+                    stored.is_none_or(|stored| watch.has_outdated(&stored, retention));
+            }
+        }
+    }
+
     /// Ends a member at its next offset.
     pub fn close(&mut self, id: LaneId) {
         if let Some(member) = self.all.get_mut(&id) {
@@ -138,7 +187,11 @@ impl Members {
     pub fn leave(&mut self, id: LaneId) -> Option<Change> {
         let position = self.position(id)?;
         self.detached.remove(&id);
-        Some(store::mark(&self.all.remove(&id)?.key, position, None))
+        let member = self.all.remove(&id)?;
+        Some(store::stored_mark(
+            &member.key,
+            member.mark_at(position, None),
+        ))
     }
 
     /// Returns the offset before which a member has no open work.
@@ -202,6 +255,7 @@ impl Members {
 
     /// Queues the records of a batch at the head.
     pub fn advance(&mut self, mut scan: Scan) {
+        self.fail_at_gaps(&scan);
         let unknown = self.all.range(scan.unknown_from..).map(|(id, _)| id);
         let is_full = |id: &&LaneId| self.all.get(*id).is_some_and(|member| !member.has_room());
         let full = scan.picks.keys().filter(is_full);
@@ -220,6 +274,7 @@ impl Members {
 
     /// Queues the records of a batch for each detached member whose next offset is in it.
     pub fn serve_detached(&mut self, mut scan: Scan) {
+        self.fail_at_gaps(&scan);
         self.detached.retain(|id, next| {
             let Some(member) = self.all.get_mut(id) else {
                 return false;
@@ -258,12 +313,33 @@ impl Members {
             let is_stored = member.mark.is_some_and(|mark| {
                 mark.session == session && (session.is_some() || mark.offset == offset)
             });
-            if !is_stored {
-                member.mark = Some(Stored { offset, session });
-                changes.push(store::mark(&member.key, offset, session));
+            if std::mem::take(&mut member.has_outdated_watch) || !is_stored {
+                let mark = member.mark_at(offset, session);
+                member.mark = Some(mark);
+                changes.push(store::stored_mark(&member.key, mark));
             }
         }
         changes
+    }
+
+    /// Fails the members that can have missed a tombstone in a batch.
+    fn fail_at_gaps(&mut self, scan: &Scan) {
+        let Some(gaps) = &scan.gaps else { return };
+        let mut failed = Vec::new();
+        for (id, member) in &mut self.all {
+            let next = *self.detached.get(id).unwrap_or(&self.head);
+            if let Some((watch, key)) = &member.tombstones
+                && (scan.offsets.start..gaps.end.min(member.end)).contains(&next)
+                && watch.may_have_missed(gaps.now, gaps.end, gaps.retention)
+            {
+                member.error = Some(tombstones::missed(key, &gaps.input, next, gaps.retention));
+                member.wake.notify_one();
+                failed.push(*id);
+            }
+        }
+        for id in failed {
+            self.detach(id);
+        }
     }
 
     fn detach(&mut self, id: LaneId) {
@@ -302,6 +378,7 @@ mod tests {
             picks: (1..unknown_from.min(3)).map(|id| (id, all())).collect(),
             records: Arc::new(records),
             unknown_from,
+            gaps: None,
         }
     }
 

@@ -11,6 +11,7 @@ use crate::Error;
 use crate::context::Context;
 use crate::input::Input;
 use crate::input::start;
+use crate::input::tombstones::TombstoneWatch;
 use crate::source::positions::CONFIGS;
 use millstream_record::Columns;
 use millstream_types::internal_topics::RULE_OFFSETS_TOPIC;
@@ -35,24 +36,38 @@ pub(super) struct Stored {
     pub offset: Offset,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub session: Option<u64>,
+    /// Set in the mark of a cursor that reads a compacted topic.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tombstones: Option<TombstoneWatch>,
+}
+
+impl Stored {
+    const fn new(offset: Offset, session: Option<u64>) -> Self {
+        Self {
+            offset,
+            session,
+            tombstones: None,
+        }
+    }
 }
 
 /// A key with its next value.
 pub(super) type Change = (String, Option<Stored>);
 
 pub(super) fn done(cursor: &str, offset: Offset) -> Change {
-    let session = None;
-    (format!("{cursor}/done"), Some(Stored { offset, session }))
+    (format!("{cursor}/done"), Some(Stored::new(offset, None)))
 }
 
 pub(super) fn mark(cursor: &str, offset: Offset, session: Option<u64>) -> Change {
-    (format!("{cursor}/mark"), Some(Stored { offset, session }))
+    stored_mark(cursor, Stored::new(offset, session))
+}
+
+pub(super) fn stored_mark(cursor: &str, mark: Stored) -> Change {
+    (format!("{cursor}/mark"), Some(mark))
 }
 
 pub(super) fn checkpoint(session: u64, offset: Offset) -> Change {
-    let key = format!(":{session}");
-    let session = None;
-    (key, Some(Stored { offset, session }))
+    (format!(":{session}"), Some(Stored::new(offset, None)))
 }
 
 /// Access to the topic. Concurrent callers share reads and appends, because thousands of cursors
@@ -141,6 +156,10 @@ impl Table {
         let checkpoint = mark.and_then(|mark| self.values.get(&format!(":{}", mark.session?)));
         let all = [done, mark, checkpoint].into_iter().flatten();
         all.map(|stored| stored.offset).max()
+    }
+
+    pub fn tombstones(&self, cursor: &str) -> Option<TombstoneWatch> {
+        self.values.get(&format!("{cursor}/mark"))?.tombstones
     }
 
     /// Returns the keys with a prefix.

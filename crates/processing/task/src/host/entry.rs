@@ -5,6 +5,7 @@ use crate::context::Context;
 use crate::deployment::shards::Shard;
 use crate::fan_out::Lanes;
 use crate::input::latest;
+use crate::notes::Notes;
 use crate::runner::Runner;
 use crate::source::gauges::SourceGauges;
 use crate::source::positions::Positions;
@@ -101,6 +102,10 @@ impl Entry {
     /// generation has started.
     pub fn board(&self) -> Arc<StatusBoard> {
         self.board.lock().clone()
+    }
+
+    pub fn notes(&self) -> Notes {
+        Notes::new(&self.context, &self.positions, &self.key.deployment())
     }
 
     fn set_board(&self, board: Arc<StatusBoard>) {
@@ -330,6 +335,7 @@ impl Inner {
         // After the positions, because it would wait for an open transaction of the source.
         let ports = (entry.context.topics.as_ref(), entry.positions.as_ref());
         latest::forget(ports, key, self.context.runtime.clock.now()).await?;
+        entry.notes().forget(|_| true).await?;
         self.forget_state(entry).await
     }
 

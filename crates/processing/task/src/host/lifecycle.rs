@@ -7,6 +7,7 @@ use super::{Host, cluster};
 use crate::deployment::lifecycle;
 use crate::input::pattern::Subscription;
 use crate::input::start;
+use crate::notes::Note;
 use crate::{
     Author, Deployment, DeploymentKey, DeploymentKind, DeploymentState, Error, Kind, OwnerRequest,
     ResetTo, Span, State, StatefulMode, TopicView, Work,
@@ -297,7 +298,10 @@ impl Host {
                 .commit(&group, &[start::progress(partition, offset)])
                 .await?;
             // Offsets in a sink's target have priority over those of the group.
-            self.kind(key.kind)?.release(&current).await
+            self.kind(key.kind)?.release(&current).await?;
+            let watch = Note::Tombstones(partition).name(topic);
+            let is_outdated = |name: &str| name == watch || Note::is_fact(name);
+            entry.notes().forget(is_outdated).await
         })
         .await
     }
@@ -364,7 +368,8 @@ impl Host {
                 topics.commit(&key.group(), &offsets).await?;
             }
             // Offsets in a sink's target have priority, so the reset takes effect with this call.
-            kind.release(&current).await
+            kind.release(&current).await?;
+            entry.notes().forget(|_| true).await
         })
         .await
     }
@@ -483,7 +488,7 @@ entry.shard.stop_others(&current).await?;
 
     /// Runs `change` while the deployment's tasks are stopped, and then restarts them unless the
     /// deployment is paused.
-    async fn restart_after(
+    pub(super) async fn restart_after(
         &self,
         current: &Deployment,
         change: impl Future<Output = Result<(), Error>>,
@@ -605,7 +610,7 @@ entry.shard.stop_others(&current).await?;
         Ok(deployment)
     }
 
-    fn existing(&self, key: &DeploymentKey) -> Result<Deployment, Error> {
+    pub(super) fn existing(&self, key: &DeploymentKey) -> Result<Deployment, Error> {
         let word = key.kind.as_str();
         let missing = || {
             Error::new(

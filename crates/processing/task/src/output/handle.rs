@@ -32,6 +32,7 @@ pub(crate) struct Job {
 }
 
 /// State of one task, except for its operator and its position.
+#[derive(Clone)]
 pub(crate) struct TaskHandle {
     pub job: Arc<Job>,
     pub input: Arc<Input>,
@@ -51,6 +52,8 @@ impl TaskHandle {
             retries,
             records_out: self.job.instruments.records_out.clone(),
             clock: self.job.context.runtime.clock.clone(),
+            input: self.input.clone(),
+            notes: None,
         }
     }
 

@@ -95,8 +95,9 @@ pub trait Operator: Send {
     /// Returns the offset that a sink has stored in its target, where the task then starts.
     /// `committed` is the task's own offset, for a target that has none yet.
     ///
-    /// An operator that returns an offset gets calls of [`Self::commit`]. If [`Self::process`] or
-    /// [`Self::commit`] fails with `Fenced`, the task calls this method again and continues there.
+    /// An operator that returns an offset gets calls of [`Self::commit`]. If that,
+    /// [`Self::process`] or [`Self::tick`] fails with `Fenced`, the task calls this method again
+    /// and continues there.
     async fn start_at(&mut self, committed: Offset) -> Result<Option<Offset>, OperatorError> {
         let _ = committed;
         Ok(None)
@@ -293,6 +294,18 @@ pub trait Kind: Send + Sync + 'static {
     async fn release(&self, deployment: &Deployment) -> Result<(), Error> {
         let _ = deployment;
         Ok(())
+    }
+
+    /// Deletes the rows of these tables of a stopped sink, or of all its tables, together with its
+    /// offsets there. Returns the topics that must be written again.
+    async fn empty_target(
+        &self,
+        deployment: &Deployment,
+        tables: &[String],
+    ) -> Result<Vec<String>, Error> {
+        let _ = tables;
+        let message = format!("{:?} writes no tables", deployment.key.name);
+        Err(Error::new(ErrorKind::Invalid, message))
     }
 
     /// Deletes what the kind itself stores about the progress of a deployment, which is stopped.

@@ -9,9 +9,9 @@
 //! | `c` | [`Checkpoint`] as JSON | last in every transaction |
 //! | `b` | empty | outside of transactions, before the changelog is read |
 
-use super::tombstones::TombstoneWatch;
 use crate::context::Context;
 use crate::input::Input;
+use crate::input::tombstones::TombstoneWatch;
 use crate::{DeploymentKey, Error, Topics};
 use millstream_record::{Columns, Limits, split};
 use millstream_types::internal_topics::changelog_topic;
@@ -60,7 +60,7 @@ pub(super) struct Checkpoint {
     pub tables: Vec<usize>,
     /// Topic of the first output of a view or stream.
     pub output: Option<TopicId>,
-    /// Watch of each partition of each input. Only tables have them.
+    /// Watch of each partition of each input.
     pub tombstones: Vec<Vec<TombstoneWatch>>,
     /// Set if the results are in the changelog, and the output topic has those of an earlier state.
     pub is_staging: bool,

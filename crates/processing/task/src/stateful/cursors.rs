@@ -2,13 +2,13 @@
 //! records.
 
 use super::InputPartition;
-use super::tombstones::TombstoneWatch;
 use crate::Error;
 use crate::commit::pending::InputPosition;
 use crate::input::Batch;
+use crate::input::tombstones::TombstoneGuard;
 use crate::output::handle::TaskHandle;
 use millstream_record::Columns;
-use millstream_types::{ErrorKind, LeaderEpoch, Offset};
+use millstream_types::{LeaderEpoch, Offset};
 use std::time::Duration;
 
 /// Reader of one partition, with the records that are read but not processed.
@@ -22,10 +22,7 @@ pub(super) struct Cursor {
     pub is_idle: Option<bool>,
     /// Event time that the operator reported after the last batch.
     pub event_time: Option<i64>,
-    /// Set for a table before its first read, or from a checkpoint.
-    pub tombstones: Option<TombstoneWatch>,
-    /// `delete.retention.ms` at the last read, if the partition belongs to a compacted table.
-    pub tombstone_retention: Option<Duration>,
+    pub tombstones: TombstoneGuard,
     /// Set once a read has found a transaction.
     pub has_transactions: bool,
     /// Offset at which the cursor waits for the next commit.
@@ -59,8 +56,7 @@ impl Cursor {
             position,
             is_idle: None,
             event_time: None,
-            tombstones: None,
-            tombstone_retention: None,
+            tombstones: TombstoneGuard::default(),
             has_transactions: false,
             target: None,
             taken_bytes: 0,
@@ -78,15 +74,8 @@ impl Cursor {
         if self.buffer.is_some() || self.is_at_target() {
             return Ok(());
         }
-        let batch = match self.is_table {
-            true => self.read_table().await?,
-            false => {
-                self.handle
-                    .input
-                    .read(&self.handle.job.context, self.position.offset)
-                    .await?
-            }
-        };
+        let from = self.position.offset;
+        let batch = self.tombstones.read(&self.handle, from..from).await?;
         let context = &self.handle.job.context;
         self.end = batch.bounds.high_watermark;
         self.has_transactions |= batch.has_transactions;
@@ -100,37 +89,6 @@ impl Cursor {
         }
         (self.buffer, self.taken) = ((batch.next > self.position.offset).then_some(batch), 0);
         Ok(())
-    }
-
-    /// Reads changes of a table. Fails if compaction can have removed a tombstone among them.
-    async fn read_table(&mut self) -> Result<Batch, Error> {
-        let context = &self.handle.job.context;
-        let input = &self.handle.input;
-        let from = self.position.offset;
-        let compaction = context
-            .topics
-            .compaction(input.partition)
-            .await
-            .map_err(|error| input.explain(error))?;
-        let started = context.runtime.clock.now();
-        let batch = input.read(context, from).await?;
-        let cleaned_to = compaction.map_or(Offset::ZERO, |compaction| compaction.cleaned_to);
-        let watch = self
-            .tombstones
-            .get_or_insert(TombstoneWatch::new(started, cleaned_to));
-        watch.observe(started, from, batch.bounds.high_watermark);
-        self.tombstone_retention = compaction.map(|compaction| compaction.tombstone_retention);
-        if let Some((gaps_end, retention)) = batch.gaps_end.zip(self.tombstone_retention)
-            && watch.may_have_missed(context.runtime.clock.now(), gaps_end, retention)
-        {
-            let message = format!(
-                "records of {} after offset {from} were compacted while they stayed unread for longer than the topic's delete.retention.ms ({}), so deleted rows can have been missed: reset it to read the table again",
-                input.name(),
-                retention.as_millis()
-            );
-            return Err(Error::new(ErrorKind::Invalid, message));
-        }
-        Ok(batch)
     }
 
     pub fn is_at_target(&self) -> bool {

@@ -6,12 +6,12 @@ use super::changelog::{Changes, Checkpoint};
 use super::cursors::{Cursor, reset_idle_timers, take_oldest};
 use super::outputs::{Results, check_results};
 use super::store::Store;
-use super::tombstones::TombstoneWatch;
 use super::{InputPartition, StatefulMode, StatefulPlan, halt, staging};
 use crate::commit::pending::InputPosition;
 use crate::commit::transaction::Transaction;
 use crate::context::Halt;
 use crate::input::start;
+use crate::input::tombstones::TombstoneWatch;
 use crate::input::{Batch, Input};
 use crate::output::handle::{Job, TaskHandle};
 use crate::output::policy;
@@ -159,7 +159,7 @@ impl StatefulTask<'_> {
                     partition: partition.partition.0,
                 };
                 let mut cursor = Cursor::new(id, is_table, handle, offset);
-                cursor.tombstones = self.stored_watch(id);
+                cursor.tombstones.watch = self.stored_watch(id);
                 self.cursors.push(cursor);
             }
         }
@@ -188,11 +188,7 @@ impl StatefulTask<'_> {
     /// Returns whether a checkpoint is due without input, to record that a compacted table is still
     /// read to its end.
     fn has_outdated_watch(&self, cursor: &Cursor) -> bool {
-        let Some((watch, retention)) = cursor.tombstones.zip(cursor.tombstone_retention) else {
-            return false;
-        };
-        self.stored_watch(cursor.id)
-            .is_none_or(|stored| watch.has_outdated(&stored, retention))
+        cursor.tombstones.has_outdated(self.stored_watch(cursor.id))
     }
 
     fn handle(&self, input: Input) -> TaskHandle {
@@ -501,7 +497,7 @@ impl StatefulTask<'_> {
         let mut tombstones: Vec<Vec<TombstoneWatch>> = vec![Vec::new(); inputs.len()];
         self.cursors
             .iter()
-            .for_each(|cursor| tombstones[cursor.id.input].extend(cursor.tombstones));
+            .for_each(|cursor| tombstones[cursor.id.input].extend(cursor.tombstones.watch));
         let tables = (0..inputs.len()).filter(|at| self.plan.inputs[*at].is_table);
         Checkpoint {
             id: self.job.context.runtime.random.next_u64(),

@@ -1,6 +1,8 @@
 //! Handle with which an operator reports errors while it processes a batch.
 
-use crate::status::Progress;
+use crate::input::Input;
+use crate::notes::{Note, Notes};
+use crate::status::{NOTICES_MAX, Progress};
 use crate::{OperatorError, State};
 use millstream_runtime::Clock;
 use millstream_telemetry::Counter;
@@ -14,6 +16,9 @@ pub struct Report {
     pub(crate) retries: Counter,
     pub(crate) records_out: Counter,
     pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) input: Arc<Input>,
+    /// Only tasks with an operator of their own have notes. Others store nothing.
+    pub(crate) notes: Option<Notes>,
 }
 
 impl Report {
@@ -37,9 +42,78 @@ impl Report {
         self.progress.notice_once(message, self.clock.now());
     }
 
+    /// Adds a notice about a lasting state. It is stored until a user accepts it or resets the
+    /// deployment.
+    ///
+    /// # Errors
+    /// The store is unavailable.
+    pub async fn warn(&self, message: String) -> Result<(), OperatorError> {
+        let mut is_shown = false;
+        self.progress
+            .update(|task| is_shown = task.notices.iter().any(|shown| shown.message == message));
+        if let Some(notes) = self.notes.as_ref().filter(|_| !is_shown) {
+            let mut stored = self.warnings().await?;
+            if !stored.contains(&message) && stored.len() < NOTICES_MAX {
+                stored.push(message.clone());
+                let name = self.name(Note::Warnings(self.input.partition));
+                notes.store(&name, stored).await?;
+            }
+        }
+        self.notice(message);
+        Ok(())
+    }
+
+    /// Adds the notices that earlier tasks of this partition have stored with [`Self::warn`].
+    ///
+    /// # Errors
+    /// The store is unavailable.
+    pub async fn show_warnings(&self) -> Result<(), OperatorError> {
+        for message in self.warnings().await? {
+            self.notice(message);
+        }
+        Ok(())
+    }
+
+    /// Stores a fact about the task's topic, for all tasks of that topic and until a reset.
+    ///
+    /// # Errors
+    /// The store is unavailable.
+    pub async fn remember(&self, fact: &str) -> Result<(), OperatorError> {
+        if let Some(notes) = &self.notes
+            && !self.remembers(fact).await?
+        {
+            notes.store(&self.name(Note::Fact(fact)), true).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether a fact was stored with [`Self::remember`].
+    ///
+    /// # Errors
+    /// The store is unavailable.
+    pub async fn remembers(&self, fact: &str) -> Result<bool, OperatorError> {
+        let Some(notes) = &self.notes else {
+            return Ok(false);
+        };
+        let stored: Option<bool> = notes.load(&self.name(Note::Fact(fact))).await?;
+        Ok(stored.is_some())
+    }
+
     /// Reports that no retry is pending any more, because it succeeded or the operator gave up.
     pub fn recovered(&self) {
         self.progress.update(|task| task.deferred = 0);
         self.progress.recovered();
+    }
+
+    async fn warnings(&self) -> Result<Vec<String>, OperatorError> {
+        let Some(notes) = &self.notes else {
+            return Ok(Vec::new());
+        };
+        let name = self.name(Note::Warnings(self.input.partition));
+        Ok(notes.load(&name).await?.unwrap_or_default())
+    }
+
+    fn name(&self, note: Note<'_>) -> String {
+        note.name(&self.input.topic)
     }
 }

@@ -348,3 +348,38 @@ async fn a_deployment_that_is_slow_to_stop_delays_no_other() {
     assert_ne!(host.deployment_status(&key()).unwrap().state, State::Paused);
     state(&host, &key(), State::Paused).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn tombstones_that_expire_during_a_pause_stop_a_task_until_a_reset() {
+    for more in [json!({}), json!({"exactly": 100})] {
+        let node = Node::new();
+        node.topic("in", 1).await;
+        node.topics.compact("in", 0, 0..0);
+        let host = node.start();
+        host.deploy(key(), spec(more)).await.unwrap();
+        for (round, pause_seconds) in [(0, 5), (1, 61)] {
+            // The time without input does not count as lag.
+            tokio::time::sleep(Duration::from_secs(100)).await;
+            node.until_committed(2 * round).await;
+            host.pause(&key()).await.unwrap();
+            state(&host, &key(), State::Paused).await;
+            node.produce("in", 0, &["removed"]).await;
+            node.produce("in", 0, &["a"]).await;
+            node.topics.compact("in", 0, 2 * round..2 * round + 1);
+            tokio::time::sleep(Duration::from_secs(pause_seconds)).await;
+            host.resume(&key()).await.unwrap();
+        }
+        let error = state(&host, &key(), State::Failed).await.error.unwrap();
+        assert!(error.message.contains("can have been missed"), "{error:?}");
+        assert!(host.stop().await);
+        let host = node.start();
+        until("the status exists", || {
+            host.deployment_status(&key()).is_some()
+        })
+        .await;
+        state(&host, &key(), State::Failed).await;
+        assert_eq!(node.values("out", 0), ["a"]);
+        host.reset(&key(), ResetTo::Earliest).await.unwrap();
+        node.until_committed(4).await;
+    }
+}

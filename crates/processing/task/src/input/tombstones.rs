@@ -1,0 +1,193 @@
+//! Decides whether compaction can have removed a tombstone that a reader of changes still needed.
+//!
+//! Compaction first removes the older records of a key, and the tombstone at least
+//! `delete.retention.ms` later.
+
+use super::{Batch, Input};
+use crate::output::handle::TaskHandle;
+use crate::{Compaction, DeploymentKey, DeploymentKind, Error};
+use millstream_types::{ErrorKind, Offset, TimestampMs};
+use serde::{Deserialize, Serialize};
+use std::ops::Range;
+use std::time::Duration;
+
+/// Lower limit for the interval at which an idle task stores its [`TombstoneWatch`].
+const STORE_INTERVAL_MIN: Duration = Duration::from_secs(10);
+/// Interval at which a reader asks whether its topic is compacted.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The reads of one partition under a [`TombstoneWatch`], which the owner stores.
+#[derive(Default)]
+pub(crate) struct TombstoneGuard {
+    /// Set from the first read on, or from the store.
+    pub watch: Option<TombstoneWatch>,
+    /// Set if a read ends between transactions.
+    pub reads_whole: bool,
+    compaction: Option<Compaction>,
+    /// Time of the last question for `compaction`.
+    checked_at: Option<Duration>,
+}
+
+impl TombstoneGuard {
+    /// Returns a recent state of the partition's compaction.
+    pub async fn compaction(&mut self, handle: &TaskHandle) -> Result<Option<Compaction>, Error> {
+        let TaskHandle { input, job, .. } = handle;
+        let now = job.context.runtime.clock.elapsed();
+        if self.checked_at.is_none_or(|at| now >= at + CHECK_INTERVAL) {
+            let compaction = job.context.topics.compaction(input.partition).await;
+            self.compaction = compaction.map_err(|error| input.explain(error))?;
+            self.checked_at = Some(now);
+        }
+        Ok(self.compaction)
+    }
+
+    /// Reads at the end of `unsettled`, which are the offsets that a restart would read again.
+    /// Fails if compaction can have removed a tombstone among the records.
+    pub async fn read(
+        &mut self,
+        handle: &TaskHandle,
+        unsettled: Range<Offset>,
+    ) -> Result<Batch, Error> {
+        let TaskHandle { input, job, .. } = handle;
+        let clock = &job.context.runtime.clock;
+        let compaction = self.compaction(handle).await?;
+        let started = clock.now();
+        let batch = match self.reads_whole {
+            true => input.read_whole(&job.context, unsettled.end).await?,
+            false => input.read(&job.context, unsettled.end).await?,
+        };
+        let cleaned_to = compaction.map_or(Offset::ZERO, |compaction| compaction.cleaned_to);
+        let mut watch = self
+            .watch
+            .unwrap_or(TombstoneWatch::new(started, cleaned_to));
+        watch.observe(started, unsettled.start, batch.bounds.high_watermark);
+        self.watch = Some(watch);
+        let Some(gaps_end) = batch.gaps_end else {
+            return Ok(batch);
+        };
+        self.checked_at = None;
+        let compaction = self.compaction(handle).await?;
+        match compaction.map(|compaction| compaction.tombstone_retention) {
+            Some(retention) if watch.may_have_missed(clock.now(), gaps_end, retention) => {
+                Err(missed(&job.key, input, unsettled.end, retention))
+            }
+            _ => Ok(batch),
+        }
+    }
+
+    /// Returns whether the watch of a compacted topic must be stored in place of `stored`.
+    pub fn has_outdated(&self, stored: Option<TombstoneWatch>) -> bool {
+        let both = self.watch.zip(self.compaction);
+        both.is_some_and(|(watch, compaction)| {
+            stored.is_none_or(|stored| watch.has_outdated(&stored, compaction.tombstone_retention))
+        })
+    }
+}
+
+/// Returns the error of a deployment that can have missed a tombstone after the offset `from`.
+pub(crate) fn missed(
+    key: &DeploymentKey,
+    input: &Input,
+    from: Offset,
+    retention: Duration,
+) -> Error {
+    let kind = key.kind.as_str();
+    let name = &key.name;
+    let reset = format!("`millstream {kind} reset {name} --to earliest`");
+    let remedy = match key.kind {
+        DeploymentKind::Connector => format!(
+            "For a database, `millstream connector snapshot {name}` empties the tables and writes them again. Empty any other target, and run {reset}, which by itself deletes nothing"
+        ),
+        DeploymentKind::Stream => format!(
+            "{reset} reads the topic again, and replaces the rows of a view; delete the output topic of a stream first"
+        ),
+        _ => format!("Delete what the {kind} has written, and run {reset}"),
+    };
+    let message = format!(
+        "records of {} after offset {from} were compacted while they stayed unread for longer than the topic's delete.retention.ms ({}), so deleted rows can have been missed. {remedy}. Without state, a reset with --partition {}:{} --to {from} accepts the loss",
+        input.name(),
+        retention.as_millis(),
+        input.topic,
+        input.partition.partition
+    );
+    Error::new(ErrorKind::Invalid, message)
+}
+
+/// Tracks for how long compaction can have worked on the unread records of one partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct TombstoneWatch {
+    /// The log was compacted up to here before the first read, so the reader saw no row that these
+    /// tombstones delete.
+    compacted_at_start: Offset,
+    /// No other unread tombstone was compacted before this time.
+    since_ms: i64,
+    /// An earlier time with the end of the partition at that time, which the reader has not reached
+    /// yet.
+    target: Option<(i64, Offset)>,
+}
+
+impl TombstoneWatch {
+    pub const fn new(now: TimestampMs, compacted_at_start: Offset) -> Self {
+        Self {
+            compacted_at_start,
+            since_ms: now.0,
+            target: None,
+        }
+    }
+
+    /// Notes a read at `position` from a partition that ends at `end`.
+    pub fn observe(&mut self, now: TimestampMs, position: Offset, end: Offset) {
+        if position >= end {
+            (self.since_ms, self.target) = (now.0, None);
+            return;
+        }
+        if let Some((time, _)) = self.target.take_if(|(_, end)| position >= *end) {
+            self.since_ms = time;
+        }
+        self.target = self.target.or(Some((now.0, end)));
+    }
+
+    /// Returns whether the records that are missing before `gaps_end` can include a needed
+    /// tombstone.
+    pub fn may_have_missed(&self, now: TimestampMs, gaps_end: Offset, retention: Duration) -> bool {
+        gaps_end > self.compacted_at_start && between(self.since_ms, now.0) >= retention
+    }
+
+    /// Returns whether a restart from `stored` would overestimate the lag by much.
+    pub fn has_outdated(&self, stored: &Self, retention: Duration) -> bool {
+        between(stored.since_ms, self.since_ms) >= (retention / 8).max(STORE_INTERVAL_MIN)
+    }
+}
+
+fn between(from_ms: i64, to_ms: i64) -> Duration {
+    Duration::from_millis(u64::try_from(to_ms.saturating_sub(from_ms)).unwrap_or(0))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const RETENTION: Duration = Duration::from_millis(100);
+
+    #[test]
+    fn gaps_from_before_the_first_read_are_harmless() {
+        let watch = TombstoneWatch::new(TimestampMs(0), Offset(50));
+        assert!(!watch.may_have_missed(TimestampMs(500), Offset(50), RETENTION));
+        assert!(!watch.may_have_missed(TimestampMs(99), Offset(51), RETENTION));
+        assert!(watch.may_have_missed(TimestampMs(100), Offset(51), RETENTION));
+    }
+
+    #[test]
+    fn a_reader_with_a_small_constant_lag_misses_nothing() {
+        let mut watch = TombstoneWatch::new(TimestampMs(0), Offset::ZERO);
+        for now in 1..1000 {
+            watch.observe(TimestampMs(now), Offset(now), Offset(now + 20));
+            assert!(
+                !watch.may_have_missed(TimestampMs(now), Offset(now + 1), RETENTION),
+                "{now}"
+            );
+        }
+        watch.observe(TimestampMs(1100), Offset(1000), Offset(1120));
+        assert!(watch.may_have_missed(TimestampMs(1100), Offset(1001), RETENTION));
+    }
+}

@@ -1,0 +1,106 @@
+//! Notes of a deployment about its inputs that outlast its tasks: tombstone watches, warnings and
+//! facts. They are stored beside the positions of sources, until a reset or the deletion.
+//!
+//! ```text
+//! "<topic>/<partition>/tombstones"   "<topic>/<partition>/warnings"   "<topic>/fact/<name>"
+//! ```
+
+use crate::context::Context;
+use crate::source::positions::Positions;
+use crate::{DeploymentKey, Error};
+use millstream_types::internal_topics::SOURCE_POSITIONS_TOPIC;
+use millstream_types::{ErrorKind, TopicPartition};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::sync::Arc;
+
+/// Name of a note.
+#[derive(Clone, Copy)]
+pub(crate) enum Note<'a> {
+    Tombstones(TopicPartition),
+    Warnings(TopicPartition),
+    Fact(&'a str),
+}
+
+impl Note<'_> {
+    pub fn name(self, topic: &str) -> String {
+        match self {
+            Self::Tombstones(partition) => format!("{topic}/{partition}/tombstones"),
+            Self::Warnings(partition) => format!("{topic}/{partition}/warnings"),
+            Self::Fact(name) => format!("{topic}/fact/{name}"),
+        }
+    }
+
+    pub fn is_fact(name: &str) -> bool {
+        name.split('/').nth(1) == Some("fact")
+    }
+
+    pub fn is_warnings(name: &str) -> bool {
+        !Self::is_fact(name) && name.ends_with("/warnings")
+    }
+
+    pub fn topic(name: &str) -> &str {
+        name.split('/').next().unwrap_or_default()
+    }
+}
+
+/// The notes of one deployment.
+#[derive(Clone)]
+pub(crate) struct Notes {
+    context: Arc<Context>,
+    positions: Arc<Positions>,
+    /// A key that no source has, because the names of deployments have no colon.
+    owner: DeploymentKey,
+}
+
+impl Notes {
+    pub fn new(context: &Arc<Context>, positions: &Arc<Positions>, key: &DeploymentKey) -> Self {
+        Self {
+            context: context.clone(),
+            positions: positions.clone(),
+            owner: DeploymentKey {
+                kind: key.kind,
+                name: format!("notes:{}:{}", key.kind.as_str(), key.name),
+            },
+        }
+    }
+
+    pub async fn load<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, Error> {
+        if !self.exist() {
+            return Ok(None);
+        }
+        let stored = self.positions.load(&self.owner, name).await;
+        let stored = stored.map_err(unavailable)?;
+        Ok(stored.and_then(|value| serde_json::from_value(value).ok()))
+    }
+
+    pub async fn store(&self, name: &str, value: impl Serialize) -> Result<(), Error> {
+        let value = serde_json::json!(value);
+        let now = self.context.runtime.clock.now();
+        let stored = self.positions.store(&self.owner, name, Some(&value), now);
+        stored.await.map_err(unavailable)
+    }
+
+    /// Deletes the notes whose names `is_chosen` accepts. The deployment must be stopped.
+    pub async fn forget(&self, is_chosen: impl Fn(&str) -> bool) -> Result<(), Error> {
+        if !self.exist() {
+            return Ok(());
+        }
+        let mut chosen = self.positions.fence(&self.owner).await?;
+        chosen.retain(|name, _| is_chosen(name));
+        for name in chosen.keys() {
+            let now = self.context.runtime.clock.now();
+            self.positions.store(&self.owner, name, None, now).await?;
+        }
+        Ok(())
+    }
+
+    fn exist(&self) -> bool {
+        self.context.topics.topic(SOURCE_POSITIONS_TOPIC).is_some()
+    }
+}
+
+fn unavailable(error: Error) -> Error {
+    let message = format!("the notes in {SOURCE_POSITIONS_TOPIC} are unavailable: {error}");
+    Error::new(ErrorKind::Unavailable, message)
+}
