@@ -3,6 +3,7 @@
 //! `MILLSTREAM_SCALE` multiplies the kills. Above 1, the test of MySQL has faults too, and the large
 //! transaction has a million rows.
 
+mod readers;
 mod whole_transactions;
 mod workload;
 
@@ -40,39 +41,6 @@ fn postgres_copies_a_large_transaction_and_a_large_value() {
 #[ignore = "a second database; `cargo xtask test --all` runs it"]
 fn mysql_copies_a_large_transaction_and_a_large_value() {
     Pipeline::start(Engine::Mysql, 0).copy_large_changes("longtext");
-}
-
-#[test]
-fn a_view_stops_only_when_it_reads_a_dropped_column() {
-    let pipeline = Pipeline::start(Engine::Postgres, 0);
-    pipeline.until_streaming();
-    let create = |column: &str| {
-        let statement = format!(
-            "CREATE OR REPLACE MATERIALIZED VIEW total AS SELECT sum({column}) AS n FROM latest({:?})",
-            pipeline.topic
-        );
-        pipeline.node().ok(&["sql", "-c", &statement]);
-    };
-    let until = |query: &str, part: &str| {
-        eventually(&format!("{query} has {part}"), TIMEOUT, || {
-            let rows = pipeline
-                .node()
-                .run_if_alive(&["sql", "-o", "csv", "-c", query]);
-            rows?.contains(part).then_some(())
-        });
-    };
-    let change = |sql| pipeline.database.sql("shop", sql);
-    create("version");
-    change("ALTER TABLE orders DROP note; UPDATE orders SET version = 77 WHERE id = 1");
-    until("SELECT n FROM total", "77");
-    change("ALTER TABLE orders RENAME version TO revision");
-    until(
-        "SELECT * FROM system.materialized_views",
-        "dropped or renamed",
-    );
-    create("revision");
-    change("UPDATE orders SET revision = 11 WHERE id = 2");
-    until("SELECT n FROM total", "88");
 }
 
 #[test]

@@ -40,6 +40,18 @@ pub struct Decoded {
     pub bad: Vec<BadRow>,
 }
 
+/// Handling of JSON values that were written when their column had another type. In every case a
+/// number is read as text, and the text of a number as that number.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FormerValues {
+    /// Any other value makes its row invalid.
+    Refuse,
+    /// Any other value makes its row invalid if its column is selected.
+    RefuseSelected,
+    /// Any other value is null.
+    Null,
+}
+
 /// Decodes values of one schema into some of its columns.
 ///
 /// The selected columns do not affect which rows are valid: other fields are validated but not
@@ -120,6 +132,13 @@ impl Decoder {
             reader,
             protobuf,
             table,
+        }
+    }
+
+    /// Accepts values of former types, for a topic whose columns can change their types.
+    pub fn accept_former_values(&mut self, handling: FormerValues) {
+        if let Reader::JsonRecord(plan) = &mut self.reader {
+            plan.accept_former_values(handling);
         }
     }
 

@@ -33,7 +33,7 @@ pub mod wire;
 pub use avro_encoder::{avro_schema, encode_avro};
 pub use cache::{SchemaCache, SubjectCheck};
 pub use compat::{Compatibility, Level};
-pub use decoder::{BATCH_BYTES_MAX, BadRow, Decoded, Decoder};
+pub use decoder::{BATCH_BYTES_MAX, BadRow, Decoded, Decoder, FormerValues};
 pub use derive::{json_schema, json_schema_with_required};
 pub use encoder::Encoder;
 pub use error::Error;

@@ -90,6 +90,12 @@ impl TableSchema {
         ))
     }
 
+    /// Returns the text of the schema if one of our database sources has registered it.
+    #[must_use]
+    pub fn source_text(&self) -> Option<&str> {
+        Some(self.schema.text()).filter(|text| text.contains("\"millstream.native\""))
+    }
+
     /// Returns whether values are objects with fields.
     #[must_use]
     pub const fn is_record(&self) -> bool {

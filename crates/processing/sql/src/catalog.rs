@@ -12,9 +12,11 @@ use crate::view::table::ViewTable;
 use async_trait::async_trait;
 use datafusion::catalog::{CatalogProvider, SchemaProvider, TableProvider};
 use datafusion::error::DataFusionError;
+use millstream_schema::FormerValues;
 use millstream_sql_dialect::LATEST_SUFFIX;
 use millstream_types::internal_topics::is_hidden;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 /// Name of the catalog.
 pub(crate) const CATALOG: &str = "millstream";
@@ -68,7 +70,16 @@ impl SchemaProvider for PublicSchema {
         if let Some(spec) = self.0.materialized.spec(name) {
             return Ok(Some(Arc::new(ViewTable::new(self.0.clone(), view, spec)?)));
         }
-        let layout = Arc::new(Layout::of(topic, rows, self.0.schemas.as_ref())?);
+        let mut layout = Layout::of(topic, rows, self.0.schemas.as_ref())?;
+        if name.ends_with(LATEST_SUFFIX) {
+            // A source copies its table again after a change of a type, which replaces these values.
+            layout = layout.without_dropped_columns();
+            layout = layout.with_former_values(FormerValues::Null);
+        } else if rows == Rows::Valid && self.0.bindings.is_continuous.load(Ordering::Relaxed) {
+            layout = layout.without_dropped_columns();
+            layout = layout.with_former_values(FormerValues::RefuseSelected);
+        }
+        let layout = Arc::new(layout);
         let mut table = TopicTable {
             context: self.0.clone(),
             topic: view,

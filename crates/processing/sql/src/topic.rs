@@ -12,6 +12,7 @@ pub(crate) mod prune;
 pub(crate) mod rows;
 pub(crate) mod saved_scan;
 mod scan;
+pub(crate) mod source_columns;
 pub(crate) mod table;
 pub(crate) mod two_ended;
 mod typed_key;

@@ -8,7 +8,6 @@ pub(crate) mod bindings;
 pub(crate) mod column_types;
 pub(crate) mod compile;
 mod consistency;
-mod dropped_columns;
 mod encoding;
 mod follow;
 pub(crate) mod health;

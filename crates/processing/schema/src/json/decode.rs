@@ -3,6 +3,7 @@
 
 use super::date;
 use super::scan::{Cursor, DEPTH_MAX, Quoted};
+use crate::FormerValues;
 use crate::column::{Column, Store, end};
 use crate::mismatch::{DecodeResult, Mismatch};
 use crate::shape::{FieldShape, Shape};
@@ -15,6 +16,7 @@ use std::collections::HashMap;
 pub(crate) struct Plan {
     fields: Vec<Entry>,
     by_name: HashMap<Vec<u8>, usize>,
+    former_values: Option<FormerValues>,
 }
 
 struct Entry {
@@ -54,6 +56,16 @@ impl Plan {
                 .enumerate()
                 .map(|(index, field)| (field.name.clone().into_bytes(), index))
                 .collect(),
+            former_values: None,
+        }
+    }
+
+    pub(crate) fn accept_former_values(&mut self, handling: FormerValues) {
+        self.former_values = Some(handling);
+        for entry in &mut self.fields {
+            if let Value::Struct(plan) = &mut entry.value {
+                plan.accept_former_values(handling);
+            }
         }
     }
 
@@ -149,10 +161,23 @@ impl Plan {
             column.push_null();
             return Ok(first);
         }
-        entry
-            .value
-            .read(cursor, column, depth + 1)
-            .map_err(|mismatch| mismatch.within(&entry.name))?;
+        let start = cursor.at;
+        let Err(mismatch) = entry.value.read(cursor, column, depth + 1) else {
+            return Ok(first);
+        };
+        let Some(handling) = self.former_values else {
+            return Err(mismatch.within(&entry.name));
+        };
+        cursor.at = start;
+        column.truncate(row);
+        if !entry.value.read_converted(cursor.skip(depth + 1)?, column) {
+            column.truncate(row);
+            match handling {
+                FormerValues::Null => column.push_null(),
+                FormerValues::RefuseSelected if !column.keep() => column.push_null(),
+                _ => return Err(mismatch.within(&entry.name)),
+            }
+        }
         Ok(first)
     }
 
@@ -218,6 +243,24 @@ impl Value {
         }
         column.pushed();
         Ok(())
+    }
+
+    /// Adds a number or a boolean to a column of text, or the text of a number to one of numbers.
+    /// Returns whether it could.
+    #[cold]
+    fn read_converted(&self, json: &[u8], column: &mut Column) -> bool {
+        let converted = match (self, json) {
+            (Self::Scalar(Shape::Text), [b'-' | b'0'..=b'9' | b't' | b'f', ..]) => {
+                [&b"\""[..], json, &b"\""[..]].concat()
+            }
+            (
+                Self::Scalar(Shape::Int64 | Shape::Float64 | Shape::Decimal(..)),
+                [b'"', digits @ .., b'"'],
+            ) => digits.to_vec(),
+            _ => return false,
+        };
+        let mut cursor = Cursor::new(&converted);
+        self.read(&mut cursor, column, 0).is_ok() && cursor.end().is_ok()
     }
 
     fn read_or_null(

@@ -22,7 +22,7 @@ use super::delta::Expression;
 use super::expiry::Expiry;
 use super::operator::{Grouping, Operator};
 use super::store::RESERVED_TABLES;
-use super::{Emit, Options, Program, Source};
+use super::{Emit, Key, Options, Program, Source};
 use crate::user_function::calls_guest;
 use arrow::datatypes::{Schema, SchemaRef};
 use datafusion::common::{DFSchema, DataFusionError, Result};
@@ -45,21 +45,33 @@ pub(crate) fn compile(
     plan: &LogicalPlan,
     options: Options,
 ) -> Result<Program> {
-    let drafts = Vec::new();
-    let sources = Vec::new();
-    let event_times = BTreeMap::new();
     let optimized = guests::extract_calls(optimize::optimize(state, plan)?)?;
     let optimized = clock::split_filters(optimized)?;
-    let mut compiler = Compiler {
-        state,
-        options,
-        drafts,
-        sources,
-        event_times,
-        tables: RESERVED_TABLES,
+    let build = |options: Options, trusts_table_keys: bool| {
+        let mut compiler = Compiler {
+            state,
+            options,
+            trusts_table_keys,
+            drafts: Vec::new(),
+            sources: Vec::new(),
+            event_times: BTreeMap::new(),
+            tables: RESERVED_TABLES,
+        };
+        let root = compiler.node(&optimized)?;
+        compiler.finish(root)
     };
-    let root = compiler.node(&optimized)?;
-    compiler.finish(root)
+    let program = build(options.clone(), false)?;
+    if program.key != Key::Row {
+        return Ok(program);
+    }
+    // The key of a table is unique only while its writers keep it so: after a change of its type,
+    // the topic has each row twice for a while. So the program checks it like a declared key.
+    let Key::Columns(columns) = build(options.clone(), true)?.key else {
+        return Ok(program);
+    };
+    let name = |at: &usize| program.schema.field(*at).name().clone();
+    let key = columns.iter().map(name).collect();
+    build(Options { key, ..options }, false)
 }
 
 /// Facts about the output of a node.
@@ -90,6 +102,8 @@ type Compiled = (Operator, Properties);
 struct Compiler<'a> {
     state: &'a SessionState,
     options: Options,
+    /// Set if the primary keys of tables count as unique.
+    trusts_table_keys: bool,
     drafts: Vec<DraftNode<'a>>,
     sources: Vec<Source>,
     /// Event time by source, as an expression over unqualified columns.

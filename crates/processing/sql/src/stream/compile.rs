@@ -8,6 +8,7 @@ use crate::query::Context;
 use crate::table_references::Purpose;
 use crate::topic::latest::LatestTable;
 use crate::topic::layout::Layout;
+use crate::topic::source_columns::read_columns;
 use crate::topic::table::TopicTable;
 use crate::view::compile::PlanCounts;
 use crate::view::options::StateOptions;
@@ -25,6 +26,7 @@ use datafusion::sql::sqlparser::ast::Statement as Sql;
 use millstream_sql_dialect::{parse_continuous_query, unsupported};
 use std::any::Any;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 /// A compiled query.
 pub(crate) struct Program {
@@ -64,7 +66,10 @@ pub(crate) async fn spec(
                 "remove it",
             ));
         }
-        header.spec(&program.input, &program.schema)?
+        StreamSpec {
+            source_columns: read_columns(&program.layout, &program.projection, &header.query),
+            ..header.spec(&program.input, &program.schema)?
+        }
     };
     if spec.inputs().contains(&spec.output) {
         let noun = spec.noun();
@@ -104,6 +109,10 @@ pub(crate) async fn logical(
     context: &Context,
     is_view: bool,
 ) -> Result<LogicalPlan, Error> {
+    context
+        .bindings
+        .is_continuous
+        .store(true, Ordering::Relaxed);
     let mut statement = parse_continuous_query(query)?;
     wildcard::narrow(&mut statement, context, is_view);
     if !matches!(&statement, Statement::Statement(sql) if matches!(sql.as_ref(), Sql::Query(_))) {

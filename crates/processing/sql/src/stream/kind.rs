@@ -3,6 +3,7 @@
 use super::compile::Program;
 use super::operator::StreamOperator;
 use super::spec::StreamSpec;
+use crate::topic::source_columns::SourceColumns;
 use crate::worker::continuous;
 use crate::worker::statement::Call;
 use crate::{Engine, Error, SqlFunction};
@@ -97,6 +98,8 @@ impl Kind for StreamKind {
 
     async fn plan(&self, deployment: &Deployment) -> Result<Plan, TaskError> {
         let spec = StreamSpec::from_value(&deployment.spec)?;
+        let mut source_columns = SourceColumns::new(&spec.input, spec.source_columns.clone());
+        source_columns.check(self.0.schemas().as_ref())?;
         let program = Arc::new(Program {
             partition_by: spec.partition_by.clone(),
             ..self.0.compile(&spec).await?
@@ -119,6 +122,7 @@ impl Kind for StreamKind {
                     schemas: schemas.clone(),
                     compute: compute.clone(),
                     row_builder: None,
+                    source_columns: source_columns.clone(),
                 }) as Box<dyn Operator>)
             }),
         })

@@ -6,6 +6,7 @@ use super::compile::{Program, Step};
 use super::rekey;
 use crate::topic::prune::Scope;
 use crate::topic::rows::RowBuilder;
+use crate::topic::source_columns::SourceColumns;
 use crate::user_function::service_error;
 use arrow::array::{AsArray, RecordBatch, RecordBatchOptions, UInt32Array};
 use arrow::compute::{filter, filter_record_batch};
@@ -31,11 +32,15 @@ pub(crate) struct StreamOperator {
     /// Creates the rows. `None` while a batch is on a compute thread, and after a batch was lost
     /// there.
     pub(crate) row_builder: Option<RowBuilder>,
+    pub(crate) source_columns: SourceColumns,
 }
 
 #[async_trait]
 impl Operator for StreamOperator {
     async fn process(&mut self, input: &Columns) -> Result<Outcome, OperatorError> {
+        self.source_columns
+            .check(self.schemas.as_ref())
+            .map_err(|error| OperatorError::new(ErrorKind::Invalid, error.to_string()))?;
         let program = self.program.clone();
         let row_builder = self.row_builder.take();
         let mut row_builder = row_builder.unwrap_or_else(|| {

@@ -4,6 +4,7 @@ use crate::{Error, SqlFunction, StateSpec, ViewSpec};
 use millstream_sql_dialect::Semantics;
 use millstream_task::{ErrorPolicy, Guarantee, StartAt};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// Content of a `CREATE STREAM` or `CREATE MATERIALIZED VIEW` statement. Stored as the spec of its
 /// deployment: fields are only ever added.
@@ -62,6 +63,10 @@ pub struct StreamSpec {
     /// Functions of `CREATE FUNCTION` that the query calls, as they were when the statement ran.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub functions: Vec<SqlFunction>,
+    /// Columns of a database source's table that a stream without state reads, with the kinds of
+    /// their types when the statement ran.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub source_columns: BTreeMap<String, String>,
     /// Time zone when the statement ran.
     #[serde(default)]
     pub semantics: Semantics,

@@ -5,10 +5,12 @@
 //! are shown as `\x` and hexadecimal digits, like PostgreSQL does. No record is lost or skipped
 //! this way, `_value->>'a'` works, and the keys of two topics can be joined.
 
-use super::typed_key;
+use super::{source_columns, typed_key};
 use crate::Error;
 use arrow::datatypes::{DataType, Field, FieldRef, Fields, Schema, SchemaRef, TimeUnit};
-use millstream_schema::{FieldShape, SchemaLookup, TableSchema, UTC, key_subject, value_subject};
+use millstream_schema::{
+    FieldShape, FormerValues, SchemaLookup, TableSchema, UTC, key_subject, value_subject,
+};
 use std::sync::Arc;
 
 /// Partition of the record.
@@ -70,6 +72,8 @@ pub(crate) struct Layout {
     pub(crate) values: Option<Arc<TableSchema>>,
     /// Registered schema of the keys, if the topic has a usable one.
     pub(crate) keys: Option<Arc<TableSchema>>,
+    /// Set for the topic of a database source, whose columns can have had other types.
+    pub(crate) former_values: Option<FormerValues>,
 }
 
 impl Layout {
@@ -133,6 +137,8 @@ impl Layout {
             )
         }));
         let (fields, parts): (Vec<FieldRef>, Vec<Part>) = columns.into_iter().unzip();
+        let source = values.as_ref().and_then(|table| table.source_text());
+        let former_values = source.map(|_| FormerValues::Refuse);
         Self {
             topic: topic.to_owned(),
             rows,
@@ -140,7 +146,28 @@ impl Layout {
             parts,
             values,
             keys,
+            former_values,
         }
+    }
+
+    /// Sets the handling of values of former types, if the topic is a database source's.
+    pub(crate) fn with_former_values(mut self, handling: FormerValues) -> Self {
+        self.former_values = self.former_values.and(Some(handling));
+        self
+    }
+
+    /// Removes the columns that a database source has dropped, which only old records have.
+    pub(crate) fn without_dropped_columns(mut self) -> Self {
+        let dropped = source_columns::dropped(&self);
+        let columns = self.schema.fields().iter().cloned().zip(self.parts);
+        let (fields, parts): (Vec<FieldRef>, Vec<Part>) = columns
+            .filter(|(field, part)| {
+                !(matches!(part, Part::Field(_)) && dropped.contains(field.name()))
+            })
+            .unzip();
+        self.schema = Arc::new(Schema::new(fields));
+        self.parts = parts;
+        self
     }
 }
 

@@ -76,10 +76,13 @@ impl RowBuilder {
             table,
             schemas: schemas.clone(),
         });
-        let decoder = layout
+        let mut decoder = layout
             .values
             .clone()
             .map(|table| Decoder::new(table, &fields, schemas));
+        if let Some((decoder, handling)) = decoder.as_mut().zip(layout.former_values) {
+            decoder.accept_former_values(handling);
+        }
         Self {
             rows: layout.rows,
             parts,

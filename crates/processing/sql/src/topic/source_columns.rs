@@ -1,57 +1,55 @@
-//! Stops a dataflow when a database source drops a column that it reads. The column would be NULL in
-//! all later rows, and after a rename also in the existing ones.
+//! The columns of a database source's table. A continuous query stops when one that it reads is
+//! dropped, renamed or given another kind of type, because its plan has the column's old meaning.
 
-use crate::dataflow::Source;
-use crate::{Error, StreamSpec};
-use millstream_schema::{Registered, SchemaLookup, value_subject};
+use super::layout::Layout;
+use crate::Error;
+use millstream_schema::{SchemaLookup, value_subject};
 use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
 
-/// Watch over the value schema of one source.
-pub(super) struct DroppedColumns {
-    subject: String,
-    /// The read columns that the source table had when the statement ran.
-    read: Vec<String>,
+/// Kinds of types by column name. Types of one kind differ only in the values that they can hold.
+pub(crate) type ColumnKinds = BTreeMap<String, String>;
+
+/// Watch over the value schema of one topic.
+#[derive(Clone)]
+pub(crate) struct SourceColumns {
+    topic: String,
+    /// The read columns, as the source table had them when the statement ran.
+    read: ColumnKinds,
     /// Id of the last schema that had all of them.
     checked: Option<i32>,
 }
 
-impl DroppedColumns {
-    pub(super) fn new(spec: &StreamSpec, source: &Source, schemas: &dyn SchemaLookup) -> Self {
-        let subject = value_subject(&source.topic);
-        let pinned = spec
-            .state
-            .as_ref()
-            .and_then(|state| *state.schema_ids.get(&subject)?);
-        let schema = pinned.and_then(|id| schemas.by_id(id));
-        let present = schema.as_ref().map(table_columns).unwrap_or_default();
-        let names = source
-            .projection
-            .iter()
-            .map(|at| source.layout.schema.field(*at).name());
+impl SourceColumns {
+    pub(crate) fn new(topic: &str, read: ColumnKinds) -> Self {
         Self {
-            subject,
-            read: names
-                .filter(|name| present.contains(name))
-                .cloned()
-                .collect(),
-            checked: pinned,
+            topic: topic.to_owned(),
+            read,
+            checked: None,
         }
     }
 
     /// Checks the latest schema, which a source registers before it writes records with it.
-    pub(super) fn check(&mut self, schemas: &dyn SchemaLookup) -> Result<(), Error> {
+    pub(crate) fn check(&mut self, schemas: &dyn SchemaLookup) -> Result<(), Error> {
         if self.read.is_empty() {
             return Ok(());
         }
-        let latest = schemas.latest(&self.subject);
+        let latest = schemas.latest(&value_subject(&self.topic));
         let Some(latest) = latest.filter(|latest| Some(latest.id) != self.checked) else {
             return Ok(());
         };
-        let present = table_columns(&latest);
-        if let Some(name) = self.read.iter().find(|name| !present.contains(name)) {
+        let present = kinds(&serde_json::from_str(&latest.text).unwrap_or_default());
+        for (name, kind) in &self.read {
+            let change = match present.get(name) {
+                None => "was dropped or renamed in the database; correct the query".to_owned(),
+                Some(now) if now != kind => format!(
+                    "has changed from {kind} to {now} in the database; repeat or correct the statement"
+                ),
+                Some(_) => continue,
+            };
             let reason = format!(
-                "the query reads the column {name:?} of {:?}, which was dropped or renamed in the database; correct the query with CREATE OR REPLACE",
-                self.subject.strip_suffix("-value").unwrap_or_default()
+                "the query reads the column {name:?} of {:?}, which {change} with CREATE OR REPLACE",
+                self.topic
             );
             return Err(Error::Invalid { reason });
         }
@@ -60,14 +58,65 @@ impl DroppedColumns {
     }
 }
 
-/// Returns the present columns of a database source's table, and none for any other schema.
-fn table_columns(schema: &Registered) -> Vec<String> {
-    let root: Value = serde_json::from_str(&schema.text).unwrap_or_default();
+/// Returns the columns of a source table that a query reads; none for any other topic. Inside of
+/// Debezium's envelope these are the columns that the text of the query names.
+pub(crate) fn read_columns(layout: &Layout, projection: &[usize], query: &str) -> ColumnKinds {
+    let root = source_schema(layout);
+    let names = projection.iter().map(|at| layout.schema.field(*at).name());
+    let mut read: BTreeSet<String> = names.map(|name| name.to_lowercase()).collect();
+    if is_envelope(&root) {
+        let words = query.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
+        read = words.map(str::to_lowercase).collect();
+    }
+    let mut columns = kinds(&root);
+    columns.retain(|name, _| read.contains(&name.to_lowercase()));
+    columns
+}
+
+/// Returns the columns that a source table no longer has.
+pub(super) fn dropped(layout: &Layout) -> Vec<String> {
+    let root = source_schema(layout);
     let properties = root["properties"].as_object().into_iter().flatten();
     properties
-        .filter(|(_, column)| {
-            column["millstream.native"].is_string() && column["deprecated"] != true
-        })
+        .filter(|(_, column)| column["deprecated"] == true)
         .map(|(name, _)| name.clone())
         .collect()
+}
+
+fn source_schema(layout: &Layout) -> Value {
+    let text = layout.values.as_ref().and_then(|table| table.source_text());
+    text.and_then(|text| serde_json::from_str(text).ok())
+        .unwrap_or_default()
+}
+
+fn is_envelope(root: &Value) -> bool {
+    root["millstream.format"] == "debezium"
+}
+
+fn kinds(root: &Value) -> ColumnKinds {
+    let row = match is_envelope(root) {
+        true => &root["properties"]["after"],
+        false => root,
+    };
+    let properties = row["properties"].as_object().into_iter().flatten();
+    properties
+        .filter(|(_, column)| column["deprecated"] != true)
+        .filter_map(|(name, column)| {
+            let native = column["millstream.native"].as_str()?;
+            Some((name.clone(), kind(column, native)))
+        })
+        .collect()
+}
+
+fn kind(column: &Value, native: &str) -> String {
+    let native_name = native.split(['(', '[']).next().unwrap_or_default();
+    let is_plain =
+        native_name.ends_with("text") || matches!(native_name, "character varying" | "varchar");
+    match column["millstream.type"].as_str().unwrap_or_default() {
+        "int16" | "int32" | "int64" => "integer".to_owned(),
+        "float32" | "float64" => "float".to_owned(),
+        "array" => format!("{}[]", kind(&column["items"], native)),
+        "text" if !is_plain => native_name.to_owned(),
+        other => other.to_owned(),
+    }
 }

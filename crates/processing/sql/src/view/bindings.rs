@@ -14,12 +14,15 @@ use millstream_sql_dialect::parse_continuous_query;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 /// Maximum depth of plain views that read plain views.
 pub(crate) const VIEW_DEPTH_MAX: usize = 8;
 
 #[derive(Default)]
 pub(crate) struct Bindings {
+    /// Set once the context plans a continuous query.
+    pub(crate) is_continuous: AtomicBool,
     /// The stored plain views and the caller's permissions; `None` for a stored query.
     pub(crate) saved: Option<(Arc<dyn SavedViews>, Arc<dyn Access>)>,
     /// Queries of plain views: those of a stored query, or those that the statement has named.

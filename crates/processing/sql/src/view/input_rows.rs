@@ -10,7 +10,7 @@ use arrow::array::{Array, RecordBatch, RecordBatchOptions, new_null_array};
 use arrow::compute::{cast, interleave};
 use arrow::error::ArrowError;
 use millstream_record::Columns;
-use millstream_schema::{SchemaLookup, value_subject};
+use millstream_schema::{FormerValues, SchemaLookup, value_subject};
 use millstream_task::Failure;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,6 +20,8 @@ type Built = Result<RecordBatch, Vec<Failure>>;
 
 pub(super) struct InputRows {
     topic: String,
+    /// Handling of a value that fits neither the planned nor the newest type of its column.
+    former_values: FormerValues,
     schemas: Arc<dyn SchemaLookup>,
     planned: RowBuilder,
     /// Converter for the newest schema, with the id of that schema.
@@ -28,9 +30,12 @@ pub(super) struct InputRows {
 
 impl InputRows {
     pub(super) fn new(source: &Source, schemas: Arc<dyn SchemaLookup>) -> Self {
+        // A value that does not fit the planned type may have a newer one, so it is never null.
+        let layout = Layout::clone(&source.layout).with_former_values(FormerValues::RefuseSelected);
         Self {
             topic: source.topic.clone(),
-            planned: RowBuilder::new(&source.layout, &source.projection, schemas.clone()),
+            former_values: source.layout.former_values.unwrap_or(FormerValues::Refuse),
+            planned: RowBuilder::new(&layout, &source.projection, schemas.clone()),
             schemas,
             newest: None,
         }
@@ -65,6 +70,7 @@ impl InputRows {
             && self.newest.as_ref().is_none_or(|(id, _)| *id != latest.id)
             && let Ok(layout) = Layout::of(&self.topic, Rows::Valid, self.schemas.as_ref())
         {
+            let layout = layout.with_former_values(self.former_values);
             let read = self.planned.schema();
             let projection: Vec<usize> = read
                 .fields()

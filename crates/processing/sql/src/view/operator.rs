@@ -1,11 +1,11 @@
 //! A dataflow as the operator of a stateful task: converts records to rows, and changes to records.
 
-use super::dropped_columns::DroppedColumns;
 use super::encoding::{RowEncoder, key_rows};
 use super::input_rows::InputRows;
 use super::late;
-use crate::dataflow::{Changes, Dataflow, Input, Program};
+use crate::dataflow::{Changes, Dataflow, Input, Program, Source};
 use crate::stream::rekey;
+use crate::topic::source_columns::{SourceColumns, read_columns};
 use crate::{Error, StreamSpec};
 use arrow::array::RecordBatch;
 use async_trait::async_trait;
@@ -24,7 +24,7 @@ pub(super) struct DataflowOperator {
     dataflow: Dataflow,
     /// Converter for each source of the program.
     row_builders: Vec<InputRows>,
-    dropped_columns: Vec<DroppedColumns>,
+    source_columns: Vec<SourceColumns>,
     schemas: Arc<dyn SchemaLookup>,
     /// Error after a successful push. The state contains records without their output, so it must
     /// not be committed.
@@ -41,10 +41,13 @@ impl DataflowOperator {
         let row_builders = sources
             .map(|source| InputRows::new(source, schemas.clone()))
             .collect();
-        let watch = |source| DroppedColumns::new(&spec, source, schemas.as_ref());
-        let dropped_columns = program.sources.iter().map(watch).collect();
+        let watch = |source: &Source| {
+            let read = read_columns(&source.layout, &source.projection, &spec.query);
+            SourceColumns::new(&source.topic, read)
+        };
+        let source_columns = program.sources.iter().map(watch).collect();
         Ok(Self {
-            dropped_columns,
+            source_columns,
             dataflow: Dataflow::new(program.clone())?,
             spec,
             program,
@@ -113,7 +116,7 @@ impl StatefulOperator for DataflowOperator {
             input: source,
             partition,
         } = from;
-        self.dropped_columns[source]
+        self.source_columns[source]
             .check(self.schemas.as_ref())
             .map_err(|error| Rejection::Fatal(error.into()))?;
         let rows = self.row_builders[source]

@@ -9,6 +9,7 @@ use crate::dataflow::operator::scan::Scan;
 use crate::topic::key_identity::KeyIdentity;
 use crate::topic::latest::LatestTable;
 use crate::topic::layout::{Layout, Part, Rows};
+use crate::topic::primary_key::primary_key;
 use crate::topic::table::TopicTable;
 use crate::view::table::ViewTable;
 use datafusion::common::Result;
@@ -59,10 +60,13 @@ impl Compiler<'_> {
         let of_view = provider
             .as_ref()
             .and_then(|provider| view_key(provider.as_ref(), scan));
-        let keys = of_view
+        let mut keys: Vec<Vec<usize>> = of_view
             .or_else(|| unique_key(layout, &columns, is_latest))
             .into_iter()
             .collect();
+        if self.trusts_table_keys && is_latest {
+            keys.extend(table_key(table, scan));
+        }
         let grows_with_records = !is_latest;
         let properties = Properties {
             is_append_only: grows_with_records,
@@ -118,6 +122,23 @@ fn view_key(provider: &dyn Any, scan: &TableScan) -> Option<Vec<usize>> {
         .iter()
         .map(|name| scan.projected_schema.as_arrow().index_of(name).ok())
         .collect()
+}
+
+/// Returns the positions of the primary key of a source's table or of `CREATE TABLE`, if the scan
+/// reads it.
+fn table_key(table: &TopicTable, scan: &TableScan) -> Option<Vec<usize>> {
+    let keys = table.layout.keys.as_ref();
+    let names: Vec<String> = match keys.filter(|keys| keys.source_text().is_some()) {
+        Some(keys) => keys
+            .fields()
+            .iter()
+            .map(|field| field.name.clone())
+            .collect(),
+        None => primary_key(&table.topic.name, table.context.schemas.as_ref()),
+    };
+    let position = |name: &String| scan.projected_schema.as_arrow().index_of(name).ok();
+    let positions: Vec<usize> = names.iter().map(position).collect::<Option<_>>()?;
+    (!positions.is_empty()).then_some(positions)
 }
 
 /// Returns the positions in `columns` that identify a row, if the scan reads them.
