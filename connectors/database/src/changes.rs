@@ -30,6 +30,8 @@ pub(crate) struct Changes<'a> {
     pub value: Arc<RecordSchema>,
     /// Set if a record has Debezium's envelope.
     pub has_envelopes: bool,
+    /// Set if a value has a field that its schema lacks.
+    pub has_unknown_fields: bool,
     entries: Vec<Entry>,
     /// For each entry the JSON text of its key fields, then of its value fields.
     texts: Vec<Option<&'a [u8]>>,
@@ -70,6 +72,7 @@ impl<'a> Changes<'a> {
             key: key.unwrap_or_default(),
             has_envelopes: value.is_envelope,
             value,
+            has_unknown_fields: false,
             entries: Vec::new(),
             texts: Vec::new(),
         }
@@ -98,6 +101,7 @@ impl<'a> Changes<'a> {
             key: schema_of(records.iter().filter_map(|record| record.key.as_ref())),
             value: schema_of(records.iter().filter_map(|record| record.value.as_ref())),
             has_envelopes: records.iter().any(|record| record.is_envelope),
+            has_unknown_fields: false,
             entries: Vec::with_capacity(records.len()),
             texts: Vec::new(),
         };
@@ -114,8 +118,11 @@ impl<'a> Changes<'a> {
                 key.fill(None);
             }
             let part = record.value.as_ref();
-            match part.map_or(Ok(()), |part| changes.value.read(part, value)) {
-                Ok(()) => changes.entries.push(record.entry),
+            match part.map_or(Ok(false), |part| changes.value.read(part, value)) {
+                Ok(has_others) => {
+                    changes.has_unknown_fields |= has_others;
+                    changes.entries.push(record.entry);
+                }
                 Err(reason) => failures.push(Failure {
                     input: record.entry.input,
                     message: format!("its value is no row: {reason}"),

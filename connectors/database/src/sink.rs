@@ -8,20 +8,29 @@
 //! ```
 //!
 //! So rows and offset change together or not at all, and of two tasks for one partition only one
-//! can apply a batch.
+//! can apply a batch. Only a batch of upserts that waits for a row of another table commits a part
+//! of its rows early, because that table may wait for them.
 
+mod bisect;
 mod definition;
+mod foreign_keys;
 mod mapping;
 mod offsets;
 mod pool;
+mod refill;
+mod replaced;
 mod rows;
 mod session;
 mod settings;
 mod setup;
+mod target;
 mod writer;
 
+pub use refill::empty;
 pub use rows::{Operation, Statement, Value};
-pub use session::{Column, Lines, Refusal, Session, Table, TableName, Violation, time_limit};
+pub use session::{
+    Cascade, Column, ForeignKey, Lines, Refusal, Session, Table, TableName, Violation, time_limit,
+};
 pub use settings::{Mode, Settings};
 pub use setup::{cleanup, probe};
 pub use writer::writer;

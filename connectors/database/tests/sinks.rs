@@ -5,8 +5,12 @@
 
 #[path = "sinks/copies.rs"]
 mod copies;
+#[path = "sinks/differences.rs"]
+mod differences;
 #[path = "sinks/exactly_once.rs"]
 mod exactly_once;
+#[path = "sinks/foreign_keys.rs"]
+mod foreign_keys;
 #[path = "sinks/formats.rs"]
 mod formats;
 #[path = "sinks/refusals.rs"]

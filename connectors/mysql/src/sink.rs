@@ -10,6 +10,7 @@ use crate::connection::Server;
 use async_trait::async_trait;
 use millstream_connect::{
     About, Connector, Error, Finding, LocalPath, Operator, SetupContext, Sink, SinkContext,
+    SinkTopic,
 };
 use millstream_connector_database::sink::{self, Settings};
 use millstream_runtime::Runtime;
@@ -68,6 +69,16 @@ impl Connector for MysqlSink {
     async fn cleanup(&self, settings: &Settings, context: &SetupContext) -> Result<(), Error> {
         let server = server(settings, &context.runtime)?;
         sink::cleanup::<MysqlSession>(&server, settings, context).await
+    }
+
+    async fn empty(
+        &self,
+        settings: &Settings,
+        context: &SetupContext,
+        chosen: (&[SinkTopic], &[String]),
+    ) -> Result<Vec<String>, Error> {
+        let server = server(settings, &context.runtime)?;
+        sink::empty::<MysqlSession>(&server, settings, context, chosen).await
     }
 }
 

@@ -180,12 +180,17 @@ impl RecordSchema {
         }
     }
 
-    /// Sets the JSON text of each field that the part has.
+    /// Returns whether one of our database sources has registered the schema.
+    pub fn is_of_source(&self) -> bool {
+        self.fields.iter().any(|field| field.native.is_some())
+    }
+
+    /// Sets the JSON text of each field that the part has. Returns whether it has other fields.
     pub(super) fn read<'a>(
         &self,
         part: &'a Part<'a>,
         texts: &mut [Option<&'a [u8]>],
-    ) -> Result<(), String> {
+    ) -> Result<bool, String> {
         if part.is_plain || (self.is_declared && !self.is_object) {
             let at = self.position(KEY, 0).unwrap_or(0);
             if part.is_plain {
@@ -195,12 +200,14 @@ impl RecordSchema {
             } else {
                 return Err("the JSON is malformed".to_owned());
             }
-            return Ok(());
+            return Ok(false);
         }
+        let mut has_others = false;
         let mut hint = 0;
         let find = |name: &str| {
             let at = self.position(name, hint);
             hint = at.map_or(hint, |at| at + 1);
+            has_others |= at.is_none();
             match at {
                 None if !self.is_declared => Err(format!(
                     "one of its fields, such as {name:.80?}, cannot become a column: expected at most {FIELDS_MAX} fields, with printable names of 1 to {NAME_BYTES_MAX} bytes"
@@ -213,7 +220,8 @@ impl RecordSchema {
                 Err(format!("it has the field {:?} twice", self.fields[at].name))
             }
             _ => Ok(()),
-        })
+        })?;
+        Ok(has_others)
     }
 
     fn lookup_name(&self, name: &str) -> String {

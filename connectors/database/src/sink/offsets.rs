@@ -129,6 +129,24 @@ impl OffsetRow {
         session.run(&self.action, &sql).await.map(drop)
     }
 
+    /// Returns the stored offset without a lock, or `None` if the row or its table is missing.
+    pub async fn peek<S: Session>(&self, session: &mut S) -> Result<Option<Offset>, OperatorError> {
+        let table = self.table.quoted::<S>();
+        let sql = format!("SELECT next_offset FROM {table} WHERE {}", self.condition);
+        let action = format!("read the offset in table {}", self.table);
+        match session.run(&action, &sql).await {
+            Err(error) if error.kind == ErrorKind::NotFound => Ok(None),
+            lines => Ok(offset_in(&lines?)),
+        }
+    }
+
+    /// Returns whether the row exists. A restore adds the primary keys after the rows of all tables.
+    pub async fn exists<S: Session>(&self, session: &mut S) -> Result<bool, OperatorError> {
+        let table = session.describe(&self.table).await?;
+        let has_key = table.is_some_and(|table| !table.primary_key.is_empty());
+        Ok(has_key && self.peek(session).await?.is_some())
+    }
+
     fn lock<S: Session>(&self) -> String {
         let table = self.table.quoted::<S>();
         format!(
@@ -137,7 +155,12 @@ impl OffsetRow {
         )
     }
 
-    fn moved(&self, kind: ErrorKind, expected: Offset, stored: Option<Offset>) -> OperatorError {
+    pub fn moved(
+        &self,
+        kind: ErrorKind,
+        expected: Offset,
+        stored: Option<Offset>,
+    ) -> OperatorError {
         let stored = stored.map_or("no offset".to_owned(), |offset| format!("offset {offset}"));
         let message = format!(
             "table {} has {stored} for this task instead of {expected}: another node has written, or the database was restored; the task reads the offset again",

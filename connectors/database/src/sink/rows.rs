@@ -6,10 +6,9 @@ use crate::changes::{Change, Changes, Entry, Form};
 use millstream_connect::Failure;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
-use std::ops::Range;
 
 /// Debezium's replacement for a value that has not changed: as text, as bytes, and in an array.
-const UNAVAILABLE: [&[u8]; 3] = [
+pub(super) const UNAVAILABLE: [&[u8]; 3] = [
     br#""__debezium_unavailable_value""#,
     br#""X19kZWJleml1bV91bmF2YWlsYWJsZV92YWx1ZQ==""#,
     br#"["__debezium_unavailable_value"]"#,
@@ -154,13 +153,13 @@ impl<'a> Rows<'a> {
         rows
     }
 
-    /// Returns statements with the effect of a range of the changes.
-    pub fn statements(&self, range: Range<usize>) -> Vec<Statement<'_>> {
+    /// Returns statements with the effect of the changes with these ascending indexes.
+    pub fn statements(&self, chosen: &[usize]) -> Vec<Statement<'_>> {
         if self.key_len == 0 {
-            return self.appends(range);
+            return self.appends(chosen);
         }
         // All tasks write in the order of the keys, so they cannot deadlock each other.
-        let mut order: Vec<usize> = range.collect();
+        let mut order = chosen.to_vec();
         order.sort_by(|a, b| self.compare_keys(*a, *b));
         let mut groups = Groups::default();
         let mut row = Vec::new();
@@ -197,9 +196,8 @@ impl<'a> Rows<'a> {
         groups.cells.into_iter().map(statement).collect()
     }
 
-    fn appends(&self, range: Range<usize>) -> Vec<Statement<'_>> {
+    fn appends(&self, order: &[usize]) -> Vec<Statement<'_>> {
         let mask = |at: usize| self.row(at).iter().map(|cell| cell.form.is_some());
-        let order: Vec<usize> = range.collect();
         let statement = |rows: &[usize]| {
             let cells = rows.iter().flat_map(|at| self.row(*at));
             let cells = cells.filter(|cell| cell.form.is_some()).copied().collect();

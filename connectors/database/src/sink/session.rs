@@ -19,6 +19,13 @@ pub struct TableName {
 }
 
 impl TableName {
+    fn qualified((schema, name): (&str, &str)) -> Self {
+        Self {
+            schema: Some(schema.to_owned()),
+            name: name.to_owned(),
+        }
+    }
+
     /// Returns the name for a statement.
     #[must_use]
     pub fn quoted<S: Session>(&self) -> String {
@@ -50,8 +57,9 @@ pub struct Table {
     pub keys: Vec<Vec<String>>,
     /// Names of all unique indexes, including the primary key.
     pub unique_indexes: Vec<String>,
-    /// Names of the table's foreign keys.
-    pub foreign_keys: Vec<String>,
+    pub foreign_keys: Vec<ForeignKey>,
+    /// Foreign keys of other tables that change their rows when a row of this table is deleted.
+    pub cascades: Vec<Cascade>,
     /// Set if a sink has created the table, which [`Table::COMMENT`] shows.
     pub is_own: bool,
     /// Cleared if a rollback does not undo changes of the table.
@@ -74,10 +82,25 @@ impl Table {
             keys: Vec::new(),
             unique_indexes: Vec::new(),
             foreign_keys: Vec::new(),
+            cascades: Vec::new(),
             is_own: false,
             has_transactions: true,
             is_plain: true,
         }
+    }
+
+    /// Adds a foreign key to the table with this schema and name.
+    pub fn add_foreign_key(&mut self, name: &str, parent: (&str, &str)) {
+        self.foreign_keys.push(ForeignKey {
+            name: name.to_owned(),
+            parent: TableName::qualified(parent),
+        });
+    }
+
+    /// Adds a foreign key of the table with this schema and name.
+    pub fn add_cascade(&mut self, child: (&str, &str), deletes: bool) {
+        let child = TableName::qualified(child);
+        self.cascades.push(Cascade { child, deletes });
     }
 
     /// Adds the next column of a unique index; `None` for a part that an upsert cannot name.
@@ -94,6 +117,21 @@ impl Table {
             key.push(name);
         }
     }
+}
+
+/// A foreign key of a [`Table`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ForeignKey {
+    pub name: String,
+    pub parent: TableName,
+}
+
+/// A foreign key with an `ON DELETE` action, as its parent sees it.
+#[derive(Debug, Clone)]
+pub struct Cascade {
+    pub child: TableName,
+    /// Set for `CASCADE`. The other actions set the child's columns.
+    pub deletes: bool,
 }
 
 /// A column of a [`Table`].

@@ -1,6 +1,6 @@
 //! Checks the prerequisites of a sink in its database, and removes its offsets.
 
-use super::{Mode, Session, Settings, Table, TableName, offsets};
+use super::{Mode, Session, Settings, Table, TableName, foreign_keys, offsets};
 use millstream_connect::{Error, Finding, OperatorError, SetupContext};
 use millstream_task::is_pattern;
 use millstream_types::ErrorKind;
@@ -42,10 +42,11 @@ pub async fn probe<S: Session>(
             let appends = settings.mode == Mode::Append && *name != offsets;
             findings.extend(check_privileges(&mut session, &table, appends).await?);
             findings.extend(risks::<S>(&table, appends));
+            findings.extend(foreign_keys::findings(&mut session, &table).await?);
             let quoted = name.quoted::<S>();
             if is_new && table.is_own && *name != offsets && has_rows(&mut session, &quoted).await {
                 findings.push(Finding::warning(format!(
-                    "table {name} has rows of another or a deleted sink, which stay even if the topic does not have them; for an exact copy, empty the table and run `millstream connector reset {} --to earliest`",
+                    "table {name} has rows of another or a deleted sink, which stay even if the topic does not have them; for an exact copy, run `millstream connector snapshot {}`",
                     context.connector
                 )));
             }
@@ -102,7 +103,7 @@ pub(super) fn lacks_transactions<S: Session>(table: &TableName) -> Finding {
 }
 
 /// Returns whether a FROM clause has a row. Other checks report missing tables and privileges.
-async fn has_rows<S: Session>(session: &mut S, from: &str) -> bool {
+pub(super) async fn has_rows<S: Session>(session: &mut S, from: &str) -> bool {
     let sql = format!("SELECT 1 FROM {from} LIMIT 1");
     let lines = session.run("look for a row", &sql).await;
     lines.is_ok_and(|lines| !lines.is_empty())
@@ -192,17 +193,6 @@ fn risks<S: Session>(table: &Table, appends: bool) -> Vec<Finding> {
     let mut findings = Vec::new();
     if !table.has_transactions {
         findings.push(lacks_transactions::<S>(name));
-    }
-    for key in &table.foreign_keys {
-        let message = format!(
-            "table {name} has the foreign key {key}. Each topic is written on its own, so a row can arrive before the row that it refers to, and then goes to the error policy"
-        );
-        let sql = format!(
-            "ALTER TABLE {} DROP CONSTRAINT {};",
-            name.quoted::<S>(),
-            S::quote(key)
-        );
-        findings.push(Finding::warning(message).with_sql(sql));
     }
     if !appends && table.unique_indexes.len() > 1 {
         findings.push(Finding::warning(format!(

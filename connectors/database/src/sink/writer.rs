@@ -1,26 +1,38 @@
 //! Operator of one partition: writes each batch and its offset in one transaction.
 
-use super::mapping::{Intent, Layout, Unfit};
+use super::bisect::{self, Bisection};
 use super::offsets::OffsetRow;
 use super::pool::{Lease, Pool};
+use super::replaced::Replaced;
 use super::rows::Rows;
-use super::{Mode, Refusal, Session, Settings, Table, TableName, Violation, definition};
-use crate::changes::{Changes, ColumnType, Reader};
+use super::target::{Mapped, Target};
+use super::{Mode, Refusal, Session, Settings, Violation, foreign_keys};
+use crate::changes::{Changes, Reader};
 use async_trait::async_trait;
 use millstream_connect::{
     ErrorPolicy, Failure, Operator, OperatorError, Outcome, Report, SinkContext,
 };
 use millstream_record::Columns;
+use millstream_runtime::Backoff;
 use millstream_schema::SchemaLookup;
 use millstream_types::{ErrorKind, Offset};
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Time after which a task reads its table's definition again, to notice changes by others.
-const DESCRIPTION_AGE_MAX: Duration = Duration::from_secs(5);
-/// Maximum length of a database's reason in a message. It may quote a whole value.
-const REASON_BYTES_MAX: usize = 500;
+/// Interval at which an idle task checks that the target still has its offset and its table.
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// Time until a check that has found a difference is repeated. A restore may be under way.
+const RECHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// Age until which a record of a source may be ahead of its schema in this node's registry.
+const SCHEMA_DELAY_MAX: Duration = Duration::from_secs(6);
+/// Wait for a related row after which the task looks whether later records replace the waiting ones.
+const LOOK_AHEAD_WAIT: Duration = Duration::from_millis(500);
+/// Wait for a related row after which the status shows it.
+const QUIET_WAIT_MAX: Duration = Duration::from_secs(2);
+/// Wait for a related row after which a foreign key in a cycle fails the record.
+const CYCLE_WAIT_MAX: Duration = Duration::from_secs(5);
+/// Wait for a related row after which an event is skipped or becomes a dead letter.
+const ORPHAN_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// Creates the operator of one partition, without I/O.
 pub fn writer<S: Session>(
@@ -37,16 +49,10 @@ pub fn writer<S: Session>(
         offset_row: OffsetRow::new::<S>(settings.offsets_table(), &context),
         stored: Offset(0),
         transaction: None,
-        target: Target {
-            name: settings.table_name(&context.topic),
-            settings: settings.clone(),
-            pool,
-            context,
-            report: None,
-            described: None,
-            last_key: Vec::new(),
-            was_declared: false,
-        },
+        waiting: None,
+        next_check: Duration::ZERO,
+        is_suspicious: false,
+        target: Target::new(settings, pool, context),
     })
 }
 
@@ -57,28 +63,32 @@ struct Writer<S: Session> {
     stored: Offset,
     /// Connection with the rows of a processed batch that wait for their commit.
     transaction: Option<Lease<S>>,
+    /// State of a batch that the task passes again.
+    waiting: Option<Attempts>,
+    next_check: Duration,
+    /// Set if the last check has found a difference.
+    is_suspicious: bool,
     target: Target<S>,
 }
 
-/// The table of a task.
-struct Target<S: Session> {
-    name: TableName,
-    settings: Arc<Settings>,
-    pool: Arc<Pool<S>>,
-    context: SinkContext,
-    report: Option<Report>,
-    /// The table's definition, and the time when it was read.
-    described: Option<(Arc<Table>, Duration)>,
-    last_key: Vec<String>,
-    /// Set once the table has been compared with a registered schema or a record.
-    was_declared: bool,
+/// State of the attempts at one batch.
+struct Attempts {
+    began: Duration,
+    /// Set while a schema for the records may still be on its way.
+    expects_schema: bool,
+    /// Cleared once a row that violates a foreign key fails.
+    waits: bool,
+    replaced: Replaced,
 }
 
-/// Changes with the table and the columns that they go to.
-struct Mapped<'a> {
-    changes: &'a Changes<'a>,
-    table: Arc<Table>,
-    layout: Layout<'a>,
+/// Result of an attempt.
+enum Attempt {
+    /// The rows are in the open transaction, except for these.
+    Written(Vec<Failure>),
+    /// Rows of a source do not fit the schema that this node knows.
+    Misfit,
+    /// A row waits for another table, for this reason. With `is_for_good` the wait is over.
+    Waits { reason: String, is_for_good: bool },
 }
 
 /// Handling of rows that the database refuses.
@@ -98,6 +108,14 @@ impl<S: Session> Operator for Writer<S> {
 
     async fn start_at(&mut self, committed: Offset) -> Result<Option<Offset>, OperatorError> {
         self.transaction = None;
+        self.waiting = None;
+        if let Some(report) = &self.target.report {
+            report.show_warnings().await?;
+        }
+        let fact = format!("offset of partition {}", self.target.context.partition);
+        if committed > Offset(0) && self.target.remembers(&fact).await? {
+            self.require_offset_row().await?;
+        }
         let pool = &self.target.pool;
         let mut lease = pool.lease().await?;
         let load = async {
@@ -108,29 +126,61 @@ impl<S: Session> Operator for Writer<S> {
         };
         self.stored = load.await.inspect_err(|_| pool.close_idle())?;
         pool.release(lease);
-        if std::mem::take(&mut self.offset_row.has_gone_back) {
-            self.target.notice(format!(
+        if self.offset_row.has_gone_back {
+            self.target.warn(format!(
                 "the topic has lost records that were written to table {}, and their rows stay. If the topic is compacted, `millstream connector snapshot {}` makes the table equal to it",
                 self.target.name, self.target.context.connector
-            ));
+            )).await?;
+            self.offset_row.has_gone_back = false;
         }
+        self.target.remember(&fact).await?;
+        self.postpone_check();
         Ok(Some(self.stored))
     }
 
     async fn process(&mut self, input: &Columns) -> Result<Outcome, OperatorError> {
         self.offset_row.observe(input);
-        // The first failure may come from an idle connection that the server has closed, from a
-        // table that has changed, or from a row. A careful second attempt handles all of these.
-        let failures = match self.write(input, OnRefusal::Abort).await {
-            Err(error) if !matches!(error.kind, ErrorKind::Fenced | ErrorKind::Timeout) => {
-                self.write(input, OnRefusal::Bisect).await?
+        let clock = self.target.context.runtime.clock.clone();
+        let waiting = self.waiting.take();
+        let mut attempts = waiting
+            .filter(|attempts| attempts.replaced.is_of(input))
+            .unwrap_or_else(|| Attempts {
+                began: clock.elapsed(),
+                expects_schema: false,
+                waits: true,
+                replaced: Replaced::new(input),
+            });
+        let newest_ms = input.timestamps.iter().copied().max().unwrap_or(0);
+        let mut backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
+        loop {
+            let waited = clock.elapsed().saturating_sub(attempts.began);
+            let age_ms = u64::try_from(clock.now().0.saturating_sub(newest_ms)).unwrap_or(0);
+            attempts.expects_schema = waited.max(Duration::from_millis(age_ms)) < SCHEMA_DELAY_MAX;
+            let attempt = self.attempt(input, &mut attempts).await?;
+            let context = &self.target.context;
+            match attempt {
+                Attempt::Written(failures) => {
+                    let outputs = Vec::new();
+                    return Ok(Outcome { outputs, failures });
+                }
+                Attempt::Misfit => {
+                    attempts.replaced.look_ahead(input, context).await;
+                }
+                Attempt::Waits { .. } if waited < LOOK_AHEAD_WAIT => {}
+                Attempt::Waits {
+                    reason,
+                    is_for_good,
+                } => {
+                    let has_changed = attempts.replaced.look_ahead(input, context).await;
+                    attempts.waits = has_changed || !is_for_good;
+                    if attempts.waits && !has_changed && waited >= QUIET_WAIT_MAX {
+                        self.waiting = Some(attempts);
+                        return Err(self.wait_error(&reason));
+                    }
+                }
             }
-            written => written?,
-        };
-        Ok(Outcome {
-            outputs: Vec::new(),
-            failures,
-        })
+            clock.sleep(backoff.next_delay()).await;
+        }
     }
 
     async fn commit(&mut self, next: Offset) -> Result<(), OperatorError> {
@@ -149,11 +199,87 @@ impl<S: Session> Operator for Writer<S> {
         committed.inspect_err(|_| pool.close_idle())?;
         self.stored = next;
         pool.release(lease);
+        self.postpone_check();
         Ok(())
     }
 
-    /// Creates the table of a topic that has a schema, but no records yet.
     async fn tick(&mut self) -> Result<(), OperatorError> {
+        if self.target.context.runtime.clock.elapsed() >= self.next_check {
+            // The server may have closed an idle connection.
+            let checked = match self.check().await {
+                Err(error) if error.kind.is_retriable() => self.check().await,
+                checked => checked,
+            };
+            // A restore may drop the database and create it again.
+            checked.map_err(|error| match error.kind {
+                ErrorKind::NotFound => OperatorError::new(ErrorKind::Unavailable, error.message),
+                _ => error,
+            })?;
+        }
+        self.declare().await
+    }
+}
+
+impl<S: Session> Writer<S> {
+    /// Fails while the target lacks the offset that the task has stored there. A new row would hide
+    /// that its tables are as old as the missing one, and would collide with a restore.
+    async fn require_offset_row(&mut self) -> Result<(), OperatorError> {
+        let pool = &self.target.pool;
+        let mut lease = pool.lease().await?;
+        let exists = self.offset_row.exists(&mut *lease).await;
+        let exists = exists.inspect_err(|_| pool.close_idle())?;
+        pool.release(lease);
+        if exists {
+            return Ok(());
+        }
+        let SinkContext {
+            connector, topic, ..
+        } = &self.target.context;
+        let message = format!(
+            "table {} no longer has the offset of topic {topic}, so the sink cannot tell which rows table {} has. It goes on when a restore brings the offset back. Otherwise `millstream connector snapshot {connector}` empties the tables and writes them again, and `millstream connector reset {connector}` continues at a position of your choice",
+            self.target.settings.offsets_table(),
+            self.target.name
+        );
+        Err(OperatorError::new(ErrorKind::Unavailable, message))
+    }
+
+    /// Compares the target with the last commit, and acts on a difference that it finds twice.
+    async fn check(&mut self) -> Result<(), OperatorError> {
+        let pool = &self.target.pool;
+        let mut lease = pool.lease().await?;
+        let look = async {
+            let stored = self.offset_row.peek(&mut *lease).await?;
+            Ok::<_, OperatorError>((stored, self.target.is_dropped(&mut *lease).await?))
+        };
+        let (stored, is_dropped) = look.await.inspect_err(|_| pool.close_idle())?;
+        pool.release(lease);
+        let has_moved = stored != Some(self.stored);
+        if (has_moved || is_dropped) && !self.is_suspicious {
+            self.is_suspicious = true;
+            self.next_check = self.target.context.runtime.clock.elapsed() + RECHECK_INTERVAL;
+            return Ok(());
+        }
+        if has_moved {
+            self.target.described = None;
+            self.target.was_declared = false;
+            return Err(self
+                .offset_row
+                .moved(ErrorKind::Fenced, self.stored, stored));
+        }
+        if is_dropped {
+            self.target.warn_of_lost_rows().await?;
+        }
+        self.postpone_check();
+        Ok(())
+    }
+
+    fn postpone_check(&mut self) {
+        self.is_suspicious = false;
+        self.next_check = self.target.context.runtime.clock.elapsed() + CHECK_INTERVAL;
+    }
+
+    /// Creates the table of a topic that has a schema, but no records yet.
+    async fn declare(&mut self) -> Result<(), OperatorError> {
         if self.target.was_declared {
             return Ok(());
         }
@@ -173,21 +299,39 @@ impl<S: Session> Operator for Writer<S> {
         target.pool.release(lease);
         Ok(())
     }
-}
 
-impl<S: Session> Writer<S> {
-    /// Writes a batch in a transaction that stays open, and returns the records that have failed.
+    async fn attempt(
+        &mut self,
+        input: &Columns,
+        attempts: &mut Attempts,
+    ) -> Result<Attempt, OperatorError> {
+        // The first failure may come from an idle connection that the server has closed, from a
+        // table that has changed, or from a row. A careful second attempt handles all of these.
+        match self.write(input, OnRefusal::Abort, attempts).await {
+            Err(error) if !matches!(error.kind, ErrorKind::Fenced | ErrorKind::Timeout) => {
+                self.write(input, OnRefusal::Bisect, attempts).await
+            }
+            written => written,
+        }
+    }
+
+    /// Writes a batch. Its transaction stays open if the result is [`Attempt::Written`].
     async fn write(
         &mut self,
         input: &Columns,
         on_refusal: OnRefusal,
-    ) -> Result<Vec<Failure>, OperatorError> {
+        attempts: &mut Attempts,
+    ) -> Result<Attempt, OperatorError> {
         // The connection comes first, so that waiting tasks hold no decoded records.
         let mut lease = self.target.pool.lease().await?;
-        let refusal = match self.apply(&mut lease, input, on_refusal).await {
-            Ok(failures) => {
+        let refusal = match self.apply(&mut lease, input, on_refusal, attempts).await {
+            Ok(written @ Attempt::Written(_)) => {
                 self.transaction = Some(lease);
-                return Ok(failures);
+                return Ok(written);
+            }
+            Ok(attempt) => {
+                self.target.pool.release(lease);
+                return Ok(attempt);
             }
             Err(refusal) => refusal,
         };
@@ -210,272 +354,149 @@ impl<S: Session> Writer<S> {
         session: &mut S,
         input: &Columns,
         on_refusal: OnRefusal,
-    ) -> Result<Vec<Failure>, Refusal> {
+        attempts: &mut Attempts,
+    ) -> Result<Attempt, Refusal> {
         let mut failures = Vec::new();
         let records = self.reader.read(input, &mut failures);
         let runs = Changes::split(&records, &mut failures);
+        let is_ahead = |run: &Changes<'_>| run.has_unknown_fields && run.value.is_of_source();
+        if attempts.expects_schema && runs.iter().any(is_ahead) {
+            return Ok(Attempt::Misfit);
+        }
         // MySQL commits at each change of a table, so these come before the transaction.
         let mut all_mapped = Vec::new();
-        for changes in runs
-            .iter()
-            .filter(|changes| changes.iter().next().is_some())
-        {
-            match self.target.map(session, changes, self.stored).await? {
-                Ok(mapped) => all_mapped.push(mapped),
-                Err(reason) => {
-                    // A table that does not exist has no row to delete.
-                    let is_missing = self.target.described.is_none();
-                    let entries = changes.iter().map(|change| change.entry);
-                    let failed = entries.filter(|entry| !(entry.is_delete && is_missing));
-                    failures.extend(failed.map(|entry| Failure {
-                        input: entry.input,
-                        message: reason.clone(),
-                    }));
-                }
-            }
+        for changes in &runs {
+            all_mapped.extend(self.map(session, changes, &mut failures).await?);
+        }
+        if let Some(mapped) = all_mapped.iter().find(|mapped| self.cascades(mapped)) {
+            foreign_keys::refuse_chains(session, &mapped.table).await?;
+            let context = &self.target.context;
+            attempts.replaced.look_ahead(input, context).await;
         }
         self.offset_row.begin(session, self.stored).await?;
-        let stops = self.target.context.policy == ErrorPolicy::Fail;
         for mapped in &all_mapped {
-            let rows = Rows::new(mapped.changes, &mapped.layout, &mapped.table, &mut failures);
-            if rows.has_former_keys {
-                self.target.notice(format!(
-                    "records with a former key of the source table are left out, deletes too. Unless table {} was empty at the start, empty it and run `millstream connector reset {} --to earliest`",
-                    self.target.name, self.target.context.connector
-                ));
-            }
-            let stop = failures
-                .iter()
-                .map(|failure| failure.input)
-                .min()
-                .filter(|_| stops);
-            let end = rows
-                .entries
-                .partition_point(|entry| stop.is_none_or(|stop| entry.input < stop));
-            if on_refusal == OnRefusal::Abort {
-                write_range(session, &rows, 0..end).await?;
+            let run = (input, mapped, on_refusal);
+            let Some(attempt) = self
+                .write_run(session, run, attempts, &mut failures)
+                .await?
+            else {
                 continue;
-            }
-            for (input, violation, reason) in bisect(session, &rows, end, stops).await? {
-                let message = explain::<S>(mapped, violation, &reason);
-                failures.push(Failure { input, message });
-            }
+            };
+            // Versions of rows can be written again, and the other table may wait for them.
+            let keeps = matches!(attempt, Attempt::Waits { .. })
+                && all_mapped
+                    .iter()
+                    .all(|one| self.target.is_by_record_key(one));
+            let end = if keeps { S::COMMIT } else { S::ROLLBACK };
+            session.run("end a transaction", end).await?;
+            return Ok(attempt);
         }
-        Ok(failures)
+        Ok(Attempt::Written(failures))
     }
-}
 
-impl<S: Session> Target<S> {
-    /// Maps changes to the table, which is created or altered for them if necessary. The inner
-    /// error is the reason why all of these records fail.
+    /// Maps changes to the table, or adds a failure for each.
     async fn map<'a>(
         &mut self,
         session: &mut S,
         changes: &'a Changes<'a>,
-        offset: Offset,
-    ) -> Result<Result<Mapped<'a>, String>, OperatorError> {
-        let now = self.context.runtime.clock.elapsed();
-        let fresh = self
-            .described
-            .as_ref()
-            .filter(|(_, at)| now.saturating_sub(*at) < DESCRIPTION_AGE_MAX);
-        let mut table = match fresh {
-            Some((table, _)) => Some(table.clone()),
-            None => self.describe(session).await?,
-        };
-        let mut layout = self.layout(changes, table.as_deref())?;
-        if layout.as_ref().is_ok_and(|layout| {
-            table
-                .as_ref()
-                .is_none_or(|table| self.alteration(layout, table).is_some())
-        }) {
-            self.define(session, changes, offset).await?;
-            table = self.describe(session).await?;
-            layout = self.layout(changes, table.as_deref())?;
+        failures: &mut Vec<Failure>,
+    ) -> Result<Option<Mapped<'a>>, OperatorError> {
+        if changes.iter().next().is_none() {
+            return Ok(None);
         }
-        self.was_declared = true;
-        Ok(layout.and_then(|layout| {
-            let table = table
-                .ok_or_else(|| format!("it has no field to create table {} with", self.name))?;
-            let mapped = Mapped {
-                changes,
-                table,
-                layout,
-            };
-            self.note(&mapped);
-            Ok(mapped)
-        }))
+        let reason = match self.target.map(session, changes, self.stored).await? {
+            Ok(mapped) => return Ok(Some(mapped)),
+            Err(reason) => reason,
+        };
+        // A table that does not exist has no row to delete.
+        let is_missing = self.target.described.is_none();
+        let entries = changes.iter().map(|change| change.entry);
+        let failed = entries.filter(|entry| !(entry.is_delete && is_missing));
+        failures.extend(failed.map(|entry| Failure {
+            input: entry.input,
+            message: reason.clone(),
+        }));
+        Ok(None)
     }
 
-    async fn define(
+    /// Writes the changes with one schema. Returns the result of the attempt if it ends here.
+    async fn write_run(
         &mut self,
         session: &mut S,
-        changes: &Changes<'_>,
-        offset: Offset,
-    ) -> Result<(), OperatorError> {
-        let pool = self.pool.clone();
-        let _guard = pool.definitions.lock().await;
-        let table = self.describe(session).await?;
-        let Ok(layout) = self.layout(changes, table.as_deref())? else {
-            return Ok(());
+        (input, mapped, on_refusal): (&Columns, &Mapped<'_>, OnRefusal),
+        attempts: &mut Attempts,
+        failures: &mut Vec<Failure>,
+    ) -> Result<Option<Attempt>, Refusal> {
+        let mut misfits = Vec::new();
+        let rows = Rows::new(mapped.changes, &mapped.layout, &mapped.table, &mut misfits);
+        if rows.has_former_keys {
+            self.target.warn_of_former_keys().await?;
+        }
+        let has_versions = self.target.is_by_record_key(mapped);
+        let is_of_source = mapped.changes.value.is_of_source();
+        if on_refusal == OnRefusal::Bisect || !misfits.is_empty() {
+            attempts.replaced.compare_within(input);
+        }
+        let replaced = &attempts.replaced;
+        let doubts = is_of_source && (attempts.expects_schema || !replaced.has_looked_ahead);
+        misfits.retain(|misfit| !(is_of_source && has_versions && replaced.has(misfit.input)));
+        if doubts && !misfits.is_empty() {
+            return Ok(Some(Attempt::Misfit));
+        }
+        failures.append(&mut misfits);
+        let stops = self.target.context.policy == ErrorPolicy::Fail;
+        let stop = failures.iter().map(|failure| failure.input).min();
+        // The children of a row that comes back may be written already, and would be lost.
+        let keeps_returning = self.cascades(mapped);
+        let is_chosen = |at: &usize| {
+            let entry = rows.entries[*at];
+            let is_after_stop = stops && stop.is_some_and(|stop| entry.input >= stop);
+            !(is_after_stop || (keeps_returning && entry.is_delete && replaced.has(entry.input)))
         };
-        if let Some(table) = table {
-            return match self.alteration(&layout, &table) {
-                Some(sql) => definition::alter(session, &self.name, &sql).await,
-                None => Ok(()),
-            };
+        let chosen: Vec<usize> = (0..rows.entries.len()).filter(is_chosen).collect();
+        if on_refusal == OnRefusal::Abort {
+            return bisect::write(session, &rows, &chosen).await.map(|()| None);
         }
-        let definitions = definition::definitions::<S>(&layout);
-        if definitions.is_empty() {
-            return Ok(());
-        }
-        definition::create(session, &self.name, &definitions).await?;
-        if offset > Offset(0) {
-            self.notice(format!(
-                "table {} was created at offset {offset}, so it has no earlier records; `millstream connector reset {} --to earliest` writes those that the topic still has",
-                self.name, self.context.connector
-            ));
-        }
-        Ok(())
-    }
-
-    async fn describe(&mut self, session: &mut S) -> Result<Option<Arc<Table>>, OperatorError> {
-        let table = session.describe(&self.name).await?.map(Arc::new);
-        if table.as_ref().is_some_and(|table| !table.has_transactions) {
-            let finding = super::setup::lacks_transactions::<S>(&self.name);
-            let message = format!("{}: {}", finding.message, finding.sql.unwrap_or_default());
-            return Err(OperatorError::new(ErrorKind::Invalid, message));
-        }
-        let now = self.context.runtime.clock.elapsed();
-        self.described = table.clone().map(|table| (table, now));
-        Ok(table)
-    }
-
-    fn layout<'a>(
-        &self,
-        changes: &'a Changes<'_>,
-        table: Option<&Table>,
-    ) -> Result<Result<Layout<'a>, String>, OperatorError> {
-        let intent = Intent {
-            settings: &self.settings,
-            is_compacted: self.context.is_compacted,
-            last_key: if table.is_some() { &self.last_key } else { &[] },
+        let bisection = Bisection {
+            stops,
+            waits: attempts.waits,
+            replaced: has_versions.then_some(replaced),
+            has_former_types: is_of_source,
         };
-        match Layout::new::<S>(changes, table, &intent) {
-            Ok(layout) => Ok(Ok(layout)),
-            Err(Unfit::Records(reason)) => Ok(Err(reason)),
-            Err(Unfit::Table(message)) => Err(OperatorError::new(ErrorKind::Invalid, message)),
+        let refused = bisection.run(session, &rows, chosen).await?;
+        if let Some(reason) = refused.waiting {
+            let clock = &self.target.context.runtime.clock;
+            let waited = clock.elapsed().saturating_sub(attempts.began);
+            let is_for_good = (!stops && !is_of_source && waited >= ORPHAN_WAIT_MAX)
+                || (waited >= CYCLE_WAIT_MAX
+                    && foreign_keys::names_cycle(session, &mapped.table, &reason).await?);
+            return Ok(Some(Attempt::Waits {
+                reason,
+                is_for_good,
+            }));
         }
+        if doubts && refused.rows.iter().any(|row| row.1 == Violation::Type) {
+            return Ok(Some(Attempt::Misfit));
+        }
+        for (input, violation, reason) in refused.rows {
+            let message = bisect::explain::<S>(mapped, violation, &reason);
+            failures.push(Failure { input, message });
+        }
+        Ok(None)
     }
 
-    fn alteration(&self, layout: &Layout<'_>, table: &Table) -> Option<String> {
-        self.settings
-            .alter_table
-            .then(|| definition::alteration::<S>(layout, table))?
+    /// Returns whether deletes among the changes reach into other tables.
+    fn cascades(&self, mapped: &Mapped<'_>) -> bool {
+        !mapped.table.cascades.is_empty()
+            && self.target.is_by_record_key(mapped)
+            && mapped.changes.iter().any(|change| change.entry.is_delete)
     }
 
-    /// Remembers the key, and tells the user what the table does not get.
-    fn note(
-        &mut self,
-        Mapped {
-            changes,
-            table,
-            layout,
-        }: &Mapped<'_>,
-    ) {
-        let key = layout.sources[..layout.key_len]
-            .iter()
-            .filter_map(|source| source.column);
-        self.last_key = key.map(|at| table.columns[at].name.clone()).collect();
-        let name = &self.name;
-        let topic = &self.context.topic;
-        if layout.key_len > 0
-            && let Some(other) = self.pool.other_writer(name, topic)
-            && let Some(warning) = self.settings.collision(&other, topic)
-        {
-            self.notice(warning);
-        }
-        let appends_by_default = layout.key_len == 0 && self.settings.mode == Mode::Auto;
-        if appends_by_default && changes.iter().any(|change| change.entry.is_delete) {
-            self.notice(format!(
-                "the topic has deletes, which are left out because rows are only appended to table {name}; set mode=upsert to apply them"
-            ));
-        }
-        for difference in layout.differences::<S>(table, ColumnType::rounds) {
-            self.notice(format!("table {name} rounds values: {difference}"));
-        }
+    fn wait_error(&self, reason: &str) -> OperatorError {
+        let message = format!(
+            "table {} waits for a change of another table: {reason}; the sink goes on when that table has it. If no topic will bring it, change that table yourself, or drop the foreign key",
+            self.target.name
+        );
+        OperatorError::new(ErrorKind::Unavailable, message)
     }
-
-    fn notice(&self, message: String) {
-        if let Some(report) = &self.report {
-            report.notice(message);
-        }
-    }
-}
-
-async fn write_range<S: Session>(
-    session: &mut S,
-    rows: &Rows<'_>,
-    range: Range<usize>,
-) -> Result<(), Refusal> {
-    for statement in rows.statements(range) {
-        session.write(&statement).await?;
-    }
-    Ok(())
-}
-
-/// Writes the first `end` rows, and halves each range that the database refuses. Returns the inputs
-/// that it refuses by themselves; only the first one if the task `stops` there.
-async fn bisect<S: Session>(
-    session: &mut S,
-    rows: &Rows<'_>,
-    end: usize,
-    stops: bool,
-) -> Result<Vec<(u32, Violation, String)>, OperatorError> {
-    let mut refused = Vec::new();
-    let mut waiting = Vec::from_iter(std::iter::once(0..end));
-    session.run("set a savepoint", "SAVEPOINT part").await?;
-    while let Some(range) = waiting.pop().filter(|_| !stops || refused.is_empty()) {
-        let next = match write_range(session, rows, range.clone()).await {
-            Ok(()) => "RELEASE SAVEPOINT part; SAVEPOINT part",
-            Err(Refusal::Other(error)) => return Err(error),
-            Err(Refusal::Rows(violation, reason)) => {
-                if range.len() == 1 {
-                    refused.push((rows.entries[range.start].input, violation, reason));
-                } else {
-                    let middle = range.start + range.len() / 2;
-                    waiting.extend([middle..range.end, range.start..middle]);
-                }
-                "ROLLBACK TO SAVEPOINT part"
-            }
-        };
-        session.run("use a savepoint", next).await?;
-    }
-    Ok(refused)
-}
-
-fn explain<S: Session>(mapped: &Mapped<'_>, violation: Violation, reason: &str) -> String {
-    let reason = reason[..reason.floor_char_boundary(REASON_BYTES_MAX)].trim_end_matches('.');
-    let remedy = match violation {
-        Violation::Type => {
-            let differences = mapped.layout.differences::<S>(&mapped.table, |column, wanted| !column.holds(wanted));
-            match differences.as_slice() {
-                [] => "; give the column a type that can hold the value".to_owned(),
-                _ => format!("; change the column's type: {}", differences.join("; ")),
-            }
-        }
-        Violation::Unique if mapped.layout.key_len == 0 => {
-            "; set mode=upsert and `key` to replace such rows, or drop the unique index".to_owned()
-        }
-        Violation::Unique => "; delete the other row, or drop the unique index. After a reset of the connector, empty the table and reset it again".to_owned(),
-        Violation::ForeignKey => {
-            "; each topic is written on its own, so related rows arrive in any order: drop the foreign key".to_owned()
-        }
-        Violation::Constraint => "; change or drop the constraint".to_owned(),
-        Violation::Other => String::new(),
-    };
-    format!(
-        "table {} refuses the row: {reason}{remedy}",
-        mapped.table.name
-    )
 }

@@ -274,3 +274,67 @@ async fn a_copy_is_reloaded_after_its_key_got_another_column() {
     rig.host.reset(&sink, ResetTo::Earliest).await.unwrap();
     assert_equal_after_snapshot(&rig, "rekeyed").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_follows_a_column_that_is_widened_and_filled_at_once() {
+    let rig = Rig::new();
+    rig.sql("CREATE TABLE source (id int PRIMARY KEY, word varchar(3)); INSERT INTO source VALUES (1, 'a')");
+    copy((&rig, "source"), (&rig, "widened"), "row").await;
+    until_ids(&[&rig], "widened", "1").await;
+    let widen = either("ALTER word TYPE varchar(9)", "MODIFY word varchar(9)");
+    rig.sql(&format!(
+        "ALTER TABLE source {widen}; INSERT INTO source VALUES (2, 'too long')"
+    ));
+    until_ids(&[&rig], "widened", "1;2").await;
+    assert_eq!(rows(&rig, "widened"), "1|a;2|too long");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_target_with_the_foreign_keys_of_its_source_becomes_equal() {
+    let from = Rig::new();
+    let to = Rig::new();
+    let refers = |parent| format!("p int, FOREIGN KEY (p) REFERENCES {parent} (id)");
+    for rig in [&from, &to] {
+        rig.sql(&format!(
+            "CREATE TABLE c (id int PRIMARY KEY); CREATE TABLE b (id int PRIMARY KEY, {});
+             CREATE TABLE a (id int PRIMARY KEY, {})",
+            refers("c"),
+            refers("b")
+        ));
+    }
+    let family = |n: u32| {
+        format!(
+            "INSERT INTO c VALUES ({n}); INSERT INTO b VALUES ({n}, {n}); INSERT INTO a VALUES ({n}, {n});"
+        )
+    };
+    from.sql(&(0..50).map(family).collect::<String>());
+    let url = from.server.url(&from.database);
+    let kind = format!("{}-cdc", url.split(':').next().unwrap());
+    let source = json!({"type": kind, "settings": {"url": url, "tables": "a,b,c"}});
+    from.host.deploy(key("related"), source).await.unwrap();
+    let sink = to.spec(
+        json!({"topics": ["related.*"]}),
+        json!({"table": "{table}"}),
+    );
+    from.host.deploy(key("related-sink"), sink).await.unwrap();
+    until_ids(
+        &[&to, &from],
+        "a",
+        &from.sql("SELECT id FROM a ORDER BY id"),
+    )
+    .await;
+    let change = |n: u32| {
+        let moved = format!("UPDATE a SET p = {} WHERE p = {n};", n + 25);
+        let deleted = format!("DELETE FROM b WHERE id = {n}; DELETE FROM c WHERE id = {n};");
+        family(n + 50) + &moved + &deleted
+    };
+    from.sql(&(0..100).map(change).collect::<String>());
+    for table in ["a", "b", "c"] {
+        let ids = from.sql(&format!("SELECT id FROM {table} ORDER BY id"));
+        until_ids(&[&to, &from], table, &ids).await;
+    }
+    until("the references are equal", || {
+        rows(&to, "a") == rows(&from, "a")
+    })
+    .await;
+}

@@ -174,22 +174,27 @@ async fn moving_one_partition_keeps_the_offsets_of_the_others() {
 async fn rows_are_committed_only_after_their_dead_letters() {
     let mut rig = Rig::new();
     rig.sql("CREATE TABLE t (n int CHECK (n <> 1))");
+    rig.append(&numbers(3..4)).await;
+    rig.deploy(json!({"on_error": "dead-letter"}), json!({}))
+        .await;
+    rig.settle("t").await;
+    rig.host.pause(&key()).await.unwrap();
+    until_state(&rig.host, State::Paused).await;
     rig.append(&numbers(0..3)).await;
     rig.node
         .topics
         .fail_next(Operation::Append, 10_000, ErrorKind::Unavailable);
-    rig.deploy(json!({"on_error": "dead-letter"}), json!({}))
-        .await;
+    rig.host.resume(&key()).await.unwrap();
     until("the dead letter waits", || {
         rig.status().counts.records_failed == 1
     })
     .await;
     assert!(rig.host.stop().await);
-    assert_eq!(rig.sql(COUNTS), "0|0");
+    assert_eq!(rig.sql(COUNTS), "1|1");
     rig.node.topics.clear_faults();
     rig.host = rig.node.start();
     rig.settle("t").await;
-    assert_eq!(rig.sql(COUNTS), "2|2");
+    assert_eq!(rig.sql(COUNTS), "3|3");
     assert_eq!(rig.dead_letters().len(), 1);
 }
 

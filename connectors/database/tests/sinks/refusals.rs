@@ -1,7 +1,8 @@
 //! Rows that the database refuses, and deadlocks.
 
 use crate::rig::{Rig, assert_has, either};
-use millstream_connect::testing::until;
+use millstream_connect::testing::{until, until_state};
+use millstream_task::State;
 use serde_json::json;
 use std::io::Write;
 use std::process::Stdio;
@@ -46,6 +47,21 @@ async fn only_the_bad_records_become_dead_letters() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_sink_stops_at_a_refused_row_and_resumes_there() {
     let rig = Rig::new();
+    rig.sql("CREATE TABLE t (n int, p int, CONSTRAINT small CHECK (p < 2))");
+    rig.append(&[r#"{"n":0,"p":1}"#, r#"{"n":1,"p":2}"#, r#"{"n":2,"p":1}"#])
+        .await;
+    rig.deploy(json!({}), json!({})).await;
+    assert_has(&rig.failure().await, &["offset 1", "table t", "constraint"]);
+    assert_eq!(rig.sql("SELECT n FROM t"), "0");
+    rig.sql("ALTER TABLE t DROP CONSTRAINT small");
+    rig.resume().await;
+    rig.settle("t").await;
+    assert_eq!(rig.sql("SELECT n FROM t ORDER BY n"), "0;1;2");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn appended_rows_wait_for_their_parent_and_arrive_once() {
+    let rig = Rig::new();
     rig.sql("CREATE TABLE parent (id int PRIMARY KEY); INSERT INTO parent VALUES (1)");
     let deferred = either("DEFERRABLE INITIALLY DEFERRED", "");
     rig.sql(&format!(
@@ -54,13 +70,9 @@ async fn the_sink_stops_at_a_refused_row_and_resumes_there() {
     rig.append(&[r#"{"n":0,"p":1}"#, r#"{"n":1,"p":2}"#, r#"{"n":2,"p":1}"#])
         .await;
     rig.deploy(json!({}), json!({})).await;
-    assert_has(
-        &rig.failure().await,
-        &["offset 1", "table t", "drop the foreign key"],
-    );
-    assert_eq!(rig.sql("SELECT n FROM t"), "0");
+    let waiting = until_state(&rig.host, State::Retrying).await.error;
+    assert_has(&waiting.unwrap().message, &["table t", "foreign key"]);
     rig.sql("INSERT INTO parent VALUES (2)");
-    rig.resume().await;
     rig.settle("t").await;
     assert_eq!(rig.sql("SELECT n FROM t ORDER BY n"), "0;1;2");
 }

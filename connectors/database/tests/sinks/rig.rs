@@ -10,6 +10,7 @@ use millstream_schema::{JsonForm, MemorySchemas, Schema, SchemaType, wire};
 use millstream_task::{DeploymentStatus, Host, State, Topics};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
+use std::ops::Range;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -137,13 +138,30 @@ impl Rig {
 
     /// Appends one batch of keys and values. An empty one is null.
     pub async fn produce<T: AsRef<[u8]>>(&self, topic: &str, records: &[(T, T)]) {
+        self.produce_at(topic, 0, records).await;
+    }
+
+    /// Appends one batch of rows that have only an id.
+    pub async fn put(&self, topic: &str, ids: Range<u32>) {
+        let row = |id: u32| json!({"id": id}).to_string();
+        let records = Vec::from_iter(ids.map(|id| (row(id), row(id))));
+        self.produce(topic, &records).await;
+    }
+
+    pub async fn delete(&self, topic: &str, ids: Range<u32>) {
+        let tombstone = |id: u32| (json!({"id": id}).to_string(), String::new());
+        self.produce(topic, &Vec::from_iter(ids.map(tombstone)))
+            .await;
+    }
+
+    pub async fn produce_at<T: AsRef<[u8]>>(&self, topic: &str, time_ms: i64, records: &[(T, T)]) {
         let topics = &self.node.topics;
         let _ = topics.create(topic, 1, &[].into()).await;
         let mut columns = Columns::default();
         for (key, value) in records {
             let [key, value] =
                 [key, value].map(|part| Some(part.as_ref()).filter(|part| !part.is_empty()));
-            columns.push(0, key, value, []);
+            columns.push(time_ms, key, value, []);
         }
         let partition = topics.topic(topic).unwrap().topic_partitions().next();
         topics.append(partition.unwrap(), &columns).await.unwrap();

@@ -156,20 +156,6 @@ async fn the_key_can_be_in_the_value() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_table_that_is_dropped_is_created_again_with_a_notice() {
-    let rig = Rig::new();
-    rig.append(&[r#"{"n":1}"#]).await;
-    rig.deploy(json!({}), json!({})).await;
-    rig.settle("t").await;
-    assert_eq!(rig.notices(), "");
-    rig.sql("DROP TABLE t");
-    rig.append(&[r#"{"n":2}"#]).await;
-    rig.settle("t").await;
-    assert_eq!(rig.sql("SELECT * FROM t"), "2");
-    assert_has(&rig.notices(), &["created at offset 1", "reset c"]);
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_hundred_tables_share_four_connections() {
     let rig = Rig::new();
     let topics: Vec<String> = (0..100).map(|at| format!("shop.public.t{at}")).collect();

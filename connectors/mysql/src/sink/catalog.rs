@@ -7,8 +7,8 @@ use millstream_connect::OperatorError;
 use millstream_connector_database::changes::ColumnType;
 use millstream_connector_database::sink::{Column, Session, Table, TableName};
 
-/// Gives one line for the table, and one for each column, column of a unique index, and foreign
-/// key. MariaDB shows a missing default as the text NULL.
+/// Gives one line for the table, and one for each column, column of a unique index, foreign
+/// key, and key of another table that acts on deletes. MariaDB shows a missing default as the text NULL.
 const DESCRIBE: &str = "
     SELECT 'table', table_comment, e.transactions
     FROM information_schema.tables t LEFT JOIN information_schema.engines e ON e.engine = t.engine
@@ -18,7 +18,10 @@ const DESCRIBE: &str = "
     SELECT 'unique', index_name, column_name
     FROM information_schema.statistics WHERE $TABLE AND non_unique = 0
     ORDER BY index_name, seq_in_index;
-    SELECT DISTINCT 'foreign', constraint_name
+    SELECT 'cascade', delete_rule, constraint_schema, table_name
+    FROM information_schema.referential_constraints
+    WHERE $PARENT AND delete_rule NOT IN ('RESTRICT', 'NO ACTION');
+    SELECT DISTINCT 'foreign', constraint_name, referenced_table_schema, referenced_table_name
     FROM information_schema.key_column_usage WHERE $TABLE AND referenced_table_name IS NOT NULL";
 
 /// MariaDB's `json` is `longtext` with a check.
@@ -37,7 +40,13 @@ pub(super) async fn describe(
         "schema = {schema} AND table_name = {}",
         MysqlSession::literal(&name.name)
     );
-    let mut sql = DESCRIBE.replace("$TABLE", &format!("table_{condition}"));
+    let parent = format!(
+        "constraint_schema = {schema} AND referenced_table_name = {}",
+        MysqlSession::literal(&name.name)
+    );
+    let mut sql = DESCRIBE
+        .replace("$TABLE", &format!("table_{condition}"))
+        .replace("$PARENT", &parent);
     if session.flavor() == Flavor::MariaDb {
         sql = format!("{sql}{CHECKS}constraint_{condition}");
     }
@@ -70,7 +79,10 @@ pub(super) async fn describe(
                     index == "PRIMARY",
                 );
             }
-            ["foreign", name] => table.foreign_keys.push(name.to_owned()),
+            ["foreign", name, schema, parent] => table.add_foreign_key(name, (schema, parent)),
+            ["cascade", action, schema, child] => {
+                table.add_cascade((schema, child), action == "CASCADE");
+            }
             ["check", clause] => {
                 let is_json =
                     |column: &&mut Column| clause == format!("json_valid({})", quote(&column.name));

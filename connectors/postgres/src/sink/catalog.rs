@@ -6,8 +6,8 @@ use crate::connection::literal;
 use millstream_connect::OperatorError;
 use millstream_connector_database::sink::{Column, Session, Table, TableName};
 
-/// Gives one line for the table, and one for each column, column of a unique index, and foreign
-/// key. A domain counts as its base type.
+/// Gives one line for the table, and one for each column, column of a unique index, foreign
+/// key, and key of another table that acts on deletes. A domain counts as its base type.
 const DESCRIBE: &str = "
     SELECT 'table', obj_description(oid, 'pg_class'),
            relkind IN ('r', 'p') AND NOT relhasrules AND NOT relrowsecurity
@@ -24,7 +24,12 @@ const DESCRIBE: &str = "
     FROM pg_index CROSS JOIN generate_series(0, indnkeyatts - 1) place
          LEFT JOIN pg_attribute ON attrelid = indrelid AND attnum = indkey[place]
     WHERE indrelid = $TABLE AND indisunique ORDER BY indexrelid, place;
-    SELECT 'foreign', conname FROM pg_constraint WHERE conrelid = $TABLE AND contype = 'f'";
+    SELECT 'foreign', conname, nspname, relname
+    FROM pg_constraint JOIN pg_class r ON r.oid = confrelid JOIN pg_namespace s ON s.oid = r.relnamespace
+    WHERE conrelid = $TABLE AND contype = 'f';
+    SELECT 'cascade', confdeltype, nspname, relname
+    FROM pg_constraint JOIN pg_class r ON r.oid = conrelid JOIN pg_namespace s ON s.oid = r.relnamespace
+    WHERE confrelid = $TABLE AND confdeltype IN ('c', 'n', 'd') AND conparentid = 0";
 
 pub(super) async fn describe(
     session: &mut PostgresSession,
@@ -79,7 +84,10 @@ pub(super) async fn describe(
                     is_primary == "t",
                 );
             }
-            ["foreign", name] => table.foreign_keys.push(name.to_owned()),
+            ["foreign", name, schema, parent] => table.add_foreign_key(name, (schema, parent)),
+            ["cascade", action, schema, child] => {
+                table.add_cascade((schema, child), action == "c");
+            }
             _ => {}
         }
     }

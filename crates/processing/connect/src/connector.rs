@@ -1,9 +1,11 @@
 //! Traits and descriptions of connector types.
 
-use crate::{Error, Finding, History, Outgoing, SchemaRegistry, SetupContext, SharedState, Table};
+use crate::{
+    Error, Finding, History, Outgoing, SchemaRegistry, SetupContext, SharedState, SinkTopic, Table,
+};
 use async_trait::async_trait;
 use millstream_runtime::Runtime;
-use millstream_task::{ErrorPolicy, Operator, SourceHandle, SourceReader};
+use millstream_task::{ErrorPolicy, Operator, SourceHandle, SourceReader, Topics};
 use millstream_types::{ErrorKind, TopicId};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -119,6 +121,8 @@ pub struct SinkContext {
     pub policy: ErrorPolicy,
     /// Set if the topic's `cleanup.policy` includes `compact`.
     pub is_compacted: bool,
+    /// Port to the log, for a sink that looks ahead in its partition.
+    pub topics: Arc<dyn Topics>,
     /// State of all tasks of the connector.
     pub shared: SharedState,
     /// The HTTP sender and the stored connections.
@@ -180,6 +184,18 @@ pub trait Connector: Send + Sync + 'static {
     ) -> Result<(), Error> {
         let _ = (settings, context);
         Ok(())
+    }
+
+    /// Deletes the rows of these tables of a stopped sink, or of all its tables if the list is
+    /// empty, together with their offsets. Returns those of `topics` that fill them again.
+    async fn empty(
+        &self,
+        settings: &Self::Settings,
+        context: &SetupContext,
+        (topics, tables): (&[SinkTopic], &[String]),
+    ) -> Result<Vec<String>, Error> {
+        let _ = (settings, context, topics, tables);
+        Err(Error::no_snapshots(self.about().name))
     }
 }
 

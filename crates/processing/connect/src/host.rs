@@ -93,6 +93,14 @@ impl Kind for ConnectorHost {
         Ok(self.clean_up(&deployment.key, &deployment.spec).await?)
     }
 
+    async fn empty_target(
+        &self,
+        deployment: &Deployment,
+        tables: &[String],
+    ) -> Result<Vec<String>, millstream_task::Error> {
+        self.empty_tables(deployment, tables).await
+    }
+
     fn claim(&self, deployment: &Deployment) -> Option<String> {
         let spec: Spec = serde_json::from_value(deployment.spec.clone()).ok()?;
         self.types
@@ -319,6 +327,7 @@ impl ConnectorHost {
                 let cleanup_policy = topic.configs.get("cleanup.policy");
                 let context = SinkContext {
                     is_compacted: cleanup_policy.is_some_and(|words| words.contains("compact")),
+                    topics: topics.clone(),
                     shared: shared.clone(),
                     outgoing: outgoing.clone(),
                     runtime: runtime.clone(),

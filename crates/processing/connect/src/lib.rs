@@ -34,7 +34,7 @@ pub use json_field::field_text;
 pub use outgoing::{Connections, Outgoing};
 pub use problem::Problem;
 pub use schemas::{Registration, SchemaRegistry, Subject};
-pub use setup::{Finding, SetupContext, Severity, Table, TableColumn};
+pub use setup::{Finding, SetupContext, Severity, SinkTopic, Table, TableColumn};
 pub use shared_state::SharedState;
 pub use spec::Spec;
 pub use types::{ConnectorTypes, Resources};

@@ -13,6 +13,17 @@ pub struct SetupContext {
     pub topics: Vec<String>,
 }
 
+/// A topic of a sink, with what a new reader would miss.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SinkTopic {
+    /// Name of the topic.
+    pub name: String,
+    /// Set if retention or a client has deleted the start of a partition.
+    pub is_truncated: bool,
+    /// Set if compaction may have removed records.
+    pub is_cleaned: bool,
+}
+
 /// Effect of a [`Finding`] on the connector.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]

@@ -175,7 +175,7 @@ impl KindDocs {
 
     fn run_action(&self) -> RouteDoc {
         RouteDoc::new(format!(
-            "Pause, resume, restart, roll back, reset or take over a {}. `take-over` makes the caller, an administrator, its author. A rollback can name a `generation`; a reset needs a position in `to`, and moves only one partition with `partition` (such as `orders:2`), where `skip` passes the next record. `restart-failed` restarts only the failed tasks and lists them in `restarted`. `snapshot` makes a database source copy its `tables` again, or all of them.",
+            "Pause, resume, restart, roll back, reset or take over a {}. `take-over` makes the caller, an administrator, its author. A rollback can name a `generation`; a reset needs a position in `to`, and moves only one partition with `partition` (such as `orders:2`), where `skip` passes the next record. `restart-failed` restarts only the failed tasks and lists them in `restarted`. `snapshot` makes a database source copy its `tables` again, or all of them; a database sink empties them and writes their topics again.",
             self.kind
         ))
         .untyped_request("application/json", json!({"to": "earliest"}))
@@ -299,10 +299,8 @@ async fn snapshot(node: &Node, key: &DeploymentKey, body: &[u8]) -> ApiResult<()
     let spec = spec.unwrap_or_default();
     let kind = spec["type"].as_str().unwrap_or_default();
     if node.connector_types.direction(kind) == Some(Direction::Sink) {
-        let name = &key.name;
-        return Err(crate::response::invalid(format!(
-            "connector {name:?} is a sink, and only sources take snapshots: `millstream connector reset {name} --to earliest` writes its topics again"
-        )));
+        node.host.refill(key, &request.tables).await?;
+        return Ok(());
     }
     let edit = |position| {
         Ok(node

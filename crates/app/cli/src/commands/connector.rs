@@ -62,7 +62,8 @@ enum Verb {
         #[command(flatten)]
         wait: Wait,
     },
-    /// Copy tables of a database source again, while its changes keep arriving.
+    /// Copy tables of a database source again, while its changes keep arriving. A database sink
+    /// deletes all rows of its tables, and writes them again from their topics.
     Snapshot {
         /// The connector's name.
         name: String,

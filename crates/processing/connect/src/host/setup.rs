@@ -1,11 +1,12 @@
 //! Calls of a connector to its external system outside of its tasks: probe, discover and cleanup.
 
 use super::ConnectorHost;
-use crate::{Error, Finding, SetupContext, Spec, Table};
+use crate::{Error, Finding, SetupContext, SinkTopic, Spec, Table};
 use millstream_secret::Secrets;
-use millstream_task::DeploymentKey;
+use millstream_task::{Deployment, DeploymentKey};
 use millstream_task::{is_pattern, matches_pattern};
-use millstream_types::ErrorKind;
+use millstream_types::internal_topics::is_hidden;
+use millstream_types::{ErrorKind, Offset};
 use serde_json::Value;
 use std::time::Duration;
 
@@ -71,6 +72,41 @@ impl ConnectorHost {
                 result.map_err(|_| unresolved)
             }
         }
+    }
+
+    /// Has no time limit of its own, because the time depends on the size of the tables.
+    pub(super) async fn empty_tables(
+        &self,
+        deployment: &Deployment,
+        tables: &[String],
+    ) -> Result<Vec<String>, millstream_task::Error> {
+        let name = &deployment.key.name;
+        let spec = self.types.check(&deployment.spec)?;
+        let (settings, secrets) = self.resolve(name, &spec).await?;
+        let context = self.setup_context(name, &spec);
+        let dead_letters = spec.dead_letters(name);
+        let mut topics = Vec::new();
+        for topic in self.topics.topics() {
+            let is_read = !is_hidden(&topic.name) && dead_letters.as_ref() != Some(&topic.name);
+            if !is_read || !context.topics.contains(&topic.name) {
+                continue;
+            }
+            let mut is_truncated = false;
+            let mut is_cleaned = false;
+            for partition in topic.topic_partitions() {
+                is_truncated |= self.topics.bounds(partition).await?.log_start > Offset::ZERO;
+                let compaction = self.topics.compaction(partition).await?;
+                is_cleaned |= compaction.is_some_and(|state| state.cleaned_to > Offset::ZERO);
+            }
+            topics.push(SinkTopic {
+                name: topic.name,
+                is_truncated,
+                is_cleaned,
+            });
+        }
+        let known = self.types.get(&spec.kind)?;
+        let emptied = known.empty(&settings, &context, (&topics, tables)).await;
+        Ok(emptied.map_err(|error| error.mask_secrets(&secrets))?)
     }
 
     fn setup_context(&self, name: &str, spec: &Spec) -> SetupContext {

@@ -3,7 +3,7 @@
 use crate::problem;
 use crate::{
     About, Connector, ConnectorType, Direction, Error, Finding, LocalPath, Problem, SetupContext,
-    Sink, SinkContext, Source, SourceContext, Table,
+    Sink, SinkContext, SinkTopic, Source, SourceContext, Table,
 };
 use async_trait::async_trait;
 use millstream_task::{Operator, SourceReader};
@@ -40,6 +40,12 @@ pub(crate) trait ErasedType: Send + Sync {
     async fn discover(&self, settings: &Value, context: &SetupContext)
     -> Result<Vec<Table>, Error>;
     async fn cleanup(&self, settings: &Value, context: &SetupContext) -> Result<(), Error>;
+    async fn empty(
+        &self,
+        settings: &Value,
+        context: &SetupContext,
+        chosen: (&[SinkTopic], &[String]),
+    ) -> Result<Vec<String>, Error>;
     fn snapshot(
         &self,
         settings: &Value,
@@ -166,6 +172,16 @@ impl<C: Connector> ErasedType for Registered<C> {
 
     async fn cleanup(&self, settings: &Value, context: &SetupContext) -> Result<(), Error> {
         self.connector.cleanup(&parse(settings)?, context).await
+    }
+
+    async fn empty(
+        &self,
+        settings: &Value,
+        context: &SetupContext,
+        chosen: (&[SinkTopic], &[String]),
+    ) -> Result<Vec<String>, Error> {
+        let settings = parse(settings)?;
+        self.connector.empty(&settings, context, chosen).await
     }
 
     fn snapshot(

@@ -1,0 +1,315 @@
+//! The table of one task: its definition, and warnings about the rows that it lacks.
+
+use super::mapping::{Intent, Layout, Unfit};
+use super::pool::Pool;
+use super::setup::has_rows;
+use super::{Mode, Session, Settings, Table, TableName, definition};
+use crate::changes::{Changes, ColumnType};
+use millstream_connect::{OperatorError, Report, SinkContext};
+use millstream_types::{ErrorKind, Offset};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Time after which a task reads its table's definition again, to notice changes by others.
+const DESCRIPTION_AGE_MAX: Duration = Duration::from_secs(5);
+
+/// The table of a task.
+pub(super) struct Target<S: Session> {
+    pub name: TableName,
+    pub settings: Arc<Settings>,
+    pub pool: Arc<Pool<S>>,
+    pub context: SinkContext,
+    pub report: Option<Report>,
+    /// The table's definition, and the time when it was read.
+    pub described: Option<(Arc<Table>, Duration)>,
+    last_key: Vec<String>,
+    /// Set once the table has been compared with a registered schema or a record.
+    pub was_declared: bool,
+    /// Set once it is stored that a table has got records of the topic.
+    is_written: bool,
+}
+
+/// Changes with the table and the columns that they go to.
+pub(super) struct Mapped<'a> {
+    pub changes: &'a Changes<'a>,
+    pub table: Arc<Table>,
+    pub layout: Layout<'a>,
+}
+
+impl<S: Session> Target<S> {
+    pub fn new(settings: &Arc<Settings>, pool: Arc<Pool<S>>, context: SinkContext) -> Self {
+        Self {
+            name: settings.table_name(&context.topic),
+            settings: settings.clone(),
+            pool,
+            context,
+            report: None,
+            described: None,
+            last_key: Vec::new(),
+            was_declared: false,
+            is_written: false,
+        }
+    }
+
+    /// Returns whether records with equal keys are versions of one row.
+    pub fn is_by_record_key(&self, mapped: &Mapped<'_>) -> bool {
+        mapped.layout.key_len > 0
+            && self.settings.key().is_empty()
+            && (self.context.is_compacted || mapped.changes.has_envelopes)
+    }
+
+    /// Returns whether the table is gone, although it has got records.
+    pub async fn is_dropped(&self, session: &mut S) -> Result<bool, OperatorError> {
+        if !self.is_written && !self.remembers("written").await? {
+            return Ok(false);
+        }
+        let sql = format!("SELECT 1 FROM {} WHERE false", self.name.quoted::<S>());
+        match session.run("look for a table", &sql).await {
+            Err(error) if error.kind == ErrorKind::NotFound => Ok(true),
+            Err(error) if error.kind.is_retriable() => Err(error),
+            // A user who only appends may not read the table.
+            _ => Ok(false),
+        }
+    }
+
+    pub async fn warn_of_lost_rows(&self) -> Result<(), OperatorError> {
+        self.warn(format!(
+            "table {} lacks the earlier rows of topic {}, because the table that had them was dropped or the setting `table` has changed; {}",
+            self.name,
+            self.context.topic,
+            self.remedy()
+        ))
+        .await
+    }
+
+    /// Warns that deletes with a former key are left out, unless the table has never had such rows.
+    pub async fn warn_of_former_keys(&self) -> Result<(), OperatorError> {
+        if self.remembers(&self.empty_start()).await? {
+            return Ok(());
+        }
+        self.warn(format!(
+            "records with a former key of the source table are left out, deletes too, so table {} can have rows that the source has deleted; {}",
+            self.name,
+            self.remedy()
+        ))
+        .await
+    }
+
+    /// Returns whether a fact about the topic is stored. A topic that is created again has none.
+    pub async fn remembers(&self, fact: &str) -> Result<bool, OperatorError> {
+        match &self.report {
+            Some(report) => report.remembers(&self.fact(fact)).await,
+            None => Ok(false),
+        }
+    }
+
+    pub async fn remember(&self, fact: &str) -> Result<(), OperatorError> {
+        match &self.report {
+            Some(report) => report.remember(&self.fact(fact)).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Maps changes to the table, which is created or altered for them if necessary. The inner
+    /// error is the reason why all of these records fail.
+    pub async fn map<'a>(
+        &mut self,
+        session: &mut S,
+        changes: &'a Changes<'a>,
+        offset: Offset,
+    ) -> Result<Result<Mapped<'a>, String>, OperatorError> {
+        let now = self.context.runtime.clock.elapsed();
+        let fresh = self
+            .described
+            .as_ref()
+            .filter(|(_, at)| now.saturating_sub(*at) < DESCRIPTION_AGE_MAX);
+        let mut table = match fresh {
+            Some((table, _)) => Some(table.clone()),
+            None => self.describe(session).await?,
+        };
+        let mut layout = self.layout(changes, table.as_deref())?;
+        if layout.as_ref().is_ok_and(|layout| {
+            table
+                .as_ref()
+                .is_none_or(|table| self.alteration(layout, table).is_some())
+        }) {
+            self.define(session, changes, offset).await?;
+            table = self.describe(session).await?;
+            layout = self.layout(changes, table.as_deref())?;
+        }
+        self.was_declared = true;
+        let (table, layout) = match (table, layout) {
+            (Some(table), Ok(layout)) => (table, layout),
+            (None, Ok(_)) => {
+                let reason = format!("it has no field to create table {} with", self.name);
+                return Ok(Err(reason));
+            }
+            (_, Err(reason)) => return Ok(Err(reason)),
+        };
+        let mapped = Mapped {
+            changes,
+            table,
+            layout,
+        };
+        self.note(&mapped).await?;
+        if !self.is_written && (offset > Offset(0) || changes.iter().next().is_some()) {
+            // The first of the topic's tasks to get here does so before any of them writes.
+            let quoted = self.name.quoted::<S>();
+            if !self.remembers("written").await? && !has_rows(session, &quoted).await {
+                self.remember(&self.empty_start()).await?;
+            }
+            self.remember("written").await?;
+            self.is_written = true;
+        }
+        Ok(Ok(mapped))
+    }
+
+    async fn define(
+        &mut self,
+        session: &mut S,
+        changes: &Changes<'_>,
+        offset: Offset,
+    ) -> Result<(), OperatorError> {
+        let pool = self.pool.clone();
+        let _guard = pool.definitions.lock().await;
+        let table = self.describe(session).await?;
+        let Ok(layout) = self.layout(changes, table.as_deref())? else {
+            return Ok(());
+        };
+        if let Some(table) = table {
+            return match self.alteration(&layout, &table) {
+                Some(sql) => definition::alter(session, &self.name, &sql).await,
+                None => Ok(()),
+            };
+        }
+        let definitions = definition::definitions::<S>(&layout);
+        if definitions.is_empty() {
+            return Ok(());
+        }
+        // The warning comes first, so that a crash cannot leave a new table without it.
+        let has_lost_rows = self.remembers("written").await?;
+        if has_lost_rows {
+            self.warn_of_lost_rows().await?;
+        }
+        definition::create(session, &self.name, &definitions).await?;
+        if offset > Offset(0) && !has_lost_rows {
+            self.notice(format!(
+                "table {} was created at offset {offset}, so it has no earlier records; `millstream connector reset {} --to earliest` writes those that the topic still has",
+                self.name, self.context.connector
+            ));
+        }
+        Ok(())
+    }
+
+    async fn describe(&mut self, session: &mut S) -> Result<Option<Arc<Table>>, OperatorError> {
+        let table = session.describe(&self.name).await?.map(Arc::new);
+        if table.as_ref().is_some_and(|table| !table.has_transactions) {
+            let finding = super::setup::lacks_transactions::<S>(&self.name);
+            let message = format!("{}: {}", finding.message, finding.sql.unwrap_or_default());
+            return Err(OperatorError::new(ErrorKind::Invalid, message));
+        }
+        let now = self.context.runtime.clock.elapsed();
+        self.described = table.clone().map(|table| (table, now));
+        Ok(table)
+    }
+
+    fn layout<'a>(
+        &self,
+        changes: &'a Changes<'_>,
+        table: Option<&Table>,
+    ) -> Result<Result<Layout<'a>, String>, OperatorError> {
+        let intent = Intent {
+            settings: &self.settings,
+            is_compacted: self.context.is_compacted,
+            last_key: if table.is_some() { &self.last_key } else { &[] },
+        };
+        match Layout::new::<S>(changes, table, &intent) {
+            Ok(layout) => Ok(Ok(layout)),
+            Err(Unfit::Records(reason)) => Ok(Err(reason)),
+            Err(Unfit::Table(message)) => Err(OperatorError::new(ErrorKind::Invalid, message)),
+        }
+    }
+
+    fn alteration(&self, layout: &Layout<'_>, table: &Table) -> Option<String> {
+        self.settings
+            .alter_table
+            .then(|| definition::alteration::<S>(layout, table))?
+    }
+
+    /// Remembers the key, and tells the user what the table does not get.
+    async fn note(
+        &mut self,
+        Mapped {
+            changes,
+            table,
+            layout,
+        }: &Mapped<'_>,
+    ) -> Result<(), OperatorError> {
+        let key = layout.sources[..layout.key_len]
+            .iter()
+            .filter_map(|source| source.column);
+        self.last_key = key.map(|at| table.columns[at].name.clone()).collect();
+        let name = &self.name;
+        let topic = &self.context.topic;
+        if layout.key_len > 0
+            && let Some(other) = self.pool.other_writer(name, topic)
+            && let Some(warning) = self.settings.collision(&other, topic)
+        {
+            self.notice(warning);
+        }
+        let appends_by_default = layout.key_len == 0 && self.settings.mode == Mode::Auto;
+        if appends_by_default && changes.iter().any(|change| change.entry.is_delete) {
+            self.warn(format!(
+                "the topic has deletes, which are left out because rows are only appended to table {name}; set mode=upsert to apply them"
+            ))
+            .await?;
+        }
+        for difference in layout.differences::<S>(table, ColumnType::rounds) {
+            self.notice(format!("table {name} rounds values: {difference}"));
+        }
+        if table.is_own && changes.value.is_of_source() {
+            let is_outdated =
+                |column: &ColumnType, wanted: &ColumnType| column.is_text() && wanted.parses_text();
+            for difference in layout.differences::<S>(table, is_outdated) {
+                self.notice(format!(
+                    "table {name} compares values as text: {difference}"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the fact that the table was empty when the sink began to write it with this key.
+    fn empty_start(&self) -> String {
+        format!(
+            "{} was empty with key {}",
+            self.name,
+            self.last_key.join(",")
+        )
+    }
+
+    fn fact(&self, fact: &str) -> String {
+        format!("{} {fact}", self.context.topic_id)
+    }
+
+    fn remedy(&self) -> String {
+        let connector = &self.context.connector;
+        format!(
+            "`millstream connector snapshot {connector} {}` empties it and writes it again, and `millstream connector accept {connector}` ends this warning",
+            self.name
+        )
+    }
+
+    pub async fn warn(&self, message: String) -> Result<(), OperatorError> {
+        match &self.report {
+            Some(report) => report.warn(message).await,
+            None => Ok(()),
+        }
+    }
+
+    fn notice(&self, message: String) {
+        if let Some(report) = &self.report {
+            report.notice(message);
+        }
+    }
+}

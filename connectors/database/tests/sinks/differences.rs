@@ -1,0 +1,229 @@
+//! A target that differs from its topic becomes equal again, or the status says so.
+
+use crate::rig::{Rig, assert_has, either};
+use millstream_connect::testing::{key, until, until_state};
+use millstream_runtime::Runtime;
+use millstream_task::State;
+use millstream_types::Offset;
+use serde_json::json;
+use std::time::Duration;
+
+const COUNT: &str = "SELECT count(*) FROM t";
+
+/// Returns the schema that a source registers for these columns and their native types.
+fn source_schema(columns: &[(&str, &str)]) -> String {
+    let property = |(name, native): &(&str, &str)| {
+        let (json_type, kind) = match *native {
+            "integer" => ("integer", "int32"),
+            _ => ("string", "text"),
+        };
+        let column =
+            json!({"type": [json_type], "millstream.type": kind, "millstream.native": native});
+        format!("{name:?}:{column}")
+    };
+    let properties: Vec<String> = columns.iter().map(property).collect();
+    format!(
+        r#"{{"millstream.database":"other","type":"object","properties":{{{}}}}}"#,
+        properties.join(",")
+    )
+}
+
+/// Starts a sink, and waits until it has written 20 rows.
+async fn twenty_rows() -> Rig {
+    let rig = Rig::new();
+    rig.compacted("t").await;
+    rig.node.topics.compact("t", 0, 0..0);
+    rig.put("t", 0..10).await;
+    rig.put("t", 10..20).await;
+    rig.deploy(json!({}), json!({})).await;
+    rig.settle("t").await;
+    rig
+}
+
+async fn restart(rig: &mut Rig) {
+    assert!(rig.host.stop().await);
+    rig.host = rig.node.start();
+    until("the sink has started", || {
+        let status = rig.host.deployment_status(&key());
+        status.is_some_and(|status| status.caught_up)
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_idle_table_follows_a_restore_of_the_target() {
+    let rig = Rig::new();
+    for topic in ["t", "u"] {
+        rig.compacted(topic).await;
+        rig.put(topic, 0..2).await;
+        rig.put(topic, 2..4).await;
+    }
+    rig.deploy(json!({"topics": ["t", "u"]}), json!({})).await;
+    rig.settle("t").await;
+    rig.settle("u").await;
+    rig.sql("DELETE FROM t WHERE id > 1; DELETE FROM u WHERE id > 1; UPDATE millstream_offsets SET next_offset = 2");
+    rig.put("t", 4..5).await;
+    until("both tables are complete", || {
+        rig.sql("SELECT count(*) FROM t; SELECT count(*) FROM u") == "5;4"
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_target_from_before_the_first_offset_stops_the_sink() {
+    let mut rig = twenty_rows().await;
+    assert!(rig.host.stop().await);
+    rig.sql("DELETE FROM t; DROP TABLE millstream_offsets");
+    rig.host = rig.node.start();
+    until("the sink waits", || {
+        let status = rig.host.deployment_status(&key());
+        let error = status.and_then(|status| status.error);
+        error.is_some_and(|error| error.message.contains("connector snapshot c"))
+    })
+    .await;
+    assert_eq!(rig.columns("millstream_offsets"), "");
+    rig.host.refill(&key(), &[]).await.unwrap();
+    until("the table is complete", || rig.sql(COUNT) == "20").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn missed_tombstones_stop_the_sink_until_a_snapshot() {
+    let mut rig = twenty_rows().await;
+    rig.host.pause(&key()).await.unwrap();
+    until_state(&rig.host, State::Paused).await;
+    rig.delete("t", 0..10).await;
+    rig.put("t", 20..21).await;
+    let topics = &rig.node.topics;
+    topics.set_tombstone_retention(Duration::ZERO);
+    topics.compact("t", 0, 0..10);
+    topics.compact("t", 0, 20..30);
+    assert!(rig.host.stop().await);
+    rig.host = rig.node.start();
+    rig.host.resume(&key()).await.unwrap();
+    until("the sink has a status", || {
+        rig.host.deployment_status(&key()).is_some()
+    })
+    .await;
+    assert_has(
+        &rig.failure().await,
+        &["deleted rows can have been missed", "connector snapshot c"],
+    );
+    let unknown = rig.host.refill(&key(), &["u".to_owned()]).await;
+    assert_has(&unknown.unwrap_err().message, &["no table \"u\""]);
+    rig.host.refill(&key(), &["t".to_owned()]).await.unwrap();
+    rig.settle("t").await;
+    assert_eq!(rig.sql("SELECT count(*), min(id) FROM t"), "11|10");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_from_before_removed_tombstones_stops_the_sink() {
+    let rig = twenty_rows().await;
+    rig.delete("t", 0..10).await;
+    rig.put("t", 20..21).await;
+    rig.settle("t").await;
+    rig.node.topics.compact("t", 0, 20..30);
+    rig.sql("INSERT INTO t (id) VALUES (0); UPDATE millstream_offsets SET next_offset = 20");
+    assert_has(&rig.failure().await, &["deleted rows can have been missed"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_snapshot_keeps_rows_that_retention_has_deleted() {
+    let rig = twenty_rows().await;
+    rig.node.topics.delete_before("t", 0, Offset(10));
+    let refusal = rig.host.refill(&key(), &[]).await.unwrap_err();
+    assert_has(&refusal.message, &["topic t no longer has all records"]);
+    assert_eq!(rig.sql(COUNT), "20");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_warning_of_a_dropped_table_lasts_until_it_is_filled() {
+    let mut rig = twenty_rows().await;
+    assert_eq!(rig.notices(), "");
+    rig.sql("DROP TABLE t");
+    rig.put("t", 3..4).await;
+    rig.settle("t").await;
+    assert_eq!(rig.sql(COUNT), "1");
+    restart(&mut rig).await;
+    assert_has(&rig.notices(), &["lacks the earlier rows", "snapshot c t"]);
+    rig.host.refill(&key(), &[]).await.unwrap();
+    until("the table is complete", || rig.sql(COUNT) == "20").await;
+    assert_eq!(rig.notices(), "");
+
+    rig.sql("DROP TABLE t");
+    until("the idle sink warns", || !rig.notices().is_empty()).await;
+    rig.sql("CREATE TABLE t (id int PRIMARY KEY)");
+    rig.host.accept_warnings(&key()).await.unwrap();
+    restart(&mut rig).await;
+    assert_eq!(rig.notices(), "");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_record_waits_for_its_schema() {
+    let rig = Rig::new();
+    rig.compacted("t").await;
+    let register = |columns: &[(&str, &str)]| rig.register("t-value", &source_schema(columns));
+    register(&[("id", "integer"), ("word", "varchar(3)")]);
+    rig.put("t", 0..1).await;
+    rig.deploy(json!({}), json!({})).await;
+    rig.settle("t").await;
+    let wide = [("id", "integer"), ("word", "varchar(9)"), ("n", "integer")];
+    let values = [r#"{"id":1,"word":"too long"}"#, r#"{"id":2,"n":7}"#];
+    for (at, value) in values.into_iter().enumerate() {
+        let now = Runtime::real().clock.now().0;
+        let key = format!(r#"{{"id":{}}}"#, at + 1);
+        let reads = rig.node.topics.reads();
+        rig.produce_at("t", now, &[(key.as_str(), value)]).await;
+        // After each attempt the sink looks for later records.
+        until("the sink tries again", || {
+            rig.node.topics.reads() > reads + 4
+        })
+        .await;
+        register(&wide[..at + 2]);
+        rig.settle("t").await;
+    }
+    assert_eq!(
+        rig.sql("SELECT * FROM t WHERE id > 0 ORDER BY id"),
+        "1|too long|NULL;2|NULL|7"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replaced_record_of_a_former_type_is_left_out() {
+    let rig = Rig::new();
+    rig.compacted("t").await;
+    let schema = source_schema(&[("id", "integer"), ("n", "integer")]);
+    rig.register("t-value", &schema);
+    rig.produce("t", &[(r#"{"id":1}"#, r#"{"id":1,"n":"seven"}"#)])
+        .await;
+    // The sink's first read ends before the next version.
+    let padding = format!(r#"{{"id":2,"n":2{}}}"#, " ".repeat(1 << 20));
+    rig.produce("t", &[(r#"{"id":2}"#, padding.as_str())]).await;
+    rig.produce("t", &[(r#"{"id":1}"#, r#"{"id":1,"n":7}"#)])
+        .await;
+    rig.deploy(json!({}), json!({})).await;
+    rig.settle("t").await;
+    assert_eq!(rig.sql("SELECT * FROM t ORDER BY id"), "1|7;2|2");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sink_that_has_caught_up_has_its_table_and_counts_its_records() {
+    let mut rig = Rig::new();
+    assert!(rig.host.stop().await);
+    // No later tick can create the table during the test.
+    rig.node.config.commit_interval = Duration::from_secs(600);
+    rig.host = rig.node.start();
+    rig.compacted("t").await;
+    let schema = source_schema(&[("id", "integer")]);
+    rig.register("t-key", &schema);
+    rig.register("t-value", &schema);
+    rig.deploy(json!({"on_error": "skip"}), json!({})).await;
+    until("the sink has caught up", || rig.status().caught_up).await;
+    assert_eq!(rig.columns("t"), either("id integer", "id int"));
+    rig.put("t", 0..3).await;
+    rig.produce("t", &[(r#"{"id":3}"#, "no row")]).await;
+    until("the records are read", || {
+        let counts = rig.status().counts;
+        (counts.records_in, counts.records_out) == (4, 3)
+    })
+    .await;
+}
