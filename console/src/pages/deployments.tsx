@@ -99,7 +99,8 @@ function ViewRows({ name, keys }: { name: string; keys: string[] }) {
   const { data, error } = useSWR(['rows', query], () => sql(`${query} LIMIT ${VIEW_ROWS_MAX + 1}`, VIEW_ROWS_MAX), { refreshInterval: viewInterval })
   return (
     <Card p={0} title={data ? (data.truncated ? `The first ${VIEW_ROWS_MAX} rows` : many(data.rows.length, 'row')) : 'Rows'} right={<Anchor size="xs" href={link(['sql'], { q: query })}>Query with SQL</Anchor>}>
-      {error && !data ? <Box px="sm"><Problem title="The rows cannot be read" error={error} /></Box> : <Rows height={300} rows={data?.rows} empty="The view has no rows yet." />}
+      {!error && data?.notice && <Alert color="orange" mx="sm" mb="xs" style={{ whiteSpace: 'pre-wrap' }}>{data.notice}</Alert>}
+      {error ? <Box px="sm"><Problem title="The rows cannot be read" error={error} /></Box> : <Rows height={300} rows={data?.rows} empty="The view has no rows yet." />}
     </Card>
   )
 }
