@@ -1,7 +1,7 @@
 //! Derives the JSON Schema of rows written by [`crate::Encoder`]. It is registered for the topic of
 //! a stream.
 
-use crate::{JSON_TEXT, decimal};
+use crate::{Comparison, JSON_TEXT, decimal};
 use arrow::datatypes::{DataType, Field, Schema};
 use serde_json::{Map, Value, json};
 
@@ -17,7 +17,7 @@ pub fn json_schema(title: &str, schema: &Schema) -> String {
 pub fn json_schema_with_required(title: &str, schema: &Schema, required: &[String]) -> String {
     let property = |field: &Field| {
         if required.contains(field.name()) {
-            of(field.data_type(), field.metadata().contains_key(JSON_TEXT))
+            of_field(field)
         } else {
             nullable(field)
         }
@@ -40,7 +40,7 @@ pub fn json_schema_with_required(title: &str, schema: &Schema, required: &[Strin
 }
 
 fn nullable(field: &Field) -> Value {
-    match of(field.data_type(), field.metadata().contains_key(JSON_TEXT)) {
+    match of_field(field) {
         Value::Object(mut members) => {
             if let Some(Value::String(word)) = members.get("type").cloned() {
                 members.insert("type".to_owned(), json!([word, "null"]));
@@ -49,6 +49,14 @@ fn nullable(field: &Field) -> Value {
         }
         other => other,
     }
+}
+
+fn of_field(field: &Field) -> Value {
+    let mut schema = of(field.data_type(), field.metadata().contains_key(JSON_TEXT));
+    if let Some(comparison) = Comparison::of(field) {
+        schema[Comparison::KEYWORD] = json!(comparison.name());
+    }
+    schema
 }
 
 fn of(data_type: &DataType, is_json: bool) -> Value {

@@ -9,6 +9,7 @@ mod avro;
 mod avro_encoder;
 mod cache;
 mod column;
+mod comparison;
 mod compat;
 mod decimal;
 mod decoder;
@@ -32,6 +33,7 @@ pub mod wire;
 
 pub use avro_encoder::{avro_schema, encode_avro};
 pub use cache::{SchemaCache, SubjectCheck};
+pub use comparison::Comparison;
 pub use compat::{Compatibility, Level};
 pub use decoder::{BATCH_BYTES_MAX, BadRow, Decoded, Decoder, FormerValues};
 pub use derive::{json_schema, json_schema_with_required};

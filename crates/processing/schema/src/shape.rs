@@ -1,5 +1,6 @@
 //! Column types that all types of schemas are converted to.
 
+use crate::Comparison;
 use arrow::datatypes::{DataType, Field, FieldRef, Fields, TimeUnit};
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -47,13 +48,19 @@ pub struct FieldShape {
     pub required: bool,
     /// The value can be null even if the field is required.
     pub nullable: bool,
+    pub comparison: Option<Comparison>,
 }
 
 impl FieldShape {
     /// Returns the Arrow field.
     #[must_use]
     pub fn arrow(&self) -> FieldRef {
-        arrow_field(&self.name, &self.shape)
+        let mut field = arrow_field(&self.name, &self.shape);
+        if let Some(comparison) = self.comparison {
+            let metadata = Arc::make_mut(&mut field).metadata_mut();
+            metadata.insert(Comparison::KEYWORD.to_owned(), comparison.name().to_owned());
+        }
+        field
     }
 }
 

@@ -23,6 +23,7 @@ mod result_types;
 mod semantics;
 mod set_returning;
 mod sizes;
+mod source_types;
 mod statement;
 mod subqueries;
 mod syntax;

@@ -40,6 +40,7 @@ pub async fn logical_plan(state: &SessionState, mut statement: Statement) -> Res
     }
     let planned = planned?;
     result_types::check(planned.schema().fields())?;
+    let planned = crate::source_types::rewrite(planned)?;
     semantics::rewrite(subqueries::rewrite(lateral::rewrite(planned)?)?, state)
 }
 

@@ -21,6 +21,7 @@ pub(super) fn fields(nodes: &Nodes) -> (Vec<FieldShape>, bool) {
                 shape,
                 required: true,
                 nullable: true,
+                comparison: None,
             }],
             false,
         ),
@@ -66,6 +67,7 @@ fn shape(nodes: &Nodes, index: usize, path: &mut Vec<usize>, count: &mut usize) 
                 shape: self::shape(nodes, field.node, path, count),
                 required: false,
                 nullable: true,
+                comparison: None,
             };
             Shape::Struct(record.fields.iter().map(field).collect())
         }

@@ -2,6 +2,7 @@
 //! value with several possible types becomes JSON text.
 
 use super::Parsed;
+use crate::Comparison;
 use crate::shape::{FieldShape, Shape};
 use crate::text::Json;
 use arrow::datatypes::{DECIMAL128_MAX_PRECISION, TimeUnit};
@@ -26,6 +27,7 @@ pub(super) fn fields(parsed: &Parsed) -> (Vec<FieldShape>, bool) {
                 shape,
                 required: true,
                 nullable: true,
+                comparison: None,
             }],
             false,
         ),
@@ -168,11 +170,13 @@ impl<'a> Walk<'a> {
         for (name, property) in schema.get("properties").map_or(&[][..], Json::members) {
             self.fields += 1;
             let Typed { shape, nullable } = self.shape(property, document);
+            let comparison = property.get(Comparison::KEYWORD).and_then(Json::as_str);
             let field = FieldShape {
                 name: name.clone(),
                 shape,
                 required: false,
                 nullable,
+                comparison: comparison.and_then(Comparison::parse),
             };
             match fields.iter_mut().find(|field| field.name == *name) {
                 Some(same) => *same = field,

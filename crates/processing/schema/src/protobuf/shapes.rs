@@ -26,6 +26,7 @@ pub(super) fn fields(messages: &Messages) -> (Vec<FieldShape>, bool) {
                 shape: Shape::Json,
                 required: true,
                 nullable: true,
+                comparison: None,
             };
             (vec![only], false)
         }
@@ -81,6 +82,7 @@ pub(crate) fn every_message(messages: &Messages) -> Option<(Vec<FieldShape>, Vec
         shape: Shape::Text,
         required: false,
         nullable: true,
+        comparison: None,
     });
     Some((columns, rows))
 }

@@ -35,6 +35,6 @@ pub fn internal_function(name: &str, parameters: &[String]) -> Option<ScalarUDF>
         "json_members" => JsonMembers::new(parameters).into(),
         "opaque" => ScalarUDF::clone(&OPAQUE),
         "round_even" => RoundEven::new().into(),
-        _ => return None,
+        _ => return crate::source_types::function(name),
     })
 }
