@@ -118,7 +118,7 @@ catalogue! {
     GaugeDef TASK_LAST_ERROR = "millstream_task_last_error_time_seconds", Seconds, ["kind", "name"], "Unix time of a deployment's last error, including failed records that were skipped.";
     HistogramDef TASK_BATCH_TIME = "millstream_task_batch_ms", Milliseconds, ["kind", "name"], "Time to process one batch.";
     GaugeDef SOURCE_BEHIND = "millstream_source_behind_ms", Milliseconds, ["name"], "Age of the last change that a database source has read, or 0 if none waits. Absent while the source does not read.";
-    GaugeDef SOURCE_RETAINED = "millstream_source_retained_bytes", Bytes, ["name"], "Size of the log that the database keeps for a source. Absent while the source does not read.";
+    GaugeDef SOURCE_RETAINED = "millstream_source_retained_bytes", Bytes, ["name"], "Size of the log that the database keeps for a source, also while that is paused or has failed. Absent while the database cannot be reached, and for MySQL, which keeps nothing for a reader.";
     GaugeDef SOURCE_WARNINGS = "millstream_source_warnings", Count, ["name"], "Warnings in the status of a database source.";
     GaugeDef SOURCE_TABLES = "millstream_source_tables", Count, ["name", "phase"], "Tables of a database source, by phase: waiting, snapshot or streaming.";
     GaugeDef SOURCE_COPIED_ROWS = "millstream_source_copied_rows", Count, ["name", "table"], "Rows that the last snapshot of a table has copied.";

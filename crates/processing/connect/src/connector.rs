@@ -5,7 +5,7 @@ use crate::{
 };
 use async_trait::async_trait;
 use millstream_runtime::Runtime;
-use millstream_task::{ErrorPolicy, Operator, SourceHandle, SourceReader, Topics};
+use millstream_task::{ErrorPolicy, Operator, SourceHandle, SourceProgress, SourceReader, Topics};
 use millstream_types::{ErrorKind, TopicId};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -97,6 +97,8 @@ pub struct SourceContext {
     pub position: Option<Value>,
     /// Handling of inputs that cannot be converted to records.
     pub policy: ErrorPolicy,
+    /// Set if a function changes the records before they are written.
+    pub is_transformed: bool,
     /// Declares and reads topics, follows the committed position, and reports progress.
     pub handle: SourceHandle,
     /// The schema registry.
@@ -174,6 +176,18 @@ pub trait Connector: Send + Sync + 'static {
         Err(Error::external(ErrorKind::Invalid, message))
     }
 
+    /// Returns the progress of a source that declares its topics, while it is paused or has an
+    /// error. The host calls it every few seconds with the stored position.
+    async fn measure(
+        &self,
+        settings: &Self::Settings,
+        position: Option<&Value>,
+        context: &SetupContext,
+    ) -> Option<SourceProgress> {
+        let _ = (settings, position, context);
+        None
+    }
+
     /// Removes what the connector keeps in the external system about its progress, such as a
     /// replication slot. The host calls it with all tasks stopped, at a reset and before a delete,
     /// and may repeat it. An error contains the statements that do the same by hand.
@@ -232,6 +246,21 @@ pub trait Source: Connector {
     ) -> Result<Value, Error> {
         let _ = (settings, position, tables);
         Err(Error::no_snapshots(self.about().name))
+    }
+
+    /// Removes the lasting warnings about these tables from a stored position, or those about all
+    /// tables if the list is empty.
+    ///
+    /// # Errors
+    /// The source does not read one of the tables.
+    fn accept(
+        &self,
+        settings: &Self::Settings,
+        position: Value,
+        tables: &[String],
+    ) -> Result<Value, Error> {
+        let _ = (settings, position, tables);
+        Err(Error::nothing_to_accept(self.about().name))
     }
 
     /// Creates the reader of one task. The reader opens its input at the first poll.

@@ -50,6 +50,13 @@ impl Error {
         }
     }
 
+    pub(crate) fn nothing_to_accept(kind: &str) -> Self {
+        let message = format!(
+            "connector type {kind:?} has no warnings to accept: only database connectors have them"
+        );
+        Self::external(ErrorKind::Invalid, message)
+    }
+
     pub(crate) fn no_snapshots(kind: &str) -> Self {
         let message = format!(
             "connector type {kind:?} takes no snapshots: `millstream connector reset` starts a connector again from the beginning"

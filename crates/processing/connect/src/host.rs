@@ -19,11 +19,12 @@ use millstream_secret::{self as secret, Environment, Secrets};
 use millstream_sender::Sender;
 use millstream_task::{
     Deployment, DeploymentKind, FunctionReference, FunctionRunner, FunctionUse, Guarantee, Kind,
-    Origin, Plan, SourcePlan, Topics, Work,
+    Origin, Plan, SourcePlan, SourceProgress, Topics, Work,
 };
 use millstream_types::{ErrorKind, PartitionIndex, TopicPartition};
 use serde_json::Value;
 use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::Path;
 use std::sync::Arc;
 use transform::Transform;
@@ -99,6 +100,33 @@ impl Kind for ConnectorHost {
         tables: &[String],
     ) -> Result<Vec<String>, millstream_task::Error> {
         self.empty_tables(deployment, tables).await
+    }
+
+    fn is_measured(&self, deployment: &Deployment) -> bool {
+        let kind = deployment.spec["type"].as_str().unwrap_or_default();
+        self.types
+            .get(kind)
+            .is_ok_and(|known| known.declares_topics())
+    }
+
+    async fn measure(
+        &self,
+        deployment: &Deployment,
+        position: Option<&Value>,
+    ) -> Option<SourceProgress> {
+        let spec = self.types.check_form(&deployment.spec).ok()?;
+        self.stopped_progress(&deployment.key.name, spec, position)
+            .await
+    }
+
+    async fn secrets_version(&self, deployment: &Deployment) -> Option<u64> {
+        let files = secret::referenced_files(&deployment.spec["settings"]);
+        let mut hasher = DefaultHasher::new();
+        for file in &files {
+            let text = self.read_secret_file(&deployment.key.name, file).await;
+            text.ok().hash(&mut hasher);
+        }
+        (!files.is_empty()).then(|| hasher.finish())
     }
 
     fn claim(&self, deployment: &Deployment) -> Option<String> {
@@ -263,6 +291,7 @@ impl ConnectorHost {
         let runtime = self.runtime.clone();
         let dead_letter_topic = spec.dead_letters(&connector);
         let schemas = self.schemas.clone();
+        let is_transformed = spec.transform.is_some();
         let topics = spec.topics;
         let policy = spec.on_error;
         SourcePlan {
@@ -280,6 +309,7 @@ impl ConnectorHost {
                     task: task.to_owned(),
                     position,
                     policy,
+                    is_transformed,
                     handle,
                     schemas: schemas.clone(),
                 };

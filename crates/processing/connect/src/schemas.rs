@@ -77,7 +77,7 @@ impl Subject<'_> {
             None if compatibility.is_compatible() => Ok(Registration::Add),
             None => {
                 let message = format!(
-                    "the schema registry refuses the new schema of subject {name:?}, whose compatibility is {level}: {}. To accept it, although readers may then fail on older records, run `millstream schema delete {name}` and resume the connector",
+                    "the schema registry refuses the new schema of subject {name:?}, whose compatibility is {level}: {}. To accept it, although readers may then fail on older records, run `millstream schema delete {name}`",
                     compatibility.conflicts.join("; ")
                 );
                 Err(OperatorError::new(ErrorKind::Invalid, message))

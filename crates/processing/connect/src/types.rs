@@ -130,6 +130,16 @@ impl ConnectorTypes {
             .snapshot(&Value::Object(spec.settings), position, tables)
     }
 
+    /// Returns a stored position of the source `spec` without its lasting warnings about `tables`.
+    ///
+    /// # Errors
+    /// The type has no such warnings, or the source does not read one of the tables.
+    pub fn accept(&self, spec: &Value, position: Value, tables: &[String]) -> Result<Value, Error> {
+        let spec = self.check(spec)?;
+        self.get(&spec.kind)?
+            .accept(&Value::Object(spec.settings), position, tables)
+    }
+
     /// Validates the names and types of a spec's fields.
     pub(crate) fn check_form(&self, spec: &Value) -> Result<Spec, Error> {
         self.parse(spec)

@@ -8,6 +8,7 @@ mod lag;
 mod lifecycle;
 mod settle;
 mod sinks;
+mod stopped;
 
 pub use authors::AuthorRights;
 
@@ -131,6 +132,8 @@ impl Host {
                 biased;
                 () = host.reconcile_loop() => {}
                 never = host.update_gauges() => match never {},
+                never = host.measure_stopped() => match never {},
+                never = host.follow_secrets() => match never {},
             }
         });
     }
@@ -225,7 +228,8 @@ impl Host {
     fn status_of(&self, key: &DeploymentKey, deployment: &Deployment) -> Option<DeploymentStatus> {
         let owner = self.inner.ownership(key)?;
         let entry = self.inner.entries.lock().get(key).cloned();
-        let board = entry.filter(|entry| entry.owner == owner).map_or_else(
+        let entry = entry.filter(|entry| entry.owner == owner);
+        let board = entry.as_ref().map_or_else(
             || {
                 Arc::new(StatusBoard::new(
                     deployment,
@@ -235,10 +239,14 @@ impl Host {
             },
             |entry| entry.board(),
         );
-        Some(DeploymentStatus {
+        let mut status = DeploymentStatus {
             key: key.clone(),
             ..board.status()
-        })
+        };
+        if let Some(entry) = entry {
+            entry.show_measurement(deployment, &mut status);
+        }
+        Some(status)
     }
 
     /// Follows the store until the host stops. Each deployment follows it on its own, so that one

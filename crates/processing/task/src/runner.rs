@@ -101,6 +101,8 @@ impl Runner {
 
     /// The futures are boxed, so that a run has the size of its own kind of work.
     async fn work(&mut self) -> Result<(), Halt> {
+        let version = self.kind.secrets_version(&self.deployment).await;
+        *self.board.secrets_version.lock() = version;
         let work = Box::pin(self.retry(|| self.kind.work(&self.deployment))).await?;
         if !matches!(work, Work::Operator(_)) {
             if !self.shard.is_first() {

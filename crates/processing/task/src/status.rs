@@ -421,6 +421,8 @@ pub(crate) struct StatusBoard {
     errors: Arc<ErrorLog>,
     /// Asks the run to restart its failed tasks.
     pub restart_failed: Notify,
+    /// [`crate::Kind::secrets_version`] at the start of the run.
+    pub secrets_version: Mutex<Option<u64>>,
     /// Unset while a rule has had neither a record nor an error. It has no metrics until then.
     is_active: AtomicBool,
 }
@@ -454,6 +456,7 @@ impl StatusBoard {
             tasks: Mutex::default(),
             errors,
             restart_failed: Notify::new(),
+            secrets_version: Mutex::default(),
             is_active: AtomicBool::new(deployment.key.kind != DeploymentKind::Rule),
         }
     }

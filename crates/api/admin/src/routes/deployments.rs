@@ -175,7 +175,7 @@ impl KindDocs {
 
     fn run_action(&self) -> RouteDoc {
         RouteDoc::new(format!(
-            "Pause, resume, restart, roll back, reset or take over a {}. `take-over` makes the caller, an administrator, its author. A rollback can name a `generation`; a reset needs a position in `to`, and moves only one partition with `partition` (such as `orders:2`), where `skip` passes the next record. `restart-failed` restarts only the failed tasks and lists them in `restarted`. `snapshot` makes a database source copy its `tables` again, or all of them; a database sink empties them and writes their topics again.",
+            "Pause, resume, restart, roll back, reset or take over a {}. `take-over` makes the caller, an administrator, its author. A rollback can name a `generation`; a reset needs a position in `to`, and moves only one partition with `partition` (such as `orders:2`), where `skip` passes the next record. `restart-failed` restarts only the failed tasks and lists them in `restarted`. `snapshot` makes a database source copy its `tables` again, or all of them; a database sink empties them and writes their topics again. `accept` ends the lasting warnings of a database source about its `tables` or about all of them, and those of a sink.",
             self.kind
         ))
         .untyped_request("application/json", json!({"to": "earliest"}))
@@ -274,6 +274,7 @@ async fn run_action(
         }
         "reset" => reset(node, &key, &parse(body)?).await?,
         "snapshot" if key.kind == DeploymentKind::Connector => snapshot(node, &key, body).await?,
+        "accept" if key.kind == DeploymentKind::Connector => accept(node, &key, body).await?,
         other => {
             return Err(not_found(format!(
                 "unknown action {other:?}: expected pause, resume, restart, restart-failed, rollback, reset or take-over"
@@ -307,6 +308,30 @@ async fn snapshot(node: &Node, key: &DeploymentKey, body: &[u8]) -> ApiResult<()
             .connector_types
             .snapshot(&spec, position, &request.tables)?)
     };
+    node.host.edit_positions(key, edit).await?;
+    Ok(())
+}
+
+async fn accept(node: &Node, key: &DeploymentKey, body: &[u8]) -> ApiResult<()> {
+    let request: Snapshot = if body.is_empty() {
+        Snapshot::default()
+    } else {
+        parse(body)?
+    };
+    let spec = node.host.deployment(key).map(|stored| stored.spec);
+    let spec = spec.unwrap_or_default();
+    let types = &node.connector_types;
+    if types.direction(spec["type"].as_str().unwrap_or_default()) == Some(Direction::Sink) {
+        if !request.tables.is_empty() {
+            return Err(crate::response::invalid(format!(
+                "connector {:?} is a sink, whose warnings are accepted together: name no table",
+                key.name
+            )));
+        }
+        node.host.accept_warnings(key).await?;
+        return Ok(());
+    }
+    let edit = |position| Ok(types.accept(&spec, position, &request.tables)?);
     node.host.edit_positions(key, edit).await?;
     Ok(())
 }

@@ -73,6 +73,15 @@ enum Verb {
         #[command(flatten)]
         wait: Wait,
     },
+    /// End the warnings that a database connector's tables and topics may differ, without a
+    /// snapshot.
+    Accept {
+        /// The connector's name.
+        name: String,
+        /// The tables of a source whose warnings end [default: all].
+        #[arg(value_name = "TABLE")]
+        tables: Vec<String>,
+    },
     #[command(flatten)]
     Shared(deployments::Verb<Delete>),
 }
@@ -186,6 +195,13 @@ pub async fn run(command: Connector) -> Result<(), Error> {
             print_result(node.output, &format!("{name}: snapshot accepted"), &answer)?;
             wait.run(&client, &deployed(&name, &answer)).await
         }
+        Verb::Accept { name, tables } => {
+            let path = format!("/v1/connectors/{}/accept", segment(&name));
+            let answer = client
+                .call(Method::POST, &path, &json!({"tables": tables}))
+                .await?;
+            print_result(node.output, &format!("{name}: warnings accepted"), &answer)
+        }
         Verb::Shared(verb) => deployments::run(node, "connectors", verb).await,
     }
 }
@@ -259,7 +275,7 @@ async fn discover(node: &Node, client: &Client, settings: &Settings) -> Result<(
             let key = table["key"].as_array().into_iter().flatten();
             table["key"] = json!(key.filter_map(Value::as_str).collect::<Vec<_>>().join(", "));
             if table["key"] == "" {
-                table["key"] = json!("(none: needs a primary key)");
+                table["key"] = json!("(none: events only)");
             }
             table["columns"] = json!(table["columns"].as_array().map(Vec::len));
         }

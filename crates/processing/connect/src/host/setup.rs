@@ -1,7 +1,8 @@
-//! Calls of a connector to its external system outside of its tasks: probe, discover and cleanup.
+//! Calls of a connector to its external system outside of its tasks: probe, discover, measure and
+//! cleanup.
 
 use super::ConnectorHost;
-use crate::{Error, Finding, SetupContext, SinkTopic, Spec, Table};
+use crate::{Error, Finding, SetupContext, SinkTopic, SourceProgress, Spec, Table};
 use millstream_secret::Secrets;
 use millstream_task::{Deployment, DeploymentKey};
 use millstream_task::{is_pattern, matches_pattern};
@@ -107,6 +108,30 @@ impl ConnectorHost {
         let known = self.types.get(&spec.kind)?;
         let emptied = known.empty(&settings, &context, (&topics, tables)).await;
         Ok(emptied.map_err(|error| error.mask_secrets(&secrets))?)
+    }
+
+    /// Returns the progress of a source that does not read.
+    pub(super) async fn stopped_progress(
+        &self,
+        name: &str,
+        spec: Spec,
+        position: Option<&Value>,
+    ) -> Option<SourceProgress> {
+        let known = self.types.get(&spec.kind).ok()?;
+        let context = self.setup_context(name, &spec);
+        let (settings, secrets) = self.resolve(name, &spec).await.ok()?;
+        let measure = known.measure(&settings, position, &context);
+        let mut progress = match self.limited(measure, &secrets).await {
+            Ok(progress) => progress?,
+            Err(error) => SourceProgress {
+                warnings: vec![format!("the source cannot be measured: {error}")],
+                ..SourceProgress::default()
+            },
+        };
+        for warning in &mut progress.warnings {
+            *warning = secrets.mask_in(warning);
+        }
+        Some(progress)
     }
 
     fn setup_context(&self, name: &str, spec: &Spec) -> SetupContext {

@@ -6,7 +6,7 @@ use crate::{
     Sink, SinkContext, SinkTopic, Source, SourceContext, Table,
 };
 use async_trait::async_trait;
-use millstream_task::{Operator, SourceReader};
+use millstream_task::{Operator, SourceProgress, SourceReader};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::sync::Arc;
@@ -52,10 +52,18 @@ pub(crate) trait ErasedType: Send + Sync {
         position: Value,
         tables: &[String],
     ) -> Result<Value, Error>;
+    fn accept(&self, settings: &Value, position: Value, tables: &[String]) -> Result<Value, Error>;
+    async fn measure(
+        &self,
+        settings: &Value,
+        position: Option<&Value>,
+        context: &SetupContext,
+    ) -> Result<Option<SourceProgress>, Error>;
     fn factory(&self, settings: &Value) -> Result<Factory, Error>;
 }
 
-type Snapshot<C> = fn(&C, &<C as Connector>::Settings, Value, &[String]) -> Result<Value, Error>;
+type PositionEdit<C> =
+    fn(&C, &<C as Connector>::Settings, Value, &[String]) -> Result<Value, Error>;
 
 /// A connector type with the parts that depend on its direction.
 pub(super) struct Registered<C: Connector> {
@@ -64,7 +72,8 @@ pub(super) struct Registered<C: Connector> {
     direction: Direction,
     declares_topics: bool,
     claim: fn(&C, &C::Settings) -> Option<String>,
-    snapshot: Snapshot<C>,
+    snapshot: PositionEdit<C>,
+    accept: PositionEdit<C>,
     factory: fn(Arc<C>, Arc<C::Settings>) -> Factory,
 }
 
@@ -77,6 +86,7 @@ impl<S: Source> Registered<S> {
             direction: Direction::Source,
             claim: S::claim,
             snapshot: S::snapshot,
+            accept: S::accept,
             factory: |source, settings| Factory::Source {
                 tasks: source.tasks(&settings),
                 create: Box::new(move |context| source.reader(&settings, context)),
@@ -94,6 +104,7 @@ impl<S: Sink> Registered<S> {
             declares_topics: false,
             claim: |_, _| None,
             snapshot: |sink, _, _, _| Err(Error::no_snapshots(sink.about().name)),
+            accept: |sink, _, _, _| Err(Error::nothing_to_accept(sink.about().name)),
             factory: |sink, settings| {
                 Factory::Sink(Box::new(move |context| sink.writer(&settings, context)))
             },
@@ -191,6 +202,20 @@ impl<C: Connector> ErasedType for Registered<C> {
         tables: &[String],
     ) -> Result<Value, Error> {
         (self.snapshot)(&self.connector, &parse(settings)?, position, tables)
+    }
+
+    fn accept(&self, settings: &Value, position: Value, tables: &[String]) -> Result<Value, Error> {
+        (self.accept)(&self.connector, &parse(settings)?, position, tables)
+    }
+
+    async fn measure(
+        &self,
+        settings: &Value,
+        position: Option<&Value>,
+        context: &SetupContext,
+    ) -> Result<Option<SourceProgress>, Error> {
+        let settings = parse(settings)?;
+        Ok(self.connector.measure(&settings, position, context).await)
     }
 
     fn factory(&self, settings: &Value) -> Result<Factory, Error> {

@@ -1,5 +1,6 @@
 //! A deployment on this node: its current run, and how it follows the store.
 
+use super::stopped::Measurement;
 use super::{Inner, cluster};
 use crate::context::Context;
 use crate::deployment::shards::Shard;
@@ -40,6 +41,8 @@ pub(super) struct Entry {
     /// Survives runs, so that errors are still available after a restart.
     pub errors: Arc<ErrorLog>,
     pub source_gauges: Mutex<SourceGauges>,
+    /// The last measurement of a source that does not read.
+    pub measurement: Mutex<Option<Measurement>>,
     /// Set once the deployment has gauges, which must then stay current.
     pub has_gauges: AtomicBool,
 }
@@ -94,6 +97,7 @@ impl Entry {
             slot: tokio::sync::Mutex::new(None),
             board: Mutex::new(board),
             source_gauges: Mutex::default(),
+            measurement: Mutex::default(),
             errors,
         }
     }

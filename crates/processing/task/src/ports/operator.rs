@@ -308,6 +308,30 @@ pub trait Kind: Send + Sync + 'static {
         Err(Error::new(ErrorKind::Invalid, message))
     }
 
+    /// Returns whether the deployment is a source that [`Self::measure`] can describe.
+    fn is_measured(&self, deployment: &Deployment) -> bool {
+        let _ = deployment;
+        false
+    }
+
+    /// Returns the progress of a source that does not read, from the position of its first task and
+    /// from the external system.
+    async fn measure(
+        &self,
+        deployment: &Deployment,
+        position: Option<&serde_json::Value>,
+    ) -> Option<crate::SourceProgress> {
+        let _ = (deployment, position);
+        None
+    }
+
+    /// Returns a number that changes with the secrets that the deployment reads at its start, if
+    /// they can change while the node runs.
+    async fn secrets_version(&self, deployment: &Deployment) -> Option<u64> {
+        let _ = deployment;
+        None
+    }
+
     /// Deletes what the kind itself stores about the progress of a deployment, which is stopped.
     /// Called when the deployment is reset or deleted.
     async fn forget(&self, key: &DeploymentKey) -> Result<(), Error> {

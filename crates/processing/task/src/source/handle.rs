@@ -75,6 +75,18 @@ impl SourceHandle {
         Ok(self.job.output(index)?)
     }
 
+    /// Returns the id of a topic if it exists. A topic that is deleted and created again has another.
+    #[must_use]
+    pub fn topic_id(&self, topic: &str) -> Option<String> {
+        Some(self.job.context.topics.topic(topic)?.id.to_string())
+    }
+
+    /// Returns the index of the first record that a topic would refuse, and the reason.
+    pub async fn refusal(&self, topic: &str, records: &Columns) -> Option<(usize, String)> {
+        let refusals = self.job.context.topics.refusals(topic, records).await;
+        refusals.into_iter().next()
+    }
+
     /// Follows the last position that is committed and survives a power failure. The external
     /// system may discard its data up to there.
     #[must_use]

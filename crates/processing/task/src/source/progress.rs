@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Phase {
-    /// The source connects, or the table waits for its snapshot.
+    /// The source connects, or the table waits for its snapshot or is held back.
     #[default]
     Waiting,
     /// The existing rows are being copied.
@@ -49,7 +49,13 @@ impl SourceProgress {
     /// Removes the measurements of a reader that has ended, which would look current.
     pub(crate) fn outdate(&mut self) {
         self.behind_ms = None;
-        if self.retained_bytes.take().is_some() {
+        self.warn_of_retention();
+        self.retained_bytes = None;
+    }
+
+    /// Adds the warning for a source that does not read, if the database keeps its log for it.
+    pub(crate) fn warn_of_retention(&mut self) {
+        if self.retained_bytes.is_some() {
             let warning = "the source does not read now, so the database keeps its log for it, which can fill its disk";
             self.warnings.push(warning.to_owned());
         }

@@ -1,0 +1,116 @@
+//! Watches connectors that are paused, have failed or retry. A database keeps its log for such a
+//! source, so it must still be measured; and a new password can end a failure.
+
+use super::Host;
+use super::entry::Entry;
+use crate::{Deployment, DeploymentKind, DeploymentStatus, Kind, SourceProgress, State};
+use futures::future::join_all;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval between the measurements of one source. Each opens a connection.
+const MEASUREMENT_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Progress of a source that does not read.
+pub(super) struct Measurement {
+    /// Generation and restarts of the deployment. A command that edits the position changes them.
+    run: (u32, u32),
+    at: Duration,
+    progress: SourceProgress,
+}
+
+impl Entry {
+    /// Replaces the progress of a source that does not read by its last measurement.
+    pub fn show_measurement(&self, deployment: &Deployment, status: &mut DeploymentStatus) {
+        if let Some(measurement) = &*self.measurement.lock()
+            && measurement.run == run_of(deployment)
+            && is_stopped(status.state)
+        {
+            status.progress = Some(SourceProgress {
+                origin: status.progress.take().and_then(|shown| shown.origin),
+                ..measurement.progress.clone()
+            });
+        }
+    }
+}
+
+impl Host {
+    pub(super) async fn measure_stopped(&self) -> Infallible {
+        loop {
+            self.inner.context.runtime.clock.sleep(POLL_INTERVAL).await;
+            if let Ok(kind) = self.kind(DeploymentKind::Connector) {
+                let entries = self.connectors();
+                join_all(
+                    entries
+                        .iter()
+                        .map(|entry| self.measure(entry, kind.as_ref())),
+                )
+                .await;
+            }
+        }
+    }
+
+    /// Restarts each connector that has an error and whose secrets have changed since its start. One
+    /// that works keeps the old ones, because the other system may not know the new ones yet.
+    pub(super) async fn follow_secrets(&self) -> Infallible {
+        loop {
+            self.inner.context.runtime.clock.sleep(POLL_INTERVAL).await;
+            let Ok(kind) = self.kind(DeploymentKind::Connector) else {
+                continue;
+            };
+            for entry in self.connectors() {
+                let board = entry.board();
+                let started = *board.secrets_version.lock();
+                if started.is_some()
+                    && matches!(board.status().state, State::Failed | State::Retrying)
+                    && let Some(deployment) = self.inner.stored(&entry.key)
+                    && kind.secrets_version(&deployment).await != started
+                    && self.restart(&deployment.key).await.is_ok()
+                {
+                    *board.secrets_version.lock() = None;
+                    tracing::info!(name = %deployment.key.name, "a connector restarts with its new secret");
+                }
+            }
+        }
+    }
+
+    async fn measure(&self, entry: &Entry, kind: &dyn Kind) {
+        if !is_stopped(entry.board().status().state) {
+            *entry.measurement.lock() = None;
+            return;
+        }
+        let stored = self.inner.stored(&entry.key);
+        let Some(deployment) = stored.filter(|stored| kind.is_measured(stored)) else {
+            return;
+        };
+        let at = self.inner.context.runtime.clock.elapsed();
+        let run = run_of(&deployment);
+        let is_fresh = |last: &Measurement| last.run == run && at < last.at + MEASUREMENT_INTERVAL;
+        if entry.measurement.lock().as_ref().is_some_and(is_fresh) {
+            return;
+        }
+        // The database's disk must be watched also while the log cannot be read.
+        let position = entry.positions.load(&deployment.key, "0").await;
+        let position = position.ok().flatten();
+        if let Some(mut progress) = kind.measure(&deployment, position.as_ref()).await {
+            progress.warn_of_retention();
+            *entry.measurement.lock() = Some(Measurement { run, at, progress });
+        }
+    }
+
+    fn connectors(&self) -> Vec<Arc<Entry>> {
+        let entries = self.inner.entries.lock();
+        let is_connector = |entry: &&Arc<Entry>| entry.key.kind == DeploymentKind::Connector;
+        entries.values().filter(is_connector).cloned().collect()
+    }
+}
+
+const fn run_of(deployment: &Deployment) -> (u32, u32) {
+    (deployment.generation, deployment.restarts)
+}
+
+const fn is_stopped(state: State) -> bool {
+    matches!(state, State::Paused | State::Failed | State::Retrying)
+}
