@@ -43,6 +43,8 @@ pub(crate) struct Entry {
     /// Index of the record in its batch.
     pub input: u32,
     pub is_delete: bool,
+    /// Set for a row of a snapshot whose key may have earlier records in the topic.
+    pub may_repeat: bool,
 }
 
 /// One change. A field that its record lacks has no text.

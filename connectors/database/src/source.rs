@@ -13,19 +13,25 @@ pub mod debezium;
 mod encoder;
 pub mod json;
 mod layout;
+mod outline;
 mod position;
 mod reader;
 mod row;
 mod schemas;
+mod scope;
 mod settings;
 mod sweep;
 mod table;
 
 pub use database::{
-    Change, Chunk, ChunkRequest, Committed, Context, Database, Event, Operation, Status,
+    Change, Chunk, ChunkRequest, Committed, Context, Database, Event, Operation, Refused, Status,
 };
-pub use position::snapshot;
+pub(crate) use encoder::{OPERATION_HEADER, SNAPSHOT_HEADER};
+pub use millstream_schema::Comparison;
+pub use outline::Part;
+pub use position::{accept, snapshot, stored_progress};
 pub use reader::reader;
 pub use row::{Row, Value};
+pub use scope::Scope;
 pub use settings::{Format, Settings, Tables};
 pub use table::{Column, Encoding, Table, TableName, Type, Unfit};

@@ -19,5 +19,7 @@ mod refusals;
 mod rig;
 #[path = "sinks/setup.rs"]
 mod setup;
+#[path = "sinks/sources.rs"]
+mod sources;
 #[path = "sinks/tables.rs"]
 mod tables;

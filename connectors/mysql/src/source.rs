@@ -34,9 +34,9 @@ use async_trait::async_trait;
 use client::Client;
 use millstream_connect::{
     About, Connector, Error, Finding, LocalPath, OperatorError, SetupContext, Source,
-    SourceContext, SourceReader, Table,
+    SourceContext, SourceProgress, SourceReader, Table,
 };
-use millstream_connector_database::source::{self, Database, Settings};
+use millstream_connector_database::source::{self, Settings};
 use millstream_runtime::Runtime;
 use millstream_types::ErrorKind;
 use serde_json::Value;
@@ -76,13 +76,27 @@ impl Connector for MysqlSource {
     }
 
     async fn probe(&self, settings: &Settings, context: &SetupContext) -> Vec<Finding> {
-        let tables = settings.table_names(&Session::default_schema(settings));
+        let scope = settings.scope::<Session>();
         let probe = async {
-            prerequisites::probe(connect(settings, &context.runtime).await?, &tables).await
+            prerequisites::probe(connect(settings, &context.runtime).await?, &scope).await
         };
         probe
             .await
             .unwrap_or_else(|error| vec![Finding::error(error.message)])
+    }
+
+    /// The server does not keep its binlog for a reader, so there is nothing to ask it.
+    async fn measure(
+        &self,
+        settings: &Settings,
+        position: Option<&Value>,
+        context: &SetupContext,
+    ) -> Option<SourceProgress> {
+        Some(source::stored_progress(
+            settings,
+            &context.connector,
+            position,
+        ))
     }
 
     async fn discover(
@@ -118,6 +132,15 @@ impl Source for MysqlSource {
         tables: &[String],
     ) -> Result<Value, Error> {
         source::snapshot::<Session>(settings, position, tables)
+    }
+
+    fn accept(
+        &self,
+        settings: &Settings,
+        position: Value,
+        tables: &[String],
+    ) -> Result<Value, Error> {
+        source::accept::<Session>(settings, position, tables)
     }
 }
 

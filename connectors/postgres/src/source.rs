@@ -3,6 +3,7 @@
 mod catalog;
 mod copy;
 mod encodings;
+mod outline;
 mod pgoutput;
 mod probe;
 mod replication;
@@ -17,7 +18,7 @@ use crate::address::Address;
 use async_trait::async_trait;
 use millstream_connect::{
     About, Connector, Error, Finding, LocalPath, OperatorError, SetupContext, Source,
-    SourceContext, SourceReader, Table,
+    SourceContext, SourceProgress, SourceReader, Table,
 };
 use millstream_connector_database::source::{self, Settings};
 use millstream_types::ErrorKind;
@@ -79,6 +80,31 @@ impl Connector for PostgresSource {
             .map_err(|error| Error::external(error.kind, error.message))
     }
 
+    async fn measure(
+        &self,
+        settings: &Settings,
+        position: Option<&Value>,
+        context: &SetupContext,
+    ) -> Option<SourceProgress> {
+        let mut progress = source::stored_progress(settings, &context.connector, position);
+        let status = async {
+            let sql = Sql::connect(settings, &context.runtime).await?;
+            Slot::new(&sql.server, &context.connector)
+                .status(&sql)
+                .await
+        };
+        match status.await {
+            Ok(status) => {
+                progress.retained_bytes = status.retained_bytes;
+                progress.warnings.extend(status.warnings);
+            }
+            Err(error) => progress.warnings.extend(position.map(|_| {
+                format!("the WAL that the replication slot retains cannot be measured: {error}")
+            })),
+        }
+        Some(progress)
+    }
+
     async fn cleanup(&self, settings: &Settings, context: &SetupContext) -> Result<(), Error> {
         let removed = match Sql::connect(settings, &context.runtime).await {
             Ok(sql) => {
@@ -120,5 +146,14 @@ impl Source for PostgresSource {
         tables: &[String],
     ) -> Result<Value, Error> {
         source::snapshot::<Session>(settings, position, tables)
+    }
+
+    fn accept(
+        &self,
+        settings: &Settings,
+        position: Value,
+        tables: &[String],
+    ) -> Result<Value, Error> {
+        source::accept::<Session>(settings, position, tables)
     }
 }

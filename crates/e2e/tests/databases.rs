@@ -4,6 +4,7 @@
 //! transaction has a million rows.
 
 mod readers;
+mod text_types;
 mod whole_transactions;
 mod workload;
 
@@ -41,6 +42,17 @@ fn postgres_copies_a_large_transaction_and_a_large_value() {
 #[ignore = "a second database; `cargo xtask test --all` runs it"]
 fn mysql_copies_a_large_transaction_and_a_large_value() {
     Pipeline::start(Engine::Mysql, 0).copy_large_changes("longtext");
+}
+
+#[test]
+fn postgres_types_that_travel_as_text_compare_as_in_the_source() {
+    text_types::postgres();
+}
+
+#[test]
+#[ignore = "a second database; `cargo xtask test --all` runs it"]
+fn mysql_types_that_travel_as_text_compare_as_in_the_source() {
+    text_types::mysql();
 }
 
 #[test]
@@ -170,14 +182,14 @@ impl Pipeline {
              UPDATE orders SET body = repeat('x', {bytes}) WHERE id = 7; COMMIT;"
         );
         self.database.sql("shop", &changes);
-        let described = eventually("the source stops", TIMEOUT, || {
-            let described = self
-                .node()
-                .ok(&["connector", "describe", "shop", "-o", "json"]);
-            let described: Value = serde_json::from_str(&described).unwrap();
-            (described["state"] == "failed").then_some(described)
+        let described = eventually("the table is held back", TIMEOUT, || {
+            let described = self.describe("shop")?;
+            described
+                .to_string()
+                .contains("is held back")
+                .then_some(described)
         });
-        let message = described["status"]["error"]["message"].as_str();
+        let message = described["status"]["progress"]["warnings"][0].as_str();
         for part in [self.topic, r#"{"id":7}"#, "max.message.bytes"] {
             assert!(
                 message.is_some_and(|text| text.contains(part)),
@@ -187,14 +199,15 @@ impl Pipeline {
         let limit = format!("max.message.bytes={}", bytes + 1_000);
         self.node()
             .ok(&["topic", "alter", self.topic, "--config", &limit]);
-        self.node().ok(&["connector", "resume", "shop"]);
         let length = "SELECT length(body) FROM orders WHERE id = 7";
         eventually("the sink has the large value", TIMEOUT, || {
             self.describe("copy")?;
             (self.database.try_sql("reports", length) == Ok(bytes.to_string())).then_some(())
         });
-        let copied = self.database.sql("reports", "SELECT count(*) FROM orders");
-        assert_eq!(copied, (rows + 1_000).to_string());
+        eventually("the sink has all rows", TIMEOUT, || {
+            let copied = self.database.sql("reports", "SELECT count(*) FROM orders");
+            (copied == (rows + 1_000).to_string()).then_some(())
+        });
     }
 
     fn fail_over(&mut self) {

@@ -2,6 +2,7 @@
 
 use super::members::{is_json, members};
 use super::{Changes, Entry, KEY, RecordSchema};
+use crate::source::{OPERATION_HEADER, SNAPSHOT_HEADER};
 use millstream_connect::Failure;
 use millstream_record::Columns;
 use millstream_schema::{Registered, SchemaLookup, TableSchema, key_subject, value_subject, wire};
@@ -94,11 +95,17 @@ impl Reader {
         self.values.refresh();
         self.keys.refresh();
         let mut records = Vec::with_capacity(input.len());
+        let headers = &input.headers;
         for (input, (key, value)) in (0..).zip(input.keys.iter().zip(input.values.iter())) {
+            let header = |name: &str| headers.get(input as usize).find(|it| it.0 == name);
+            let operation = header(OPERATION_HEADER).and_then(|it| it.1);
             let mut record = Record {
                 entry: Entry {
                     input,
-                    is_delete: value.is_none(),
+                    // A table without a key has the old row in its deletes.
+                    is_delete: value.is_none() || key.is_none() && operation == Some(b"d"),
+                    may_repeat: header(SNAPSHOT_HEADER).is_some()
+                        && operation.is_none_or(|operation| operation == b"r"),
                 },
                 key: key.map(|key| self.key(key)),
                 value: None,
@@ -139,6 +146,7 @@ impl Reader {
         {
             record.is_envelope = true;
             record.entry.is_delete = op == b"\"d\"";
+            record.entry.may_repeat &= op == b"\"r\"";
             let row = if record.entry.is_delete {
                 before
             } else {

@@ -5,7 +5,7 @@ use super::{Column, Table};
 use crate::changes::{Change, Changes, Entry, Form};
 use millstream_connect::Failure;
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 /// Debezium's replacement for a value that has not changed: as text, as bytes, and in an array.
 pub(super) const UNAVAILABLE: [&[u8]; 3] = [
@@ -22,6 +22,8 @@ pub enum Operation {
     Delete,
     Upsert,
     Insert,
+    /// Inserts the rows whose [`Statement::record_key`] no row of the table has.
+    InsertMissing,
 }
 
 /// A value for a column.
@@ -41,6 +43,8 @@ pub struct Statement<'a> {
     pub key_len: usize,
     /// Key columns that are NULL in all rows to delete. They are not among `columns`.
     pub null_columns: Vec<&'a Column>,
+    /// Columns with the key of the records, if the rows are appended.
+    pub record_key: Vec<&'a Column>,
     cells: Vec<Cell>,
     text: &'a [u8],
 }
@@ -100,6 +104,8 @@ pub(super) struct Rows<'a> {
     /// Written columns, those of the key first.
     columns: Vec<&'a Column>,
     key_len: usize,
+    /// Indexes of the columns with the key of the records; empty unless the table has all of them.
+    record_key: Vec<usize>,
     pub entries: Vec<Entry>,
     /// Set if changes were left out because of [`has_former_key`].
     pub has_former_keys: bool,
@@ -124,7 +130,13 @@ impl<'a> Rows<'a> {
         failures: &mut Vec<Failure>,
     ) -> Self {
         let (slots, columns) = slots(layout, table);
+        let is_in_key = |at: &usize| slots[*at].source.is_some_and(|it| it.in_key.is_some());
+        let mut record_key = Vec::from_iter((0..slots.len()).filter(is_in_key));
+        if record_key.len() != changes.key.fields.len() {
+            record_key.clear();
+        }
         let mut rows = Self {
+            record_key,
             table,
             columns,
             key_len: layout.key_len,
@@ -198,13 +210,32 @@ impl<'a> Rows<'a> {
 
     fn appends(&self, order: &[usize]) -> Vec<Statement<'_>> {
         let mask = |at: usize| self.row(at).iter().map(|cell| cell.form.is_some());
+        // A snapshot repeats rows, and only the table knows which of them it has got: compaction
+        // may have removed the first record before or after the sink read it.
+        let may_repeat = |at: usize| {
+            let has = |column: &usize| self.row(at)[*column].form.is_some();
+            self.entries[at].may_repeat
+                && !self.record_key.is_empty()
+                && self.record_key.iter().all(has)
+        };
+        let mut repeated = HashSet::new();
+        let mut order = order.to_vec();
+        order.retain(|at| {
+            let key = self.record_key.iter().map(|column| self.row(*at)[*column]);
+            let key = key.map(|cell| cell.value(&self.text).bytes);
+            !may_repeat(*at) || repeated.insert(Vec::from_iter(key))
+        });
         let statement = |rows: &[usize]| {
             let cells = rows.iter().flat_map(|at| self.row(*at));
             let cells = cells.filter(|cell| cell.form.is_some()).copied().collect();
-            self.statement(Operation::Insert, &Vec::from_iter(mask(rows[0])), cells)
+            let operation = match may_repeat(rows[0]) {
+                true => Operation::InsertMissing,
+                false => Operation::Insert,
+            };
+            self.statement(operation, &Vec::from_iter(mask(rows[0])), cells)
         };
         order
-            .chunk_by(|a, b| mask(*a).eq(mask(*b)))
+            .chunk_by(|a, b| mask(*a).eq(mask(*b)) && may_repeat(*a) == may_repeat(*b))
             .map(statement)
             .collect()
     }
@@ -227,6 +258,7 @@ impl<'a> Rows<'a> {
             } else {
                 Vec::new()
             },
+            record_key: self.record_key.iter().map(|at| self.columns[*at]).collect(),
             cells,
             text: &self.text,
         }

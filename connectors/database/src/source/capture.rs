@@ -1,78 +1,243 @@
-//! One selected table: its topic and schemas, and the decision to copy it again.
+//! One selected table: its topic and schemas, and the decision to copy it again, to warn, or to
+//! hold it back.
 
 use super::layout::Layout;
-use super::position::{Stage, TablePosition};
+use super::outline::hash;
+use super::position::{Hold, Stage, TablePosition};
 use super::schemas::Schemas;
-use super::{Column, Database, Format, Table, TableName};
-use millstream_connect::{OperatorError, Phase, SourceContext, TableProgress};
+use super::{Column, Database, Format, Scope, Table, TableName};
+use millstream_connect::{ErrorPolicy, OperatorError, SourceContext, TableProgress};
 use millstream_record::Columns;
 use millstream_schema::{SchemaType, key_subject, value_subject};
-use std::collections::BTreeSet;
+use millstream_types::ErrorKind;
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
+use std::time::Duration;
+
+/// Maximum number of keys that a first snapshot remembers.
+const WRITTEN_KEYS_MAX: usize = 100_000;
 
 pub(super) struct Capture {
     pub name: TableName,
-    topic: String,
+    pub topic: String,
     /// Index of the topic among the outputs.
     pub output: usize,
     format: Format,
     pub position: TablePosition,
-    /// The table as the catalog describes it, or `None` while it is missing.
+    /// The table as the catalog describes it, or `None` while it is missing or refused.
     pub catalog: Option<Layout>,
     /// The table as the log has last described it.
     pub logged: Option<Layout>,
     estimated_rows: Option<u64>,
     /// Records of the current batch.
     pub records: Columns,
+    /// All keys that the log has written to the topic before the end of the first snapshot, or
+    /// `None` if the topic can have others.
+    pub written: Option<HashSet<Box<[u8]>>>,
+    /// Key after which the search for the row of a [`Hold::Row`] continues.
+    pub probe_after: Option<serde_json::Value>,
+    /// Time of the next step of that search.
+    pub probe_at: Duration,
+    /// Number of chunks that were read of a table without a key.
+    pub attempts: u32,
+}
+
+/// A table whose capture starts or continues.
+pub(super) struct Opening {
+    pub name: TableName,
+    pub topic: String,
+    pub format: Format,
+    pub stored: Option<TablePosition>,
+    /// `None` if the catalog does not describe the table.
+    pub is_keyless: Option<bool>,
+    /// Cleared if a table that has no snapshot gets none.
+    pub wants_snapshot: bool,
+}
+
+/// Effect of a new description on the rows that the topic has.
+pub(super) enum Outcome {
+    /// The rows are as before, unless one of these changes has altered them.
+    Doubts(Vec<String>),
+    Stale,
 }
 
 impl Capture {
     /// Declares the table's topic.
-    pub async fn open(
-        context: &SourceContext,
-        (name, topic): (TableName, String),
-        format: Format,
-        stored: Option<TablePosition>,
-    ) -> Result<Self, OperatorError> {
-        let configs: &[_] = match format {
-            // A reader that stops at a cut needs the rows that later transactions have replaced.
-            Format::Row => &[
+    pub async fn open(context: &SourceContext, opening: Opening) -> Result<Self, OperatorError> {
+        let handle = &context.handle;
+        let existing = handle.topic_id(&opening.topic);
+        let was_keyless = opening.stored.as_ref().map(|stored| stored.is_keyless);
+        let is_keyless = opening.is_keyless.or(was_keyless).unwrap_or(false);
+        let configs: &[_] = match opening.format {
+            Format::Row if !is_keyless => &[
                 ("cleanup.policy", "compact"),
                 ("min.compaction.lag.ms", "300000"),
             ],
-            Format::Debezium => &[],
+            Format::Row | Format::Debezium => &[],
         };
-        let output = context.handle.declare(&topic, configs).await?;
-        let is_new = stored.is_none();
-        let mut position = stored.unwrap_or_default();
-        let has_written = position.stage == Stage::Done || position.copied > 0;
-        if is_new && is_empty(context, output).await? {
-            position.stage = Stage::First;
-        } else if has_written && format == Format::Row && is_empty(context, output).await? {
-            // The topic may have been deleted. In the other format, retention empties it too.
+        let output = handle.declare(&opening.topic, configs).await?;
+        let topic_id = handle.topic_id(&opening.topic).ok_or_else(|| {
+            let message = format!("topic {:?} is not created yet", opening.topic);
+            OperatorError::new(ErrorKind::Unavailable, message)
+        })?;
+        let mut written = None;
+        let mut position = match opening.stored {
+            Some(stored) if stored.topic_id == topic_id => stored,
+            stored => {
+                let has_records = existing.is_some() && !is_empty(context, output).await?;
+                written = (!has_records).then(HashSet::new);
+                let mut position = TablePosition {
+                    topic_id,
+                    is_keyless,
+                    is_limited: stored.is_some_and(|stored| stored.is_limited),
+                    ..TablePosition::default()
+                };
+                if !opening.wants_snapshot || is_keyless && has_records {
+                    position.stage = Stage::Done;
+                    position.is_partial = !is_keyless;
+                    if has_records {
+                        position.doubt("its capture has started again without a snapshot");
+                    }
+                } else if !has_records {
+                    position.stage = Stage::First;
+                }
+                position
+            }
+        };
+        if position.is_partial && opening.wants_snapshot {
             position.restart();
         }
+        let skips_rows = context.policy != ErrorPolicy::Fail;
+        position
+            .hold
+            .take_if(|hold| skips_rows && matches!(hold, Hold::Row(_)));
         Ok(Self {
-            name,
-            topic,
+            name: opening.name,
+            topic: opening.topic,
             output,
-            format,
+            format: opening.format,
             position,
             catalog: None,
             logged: None,
             estimated_rows: None,
             records: Columns::default(),
+            written,
+            probe_after: None,
+            probe_at: Duration::ZERO,
+            attempts: 0,
         })
     }
 
-    /// Takes over the catalog's description, and registers its schemas. Returns whether rows may
-    /// have changed without events, so that the table must be copied again.
+    /// Returns the reason why the records of a table do not fit the others in its topic.
+    pub fn key_mismatch(&self, table: &Table) -> Option<String> {
+        let Self { name, topic, .. } = self;
+        match (self.position.is_keyless, table.key.is_empty()) {
+            (true, false) => Some(format!(
+                "table {name} has a primary key now, but its topic has events without keys: run `millstream topic delete {topic}`"
+            )),
+            (false, true) => Some(format!(
+                "table {name} has no primary key any more: add one, or run `millstream topic delete {topic}` to capture it as events"
+            )),
+            (true, true) | (false, false) => None,
+        }
+    }
+
+    /// Takes over the catalog's description, and registers its schemas.
+    ///
+    /// # Errors
+    /// `Invalid` if the registry refuses a schema. The capture is then unchanged.
     pub async fn describe<D: Database>(
         &mut self,
         context: &SourceContext,
+        scope: &Scope,
         mut table: Table,
-    ) -> Result<bool, OperatorError> {
+    ) -> Result<Outcome, OperatorError> {
         self.estimated_rows = table.estimated_rows.take();
+        let parts = std::mem::take(&mut table.parts);
+        let mut gaps = std::mem::take(&mut table.gaps);
+        let revision = (table.storage, std::mem::take(&mut table.revision));
+        let is_new = self.position.shape == 0;
+        let is_stale = self.adopt::<D>(context, scope, table).await?;
+        let position = &mut self.position;
+        let mut doubts = position.outline.update(&parts);
+        let before = std::mem::replace(&mut position.revision, revision);
+        if before.0 != revision.0 && before.1 != revision.1 {
+            doubts.push("it was rewritten for a column, as by ALTER COLUMN ... USING".to_owned());
+        }
+        gaps.extend(position.has_updates.then(|| format!(
+            "table {} has no key, so its updates and deletes are further events in its topic, and readers that take each event for a row get wrong results: filter by the operation",
+            self.name
+        )));
+        position.accepted.retain(|gap| gaps.contains(gap));
+        position.gaps = gaps;
+        position.hold.take_if(|hold| !matches!(hold, Hold::Row(_)));
+        Ok(match (is_new, is_stale) {
+            (true, _) => Outcome::Doubts(Vec::new()),
+            (false, true) => Outcome::Stale,
+            (false, false) => Outcome::Doubts(doubts),
+        })
+    }
+
+    /// Returns whether the catalog describes the table's columns as the log does.
+    pub fn has_columns_of(&self, logged: &Table) -> bool {
+        self.catalog.as_ref().is_some_and(|catalog| {
+            let logged = logged.columns.iter().filter(|column| !column.is_left_out);
+            let columns = catalog.table.columns.iter();
+            let columns = columns.map(|it| (&it.name, &it.kind, &it.native));
+            columns.eq(logged.map(|it| (&it.name, &it.kind, &it.native)))
+        })
+    }
+
+    /// Takes over the log's description for the changes that follow.
+    pub fn describe_log(&mut self, logged: Arc<Table>) {
+        if let Some(catalog) = &self.catalog {
+            let written = logged.columns.iter().filter(|column| !column.is_left_out);
+            let names = written.map(|column| &column.name);
+            let unknown = names.filter(|name| catalog.table.column(name).is_none());
+            self.position.unregistered.extend(unknown.cloned());
+        }
+        self.logged = Some(Layout::new(logged, self.format, self.position.is_keyless));
+    }
+
+    /// Remembers the keys of the batch's records from `start` on, during the first snapshot.
+    pub fn note_written(&mut self, start: usize) {
+        let Some(written) = &mut self.written else {
+            return;
+        };
+        let keys = (start..self.records.len()).filter_map(|at| self.records.keys.get(at));
+        written.extend(keys.map(Box::from));
+        if written.len() > WRITTEN_KEYS_MAX || self.position.stage == Stage::Done {
+            self.written = None;
+        }
+    }
+
+    /// Returns whether the table's snapshot is incomplete and can go on.
+    pub fn is_copying(&self) -> bool {
+        self.catalog.is_some() && self.position.is_copying()
+    }
+
+    /// Returns the time from which the table needs a chunk, if it needs one.
+    pub fn chunk_due(&self) -> Option<Duration> {
+        match self.position.hold {
+            Some(Hold::Row(_)) if self.catalog.is_some() => Some(self.probe_at),
+            _ => self.is_copying().then_some(Duration::ZERO),
+        }
+    }
+
+    pub fn progress(&self) -> TableProgress {
+        TableProgress {
+            estimated_rows: self.estimated_rows,
+            ..(self.position).progress(self.name.to_string(), self.topic.clone())
+        }
+    }
+
+    /// Takes over the columns. Returns whether rows may have changed without events.
+    async fn adopt<D: Database>(
+        &mut self,
+        context: &SourceContext,
+        scope: &Scope,
+        table: Table,
+    ) -> Result<bool, OperatorError> {
         let old = self.catalog.as_ref().map(|layout| &*layout.table);
         if old == Some(&table) {
             return Ok(false);
@@ -80,63 +245,28 @@ impl Capture {
         let registered = context.schemas.latest(&value_subject(&self.topic));
         let registered = registered.as_ref().map(|schema| schema.text.as_str());
         let schemas = Schemas::new(&table, self.format, D::NAME, registered);
-        self.register(context, &key_subject(&self.topic), &schemas.key())
-            .await?;
+        if !table.key.is_empty() {
+            self.register(context, &key_subject(&self.topic), &schemas.key())
+                .await?;
+        }
         self.register(context, &value_subject(&self.topic), &schemas.value())
             .await?;
-        let shape = self.shape(&table, D::LOGS_DDL);
+        let shape = self.shape(&table, scope, D::LOGS_DDL);
         let is_stale = match old {
             Some(old) => {
                 schemas.reuses_name() || rows_may_differ(old, &table, &self.position.unregistered)
             }
-            // A new table has no shape yet.
-            None if self.position.stage == Stage::First && self.position.shape == 0 => false,
             None => self.position.shape != shape,
         };
         self.position.shape = shape;
+        self.position.is_limited = table.is_limited;
         self.position
             .unregistered
             .retain(|name| table.column(name).is_none());
-        self.catalog = Some(Layout::new(Arc::new(table), self.format));
+        self.probe_after = None;
+        let is_keyless = self.position.is_keyless;
+        self.catalog = Some(Layout::new(Arc::new(table), self.format, is_keyless));
         Ok(is_stale)
-    }
-
-    /// Returns whether the catalog describes the table's columns as the log does.
-    pub fn has_columns_of(&self, logged: &Table) -> bool {
-        self.catalog.as_ref().is_some_and(|catalog| {
-            let same = |(a, b): (&Column, &Column)| a.name == b.name && a.kind == b.kind;
-            let columns = &catalog.table.columns;
-            columns.len() == logged.columns.len() && columns.iter().zip(&logged.columns).all(same)
-        })
-    }
-
-    /// Takes over the log's description for the changes that follow.
-    pub fn describe_log(&mut self, logged: Arc<Table>) {
-        if let Some(catalog) = &self.catalog {
-            let names = logged.columns.iter().map(|column| &column.name);
-            let unknown = names.filter(|name| catalog.table.column(name).is_none());
-            self.position.unregistered.extend(unknown.cloned());
-        }
-        self.logged = Some(Layout::new(logged, self.format));
-    }
-
-    /// Returns whether the table exists and its snapshot is incomplete.
-    pub fn is_copying(&self) -> bool {
-        self.catalog.is_some() && self.position.stage != Stage::Done
-    }
-
-    pub fn progress(&self) -> TableProgress {
-        TableProgress {
-            table: self.name.to_string(),
-            topic: self.topic.clone(),
-            phase: match self.position.stage {
-                Stage::First | Stage::Start => Phase::Waiting,
-                Stage::Rows { .. } | Stage::Sweep { .. } => Phase::Snapshot,
-                Stage::Done => Phase::Streaming,
-            },
-            copied_rows: self.position.copied,
-            estimated_rows: self.estimated_rows,
-        }
     }
 
     async fn register(
@@ -158,23 +288,20 @@ impl Capture {
         })
     }
 
-    /// Hashes all that determines the records of a table, with FNV-1a, which every release computes
-    /// alike. JavaScript can read the 52 bits.
-    fn shape(&self, table: &Table, logs_ddl: bool) -> u64 {
+    /// Hashes all that determines the records of a table.
+    fn shape(&self, table: &Table, scope: &Scope, logs_ddl: bool) -> u64 {
         let mut text = format!(
-            "{} {} {} {:?}",
+            "{} {} {} {:?} {:?}",
             self.topic,
             self.format.name(),
             table.id,
-            if logs_ddl { &[][..] } else { &table.key }
+            if logs_ddl { &[][..] } else { &table.key },
+            Vec::from_iter(scope.excluded(&self.name).filter(|_| logs_ddl)),
         );
         for column in table.columns.iter().filter(|_| !logs_ddl) {
             text += &format!("\n{} {} {}", column.id, column.name, column.native);
         }
-        let hash = text.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
-            (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
-        });
-        hash >> 12
+        hash(&text)
     }
 }
 

@@ -1,6 +1,6 @@
 //! The trait that each database implements for its source.
 
-use super::{Row, Settings, Table, TableName};
+use super::{Row, Scope, Settings, Table, TableName};
 use async_trait::async_trait;
 use millstream_connect::OperatorError;
 use millstream_runtime::Runtime;
@@ -24,6 +24,8 @@ pub trait Database: Sized + Send + Sync + 'static {
     /// Set if the log gives [`Event::Reload`] for DDL that changes values. Otherwise a table whose
     /// columns changed while no session was open must be copied again.
     const LOGS_DDL: bool = false;
+    /// Set if a database has schemas inside it. Otherwise `*` stands for the default schema only.
+    const HAS_SCHEMAS: bool;
 
     /// Returns the schema of the tables that the settings name without one.
     fn default_schema(settings: &Settings) -> String;
@@ -43,10 +45,7 @@ pub trait Database: Sized + Send + Sync + 'static {
 
     /// Describes those of the selected tables that exist now. It is called about once a second, and
     /// when the log describes a table differently.
-    ///
-    /// # Errors
-    /// `Invalid` for a table that cannot be captured, such as one without a key.
-    async fn tables(&mut self) -> Result<Vec<Table>, OperatorError>;
+    async fn tables(&mut self) -> Result<Vec<Result<Table, Refused>>, OperatorError>;
 
     /// Returns the next event of the log, or `None` if none arrives within `wait`.
     async fn next(
@@ -57,6 +56,7 @@ pub trait Database: Sized + Send + Sync + 'static {
     /// Reads the next rows of a table in key order. They must include the effect of every change
     /// that was returned before, also by an earlier session. [`Event::Marker`] follows once the log
     /// has passed every transaction that the rows include. Only the last chunk has a marker.
+    /// A table without a key has one chunk, in any order.
     ///
     /// Returns `None` if that is not possible now, for example because the table is locked or no
     /// longer matches its description. The call is repeated later.
@@ -64,6 +64,9 @@ pub trait Database: Sized + Send + Sync + 'static {
         &mut self,
         request: ChunkRequest<'_>,
     ) -> Result<Option<Chunk>, OperatorError>;
+
+    /// Returns whether the last chunk includes the effect of the last change, if that is known.
+    fn is_in_chunk(&self) -> Option<bool>;
 
     /// Replaces the unchanged values of the last change's row by those in the table. Returns false
     /// if the table no longer has the row.
@@ -92,9 +95,18 @@ pub struct Context {
     /// Name of the connector.
     pub connector: String,
     pub settings: Arc<Settings>,
-    /// The selected tables.
-    pub tables: Vec<TableName>,
+    pub scope: Scope,
+    /// The tables that had [`Table::is_limited`] when they were last described.
+    pub limited: Vec<TableName>,
     pub committed: Committed,
+}
+
+/// A table that cannot be captured now.
+#[derive(Debug, Clone)]
+pub struct Refused {
+    pub name: TableName,
+    /// Names the table and the remedy.
+    pub reason: String,
 }
 
 /// The position up to which records are durable, so that the database may discard its log.

@@ -5,9 +5,10 @@ use super::{Database, Format, Operation, Row, json};
 use millstream_record::Columns;
 
 /// Header with the operation in the format `row`: `r`, `c`, `u` or `d`, as in Debezium.
-const OPERATION_HEADER: &str = "millstream.op";
-/// Header with the id of a snapshot that must find the keys that it has not written.
-pub(super) const SNAPSHOT_HEADER: &str = "millstream.snapshot";
+pub(crate) const OPERATION_HEADER: &str = "millstream.op";
+/// Header with the id of a snapshot that must find the keys that it has not written. Every row of
+/// a snapshot whose key the topic may have already has it, if necessary with an empty value.
+pub(crate) const SNAPSHOT_HEADER: &str = "millstream.snapshot";
 /// Timestamp of a record that gets the time of its append.
 const APPEND_TIME: i64 = -1;
 /// Size above which a buffer is released after its record.
@@ -74,6 +75,9 @@ impl Encoder {
         let (op, before, after) = match operation {
             Operation::Insert(after) => ("c", None, after),
             Operation::Update { before, after } => ("u", before.as_ref(), after),
+            Operation::Delete(before) if target.layout.is_keyless => {
+                return self.delete_event(target, before);
+            }
             Operation::Delete(before) => {
                 self.encode_delete(target, before)?;
                 self.push_delete(target, None);
@@ -102,11 +106,16 @@ impl Encoder {
         target: &mut Target<'_, D>,
         row: &'r Row,
         is_changed: impl Fn(&[u8]) -> bool,
+        may_repeat: impl Fn(&[u8]) -> bool,
     ) -> Result<(), BadValue<'r>> {
         target.layout.key(row, &mut self.key)?;
         if !is_changed(&self.key) {
             self.encode(target, "r", None, row)?;
+            let id = target.snapshot_id;
+            let may_repeat = !target.layout.is_keyless && may_repeat(&self.key);
+            target.snapshot_id = id.or(may_repeat.then_some(""));
             self.push(target, "r", None);
+            target.snapshot_id = id;
         }
         Ok(())
     }
@@ -114,6 +123,22 @@ impl Encoder {
     /// Adds a tombstone for a key that the table no longer has.
     pub fn tombstone(&self, records: &mut Columns, key: &[u8]) {
         records.push(APPEND_TIME, Some(key), None, self.operation_header("d"));
+    }
+
+    /// Adds a delete of a table without a key. It has the old row, because nothing else identifies it.
+    fn delete_event<'r, D: Database>(
+        &mut self,
+        target: &mut Target<'_, D>,
+        before: &'r Row,
+    ) -> Result<(), BadValue<'r>> {
+        if self.format == Format::Row {
+            self.encode(target, "d", None, before)?;
+        } else {
+            self.encode_delete(target, before)?;
+            std::mem::swap(&mut self.value, &mut self.old_value);
+        }
+        self.push(target, "d", None);
+        Ok(())
     }
 
     fn encode<'r, D: Database>(
@@ -163,9 +188,10 @@ impl Encoder {
         let headers = (self.operation_header(op).into_iter())
             .chain(self.key_header("__debezium.oldkey", old_key))
             .chain(snapshot);
+        let key = (!target.layout.is_keyless).then_some(self.key.as_slice());
         target
             .records
-            .push(APPEND_TIME, Some(&self.key), Some(&self.value), headers);
+            .push(APPEND_TIME, key, Some(&self.value), headers);
     }
 
     fn push_delete<D>(&self, target: &mut Target<'_, D>, new_key: Option<&[u8]>) {

@@ -12,6 +12,10 @@ const SHOWN_CHARS_MAX: usize = 100;
 pub(super) struct Layout {
     pub table: Arc<Table>,
     format: Format,
+    /// Set if the records are events without keys.
+    pub is_keyless: bool,
+    /// Indexes of the columns that records contain.
+    written: Vec<usize>,
     /// `"name":` for each column.
     labels: Vec<Vec<u8>>,
 }
@@ -24,7 +28,8 @@ pub(super) struct BadValue<'a> {
 }
 
 impl Layout {
-    pub fn new(table: Arc<Table>, format: Format) -> Self {
+    pub fn new(table: Arc<Table>, format: Format, is_keyless: bool) -> Self {
+        let written = (0..table.columns.len()).filter(|at| !table.columns[*at].is_left_out);
         let labels = table.columns.iter().map(|column| {
             let mut label = Vec::new();
             json::string(column.name.as_bytes(), &mut label);
@@ -33,6 +38,8 @@ impl Layout {
         });
         Self {
             labels: labels.collect(),
+            written: written.collect(),
+            is_keyless,
             table,
             format,
         }
@@ -41,17 +48,31 @@ impl Layout {
     /// Replaces `out` by the key of a row.
     pub fn key<'a>(&self, row: &'a Row, out: &mut Vec<u8>) -> Result<(), BadValue<'a>> {
         out.clear();
+        if self.is_keyless {
+            return Ok(());
+        }
         self.object(row, self.table.key.iter().copied(), false, out)
     }
 
     /// Appends a row.
     pub fn row<'a>(&self, row: &'a Row, out: &mut Vec<u8>) -> Result<(), BadValue<'a>> {
-        self.object(row, 0..self.labels.len(), false, out)
+        self.object(row, self.written.iter().copied(), false, out)
     }
 
     /// Appends Debezium's `before`, for which the log may have only the key.
     pub fn old_row<'a>(&self, row: &'a Row, out: &mut Vec<u8>) -> Result<(), BadValue<'a>> {
-        self.object(row, 0..self.labels.len(), true, out)
+        self.object(row, self.written.iter().copied(), true, out)
+    }
+
+    /// Returns whether the log's rows have a key that records may contain, if they need one.
+    pub fn has_key(&self) -> bool {
+        let is_written = |at: &usize| self.written.contains(at);
+        self.is_keyless || !self.table.key.is_empty() && self.table.key.iter().all(is_written)
+    }
+
+    /// Returns whether the log omits a value that the row's record needs.
+    pub fn lacks_values(&self, row: &Row) -> bool {
+        row.unchanged().any(|at| self.written.contains(&at))
     }
 
     /// Returns whether Debezium's placeholder can stand for all unchanged values of a row.
@@ -63,6 +84,9 @@ impl Layout {
 
     /// Describes a row for a message: its table and key.
     pub fn place(&self, row: &Row) -> String {
+        if self.is_keyless {
+            return format!("a row of table {}", self.table.name);
+        }
         let value = |at: &usize| format!("{}={}", self.table.columns[*at].name, shown(row, *at));
         let key: Vec<String> = self.table.key.iter().map(value).collect();
         format!("table {}, row {}", self.table.name, key.join(", "))
@@ -71,12 +95,12 @@ impl Layout {
     /// Returns the failure for the error policy. Its dead letter has the row's values as texts.
     pub fn failure(&self, bad: &BadValue<'_>) -> SourceFailure {
         let column = &self.table.columns[bad.column];
-        let texts = self.table.columns.iter().enumerate().map(|(at, column)| {
-            let text = match bad.row.get(at) {
+        let texts = self.written.iter().map(|at| {
+            let text = match bad.row.get(*at) {
                 Value::Text(text) => String::from_utf8_lossy(text).into(),
                 Value::Null | Value::Unchanged => serde_json::Value::Null,
             };
-            (column.name.clone(), text)
+            (self.table.columns[*at].name.clone(), text)
         });
         SourceFailure {
             place: self.place(bad.row),

@@ -1,12 +1,16 @@
 //! The stored position of a database source. Its field names are stored: never rename.
 
+use super::outline::Outline;
 use super::{Database, Settings, TableName};
-use millstream_connect::Error;
+use millstream_connect::{Error, Phase, SourceProgress, TableProgress};
 use millstream_types::ErrorKind;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
+
+/// Maximum number of changes that the warning of one table lists.
+const DOUBTS_MAX: usize = 8;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Position<P> {
@@ -29,26 +33,138 @@ impl<P: DeserializeOwned> Position<P> {
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub(super) struct TablePosition {
+    /// Id of the topic that this position describes.
+    pub topic_id: String,
     /// Hash of the table's description, which shows a new reader whether the table was altered.
     pub shape: u64,
     /// Number of rows that the last snapshot has read.
     pub copied: u64,
     pub stage: Stage,
     /// Set if a sweep has written tombstones after the rows of a snapshot.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_swept: bool,
     /// Columns that were written while the catalog did not have them.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub unregistered: BTreeSet<String>,
+    /// Set if the topic has events without keys.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_keyless: bool,
+    /// Set once such a topic has an update or a delete.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_updates: bool,
+    /// Set if the table was captured without a snapshot, and so is copied only on request.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_partial: bool,
+    /// See [`Table::is_limited`](super::Table::is_limited).
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_limited: bool,
+    /// The table's `storage` and `revision`.
+    pub revision: (u64, u64),
+    pub outline: Outline,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hold: Option<Hold>,
+    /// Changes since the last snapshot after which the topic may differ from the table.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub doubts: Vec<String>,
+    /// See [`Table::gaps`](super::Table::gaps).
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub gaps: Vec<String>,
+    /// The gaps that a user has accepted.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub accepted: Vec<String>,
+}
+
+/// Reason why the changes of a table are left out for now.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Hold {
+    Missing,
+    /// The database or the schema registry refuses the table as it is defined.
+    Definition(String),
+    /// A row has no record.
+    Row(String),
 }
 
 impl TablePosition {
+    /// Returns whether a snapshot may start without a request. Without keys it would add all rows
+    /// a second time.
+    pub fn can_copy(&self) -> bool {
+        !(self.is_partial || self.is_keyless && self.stage == Stage::Done)
+    }
+
     /// Starts a new snapshot into a topic that may have records.
     pub fn restart(&mut self) {
         self.copied = 0;
-        self.stage = Stage::Start;
+        self.stage = match self.is_keyless {
+            true => Stage::First,
+            false => Stage::Start,
+        };
         self.has_swept = false;
+        self.is_partial = false;
+        self.doubts.clear();
+    }
+
+    /// Adds a change to the table's warning.
+    pub fn doubt(&mut self, change: &str) {
+        let change = match self.doubts.len() {
+            ..DOUBTS_MAX => change,
+            _ => "and more",
+        };
+        if !self.doubts.iter().any(|known| known == change) {
+            self.doubts.push(change.to_owned());
+        }
+    }
+
+    pub fn progress(&self, table: String, topic: String) -> TableProgress {
+        TableProgress {
+            table,
+            topic,
+            phase: match self.stage {
+                _ if self.hold.is_some() => Phase::Waiting,
+                Stage::First | Stage::Start => Phase::Waiting,
+                Stage::Rows { .. } | Stage::Sweep { .. } => Phase::Snapshot,
+                Stage::Done => Phase::Streaming,
+            },
+            copied_rows: self.copied,
+            estimated_rows: None,
+        }
+    }
+
+    pub fn is_copying(&self) -> bool {
+        self.hold.is_none() && self.stage != Stage::Done
+    }
+
+    pub fn warnings(&self, connector: &str, table: &TableName) -> Vec<String> {
+        let accept = || format!("`millstream connector accept {connector} {table}`");
+        let then = match self.can_copy() {
+            true => "it is copied again",
+            false => "its changes continue",
+        };
+        let mut warnings = Vec::from_iter(self.hold.as_ref().map(|hold| match hold {
+            Hold::Missing => format!(
+                "table {table} no longer exists, and its topic keeps the last rows; {then} when it is back. Otherwise remove it from `tables`, or run {} if a * has selected it",
+                accept()
+            ),
+            Hold::Definition(reason) | Hold::Row(reason) => format!(
+                "table {table} is held back, so its topic gets no changes: {reason}. Once that is corrected, {then}"
+            ),
+        }));
+        if !self.doubts.is_empty() {
+            let remedy = match self.is_keyless {
+                true => "To copy a table without a key again, pause the connector, delete the topic and resume".to_owned(),
+                false => format!("`millstream connector snapshot {connector} {table}` copies it again"),
+            };
+            warnings.push(format!(
+                "the topic of table {table} may differ from it: {}. {remedy}; {} ends this warning without that",
+                self.doubts.join("; "),
+                accept()
+            ));
+        }
+        let gaps = self.gaps.iter().filter(|gap| !self.accepted.contains(gap));
+        warnings.extend(gaps.map(|gap| format!("{gap}; {} ends this warning", accept())));
+        warnings
     }
 
     /// Ends the sweep of a snapshot. After tombstones the rows are copied once more, because a
@@ -97,49 +213,119 @@ impl Stage {
     }
 }
 
-/// Changes a stored position so that tables are copied again; all of them if `tables` is empty.
+/// Changes a stored position so that tables are copied again; all with a key if `tables` is empty.
 ///
 /// # Errors
-/// A table is not selected, or the position is invalid.
+/// A table is not selected or has no key, or the position is invalid.
 pub fn snapshot<D: Database>(
     settings: &Settings,
     position: Value,
     tables: &[String],
 ) -> Result<Value, Error> {
     let mut position = Position::<Value>::parse(&position)?;
-    let schema = match D::default_schema(settings) {
-        schema if schema.is_empty() => schema_in(&position, settings).unwrap_or_default(),
-        schema => schema,
-    };
-    let selected = settings.table_names(&schema);
-    let find = |text: &String| {
-        let name = TableName::parse(text, &schema).filter(|name| selected.contains(name));
-        name.ok_or_else(|| {
-            let known: Vec<String> = selected.iter().map(ToString::to_string).collect();
-            let known = known.join(", ");
-            let message = format!("the connector has no table {text:?}; its tables are {known}");
-            Error::external(ErrorKind::NotFound, message)
-        })
-    };
-    let wanted = match tables {
-        [] => selected.clone(),
-        tables => tables.iter().map(find).collect::<Result<_, _>>()?,
-    };
-    for name in wanted {
-        if let Some(table) = position.tables.get_mut(&name.to_string()) {
-            table.restart();
+    for name in find::<D>(settings, &position, tables)? {
+        match position.tables.get_mut(&name) {
+            Some(table) if !table.is_keyless => table.restart(),
+            Some(_) if !tables.is_empty() => {
+                let message = format!(
+                    "table {name} has no key, so a snapshot would add its rows a second time: to copy it again, pause the connector, delete the table's topic and resume"
+                );
+                return Err(Error::external(ErrorKind::Invalid, message));
+            }
+            Some(_) | None => {}
         }
     }
     Ok(serde_json::json!(position))
 }
 
-/// Finds the default schema among the stored names. A URL that refers to a secret does not tell it.
-fn schema_in(position: &Position<Value>, settings: &Settings) -> Option<String> {
-    let written = settings.table_names("");
+/// Removes the lasting warnings of tables from a stored position; of all if `tables` is empty.
+///
+/// # Errors
+/// A table is not selected, or the position is invalid.
+pub fn accept<D: Database>(
+    settings: &Settings,
+    position: Value,
+    tables: &[String],
+) -> Result<Value, Error> {
+    let mut position = Position::<Value>::parse(&position)?;
+    let named = settings.scope_in(&schema::<D>(settings, &position)).names;
+    for name in find::<D>(settings, &position, tables)? {
+        let Some(table) = position.tables.get_mut(&name) else {
+            continue;
+        };
+        table.doubts.clear();
+        table.accepted.clone_from(&table.gaps);
+        if table.hold == Some(Hold::Missing) && !named.iter().any(|it| it.to_string() == name) {
+            position.tables.remove(&name);
+        }
+    }
+    Ok(serde_json::json!(position))
+}
+
+/// Returns the progress and the lasting warnings of a source that does not run.
+#[must_use]
+pub fn stored_progress(
+    settings: &Settings,
+    connector: &str,
+    position: Option<&Value>,
+) -> SourceProgress {
+    let mut progress = SourceProgress::default();
+    let Some(position) = position.and_then(|it| Position::<Value>::parse(it).ok()) else {
+        return progress;
+    };
+    progress.phase = match position.tables.values().any(TablePosition::is_copying) {
+        true => Phase::Snapshot,
+        false => Phase::Streaming,
+    };
+    for (text, table) in position.tables {
+        let name = TableName::parse(&text, "").unwrap_or_default();
+        let topic = name.topic(settings.prefix.as_deref().unwrap_or(connector));
+        progress.warnings.extend(table.warnings(connector, &name));
+        progress.tables.push(table.progress(text, topic));
+    }
+    progress
+}
+
+/// Returns the full names of tables that a user has named, or of all if there are none.
+fn find<D: Database>(
+    settings: &Settings,
+    position: &Position<Value>,
+    tables: &[String],
+) -> Result<Vec<String>, Error> {
+    let schema = schema::<D>(settings, position);
+    let named = settings.scope_in(&schema).names;
+    let named = named.iter().map(ToString::to_string);
+    let all: BTreeSet<String> = named.chain(position.tables.keys().cloned()).collect();
+    let all = Vec::from_iter(all);
+    if tables.is_empty() {
+        return Ok(all);
+    }
+    let find = |text: &String| {
+        let name = TableName::parse(text, &schema).map(|name| name.to_string());
+        name.filter(|name| all.contains(name)).ok_or_else(|| {
+            let known = all.join(", ");
+            let message = format!("the connector has no table {text:?}; its tables are {known}");
+            Error::external(ErrorKind::NotFound, message)
+        })
+    };
+    tables.iter().map(find).collect()
+}
+
+/// Returns the default schema. A URL that refers to a secret does not tell it, but the stored names
+/// do.
+fn schema<D: Database>(settings: &Settings, position: &Position<Value>) -> String {
+    let schema = D::default_schema(settings);
+    if !schema.is_empty() {
+        return schema;
+    }
+    let written = settings.scope_in("");
     let is_completed = |name: &TableName| {
-        !written.contains(name) && written.contains(&TableName::new("", &name.name))
+        let short = TableName::new("", &name.name);
+        !written.names.contains(name)
+            && (written.names.contains(&short) || written.wildcards.contains(&None))
     };
     let stored = position.tables.keys();
     let mut stored = stored.filter_map(|text| TableName::parse(text, ""));
-    stored.find(is_completed).map(|name| name.schema)
+    let found = stored.find(is_completed);
+    found.map(|name| name.schema).unwrap_or_default()
 }

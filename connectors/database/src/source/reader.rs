@@ -1,19 +1,19 @@
 //! The reader of a database source: follows the log, and watches the catalog.
 
 mod snapshot;
+mod tables;
 
 use super::capture::Capture;
 use super::encoder::{Encoder, Target};
 use super::position::{Position, Stage};
 use super::{
-    Change, Committed, Context, Database, Event, Operation, Row, Settings, Status, Table, TableName,
+    Change, Committed, Context, Database, Event, Operation, Row, Scope, Settings, Status, TableName,
 };
 use async_trait::async_trait;
 use millstream_connect::{
-    Boundary, Error, ErrorPolicy, OperatorError, Phase, SourceBatch, SourceContext, SourceOutput,
+    Boundary, Error, ErrorPolicy, OperatorError, SourceBatch, SourceContext, SourceOutput,
     SourceProgress, SourceReader,
 };
-use millstream_types::ErrorKind;
 use snapshot::Snapshots;
 use std::collections::{BTreeMap, HashMap};
 use std::ops::ControlFlow::{self, Break, Continue};
@@ -66,14 +66,8 @@ impl<D: Database> SourceReader for Reader<D> {
     }
 
     async fn close(&mut self) {
-        let Some(session) = &mut self.session else {
-            return;
-        };
-        session.database.close().await;
-        if session.status.retained_bytes.is_some() {
-            let warning = "the database retains its log as long as the connector does not run, which can fill its disk; delete a connector that is no longer needed";
-            session.status.warnings = vec![warning.to_owned()];
-            self.context.handle.report(session.progress());
+        if let Some(session) = &mut self.session {
+            session.database.close().await;
         }
     }
 }
@@ -82,6 +76,8 @@ impl<D: Database> SourceReader for Reader<D> {
 struct Session<D: Database> {
     database: D,
     context: Arc<SourceContext>,
+    settings: Arc<Settings>,
+    scope: Scope,
     encoder: Encoder,
     /// See [`Position::log`].
     log: D::Position,
@@ -89,6 +85,8 @@ struct Session<D: Database> {
     changes: u64,
     captures: Vec<Capture>,
     by_name: HashMap<TableName, usize>,
+    /// Warnings about the selected tables that could never be captured.
+    refusals: Vec<String>,
     snapshots: Snapshots,
     /// The current batch, without its records and position.
     batch: SourceBatch,
@@ -106,44 +104,33 @@ impl<D: Database> Session<D> {
         context: &Arc<SourceContext>,
         stored: Option<Position<D::Position>>,
     ) -> Result<Self, OperatorError> {
-        let (log, changes, mut positions) = match stored {
+        let is_first = stored.is_none();
+        let (log, changes, positions) = match stored {
             Some(stored) => (Some(stored.log), stored.changes, stored.tables),
             None => (None, 0, BTreeMap::new()),
         };
-        let names = settings.table_names(&D::default_schema(settings));
+        let limited = positions.iter().filter(|(_, table)| table.is_limited);
         let parameters = Context {
             runtime: context.runtime.clone(),
             connector: context.connector.clone(),
             settings: settings.clone(),
-            tables: names.clone(),
+            scope: settings.scope::<D>(),
+            limited: Vec::from_iter(limited.filter_map(|(name, _)| TableName::parse(name, ""))),
             committed: Committed(context.handle.committed()),
         };
-        let (mut database, log) = D::open(&parameters, log).await?;
-        let tables = database.tables().await?;
-        let unknown: Vec<String> = (names.iter())
-            .filter(|name| !tables.iter().any(|table| table.name == **name))
-            .map(ToString::to_string)
-            .filter(|name| !positions.contains_key(name))
-            .collect();
-        if !unknown.is_empty() {
-            database.close().await;
-            return Err(missing_tables(&unknown, &database.origin()));
-        }
+        let (database, log) = D::open(&parameters, log).await?;
         let prefix = settings.prefix.as_ref().unwrap_or(&context.connector);
-        let mut captures = Vec::new();
-        for name in &names {
-            let stored = positions.remove(&name.to_string());
-            let table = (name.clone(), name.topic(prefix));
-            captures.push(Capture::open(context, table, settings.format, stored).await?);
-        }
         let mut session = Self {
             database,
             context: context.clone(),
+            settings: settings.clone(),
+            scope: parameters.scope,
             encoder: Encoder::new::<D>(settings.format, prefix),
             log,
             changes,
-            captures,
-            by_name: names.into_iter().zip(0..).collect(),
+            captures: Vec::new(),
+            by_name: HashMap::new(),
+            refusals: Vec::new(),
             snapshots: Snapshots::default(),
             batch: SourceBatch::default(),
             batch_bytes: 0,
@@ -152,7 +139,10 @@ impl<D: Database> Session<D> {
             status: Status::default(),
             behind_ms: None,
         };
-        session.describe(tables).await?;
+        if let Err(error) = session.open_tables(positions, is_first).await {
+            session.database.close().await;
+            return Err(error);
+        }
         Ok(session)
     }
 
@@ -168,30 +158,6 @@ impl<D: Database> Session<D> {
             self.follow_log().await?;
         }
         Ok(self.take_batch())
-    }
-
-    async fn check_catalog(&mut self) -> Result<(), OperatorError> {
-        let tables = self.database.tables().await?;
-        self.describe(tables).await
-    }
-
-    async fn describe(&mut self, tables: Vec<Table>) -> Result<(), OperatorError> {
-        let by_name = tables.into_iter().map(|table| (table.name.clone(), table));
-        let mut tables: HashMap<TableName, Table> = by_name.collect();
-        for index in 0..self.captures.len() {
-            let capture = &mut self.captures[index];
-            let is_stale = match tables.remove(&capture.name) {
-                Some(table) => capture.describe::<D>(&self.context, table).await?,
-                None => {
-                    capture.catalog = None;
-                    true
-                }
-            };
-            if is_stale {
-                self.restart_snapshot(index);
-            }
-        }
-        Ok(())
     }
 
     /// Applies events until the batch is full, the log has no more, or other work is due.
@@ -230,15 +196,18 @@ impl<D: Database> Session<D> {
                 if ordinal < self.changes => {}
             Event::Change(change) => return self.apply_change(change).await,
             Event::Truncate { table, ordinal } => {
-                if let Some(index) = self.by_name.get(&table) {
-                    self.truncate(*index, ordinal);
+                if let Some(index) = self.by_name.get(&table).copied() {
+                    self.truncate(index, ordinal).await?;
                     return Ok(Break(()));
                 }
             }
             Event::Reload(table) => {
                 if let Some(index) = self.by_name.get(&table).copied() {
                     self.check_catalog().await?;
-                    self.restart_snapshot(index);
+                    self.invalidate(
+                        index,
+                        "a statement has changed its rows without logging them",
+                    );
                 }
             }
             Event::Commit(log) => {
@@ -251,7 +220,7 @@ impl<D: Database> Session<D> {
             }
             Event::Idle(_) => {}
             Event::Marker => {
-                self.write_chunk();
+                self.write_chunk().await;
                 return Ok(Break(()));
             }
             Event::Notice(message) => self.batch.notice = Some(message),
@@ -260,19 +229,15 @@ impl<D: Database> Session<D> {
     }
 
     async fn apply_change(&mut self, change: Change) -> Result<ControlFlow<()>, OperatorError> {
-        let Some(index) = self.by_name.get(&change.table.name).copied() else {
+        let Some(index) = self.capture_of(&change.table).await? else {
             return Ok(Continue(()));
         };
-        let logged = self.captures[index].logged.as_ref();
-        if !logged.is_some_and(|logged| Arc::ptr_eq(&logged.table, &change.table)) {
-            if !self.captures[index].has_columns_of(&change.table) {
-                self.check_catalog().await?;
-            }
-            self.captures[index].describe_log(change.table.clone());
-        }
         let now_ms = self.context.runtime.clock.now().0;
         self.behind_ms = Some(u64::try_from(now_ms - change.time_ms).unwrap_or(0));
-        let operation = self.complete(index, change.operation).await?;
+        let operation = match self.takes_change(index) {
+            true => self.complete(index, change.operation).await?,
+            false => None,
+        };
         let capture = &mut self.captures[index];
         if let (Some(operation), Some(layout)) = (&operation, &capture.logged) {
             let count = capture.records.len();
@@ -286,18 +251,26 @@ impl<D: Database> Session<D> {
                 now_ms,
                 snapshot: "false",
             };
-            if let Err(bad) = self.encoder.change(&mut target, operation) {
-                let mut failure = layout.failure(&bad);
-                failure.message += " (correcting the row does not remove this change from the database's log: only the error policy gets past it)";
-                self.batch_bytes += failure.raw.len();
-                self.batch.failures.push(failure);
-                if self.context.policy == ErrorPolicy::Fail {
-                    return Ok(Break(()));
+            let encoded = self.encoder.change(&mut target, operation);
+            let failure = encoded.err().map(|bad| layout.failure(&bad));
+            capture.position.has_updates |=
+                layout.is_keyless && !matches!(operation, Operation::Insert(_));
+            let added = capture.records.payload_bytes() - bytes;
+            self.batch_bytes += added;
+            match failure {
+                None => self.note_change(index, count, added).await,
+                Some(failure) if self.holds_rows(index) => {
+                    self.hold_row(index, format!("{}: {}", failure.place, failure.message));
+                }
+                Some(mut failure) => {
+                    failure.message += " (correcting the row does not remove this change from the database's log: only the error policy gets past it)";
+                    self.batch_bytes += failure.raw.len();
+                    self.batch.failures.push(failure);
+                    if self.context.policy == ErrorPolicy::Fail {
+                        return Ok(Break(()));
+                    }
                 }
             }
-            self.batch_bytes += capture.records.payload_bytes() - bytes;
-            let keys = (count..capture.records.len()).filter_map(|at| capture.records.keys.get(at));
-            self.snapshots.note_changes(index, keys);
         }
         self.changes = change.ordinal + 1;
         Ok(Continue(()))
@@ -311,18 +284,22 @@ impl<D: Database> Session<D> {
         mut operation: Operation,
     ) -> Result<Option<Operation>, OperatorError> {
         let capture = &self.captures[index];
-        let (Operation::Update { before, after }, Some(layout)) = (&mut operation, &capture.logged)
-        else {
-            return Ok(Some(operation));
+        // An update that moves a row into a publication's filter arrives as an insert.
+        let mut no_row = None;
+        let (layout, before, after, is_update) = match (&capture.logged, &mut operation) {
+            (Some(layout), Operation::Update { before, after }) => (layout, before, after, true),
+            (Some(layout), Operation::Insert(after)) => (layout, &mut no_row, after, false),
+            _ => return Ok(Some(operation)),
         };
-        if after.unchanged().next().is_none() {
+        if !layout.lacks_values(after) {
             return Ok(Some(operation));
         }
         let moves =
             |before: &Row| (layout.table.key.iter()).any(|at| before.get(*at) != after.get(*at));
         let has_new_key = before.as_ref().is_some_and(moves);
         // A placeholder refers to an earlier record of the key, which a snapshot may never write.
-        let has_record = capture.position.stage == Stage::Done && !has_new_key;
+        let is_copied = capture.position.stage == Stage::Done && !capture.position.is_partial;
+        let has_record = is_copied && is_update && !has_new_key;
         if has_record && layout.has_placeholders(after)
             || self.database.complete(&layout.table, after).await?
         {
@@ -368,40 +345,7 @@ impl<D: Database> Session<D> {
         }
     }
 
-    fn progress(&self) -> SourceProgress {
-        let missing = self
-            .captures
-            .iter()
-            .filter(|capture| capture.catalog.is_none());
-        let missing = missing.map(|capture| {
-            format!(
-                "table {} no longer exists, and its topic keeps the last rows; it is copied again when it is back, or remove it from `tables`",
-                capture.name
-            )
-        });
-        SourceProgress {
-            origin: Some(self.database.origin()),
-            phase: if self.captures.iter().any(Capture::is_copying) {
-                Phase::Snapshot
-            } else {
-                Phase::Streaming
-            },
-            tables: self.captures.iter().map(Capture::progress).collect(),
-            behind_ms: self.behind_ms,
-            retained_bytes: self.status.retained_bytes,
-            warnings: missing.chain(self.status.warnings.clone()).collect(),
-        }
-    }
-
     fn elapsed(&self) -> Duration {
         self.context.runtime.clock.elapsed()
     }
-}
-
-fn missing_tables(names: &[String], origin: &str) -> OperatorError {
-    let message = format!(
-        "{origin} has no table {} that this user can see: create it, or correct `tables` (names are case-sensitive)",
-        names.join(", ")
-    );
-    OperatorError::new(ErrorKind::NotFound, message)
 }

@@ -4,6 +4,7 @@
 //! deprecated property, because older records have it and views may select it.
 
 use super::{Column, Encoding, Format, Table, Type, debezium};
+use millstream_schema::Comparison;
 use serde_json::{Map, Value, json};
 
 const FORMAT_KEYWORD: &str = "millstream.format";
@@ -91,6 +92,18 @@ impl<'a> Schemas<'a> {
     fn property(&self, column: &Column, is_nullable: bool) -> Value {
         let mut property = self.typed(&column.kind, column.debezium, is_nullable);
         property["millstream.native"] = json!(column.native);
+        let item = match &column.kind {
+            Type::Array(_) => &property["items"],
+            _ => &property,
+        };
+        // An encoded number compares correctly, and an encoded text not at all.
+        let comparison = match item.get("millstream.encoding") {
+            Some(_) => (item["type"][0] == "string").then_some(Comparison::Opaque),
+            None => column.comparison,
+        };
+        if let Some(comparison) = comparison {
+            property[Comparison::KEYWORD] = json!(comparison.name());
+        }
         property
     }
 

@@ -1,7 +1,7 @@
 //! Settings of the database sources.
 
-use super::TableName;
-use super::table::split_unquoted;
+use super::table::{split_unquoted, unquote};
+use super::{Database, Scope, TableName};
 use millstream_connect::{Error, Problem};
 use millstream_secret::has_reference;
 use millstream_types::internal_topics::is_hidden;
@@ -19,10 +19,22 @@ pub struct Settings {
     /// Password, if the URL has none. Refer to a secret: `${env:MILLSTREAM_SECRET_...}`.
     #[serde(default)]
     pub password: Option<String>,
-    /// Tables to capture, as a list or separated by commas: `orders,sales.customers`. Each needs a
-    /// primary key, and gets the topic `PREFIX.schema.table`.
+    /// Tables to capture, as a list or separated by commas: `orders,sales.customers`. `*` stands for
+    /// all tables of the database and `sales.*` for those of a schema, including later ones. Each
+    /// gets the topic `PREFIX.schema.table`.
     #[serde(default)]
     pub tables: Tables,
+    /// Tables that a `*` in `tables` leaves out.
+    #[serde(default)]
+    pub exclude_tables: Tables,
+    /// Columns that no record contains, and that need no privilege: `users.password_hash`, or
+    /// `*.secret` for all tables.
+    #[serde(default)]
+    pub exclude_columns: Tables,
+    /// Copies the rows that the tables have at the start. If this is false, the topics get only
+    /// later changes.
+    #[serde(default = "yes")]
+    pub snapshot: bool,
     /// Format of the records.
     #[serde(default)]
     pub format: Format,
@@ -31,13 +43,28 @@ pub struct Settings {
     pub prefix: Option<String>,
 }
 
-/// Names of tables.
+const fn yes() -> bool {
+    true
+}
+
+/// Names of tables or columns.
 #[derive(Debug, Clone, Deserialize, JsonSchema)]
 #[serde(untagged)]
 #[schemars(inline)]
 pub enum Tables {
     List(Vec<String>),
     Text(String),
+}
+
+impl Tables {
+    fn texts(&self) -> impl Iterator<Item = &str> {
+        let texts = match self {
+            Self::List(texts) => texts.as_slice(),
+            Self::Text(text) => std::slice::from_ref(text),
+        };
+        let names = texts.iter().flat_map(|text| split_unquoted(text, ','));
+        names.map(str::trim).filter(|name| !name.is_empty())
+    }
 }
 
 impl Default for Tables {
@@ -67,15 +94,34 @@ impl Format {
 }
 
 impl Settings {
-    /// Returns the selected tables in order, each once.
+    /// Returns the selected tables and columns.
     #[must_use]
-    pub fn table_names(&self, default_schema: &str) -> Vec<TableName> {
-        let mut names = Vec::new();
-        for text in self.table_texts() {
-            let name = TableName::parse(text, default_schema);
-            names.extend(name.filter(|name| !names.contains(name)));
+    pub fn scope<D: Database>(&self) -> Scope {
+        let schema = D::default_schema(self);
+        let mut scope = self.scope_in(&schema);
+        for wildcard in scope.wildcards.iter_mut().filter(|_| !D::HAS_SCHEMAS) {
+            wildcard.get_or_insert_with(|| schema.clone());
         }
-        names
+        scope
+    }
+
+    pub(super) fn scope_in(&self, default_schema: &str) -> Scope {
+        let table = |text| TableName::parse(text, default_schema);
+        let mut names = Vec::new();
+        for name in self.tables.texts().filter_map(table) {
+            if !names.contains(&name) {
+                names.push(name);
+            }
+        }
+        let columns = self.exclude_columns.texts();
+        Scope {
+            names,
+            wildcards: self.tables.texts().filter_map(wildcard).collect(),
+            excluded_tables: self.exclude_tables.texts().filter_map(table).collect(),
+            excluded_columns: columns
+                .filter_map(|text| column(text, default_schema))
+                .collect(),
+        }
     }
 
     /// Returns whether the URL refers to a secret, so that it cannot be parsed yet.
@@ -91,14 +137,14 @@ impl Settings {
     pub fn check(&self, url_problem: Option<String>) -> Result<(), Error> {
         let url_problem = url_problem.filter(|_| !self.has_url_reference());
         let mut problems = Vec::from_iter(url_problem.map(|text| problem("url", None, text)));
-        if self.table_texts().is_empty() {
-            let expected = "at least one table, such as orders,customers";
+        if self.tables.texts().next().is_none() {
+            let expected = "at least one table, such as orders,customers, or * for all";
             problems.push(problem("tables", None, expected.to_owned()));
         }
         let mut topics = HashMap::new();
-        for text in self.table_texts() {
+        for text in self.tables.texts().filter(|text| wildcard(text).is_none()) {
             let Some(name) = TableName::parse(text, "") else {
-                let expected = "the name of one table, as TABLE or SCHEMA.TABLE";
+                let expected = "the name of one table, as TABLE or SCHEMA.TABLE; or * or SCHEMA.*";
                 problems.push(problem("tables", Some(text), expected.to_owned()));
                 continue;
             };
@@ -110,6 +156,7 @@ impl Settings {
                 problems.push(problem("tables", Some(text), expected));
             }
         }
+        problems.extend(self.exclusion_problems());
         let is_legal = |letter: char| letter.is_ascii_alphanumeric() || "._-".contains(letter);
         if let Some(prefix) = &self.prefix
             && (prefix.is_empty() || is_hidden(prefix) || !prefix.chars().all(is_legal))
@@ -123,17 +170,46 @@ impl Settings {
         Err(Error::Spec(problems))
     }
 
-    fn table_texts(&self) -> Vec<&str> {
-        let texts = match &self.tables {
-            Tables::List(texts) => texts.as_slice(),
-            Tables::Text(text) => std::slice::from_ref(text),
+    fn exclusion_problems(&self) -> Vec<Problem> {
+        let scope = self.scope_in("");
+        let mut problems = Vec::new();
+        for text in self.exclude_tables.texts() {
+            if TableName::parse(text, "").is_none() || scope.wildcards.is_empty() {
+                let expected = "TABLE or SCHEMA.TABLE, and a * in `tables`";
+                problems.push(problem("exclude_tables", Some(text), expected.to_owned()));
+            }
+        }
+        let is_selected = |table: TableName| {
+            !scope.wildcards.is_empty() || scope.names.iter().any(|it| it.name == table.name)
         };
-        let names = texts.iter().flat_map(|text| split_unquoted(text, ','));
-        names
-            .map(str::trim)
-            .filter(|name| !name.is_empty())
-            .collect()
+        for text in self.exclude_columns.texts() {
+            if !column(text, "").is_some_and(|(table, _)| table.is_none_or(is_selected)) {
+                let expected =
+                    "TABLE.COLUMN or SCHEMA.TABLE.COLUMN with one of `tables`, or *.COLUMN";
+                problems.push(problem("exclude_columns", Some(text), expected.to_owned()));
+            }
+        }
+        problems
     }
+}
+
+/// Parses `*`, or `SCHEMA.*` to its schema.
+fn wildcard(text: &str) -> Option<Option<String>> {
+    match Vec::from_iter(split_unquoted(text, '.')).as_slice() {
+        ["*"] => Some(None),
+        [schema, "*"] => unquote(schema).map(Some),
+        _ => None,
+    }
+}
+
+/// Parses a column with its table, or with `*` for every table.
+fn column(text: &str, default_schema: &str) -> Option<(Option<TableName>, String)> {
+    let column = split_unquoted(text, '.').last()?;
+    let table = match text.strip_suffix(column)?.strip_suffix('.')? {
+        "*" => None,
+        table => Some(TableName::parse(table, default_schema)?),
+    };
+    Some((table, unquote(column)?))
 }
 
 fn problem(setting: &str, value: Option<&str>, expected: String) -> Problem {

@@ -1,5 +1,7 @@
 //! Tables, columns and types, in the terms that all databases share.
 
+use super::Part;
+use millstream_schema::Comparison;
 use std::fmt;
 
 /// Qualified name of a table. In MySQL the schema is the database.
@@ -62,7 +64,7 @@ pub struct Table {
     pub name: TableName,
     /// Columns in the order of the values of a row.
     pub columns: Vec<Column>,
-    /// Indexes of the key's columns, in the key's order.
+    /// Indexes of the key's columns, in the key's order. Without a key, the changes are events.
     pub key: Vec<usize>,
     /// Identity of the table, or 0 if the database has none. A table whose identity changes is
     /// copied again.
@@ -70,13 +72,40 @@ pub struct Table {
     /// Number that changes when the table is rewritten, or 0. A table whose columns change in a
     /// rewrite is copied again.
     pub storage: u64,
+    /// Number that changes when a column is altered, or 0. Together with a rewrite this can change
+    /// values, even if the type stays.
+    pub revision: u64,
     pub estimated_rows: Option<u64>,
+    /// Set if the database itself keeps columns or rows from the connector.
+    pub is_limited: bool,
+    pub parts: Vec<Part>,
+    /// Lasting reasons why the topic can differ from the table, which no snapshot removes.
+    pub gaps: Vec<String>,
 }
 
 impl Table {
     /// Returns the key's columns in order.
     pub fn key_columns(&self) -> impl Iterator<Item = &Column> {
         self.key.iter().filter_map(|index| self.columns.get(*index))
+    }
+
+    /// Removes the columns for which `is_kept` has false.
+    ///
+    /// # Errors
+    /// The reason why the table cannot be captured without them.
+    pub fn retain_columns(&mut self, is_kept: &[bool]) -> Result<(), String> {
+        if let Some(at) = self.key.iter().find(|at| !is_kept[**at]) {
+            return Err(format!(
+                "column {:?} of table {} is left out, but the key needs it: capture it",
+                self.columns[*at].name, self.name
+            ));
+        }
+        for at in &mut self.key {
+            *at = is_kept[..*at].iter().filter(|is_kept| **is_kept).count();
+        }
+        let mut is_kept = is_kept.iter();
+        self.columns.retain(|_| is_kept.next() == Some(&true));
+        Ok(())
     }
 
     #[must_use]
@@ -99,6 +128,10 @@ pub struct Column {
     pub id: u32,
     /// Set if adding this column may have given values to existing rows, as a default does.
     pub is_filled: bool,
+    /// Set for a column of the log that no record may contain.
+    pub is_left_out: bool,
+    /// Set if the texts of the values or array items do not compare as the values do.
+    pub comparison: Option<Comparison>,
 }
 
 impl Column {
@@ -113,6 +146,8 @@ impl Column {
             is_nullable: true,
             id: 0,
             is_filled: false,
+            is_left_out: false,
+            comparison: None,
         }
     }
 }
@@ -235,7 +270,7 @@ pub(super) fn split_unquoted(text: &str, separator: char) -> impl Iterator<Item 
     })
 }
 
-fn unquote(part: &str) -> Option<String> {
+pub(super) fn unquote(part: &str) -> Option<String> {
     let part = part.trim();
     let name = match part.get(..1) {
         Some(quote @ ("\"" | "`")) => part[1..]

@@ -9,8 +9,9 @@ use millstream_connector_database::sink::{Operation, Refusal, Statement, Value, 
 pub(super) const OVERFLOW: &str = "18446744073709551615";
 /// Size at which a statement ends, unless the server's limit is lower.
 const STATEMENT_BYTES_MAX: usize = 1 << 20;
-/// Maximum number of keys in a DELETE. The optimizer scans the table for much longer lists.
-const DELETE_ROWS_MAX: usize = 1000;
+/// Maximum number of keys in a DELETE, and of rows in a union. The optimizer scans the table for
+/// much longer lists.
+const LISTED_ROWS_MAX: usize = 1000;
 /// Bytes of a packet beside its statement.
 const PACKET_OVERHEAD: usize = 16;
 
@@ -37,6 +38,20 @@ impl<'a> Statements<'a> {
         let insert = format!("INSERT INTO {table} ({list}) VALUES ");
         let (head, tail) = match rows.operation {
             Operation::Insert => (insert, String::new()),
+            // The first part of the union gives it the table's names and collations.
+            Operation::InsertMissing => {
+                let key = Vec::from_iter(rows.record_key.iter().map(|it| quote(&it.name)));
+                let present = key.join(" IS NOT NULL AND ");
+                let key = key.join(", ");
+                (
+                    format!(
+                        "INSERT INTO {table} ({list}) SELECT * FROM (SELECT {list} FROM {table} WHERE FALSE"
+                    ),
+                    format!(
+                        ") AS incoming WHERE ({key}) NOT IN (SELECT {key} FROM {table} WHERE {present} IS NOT NULL)"
+                    ),
+                )
+            }
             Operation::Upsert => (insert, on_duplicate_key(rows, &names)),
             Operation::Delete => {
                 let nulls = rows.null_columns.iter();
@@ -65,8 +80,9 @@ impl<'a> Statements<'a> {
     pub fn next_sql(&mut self) -> Result<Option<&[u8]>, Refusal> {
         let first = self.next_row;
         let mut end = self.rows.row_count();
-        if self.rows.operation == Operation::Delete {
-            end = end.min(first + DELETE_ROWS_MAX);
+        let is_union = self.rows.operation == Operation::InsertMissing;
+        if is_union || self.rows.operation == Operation::Delete {
+            end = end.min(first + LISTED_ROWS_MAX);
         }
         let room = self
             .packet_bytes_max
@@ -76,8 +92,15 @@ impl<'a> Statements<'a> {
             && (self.next_row == first || self.sql.len() < STATEMENT_BYTES_MAX)
         {
             let before = self.sql.len();
-            self.sql.extend((self.next_row > first).then_some(b','));
+            let (start, close) = match (is_union, self.next_row > first) {
+                _ if self.rows.columns.is_empty() => ("", ""),
+                (true, _) => (" UNION ALL SELECT ", ""),
+                (false, true) => (",(", ")"),
+                (false, false) => ("(", ")"),
+            };
+            self.sql.extend_from_slice(start.as_bytes());
             self.push_row();
+            self.sql.extend_from_slice(close.as_bytes());
             if self.sql.len() > room && self.next_row == first {
                 let reason = format!(
                     "its statement has {} bytes, but max_allowed_packet is {}; raise it with SET GLOBAL and in the server's configuration",
@@ -99,7 +122,7 @@ impl<'a> Statements<'a> {
     fn push_row(&mut self) {
         let out = &mut self.sql;
         for column in 0..self.rows.columns.len() {
-            out.push(if column == 0 { b'(' } else { b',' });
+            out.extend((column > 0).then_some(b','));
             let Value { form, bytes } = self.rows.value(self.next_row, column);
             match form {
                 Form::Null => out.extend_from_slice(b"NULL"),
@@ -115,7 +138,6 @@ impl<'a> Statements<'a> {
                 }
             }
         }
-        out.extend((!self.rows.columns.is_empty()).then_some(b')'));
     }
 }
 

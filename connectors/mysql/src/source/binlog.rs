@@ -48,7 +48,7 @@ impl Binlog {
         let case = client
             .row("read settings", "SELECT @@lower_case_table_names")
             .await?;
-        let selection = Selection::new(context.tables.clone(), case.number(0) != 0);
+        let selection = Selection::new(context.scope.clone(), case.number(0) != 0);
         let mut binlog = Self {
             stream: request(context, &client.server, &position).await?,
             transactions: Transactions::new(selection, position),

@@ -4,11 +4,11 @@ use super::client::{Client, Texts, literal, qualified};
 use super::shape::{Declaration, Shape};
 use crate::connection::error_code;
 use millstream_connect::{Finding, OperatorError};
-use millstream_connector_database::source::{Table, TableName};
-use millstream_types::ErrorKind;
+use millstream_connector_database::source::{Scope, Table, TableName};
 
 pub(super) const NO_SUCH_TABLE: u16 = 1146;
 const NO_SUCH_DATABASE: u16 = 1049;
+const TABLE_DENIED: u16 = 1142;
 
 /// A table as the catalog has it.
 #[derive(Debug, Clone, PartialEq)]
@@ -19,28 +19,49 @@ pub(super) struct Described {
     /// The character set of each column, or the empty text.
     pub charsets: Vec<String>,
     table_type: String,
+    /// Reason why the columns that are left out do not fit the table.
+    misfit: Option<String>,
 }
 
 impl Described {
-    /// Returns `None` if the table does not exist.
+    /// Describes a table without the columns that the settings leave out. Returns `None` if it does
+    /// not exist.
     pub async fn load(
         client: &mut Client,
         name: &TableName,
+        scope: &Scope,
     ) -> Result<Option<Self>, OperatorError> {
-        let first = Self::read(client, name).await?;
-        if first.as_ref().is_some_and(|it| !it.table.key.is_empty()) {
-            return Ok(first);
+        let mut described = Self::read(client, name).await?;
+        if described.as_ref().is_none_or(|it| it.table.key.is_empty()) {
+            // The catalog hides a table without privileges, and one that DDL is replacing. A query
+            // tells the reason, and waits for the DDL.
+            let sql = format!("SELECT 1 FROM {} LIMIT 0", qualified(name));
+            described = match client.try_rows(&sql).await {
+                Ok(_) => Self::read(client, name).await?,
+                Err(error) if is_missing(&error) => None,
+                Err(error) => {
+                    return Err(client.server.error(&format!("read table {name}"), &error));
+                }
+            };
         }
-        // The catalog hides a table without privileges, and one that DDL is replacing. A query
-        // tells the reason, and waits for the DDL.
-        let sql = format!("SELECT 1 FROM {} LIMIT 0", qualified(name));
-        match client.try_rows(&sql).await {
-            Ok(_) => Self::read(client, name).await,
-            Err(error) if matches!(error_code(&error), Some(NO_SUCH_TABLE | NO_SUCH_DATABASE)) => {
-                Ok(None)
-            }
-            Err(error) => Err(client.server.error(&format!("read table {name}"), &error)),
+        let Some(mut described) = described else {
+            return Ok(None);
+        };
+        let definition = definition(client, name).await?;
+        let table = &mut described.table;
+        table
+            .gaps
+            .extend(unlogged_actions(name, definition.as_deref()));
+        table.is_limited = definition.is_none();
+        if table.is_limited {
+            // A grant adds a column with values, and no DDL announces that.
+            let names = table.columns.iter().flat_map(|it| it.name.bytes());
+            table.id = names.fold(0, |id: u64, byte| {
+                id.wrapping_mul(31).wrapping_add(byte.into())
+            });
         }
+        described.leave_out(scope);
+        Ok(Some(described))
     }
 
     /// Returns the reason why the table cannot be captured.
@@ -52,25 +73,29 @@ impl Described {
                 self.table_type
             )));
         }
-        self.table.key.is_empty().then(|| {
-            let message =
-                format!("table {name} has no primary key; add one, or remove it from `tables`");
-            let sql = format!("ALTER TABLE {} ADD PRIMARY KEY (...);", qualified(name));
-            Finding::error(message).with_sql(sql)
-        })
-    }
-
-    /// Returns the table, unless it cannot be captured.
-    pub fn checked(self) -> Result<Self, OperatorError> {
-        match self.problem() {
-            Some(problem) => Err(OperatorError::new(ErrorKind::Invalid, problem.message)),
-            None => Ok(self),
-        }
+        self.misfit.as_ref().map(Finding::error)
     }
 
     /// Returns whether rows of both descriptions have the same columns and key.
     pub fn is_like(&self, other: &Table) -> bool {
         self.table.columns == other.columns && self.table.key == other.key
+    }
+
+    fn leave_out(&mut self, scope: &Scope) {
+        let table = &mut self.table;
+        if !table.is_limited {
+            self.misfit = scope.unknown_column(table);
+        }
+        let columns = table.columns.iter();
+        let is_kept = Vec::from_iter(columns.map(|it| !scope.excludes(&table.name, &it.name)));
+        if let Err(reason) = table.retain_columns(&is_kept) {
+            self.misfit = Some(reason);
+            return;
+        }
+        let mut flags = is_kept.iter();
+        self.shapes.retain(|_| flags.next() == Some(&true));
+        let mut flags = is_kept.iter();
+        self.charsets.retain(|_| flags.next() == Some(&true));
     }
 
     async fn read(client: &mut Client, name: &TableName) -> Result<Option<Self>, OperatorError> {
@@ -108,6 +133,7 @@ impl Described {
             shapes: Vec::new(),
             charsets: Vec::new(),
             table_type: facts.get(0).to_owned(),
+            misfit: None,
         };
         columns.iter().for_each(|row| described.push(row));
         Ok(Some(described))
@@ -127,6 +153,65 @@ impl Described {
         self.shapes.push(shape);
         self.charsets.push(row.get(5).to_owned());
     }
+}
+
+/// Returns the selected tables: those with a name, and the existing ones of the wildcards.
+pub(super) async fn selected(
+    client: &mut Client,
+    scope: &Scope,
+) -> Result<Vec<TableName>, OperatorError> {
+    let mut existing = Vec::new();
+    for database in scope.wildcards.iter().flatten() {
+        let sql = format!(
+            "SELECT TABLE_NAME FROM information_schema.TABLES WHERE TABLE_SCHEMA = {} \
+             AND TABLE_TYPE IN ('BASE TABLE', 'SYSTEM VERSIONED')",
+            literal(database)
+        );
+        let rows = client.rows("list the tables", &sql).await?;
+        existing.extend(rows.iter().map(|row| TableName::new(database, row.get(0))));
+    }
+    existing.sort();
+    existing.dedup();
+    Ok(scope.among(existing))
+}
+
+/// Returns the `CREATE TABLE` of a table, or `None` if the account has privileges only on columns.
+/// MariaDB's catalog hides constraints from an account that can only read.
+async fn definition(
+    client: &mut Client,
+    table: &TableName,
+) -> Result<Option<String>, OperatorError> {
+    let sql = format!("SHOW CREATE TABLE {}", qualified(table));
+    match client.try_rows(&sql).await {
+        Ok(rows) => Ok(Some(rows.iter().map(|row| row.get(1)).collect())),
+        Err(error) if is_missing(&error) => Ok(Some(String::new())),
+        Err(error) if error_code(&error) == Some(TABLE_DENIED) => Ok(None),
+        Err(error) => Err(client
+            .server
+            .error(&format!("describe table {table}"), &error)),
+    }
+}
+
+fn is_missing(error: &mysql_async::Error) -> bool {
+    matches!(error_code(error), Some(NO_SUCH_TABLE | NO_SUCH_DATABASE))
+}
+
+/// Describes the foreign keys of a table whose actions change its rows without the binlog.
+fn unlogged_actions(table: &TableName, definition: Option<&str>) -> Option<String> {
+    const REMEDY: &str = "the server does not log the changes that this causes, so the topic misses them: make them in the application or in a trigger, or run `millstream connector snapshot` afterwards";
+    let Some(definition) = definition else {
+        return Some(format!(
+            "an account with privileges only on columns cannot see whether table {table} has a foreign key with CASCADE or SET NULL; if it has, {REMEDY}"
+        ));
+    };
+    let action = |line: &str| {
+        let (constraint, reference) = line.split_once(" FOREIGN KEY ")?;
+        let actions = reference.rsplit(')').next()?.trim_matches([' ', ',']);
+        (actions.contains("CASCADE") || actions.contains("SET NULL"))
+            .then(|| format!("{} with {actions}", constraint.trim()))
+    };
+    let actions = Vec::from_iter(definition.lines().filter_map(action)).join(", and ");
+    (!actions.is_empty()).then(|| format!("table {table} has {actions}; {REMEDY}"))
 }
 
 /// Lists the tables of the URL's database, also those that cannot be captured.

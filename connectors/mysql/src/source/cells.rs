@@ -67,6 +67,7 @@ impl Cells<'_> {
             return self.row.push_display(format_args!("{value} (invalid)"));
         }
         if let (Some(counts), Some(column)) = (&mut self.zero_dates, self.table.columns.get(index))
+            && !column.is_left_out
         {
             let name = format!("{}.{}", self.table.name, column.name);
             *counts.0.entry(name).or_default() += 1;

@@ -69,6 +69,14 @@ fn query(described: &Described, request: ChunkRequest<'_>) -> String {
         .rfold("FALSE".to_owned(), |rest, (name, value)| {
             format!("({name} > {value} OR {name} = {value} AND {rest})")
         });
+    if key.is_empty() {
+        let name = qualified(&table.name);
+        return format!(
+            "SELECT {} FROM {name} LIMIT {}",
+            columns.join(", "),
+            request.rows_max
+        );
+    }
     format!(
         "SELECT {} FROM {} FORCE INDEX (PRIMARY) WHERE {} ORDER BY {} LIMIT {}",
         columns.join(", "),

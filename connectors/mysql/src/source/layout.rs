@@ -11,7 +11,7 @@ use super::shape::{Flags, Shape};
 use super::table_map::{MappedColumn, Storage, TableMap};
 use super::temporal::{Date, DateTime, Time};
 use super::{decimal, json};
-use millstream_connector_database::source::{Row, Table, TableName};
+use millstream_connector_database::source::{Row, Scope, Table, TableName};
 use std::borrow::Cow;
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
@@ -41,7 +41,7 @@ impl Layout {
         name: TableName,
         map: TableMap,
         charsets: Vec<Option<Arc<Charset>>>,
-        known: &[&Described],
+        (known, scope): (&[&Described], &Scope),
     ) -> Self {
         let mut table = Table {
             name,
@@ -60,6 +60,10 @@ impl Layout {
                 _ => field.shape.column(&mapped.name, None),
             };
             column.is_nullable = mapped.is_nullable;
+            // The binlog also has the columns that the account may not read.
+            let limited = known.first().filter(|it| it.table.is_limited);
+            column.is_left_out = scope.excludes(&table.name, &column.name)
+                || limited.is_some_and(|it| it.table.column(&column.name).is_none());
             if declared.is_some() || !mapped.name.starts_with(HIDDEN_PREFIX) {
                 table.columns.push(column);
             }

@@ -1,10 +1,10 @@
 //! Checks the server's settings, the account's privileges and the tables.
 
-use super::catalog::Described;
+use super::catalog::{Described, selected};
 use super::client::{Client, literal, qualified};
 use crate::connection::{Flavor, error_code};
-use millstream_connect::{Finding, OperatorError};
-use millstream_connector_database::source::TableName;
+use millstream_connect::{Finding, OperatorError, Severity};
+use millstream_connector_database::source::{Scope, TableName};
 use millstream_types::ErrorKind;
 use mysql_async::BinlogStreamRequest;
 use std::collections::HashMap;
@@ -118,13 +118,10 @@ impl Variables {
 }
 
 /// Fails if the binlog would lack changes of the tables.
-pub(super) async fn require(
-    client: &mut Client,
-    tables: &[TableName],
-) -> Result<(), OperatorError> {
+pub(super) async fn require(client: &mut Client, scope: &Scope) -> Result<(), OperatorError> {
     let variables = Variables::load(client).await?;
     let mut findings = variables.errors();
-    findings.extend(omissions(client, &variables, tables).await);
+    findings.extend(omissions(client, &variables, scope).await);
     let text = |finding: &Finding| match &finding.sql {
         Some(sql) => format!("{} ({sql})", finding.message),
         None => finding.message.clone(),
@@ -138,19 +135,25 @@ pub(super) async fn require(
 /// Lists everything that is missing or risky.
 pub(super) async fn probe(
     mut client: Client,
-    tables: &[TableName],
+    scope: &Scope,
 ) -> Result<Vec<Finding>, OperatorError> {
     let variables = Variables::load(&mut client).await?;
     let mut findings = variables.errors();
-    findings.extend(omissions(&mut client, &variables, tables).await);
+    findings.extend(omissions(&mut client, &variables, scope).await);
     findings.extend(variables.warnings());
     let user = client
         .row("read the account", "SELECT CURRENT_USER()")
         .await?;
     let (user, host) = user.get(0).rsplit_once('@').unwrap_or((user.get(0), "%"));
     let account = format!("{}@{}", literal(user), literal(host));
-    for table in tables {
-        findings.extend(table_findings(&mut client, table, &account).await?);
+    for table in selected(&mut client, scope).await? {
+        for mut finding in table_findings(&mut client, (&table, scope), &account).await {
+            // The connector runs without a table that only a wildcard selects.
+            if !scope.names.contains(&table) {
+                finding.severity = Severity::Warning;
+            }
+            findings.push(finding);
+        }
     }
     let is_refusal = |error: mysql_async::Error| {
         error_code(&error).is_some_and(|code| PRIVILEGE_ERRORS.contains(&code))
@@ -185,11 +188,10 @@ pub(super) async fn probe(
 
 /// Finds filters and replication settings that keep changes out of the binlog. A query that fails
 /// here finds nothing, because privileges are checked elsewhere or not required.
-async fn omissions(
-    client: &mut Client,
-    variables: &Variables,
-    tables: &[TableName],
-) -> Vec<Finding> {
+async fn omissions(client: &mut Client, variables: &Variables, scope: &Scope) -> Vec<Finding> {
+    let wildcards = scope.wildcards.iter().flatten();
+    let wildcards = wildcards.map(|database| TableName::new(database, "*"));
+    let tables = Vec::from_iter(scope.names.iter().cloned().chain(wildcards));
     let status = client.binlog_status().await.unwrap_or_default();
     let lists =
         |column, table: &TableName| status.get(column).split(',').any(|it| it == table.schema);
@@ -235,48 +237,38 @@ async fn omissions(
 
 async fn table_findings(
     client: &mut Client,
-    table: &TableName,
+    (table, scope): (&TableName, &Scope),
     account: &str,
-) -> Result<Vec<Finding>, OperatorError> {
-    let name = qualified(table);
-    if let Err(error) = client
-        .try_rows(&format!("SELECT * FROM {name} LIMIT 0"))
-        .await
-    {
-        let error = client.server.error(&format!("read table {table}"), &error);
-        return Ok(vec![match error.kind {
-            ErrorKind::NotFound => Finding::error(format!(
+) -> Vec<Finding> {
+    let described = match Described::load(client, table, scope).await {
+        Ok(Some(described)) => described,
+        Ok(None) => {
+            return vec![Finding::error(format!(
                 "table {table} does not exist; create it, or correct `tables` (case matters)"
-            )),
-            ErrorKind::Unauthorized => Finding::error(format!(
-                "the account {account} lacks SELECT on table {table}, or the table does not exist"
-            ))
-            .with_sql(format!("GRANT SELECT ON {name} TO {account};")),
-            ErrorKind::Timeout => Finding::warning(error.message),
-            _ => Finding::error(error.message),
-        }]);
-    }
-    let described = Described::load(client, table).await?;
-    let mut findings = Vec::from_iter(described.and_then(|it| it.problem()));
-    // MariaDB's catalog hides constraints from an account that can only read.
-    let definition = client
-        .try_rows(&format!("SHOW CREATE TABLE {name}"))
-        .await
-        .unwrap_or_default();
-    for line in definition.iter().flat_map(|row| row.get(1).lines()) {
-        let Some((constraint, reference)) = line.split_once(" FOREIGN KEY ") else {
-            continue;
-        };
-        let actions = reference.rsplit(')').next().unwrap_or_default();
-        if actions.contains("CASCADE") || actions.contains("SET NULL") {
-            findings.push(Finding::warning(format!(
-                "table {table} has {} with {}; the server does not log the changes that it causes, \
-                 so the topic misses them; make them in the application or in a trigger, or run \
-                 `millstream connector snapshot` afterwards",
-                constraint.trim(),
-                actions.trim_matches([' ', ','])
-            )));
+            ))];
         }
+        Err(error) => {
+            return vec![match error.kind {
+                ErrorKind::Unauthorized => Finding::error(format!(
+                    "the account {account} lacks SELECT on table {table}, or the table does not exist"
+                ))
+                .with_sql(format!("GRANT SELECT ON {} TO {account};", qualified(table))),
+                ErrorKind::Timeout => Finding::warning(error.message),
+                _ => Finding::error(error.message),
+            }];
+        }
+    };
+    let mut findings = Vec::from_iter(described.problem());
+    if findings.is_empty() && described.table.key.is_empty() {
+        findings.push(Finding::warning(format!(
+            "table {table} has no primary key, so its topic gets events without keys, which `latest()` and upserts cannot use"
+        )));
     }
-    Ok(findings)
+    if described.table.is_limited {
+        findings.push(Finding::warning(format!(
+            "the account {account} may read only some columns of table {table}, so its records lack the others"
+        )));
+    }
+    findings.extend(described.table.gaps.into_iter().map(Finding::warning));
+    findings
 }

@@ -1,29 +1,51 @@
 //! Finds the selected tables by the names in the binlog.
 
 use super::statement::Name;
-use millstream_connector_database::source::TableName;
+use millstream_connector_database::source::{Scope, TableName};
 use std::collections::HashMap;
 
-/// The selected tables. Other modules refer to them by index.
+/// The selected tables. Other modules refer to them by index. Wildcards add tables, and none is
+/// removed.
 pub(super) struct Selection {
     pub tables: Vec<TableName>,
+    pub scope: Scope,
     indexes: HashMap<Name, usize>,
     /// Set unless the server has `lower_case_table_names=0`.
     ignores_case: bool,
 }
 
 impl Selection {
-    pub fn new(tables: Vec<TableName>, ignores_case: bool) -> Self {
+    pub fn new(scope: Scope, ignores_case: bool) -> Self {
+        let names = scope.names.clone();
         let mut selection = Self {
-            tables,
+            tables: Vec::new(),
+            scope,
             indexes: HashMap::new(),
             ignores_case,
         };
-        for (index, table) in selection.tables.iter().enumerate() {
-            let name = selection.folded(&table.schema, &table.name);
-            selection.indexes.insert(name, index);
+        for table in names {
+            selection.add(table);
         }
         selection
+    }
+
+    /// Returns the index of a selected table, which is added if it is new.
+    pub fn add(&mut self, table: TableName) -> usize {
+        let name = self.folded(&table.schema, &table.name);
+        *self.indexes.entry(name).or_insert_with(|| {
+            self.tables.push(table);
+            self.tables.len() - 1
+        })
+    }
+
+    /// Like [`Self::find`], for a table that exists and may be new.
+    pub fn admit(&mut self, name: &Name) -> Option<usize> {
+        let known = self.find(name);
+        if known.is_some() || self.scope.wildcards.is_empty() {
+            return known;
+        }
+        let table = TableName::new(&name.database, &name.table);
+        self.scope.contains(&table).then(|| self.add(table))
     }
 
     pub fn find(&self, name: &Name) -> Option<usize> {

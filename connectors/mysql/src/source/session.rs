@@ -1,7 +1,7 @@
 //! The MySQL side of the shared source: catalog, binlog and chunks.
 
 use super::binlog::Binlog;
-use super::catalog::Described;
+use super::catalog::{self, Described};
 use super::cells::ZeroDates;
 use super::changes::Changes;
 use super::client::Client;
@@ -16,9 +16,11 @@ use crate::connection::error_code;
 use async_trait::async_trait;
 use millstream_connect::OperatorError;
 use millstream_connector_database::source::{
-    Chunk, ChunkRequest, Context, Database, Event, Settings, Status, Table, TableName, json,
+    Chunk, ChunkRequest, Context, Database, Event, Refused, Settings, Status, Table, TableName,
+    json,
 };
 use millstream_runtime::Clock;
+use millstream_types::ErrorKind;
 use std::io::Write;
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,13 +49,16 @@ pub(super) struct Session {
     /// The end of the binlog at the start. An earlier session cannot have read further.
     end_at_start: Place,
     marker: Option<Place>,
+    /// The place in the binlog whose state the last chunk has, if the server tells it.
+    chunk_place: Option<Place>,
     zero_dates: ZeroDates,
 }
 
 #[derive(Default)]
 struct Known {
-    /// `None` if the table is missing.
+    /// `None` if the table is missing or refused.
     described: Option<Described>,
+    refusal: Option<String>,
     /// The description before the last change, for the rows that the binlog still has of it.
     previous: Option<Described>,
     described_at: Duration,
@@ -69,6 +74,7 @@ impl Database for Session {
     const NAME: &'static str = "mysql";
     const DEBEZIUM_NAME: &'static str = "mysql";
     const LOGS_DDL: bool = true;
+    const HAS_SCHEMAS: bool = false;
 
     fn default_schema(settings: &Settings) -> String {
         Address::parse(&settings.url).map_or_else(|_| String::new(), |it| it.database().to_owned())
@@ -79,7 +85,7 @@ impl Database for Session {
         position: Option<Position>,
     ) -> Result<(Self, Position), OperatorError> {
         let mut client = super::connect(&context.settings, &context.runtime).await?;
-        prerequisites::require(&mut client, &context.tables).await?;
+        prerequisites::require(&mut client, &context.scope).await?;
         let position = match position {
             Some(position) => (position.resume(&mut client).await?)
                 .map_err(|reason| lost_changes(&reason, &context.connector))?,
@@ -92,7 +98,8 @@ impl Database for Session {
             client,
             binlog,
             clock: context.runtime.clock.clone(),
-            tables: context.tables.iter().map(|_| Known::default()).collect(),
+            tables: Vec::new(),
+            chunk_place: None,
             changes: None,
             end_at_start,
             marker: None,
@@ -106,18 +113,29 @@ impl Database for Session {
         format!("mysql://{address}/{}", address.database())
     }
 
-    async fn tables(&mut self) -> Result<Vec<Table>, OperatorError> {
+    async fn tables(&mut self) -> Result<Vec<Result<Table, Refused>>, OperatorError> {
         let now = self.clock.elapsed();
-        for table in 0..self.tables.len() {
-            let known = &self.tables[table];
+        let scope = &self.binlog.transactions.selection.scope;
+        let names = catalog::selected(&mut self.client, scope).await?;
+        let mut found = Vec::new();
+        for name in names {
+            let table = self.binlog.transactions.selection.add(name.clone());
+            let known = self.known(table);
             let is_fresh = (known.uncached_until..=now).contains(&known.described_at)
                 && now < known.described_at + CATALOG_AGE_MAX;
             if known.described.is_none() || !is_fresh {
                 self.describe(table).await?;
             }
+            let known = &self.tables[table];
+            found.extend(known.described.as_ref().map(|it| Ok(it.table.clone())));
+            found.extend(
+                known
+                    .refusal
+                    .clone()
+                    .map(|reason| Err(Refused { name, reason })),
+            );
         }
-        let described = self.tables.iter().filter_map(|it| it.described.as_ref());
-        Ok(described.map(|it| it.table.clone()).collect())
+        Ok(found)
     }
 
     async fn next(&mut self, wait: Duration) -> Result<Option<Event<Position>>, OperatorError> {
@@ -170,9 +188,10 @@ impl Database for Session {
         let Some(described) = described.filter(|it| it.is_like(request.table)) else {
             return Ok(None);
         };
-        if !visibility::begin(&mut self.client, read).await? {
+        let Some(snapshot) = visibility::begin(&mut self.client, read).await? else {
             return Ok(None);
-        }
+        };
+        self.chunk_place = snapshot.place;
         let Client { server, conn, .. } = &mut self.client;
         let rows = chunk::read(conn, described, request, &mut self.zero_dates);
         let result = match server.limited(CHUNK_TIMEOUT, rows).await {
@@ -199,6 +218,11 @@ impl Database for Session {
             self.marker = Some(Place::end(&mut self.client).await?);
         }
         result
+    }
+
+    fn is_in_chunk(&self) -> Option<bool> {
+        let place = self.chunk_place.as_ref()?;
+        Some(place.has_reached(&self.binlog.transactions.cursor))
     }
 
     async fn status(&mut self) -> Result<Status, OperatorError> {
@@ -229,9 +253,16 @@ impl Session {
         &self.binlog.transactions.selection.tables[table]
     }
 
+    fn known(&mut self, table: usize) -> &mut Known {
+        let count = self.binlog.transactions.selection.tables.len();
+        self.tables.resize_with(count, Known::default);
+        &mut self.tables[table]
+    }
+
     async fn event(&mut self, item: Item) -> Result<Option<Event<Position>>, OperatorError> {
         if let Item::Altered(table) | Item::Reload(table) = item {
-            self.tables[table].uncached_until = self.clock.elapsed() + DDL_SETTLE_TIME;
+            let until = self.clock.elapsed() + DDL_SETTLE_TIME;
+            self.known(table).uncached_until = until;
         }
         Ok(Some(match item {
             Item::Rows(rows) => return self.start(rows).await.map(|()| None),
@@ -249,7 +280,7 @@ impl Session {
 
     async fn start(&mut self, rows: Box<Rows>) -> Result<(), OperatorError> {
         let table = rows.table;
-        let layout = match &self.tables[table].layout {
+        let layout = match &self.known(table).layout {
             Some((map, layout)) if *map == rows.map => layout.clone(),
             _ => self.new_layout(table, &rows.map).await?,
         };
@@ -293,21 +324,32 @@ impl Session {
         self.describe(table).await?;
         let known = &mut self.tables[table];
         let descriptions: Vec<_> = known.described.iter().chain(&known.previous).collect();
-        let layout = Arc::new(Layout::new(name.clone(), map, charsets, &descriptions));
+        let scope = &self.binlog.transactions.selection.scope;
+        let layout = Arc::new(Layout::new(name, map, charsets, (&descriptions, scope)));
         known.layout = Some((bytes.clone(), layout.clone()));
-        if layout.table.key.is_empty() {
-            let reason = format!("table {name} was changed while it had no primary key");
-            return Err(self.binlog.lost(&reason));
-        }
         Ok(layout)
     }
 
     async fn describe(&mut self, table: usize) -> Result<(), OperatorError> {
         let name = self.name(table).clone();
-        let described = Described::load(&mut self.client, &name).await?;
-        let described = described.map(Described::checked).transpose()?;
-        let known = &mut self.tables[table];
-        known.described_at = self.clock.elapsed();
+        let scope = &self.binlog.transactions.selection.scope;
+        let (described, refusal) = match Described::load(&mut self.client, &name, scope).await {
+            Ok(described) => match described.as_ref().and_then(Described::problem) {
+                Some(problem) => (None, Some(problem.message)),
+                None => (described, None),
+            },
+            Err(error) if error.kind == ErrorKind::Unauthorized => (None, Some(error.message)),
+            Err(error) => return Err(error),
+        };
+        let now = self.clock.elapsed();
+        let known = self.known(table);
+        known.described_at = now;
+        known.refusal = refusal;
+        // Other privileges change which columns of the same table map are left out.
+        let id = |described: &Option<Described>| described.as_ref().map(|it| it.table.id);
+        if id(&known.described) != id(&described) {
+            known.layout = None;
+        }
         if let Some(old) = std::mem::replace(&mut known.described, described)
             && !known
                 .described

@@ -3,7 +3,7 @@
 
 use super::reader::Reader;
 use super::table_map::Storage;
-use millstream_connector_database::source::{Column, Encoding, Type, Unfit, json};
+use millstream_connector_database::source::{Column, Comparison, Encoding, Type, Unfit, json};
 use std::io::Write;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -126,6 +126,15 @@ impl Shape {
             });
         Column {
             debezium: self.encoding(),
+            comparison: match (self, &kind) {
+                (_, Type::Numeric { .. }) => Some(Comparison::Number),
+                (Self::Time, _) => Some(Comparison::Duration),
+                (Self::Enum | Self::Set, _) => Some(Comparison::Label),
+                (Self::Uuid, _) => Some(Comparison::UnorderedUuid),
+                (Self::Inet4 | Self::Inet6, _) => Some(Comparison::Canonical),
+                (Self::Json, _) => Some(Comparison::Opaque),
+                _ => None,
+            },
             ..Column::new(name, kind, native.map_or(general, str::to_owned))
         }
     }

@@ -153,7 +153,7 @@ impl Transactions {
 
     pub fn table_map(&mut self, event: &[u8]) -> Result<(), Malformed> {
         let (id, name, map) = table_map::header(event)?;
-        let table = self.selection.find(&name);
+        let table = self.selection.admit(&name);
         self.maps.insert(id, table.map(|table| (table, map.into())));
         Ok(())
     }

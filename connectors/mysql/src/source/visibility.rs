@@ -15,11 +15,20 @@ const POLLS_MAX: usize = 100;
 /// The number of commit groups that can be ahead of one that replicas have received, with that one.
 const GROUPS_IN_FLIGHT_MAX: usize = 4;
 
-/// Starts a transaction whose queries see everything that was read. Returns false and starts none
+/// The state that the queries of a transaction see.
+pub(super) struct Snapshot {
+    /// Its place in the binlog, which only MariaDB tells.
+    pub place: Option<Place>,
+}
+
+/// Starts a transaction whose queries see everything that was read. Returns `None` and starts none
 /// if the server has not committed all of it yet.
-pub(super) async fn begin(client: &mut Client, read: &Transactions) -> Result<bool, OperatorError> {
+pub(super) async fn begin(
+    client: &mut Client,
+    read: &Transactions,
+) -> Result<Option<Snapshot>, OperatorError> {
     if client.flavor == Flavor::MySql && !has_committed(client, read).await? {
-        return Ok(false);
+        return Ok(None);
     }
     client
         .rows(
@@ -28,7 +37,7 @@ pub(super) async fn begin(client: &mut Client, read: &Transactions) -> Result<bo
         )
         .await?;
     if client.flavor == Flavor::MySql {
-        return Ok(true);
+        return Ok(Some(Snapshot { place: None }));
     }
     let mut snapshot = Place::default();
     for row in client
@@ -41,9 +50,11 @@ pub(super) async fn begin(client: &mut Client, read: &Transactions) -> Result<bo
         }
     }
     if snapshot.has_reached(&read.cursor) {
-        return Ok(true);
+        return Ok(Some(Snapshot {
+            place: Some(snapshot),
+        }));
     }
-    end(client).await.map(|()| false)
+    end(client).await.map(|()| None)
 }
 
 pub(super) async fn end(client: &mut Client) -> Result<(), OperatorError> {

@@ -40,6 +40,18 @@ pub(super) async fn write(client: &Client, statement: &Statement<'_>) -> Result<
     let insert = format!("INSERT INTO {table} ({list}) OVERRIDING SYSTEM VALUE {rows}");
     let sql = match statement.operation {
         Operation::Insert => insert,
+        Operation::InsertMissing => {
+            let same = statement
+                .record_key
+                .iter()
+                .map(|column| quote(&column.name));
+            let same = Vec::from_iter(same.map(|name| format!("old.{name} = new.{name}")));
+            format!(
+                "INSERT INTO {table} ({list}) OVERRIDING SYSTEM VALUE SELECT * FROM ({rows}) AS new ({list}) \
+                 WHERE NOT EXISTS (SELECT FROM {table} AS old WHERE {})",
+                same.join(" AND ")
+            )
+        }
         Operation::Upsert => format!("{insert} {}", on_conflict(&names, statement.key_len)),
         Operation::Delete => {
             let nulls = statement.null_columns.iter();

@@ -15,18 +15,23 @@ pub(super) async fn chunk(
 ) -> Result<Chunk, tokio_postgres::Error> {
     let table = request.table;
     let key = names(table.key_columns());
-    let condition = request
+    let after = request
         .after
         .and_then(serde_json::Value::as_array)
         .map(|after| {
             let texts = after.iter().filter_map(serde_json::Value::as_str);
-            format!("WHERE ({key}) > ({})", literals(texts))
+            format!("({key}) > ({})", literals(texts))
         });
+    let order = match table.key.is_empty() {
+        true => String::new(),
+        false => format!("ORDER BY {key}"),
+    };
     let query = format!(
-        "SELECT {} FROM {} {} ORDER BY {key} LIMIT {}",
+        "SELECT {} FROM {} WHERE ({}) AND {} {order} LIMIT {}",
         names(table.columns.iter()),
         relation.source(),
-        condition.unwrap_or_default(),
+        relation.filter.as_deref().unwrap_or("true"),
+        after.as_deref().unwrap_or("true"),
         request.rows_max
     );
     let (rows, is_cut) = rows(sql, &query, table.columns.len(), request.bytes_max).await?;

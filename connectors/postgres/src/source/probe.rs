@@ -1,18 +1,18 @@
 //! The prerequisites of capturing changes, each with the SQL that provides it, and the list of
 //! tables to choose from.
 
-use super::DEFAULT_SCHEMA;
-use super::catalog::{Catalog, Relation};
+use super::catalog::{Catalog, Relation, tables};
+use super::session::Session;
 use super::slot::create_publication;
 use super::sql::{Sql, get, qualified};
 use crate::connection::quote;
-use millstream_connect::{Finding, OperatorError, Table, TableColumn};
-use millstream_connector_database::source::{Format, Settings, TableName};
+use millstream_connect::{Finding, OperatorError, Severity, Table, TableColumn};
+use millstream_connector_database::source::{Format, Scope, Settings, TableName};
 use millstream_types::ErrorKind;
 
 const ACTION: &str = "check the prerequisites";
 /// Maximum number of tables that `discover` lists.
-const DISCOVERED_MAX: i64 = 5000;
+const DISCOVERED_MAX: usize = 5000;
 
 const SERVER: &str = "
     SELECT current_setting('wal_level'),
@@ -28,23 +28,10 @@ const SERVER: &str = "
         current_setting('max_slot_wal_keep_size') = '-1',
         current_setting('synchronous_standby_names') LIKE '%*%'";
 
-const PRIVILEGES: &str = "
-    SELECT has_schema_privilege(relnamespace, 'USAGE'), has_table_privilege(oid, 'SELECT'),
-        row_security_active(oid), pg_has_role(relowner, 'USAGE')
-    FROM pg_class WHERE oid = $1";
-
 const PUBLICATION: &str = "
     SELECT has_database_privilege(current_database(), 'CREATE'), pg_has_role(pubowner, 'USAGE'),
-        pubinsert AND pubupdate AND pubdelete AND pubtruncate AND pubviaroot, puballtables
+        pubinsert AND pubupdate AND pubdelete AND pubtruncate AND pubviaroot
     FROM (SELECT) one LEFT JOIN pg_publication ON pubname = $1::text";
-
-/// The tables of users. Partitions are captured with their root.
-const TABLES: &str = "
-    SELECT nspname::text, relname::text FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
-    WHERE relkind IN ('r', 'p') AND NOT relispartition AND relpersistence <> 't'
-        AND nspname NOT IN ('pg_catalog', 'information_schema')
-        AND ($1::text IS NULL OR lower(relname) = lower($1))
-    ORDER BY 1, 2 LIMIT $2";
 
 /// Fails with a retriable error on a standby, which may be about to be promoted.
 pub(super) async fn check_primary(sql: &Sql) -> Result<(), OperatorError> {
@@ -68,24 +55,32 @@ pub(super) async fn findings(
 ) -> Result<Vec<Finding>, OperatorError> {
     let row = sql.row(ACTION, SERVER, &[&slot]).await?;
     let mut findings = server_errors(&row, slot, &quote(sql.server.address.user()))?;
-    let names = settings.table_names(DEFAULT_SCHEMA);
-    let relations = Catalog::new(slot).relations(sql, &names).await?;
+    let mut catalog = Catalog::new(slot, settings.scope::<Session>());
+    let relations = catalog.selected(sql).await?;
+    let named = &catalog.scope.names;
+    for name in named {
+        if !relations.iter().any(|other| other.table.name == *name) {
+            findings.push(missing_table(sql, name).await?);
+        }
+    }
     let mut publishable = Vec::new();
     let mut owns_all = true;
-    for name in &names {
-        let Some(relation) = relations.iter().find(|other| other.table.name == *name) else {
-            findings.push(missing_table(sql, name).await?);
-            continue;
-        };
-        let is_owner = check_privileges(sql, relation, &mut findings).await?;
-        match relation.problem(&relations) {
-            Some(problem) => findings.push(problem),
-            // Publishing a table with a problem could make the application's updates fail.
-            None if !relation.is_published => {
-                owns_all &= is_owner;
-                publishable.push(relation.source());
+    for relation in &relations {
+        let problem = relation.problem(&relations);
+        // Publishing a table with a problem could make the application's updates fail.
+        if problem.is_none() && !relation.is_published {
+            owns_all &= relation.is_owned;
+            publishable.push(relation.source());
+        }
+        let missing = relation.missing_privileges(sql.server.address.user());
+        for mut finding in missing.into_iter().chain(problem) {
+            // The connector runs without a table that only a wildcard selects.
+            if !named.contains(&relation.table.name) {
+                finding.severity = Severity::Warning;
             }
-            None => {}
+            if !findings.contains(&finding) {
+                findings.push(finding);
+            }
         }
         findings.extend(table_warnings(relation, settings.format));
     }
@@ -95,8 +90,11 @@ pub(super) async fn findings(
 }
 
 pub(super) async fn discover(sql: &Sql) -> Result<Vec<Table>, OperatorError> {
-    let names = tables(sql, None).await?;
-    let mut relations = Catalog::new("").relations(sql, &names).await?;
+    let mut names = tables(sql, None).await?;
+    names.truncate(DISCOVERED_MAX);
+    let mut relations = Catalog::new("", Scope::default())
+        .relations(sql, &names)
+        .await?;
     relations.sort_by(|a, b| a.table.name.cmp(&b.table.name));
     let describe = |Relation { table, .. }: Relation| Table {
         name: table.name.to_string(),
@@ -166,38 +164,6 @@ fn server_warnings(row: &tokio_postgres::Row) -> Result<Vec<Finding>, OperatorEr
     Ok(findings)
 }
 
-/// Adds the missing privileges on a table, and returns whether the user owns it.
-async fn check_privileges(
-    sql: &Sql,
-    relation: &Relation,
-    findings: &mut Vec<Finding>,
-) -> Result<bool, OperatorError> {
-    let row = sql.row(ACTION, PRIVILEGES, &[&relation.oid]).await?;
-    let name = &relation.table.name;
-    let user = quote(sql.server.address.user());
-    if !get::<bool>(&row, 0)? {
-        let schema = quote(&name.schema);
-        let finding = Finding::error(format!("user {user} may not use schema {schema}"))
-            .with_sql(format!("GRANT USAGE ON SCHEMA {schema} TO {user};"));
-        if !findings.contains(&finding) {
-            findings.push(finding);
-        }
-    }
-    if !get::<bool>(&row, 1)? {
-        let statement = format!("GRANT SELECT ON {} TO {user};", qualified(name));
-        findings.push(
-            Finding::error(format!("user {user} may not read table {name}")).with_sql(statement),
-        );
-    }
-    if get(&row, 2)? {
-        let message = format!(
-            "row-level security hides rows of table {name} from user {user}: exempt the user as a superuser"
-        );
-        findings.push(Finding::error(message).with_sql(format!("ALTER ROLE {user} BYPASSRLS;")));
-    }
-    get(&row, 3)
-}
-
 fn table_warnings(relation: &Relation, format: Format) -> Vec<Finding> {
     let name = &relation.table.name;
     let mut findings = Vec::new();
@@ -207,6 +173,11 @@ fn table_warnings(relation: &Relation, format: Format) -> Vec<Finding> {
         );
         let statement = format!("ALTER TABLE {} REPLICA IDENTITY FULL;", qualified(name));
         findings.push(Finding::warning(message).with_sql(statement));
+    }
+    if relation.table.key.is_empty() && relation.has_full_identity {
+        findings.push(Finding::warning(format!(
+            "table {name} has no primary key, so its topic gets events without keys, which `latest()` and upserts cannot use"
+        )));
     }
     if !relation.generated.is_empty() {
         findings.push(Finding::warning(format!(
@@ -237,22 +208,7 @@ async fn publication(
         }
         return Ok(findings);
     };
-    if get(&row, 3)? {
-        let message = format!("publication {name} is FOR ALL TABLES, expected a list of tables");
-        let statement = format!(
-            "DROP PUBLICATION {name}; {}",
-            create_publication(name, missing)
-        );
-        return Ok(vec![Finding::error(message).with_sql(statement)]);
-    }
-    if !get::<bool>(&row, 2)? {
-        let message = format!(
-            "publication {name} leaves out changes, or sends those of partitions under their own names"
-        );
-        findings.push(Finding::error(message).with_sql(format!(
-            "ALTER PUBLICATION {name} SET (publish = 'insert, update, delete, truncate', publish_via_partition_root = true);"
-        )));
-    }
+    findings.extend(omission(&row, name)?);
     if !(missing.is_empty() || is_owner && owns_missing) {
         let message = format!(
             "user {user} cannot add tables to publication {name}, which takes ownership of it and of them: add them as a superuser in database {database:?}"
@@ -261,6 +217,25 @@ async fn publication(
         findings.push(Finding::error(message).with_sql(statement));
     }
     Ok(findings)
+}
+
+/// Returns the finding for a publication whose options keep changes out of the log.
+pub(super) async fn publication_problem(
+    sql: &Sql,
+    name: &str,
+) -> Result<Option<Finding>, OperatorError> {
+    omission(&sql.row(ACTION, PUBLICATION, &[&name]).await?, name)
+}
+
+fn omission(row: &tokio_postgres::Row, name: &str) -> Result<Option<Finding>, OperatorError> {
+    Ok((get::<Option<bool>>(row, 2)? == Some(false)).then(|| {
+        let message = format!(
+            "publication {name} leaves out changes, or sends those of partitions under their own names"
+        );
+        Finding::error(message).with_sql(format!(
+            "ALTER PUBLICATION {name} SET (publish = 'insert, update, delete, truncate', publish_via_partition_root = true);"
+        ))
+    }))
 }
 
 async fn missing_table(sql: &Sql, name: &TableName) -> Result<Finding, OperatorError> {
@@ -272,14 +247,4 @@ async fn missing_table(sql: &Sql, name: &TableName) -> Result<Finding, OperatorE
     Ok(Finding::error(format!(
         "table {name} does not exist in database {database:?}: {remedy}"
     )))
-}
-
-/// Lists all tables, or those with a name in any case and schema.
-async fn tables(sql: &Sql, name: Option<&str>) -> Result<Vec<TableName>, OperatorError> {
-    let rows = sql
-        .query("list the tables", TABLES, &[&name, &DISCOVERED_MAX])
-        .await?;
-    rows.iter()
-        .map(|row| Ok(TableName::new(get(row, 0)?, get(row, 1)?)))
-        .collect()
 }

@@ -4,35 +4,35 @@ mod chunks;
 mod log;
 
 use super::catalog::{Catalog, Relation};
+use super::outline::Outlines;
 use super::probe;
 use super::replication::Replication;
 use super::slot::{Lsn, Position, Slot};
-use super::sql::{Sql, get};
-use super::visibility::Visibility;
+use super::sql::Sql;
+use super::visibility::{Snapshot, Visibility};
 use super::wire::Wire;
 use async_trait::async_trait;
 use millstream_connect::{Finding, OperatorError, Severity};
 use millstream_connector_database::source::{
-    Chunk, ChunkRequest, Context, Database, Event, Row, Settings, Status, Table, TableName, json,
+    Chunk, ChunkRequest, Context, Database, Event, Refused, Row, Settings, Status, Table,
+    TableName, json,
 };
 use millstream_types::ErrorKind;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Time after which the status says that a snapshot waits.
 const WAIT_WARNING: Duration = Duration::from_secs(2);
 
-const STATUS: &str = "
-    SELECT pg_current_snapshot()::text, (pg_current_wal_lsn() - restart_lsn)::int8, wal_status
-    FROM (SELECT) one LEFT JOIN pg_replication_slots ON slot_name = $1::text";
-
 pub(super) struct Session {
     sql: Sql,
     slot: Slot,
     catalog: Catalog,
     replication: Replication,
-    selected: Vec<TableName>,
+    outlines: Outlines,
+    /// The tables whose last entry in the publication had a column list or a row filter.
+    limited: HashSet<TableName>,
     /// The selected tables as the catalog has last described them, even if they are gone.
     known: HashMap<TableName, Relation>,
     /// The tables of the log by OID; `None` for those that are not selected.
@@ -47,6 +47,8 @@ pub(super) struct Session {
     visibility: Visibility,
     /// Content of the last chunk's marker.
     marker: String,
+    /// The transactions that the last chunk includes.
+    chunk_snapshot: Option<Snapshot>,
     /// Tables whose chunks cannot be read, with the time of the first attempt.
     waiting: BTreeMap<TableName, Duration>,
 }
@@ -57,6 +59,7 @@ impl Database for Session {
 
     const NAME: &'static str = "postgres";
     const DEBEZIUM_NAME: &'static str = "postgresql";
+    const HAS_SCHEMAS: bool = true;
 
     fn default_schema(_: &Settings) -> String {
         super::DEFAULT_SCHEMA.to_owned()
@@ -82,10 +85,11 @@ impl Database for Session {
         };
         let replication =
             Replication::start(wire, &slot, position.lsn, context.committed.clone()).await?;
-        let mut catalog = Catalog::new(&slot.name);
-        let relations = catalog.relations(&sql, &context.tables).await?;
+        let mut catalog = Catalog::new(&slot.name, context.scope.clone());
+        let relations = catalog.selected(&sql).await?;
+        let exists = |name: &TableName| relations.iter().any(|other| other.table.name == *name);
         // A misspelled name must not end the capture of the table that was meant.
-        if relations.len() == context.tables.len() {
+        if context.scope.names.iter().all(exists) {
             slot.keep_only(&sql, &relations).await?;
         }
         let session = Self {
@@ -93,7 +97,9 @@ impl Database for Session {
             slot,
             catalog,
             replication,
-            selected: context.tables.clone(),
+            outlines: Outlines::default(),
+            limited: context.limited.iter().cloned().collect(),
+            chunk_snapshot: None,
             known: HashMap::new(),
             logged: HashMap::new(),
             position,
@@ -112,33 +118,35 @@ impl Database for Session {
         format!("postgres://{address}/{}", address.database())
     }
 
-    async fn tables(&mut self) -> Result<Vec<Table>, OperatorError> {
+    async fn tables(&mut self) -> Result<Vec<Result<Table, Refused>>, OperatorError> {
         let mut relations = self.read_catalog().await?;
-        let mut problems = Vec::new();
+        let common = probe::publication_problem(&self.sql, &self.slot.name).await?;
+        let mut reasons = HashMap::new();
         for relation in &relations {
-            if let Some(problem) = relation.problem(&relations) {
-                problems.push(problem);
-                // The application cannot update a published table that has lost its key. Without the
-                // privilege to remove it, the problem's message still has the remedy.
-                if relation.is_published {
-                    drop(self.slot.alter(&self.sql, "DROP", relation).await);
-                }
-            }
+            let reason = match &common {
+                Some(problem) => Some(text(problem.clone())),
+                None => self.publish(relation, &relations).await?,
+            };
+            reasons.insert(relation.oid, reason);
         }
-        refuse(&self.sql, problems)?;
-        if relations.iter().any(|relation| !relation.is_published) {
-            self.slot
-                .check_publication(&self.sql, self.position)
-                .await?;
-            for relation in relations.iter().filter(|relation| !relation.is_published) {
-                self.slot.alter(&self.sql, "ADD", relation).await?;
-            }
+        let is_added = |it: &Relation| !it.is_published && reasons.get(&it.oid) == Some(&None);
+        if relations.iter().any(is_added) {
             relations = self.read_catalog().await?;
         }
-        Ok(relations
-            .into_iter()
-            .map(|relation| relation.table)
-            .collect())
+        (self.outlines)
+            .add(&self.sql, &self.slot.name, &mut relations)
+            .await?;
+        // A table that has appeared between the two reads is left for the next call.
+        let found = |Relation { oid, table, .. }: Relation| {
+            Some(match reasons.remove(&oid)? {
+                Some(reason) => Err(Refused {
+                    name: table.name,
+                    reason,
+                }),
+                None => Ok(table),
+            })
+        };
+        Ok(relations.into_iter().filter_map(found).collect())
     }
 
     async fn next(&mut self, wait: Duration) -> Result<Option<Event<Position>>, OperatorError> {
@@ -160,34 +168,20 @@ impl Database for Session {
         Ok(chunk)
     }
 
+    fn is_in_chunk(&self) -> Option<bool> {
+        let xid = self.transaction.as_ref()?.xid;
+        Some(self.chunk_snapshot.as_ref()?.sees(xid))
+    }
+
     async fn complete(&mut self, table: &Table, row: &mut Row) -> Result<bool, OperatorError> {
         self.read_unchanged(table, row).await
     }
 
     async fn status(&mut self) -> Result<Status, OperatorError> {
-        let row = self
-            .sql
-            .row("read the replication slot", STATUS, &[&self.slot.name])
-            .await?;
-        self.visibility.observe(get(&row, 0)?);
-        let retained_bytes = get::<Option<i64>>(&row, 1)?.map(|bytes| bytes.max(0).unsigned_abs());
-        let risk = match get(&row, 2)? {
-            Some("extended") => Some(
-                "more than max_wal_size; the database's disk fills up unless the connector catches up, or the oldest open transaction ends",
-            ),
-            Some("unreserved") => Some(
-                "more than max_slot_wal_keep_size; raise that limit now, or the slot is lost at the next checkpoint",
-            ),
-            _ => None,
-        };
-        let mebibytes = retained_bytes.unwrap_or_default() >> 20;
-        let name = &self.slot.name;
-        let retention = risk
-            .map(|risk| format!("replication slot {name} retains {mebibytes} MiB of WAL, {risk}"));
-        Ok(Status {
-            retained_bytes,
-            warnings: retention.into_iter().chain(self.wait_warnings()).collect(),
-        })
+        self.observe().await?;
+        let mut status = self.slot.status(&self.sql).await?;
+        status.warnings.extend(self.wait_warnings());
+        Ok(status)
     }
 
     fn write_source(&self, table: &TableName, is_snapshot: bool, out: &mut Vec<u8>) {
@@ -222,12 +216,70 @@ impl Database for Session {
 
 impl Session {
     async fn read_catalog(&mut self) -> Result<Vec<Relation>, OperatorError> {
-        let relations = self.catalog.relations(&self.sql, &self.selected).await?;
+        let relations = self.catalog.selected(&self.sql).await?;
         let entry = |relation: &Relation| (relation.table.name.clone(), relation.clone());
         self.known.extend(relations.iter().map(entry));
         self.waiting
             .retain(|name, _| relations.iter().any(|other| other.table.name == *name));
         Ok(relations)
+    }
+
+    /// Makes the publication have a table if it can be captured, and otherwise returns the reason.
+    async fn publish(
+        &mut self,
+        relation: &Relation,
+        selected: &[Relation],
+    ) -> Result<Option<String>, OperatorError> {
+        let name = &relation.table.name;
+        if let Some(problem) = relation.problem(selected) {
+            // The application cannot update a published table that has lost its key. Without the
+            // privilege to remove it, the problem's message still has the remedy.
+            if relation.is_listed && !relation.table.is_limited {
+                drop(self.slot.alter(&self.sql, "DROP", relation).await);
+            }
+            return Ok(Some(text(problem)));
+        }
+        let missing = relation.missing_privileges(self.sql.server.address.user());
+        if !missing.is_empty() {
+            let texts = Vec::from_iter(missing.into_iter().map(text));
+            return Ok(Some(texts.join("; ")));
+        }
+        if relation.is_published {
+            match relation.table.is_limited {
+                true => self.limited.insert(name.clone()),
+                false => self.limited.remove(name),
+            };
+            return Ok(None);
+        }
+        self.slot
+            .check_publication(&self.sql, self.position)
+            .await?;
+        let statement = format!(
+            "ALTER PUBLICATION {} ADD TABLE {}",
+            self.slot.name,
+            relation.source()
+        );
+        if self.limited.contains(name) {
+            return Ok(Some(format!(
+                "table {name} was published with a column list or a row filter, and is no longer in the publication: add it with the limits that you want ({statement} ...)"
+            )));
+        }
+        if !relation.is_owned {
+            return Ok(Some(format!(
+                "table {name} is not in the publication, and only its owner can add it ({statement};)"
+            )));
+        }
+        match self.slot.alter(&self.sql, "ADD", relation).await {
+            // A new table may be locked for long, as while its indexes are built.
+            Err(error)
+                if error.kind == ErrorKind::Unavailable
+                    && !self.catalog.scope.names.contains(name) =>
+            {
+                Ok(Some(error.message))
+            }
+            Err(error) if error.kind.is_retriable() => Err(error),
+            added => Ok(added.err().map(|error| error.message)),
+        }
     }
 
     fn wait_warnings(&self) -> impl Iterator<Item = String> {
@@ -253,15 +305,20 @@ impl Session {
     }
 }
 
+/// Returns the message of a finding with its statements.
+fn text(finding: Finding) -> String {
+    match finding.sql {
+        Some(statement) => format!("{} ({statement})", finding.message),
+        None => finding.message,
+    }
+}
+
 /// Fails with all errors among the findings, and their remedies.
 fn refuse(sql: &Sql, findings: Vec<Finding>) -> Result<(), OperatorError> {
     let errors = findings
         .into_iter()
         .filter(|finding| finding.severity == Severity::Error);
-    let texts = Vec::from_iter(errors.map(|finding| match finding.sql {
-        Some(statement) => format!("{} ({statement})", finding.message),
-        None => finding.message,
-    }));
+    let texts = Vec::from_iter(errors.map(text));
     if texts.is_empty() {
         return Ok(());
     }

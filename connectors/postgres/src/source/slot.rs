@@ -5,6 +5,7 @@ use super::sql::{Sql, get};
 use super::wire::Wire;
 use crate::connection::{CONNECT_LIMIT, Server};
 use millstream_connect::OperatorError;
+use millstream_connector_database::source::Status;
 use millstream_types::ErrorKind;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -186,6 +187,34 @@ impl Slot {
         Err(self.gap(&format!("publication {} was dropped", self.name)))
     }
 
+    /// Returns the size of the WAL that the slot retains, and warns if that is too much.
+    pub async fn status(&self, sql: &Sql) -> Result<Status, OperatorError> {
+        const STATUS: &str = "
+            SELECT (pg_current_wal_lsn() - restart_lsn)::int8, wal_status
+            FROM (SELECT) one LEFT JOIN pg_replication_slots ON slot_name = $1::text";
+        let name = &self.name;
+        let row = sql
+            .row("read the replication slot", STATUS, &[name])
+            .await?;
+        let retained_bytes = get::<Option<i64>>(&row, 0)?.map(|bytes| bytes.max(0).unsigned_abs());
+        let risk = match get(&row, 1)? {
+            Some("extended") => Some(
+                "more than max_wal_size; the database's disk fills up unless the connector catches up, or the oldest open transaction ends",
+            ),
+            Some("unreserved") => Some(
+                "more than max_slot_wal_keep_size; raise that limit now, or the slot is lost at the next checkpoint",
+            ),
+            _ => None,
+        };
+        let mebibytes = retained_bytes.unwrap_or_default() >> 20;
+        let warning =
+            |risk| format!("replication slot {name} retains {mebibytes} MiB of WAL, {risk}");
+        Ok(Status {
+            retained_bytes,
+            warnings: Vec::from_iter(risk.map(warning)),
+        })
+    }
+
     /// Adds a table to the publication (`ADD`) or removes it (`DROP`). This does not block writes.
     pub async fn alter(
         &self,
@@ -201,13 +230,15 @@ impl Slot {
         sql.execute(&format!("run {statement}"), &statement).await
     }
 
-    /// Removes all other tables from the publication, as far as the user may.
+    /// Removes all other tables from the publication, as far as the user may. A column list or a
+    /// row filter stays, because the table would come back without it.
     pub async fn keep_only(&self, sql: &Sql, selected: &[Relation]) -> Result<(), OperatorError> {
         const OTHERS: &str = "
             SELECT prrelid::regclass::text FROM pg_publication_rel r
             JOIN pg_publication p ON p.oid = prpubid JOIN pg_class c ON c.oid = prrelid
             WHERE pubname = $1::text AND prrelid <> ALL ($2)
-                AND pg_has_role(pubowner, 'USAGE') AND pg_has_role(relowner, 'USAGE')";
+                AND pg_has_role(pubowner, 'USAGE') AND pg_has_role(relowner, 'USAGE')
+                AND coalesce(to_jsonb(r) ->> 'prattrs', to_jsonb(r) ->> 'prqual') IS NULL";
         let oids: Vec<u32> = selected.iter().map(|relation| relation.oid).collect();
         for row in sql
             .query("read the publication", OTHERS, &[&self.name, &oids])

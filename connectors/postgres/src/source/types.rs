@@ -3,7 +3,7 @@
 use super::encodings;
 use super::sql::{Sql, get};
 use millstream_connect::OperatorError;
-use millstream_connector_database::source::{Column, Type};
+use millstream_connector_database::source::{Column, Comparison, Type};
 use std::collections::HashMap;
 
 /// Types with a smaller OID are built in, and their OIDs are fixed.
@@ -21,7 +21,8 @@ const BASE_TYPE: &str = "
             arrays + (t.typtype <> 'd')::int4, depth + 1
         FROM step JOIN pg_type t USING (oid)
         WHERE t.typtype = 'd' OR t.typoutput = 'array_out'::regproc)
-    SELECT oid, modifier, arrays, format_type(oid, modifier), typname::text, typdelim = ','
+    SELECT oid, modifier, arrays, format_type(oid, modifier), typname::text, typdelim = ',',
+        typtype = 'e'
     FROM step JOIN pg_type USING (oid) ORDER BY depth DESC LIMIT 1";
 
 /// Cache of columns without a name, by the OID and modifier of their type.
@@ -69,6 +70,14 @@ async fn resolve(sql: &Sql, kind: (u32, i32)) -> Result<Column, OperatorError> {
         column.native = get(row, 3)?;
     }
     column.debezium = encodings::of(name, modifier);
+    column.comparison = match get::<bool>(row, 6)? {
+        true => Some(Comparison::Label),
+        false => comparison(name, &column.kind),
+    };
+    let as_text = |native: String| Column {
+        comparison: Some(Comparison::Opaque),
+        ..Column::new("", Type::Text, native)
+    };
     Ok(match arrays {
         0 => column,
         1 if has_commas => Column {
@@ -76,8 +85,26 @@ async fn resolve(sql: &Sql, kind: (u32, i32)) -> Result<Column, OperatorError> {
             native: column.native + "[]",
             ..column
         },
-        1 => Column::new("", Type::Text, column.native + "[]"),
-        _ => Column::new("", Type::Text, "text"),
+        1 => as_text(column.native + "[]"),
+        _ => as_text("text".to_owned()),
+    })
+}
+
+/// Returns how the texts of a type compare, unless they compare as its values or are no texts.
+fn comparison(name: &str, kind: &Type) -> Option<Comparison> {
+    Some(match (name, kind) {
+        ("text" | "varchar" | "name" | "bit" | "varbit", _) => return None,
+        (_, Type::Numeric { .. }) => Comparison::Number,
+        (_, Type::Uuid) => Comparison::Uuid,
+        (_, Type::Time { .. }) => Comparison::Time,
+        ("bpchar", _) => Comparison::Padded,
+        ("citext", _) => Comparison::Caseless,
+        ("inet" | "cidr" | "macaddr" | "macaddr8" | "timetz" | "tsvector" | "ltree", _)
+        | ("int4range" | "int8range" | "daterange" | "tsrange" | "tstzrange", _) => {
+            Comparison::Canonical
+        }
+        (_, Type::Text | Type::Json) => Comparison::Opaque,
+        _ => return None,
     })
 }
 

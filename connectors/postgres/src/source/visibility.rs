@@ -16,6 +16,29 @@ const WRITERS: &str = "
         AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
         AND mode IN ('RowExclusiveLock', 'AccessExclusiveLock')";
 
+/// The transactions that a query sees. The log has only the lower half of an id, which wraps around.
+pub(super) struct Snapshot {
+    next: u32,
+    running: Vec<u32>,
+}
+
+impl Snapshot {
+    /// Parses the text of a `pg_snapshot`.
+    pub fn parse(text: &str) -> Option<Self> {
+        let id = |text: &str| text.parse::<u64>().ok().map(|id| id as u32);
+        let mut ids = text.split([':', ',']).filter_map(id).skip(1);
+        Some(Self {
+            next: ids.next()?,
+            running: ids.collect(),
+        })
+    }
+
+    /// Returns whether a committed transaction is visible.
+    pub fn sees(&self, xid: u32) -> bool {
+        xid.wrapping_sub(self.next).cast_signed() < 0 && !self.running.contains(&xid)
+    }
+}
+
 #[derive(Default)]
 pub(super) struct Visibility {
     /// Delivered transactions that no query has seen yet.
@@ -29,17 +52,9 @@ impl Visibility {
         self.unseen.push(xid);
     }
 
-    /// Forgets the transactions that are visible in the text of a `pg_snapshot`.
-    pub fn observe(&mut self, snapshot: &str) {
-        // The log has only the lower half of an id, which wraps around.
-        let id = |text: &str| text.parse::<u64>().ok().map(|id| id as u32);
-        let mut ids = snapshot.split([':', ',']).filter_map(id).skip(1);
-        let Some(next) = ids.next() else {
-            return;
-        };
-        let running: Vec<u32> = ids.collect();
-        self.unseen
-            .retain(|xid| xid.wrapping_sub(next).cast_signed() >= 0 || running.contains(xid));
+    /// Forgets the transactions that a snapshot sees.
+    pub fn observe(&mut self, snapshot: &Snapshot) {
+        self.unseen.retain(|xid| !snapshot.sees(*xid));
     }
 
     /// Returns whether all delivered transactions were visible in the last observed snapshot.
@@ -101,7 +116,8 @@ mod tests {
         for xid in [u32::MAX - 1, u32::MAX, 3, 4, 5] {
             visibility.deliver(xid);
         }
-        visibility.observe("4294967295:4294967301:4294967295,4294967300");
+        visibility
+            .observe(&Snapshot::parse("4294967295:4294967301:4294967295,4294967300").unwrap());
         assert_eq!(visibility.unseen, [u32::MAX, 4, 5]);
     }
 }

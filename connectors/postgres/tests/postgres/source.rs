@@ -4,10 +4,14 @@
 mod changes;
 #[path = "source/failures.rs"]
 mod failures;
+#[path = "source/publications.rs"]
+mod publications;
 #[path = "source/schemas.rs"]
 mod schemas;
 #[path = "source/setup.rs"]
 mod setup;
+#[path = "source/surroundings.rs"]
+mod surroundings;
 #[path = "source/types.rs"]
 mod types;
 
@@ -227,6 +231,24 @@ impl Pipeline {
                 .any(|text| text.contains(part))
         };
         self.running_until(part, has_warning).await;
+    }
+
+    /// Waits until a table is held back with a reason that has all of these parts.
+    async fn until_held(&self, parts: &[&str]) {
+        let fits = |text: &String| {
+            text.contains("is held back") && parts.iter().all(|part| text.contains(part))
+        };
+        let has_warning = || self.progress().warnings.iter().any(fits);
+        self.running_until(&format!("a hold with {parts:?}"), has_warning)
+            .await;
+    }
+
+    async fn until_no_warning(&self) {
+        let is_clean = || {
+            let progress = self.progress();
+            progress.phase == Phase::Streaming && progress.warnings.is_empty()
+        };
+        self.running_until("no warning", is_clean).await;
     }
 
     /// Waits until the topic's latest rows equal the table in its present columns.

@@ -120,7 +120,6 @@ impl Shop {
             is_refused().then_some(())
         });
         self.node.ok(&["schema", "delete", &subject]);
-        self.node.ok(&["connector", "resume", "shop"]);
         eventually("the source goes on", TIMEOUT, || {
             let query = format!("SELECT id FROM {:?} LIMIT 1", self.topic);
             let has_columns = self.node.run(&["sql", "-c", &query]).status.success();

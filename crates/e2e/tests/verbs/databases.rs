@@ -38,6 +38,7 @@ pub fn source(shell: &Shell<'_>) {
     assert_copies(1);
     shell.ok(&["connector", "snapshot", "shop", "--timeout", "60"]);
     assert_copies(2);
+    shell.ok(&["connector", "accept", "shop", "orders"]);
     shell.ok(&["connector", "snapshot", "shop", "orders", "--no-wait"]);
     assert_copies(3);
 

@@ -3,10 +3,10 @@
 use super::Session;
 use crate::source::capture::Capture;
 use crate::source::encoder::Target;
-use crate::source::position::Stage;
+use crate::source::position::{Hold, Stage};
 use crate::source::sweep::Sweep;
 use crate::source::{Chunk, ChunkRequest, Database, Row, Table};
-use millstream_connect::{ErrorPolicy, OperatorError};
+use millstream_connect::{OperatorError, SourceFailure};
 use millstream_record::Columns;
 use std::collections::HashSet;
 use std::ops::ControlFlow::{self, Break, Continue};
@@ -22,6 +22,14 @@ const FIRST_CHUNK_ROWS: usize = 16;
 const CHANGED_BYTES_MAX: usize = 8 << 20;
 /// Pause after a chunk could not be read.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// Pause before a row that holds its table back is read again.
+const PROBE_PAUSE: Duration = Duration::from_secs(2);
+/// Limits of a table without a key. Nothing identifies its rows, so it is copied in one chunk.
+const KEYLESS_BYTES_MAX: usize = 32 << 20;
+const KEYLESS_ROWS_MAX: usize = 250_000;
+const KEYLESS_ATTEMPTS_MAX: u32 = 20;
+/// Size from which a record is compared with the limit of its topic.
+const LARGE_RECORD_BYTES: usize = 64 << 10;
 
 /// State of the snapshots that is not part of the position.
 #[derive(Default)]
@@ -45,6 +53,8 @@ struct PendingChunk {
     /// Keys that have changed since the chunk was read.
     changed: HashSet<Box<[u8]>>,
     changed_bytes: usize,
+    /// Events of a table without a key that the chunk does not include.
+    later: Columns,
 }
 
 struct PendingSweep {
@@ -56,7 +66,7 @@ struct PendingSweep {
 
 impl Snapshots {
     /// Removes the keys of a change from the pending chunk.
-    pub fn note_changes<'a>(&mut self, capture: usize, keys: impl Iterator<Item = &'a [u8]>) {
+    fn note_changes<'a>(&mut self, capture: usize, keys: impl Iterator<Item = &'a [u8]>) {
         let Some(pending) = self.chunk_of(capture) else {
             return;
         };
@@ -70,7 +80,7 @@ impl Snapshots {
         }
     }
 
-    fn discard_chunk(&mut self, capture: usize) {
+    pub fn discard_chunk(&mut self, capture: usize) {
         if let Some(pending) = self.chunk_of(capture) {
             pending.chunk = None;
         }
@@ -85,36 +95,91 @@ impl Snapshots {
 impl<D: Database> Session<D> {
     pub(super) fn restart_snapshot(&mut self, index: usize) {
         self.captures[index].position.restart();
+        self.captures[index].written = None;
         self.snapshots.discard_chunk(index);
     }
 
     /// Starts to write a tombstone for each key. The position stays before the event meanwhile.
-    pub(super) fn truncate(&mut self, index: usize, ordinal: u64) {
+    pub(super) async fn truncate(
+        &mut self,
+        index: usize,
+        ordinal: u64,
+    ) -> Result<(), OperatorError> {
+        // The catalog shows this as a change of each partition, which a snapshot settles cheaply.
+        self.check_catalog().await?;
+        let position = &self.captures[index].position;
+        let is_keyless = position.is_keyless;
+        if is_keyless || !position.doubts.is_empty() && position.can_copy() {
+            self.invalidate(index, "it was truncated");
+        }
+        if is_keyless {
+            self.changes = ordinal + 1;
+            return Ok(());
+        }
         self.snapshots.discard_chunk(index);
         self.snapshots.sweep = Some(PendingSweep {
             capture: index,
             sweep: Sweep::new(self.captures[index].output, None),
             truncate: Some(ordinal),
         });
+        Ok(())
+    }
+
+    /// Returns whether the last change of a table without a key comes after its pending chunk. Any
+    /// other change is part of this chunk or of the next one.
+    pub(super) fn follows_chunk(&mut self, index: usize) -> bool {
+        let is_in_chunk = self.database.is_in_chunk();
+        if is_in_chunk.is_none() {
+            self.snapshots.discard_chunk(index);
+        }
+        self.snapshots.chunk_of(index).is_some() && is_in_chunk == Some(false)
+    }
+
+    /// Handles the records of a change, which are those of the batch from `start` on.
+    pub(super) async fn note_change(&mut self, index: usize, start: usize, bytes: usize) {
+        let records = &self.captures[index].records;
+        if bytes >= LARGE_RECORD_BYTES
+            && let Some(reason) = self.oversized(index, records, start).await
+        {
+            let capture = &mut self.captures[index];
+            let all = std::mem::take(&mut capture.records);
+            (0..start).for_each(|at| capture.records.push_from(&all, at));
+            return self.hold_row(index, reason);
+        }
+        let capture = &mut self.captures[index];
+        if capture.position.is_keyless
+            && let Some(pending) = self.snapshots.chunk_of(index)
+        {
+            append(&mut pending.later, &std::mem::take(&mut capture.records));
+            pending.changed_bytes += bytes;
+        }
+        capture.note_written(start);
+        let keys = (start..capture.records.len()).filter_map(|at| capture.records.keys.get(at));
+        self.snapshots.note_changes(index, keys);
     }
 
     /// Returns the time at which the next chunk should be read.
     pub(super) fn next_chunk(&self) -> Duration {
-        if self.snapshots.chunk.is_none() && self.captures.iter().any(Capture::is_copying) {
-            self.snapshots.retry_at
-        } else {
-            Duration::MAX
+        let due = self.captures.iter().filter_map(Capture::chunk_due).min();
+        match (&self.snapshots.chunk, due) {
+            (None, Some(due)) => due.max(self.snapshots.retry_at),
+            _ => Duration::MAX,
         }
     }
 
     /// Reads a chunk or continues a sweep, while the batch is empty. Returns `Break` during a sweep.
     pub(super) async fn advance_snapshots(&mut self) -> Result<ControlFlow<()>, OperatorError> {
         let count = self.captures.len();
+        let now = self.elapsed();
         if self.snapshots.sweep.is_none()
-            && self.next_chunk() <= self.elapsed()
+            && self.next_chunk() <= now
             && let Some(index) = (0..count)
                 .map(|step| (self.snapshots.turn + step) % count)
-                .find(|index| self.captures[*index].is_copying())
+                .find(|index| {
+                    self.captures[*index]
+                        .chunk_due()
+                        .is_some_and(|due| due <= now)
+                })
         {
             self.advance_table(index).await?;
         }
@@ -147,12 +212,13 @@ impl<D: Database> Session<D> {
             self.snapshots.turn = index;
             self.snapshots.rows_max = None;
         }
+        let is_held = capture.position.hold.is_some();
+        let fitting = self.snapshots.rows_max.unwrap_or(FIRST_CHUNK_ROWS);
         let (after, rows_max) = match &capture.position.stage {
+            _ if layout.is_keyless => (None, KEYLESS_ROWS_MAX),
+            _ if is_held => (capture.probe_after.as_ref(), fitting),
             Stage::First | Stage::Start | Stage::Done => (None, 1),
-            Stage::Rows { after, .. } => (
-                after.as_ref(),
-                self.snapshots.rows_max.unwrap_or(FIRST_CHUNK_ROWS),
-            ),
+            Stage::Rows { after, .. } => (after.as_ref(), fitting),
             Stage::Sweep { id } => {
                 self.snapshots.sweep = Some(PendingSweep {
                     capture: index,
@@ -166,7 +232,10 @@ impl<D: Database> Session<D> {
             table: &layout.table,
             after,
             rows_max,
-            bytes_max: CHUNK_BYTES_MAX,
+            bytes_max: match layout.is_keyless {
+                true => KEYLESS_BYTES_MAX,
+                false => CHUNK_BYTES_MAX,
+            },
         };
         let Some(chunk) = self.database.read_chunk(request).await? else {
             // Another table may not have to wait.
@@ -177,23 +246,104 @@ impl<D: Database> Session<D> {
         let bytes: usize = chunk.rows.iter().map(Row::bytes).sum();
         let fitting = (CHUNK_BYTES_MAX / 2 * chunk.rows.len()).checked_div(bytes);
         self.snapshots.rows_max = fitting.map(|rows| rows.clamp(1, CHUNK_ROWS_MAX));
+        let table = layout.table.clone();
+        if is_held {
+            self.probe(index, chunk).await;
+            return Ok(());
+        }
+        if layout.is_keyless && self.gives_up(index, &chunk) {
+            return Ok(());
+        }
         self.snapshots.chunk = Some(PendingChunk {
             capture: index,
-            table: layout.table.clone(),
+            table,
             chunk: Some(chunk),
             changed: HashSet::new(),
             changed_bytes: 0,
+            later: Columns::default(),
         });
         Ok(())
     }
 
+    /// Ends the snapshot of a table without a key if one chunk cannot do it. Returns whether it has.
+    fn gives_up(&mut self, index: usize, chunk: &Chunk) -> bool {
+        let capture = &mut self.captures[index];
+        capture.attempts += 1;
+        let reason = if chunk.last_key.is_some() {
+            let mebibytes = KEYLESS_BYTES_MAX >> 20;
+            format!("it has more than {KEYLESS_ROWS_MAX} rows or {mebibytes} MiB")
+        } else if capture.attempts > KEYLESS_ATTEMPTS_MAX {
+            "it changes all the time".to_owned()
+        } else {
+            return false;
+        };
+        capture.position.stage = Stage::Done;
+        capture.position.doubt(&format!(
+            "its earlier rows are not copied, because it has no key and {reason}"
+        ));
+        true
+    }
+
+    /// Looks for rows without a record in a chunk of a table that is held back, and writes nothing.
+    /// At the end of the table its snapshot starts.
+    async fn probe(&mut self, index: usize, chunk: Chunk) {
+        let (records, failures) = self.encode_rows(index, &chunk, &HashSet::new());
+        if let Some(reason) = self.unfit(index, &records, &failures).await {
+            self.captures[index].probe_at = self.elapsed() + PROBE_PAUSE;
+            return self.hold_row(index, reason);
+        }
+        let capture = &mut self.captures[index];
+        capture.probe_after = chunk.last_key.filter(|_| !capture.position.is_keyless);
+        if capture.probe_after.is_none() {
+            (capture.position.hold).take_if(|hold| matches!(hold, Hold::Row(_)));
+        }
+    }
+
+    /// Returns the reason why rows hold their table back, if they do.
+    async fn unfit(
+        &self,
+        index: usize,
+        records: &Columns,
+        failures: &[SourceFailure],
+    ) -> Option<String> {
+        match failures.first().filter(|_| self.holds_rows(index)) {
+            Some(failure) => Some(format!("{}: {}", failure.place, failure.message)),
+            None => self.oversized(index, records, 0).await,
+        }
+    }
+
+    /// Describes the first record from `start` on that holds its table back with its size.
+    async fn oversized(&self, index: usize, records: &Columns, start: usize) -> Option<String> {
+        // A function may still shorten the record.
+        if !self.holds_rows(index) || self.context.is_transformed {
+            return None;
+        }
+        let is_large = |at: &usize| {
+            (records.values.get(*at)).is_some_and(|value| value.len() >= LARGE_RECORD_BYTES / 2)
+        };
+        let mut large = Columns::default();
+        for at in (start..records.len()).filter(is_large) {
+            large.push_from(records, at);
+        }
+        if large.is_empty() {
+            return None;
+        }
+        let topic = &self.captures[index].topic;
+        let (at, reason) = self.context.handle.refusal(topic, &large).await?;
+        let key = String::from_utf8_lossy(large.keys.get(at).unwrap_or_default());
+        Some(format!(
+            "topic {topic} rejects the row {key:.200}: {reason}"
+        ))
+    }
+
     /// Writes the pending chunk, whose marker the log has reached.
-    pub(super) fn write_chunk(&mut self) {
+    pub(super) async fn write_chunk(&mut self) {
         let Some(PendingChunk {
             capture: index,
             table,
             chunk: Some(chunk),
             changed,
+            later,
             ..
         }) = self.snapshots.chunk.take()
         else {
@@ -204,11 +354,21 @@ impl<D: Database> Session<D> {
         if !catalog.is_some_and(|layout| Arc::ptr_eq(&layout.table, &table)) {
             return;
         }
-        let stage = match self.captures[index].position.stage.clone() {
-            Stage::Rows { id, .. } => {
-                if self.write_rows(index, &chunk, &changed).is_break() {
+        let position = &self.captures[index].position;
+        let stage = match position.is_keyless {
+            true => Stage::Rows {
+                after: None,
+                id: None,
+            },
+            false => position.stage.clone(),
+        };
+        let stage = match stage {
+            Stage::Rows { id, after } => {
+                if self.write_rows(index, &chunk, &changed).await.is_break() {
+                    self.captures[index].probe_after = after;
                     return;
                 }
+                append(&mut self.captures[index].records, &later);
                 self.captures[index].position.copied += chunk.rows.len() as u64;
                 match (chunk.last_key, id) {
                     (None, None) => Stage::Done,
@@ -227,19 +387,40 @@ impl<D: Database> Session<D> {
         self.captures[index].position.stage = stage;
     }
 
-    /// Writes the unchanged rows of a chunk. Returns `Break` and writes none if the error policy
-    /// stops at one of them.
-    fn write_rows(
+    /// Writes the unchanged rows of a chunk. Returns `Break` and writes none if one of them holds
+    /// the table back.
+    async fn write_rows(
         &mut self,
         index: usize,
         chunk: &Chunk,
         changed: &HashSet<Box<[u8]>>,
     ) -> ControlFlow<()> {
-        let (first, last) = self.snapshot_labels(index, chunk);
-        let capture = &mut self.captures[index];
-        let Some(layout) = &capture.catalog else {
+        let (records, failures) = self.encode_rows(index, chunk, changed);
+        if let Some(reason) = self.unfit(index, &records, &failures).await {
+            self.hold_row(index, reason);
             return Break(());
+        }
+        self.batch.failures.extend(failures);
+        // The chunk has none of the keys that the batch has changed, so it can come first.
+        let capture = &mut self.captures[index];
+        let changes = std::mem::replace(&mut capture.records, records);
+        append(&mut capture.records, &changes);
+        Continue(())
+    }
+
+    /// Returns the records of the unchanged rows of a chunk, and the rows that have none.
+    fn encode_rows(
+        &mut self,
+        index: usize,
+        chunk: &Chunk,
+        changed: &HashSet<Box<[u8]>>,
+    ) -> (Columns, Vec<SourceFailure>) {
+        let (first, last) = self.snapshot_labels(index, chunk);
+        let capture = &self.captures[index];
+        let Some(layout) = &capture.catalog else {
+            return Default::default();
         };
+        let mut failures = Vec::new();
         let now_ms = self.context.runtime.clock.now().0;
         let mut records = Columns::default();
         let mut target = Target {
@@ -255,17 +436,12 @@ impl<D: Database> Session<D> {
             let last = last.filter(|_| at + 1 == chunk.rows.len());
             target.snapshot = last.or(first.filter(|_| at == 0)).unwrap_or("true");
             let is_changed = |key: &[u8]| changed.contains(key);
-            if let Err(bad) = self.encoder.snapshot_row(&mut target, row, is_changed) {
-                self.batch.failures.push(layout.failure(&bad));
-                if self.context.policy == ErrorPolicy::Fail {
-                    return Break(());
-                }
-            }
+            let may_repeat =
+                |key: &[u8]| capture.written.as_ref().is_none_or(|it| it.contains(key));
+            let encoded = (self.encoder).snapshot_row(&mut target, row, is_changed, may_repeat);
+            failures.extend(encoded.err().map(|bad| layout.failure(&bad)));
         }
-        // The chunk has none of the keys that the batch has changed, so it can come first.
-        let changes = std::mem::replace(&mut capture.records, records);
-        (0..changes.len()).for_each(|at| capture.records.push_from(&changes, at));
-        Continue(())
+        (records, failures)
     }
 
     /// Returns Debezium's `source.snapshot` for the first and the last row of a chunk, if they are
@@ -297,4 +473,8 @@ impl<D: Database> Session<D> {
             chunk.last_key.is_none().then_some(last),
         )
     }
+}
+
+fn append(records: &mut Columns, more: &Columns) {
+    (0..more.len()).for_each(|at| records.push_from(more, at));
 }

@@ -118,8 +118,11 @@ async fn huge_transaction_continues_after_a_restart() {
     let count = 20_000 * scale();
     let shop = Shop::exclusive("huge").await;
     shop.sql("CREATE TABLE t (id int, day date, v text, PRIMARY KEY (id, day))");
-    shop.capture("t").await;
-    // A zero date in a key has no record, so the connector stops in the middle.
+    let settings = json!({"snapshot": false});
+    shop.deploy(settings.clone()).await;
+    shop.until_streaming().await;
+    // A zero date in a key has no record, and the table is not copied again. So the connector stops
+    // in the middle.
     shop.sql(&format!(
         "SET sql_mode = ''; INSERT INTO t SELECT n, if(n = {count} DIV 2, 0, 20240131), \
          repeat('x', 500 DIV {} + 1) FROM {} ORDER BY n",
@@ -131,7 +134,7 @@ async fn huge_transaction_continues_after_a_restart() {
     assert_eq!(written(), count / 2 - 1);
 
     let spec =
-        json!({"type": "mysql-cdc", "on_error": "skip", "settings": shop.settings(json!({}))});
+        json!({"type": "mysql-cdc", "on_error": "skip", "settings": shop.settings(settings)});
     shop.host.deploy(key(), spec).await.unwrap();
     shop.until_not_failed().await;
     shop.sql("INSERT INTO t VALUES (0, 20240131, 'last')");

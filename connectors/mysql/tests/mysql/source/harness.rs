@@ -212,6 +212,18 @@ impl Shop {
         self.until("the end of the snapshot", is_streaming).await;
     }
 
+    /// Waits for a warning with these parts.
+    pub async fn until_warning(&self, parts: &[&str]) {
+        let fits = |text: &String| parts.iter().all(|part| text.contains(part));
+        let has_warning = || {
+            self.status()
+                .progress
+                .is_some_and(|it| it.warnings.iter().any(fits))
+        };
+        self.until(&format!("a warning with {parts:?}"), has_warning)
+            .await;
+    }
+
     /// Waits until the connector stops, and checks that its message has these parts.
     pub async fn until_failed(&self, parts: &[&str]) {
         self.wait("a failure", || self.status().state == State::Failed)

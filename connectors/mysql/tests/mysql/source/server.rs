@@ -53,11 +53,7 @@ async fn probe_and_discover_name_the_tables() {
     shop.sql("CREATE TABLE t (a int, b char(2), PRIMARY KEY (b, a)); CREATE TABLE log (a int); CREATE VIEW v AS SELECT 1");
     let findings = shop.probe(json!({"tables": "t,log,v,none"})).await;
     let errors = findings.iter().filter(|it| it.severity == Severity::Error);
-    let expected = [
-        "listed.log has no primary key",
-        "listed.v is of the type VIEW",
-        "listed.none does not exist",
-    ];
+    let expected = ["listed.v is of the type VIEW", "listed.none does not exist"];
     assert_eq!(errors.clone().count(), expected.len(), "{findings:?}");
     assert!(
         errors

@@ -2,6 +2,7 @@
 
 use super::harness::Shop;
 use millstream_connect::Source;
+use millstream_connect::testing::key;
 use millstream_connector_mysql::MysqlSource;
 use serde_json::json;
 
@@ -41,12 +42,13 @@ async fn old_binlog_has_its_own_columns() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn incompatible_type_stops_the_connector() {
+async fn incompatible_type_holds_the_table_back() {
     let shop = Shop::new("retyped").await;
     shop.sql("CREATE TABLE t (id int PRIMARY KEY, amount int); INSERT INTO t VALUES (1, 1)");
     shop.capture("t").await;
     shop.sql("ALTER TABLE t MODIFY amount text; INSERT INTO t VALUES (2, 'many')");
-    shop.until_failed(&["retyped.t", "amount"]).await;
+    shop.until_warning(&["retyped.t is held back", "amount"])
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -68,11 +70,26 @@ async fn tables_are_followed_by_name() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn table_without_a_key_is_refused() {
-    let shop = Shop::new("keyless").await;
-    shop.sql("CREATE TABLE t (a int)");
-    shop.deploy(json!({})).await;
-    shop.until_failed(&["keyless.t", "no primary key"]).await;
+async fn cascading_key_warns_until_it_is_accepted() {
+    let mut shop = Shop::new("cascading").await;
+    shop.capture_simple().await;
+    shop.sql(
+        "CREATE TABLE parent (id int PRIMARY KEY); INSERT INTO parent VALUES (1), (2);
+         ALTER TABLE t ADD FOREIGN KEY (id) REFERENCES parent (id) ON DELETE CASCADE",
+    );
+    let warning = ["cascading.t", "ON DELETE CASCADE"];
+    shop.until_warning(&warning).await;
+    shop.host.pause(&key()).await.unwrap();
+    shop.stop().await;
+    shop.start();
+    shop.until_warning(&warning).await;
+    let settings = serde_json::from_value(shop.settings(json!({}))).unwrap();
+    let accept = |position| Ok(MysqlSource.accept(&settings, position, &[]).unwrap());
+    shop.host.edit_positions(&key(), accept).await.unwrap();
+    shop.host.resume(&key()).await.unwrap();
+    shop.sql("UPDATE t SET v = 'c'");
+    shop.until_equal("t").await;
+    assert_eq!(shop.status().progress.unwrap().warnings, [""; 0]);
 }
 
 #[test]
@@ -85,6 +102,6 @@ fn snapshot_finds_tables_without_the_url() {
         let changed = MysqlSource.snapshot(&settings, position.clone(), &[name.to_owned()]);
         let tables = &changed.unwrap()["tables"];
         assert_eq!(tables["shop.t"]["stage"], "start");
-        assert_eq!(tables["archive.t"], done);
+        assert_eq!(tables["archive.t"]["stage"], "done");
     }
 }

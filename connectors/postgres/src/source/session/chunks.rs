@@ -4,6 +4,7 @@ use super::Session;
 use crate::source::catalog::Relation;
 use crate::source::copy;
 use crate::source::sql::{QUERY_LIMIT, get};
+use crate::source::visibility::Snapshot;
 use millstream_connect::OperatorError;
 use millstream_connector_database::source::{Chunk, ChunkRequest, Row, Table};
 use millstream_types::ErrorKind;
@@ -28,19 +29,19 @@ impl Session {
             return Ok(None);
         }
         let action = format!("copy table {name}");
-        // A rewrite hides the rows from older snapshots, so the lock comes first.
+        // A rewrite hides the rows from older snapshots, so the lock comes first. With privileges on
+        // columns only a query can lock, which takes the snapshot before; `read_locked` checks that.
+        let locking = match relation.is_readable {
+            true => format!("LOCK TABLE {} IN ACCESS SHARE MODE", relation.source()),
+            false => format!("SELECT FROM {} LIMIT 0", relation.source()),
+        };
         let begin = format!(
-            "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SET LOCAL lock_timeout = '100ms'; LOCK TABLE {} IN ACCESS SHARE MODE; SET LOCAL lock_timeout = '5s'",
-            relation.source()
+            "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SET LOCAL lock_timeout = '100ms'; {locking}; SET LOCAL lock_timeout = '5s'"
         );
         let lock = self.sql.connection.batch_execute(&begin);
         let chunk = match self.sql.server.limited(QUERY_LIMIT, &action, lock).await? {
             Ok(()) => self.read_locked(request, &action).await?,
-            Err(error)
-                if is_gone(&error) || error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) =>
-            {
-                None
-            }
+            Err(error) if is_passing(&error) => None,
             Err(error) => return Err(self.sql.server.error(&action, &error)),
         };
         let mut end = "ROLLBACK".to_owned();
@@ -96,7 +97,9 @@ impl Session {
         request: ChunkRequest<'_>,
         action: &str,
     ) -> Result<Option<Chunk>, OperatorError> {
-        self.observe().await?;
+        const REWRITTEN: &str = "SELECT FROM pg_class
+            WHERE oid = ANY ($1) AND relfilenode <> pg_relation_filenode(oid)";
+        self.chunk_snapshot = self.observe().await?;
         let table = request.table;
         let present = self
             .catalog
@@ -108,12 +111,21 @@ impl Session {
         };
         match present.iter().find(is_same) {
             Some(relation) if self.visibility.is_current() => {
-                let read = copy::chunk(&self.sql, relation, request);
-                self.sql
-                    .server
-                    .within(QUERY_LIMIT, action, read)
-                    .await
-                    .map(Some)
+                let sql = &self.sql;
+                if !relation.is_readable
+                    && !sql
+                        .query(action, REWRITTEN, &[&relation.tree])
+                        .await?
+                        .is_empty()
+                {
+                    return Ok(None);
+                }
+                let read = copy::chunk(sql, relation, request);
+                match sql.server.limited(QUERY_LIMIT, action, read).await? {
+                    Ok(chunk) => Ok(Some(chunk)),
+                    Err(error) if is_passing(&error) => Ok(None),
+                    Err(error) => Err(sql.server.error(action, &error)),
+                }
             }
             _ => Ok(None),
         }
@@ -139,15 +151,28 @@ impl Session {
         Ok(())
     }
 
-    async fn observe(&mut self) -> Result<(), OperatorError> {
+    pub(super) async fn observe(&mut self) -> Result<Option<Snapshot>, OperatorError> {
         const SNAPSHOT: &str = "SELECT pg_current_snapshot()::text";
         let row = self
             .sql
             .row("read the running transactions", SNAPSHOT, &[])
             .await?;
-        self.visibility.observe(get(&row, 0)?);
-        Ok(())
+        let snapshot = Snapshot::parse(get(&row, 0)?);
+        if let Some(snapshot) = &snapshot {
+            self.visibility.observe(snapshot);
+        }
+        Ok(snapshot)
     }
+}
+
+/// Returns whether an error of a chunk ends by itself, or at the next check of the catalog.
+fn is_passing(error: &tokio_postgres::Error) -> bool {
+    let codes = [
+        SqlState::LOCK_NOT_AVAILABLE,
+        SqlState::UNDEFINED_COLUMN,
+        SqlState::INSUFFICIENT_PRIVILEGE,
+    ];
+    is_gone(error) || error.code().is_some_and(|code| codes.contains(code))
 }
 
 fn is_gone(error: &tokio_postgres::Error) -> bool {

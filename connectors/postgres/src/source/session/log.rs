@@ -120,11 +120,8 @@ impl Session {
                 .map(|other| (&other.name, &other.kind));
             known.oid == logged.oid && attributes.eq(names.zip(&known.kinds))
         };
-        if self
-            .known
-            .get(&logged.name)
-            .is_some_and(|known| !is_current(known))
-        {
+        let known = self.known.get(&logged.name);
+        if self.catalog.scope.contains(&logged.name) && !known.is_some_and(is_current) {
             self.read_catalog().await?;
         }
         // A selected table may have had another name at the time of the change.
@@ -133,7 +130,7 @@ impl Session {
         let name = known
             .map_or(&logged.name, |known| &known.table.name)
             .clone();
-        if !self.selected.contains(&name) {
+        if !self.catalog.scope.contains(&name) {
             self.logged.insert(logged.oid, None);
             return Ok(());
         }
@@ -147,6 +144,12 @@ impl Session {
                 Some((column, _)) => column.clone(),
                 None => self.catalog.types.column(&self.sql, name, *kind).await?,
             });
+        }
+        // Changes from before a column list have the columns that it hides.
+        let limited = known.filter(|known| known.table.is_limited);
+        for column in &mut columns {
+            column.is_left_out = self.catalog.scope.excludes(&name, &column.name)
+                || limited.is_some_and(|known| known.table.column(&column.name).is_none());
         }
         let table = Table {
             name,

@@ -102,8 +102,10 @@ async fn huge_copy_is_committed_in_parts_and_resumed_inside() {
         "huge",
         "CREATE TABLE t (id int PRIMARY KEY, v text, d date)",
     );
-    pipeline.start(json!({})).await;
-    // The row that does not fit stops the connector inside the transaction.
+    let settings = json!({"snapshot": false});
+    pipeline.start(settings.clone()).await;
+    // The table is not copied again, so the row that does not fit stops the connector inside the
+    // transaction.
     let date = |id| if id == ROWS / 2 { "infinity" } else { "\\N" };
     let rows: String = (0..ROWS)
         .map(|id| format!("{id}\t{id:0100}\t{}\n", date(id)))
@@ -114,7 +116,7 @@ async fn huge_copy_is_committed_in_parts_and_resumed_inside() {
         .await;
     assert_eq!(pipeline.records("t").len(), ROWS / 2);
     pipeline.restart().await;
-    let mut spec = pipeline.spec(json!({}));
+    let mut spec = pipeline.spec(settings);
     spec["on_error"] = json!("skip");
     pipeline.deploy_spec(spec).await;
     pipeline.sql("INSERT INTO t VALUES (-1)");

@@ -44,8 +44,32 @@ async fn slot_advances_while_only_other_tables_change() {
     assert!(progress.retained_bytes.is_some());
     assert_eq!(progress.behind_ms, Some(0));
     assert_eq!(progress.tables[0].copied_rows, 2);
-    pipeline.pause().await;
-    pipeline.until_warning("the database retains its log").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn paused_and_failed_sources_measure_their_slot() {
+    let mut pipeline = Pipeline::new("measured", TABLE);
+    pipeline.start(json!({})).await;
+    pipeline.release_slot().await;
+    pipeline.restart().await;
+    for (state, mebibytes) in [(State::Paused, 2), (State::Failed, 4)] {
+        pipeline
+            .sql("SELECT pg_logical_emit_message(true, 'filler', repeat('x', 2 << 20)) IS NULL");
+        let is_measured = || {
+            pipeline.status().state == state
+                && pipeline.progress().retained_bytes > Some(mebibytes << 20)
+        };
+        pipeline.until("the WAL is measured", is_measured).await;
+        assert!(
+            pipeline
+                .progress()
+                .warnings
+                .concat()
+                .contains("keeps its log")
+        );
+        pipeline.sql("DROP PUBLICATION IF EXISTS millstream_measured");
+        pipeline.resume().await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -181,13 +205,12 @@ async fn row_above_the_topics_limit_is_named() {
     pipeline.start(json!({})).await;
     pipeline.sql("INSERT INTO t VALUES (3, repeat('x', 5000000))");
     pipeline
-        .until_error(State::Failed, &["oversized.public.t", r#"{"id":3}"#])
+        .until_held(&["oversized.public.t", r#"{"id":3}"#])
         .await;
     pipeline.node.topics.set_append_bytes_max(usize::MAX);
-    pipeline.resume().await;
-    pipeline.until_records("t", 3).await;
+    pipeline.until_records("t", 5).await;
     assert_eq!(
-        pipeline.records("t").values.get(2).unwrap().len(),
+        pipeline.records("t").values.get(4).unwrap().len(),
         5_000_015
     );
 }

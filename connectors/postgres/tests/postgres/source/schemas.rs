@@ -52,19 +52,16 @@ async fn changes_from_before_a_new_column_do_not_hide_its_default() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn incompatible_type_stops_the_connector_and_names_the_column() {
+async fn incompatible_type_holds_the_table_back_and_names_the_column() {
     let pipeline = Pipeline::new("retyped", TABLE);
     pipeline.start(json!({})).await;
     pipeline.sql("ALTER TABLE t ALTER v TYPE text; INSERT INTO t VALUES (3, 'x')");
-    pipeline
-        .until_error(State::Failed, &["table public.t", "\"v\""])
-        .await;
+    pipeline.until_held(&["table public.t", "\"v\""]).await;
     assert_eq!(pipeline.records("t").len(), 2);
     pipeline
         .node
         .schemas
         .delete_version("retyped.public.t-value", 1);
-    pipeline.resume().await;
     pipeline.until_equal("t").await;
 }
 
@@ -84,7 +81,7 @@ async fn table_is_followed_by_its_name() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn table_without_a_key_is_refused_and_stays_writable() {
+async fn table_without_an_identity_is_refused_and_stays_writable() {
     let pipeline = Pipeline::new(
         "keyless",
         "CREATE TABLE t (id int); INSERT INTO t VALUES (1)",
@@ -96,9 +93,8 @@ async fn table_without_a_key_is_refused_and_stays_writable() {
     pipeline.resume().await;
     pipeline.until_equal("t").await;
     pipeline.sql("ALTER TABLE t DROP CONSTRAINT t_pkey");
-    pipeline.until_error(State::Failed, &refusal).await;
+    pipeline.until_held(&refusal).await;
     pipeline.sql("UPDATE t SET id = 3; ALTER TABLE t ADD PRIMARY KEY (id)");
-    pipeline.resume().await;
     pipeline.until_equal("t").await;
 }
 

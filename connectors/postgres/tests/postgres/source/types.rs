@@ -4,7 +4,6 @@ use super::{Pipeline, parse};
 use millstream_connect::testing::merged;
 use millstream_connector_database::testing::Debezium;
 use millstream_schema::{Decoder, Schema, SchemaLookup, TableSchema, Validator};
-use millstream_task::State;
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -189,19 +188,15 @@ async fn unfit_values_go_to_the_error_policy() {
     let pipeline = Pipeline::new("unfit", setup);
     pipeline.deploy(json!({})).await;
     pipeline
-        .until_error(
-            State::Failed,
-            &["table public.t, row id=2", "column \"n\"", "NaN"],
-        )
+        .until_held(&["table public.t, row id=2", "column \"n\"", "NaN"])
         .await;
     pipeline.sql("UPDATE t SET n = 2 WHERE id = 2");
-    pipeline.resume().await;
-    pipeline.until_streaming().await;
+    pipeline.until_no_warning().await;
     let copied = pipeline.progress().tables[0].copied_rows;
     assert_eq!(copied, 2);
     pipeline.sql("INSERT INTO t VALUES (3, 3, NULL), (4, 4, 'infinity'), (5, 5, NULL)");
     pipeline
-        .until_error(State::Failed, &["row id=4", "column \"d\"", "infinity"])
+        .until_held(&["row id=4", "column \"d\"", "infinity"])
         .await;
     let spec = merged(pipeline.spec(json!({})), json!({"on_error": "dead-letter"}));
     pipeline.deploy_spec(spec).await;
@@ -213,7 +208,7 @@ async fn unfit_values_go_to_the_error_policy() {
         .into_iter()
         .map(|row| row["id"].clone());
     let later = ids.filter(|id| id.as_i64() > Some(2));
-    assert_eq!(Value::from_iter(later), json!([3, 5]));
+    assert_eq!(Value::from_iter(later), json!([3, 3, 5]));
     let dead_letters = pipeline.node.values_of("unfit-dead-letters");
     assert_eq!(dead_letters, [r#"{"d":"infinity","id":"4","n":"4.0"}"#]);
 }

@@ -1,0 +1,276 @@
+//! The reader's tables: follows the catalog, and decides which changes reach the topics.
+//!
+//! A table that cannot go on is held back alone. Its changes are left out, so that the others and
+//! the position advance, and a new snapshot replaces them. A table that cannot be copied again
+//! would lose these changes, so its rows and schemas stop the source instead.
+
+use super::Session;
+use crate::source::capture::{Capture, Opening, Outcome};
+use crate::source::position::{Hold, Stage, TablePosition};
+use crate::source::{Database, Refused, Table, TableName};
+use millstream_connect::{ErrorPolicy, OperatorError, Phase, SourceProgress};
+use millstream_types::ErrorKind;
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+type Found = Result<Table, Refused>;
+
+impl<D: Database> Session<D> {
+    /// Opens the captures of a new session, with their stored positions.
+    pub(super) async fn open_tables(
+        &mut self,
+        mut positions: BTreeMap<String, TablePosition>,
+        is_first: bool,
+    ) -> Result<(), OperatorError> {
+        let tables = self.database.tables().await?;
+        let find = |name: &TableName| tables.iter().find(|found| name_of(found) == name);
+        let excluded = self.scope.excluded_columns.iter().filter(|_| is_first);
+        let required = (self.scope.names.iter()).chain(excluded.filter_map(|it| it.0.as_ref()));
+        for name in required.filter(|name| !positions.contains_key(&name.to_string())) {
+            match find(name) {
+                None => return Err(missing_table(name, &self.database.origin())),
+                Some(Err(refused)) if is_first && self.scope.names.contains(name) => {
+                    let reason = refused.reason.clone();
+                    return Err(OperatorError::new(ErrorKind::Invalid, reason));
+                }
+                Some(_) => {}
+            }
+        }
+        let stored = positions.keys().filter_map(|it| TableName::parse(it, ""));
+        let mut names = Vec::from_iter(stored.chain(tables.iter().map(|it| name_of(it).clone())));
+        names.sort();
+        names.dedup();
+        for name in self.scope.among(names) {
+            let stored = positions.remove(&name.to_string());
+            let table = find(&name).and_then(|found| found.as_ref().ok());
+            // The log lacks the first changes of a table that a wildcard finds later.
+            let is_known = stored.is_some() || is_first || self.scope.names.contains(&name);
+            if is_known && (stored.is_some() || table.is_some()) {
+                let opening = Opening {
+                    stored,
+                    wants_snapshot: self.settings.snapshot,
+                    ..self.opening(&name, table)
+                };
+                match self.add(opening).await {
+                    // `describe` tries again, and shows the error as a warning.
+                    Err(error)
+                        if !error.kind.is_retriable() && !self.scope.names.contains(&name) => {}
+                    added => _ = added?,
+                }
+            }
+        }
+        self.describe(tables).await
+    }
+
+    pub(super) async fn check_catalog(&mut self) -> Result<(), OperatorError> {
+        let tables = self.database.tables().await?;
+        self.describe(tables).await
+    }
+
+    /// Returns the index of the capture for a change, which then knows the log's description.
+    pub(super) async fn capture_of(
+        &mut self,
+        table: &Arc<Table>,
+    ) -> Result<Option<usize>, OperatorError> {
+        // The next check finds a new table, and its snapshot includes this change.
+        let Some(index) = self.by_name.get(&table.name).copied() else {
+            return Ok(None);
+        };
+        let logged = self.captures[index].logged.as_ref();
+        if !logged.is_some_and(|logged| Arc::ptr_eq(&logged.table, table)) {
+            if !self.captures[index].has_columns_of(table) {
+                self.check_catalog().await?;
+            }
+            self.captures[index].describe_log(table.clone());
+        }
+        Ok(Some(index))
+    }
+
+    /// Returns whether the last change of the log gets a record.
+    pub(super) fn takes_change(&mut self, index: usize) -> bool {
+        let capture = &self.captures[index];
+        let position = &capture.position;
+        // A missing table gets its last changes, unless only its catalog entry tells what to hide.
+        let is_held = |hold: &Hold| *hold != Hold::Missing || position.is_limited;
+        if position.hold.as_ref().is_some_and(is_held) {
+            return false;
+        }
+        if !capture.logged.as_ref().is_some_and(|it| it.has_key()) {
+            self.invalidate(index, "rows were changed while it had no usable key");
+            return false;
+        }
+        !position.is_keyless || position.stage == Stage::Done || self.follows_chunk(index)
+    }
+
+    /// Copies a table again whose rows have changed without events, or warns if it must not.
+    pub(super) fn invalidate(&mut self, index: usize, reason: &str) {
+        let capture = &mut self.captures[index];
+        if !capture.position.can_copy() {
+            return capture.position.doubt(reason);
+        }
+        if capture.position.stage == Stage::Done && capture.position.hold.is_none() {
+            self.batch.notice = Some(format!(
+                "table {} is copied again, because {reason}. Readers that do not read by key get its rows once more, with the operation `r` and the header millstream.snapshot",
+                capture.name
+            ));
+        }
+        self.restart_snapshot(index);
+    }
+
+    /// Returns whether a row without a record holds its table back, instead of going to the error
+    /// policy.
+    pub(super) fn holds_rows(&self, index: usize) -> bool {
+        self.context.policy == ErrorPolicy::Fail && self.captures[index].position.can_copy()
+    }
+
+    pub(super) fn hold_row(&mut self, index: usize, reason: String) {
+        let reason = format!(
+            "{reason}; correct the row, or set the connector's error policy to skip or dead-letter"
+        );
+        self.hold(index, Hold::Row(reason));
+    }
+
+    pub(super) fn progress(&self) -> SourceProgress {
+        let connector = &self.context.connector;
+        let captures = self.captures.iter();
+        let lasting = captures.flat_map(|it| it.position.warnings(connector, &it.name));
+        let present = self.refusals.iter().chain(&self.status.warnings).cloned();
+        SourceProgress {
+            origin: Some(self.database.origin()),
+            phase: if self.captures.iter().any(Capture::is_copying) {
+                Phase::Snapshot
+            } else {
+                Phase::Streaming
+            },
+            tables: self.captures.iter().map(Capture::progress).collect(),
+            behind_ms: self.behind_ms,
+            retained_bytes: self.status.retained_bytes,
+            warnings: lasting.chain(present).collect(),
+        }
+    }
+
+    async fn describe(&mut self, tables: Vec<Found>) -> Result<(), OperatorError> {
+        self.refusals.clear();
+        let mut present = HashMap::new();
+        for found in tables {
+            let name = name_of(&found).clone();
+            let index = match (self.by_name.get(&name).copied(), &found) {
+                (Some(index), _) => Ok(index),
+                (None, Err(refused)) => Err(refused.reason.clone()),
+                (None, Ok(table)) => match self.add(self.opening(&name, Some(table))).await {
+                    Err(error) if error.kind.is_retriable() => return Err(error),
+                    added => added.map_err(|error| error.message),
+                },
+            };
+            match index {
+                Ok(index) => drop(present.insert(index, found)),
+                Err(reason) => self.refusals.push(format!(
+                    "table {name} is not captured: {reason}. It is copied once that is corrected; `exclude_tables` takes it out of a *"
+                )),
+            }
+        }
+        for index in 0..self.captures.len() {
+            match present.remove(&index) {
+                Some(Ok(table)) => self.describe_table(index, table).await?,
+                Some(Err(refused)) => self.hold(index, Hold::Definition(refused.reason)),
+                None => self.hold(index, Hold::Missing),
+            }
+        }
+        Ok(())
+    }
+
+    async fn describe_table(&mut self, index: usize, table: Table) -> Result<(), OperatorError> {
+        let capture = &self.captures[index];
+        let topic_id = self.context.handle.topic_id(&capture.topic);
+        // A deleted topic stays deleted while nothing needs it.
+        let is_needed = topic_id.is_some() || capture.position.hold.is_some();
+        if is_needed && topic_id.as_ref() != Some(&capture.position.topic_id) {
+            let opening = Opening {
+                wants_snapshot: !capture.position.is_partial,
+                ..self.opening(&table.name, Some(&table))
+            };
+            self.snapshots.discard_chunk(index);
+            self.captures[index] = Capture::open(&self.context, opening).await?;
+        }
+        let capture = &mut self.captures[index];
+        if let Some(reason) = capture.key_mismatch(&table) {
+            self.hold(index, Hold::Definition(reason));
+            return Ok(());
+        }
+        let described = capture
+            .describe::<D>(&self.context, &self.scope, table)
+            .await;
+        let position = &mut capture.position;
+        match described {
+            Ok(Outcome::Stale) => {
+                self.invalidate(index, "its columns or its identity have changed")
+            }
+            Ok(Outcome::Doubts(doubts)) if doubts.is_empty() => {}
+            // The snapshot has not read a row yet.
+            Ok(Outcome::Doubts(_)) if matches!(position.stage, Stage::First | Stage::Start) => {
+                self.restart_snapshot(index);
+            }
+            Ok(Outcome::Doubts(doubts)) => doubts.iter().for_each(|it| position.doubt(it)),
+            Err(error) if error.kind == ErrorKind::Invalid && position.can_copy() => {
+                self.hold(index, Hold::Definition(error.message));
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    fn hold(&mut self, index: usize, hold: Hold) {
+        let capture = &mut self.captures[index];
+        if !matches!(hold, Hold::Row(_)) {
+            capture.catalog = None;
+        }
+        let reason = match hold {
+            Hold::Missing => "it was dropped or renamed",
+            Hold::Definition(_) | Hold::Row(_) => "changes were left out while it was held back",
+        };
+        capture.position.hold = Some(hold);
+        self.invalidate(index, reason);
+    }
+
+    fn opening(&self, name: &TableName, table: Option<&Table>) -> Opening {
+        let prefix = self.settings.prefix.as_ref();
+        Opening {
+            name: name.clone(),
+            topic: name.topic(prefix.unwrap_or(&self.context.connector)),
+            format: self.settings.format,
+            stored: None,
+            is_keyless: table.map(|table| table.key.is_empty()),
+            wants_snapshot: true,
+        }
+    }
+
+    /// Adds a capture, and returns its index.
+    async fn add(&mut self, opening: Opening) -> Result<usize, OperatorError> {
+        if let Some(other) = self.captures.iter().find(|it| it.topic == opening.topic) {
+            let message = format!(
+                "the tables {} and {} would both write topic {}: capture one with a second connector",
+                other.name, opening.name, other.topic
+            );
+            return Err(OperatorError::new(ErrorKind::Invalid, message));
+        }
+        let capture = Capture::open(&self.context, opening).await?;
+        let index = self.captures.len();
+        self.by_name.insert(capture.name.clone(), index);
+        self.captures.push(capture);
+        Ok(index)
+    }
+}
+
+const fn name_of(found: &Found) -> &TableName {
+    match found {
+        Ok(table) => &table.name,
+        Err(refused) => &refused.name,
+    }
+}
+
+fn missing_table(name: &TableName, origin: &str) -> OperatorError {
+    let message = format!(
+        "{origin} has no table {name} that this user can see: create it, or correct `tables` and `exclude_columns` (names are case-sensitive)"
+    );
+    OperatorError::new(ErrorKind::NotFound, message)
+}

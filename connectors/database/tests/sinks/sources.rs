@@ -1,0 +1,324 @@
+//! What the sources of all databases do alike: select, hold back, and repeat.
+
+use crate::rig::{Rig, either};
+use millstream_connect::testing::merged;
+use millstream_connect::{Phase, SourceProgress};
+use millstream_task::{DeploymentKey, DeploymentKind, State};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+const TABLE: &str = "CREATE TABLE t (id int PRIMARY KEY, v int)";
+
+/// A database whose source has its name.
+struct Shop(Rig);
+
+impl Shop {
+    fn new(setup: &str) -> Self {
+        let rig = Rig::new();
+        rig.sql(setup);
+        Self(rig)
+    }
+
+    fn key(&self) -> DeploymentKey {
+        DeploymentKey {
+            kind: DeploymentKind::Connector,
+            name: self.0.database.clone(),
+        }
+    }
+
+    async fn capture(&self, settings: Value) {
+        let url = self.0.server.url(&self.0.database);
+        let settings = merged(json!({"url": url, "tables": "t"}), settings);
+        let spec = json!({"type": either("postgres-cdc", "mysql-cdc"), "settings": settings});
+        self.0.host.deploy(self.key(), spec).await.unwrap();
+        let status = || self.0.host.deployment_status(&self.key());
+        self.until("the snapshot", || status().is_some_and(|it| it.caught_up))
+            .await;
+    }
+
+    /// Appends the topic of a table to the table `history`.
+    async fn append(&self, table: &str, settings: Value) {
+        let settings = merged(json!({"table": "history", "mode": "append"}), settings);
+        self.0
+            .deploy(json!({"topics": [self.topic(table)]}), settings)
+            .await;
+    }
+
+    /// Runs statements while the node is down.
+    async fn offline(&mut self, statements: &str) {
+        assert!(self.0.host.stop().await);
+        self.0.sql(statements);
+        self.0.host = self.0.node.start();
+    }
+
+    /// Creates a user with the password `first`, and returns its URL.
+    fn user(&self, name: &str, privilege: &str) -> String {
+        self.0.sql(&either(
+            format!(
+                "CREATE ROLE {name} LOGIN REPLICATION PASSWORD 'first'; GRANT {privilege} ON t TO {name};
+                CREATE PUBLICATION millstream_{} FOR TABLE t WITH (publish_via_partition_root)",
+                self.0.database
+            ),
+            format!(
+                "CREATE USER {name} IDENTIFIED BY 'first'; GRANT {privilege} ON t TO {name};
+                GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO {name}"
+            ),
+        ));
+        let scheme = either("postgres", "mysql");
+        format!(
+            "{scheme}://{name}@127.0.0.1:{}/{}",
+            self.0.server.port(),
+            self.0.database
+        )
+    }
+
+    fn topic(&self, table: &str) -> String {
+        let name = &self.0.database;
+        format!("{name}.{}.{table}", either("public", name))
+    }
+
+    fn progress(&self) -> SourceProgress {
+        let status = self.0.host.deployment_status(&self.key());
+        status
+            .and_then(|status| status.progress)
+            .unwrap_or_default()
+    }
+
+    /// Returns the key, the operation and the value of each record.
+    fn records(&self, table: &str) -> Vec<[String; 3]> {
+        let records = self.0.node.topics.records(&self.topic(table), 0);
+        let text =
+            |bytes: Option<&[u8]>| String::from_utf8_lossy(bytes.unwrap_or_default()).into_owned();
+        let record = |at| {
+            let operation = records.headers.get(at).next().and_then(|header| header.1);
+            [records.keys.get(at), operation, records.values.get(at)].map(text)
+        };
+        (0..records.len()).map(record).collect()
+    }
+
+    /// Returns the operation and the value of each record.
+    fn log(&self, table: &str) -> String {
+        let records = self.records(table).into_iter();
+        Vec::from_iter(records.map(|[_, operation, value]| operation + &value)).join(" ")
+    }
+
+    fn latest(&self, table: &str) -> String {
+        let records = self.records(table).into_iter();
+        let last = BTreeMap::from_iter(records.map(|[key, _, value]| (key, value)));
+        last.into_values().collect()
+    }
+
+    async fn until_value(&self, expected: &str, value: impl Fn() -> String) {
+        let began = tokio::time::Instant::now();
+        while value() != expected {
+            let is_late = began.elapsed() > Duration::from_secs(60);
+            assert!(
+                !is_late,
+                "{} is not {expected}: {:#?}",
+                value(),
+                self.0.host.status()
+            );
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    }
+
+    async fn until(&self, description: &str, condition: impl Fn() -> bool) {
+        let value = || String::from(if condition() { description } else { "" });
+        self.until_value(description, value).await;
+    }
+
+    async fn until_warning(&self, part: &str) {
+        self.until(part, || self.progress().warnings.concat().contains(part))
+            .await;
+    }
+
+    async fn until_history(&self, ids: &str) {
+        let Rig {
+            server, database, ..
+        } = &self.0;
+        let found = || server.try_sql(database, "SELECT id FROM history ORDER BY id");
+        self.until_value(ids, || found().unwrap_or_default().replace('\n', " "))
+            .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn excluded_columns_reach_no_record_and_need_no_privilege() {
+    let shop = Shop::new(
+        "CREATE TABLE t (hash text, id int PRIMARY KEY, v int); INSERT INTO t VALUES ('secret', 1, 1)",
+    );
+    let url = shop.user("narrow", "SELECT (id, v)");
+    shop.capture(json!({"url": url, "password": "first", "exclude_columns": "t.hash"}))
+        .await;
+    shop.0.sql("UPDATE t SET v = 2, hash = 'other secret'");
+    shop.until_value(r#"r{"id":1,"v":1} u{"id":1,"v":2}"#, || shop.log("t"))
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn renamed_excluded_column_holds_its_table_back() {
+    let shop = Shop::new(&format!("{TABLE}; INSERT INTO t VALUES (1, 7)"));
+    shop.capture(json!({"exclude_columns": "t.v"})).await;
+    shop.0
+        .sql("ALTER TABLE t RENAME COLUMN v TO w; INSERT INTO t VALUES (2, 7)");
+    shop.until_warning("`exclude_columns` has the column \"v\"")
+        .await;
+    shop.capture(json!({"exclude_columns": "*.w"})).await;
+    shop.until_value(r#"{"id":1}{"id":2}"#, || shop.latest("t"))
+        .await;
+    assert!(!shop.log("t").contains('7'), "{}", shop.log("t"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn snapshots_append_no_row_twice() {
+    let mut shop = Shop::new(TABLE);
+    shop.capture(json!({})).await;
+    shop.offline("INSERT INTO t VALUES (1, 0), (2, 0), (3, 0)")
+        .await;
+    shop.append("t", json!({})).await;
+    shop.until_history("1 2 3").await;
+    shop.until("streaming", || shop.progress().phase == Phase::Streaming)
+        .await;
+    assert_eq!(shop.records("t").len(), 3, "{}", shop.log("t"));
+
+    // Only the snapshot has row 4.
+    shop.offline(either(
+        "ALTER TABLE t RENAME TO old; CREATE TABLE t (LIKE old INCLUDING ALL);
+        ALTER TABLE t ADD w int DEFAULT 0; INSERT INTO t (id) VALUES (1), (2), (3), (4)",
+        "SET sql_log_bin = 0; INSERT INTO t VALUES (4, 0); SET sql_log_bin = 1; ALTER TABLE t ADD w int DEFAULT 0",
+    ))
+    .await;
+    shop.until_history("1 2 3 4").await;
+    shop.0.sql("UPDATE t SET v = 1 WHERE id = 2");
+    shop.until_history("1 2 2 3 4").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_the_table_that_cannot_go_on_is_held_back() {
+    let mut shop = Shop::new(&format!(
+        "{TABLE}; CREATE TABLE days (id int, day date, PRIMARY KEY (id, day));
+        CREATE TABLE times (id int PRIMARY KEY, at {}); INSERT INTO times VALUES (1, '2024-01-31')",
+        either("timestamp", "datetime")
+    ));
+    shop.capture(json!({"tables": "t,days,times"})).await;
+    shop.0.sql(either(
+        "INSERT INTO days VALUES (1, 'infinity'); ALTER TABLE times ALTER at TYPE timestamptz",
+        "SET sql_mode = '', time_zone = '+00:00'; INSERT INTO days VALUES (1, 0); ALTER TABLE times MODIFY at timestamp NULL",
+    ));
+    shop.0
+        .sql("INSERT INTO days VALUES (2, '2024-01-31'); INSERT INTO t VALUES (1, 1)");
+    shop.until_value(r#"c{"id":1,"v":1}"#, || shop.log("t"))
+        .await;
+    shop.offline("DELETE FROM t").await;
+    shop.until_warning("days is held back").await;
+    shop.until_warning("times is held back").await;
+    shop.until_value("", || shop.latest("t")).await;
+    assert_eq!(shop.log("days"), "");
+
+    shop.0.sql("DELETE FROM days WHERE id = 1");
+    let subject = format!("{}-value", shop.topic("times"));
+    shop.0.node.schemas.delete_version(&subject, 1);
+    shop.until_value(r#"{"id":2,"day":"2024-01-31"}"#, || shop.latest("days"))
+        .await;
+    shop.until_value(r#"{"id":1,"at":"2024-01-31T00:00:00Z"}"#, || {
+        shop.latest("times")
+    })
+    .await;
+    assert_eq!(shop.progress().warnings, [""; 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn wildcard_takes_later_tables_and_a_start_can_skip_the_snapshot() {
+    let mut shop = Shop::new(&format!(
+        "{TABLE}; INSERT INTO t VALUES (1, 1); CREATE TABLE scratch (id int PRIMARY KEY)"
+    ));
+    shop.capture(json!({"tables": "*", "exclude_tables": "scratch", "snapshot": false}))
+        .await;
+    let create =
+        |name| format!("CREATE TABLE {name} (id int PRIMARY KEY); INSERT INTO {name} VALUES (1)");
+    shop.0
+        .sql(&format!("INSERT INTO t VALUES (2, 2); {}", create("later")));
+    shop.until_value(r#"{"id":1}"#, || shop.latest("later"))
+        .await;
+    shop.offline(&format!(
+        "{}; UPDATE later SET id = 2; ALTER TABLE t ADD w int DEFAULT 0",
+        create("latest")
+    ))
+    .await;
+    shop.until_value(r#"{"id":1}"#, || shop.latest("latest"))
+        .await;
+    shop.until_value(r#"{"id":2}"#, || shop.latest("later"))
+        .await;
+    shop.until_warning(".t may differ from it").await;
+    assert_eq!(shop.log("t"), r#"c{"id":2,"v":2}"#);
+    assert_eq!(shop.progress().tables.len(), 3);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn table_without_a_key_gives_each_row_once_as_an_event() {
+    const ROWS: usize = 400;
+    let identity = either("ALTER TABLE t REPLICA IDENTITY FULL", "DO 0");
+    let shop = Shop::new(&format!(
+        "CREATE TABLE t (id int); {identity}; INSERT INTO t VALUES (7)"
+    ));
+    // Equal rows arrive while the table is copied.
+    let insert = format!(
+        "INSERT INTO t VALUES (7); {};",
+        either("SELECT pg_sleep(0.005)", "DO sleep(0.005)")
+    );
+    let server = shop.0.server.clone();
+    let database = shop.0.database.clone();
+    let load = std::thread::spawn(move || server.sql(&database, &insert.repeat(ROWS - 1)));
+    shop.capture(json!({})).await;
+    load.join().unwrap();
+    shop.0
+        .sql("INSERT INTO t VALUES (8); DELETE FROM t WHERE id = 8; INSERT INTO t VALUES (9)");
+    shop.append("t", json!({"mode": "auto"})).await;
+    shop.until_history(&format!("{}8 9", "7 ".repeat(ROWS)))
+        .await;
+    assert!(shop.log("t").ends_with(r#"c{"id":8} d{"id":8} c{"id":9}"#));
+    assert!(shop.records("t").iter().all(|[key, ..]| key.is_empty()));
+    shop.until_warning("its updates and deletes are further events")
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn source_and_sink_follow_a_rotated_password_file() {
+    let shop = Shop::new(&format!("{TABLE}; CREATE TABLE history (id int, v int)"));
+    let url = shop.user("rotated", "SELECT");
+    let database = &shop.0.database;
+    shop.0.sql(&either(
+        "GRANT ALL ON SCHEMA public TO rotated; GRANT ALL ON history TO rotated".to_owned(),
+        format!("GRANT ALL ON {database}.* TO rotated"),
+    ));
+    let file = shop.0.server.write_file("rotated", "first");
+    let settings = json!({"url": url, "password": format!("${{file:{}}}", file.display())});
+    shop.capture(settings.clone()).await;
+    shop.append("t", settings).await;
+    shop.0.sql("INSERT INTO t VALUES (1, 1)");
+    shop.until_history("1").await;
+
+    shop.0.server.write_file("rotated", "second");
+    shop.0.sql(either(
+        "ALTER ROLE rotated PASSWORD 'second'",
+        "ALTER USER rotated IDENTIFIED BY 'second'",
+    ));
+    let sessions = shop.0.sql(either(
+        "SELECT format('SELECT pg_terminate_backend(%s, 5000)', pid) FROM pg_stat_activity WHERE usename = 'rotated'",
+        "SELECT concat('KILL ', id) FROM information_schema.processlist WHERE user = 'rotated'",
+    ));
+    for kill in sessions.split(';') {
+        // The connector closes its second connection by itself.
+        drop(shop.0.server.try_sql(database, kill));
+    }
+    shop.0.sql("INSERT INTO t VALUES (2, 2)");
+    shop.until_history("1 2").await;
+    assert!(
+        shop.0
+            .host
+            .status()
+            .iter()
+            .all(|it| it.state != State::Failed)
+    );
+}

@@ -1,0 +1,95 @@
+//! Partitions, children, types and constraints, whose changes alter rows without the log.
+
+use super::Pipeline;
+use millstream_connect::Source;
+use millstream_connector_postgres::PostgresSource;
+use serde_json::json;
+
+impl Pipeline {
+    /// Runs `connector snapshot`, or `connector accept`.
+    async fn command(&self, is_snapshot: bool) {
+        let settings = serde_json::from_value(self.spec(json!({}))["settings"].clone()).unwrap();
+        let edit = |position| {
+            Ok(match is_snapshot {
+                true => PostgresSource.snapshot(&settings, position, &[]).unwrap(),
+                false => PostgresSource.accept(&settings, position, &[]).unwrap(),
+            })
+        };
+        self.host.edit_positions(&self.key(), edit).await.unwrap();
+    }
+}
+
+fn partition(number: u32) -> String {
+    format!("FOR VALUES FROM ({number}0) TO ({number}9)")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn changed_partitions_and_types_warn_until_the_next_snapshot() {
+    let [p1, p2, p3, p4, p5] = [1, 2, 3, 4, 5].map(partition);
+    let setup = format!(
+        "CREATE TYPE mood AS ENUM ('sad', 'fine'); CREATE DOMAIN moods AS mood[];
+        CREATE TABLE t (id int PRIMARY KEY, m moods) PARTITION BY RANGE (id);
+        CREATE TABLE p1 PARTITION OF t {p1}; CREATE TABLE p2 PARTITION OF t {p2};
+        INSERT INTO t VALUES (10, '{{sad}}'), (20, '{{sad}}')"
+    );
+    let mut pipeline = Pipeline::new("parts", &setup);
+    pipeline.start(json!({})).await;
+    // Only the last statement alters rows without the log.
+    pipeline.sql(&format!(
+        "BEGIN; CREATE TABLE p3 PARTITION OF t {p3}; INSERT INTO t VALUES (30, '{{sad}}');
+        CREATE TABLE p4 (LIKE t); ALTER TABLE t ATTACH PARTITION p4 {p4}; ALTER TABLE p2 RENAME TO second;
+        ALTER TYPE mood ADD VALUE 'low' BEFORE 'sad'; DROP TABLE p1; COMMIT"
+    ));
+    pipeline
+        .until_warning("differ from it: partition p1 was dropped or detached. `")
+        .await;
+
+    pipeline.pause().await;
+    pipeline.restart().await;
+    pipeline.until_warning("partition p1 was dropped").await;
+    pipeline.sql(&format!(
+        "ALTER TYPE mood RENAME VALUE 'sad' TO 'blue'; TRUNCATE second;
+        CREATE TABLE p5 (LIKE t); INSERT INTO p5 VALUES (50, NULL); ALTER TABLE t ATTACH PARTITION p5 {p5}"
+    ));
+    pipeline.resume().await;
+    for part in [
+        "type mood has a renamed value",
+        "partition second was truncated",
+        "partition p5 was attached with rows",
+        "partition p1 was dropped",
+    ] {
+        pipeline.until_warning(part).await;
+    }
+    pipeline.command(true).await;
+    pipeline.until_equal("t").await;
+    pipeline.until_no_warning().await;
+    pipeline.sql("TRUNCATE t; INSERT INTO t VALUES (31, NULL)");
+    pipeline.until_equal("t").await;
+    pipeline.until_no_warning().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn children_rewrites_and_replaced_keys_warn_until_they_are_accepted() {
+    let setup = "CREATE TABLE t (id int PRIMARY KEY, v int); INSERT INTO t VALUES (1, 1);
+        CREATE TABLE child () INHERITS (t)";
+    let mut pipeline = Pipeline::new("accepted", setup);
+    pipeline.start(json!({})).await;
+    pipeline.sql(
+        "BEGIN; ALTER TABLE t ALTER v TYPE int USING v + 1;
+        ALTER TABLE t DROP CONSTRAINT t_pkey, ADD PRIMARY KEY (id); COMMIT",
+    );
+    for part in [
+        "child inherits from public.t",
+        "USING",
+        "constraint t_pkey was dropped",
+    ] {
+        pipeline.until_warning(part).await;
+    }
+    pipeline.command(false).await;
+    pipeline.until_no_warning().await;
+    pipeline.restart().await;
+    pipeline.sql("VACUUM FULL t; CREATE TABLE grandchild () INHERITS (child)");
+    pipeline.until_warning("grandchild inherits").await;
+    assert_eq!(pipeline.progress().warnings.len(), 1);
+    assert_eq!(pipeline.records("t").len(), 1);
+}
