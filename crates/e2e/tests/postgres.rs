@@ -1,6 +1,7 @@
 //! PostgreSQL's clients against a node: psql, the JDBC driver, psycopg, SQLAlchemy, asyncpg, pgx,
 //! pandas, polars, ADBC and dbt.
 
+use millstream_connector_database::testing::{Database, Engine};
 use millstream_e2e::{Cluster, Node, binary, clients_folder, eventually, run_program};
 use std::ffi::OsStr;
 use std::path::Path;
@@ -316,6 +317,41 @@ fn table_writes_continue_after_a_crash_in_an_insert() {
 #[test]
 fn queries_and_views_use_their_time_zones() {
     script(&Node::start(&[]), "time_zones.py");
+}
+
+/// Runs `comparison.py` with a new node and a new PostgreSQL, and prints its summary.
+fn compare_with_postgres(args: &[&str]) {
+    let database = Database::start_with(Engine::Postgres, &[("jit", "off")]);
+    let create = "CREATE DATABASE c TEMPLATE template0 LOCALE 'C' ENCODING 'UTF8'";
+    let url = database.url("postgres");
+    run_program(Command::new("psql").args(["-Xc", create, &url]), "");
+    let node = Node::start(&[]);
+    let script =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("clients/python/postgres/comparison.py");
+    let mut python = client(clients_folder().join("python/bin/python"), &node);
+    python.arg("-B").arg(script).arg(database.url("c"));
+    eprint!("{}", run_program(python.args(args), ""));
+}
+
+fn seed_range(count: u64) -> String {
+    let seeds = Vec::from_iter(millstream_testing::seeds(count).iter());
+    format!("{}..{}", seeds[0], seeds[seeds.len() - 1] + 1)
+}
+
+#[test]
+fn known_queries_equal_postgres() {
+    compare_with_postgres(&["known"]);
+}
+
+#[test]
+fn generated_queries_equal_postgres() {
+    compare_with_postgres(&["queries", &seed_range(200)]);
+}
+
+#[test]
+#[ignore = "long; cargo xtask test --all runs it"]
+fn generated_views_equal_postgres() {
+    compare_with_postgres(&["views", &seed_range(300)]);
 }
 
 #[test]

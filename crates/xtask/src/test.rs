@@ -98,6 +98,14 @@ const LONG: &[Check] = &[
         "MILLSTREAM_TEST_SQL_TOOLS={sql-tools} cargo test --workspace --test e2e pandas_polars_and_dbt -- --ignored",
     ),
     Check(
+        "all-sql-answers",
+        "MILLSTREAM_SEEDS=20000 cargo test --workspace --test e2e generated_queries_equal_postgres -- --nocapture",
+    ),
+    Check(
+        "all-view-answers",
+        "cargo test --workspace --test e2e generated_views_equal_postgres -- --ignored --nocapture",
+    ),
+    Check(
         "all-dataflow",
         "MILLSTREAM_SEEDS=2000 cargo test --workspace --lib view_equals_query",
     ),

@@ -1,0 +1,146 @@
+"""Compares the node's answers with those of the PostgreSQL at the URL in the first argument.
+
+comparison.py URL known            the queries of known_queries.sql
+comparison.py URL queries 0..500   the generated queries with these seeds
+comparison.py URL views 0..20      the same as materialized views
+"""
+import collections
+import itertools
+import json
+import re
+import sys
+from decimal import Decimal
+from pathlib import Path
+
+import psycopg
+from psycopg.types.json import set_json_loads
+
+import queries
+from client import eventually
+
+QUERIES_PER_TABLES = 500
+REFUSED_SHARE_MAX = 0.05
+# The node may refuse a form, but not fail on a value (class 22) or in itself (XX).
+REFUSALS = ("0A", "42")
+
+set_json_loads(lambda text: ("json", frozen(json.loads(text, parse_float=Decimal))))
+node, postgres = psycopg.connect(autocommit=True), psycopg.connect(sys.argv[1], autocommit=True)
+node.prepare_threshold = postgres.prepare_threshold = None
+faults, refusals, numbers = [], collections.Counter(), itertools.count()
+
+
+def frozen(value):
+    """Returns a value that can be hashed, and in which true differs from 1."""
+    if isinstance(value, dict):
+        return frozenset((name, frozen(member)) for name, member in value.items())
+    if isinstance(value, (list, tuple)):
+        return tuple(map(frozen, value))
+    if getattr(value, "tzinfo", None):
+        return ("instant", value.timestamp())
+    return (value,) if isinstance(value, bool) else value
+
+
+def both(sql):
+    node.execute(sql)
+    postgres.execute(sql)
+
+
+def rows(connection, sql, is_ordered):
+    found = frozen(connection.execute(sql).fetchall())
+    return found if is_ordered else collections.Counter(found)
+
+
+def set_zone(zone):
+    if node.info.parameter_status("TimeZone") != zone:
+        both(f"SET TIME ZONE '{zone}'")
+
+
+def create_tables(seed):
+    for name, definition, partitions, values in queries.tables(seed):
+        both(f"DROP TABLE IF EXISTS {name}")
+        node.execute(f"CREATE TABLE {name} ({definition}) WITH (partitions = {partitions})")
+        postgres.execute(f"CREATE TABLE {name} ({definition})")
+        # Each statement writes one batch.
+        for part in filter(None, [values[:3], values[3:]]):
+            both(f"INSERT INTO {name} VALUES {', '.join(part)}")
+
+
+def report(what, sql, problem):
+    faults.append(what)
+    print(f"{what}: {sql}\n    {problem}", flush=True)
+
+
+def compare(what, sql, is_ordered, answer, may_refuse=True):
+    expected = rows(postgres, sql, is_ordered)
+    try:
+        found = answer(sql, is_ordered)
+    except psycopg.Error as error:
+        if may_refuse and error.sqlstate.startswith(REFUSALS):
+            refusals[re.sub(r"\d+", "N", str(error))[:100]] += 1
+        else:
+            report(what, sql, f"{error.sqlstate} {error}")
+        return
+    if found != expected and is_ordered:
+        report(what, sql, f"found {found}\n    expected {expected}")
+    elif found != expected:
+        report(what, sql, f"extra {dict(found - expected)}\n    missing {dict(expected - found)}")
+
+
+def by_query(sql, is_ordered):
+    return rows(node, sql, is_ordered)
+
+
+def by_view(sql, _):
+    node.execute(f"CREATE MATERIALIZED VIEW answer AS {sql}")
+    try:
+        return rows(node, "SELECT * FROM answer", False)
+    finally:
+        node.execute("DROP MATERIALIZED VIEW answer")
+
+
+def by_stream(sql, _):
+    name = f"stream_{next(numbers)}"
+    node.execute(f"CREATE STREAM {name} AS {sql}")
+    expected = postgres.execute(sql)
+    select = f"SELECT {', '.join(column.name for column in expected.description)} FROM {name}"
+    eventually(lambda: node.execute(select).rowcount >= expected.rowcount)
+    node.execute(f"DROP STREAM {name}")
+    return rows(node, select, False)
+
+
+def known():
+    for line in (Path(__file__).parent / "known_queries.sql").read_text().splitlines():
+        sql, _, note = line.partition("-- ")
+        if sql.startswith(("CREATE", "INSERT", "SET")):
+            both(sql)
+        elif sql:
+            compare("query", sql, bool(re.search(r"ORDER BY [^()]*$", sql)), by_query, "refused" in note)
+            for kind, answer in [("view", by_view), ("stream", by_stream)]:
+                if kind in note:
+                    compare(kind, sql, False, answer, False)
+
+
+def generated(seeds, answer):
+    invalid = 0
+    for seed in seeds:
+        if seed == seeds.start or seed % QUERIES_PER_TABLES == 0:
+            set_zone("UTC")
+            create_tables(seed // QUERIES_PER_TABLES)
+        sql, zone, is_ordered = queries.query(seed)
+        set_zone(zone)
+        try:
+            compare(f"seed {seed} in {zone}", sql, is_ordered and answer is by_query, answer)
+        except psycopg.Error:
+            invalid += 1
+    for reason, count in refusals.most_common():
+        print(f"refused {count}: {reason}")
+    print(f"{len(seeds)} queries: {len(faults)} wrong, {refusals.total()} refused, {invalid} that PostgreSQL rejects")
+    assert invalid <= len(seeds) * REFUSED_SHARE_MAX
+    assert answer is by_view or refusals.total() <= len(seeds) * REFUSED_SHARE_MAX
+
+
+if sys.argv[2] == "known":
+    known()
+else:
+    generated(range(*map(int, sys.argv[3].split(".."))), by_view if sys.argv[2] == "views" else by_query)
+assert not faults, f"{len(faults)} answers differ"

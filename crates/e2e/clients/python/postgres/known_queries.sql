@@ -1,0 +1,138 @@
+-- Queries that have had wrong answers, or that are near such queries, one per line. A number names
+-- an issue of DataFusion. With the word "view", the query also runs as a materialized view, with
+-- "stream" as a stream, and with "refused" the node may refuse it.
+CREATE TABLE numbers (x bigint NOT NULL)
+INSERT INTO numbers VALUES (1), (2), (3)
+CREATE TABLE gaps (id bigint, g bigint)
+INSERT INTO gaps VALUES (1, 1), (NULL, 2)
+CREATE TABLE pairs (k bigint, v bigint)
+INSERT INTO pairs VALUES (1, 10), (1, 20), (2, NULL), (NULL, 5), (NULL, NULL), (3, 20)
+CREATE TABLE dirty (id bigint, s text, n bigint)
+INSERT INTO dirty VALUES (1, '7', 0), (2, 'n/a', 2), (3, '3', 1), (4, NULL, NULL), (5, '12', 4)
+CREATE TABLE docs (id bigint, v jsonb)
+INSERT INTO docs VALUES (1, '{"ok": true, "n": 1}'), (2, '{"n":1.0,"ok":true}'::jsonb), (3, '{"ok": "true", "n": 10}'), (4, NULL)
+INSERT INTO docs VALUES (5, '{"ok": null, "n": 2.5, "l": [1,"a",1.0]}'), (6, '{"n": 1, "n": -12345678901234567890123, "l": []}')
+
+-- JSON values
+SELECT id FROM docs WHERE v->'ok' = 'true' -- view, stream
+SELECT id, v->'ok' = '"true"', v->'ok' = 'null', v->'ok' IS NULL, v = '{"ok":true,"n":1e0}', v->'n' > '2' FROM docs
+SELECT id, v::text, (v->'ok')::text, v->>'l', v->>'n', (v->'n')::text = '1' FROM docs
+SELECT id, (v->'n')::int, (v->'n')::numeric, (v->'ok')::boolean FROM docs WHERE id IN (1, 2)
+SELECT v->'n' AS n, count(*) AS total FROM docs GROUP BY 1 -- view
+SELECT count(DISTINCT v), count(DISTINCT v->'n'), jsonb_agg(id ORDER BY v->'n', id) FROM docs
+SELECT DISTINCT ON (v) id FROM docs ORDER BY v, id DESC
+SELECT v->'n' FROM docs UNION SELECT '2.50' UNION SELECT to_jsonb(x) FROM numbers ORDER BY 1
+SELECT v FROM docs EXCEPT SELECT '{"n": 1, "ok": true}'::jsonb
+SELECT a.id AS l, b.id AS r FROM docs a JOIN docs b USING (v) -- view
+SELECT coalesce(nullif(v->'ok', 'null'), '"none"') FROM docs ORDER BY 1 DESC
+SELECT e, count(*) FROM docs, jsonb_array_elements(v->'l') AS e GROUP BY e ORDER BY e
+SELECT id FROM (SELECT id, v, lag(v) OVER (ORDER BY id) AS before FROM docs) t WHERE v = before
+SELECT j FROM (VALUES ('[]'::jsonb), (NULL), ('null'), ('"b"'), ('"a"'), ('-1'), ('-1.5'), ('0'), ('0.05'), ('true'), ('[3]'), ('[1, 2]'), ('{"b": 1}'), ('{"aa": 1}')) t (j) ORDER BY j
+SELECT id FROM docs WHERE v->'n' = ANY (ARRAY['1'::jsonb, '10']) -- refused
+
+-- NULL and empty groups in subqueries
+SELECT x FROM numbers WHERE 3 NOT IN (SELECT id FROM gaps) -- 25340, view
+SELECT x FROM numbers WHERE NOT (3 IN (SELECT id FROM gaps)) OR x = 1 -- 8241
+SELECT x FROM numbers WHERE 3 NOT IN (SELECT id FROM gaps WHERE g = x) -- 25347
+SELECT k FROM pairs WHERE k NOT IN (SELECT id FROM gaps WHERE g < pairs.k) -- 25336
+SELECT x FROM numbers WHERE x <> 1 AND x NOT IN (SELECT id FROM gaps) -- 23410, view
+SELECT x FROM numbers WHERE (x NOT IN (SELECT id FROM gaps)) = true -- 10583
+SELECT x FROM numbers WHERE nullif(x, 2) NOT IN (SELECT x + 2 FROM numbers)
+SELECT k FROM pairs WHERE k NOT IN (SELECT id FROM gaps WHERE false)
+SELECT k FROM pairs WHERE k = 2 AND k NOT IN (SELECT id FROM gaps)
+SELECT k FROM pairs WHERE k NOT IN (SELECT g FROM gaps) -- view
+SELECT k, k IN (SELECT id FROM gaps), k > ALL (SELECT g FROM gaps), k = ANY (SELECT id FROM gaps WHERE g = k) FROM pairs
+SELECT x FROM numbers WHERE EXISTS (SELECT count(*) FROM gaps WHERE id = x) -- 24960, refused
+SELECT x FROM numbers WHERE 0 IN (SELECT count(*) FROM gaps WHERE id = x) -- 24960
+SELECT x FROM numbers WHERE EXISTS (SELECT 1 FROM gaps WHERE id = x GROUP BY ROLLUP (id)) -- 25519, refused
+SELECT x, (SELECT regr_count(id, g) FROM gaps WHERE id = x) FROM numbers -- 22317
+SELECT x, (SELECT CASE WHEN max(g) > 0 THEN 'a' ELSE 'b' END FROM gaps WHERE id = x) AS y FROM numbers -- 15032, view
+SELECT x, (SELECT count(*) FROM gaps WHERE id = x GROUP BY id) FROM numbers -- refused
+SELECT x, (SELECT max(n) FROM (SELECT count(*) AS n FROM gaps WHERE id = x) t) FROM numbers -- refused
+SELECT x, (SELECT count(*) + x FROM gaps WHERE id = x) FROM numbers -- refused
+SELECT x, (SELECT count(*) FROM pairs WHERE k = x AND x > 1) FROM numbers -- refused
+SELECT k, (SELECT count(*) FROM gaps WHERE id IS NOT DISTINCT FROM k) FROM pairs -- refused
+SELECT x, (SELECT count(*) FROM pairs WHERE k % 2 = x) FROM numbers -- refused
+SELECT x, n FROM numbers, LATERAL (SELECT count(*) AS n FROM gaps WHERE id = x) t
+SELECT x, n FROM numbers LEFT JOIN LATERAL (SELECT count(*) AS n FROM gaps WHERE id = x) t ON n > 0 -- refused
+SELECT x FROM numbers WHERE x * 20 IN (SELECT v FROM pairs WHERE k = x ORDER BY v LIMIT 1) -- refused
+SELECT x FROM numbers WHERE EXISTS (SELECT 1 FROM pairs WHERE k >= x GROUP BY v HAVING count(*) > 1) -- refused
+SELECT x FROM numbers WHERE EXISTS (SELECT 1 FROM (SELECT * FROM pairs WHERE k = x ORDER BY v LIMIT 1) t WHERE v = 20) -- refused
+SELECT x FROM numbers WHERE (SELECT x FROM numbers WHERE x > 5) IS NULL
+SELECT (SELECT x FROM numbers WHERE x > 5) IS NULL, coalesce((SELECT x FROM numbers WHERE x > 5), 7)
+SELECT count(*), k FROM pairs WHERE false GROUP BY ROLLUP (k)
+SELECT count(*) FROM pairs HAVING 1 = 0
+SELECT * FROM (SELECT 1 AS c, count(*) FROM pairs) t WHERE c = 2
+SELECT k FROM pairs WHERE k > ALL (SELECT k FROM pairs WHERE k < 3)
+SELECT k FROM pairs WHERE k::text IN (SELECT id::text FROM gaps WHERE id = k) OR k NOT IN ((SELECT max(id) FROM gaps))
+SELECT n FROM (SELECT count(*) AS n FROM pairs) t WHERE (SELECT max(x) FROM numbers) > 5
+SELECT k, count(*) FROM pairs GROUP BY ROLLUP (k) HAVING k IS NULL
+SELECT * FROM (SELECT k, count(*) FROM pairs GROUP BY CUBE (k)) t WHERE coalesce(k, 0) < 2
+SELECT count(*) FILTER (WHERE v > 100), count(DISTINCT k) FROM pairs WHERE k > 100
+SELECT count(v), count(DISTINCT k) FROM pairs WHERE k > 100
+
+-- Orders and limits
+WITH s AS (SELECT x FROM numbers ORDER BY x LIMIT 3) SELECT DISTINCT x FROM (SELECT * FROM s UNION ALL SELECT * FROM s UNION ALL SELECT * FROM s) t ORDER BY x LIMIT 3 -- 24927
+SELECT k, sum(v) FROM (SELECT * FROM pairs ORDER BY k LIMIT 6) t GROUP BY k ORDER BY k LIMIT 2 -- 23822
+SELECT a.k, b.v FROM (SELECT * FROM pairs ORDER BY v LIMIT 6) b JOIN (SELECT k FROM pairs ORDER BY k LIMIT 6) a ON a.k = b.k ORDER BY a.k, b.v -- 25052
+SELECT * FROM (SELECT k, count(*) AS n FROM pairs GROUP BY k ORDER BY k DESC LIMIT 3) t ORDER BY n, k OFFSET 1 -- 22489
+SELECT k, min(v) FROM pairs GROUP BY k ORDER BY min(v) NULLS FIRST LIMIT 1 -- 22190
+SELECT k, max(v) FROM pairs GROUP BY k ORDER BY max(v) DESC LIMIT 1
+SELECT k, sum(v) FROM pairs GROUP BY k ORDER BY k DESC OFFSET 1 LIMIT 2 -- 12423
+SELECT * FROM (SELECT x FROM numbers ORDER BY x LIMIT 1) a, (SELECT k FROM pairs ORDER BY k LIMIT 2) b LIMIT 10 -- 14204
+SELECT DISTINCT k, count(*) OVER (PARTITION BY k, v) FROM pairs LIMIT 30 -- 25350
+SELECT DISTINCT t.k FROM (SELECT k FROM pairs GROUP BY k) t JOIN pairs p ON p.k = t.k -- 23626
+SELECT DISTINCT t.k FROM numbers LEFT JOIN (SELECT k FROM pairs WHERE k > 2 GROUP BY k) t ON t.k = x
+SELECT k, v % 3, count(*) FROM (SELECT * FROM pairs ORDER BY k, v LIMIT 6) t GROUP BY 1, 2 ORDER BY 1, 2 -- 20244
+SELECT row_number() OVER (ORDER BY v), v FROM (SELECT v FROM pairs ORDER BY v DESC LIMIT 3 OFFSET 2) t -- 25378
+SELECT x, lead(x, 2) OVER (ORDER BY x), count(*) OVER (ORDER BY x ROWS BETWEEN CURRENT ROW AND 2 FOLLOWING) FROM numbers ORDER BY x LIMIT 1 -- 18028
+SELECT v FROM (SELECT * FROM pairs ORDER BY k DESC, v OFFSET 2) t WHERE v > 0 GROUP BY v
+SELECT -k FROM (SELECT k FROM pairs ORDER BY k LIMIT 6) t ORDER BY 1 DESC
+SELECT k::text FROM (SELECT v AS k FROM pairs ORDER BY v LIMIT 6) t ORDER BY 1
+SELECT v > 7 AND v < 15 FROM (SELECT v FROM pairs ORDER BY v LIMIT 6) t ORDER BY 1
+SELECT t.c FROM numbers LEFT JOIN (SELECT k, 1 AS c FROM pairs WHERE k <> 2) t ON k = x ORDER BY c DESC
+SELECT * FROM (SELECT DISTINCT ON (k) k, v FROM pairs ORDER BY k, v) t WHERE v = 20
+SELECT DISTINCT ON (k) k, v FROM pairs ORDER BY k, v DESC LIMIT 2
+SELECT v, sum(k) OVER (ORDER BY v ROWS UNBOUNDED PRECEDING), sum(k) OVER (ORDER BY v DESC) FROM pairs WHERE k < 3 ORDER BY v
+
+-- Simplified expressions
+SELECT s ~ '.*', s !~ '.*', s LIKE '%', s ~ '^(7|3)$', s ~* '^N/A$', s ~ 'n_a' FROM dirty -- 24379
+SELECT k IN (1) AND k IN (2), k NOT IN (1) OR k NOT IN (2), k IN (1, NULL), k # k, k * 0, k = k FROM pairs -- 24246, 17681
+SELECT (k = 1 OR k = 2 OR k = 5 OR k = 6) AND (k = 3 OR k = 4 OR k = 7 OR k = 8), k IN (1, 2, 3, 4) AND k NOT IN (1, NULL, 5, 6) FROM pairs
+SELECT k, k::text = '01', k::text IN ('01', '2', '+3', 'x'), k::text < '10', k::int < 9999999999 FROM pairs -- 22142
+SELECT k FROM pairs WHERE k > 1 AND k = 1 OR k >= 3 AND k > 3
+SELECT k FROM pairs WHERE k = 1 AND 2 > k AND 0 < k AND k < 1
+SELECT k FROM pairs WHERE k IN (2, v - 9) AND k IN (1, 3)
+SELECT power(k, 0), log(k + 1, 1) FROM pairs -- 24246
+
+-- Guards
+SELECT n FROM (SELECT s::int AS n FROM dirty WHERE s ~ '^[0-9]+$') q WHERE n > 5 -- view, stream
+SELECT id FROM dirty WHERE n <> 0 AND 8 / n > 2 -- view
+SELECT id FROM dirty WHERE n = 0 OR 8 / n > 2
+SELECT id, n <> 0 AND 8 / n > 2, CASE WHEN n = 0 THEN 0 ELSE 8 / n END, coalesce(n + 1, 8 / n) FROM dirty
+SELECT x, m FROM numbers JOIN (SELECT s::int AS m FROM dirty WHERE s ~ '^[0-9]+$') q ON m = x WHERE x > 1 -- view
+SELECT m FROM (SELECT s::int AS m FROM dirty JOIN numbers ON id = x * 2 - 1) q
+SELECT m FROM (SELECT s::int AS m FROM dirty WHERE s ~ '^[0-9]+$' GROUP BY 1) q WHERE m > 5 OR m < 4
+SELECT sum(s::int) FILTER (WHERE s ~ '^[0-9]+$')::bigint AS a, max(8 / n) FILTER (WHERE n <> 0) AS b FROM dirty -- view
+SELECT id, max(s::int) FILTER (WHERE s ~ '^[0-9]+$') OVER (ORDER BY id) FROM dirty
+SELECT s::int, s::int + 1 FROM dirty WHERE s ~ '^[0-9]+$' AND s <> '3' ORDER BY 1 LIMIT 1
+SELECT id % 2 AS odd, max(s::int) FILTER (WHERE s ~ '^[0-9]+$') AS top FROM dirty GROUP BY 1 -- view
+SELECT x, (SELECT max(s::int) FROM dirty WHERE id = x AND s ~ '^[0-9]+$') FROM numbers
+
+-- Time zones
+SET TIME ZONE 'America/New_York'
+CREATE TABLE times (wall timestamp, at timestamptz)
+INSERT INTO times VALUES ('2024-03-10 00:30', '2024-03-10 00:30'), ('2024-11-03 01:30', '2024-11-03 01:30-04'), ('2024-03-10 02:30', NULL)
+INSERT INTO times VALUES (TIMESTAMPTZ '2024-07-01 12:00+00', TIMESTAMP '2024-07-01 12:00'), ('2024-07-01 12:00:00+05', DATE '2024-07-01')
+INSERT INTO times SELECT at, wall FROM times WHERE wall < '2024-03-10 01:00'
+SELECT wall::date AS day, wall, at FROM times -- view, stream
+SELECT wall::timestamptz, wall AT TIME ZONE 'UTC', wall = at, to_char(wall, 'DD HH24'), extract(epoch FROM wall)::bigint FROM times
+SELECT wall FROM times WHERE wall::timestamptz = '2024-03-10 05:30+00' OR wall > '2024-11-03 06:00+00'::timestamptz -- 25095
+SELECT wall FROM times UNION SELECT at FROM times
+SELECT wall FROM times WHERE wall IN (SELECT at FROM times)
+SELECT at FROM times EXCEPT SELECT wall FROM times
+SELECT CASE at WHEN wall THEN 1 END FROM times
+SELECT a.at FROM times a JOIN (SELECT wall AS at FROM times) b USING (at)
+SELECT * FROM (VALUES (TIMESTAMP '2024-07-01 12:00'), (TIMESTAMPTZ '2024-07-01 12:00+00')) t
+SELECT '2024-03-10 00:30+05'::timestamp, '2024-03-10 23:30-05'::date, wall = '2024-03-10 00:30:00+02' FROM times
+SELECT at, count(*) OVER (ORDER BY at RANGE BETWEEN INTERVAL '1 day' PRECEDING AND CURRENT ROW) FROM times -- refused
