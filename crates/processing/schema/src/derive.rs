@@ -75,6 +75,7 @@ fn of(data_type: &DataType, is_json: bool) -> Value {
             json!({"type": "number"})
         }
         T::Utf8 | T::LargeUtf8 | T::Utf8View if is_json => json!({}),
+        T::Timestamp(_, None) => json!({"type": "string", "format": "date-time-local"}),
         T::Timestamp(..) => json!({"type": "string", "format": "date-time"}),
         T::Date32 => json!({"type": "string", "format": "date"}),
         T::Date64 => json!({"type": "string", "format": "date-time"}),

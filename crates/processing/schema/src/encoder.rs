@@ -1,7 +1,7 @@
 //! Encodes Arrow rows as JSON, for the records of a stream and for JSON lines.
 
 use crate::{Error, JSON_TEXT};
-use arrow::array::{Array, AsArray, RecordBatch, StringArray, UnionArray};
+use arrow::array::{Array, AsArray, RecordBatch, StringArray};
 use arrow::datatypes::{DataType, FieldRef, Float32Type, Float64Type};
 use arrow::error::ArrowError;
 use arrow::json::writer::{
@@ -135,7 +135,7 @@ impl EncoderFactory for CustomEncoders {
         &self,
         field: &'a FieldRef,
         array: &'a dyn Array,
-        options: &'a EncoderOptions,
+        _options: &'a EncoderOptions,
     ) -> Result<Option<NullableEncoder<'a>>, ArrowError> {
         match array.data_type() {
             DataType::Utf8 if field.metadata().contains_key(JSON_TEXT) => Ok(Some(
@@ -145,26 +145,6 @@ impl EncoderFactory for CustomEncoders {
                 let has_names = (0..array.len()).any(|row| !Floats(array).get(row).is_finite());
                 Ok(has_names
                     .then(|| NullableEncoder::new(Box::new(Floats(array)), array.nulls().cloned())))
-            }
-            DataType::Union(fields, _) => {
-                let array = array.as_union();
-                let mut branches = Vec::new();
-                for (id, field) in fields.iter() {
-                    let child = array.child(id).as_ref();
-                    let encoder = match field.name().as_str() {
-                        // Result of the JSON functions' `->` operator: arrays and objects are JSON
-                        // text.
-                        "array" | "object" if child.data_type() == &DataType::Utf8 => {
-                            NullableEncoder::new(Box::new(Text(child)), child.nulls().cloned())
-                        }
-                        _ => make_encoder(field, child, options)?,
-                    };
-                    branches.push((id, encoder));
-                }
-                Ok(Some(NullableEncoder::new(
-                    Box::new(Alternatives { array, branches }),
-                    None,
-                )))
             }
             _ => Ok(None),
         }
@@ -201,21 +181,5 @@ impl Encode for Floats<'_> {
             (value, None) => format!("{value:?}"),
         };
         out.extend_from_slice(text.as_bytes());
-    }
-}
-
-struct Alternatives<'a> {
-    array: &'a UnionArray,
-    branches: Vec<(i8, NullableEncoder<'a>)>,
-}
-
-impl Encode for Alternatives<'_> {
-    fn encode(&mut self, row: usize, out: &mut Vec<u8>) {
-        let id = self.array.type_id(row);
-        let offset = self.array.value_offset(row);
-        match self.branches.iter_mut().find(|(branch, _)| *branch == id) {
-            Some((_, encoder)) => nullable(encoder, offset, out),
-            None => out.extend_from_slice(b"null"),
-        }
     }
 }

@@ -11,8 +11,8 @@ mod integer_operands;
 pub(crate) mod internal;
 mod interval_product;
 mod json_build;
+mod json_forms;
 mod json_members;
-mod json_order;
 mod json_path;
 mod json_values;
 mod label;
@@ -27,18 +27,24 @@ mod time_zone;
 mod to_char;
 mod widened;
 
+pub(crate) use comparison::needs_exact_number;
+pub(crate) use json_forms::JsonForm;
 pub(crate) use json_members::parse_json_once;
 pub(crate) use label::LABEL;
 
 pub use arithmetic::unchecked_formula;
-pub use time_zone::parse_instant;
+pub use time_zone::{parse_instant, wall_clock_text};
 
+use crate::jsonb;
+use crate::semantics::json::JSONB_CAST;
 use arrow::datatypes::{DataType, Field, FieldRef};
 use datafusion::common::Result;
 use datafusion::execution::{FunctionRegistry, SessionState};
 use datafusion::logical_expr::planner::TypePlanner;
 use datafusion::logical_expr::{AggregateUDF, ScalarUDF};
 use datafusion::sql::sqlparser::ast::{DataType as SqlType, ExactNumberInfo};
+use millstream_schema::JSON_TEXT;
+use std::collections::HashMap;
 use std::sync::Arc;
 
 /// PostgreSQL's names of functions that have another name in DataFusion.
@@ -57,6 +63,11 @@ pub(crate) fn register(state: &mut SessionState) -> Result<()> {
     state.register_expr_planner(Arc::new(json_path::PathOperators))?;
     state.register_function_rewrite(Arc::new(postgres_semantics::PostgresSemantics))?;
     datafusion_functions_json::register_all(state)?;
+    // The library's own JSON values are Arrow unions, which cannot be compared.
+    state.register_udf(Arc::new(ScalarUDF::new_from_impl(JsonForm::Member)))?;
+    for name in ["json_from_scalar", "json_union_to_text"] {
+        state.deregister_udf(name)?;
+    }
     state.register_udf(Arc::new(ScalarUDF::new_from_impl(to_char::ToChar::new())))?;
     state.register_udf(Arc::new(ScalarUDF::new_from_impl(age::Age::new())))?;
     state.register_udf(Arc::new(ScalarUDF::new_from_impl(modulo::Mod::new())))?;
@@ -96,7 +107,6 @@ pub(crate) fn register(state: &mut SessionState) -> Result<()> {
         let function = state.udaf(name)?.as_ref().clone();
         state.register_udaf(Arc::new(function.with_aliases(aliases.iter().copied())))?;
     }
-    state.add_analyzer_rule(Arc::new(json_order::JsonOrder));
     state.add_analyzer_rule(Arc::new(arithmetic::Arithmetic));
     Ok(())
 }
@@ -105,14 +115,19 @@ pub(crate) fn register(state: &mut SessionState) -> Result<()> {
 const REAL_BITS_MAX: u64 = 24;
 
 /// Maps PostgreSQL's types that DataFusion lacks or understands differently: JSON and JSONB are
-/// text, the input type of `->` and similar operators, and FLOAT is DOUBLE PRECISION.
+/// marked text, and FLOAT is DOUBLE PRECISION.
 #[derive(Debug)]
 pub(crate) struct PostgresTypes;
 
 impl TypePlanner for PostgresTypes {
     fn plan_type_field(&self, sql_type: &SqlType) -> Result<Option<FieldRef>> {
         let data_type = match sql_type {
-            SqlType::JSON | SqlType::JSONB => DataType::Utf8,
+            SqlType::JSON => return Ok(Some(jsonb::field(""))),
+            SqlType::JSONB => {
+                let mark = HashMap::from([(JSON_TEXT.to_owned(), JSONB_CAST.to_owned())]);
+                let field = Field::new("", DataType::Utf8, true).with_metadata(mark);
+                return Ok(Some(Arc::new(field)));
+            }
             SqlType::Float(ExactNumberInfo::Precision(bits)) if *bits <= REAL_BITS_MAX => {
                 DataType::Float32
             }

@@ -25,11 +25,8 @@ pub(crate) static OPAQUE: LazyLock<Arc<ScalarUDF>> = LazyLock::new(|| {
     }))
 });
 
-/// Wraps the computed filter conditions of an optimized plan, except in an EXPLAIN statement.
+/// Wraps the computed filter conditions of an optimized plan.
 pub(crate) fn rewrite(plan: LogicalPlan) -> Result<LogicalPlan, DataFusionError> {
-    if matches!(plan, LogicalPlan::Explain(_)) {
-        return Ok(plan);
-    }
     let rewritten = plan.transform_up_with_subqueries(|node| {
         Ok(match node {
             LogicalPlan::Filter(mut filter) if is_computed(&filter.predicate) => {
@@ -85,15 +82,15 @@ impl ScalarUDFImpl for Opaque {
         args: ReturnFieldArgs<'_>,
     ) -> Result<FieldRef, DataFusionError> {
         match args.arg_fields {
-            [condition] => Ok(condition.clone()),
-            other => internal_err!("expected one condition, not {}", other.len()),
+            [value] => Ok(value.clone()),
+            other => internal_err!("expected one argument, not {}", other.len()),
         }
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue, DataFusionError> {
         match <[ColumnarValue; 1]>::try_from(args.args) {
             Ok([value]) => Ok(value),
-            Err(args) => internal_err!("expected one condition, not {}", args.len()),
+            Err(args) => internal_err!("expected one argument, not {}", args.len()),
         }
     }
 }

@@ -2,7 +2,10 @@
 
 use crate::column_names::{is_repeated_name, label_expressions, needs_labels, number_columns};
 use crate::moving_frames::MovingFrames;
-use crate::{functions, lateral, opaque_filters, result_types, semantics, subqueries, syntax};
+use crate::{
+    functions, guards, lateral, opaque_filters, optimizer_rules, orders, result_types, semantics,
+    subqueries, syntax,
+};
 use datafusion::common::Result;
 use datafusion::execution::{SessionState, SessionStateBuilder};
 use datafusion::logical_expr::LogicalPlan;
@@ -14,6 +17,7 @@ pub fn build_session(builder: SessionStateBuilder) -> Result<SessionState> {
     let mut state = builder
         .with_type_planner(Arc::new(functions::PostgresTypes))
         .with_analyzer_rule(Arc::new(MovingFrames))
+        .with_optimizer_rules(optimizer_rules::rules())
         .build();
     functions::register(&mut state)?;
     Ok(state)
@@ -40,12 +44,17 @@ pub async fn logical_plan(state: &SessionState, mut statement: Statement) -> Res
     }
     let planned = planned?;
     result_types::check(planned.schema().fields())?;
-    let planned = crate::source_types::rewrite(planned)?;
-    semantics::rewrite(subqueries::rewrite(lateral::rewrite(planned)?)?, state)
+    let planned = lateral::rewrite(crate::source_types::rewrite(planned)?)?;
+    subqueries::check(&planned)?;
+    subqueries::rewrite(semantics::rewrite(planned, state)?)
 }
 
 /// Optimizes the plan of a batch query.
 pub fn optimize(state: &SessionState, plan: &LogicalPlan) -> Result<LogicalPlan> {
     let optimized = state.optimize(plan)?;
-    opaque_filters::rewrite(functions::parse_json_once(optimized)?)
+    let optimized = functions::parse_json_once(optimized)?;
+    if matches!(optimized, LogicalPlan::Explain(_)) {
+        return Ok(optimized);
+    }
+    orders::rewrite(opaque_filters::rewrite(guards::rewrite(optimized)?)?)
 }

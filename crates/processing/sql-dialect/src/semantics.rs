@@ -1,10 +1,12 @@
 //! Settings that change the meaning of a statement, and the rewrite of plans that applies them.
 
+pub(crate) mod columns;
 mod decimals;
+pub(crate) mod json;
 pub(crate) mod local_time;
 
 use self::local_time::Zone;
-use arrow::datatypes::DataType;
+use arrow::datatypes::{DataType, Field};
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{DFSchema, Result};
 use datafusion::execution::SessionState;
@@ -54,6 +56,12 @@ pub(crate) fn rewrite(plan: LogicalPlan, state: &SessionState) -> Result<Logical
         .map(|name| Zone::new(name, state))
         .transpose()?;
     let mut is_changed = false;
+    let to_instant = |value: &Expr, schema: &DFSchema, other: &Field| -> Result<Option<Expr>> {
+        Ok(zone
+            .as_ref()
+            .and_then(|zone| zone.like(value, schema, other)))
+    };
+    let plan = json::rewrite(plan)?.data;
     let rewritten = plan.transform_up_with_subqueries(|node| {
         let node = decimals::rewrite_values(node)?;
         is_changed |= node.transformed;
@@ -67,6 +75,7 @@ pub(crate) fn rewrite(plan: LogicalPlan, state: &SessionState) -> Result<Logical
             let name = names.save(&expr);
             let rewritten = expr.transform_up(|mut expr| {
                 let changed = decimals::rewrite(&mut expr, &schema)
+                    | columns::subquery_test(&mut expr, &schema, &to_instant)?
                     | zone
                         .as_ref()
                         .is_some_and(|zone| zone.rewrite(&mut expr, &schema));
@@ -78,7 +87,10 @@ pub(crate) fn rewrite(plan: LogicalPlan, state: &SessionState) -> Result<Logical
             Expr::GroupingSet(_) => expr.map_children(keeping_name),
             _ => keeping_name(expr),
         })?;
-        let rewritten = rewritten.transform_data(decimals::rewrite_union)?;
+        let rewritten = rewritten
+            .transform_data(decimals::rewrite_union)?
+            .transform_data(|node| columns::union(node, &to_instant))?
+            .transform_data(|node| columns::join_keys(node, &to_instant))?;
         is_changed |= rewritten.transformed;
         match is_changed {
             true => rewritten.data.recompute_schema().map(Transformed::yes),
@@ -109,6 +121,20 @@ fn operands(expr: &mut Expr) -> Vec<&mut Expr> {
             if UNIFYING.contains(&call.name()) || call.name().starts_with("array_") =>
         {
             call.args.iter_mut().collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
+/// Returns the values that `CASE a WHEN b` compares.
+fn case_tests(expr: &mut Expr) -> Vec<&mut Expr> {
+    match expr {
+        Expr::Case(case) if case.expr.is_some() => {
+            let tests = case
+                .when_then_expr
+                .iter_mut()
+                .map(|(test, _)| test.as_mut());
+            tests.chain(case.expr.as_deref_mut()).collect()
         }
         _ => Vec::new(),
     }

@@ -1,112 +1,222 @@
-//! Rewrites subqueries that DataFusion runs wrongly or not at all. Its `IN (SELECT ...)` is false
-//! where it must be null, which gives extra rows below a NOT, and it has no `EXISTS` in a SELECT
-//! list.
+//! Rewrites subqueries that DataFusion runs wrongly or not at all. Its joins for `IN (SELECT ...)`
+//! only tell whether a row matches, so a second subquery tells whether the result is null.
 
 mod correlated;
 mod derived;
 
+use crate::statement::unsupported;
 use datafusion::common::tree_node::{Transformed, TreeNode};
-use datafusion::common::{Column, DFSchema, Result, ScalarValue};
-use datafusion::functions_aggregate::expr_fn::count;
-use datafusion::logical_expr::expr::{Exists, InSubquery, SetComparison, SetQuantifier};
+use datafusion::common::{DFSchema, Result, ScalarValue};
+use datafusion::functions_aggregate::expr_fn::{count, max};
+use datafusion::logical_expr::expr::{Exists, InList, InSubquery, SetComparison, SetQuantifier};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
-use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{
-    Expr, ExprSchemable, LogicalPlan, LogicalPlanBuilder, Operator, Subquery, lit, when,
+    Distinct, Expr, Filter, LogicalPlan, LogicalPlanBuilder, Operator, Projection, Subquery, ident,
+    lit, when,
 };
+use datafusion::optimizer::decorrelate_predicate_subquery::DecorrelatePredicateSubquery;
+use datafusion::optimizer::{OptimizerConfig, OptimizerRule};
 use std::sync::Arc;
 
+/// Name of the column of a subquery whose test has been rewritten.
+const VALUE: &str = "__value";
+
+pub(crate) use derived::check;
+
 pub(crate) fn rewrite(plan: LogicalPlan) -> Result<LogicalPlan> {
-    derived::check(&plan)?;
     let rewritten = correlated::rewrite(plan)?.transform_up_with_subqueries(|node| match node {
-        LogicalPlan::Filter(_) | LogicalPlan::Join(_) => {
-            let schema = merge_schema(&node.inputs());
-            node.map_expressions(|expr| condition(expr, true, &schema))
-        }
+        LogicalPlan::Filter(_) | LogicalPlan::Join(_) => node.map_expressions(condition),
         LogicalPlan::Projection(_) => node.map_expressions(|expr| {
-            if !expr.exists(|inner| Ok(matches!(inner, Expr::Exists(_))))? {
+            if !expr.exists(|inner| Ok(is_test(inner)))? {
                 return Ok(Transformed::no(expr));
             }
-            let name = NamePreserver::new_for_projection().save(&expr);
-            Ok(expr
-                .transform_up(exists_by_count)?
-                .update_data(|expr| name.restore(expr)))
+            // The optimizer would change the name of ANY and ALL.
+            let (table, name) = expr.qualified_name();
+            let expr = expr.unalias().transform_up(exists_by_count)?.data;
+            let expr = expr.transform_up(three_valued)?.data;
+            Ok(Transformed::yes(expr.alias_qualified(table, name)))
         }),
         _ => Ok(Transformed::no(node)),
     });
     Ok(rewritten?.data)
 }
 
-fn exists_by_count(expr: Expr) -> Result<Transformed<Expr>> {
-    let Expr::Exists(Exists { subquery, negated }) = &expr else {
-        return Ok(Transformed::no(expr));
+/// Replaces the only column of a subquery, and names it. The name keeps DataFusion from confusing
+/// the column with those of the subquery's conditions.
+pub(crate) fn with_value(
+    subquery: &Subquery,
+    name: &str,
+    convert: impl Fn(Expr, &DFSchema) -> Result<Expr>,
+) -> Result<Subquery> {
+    let rows = match subquery.subquery.as_ref() {
+        LogicalPlan::Distinct(Distinct::All(input)) => input,
+        _ => &subquery.subquery,
     };
-    let rows = count_in(subquery, lit(1))?;
-    Ok(Transformed::yes(if *negated {
-        rows.eq(lit(0))
-    } else {
-        rows.gt(lit(0))
+    let (values, input) = match rows.as_ref() {
+        LogicalPlan::Projection(top) => (top.expr.clone(), &top.input),
+        _ => (
+            Vec::from_iter(rows.schema().columns().into_iter().map(Expr::Column)),
+            rows,
+        ),
+    };
+    let Ok([value]) = <[Expr; 1]>::try_from(values) else {
+        return Err(unsupported(
+            "comparing with several columns of a subquery",
+            "write EXISTS",
+        )
+        .into());
+    };
+    let value = convert(value.unalias(), input.schema())?.alias(name);
+    let plan = LogicalPlan::Projection(Projection::try_new(vec![value], input.clone())?);
+    Ok(subquery.with_plan(Arc::new(plan)))
+}
+
+/// Optimizer rule that follows DataFusion's, which turns the tests in filters into joins. It does
+/// the same for a SELECT list, and switches off the faulty handling of nulls in anti joins.
+pub(crate) fn join_subqueries(
+    plan: LogicalPlan,
+    config: &dyn OptimizerConfig,
+) -> Result<Transformed<LogicalPlan>> {
+    let has_test = |expr: &Expr| expr.exists(|inner| Ok(is_test(inner))).unwrap_or(false);
+    match plan {
+        LogicalPlan::Join(mut join) if join.null_aware => {
+            join.null_aware = false;
+            Ok(Transformed::yes(LogicalPlan::Join(join)))
+        }
+        LogicalPlan::Projection(projection) if projection.expr.iter().any(has_test) => {
+            Ok(match with_joins(&projection, config)? {
+                Some(joined) => Transformed::yes(LogicalPlan::Projection(joined)),
+                None => Transformed::no(LogicalPlan::Projection(projection)),
+            })
+        }
+        other => Ok(Transformed::no(other)),
+    }
+}
+
+/// Passes the expressions to DataFusion's rule as the list in the condition of a filter.
+fn with_joins(projection: &Projection, config: &dyn OptimizerConfig) -> Result<Option<Projection>> {
+    let list = projection.expr.iter().cloned().map(Expr::unalias).collect();
+    let mut filter = Filter::try_new(lit(true), projection.input.clone())?;
+    filter.predicate = Expr::InList(InList::new(Box::new(lit(true)), list, false));
+    let joined =
+        DecorrelatePredicateSubquery::new().rewrite(LogicalPlan::Filter(filter), config)?;
+    let LogicalPlan::Projection(top) = joined.data else {
+        return Ok(None);
+    };
+    let LogicalPlan::Filter(Filter {
+        predicate: Expr::InList(list),
+        input,
+        ..
+    }) = top.input.as_ref()
+    else {
+        return Ok(None);
+    };
+    let names = NamePreserver::new_for_projection();
+    let exprs = std::iter::zip(&projection.expr, &list.list)
+        .map(|(old, new)| names.save(old).restore(new.clone()));
+    Projection::try_new(exprs.collect(), input.clone()).map(Some)
+}
+
+fn is_test(expr: &Expr) -> bool {
+    matches!(
+        expr,
+        Expr::Exists(_) | Expr::InSubquery(_) | Expr::SetComparison(_)
+    )
+}
+
+/// A join without keys would compare all pairs of rows.
+fn exists_by_count(expr: Expr) -> Result<Transformed<Expr>> {
+    match &expr {
+        Expr::Exists(Exists { subquery, negated }) if subquery.outer_ref_columns.is_empty() => {
+            let rows = aggregate(subquery, count(lit(1)))?;
+            Ok(Transformed::yes(match negated {
+                true => rows.eq(lit(0)),
+                false => rows.gt(lit(0)),
+            }))
+        }
+        _ => Ok(Transformed::no(expr)),
+    }
+}
+
+/// Rewrites an expression for which null and false have the same effect.
+fn condition(expr: Expr) -> Result<Transformed<Expr>> {
+    match expr {
+        Expr::BinaryExpr(ref binary) if binary.op.is_logic_operator() => {
+            expr.map_children(condition)
+        }
+        Expr::InSubquery(test) if !test.negated => {
+            let value = test.expr.transform_up(three_valued)?.data;
+            Ok(Transformed::yes(has_match(value, named(&test.subquery)?)))
+        }
+        _ => expr.transform_up(three_valued),
+    }
+}
+
+fn three_valued(expr: Expr) -> Result<Transformed<Expr>> {
+    let is_new = |subquery: &Subquery| {
+        !subquery
+            .subquery
+            .schema()
+            .has_column_with_unqualified_name(VALUE)
+    };
+    let (value, subquery, negated) = match &expr {
+        Expr::InSubquery(test) if is_new(&test.subquery) => {
+            (&test.expr, &test.subquery, test.negated)
+        }
+        // The optimizer turns this list into a test.
+        Expr::InList(list) => match &list.list[..] {
+            [Expr::ScalarSubquery(subquery)] => (&list.expr, subquery, list.negated),
+            _ => return Ok(Transformed::no(expr)),
+        },
+        Expr::SetComparison(test) => match (test.op, test.quantifier) {
+            (Operator::Eq, SetQuantifier::Any) => (&test.expr, &test.subquery, false),
+            (Operator::NotEq, SetQuantifier::All) => (&test.expr, &test.subquery, true),
+            _ => {
+                correlated::check_names(&test.expr, &test.subquery)?;
+                return Ok(Transformed::yes(Expr::SetComparison(SetComparison {
+                    subquery: named(&test.subquery)?,
+                    ..test.clone()
+                })));
+            }
+        },
+        _ => return Ok(Transformed::no(expr)),
+    };
+    let subquery = named(subquery)?;
+    let is_unknown = meets_null(value, &subquery)?;
+    let found = has_match(value.as_ref().clone(), subquery);
+    let null = lit(ScalarValue::Boolean(None));
+    Ok(Transformed::yes(match negated {
+        true => (!found).and((!is_unknown).or(null)),
+        false => found.or(is_unknown.and(null)),
     }))
 }
 
-/// Rewrites an expression for which null and false have the same effect. An uncorrelated `NOT IN`
-/// that every row must pass (`is_required`) stays, because DataFusion's join for it handles nulls.
-fn condition(expr: Expr, is_required: bool, schema: &DFSchema) -> Result<Transformed<Expr>> {
-    match &expr {
-        Expr::BinaryExpr(binary) if matches!(binary.op, Operator::And | Operator::Or) => {
-            let is_required = is_required && binary.op == Operator::And;
-            expr.map_children(|side| condition(side, is_required, schema))
-        }
-        Expr::InSubquery(test)
-            if !test.negated || (is_required && test.subquery.outer_ref_columns.is_empty()) =>
-        {
-            Ok(Transformed::no(expr))
-        }
-        _ => expr.transform_up(|inner| match inner {
-            Expr::InSubquery(test) if can_be_null(&test, schema) => {
-                let negated = test.negated;
-                let found = three_valued_in(InSubquery {
-                    negated: false,
-                    ..test
-                })?;
-                Ok(Transformed::yes(if negated { !found } else { found }))
-            }
-            other => Ok(Transformed::no(other)),
-        }),
+fn named(subquery: &Subquery) -> Result<Subquery> {
+    with_value(subquery, VALUE, |value, _| Ok(value))
+}
+
+fn has_match(value: Expr, subquery: Subquery) -> Expr {
+    Expr::InSubquery(InSubquery::new(Box::new(value), subquery, false))
+}
+
+/// Returns whether the comparison of a value with some row of a subquery is null.
+fn meets_null(value: &Expr, subquery: &Subquery) -> Result<Expr> {
+    let is_null = ident(VALUE).is_null();
+    if subquery.outer_ref_columns.is_empty() {
+        // Unlike a count, this level rarely changes, so a materialized view keeps its rows.
+        let level = aggregate(subquery, max(when(is_null, lit(2)).otherwise(lit(1))?))?;
+        let needed = when(value.clone().is_null(), lit(1)).otherwise(lit(2))?;
+        return Ok(level.gt_eq(needed).is_true());
     }
+    let exists = |subquery: Subquery| Expr::Exists(Exists::new(subquery, false));
+    let nulls = LogicalPlanBuilder::from(subquery.subquery.clone()).filter(is_null)?;
+    let has_null = exists(subquery.with_plan(Arc::new(nulls.build()?)));
+    Ok(has_null.or(value.clone().is_null().and(exists(subquery.clone()))))
 }
 
-fn can_be_null(test: &InSubquery, schema: &DFSchema) -> bool {
-    let [field] = &test.subquery.subquery.schema().fields()[..] else {
-        return false;
-    };
-    field.is_nullable() || test.expr.nullable(schema).unwrap_or(true)
-}
-
-fn three_valued_in(test: InSubquery) -> Result<Expr> {
-    let InSubquery { expr, subquery, .. } = test.clone();
-    if !subquery.outer_ref_columns.is_empty() {
-        return Ok(Expr::SetComparison(SetComparison {
-            expr,
-            subquery,
-            op: Operator::Eq,
-            quantifier: SetQuantifier::Any,
-        }));
-    }
-    // `= ANY` would compare all pairs of rows.
-    let column = Expr::Column(Column::from(subquery.subquery.schema().qualified_field(0)));
-    let comparable = when(expr.is_null(), lit(0_i64)).otherwise(count_in(&subquery, column)?)?;
-    when(Expr::InSubquery(test), lit(true))
-        .when(
-            count_in(&subquery, lit(1))?.gt(comparable),
-            lit(ScalarValue::Boolean(None)),
-        )
-        .otherwise(lit(false))
-}
-
-fn count_in(subquery: &Subquery, counted: Expr) -> Result<Expr> {
+fn aggregate(subquery: &Subquery, call: Expr) -> Result<Expr> {
     let plan = LogicalPlanBuilder::from(subquery.subquery.clone())
-        .aggregate(Vec::<Expr>::new(), [count(counted)])?;
+        .aggregate(Vec::<Expr>::new(), [call])?;
     let columns = plan.schema().columns().into_iter().map(Expr::Column);
     Ok(Expr::ScalarSubquery(
         subquery.with_plan(Arc::new(plan.project(columns)?.build()?)),

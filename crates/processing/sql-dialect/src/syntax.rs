@@ -69,6 +69,7 @@ impl VisitorMut for Rewriter {
     /// `FETCH FIRST n ROWS ONLY` is `LIMIT n`. DataFusion refuses the other forms.
     fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<Error> {
         float_literals::in_recursion(query);
+        json_calls::cast_cells(&mut query.body);
         let unlimited = || LimitClause::LimitOffset {
             limit: None,
             offset: None,

@@ -24,7 +24,7 @@ use futures::future::BoxFuture;
 use millstream_record::Columns;
 use millstream_runtime::Compute;
 use millstream_schema::SchemaLookup;
-use millstream_sql_dialect::{tokens, unsupported};
+use millstream_sql_dialect::{guard_condition, rewrite_json, tokens, unsupported};
 use std::sync::Arc;
 
 /// A compiled condition.
@@ -182,6 +182,7 @@ fn compile(
         .map(|index| layout.schema.fields()[*index].clone())
         .collect();
     let narrow = named(&Arc::new(Schema::new(fields)))?;
+    let condition = rewrite_json(condition, &narrow).map_err(explain)?.data;
     let condition = apply_rewrites(&state, condition, &narrow).map_err(explain)?;
     let condition = simplify(&state, condition, &narrow).map_err(explain)?;
     let kind = condition.get_type(&narrow).map_err(explain)?;
@@ -191,6 +192,7 @@ fn compile(
         );
         return Err(Error::Invalid { reason });
     }
+    let condition = guard_condition(condition, &narrow).map_err(explain)?;
     let predicate = state
         .create_physical_expr(condition, &narrow)
         .map_err(explain)?;

@@ -419,6 +419,8 @@ pub(crate) fn base_session() -> Result<SessionState, DataFusionError> {
     options.sql_parser.enable_subquery_sort_elimination = false;
     options.execution.time_zone = Some(UTC.to_owned());
     options.execution.enforce_batch_size_in_joins = true;
+    // The rewrites of subqueries and guards change which columns can be null, but not their types.
+    options.execution.skip_physical_aggregate_schema_check = true;
     let builder = SessionStateBuilder::new_with_default_features()
         .with_config(session)
         .with_relation_planners(vec![Arc::new(crate::windows::WindowPlanner)])

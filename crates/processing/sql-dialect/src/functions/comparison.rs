@@ -2,12 +2,15 @@
 //! PostgreSQL.
 
 use super::difference::length;
-use super::json_order::{exact_number, float, is_json, needs_exact_number};
 use super::postgres_semantics::text;
+use super::time_zone::wall_clock_text;
 use arrow::datatypes::{DECIMAL128_MAX_PRECISION, DataType, TimeUnit};
-use datafusion::common::DFSchema;
+use datafusion::common::{DFSchema, ScalarValue};
 use datafusion::logical_expr::expr::InList;
-use datafusion::logical_expr::{Between, BinaryExpr, Expr, ExprSchemable, cast, lit, when};
+use datafusion::logical_expr::utils::split_binary;
+use datafusion::logical_expr::{
+    Between, BinaryExpr, Expr, ExprSchemable, Operator, cast, lit, when,
+};
 
 /// Rewrites the sides of a comparison, `BETWEEN` or `IN`.
 pub(super) fn comparison(expr: &Expr, schema: &DFSchema) -> Option<Expr> {
@@ -23,16 +26,30 @@ pub(super) fn comparison(expr: &Expr, schema: &DFSchema) -> Option<Expr> {
             }))
         }
         Expr::BinaryExpr(BinaryExpr { left, op, right }) if op.is_logic_operator() => {
-            match (&**left, &**right) {
-                // The optimizer merges two lists of one operand, and replaces an empty result by a
-                // constant that is not null.
-                (Expr::InList(a), Expr::InList(b))
-                    if a.expr == b.expr && a.expr.nullable(schema).ok()? =>
-                {
-                    when(a.expr.clone().is_not_null(), expr.clone()).end().ok()
-                }
-                _ => None,
+            // The optimizer merges two lists of one operand, and replaces an empty result by a
+            // constant that is not null.
+            let is_negated = |side: &Expr| {
+                matches!(
+                    side,
+                    Expr::Not(_) | Expr::InList(InList { negated: true, .. })
+                )
+            };
+            if *op == Operator::Or && !is_negated(right) {
+                return None;
             }
+            let operand =
+                list_operand(right).filter(|operand| list_operand(left) == Some(*operand))?;
+            let guarded = || when(operand.clone().is_not_null(), expr.clone()).end().ok();
+            operand.nullable(schema).ok()?.then(guarded)?
+        }
+        // The optimizer replaces `a # a` by zero, also for null.
+        Expr::BinaryExpr(BinaryExpr {
+            left,
+            op: Operator::BitwiseXor,
+            right,
+        }) if right.any_column_refs() => {
+            let both = left.clone().is_not_null().and(right.clone().is_not_null());
+            when(both, expr.clone()).end().ok()
         }
         Expr::Between(Between {
             expr,
@@ -56,15 +73,80 @@ pub(super) fn comparison(expr: &Expr, schema: &DFSchema) -> Option<Expr> {
             list,
             negated,
         }) => {
-            let mut sides = coerce_sides(std::iter::once(expr.as_ref()).chain(list), schema)?;
-            let expr = Box::new(sides.remove(0));
-            Some(Expr::InList(InList {
-                expr,
-                list: sides,
-                negated: *negated,
-            }))
+            let sides = coerce_sides(std::iter::once(expr.as_ref()).chain(list), schema);
+            let is_constant =
+                |item: &Expr| !item.any_column_refs() && !item.contains_outer() && !is_null(item);
+            if sides.is_none() && list.iter().all(is_constant) {
+                return None;
+            }
+            let mut sides = sides.unwrap_or_else(|| {
+                std::iter::once(expr.as_ref())
+                    .chain(list)
+                    .cloned()
+                    .collect()
+            });
+            let expr = sides.remove(0);
+            // The optimizer intersects lists as if all their items were distinct constants.
+            let (constants, others): (Vec<Expr>, Vec<Expr>) =
+                sides.into_iter().partition(is_constant);
+            if others.is_empty() {
+                return Some(expr.in_list(constants, *negated));
+            }
+            let list = (!constants.is_empty()).then(|| expr.clone().in_list(constants, false));
+            let tests = others.into_iter().map(|item| expr.clone().eq(item));
+            let found = list.into_iter().chain(tests).reduce(Expr::or)?;
+            Some(if *negated { !found } else { found })
         }
         _ => None,
+    }
+}
+
+fn is_null(item: &Expr) -> bool {
+    match item {
+        Expr::Cast(cast) => is_null(&cast.expr),
+        other => other.as_literal().is_some_and(ScalarValue::is_null),
+    }
+}
+
+/// Returns the operand of a condition that the optimizer turns into a list.
+fn list_operand(condition: &Expr) -> Option<&Expr> {
+    match condition {
+        Expr::InList(list) => Some(&list.expr),
+        Expr::Not(inner) => list_operand(inner),
+        Expr::BinaryExpr(binary) if binary.op == Operator::Or => {
+            let mut operands = split_binary(condition, Operator::Or)
+                .into_iter()
+                .map(|part| match part {
+                    Expr::InList(list) => Some(list.expr.as_ref()),
+                    Expr::BinaryExpr(test) if test.op == Operator::Eq => {
+                        match (test.left.as_ref(), test.right.as_ref()) {
+                            (column @ Expr::Column(_), other)
+                            | (other, column @ Expr::Column(_))
+                                if !other.any_column_refs() =>
+                            {
+                                Some(column)
+                            }
+                            _ => None,
+                        }
+                    }
+                    _ => None,
+                });
+            let first = operands.next()??;
+            operands
+                .all(|operand| operand == Some(first))
+                .then_some(first)
+        }
+        _ => None,
+    }
+}
+
+/// Returns whether `side` can be an integer that DOUBLE PRECISION would round.
+pub(crate) fn needs_exact_number(side: &Expr, side_type: &DataType) -> bool {
+    match side {
+        Expr::Literal(ScalarValue::Int64(Some(number)), _) => {
+            number.unsigned_abs() >= 1 << f64::MANTISSA_DIGITS
+        }
+        _ => matches!(side_type, DataType::Int64 | DataType::UInt64),
     }
 }
 
@@ -84,33 +166,25 @@ fn coerce_sides<'a>(
         .iter()
         .zip(&types)
         .any(|(side, side_type)| needs_exact_number(side, side_type));
-    let convert: fn(&Expr, &DataType) -> Option<Expr> = if has(is_json) && has(DataType::is_numeric)
-    {
-        match is_exact {
-            true => |side, side_type| is_json(side_type).then(|| exact_number(side)),
-            false => |side, side_type| {
-                is_json(side_type)
-                    .then(|| float(side))
-                    .or_else(|| decimal_to_float(side, side_type))
-            },
-        }
-    } else if has(DataType::is_integer) && !is_exact && sides.iter().any(|side| is_json_text(side))
-    {
-        // DataFusion casts the text to the integer's type, which fails for 2.5.
-        |side, _| is_json_text(side).then(|| cast(side.clone(), DataType::Float64))
-    } else if has(DataType::is_floating) && has(DataType::is_decimal) {
-        decimal_to_float
-    } else if has(DataType::is_decimal) {
-        |side, _| exact_decimal(text(side)?)
-    } else if has(|side| matches!(side, DataType::Timestamp(..))) {
-        |side, _| text(side).and_then(with_seconds).map(lit)
-    } else if has(|side| matches!(side, DataType::Duration(_) | DataType::Interval(_))) {
-        interval_to_length
-    } else if has(|side| *side == DataType::Boolean) {
-        |side, _| Some(cast(lit(text(side)?), DataType::Boolean))
-    } else {
-        return None;
-    };
+    let convert: fn(&Expr, &DataType) -> Option<Expr> =
+        if has(DataType::is_integer) && !is_exact && sides.iter().any(|side| is_json_text(side)) {
+            // DataFusion casts the text to the integer's type, which fails for 2.5.
+            |side, _| is_json_text(side).then(|| cast(side.clone(), DataType::Float64))
+        } else if has(DataType::is_floating) && has(DataType::is_decimal) {
+            decimal_to_float
+        } else if has(DataType::is_decimal) {
+            |side, _| exact_decimal(text(side)?)
+        } else if has(|side| matches!(side, DataType::Timestamp(_, Some(_)))) {
+            |side, _| text(side).and_then(with_seconds).map(lit)
+        } else if has(|side| matches!(side, DataType::Timestamp(_, None))) {
+            |side, _| text(side).map(wall_clock_text).map(lit)
+        } else if has(|side| matches!(side, DataType::Duration(_) | DataType::Interval(_))) {
+            interval_to_length
+        } else if has(|side| *side == DataType::Boolean) {
+            |side, _| Some(cast(lit(text(side)?), DataType::Boolean))
+        } else {
+            return None;
+        };
     let converted: Vec<Option<Expr>> = sides
         .iter()
         .zip(&types)

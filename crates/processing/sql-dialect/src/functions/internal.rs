@@ -5,6 +5,7 @@ use super::arithmetic::Checked;
 use super::decimal_text::DecimalText;
 use super::difference::Length;
 use super::interval_product::IntervalProduct;
+use super::json_forms::JsonForm;
 use super::json_members::JsonMembers;
 use super::postgres_semantics::RoundEven;
 use crate::opaque_filters::OPAQUE;
@@ -35,6 +36,9 @@ pub fn internal_function(name: &str, parameters: &[String]) -> Option<ScalarUDF>
         "json_members" => JsonMembers::new(parameters).into(),
         "opaque" => ScalarUDF::clone(&OPAQUE),
         "round_even" => RoundEven::new().into(),
-        _ => return crate::source_types::function(name),
+        _ => match JsonForm::named(name) {
+            Some(form) => form.into(),
+            None => return crate::source_types::function(name),
+        },
     })
 }

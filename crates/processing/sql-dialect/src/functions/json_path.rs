@@ -1,21 +1,18 @@
-//! `#>` and `#>>` with a path as text, as in PostgreSQL: `_value #>> '{items,0,name}'`. The JSON
-//! functions treat such a text as a single key.
+//! `->`, and `#>` and `#>>` with a path as text, as in PostgreSQL: `_value #>> '{items,0,name}'`.
 
+use super::JsonForm;
+use super::postgres_semantics::text;
 use crate::Error;
 use datafusion::common::{DFSchema, Result};
-use datafusion::functions::core::expr_fn::coalesce;
 use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr};
-use datafusion::logical_expr::{Expr, lit};
-use datafusion::scalar::ScalarValue;
+use datafusion::logical_expr::{Expr, ScalarUDF, lit};
 use datafusion::sql::sqlparser::ast::BinaryOperator;
+use datafusion_functions_json::udfs::json_as_text_udf;
+use std::sync::Arc;
 
-/// Maximum number of path steps that can be an object key or an array index. Each one doubles the
-/// number of possible paths.
-const INDEXES_MAX: usize = 6;
 /// Maximum number of steps in a path. The JSON parser reads no deeper values.
 const STEPS_MAX: usize = 200;
 
-/// Plans the operators if the right side is text. The JSON functions plan those with an array.
 #[derive(Debug)]
 pub(super) struct PathOperators;
 
@@ -26,61 +23,45 @@ impl ExprPlanner for PathOperators {
         _schema: &DFSchema,
     ) -> Result<PlannerResult<RawBinaryExpr>> {
         let function = match expr.op {
-            BinaryOperator::HashArrow => datafusion_functions_json::udfs::json_get_udf(),
-            BinaryOperator::HashLongArrow => datafusion_functions_json::udfs::json_as_text_udf(),
+            BinaryOperator::Arrow | BinaryOperator::HashArrow => {
+                Arc::new(ScalarUDF::new_from_impl(JsonForm::Member))
+            }
+            BinaryOperator::HashLongArrow => json_as_text_udf(),
             _ => return Ok(PlannerResult::Original(expr)),
         };
-        let Expr::Literal(ScalarValue::Utf8(Some(text)), _) = &expr.right else {
-            return Ok(PlannerResult::Original(expr));
+        let name = format!(
+            "{} {} {}",
+            name_of(&expr.left),
+            expr.op,
+            name_of(&expr.right)
+        );
+        let path = match text(&expr.right) {
+            Some(path) if expr.op != BinaryOperator::Arrow => {
+                steps(path)?.into_iter().map(lit).collect()
+            }
+            _ => vec![expr.right],
         };
-        let name = format!("{} {} '{text}'", expr.left.schema_name(), expr.op);
-        let call = |path: Vec<Expr>| function.call([vec![expr.left.clone()], path].concat());
-        let steps = steps(text)?;
-        let candidate_paths = candidate_paths(&steps)?;
-        let mut candidate_paths = candidate_paths.into_iter().map(call);
-        let found = match (candidate_paths.next(), candidate_paths.len()) {
-            (Some(only), 0) => only,
-            (first, _) => coalesce(first.into_iter().chain(candidate_paths).collect()),
-        };
-        Ok(PlannerResult::Planned(found.alias(name)))
+        if path.len() > STEPS_MAX {
+            return Err(Error::TooComplex {
+                what: "a JSON path with a length of",
+                value: path.len(),
+                limit: STEPS_MAX,
+            }
+            .into());
+        }
+        let args = std::iter::once(expr.left.unalias()).chain(path);
+        Ok(PlannerResult::Planned(
+            function.call(args.collect()).alias(name),
+        ))
     }
 }
 
-/// Returns the arguments for each possible path: a numeric step can be an array index or an object
-/// key.
-fn candidate_paths(steps: &[String]) -> Result<Vec<Vec<Expr>>> {
-    if steps.len() > STEPS_MAX {
-        return Err(Error::TooComplex {
-            what: "a JSON path with a length of",
-            value: steps.len(),
-            limit: STEPS_MAX,
-        }
-        .into());
+fn name_of(side: &Expr) -> String {
+    match (side, text(side)) {
+        (_, Some(text)) => format!("'{text}'"),
+        (Expr::Literal(value, _), _) => value.to_string(),
+        (other, _) => other.schema_name().to_string(),
     }
-    let mut candidate_paths = vec![Vec::new()];
-    let mut indexes = 0;
-    for step in steps {
-        let index = step.parse::<i64>().ok();
-        indexes += usize::from(index.is_some());
-        if indexes > INDEXES_MAX {
-            let reason = format!(
-                "a path has {INDEXES_MAX} indexes at most; use -> for each step of a longer one"
-            );
-            return Err(Error::Invalid { reason }.into());
-        }
-        let with = |step: Expr| {
-            candidate_paths
-                .iter()
-                .map(move |way: &Vec<Expr>| [way.clone(), vec![step.clone()]].concat())
-        };
-        candidate_paths = index
-            .map(lit)
-            .into_iter()
-            .chain([lit(step.as_str())])
-            .flat_map(with)
-            .collect();
-    }
-    Ok(candidate_paths)
 }
 
 /// Parses the steps of `{a,0,"b c"}`.

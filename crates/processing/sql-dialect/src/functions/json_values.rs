@@ -3,16 +3,14 @@
 //! `json_array_elements` returns rows. [`crate::set_returning`] replaces it by `unnest` of the list
 //! that the function of the same name returns here.
 
-use crate::Error;
+use crate::{Error, jsonb};
 use arrow::array::{ArrayRef, AsArray, ListBuilder, StringBuilder};
 use arrow::compute::cast;
-use arrow::datatypes::{DataType, Field};
-use datafusion::common::{DFSchema, Result, ScalarValue};
-use datafusion::logical_expr::expr::ScalarFunction;
+use arrow::datatypes::{DataType, Field, FieldRef};
+use datafusion::common::{Result, ScalarValue};
 use datafusion::logical_expr::{
-    ColumnarValue, Expr, ExprSchemable, ScalarFunctionArgs, ScalarUDFImpl, Signature, Volatility,
+    ColumnarValue, ScalarFunctionArgs, ScalarUDFImpl, Signature, Volatility,
 };
-use datafusion_functions_json::udfs::{json_get_json_udf, json_union_to_text_udf};
 use serde_json::value::RawValue;
 use std::sync::Arc;
 
@@ -69,8 +67,6 @@ impl ScalarUDFImpl for JsonValues {
     fn coerce_types(&self, types: &[DataType]) -> Result<Vec<DataType>> {
         match types {
             [given] if given.is_string() || given.is_null() => Ok(vec![DataType::Utf8]),
-            // The operator `->` returns a union. A rewrite converts it to text.
-            [given @ DataType::Union(..)] => Ok(vec![given.clone()]),
             _ => {
                 let reason = format!(
                     "{0} takes one JSON value, for example {0}(_value->'items')",
@@ -84,9 +80,7 @@ impl ScalarUDFImpl for JsonValues {
     fn return_type(&self, _types: &[DataType]) -> Result<DataType> {
         Ok(match self.function {
             Function::TypeOf => DataType::Utf8,
-            Function::Elements | Function::ElementsText => {
-                DataType::List(Arc::new(Field::new_list_field(DataType::Utf8, true)))
-            }
+            Function::Elements | Function::ElementsText => DataType::List(self.item()),
         })
     }
 
@@ -113,7 +107,7 @@ impl ScalarUDFImpl for JsonValues {
                 Arc::new(types.finish())
             }
             Function::Elements | Function::ElementsText => {
-                let mut lists = ListBuilder::new(StringBuilder::new());
+                let mut lists = ListBuilder::new(StringBuilder::new()).with_field(self.item());
                 for value in values {
                     match value {
                         Some(value) => {
@@ -137,6 +131,13 @@ impl ScalarUDFImpl for JsonValues {
 }
 
 impl JsonValues {
+    fn item(&self) -> FieldRef {
+        match self.function {
+            Function::Elements => jsonb::field(Field::LIST_FIELD_DEFAULT_NAME),
+            _ => Arc::new(Field::new_list_field(DataType::Utf8, true)),
+        }
+    }
+
     fn element_text(&self, element: &RawValue) -> Option<String> {
         let text = element.get();
         match (self.function, type_of(text)) {
@@ -168,32 +169,4 @@ fn elements<'a>(value: &'a str, name: &str) -> Result<Vec<&'a RawValue>> {
         );
         Error::Invalid { reason }.into()
     })
-}
-
-/// Converts the argument of such a call to JSON text. The operator in `_value->'a'` returns a union
-/// of types, which does not distinguish a JSON null from a missing value, so the text is read
-/// directly where possible.
-pub(super) fn with_json(call: &ScalarFunction, schema: &DFSchema) -> Option<Expr> {
-    let is_ours = call.func.inner().downcast_ref::<JsonValues>().is_some();
-    let [argument] = call.args.as_slice() else {
-        return None;
-    };
-    if !is_ours || !matches!(argument.get_type(schema), Ok(DataType::Union(..))) {
-        return None;
-    }
-    let inner = if let Expr::Alias(alias) = argument {
-        alias.expr.as_ref()
-    } else {
-        argument
-    };
-    let text = match inner {
-        Expr::ScalarFunction(get) if get.func.name() == "json_get" => {
-            json_get_json_udf().call(get.args.clone())
-        }
-        _ => json_union_to_text_udf().call(vec![argument.clone()]),
-    };
-    Some(Expr::ScalarFunction(ScalarFunction {
-        func: call.func.clone(),
-        args: vec![text],
-    }))
 }

@@ -1,12 +1,12 @@
 //! `__label(value, label)` returns `value` and changes only the name of the expression. The
 //! optimizer removes it. See `column_names`.
 
-use arrow::datatypes::DataType;
+use arrow::datatypes::{DataType, FieldRef};
 use datafusion::common::Result;
 use datafusion::common::utils::take_function_args;
 use datafusion::logical_expr::simplify::{ExprSimplifyResult, SimplifyContext};
 use datafusion::logical_expr::{
-    ColumnarValue, Expr, ScalarFunctionArgs, ScalarUDFImpl, Signature, Volatility,
+    ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDFImpl, Signature, Volatility,
 };
 
 pub(crate) const LABEL: &str = "__label";
@@ -31,6 +31,11 @@ impl ScalarUDFImpl for Label {
 
     fn return_type(&self, types: &[DataType]) -> Result<DataType> {
         take_function_args(LABEL, types).map(|[value, _]| value.clone())
+    }
+
+    fn return_field_from_args(&self, args: ReturnFieldArgs<'_>) -> Result<FieldRef> {
+        let [value, _] = take_function_args(LABEL, args.arg_fields)?;
+        Ok(value.as_ref().clone().with_nullable(true).into())
     }
 
     fn simplify(&self, args: Vec<Expr>, _info: &SimplifyContext) -> Result<ExprSimplifyResult> {

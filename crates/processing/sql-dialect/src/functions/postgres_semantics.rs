@@ -4,18 +4,17 @@
 use super::comparison::{comparison, with_seconds};
 use super::decimal_text::decimal_text;
 use super::difference::{epoch_of_interval, part_of_difference};
-use super::json_order::{exact_number, float, integer, is_json};
 use super::milliseconds::with_finer_constant;
+use super::modulo;
 use super::regular_expressions::with_pattern;
 use super::template::Template;
-use super::{json_values, modulo};
-use crate::Error;
+use super::time_zone::wall_clock;
+use crate::{Error, guards};
 use arrow::array::{AsArray, Float64Array};
 use arrow::datatypes::{DECIMAL128_MAX_PRECISION, DataType, Float64Type, TimeUnit};
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::Transformed;
 use datafusion::common::{DFSchema, Result, ScalarValue};
-use datafusion::functions::core::expr_fn::coalesce;
 use datafusion::functions::datetime::{current_date, date_part};
 use datafusion::functions::math::round;
 use datafusion::logical_expr::expr::{Cast, Like, ScalarFunction, TryCast, WindowFunction};
@@ -24,7 +23,6 @@ use datafusion::logical_expr::{
     BinaryExpr, ColumnarValue, Expr, ExprSchemable, Operator, ScalarFunctionArgs, ScalarUDF,
     ScalarUDFImpl, Signature, Volatility, cast, lit,
 };
-use datafusion_functions_json::udfs::{json_get_float_udf, json_get_int_udf};
 use std::sync::Arc;
 
 #[derive(Debug)]
@@ -50,7 +48,6 @@ impl FunctionRewrite for PostgresSemantics {
                 .or_else(|| fractional_seconds(call))
                 .or_else(|| round_places(call))
                 .or_else(|| modulo::operator(call))
-                .or_else(|| json_values::with_json(call, schema))
                 .or_else(|| age_today(call)),
             Expr::SimilarTo(like) => similar_to(like)?,
             Expr::BinaryExpr(binary) if binary.op.is_numerical_operators() => {
@@ -68,34 +65,24 @@ impl FunctionRewrite for PostgresSemantics {
                 );
                 return Err(Error::Invalid { reason }.into());
             }
-            Expr::Cast(Cast { expr, field })
-                if matches!(field.data_type(), DataType::Timestamp(..)) =>
-            {
-                text(expr).and_then(with_seconds).map(|text| {
-                    Expr::Cast(Cast {
-                        expr: Box::new(lit(text)),
-                        field: field.clone(),
-                    })
-                })
+            Expr::AggregateFunction(_) | Expr::WindowFunction(_) => {
+                guards::behind_filter(&expr, schema)
             }
-            Expr::Cast(Cast { expr, field }) if json_integer(expr, field.data_type()).is_some() => {
-                json_integer(expr, field.data_type())
-            }
-            Expr::Cast(Cast { expr, field }) => round_before_cast(expr, field.data_type(), schema)
-                .map(|expr| {
+            Expr::Cast(Cast { expr, field }) => {
+                before_cast(expr, field.data_type(), schema).map(|expr| {
                     Expr::Cast(Cast {
                         expr: Box::new(expr),
                         field: field.clone(),
                     })
-                }),
-            Expr::TryCast(TryCast { expr, field }) => {
-                round_before_cast(expr, field.data_type(), schema).map(|expr| {
+                })
+            }
+            Expr::TryCast(TryCast { expr, field }) => before_cast(expr, field.data_type(), schema)
+                .map(|expr| {
                     Expr::TryCast(TryCast {
                         expr: Box::new(expr),
                         field: field.clone(),
                     })
-                })
-            }
+                }),
             _ => None,
         };
         Ok(rewritten.map_or_else(|| Transformed::no(expr), Transformed::yes))
@@ -315,19 +302,22 @@ fn real_and_exact(binary: &BinaryExpr, schema: &DFSchema) -> Option<Expr> {
     }))
 }
 
+/// Returns the operand with which DataFusion's cast gives PostgreSQL's result.
+fn before_cast(expr: &Expr, to: &DataType, schema: &DFSchema) -> Option<Expr> {
+    match to {
+        DataType::Timestamp(_, Some(_)) => text(expr).and_then(with_seconds).map(lit),
+        DataType::Timestamp(_, None) | DataType::Date32 => expr
+            .get_type(schema)
+            .ok()?
+            .is_string()
+            .then(|| wall_clock(expr))?,
+        _ => round_before_cast(expr, to, schema),
+    }
+}
+
 /// A cast to an integer rounds. Halves of DOUBLE PRECISION round to the nearest even number, those
 /// of constants away from zero.
 fn round_before_cast(expr: &Expr, to: &DataType, schema: &DFSchema) -> Option<Expr> {
-    if to.is_numeric() && matches!(expr, Expr::Column(_)) && is_json(&expr.get_type(schema).ok()?) {
-        // The cast of a column with results of `->` would read only its integers, or only its other
-        // numbers.
-        let number = if to.is_floating() {
-            float(expr)
-        } else {
-            exact_number(expr)
-        };
-        return round_before_cast(&number, to, schema).or(Some(number));
-    }
     if let DataType::Decimal128(_, scale @ 0..) = to {
         return match expr.get_type(schema).ok()? {
             // The optimizer removes a bare cast from a comparison with a constant, also one that
@@ -336,10 +326,6 @@ fn round_before_cast(expr: &Expr, to: &DataType, schema: &DFSchema) -> Option<Ex
                 Some(round().call(vec![expr.clone(), lit(i32::from(*scale))]))
             }
             DataType::Float64 => Some(decimal_text(expr.clone())),
-            json if is_json(&json) => Some(coalesce(vec![
-                cast(integer(expr), DataType::Utf8),
-                decimal_text(float(expr)),
-            ])),
             _ => None,
         };
     }
@@ -356,29 +342,6 @@ fn round_before_cast(expr: &Expr, to: &DataType, schema: &DFSchema) -> Option<Ex
         | DataType::Decimal256(..) => Some(round().call(vec![expr.clone()])),
         _ => None,
     }
-}
-
-/// Supports JSON numbers with a fraction in `(_value->'a')::int`, for which the JSON functions
-/// return null.
-fn json_integer(expr: &Expr, to: &DataType) -> Option<Expr> {
-    let inner = if let Expr::Alias(alias) = expr {
-        alias.expr.as_ref()
-    } else {
-        expr
-    };
-    let Expr::ScalarFunction(call) = inner else {
-        return None;
-    };
-    if call.func.name() != "json_get" || !to.is_integer() {
-        return None;
-    }
-    let whole = json_get_int_udf().call(call.args.clone());
-    let float = ScalarUDF::new_from_impl(RoundEven::new())
-        .call(vec![json_get_float_udf().call(call.args.clone())]);
-    Some(cast(
-        coalesce(vec![whole, cast(float, DataType::Int64)]),
-        to.clone(),
-    ))
 }
 
 /// Rounds to the nearest integer, with halves to even.

@@ -2,6 +2,7 @@
 //! instant of a local time.
 
 use super::comparison::with_seconds;
+use super::postgres_semantics::text;
 use crate::Error;
 use crate::semantics::local_time::lacks_zone;
 use arrow::array::timezone::Tz;
@@ -11,11 +12,16 @@ use arrow::datatypes::{DataType, TimeUnit, TimestampMicrosecondType};
 use chrono::{DateTime, Offset, TimeDelta, TimeZone, Utc};
 use datafusion::common::Result;
 use datafusion::common::utils::take_function_args;
+use datafusion::functions::regex::regexp_replace;
 use datafusion::logical_expr::{
-    ColumnarValue, ScalarFunctionArgs, ScalarUDFImpl, Signature, Volatility,
+    ColumnarValue, Expr, ScalarFunctionArgs, ScalarUDFImpl, Signature, Volatility, lit,
 };
 use millstream_schema::UTC;
-use std::sync::Arc;
+use regex::Regex;
+use std::sync::{Arc, LazyLock};
+
+/// Matches the end of a time of day, and the offset after it.
+const ZONE_PATTERN: &str = r"(:[0-9]{2}(?:\.[0-9]+)?) ?(?:[Zz]|[+-][0-9]{2}(?::?[0-9]{2})?)$";
 
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(super) struct AtTimeZone(Signature);
@@ -78,6 +84,29 @@ pub fn parse_instant(text: &str, zone: &str) -> Result<i64, Error> {
     match lacks_zone(text) {
         true => convert(zone, time.timestamp_micros(), true),
         false => Ok(time.timestamp_micros()),
+    }
+}
+
+/// Returns a text without its time zone, which the types `timestamp` and `date` ignore.
+#[must_use]
+pub fn wall_clock_text(text: &str) -> String {
+    static ZONE: LazyLock<Option<Regex>> = LazyLock::new(|| Regex::new(ZONE_PATTERN).ok());
+    let local = ZONE
+        .as_ref()
+        .map_or(text.into(), |zone| zone.replace(text, "$1"));
+    with_seconds(&local).unwrap_or_else(|| local.into_owned())
+}
+
+/// Like [`wall_clock_text`], for the operand of a cast.
+pub(super) fn wall_clock(value: &Expr) -> Option<Expr> {
+    match (value, text(value)) {
+        (_, Some(text)) => Some(lit(wall_clock_text(text))),
+        (Expr::ScalarFunction(call), _)
+            if call.args.get(1).and_then(text) == Some(ZONE_PATTERN) =>
+        {
+            None
+        }
+        _ => Some(regexp_replace().call(vec![value.clone(), lit(ZONE_PATTERN), lit("\\1")])),
     }
 }
 

@@ -1,9 +1,9 @@
 //! Applies a time zone. Instants keep their type in UTC, and each expression that depends on the
 //! calendar converts them with `timezone(zone, time)`, which the windows of views understand.
 
-use super::{operands, replace, text_of, type_of};
+use super::{case_tests, operands, replace, text_of, type_of};
 use arrow::array::timezone::Tz;
-use arrow::datatypes::{DataType, IntervalMonthDayNano, TimeUnit};
+use arrow::datatypes::{DataType, Field, IntervalMonthDayNano, TimeUnit};
 use chrono::{DateTime, Offset};
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::{DFSchema, Result, ScalarValue};
@@ -61,10 +61,11 @@ impl<'a> Zone<'a> {
                 self.text(side, schema)
             });
         }
-        let sides = operands(expr);
-        if sides.iter().any(|side| is_instant(&type_of(side, schema)))
-            && replace(sides, |side| self.instant(side, schema))
-        {
+        let unify = |sides: Vec<&mut Expr>| {
+            sides.iter().any(|side| is_instant(&type_of(side, schema)))
+                && replace(sides, |side| self.instant(side, schema))
+        };
+        if unify(case_tests(expr)) | unify(operands(expr)) {
             return true;
         }
         replace([expr], |expr| match expr {
@@ -72,6 +73,11 @@ impl<'a> Zone<'a> {
             Expr::BinaryExpr(sum) => self.sum(sum, schema),
             _ => None,
         })
+    }
+
+    /// Converts a local value that meets instants.
+    pub(super) fn like(&self, value: &Expr, schema: &DFSchema, other: &Field) -> Option<Expr> {
+        is_instant(other.data_type()).then(|| self.instant(value, schema))?
     }
 
     fn before_cast(&self, value: &Expr, to: &DataType, schema: &DFSchema) -> Option<Expr> {

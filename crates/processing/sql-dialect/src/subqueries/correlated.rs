@@ -13,32 +13,51 @@ use datafusion::logical_expr::{
 };
 
 pub(super) fn rewrite(plan: LogicalPlan) -> Result<LogicalPlan> {
-    let rewritten =
-        plan.transform_up_with_subqueries(|node| {
-            match &node {
-                LogicalPlan::Subquery(subquery) if !subquery.outer_ref_columns.is_empty() => {
-                    check(&subquery.subquery)?
-                }
-                LogicalPlan::Join(join) => check_lateral(join)?,
-                _ => {}
+    let rewritten = plan.transform_up_with_subqueries(|node| {
+        match &node {
+            LogicalPlan::Subquery(subquery) if !subquery.outer_ref_columns.is_empty() => {
+                check(&subquery.subquery)?
             }
-            let names = NamePreserver::new(&node);
-            let node = node.map_expressions(|expr| {
-                if !expr.exists(|inner| Ok(correlated_subquery(inner).is_some()))? {
-                    return Ok(Transformed::no(expr));
-                }
-                let name = names.save(&expr);
-                Ok(expr
-                    .transform_up(rewrite_aggregate_test)?
-                    .update_data(|expr| name.restore(expr)))
-            })?;
-            node.transform_data(|node| match &node {
-                LogicalPlan::Filter(filter) => Ok(with_casts_below(filter)?
-                    .map_or_else(|| Transformed::no(node), Transformed::yes)),
-                _ => Ok(Transformed::no(node)),
-            })
-        });
+            LogicalPlan::Join(join) => check_lateral(join)?,
+            _ => {}
+        }
+        let names = NamePreserver::new(&node);
+        let node = node.map_expressions(|expr| {
+            if !expr.exists(|inner| Ok(correlated_subquery(inner).is_some()))? {
+                return Ok(Transformed::no(expr));
+            }
+            let name = names.save(&expr);
+            Ok(expr
+                .transform_up(rewrite_aggregate_test)?
+                .update_data(|expr| name.restore(expr)))
+        })?;
+        node.transform_data(|node| match &node {
+            LogicalPlan::Filter(filter) => Ok(
+                with_keys_below(filter)?.map_or_else(|| Transformed::no(node), Transformed::yes)
+            ),
+            _ => Ok(Transformed::no(node)),
+        })
+    });
     Ok(rewritten?.data)
+}
+
+/// ANY and ALL move their left side into the subquery, where DataFusion would take its columns for
+/// those of a table with the same name.
+pub(super) fn check_names(left: &Expr, subquery: &Subquery) -> Result<()> {
+    let columns = left.column_refs();
+    let is_hidden = |node: &LogicalPlan| -> Result<bool> {
+        Ok(node.contains_outer_reference()
+            && columns
+                .iter()
+                .any(|column| node.schema().has_column(column)))
+    };
+    match subquery.subquery.exists(is_hidden)? {
+        true => reject(
+            "a table with the name of an outer table",
+            "give it an alias",
+        ),
+        false => Ok(()),
+    }
 }
 
 fn is_correlated(plan: &LogicalPlan) -> Result<bool> {
@@ -69,6 +88,12 @@ fn check(plan: &LogicalPlan) -> Result<()> {
             "HAVING without GROUP BY",
             "compare its result instead, as in (SELECT count(*) ...) > 1",
         ),
+        LogicalPlan::Aggregate(aggregate)
+            if matches!(aggregate.group_expr[..], [Expr::GroupingSet(_)])
+                && is_correlated(node)? =>
+        {
+            reject("ROLLUP, CUBE or GROUPING SETS", JOIN)
+        }
         LogicalPlan::Join(join) if pads_correlated_rows(node, join)? => {
             reject("this outer join", JOIN)
         }
@@ -182,14 +207,15 @@ fn rewrite_aggregate_test(expr: Expr) -> Result<Transformed<Expr>> {
 }
 
 /// For `inner::date = outer`, DataFusion groups by the column instead of its cast, which repeats
-/// rows of the outer query. This computes such casts below the filter.
-fn with_casts_below(filter: &Filter) -> Result<Option<LogicalPlan>> {
-    if !filter.predicate.contains_outer() {
+/// rows of the outer query, and it has no join for other expressions. This computes them below the
+/// filter.
+fn with_keys_below(filter: &Filter) -> Result<Option<LogicalPlan>> {
+    if !filter.predicate.contains_outer() || matches!(*filter.input, LogicalPlan::Aggregate(_)) {
         return Ok(None);
     }
-    let mut casts = Vec::new();
+    let mut keys = Vec::new();
     let predicate = filter.predicate.clone().transform_down(|mut expr| {
-        let known = casts.len();
+        let known = keys.len();
         if let Expr::BinaryExpr(BinaryExpr {
             left,
             op: Operator::Eq,
@@ -201,18 +227,18 @@ fn with_casts_below(filter: &Filter) -> Result<Option<LogicalPlan>> {
             } else {
                 (left, right)
             };
-            let is_cast = matches!(inner.as_ref(), Expr::Cast(_) | Expr::TryCast(_));
-            if is_cast && outer.contains_outer() && !inner.contains_outer() {
+            let is_computed = inner.any_column_refs() && !matches!(**inner, Expr::Column(_));
+            if is_computed && outer.contains_outer() && !inner.contains_outer() {
                 let name = format!("__correlation_{known}");
-                casts.push(
+                keys.push(
                     std::mem::replace(inner.as_mut(), Expr::Column(Column::from_name(&name)))
                         .alias(name),
                 );
             }
         }
-        Ok(Transformed::new_transformed(expr, casts.len() > known))
+        Ok(Transformed::new_transformed(expr, keys.len() > known))
     })?;
-    if casts.is_empty() {
+    if keys.is_empty() {
         return Ok(None);
     }
     let columns = || {
@@ -223,7 +249,7 @@ fn with_casts_below(filter: &Filter) -> Result<Option<LogicalPlan>> {
             .into_iter()
             .map(Expr::Column)
     };
-    let below = LogicalPlanBuilder::from(filter.input.clone()).project(columns().chain(casts))?;
+    let below = LogicalPlanBuilder::from(filter.input.clone()).project(columns().chain(keys))?;
     below
         .filter(predicate.data)?
         .project(columns())?

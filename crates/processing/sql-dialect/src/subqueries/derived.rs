@@ -19,7 +19,7 @@ const ORDERED: [&str; 9] = [
     "ntile",
 ];
 
-pub(super) fn check(plan: &LogicalPlan) -> Result<()> {
+pub(crate) fn check(plan: &LogicalPlan) -> Result<()> {
     let mut volatile: Vec<LogicalPlan> = Vec::new();
     let checked = plan.apply_with_subqueries(|node| {
         match node {

@@ -1,10 +1,28 @@
-//! Calls of the functions that build JSON.
+//! Calls of the functions that build JSON, and JSON in `VALUES`.
 
+use super::calls::cast;
 use super::is_json_cast;
 use crate::set_returning::call_with;
 use datafusion::sql::sqlparser::ast::{
-    Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, Ident,
+    Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, SetExpr,
 };
+
+/// Casts all cells of a column to JSON if one is, because DataFusion needs the same mark on all.
+pub(super) fn cast_cells(body: &mut SetExpr) {
+    let SetExpr::Values(values) = body else {
+        return;
+    };
+    for index in 0..values.rows.first().map_or(0, |row| row.len()) {
+        let mut cells = values.rows.iter().filter_map(|row| row.get(index));
+        let Some(Expr::Cast { data_type, .. }) = cells.find(|cell| is_json_cast(cell)).cloned()
+        else {
+            continue;
+        };
+        for cell in values.rows.iter_mut().filter_map(|row| row.get_mut(index)) {
+            *cell = cast(cell.clone(), data_type.clone());
+        }
+    }
+}
 
 /// Marks the arguments that are cast to JSON, and expresses `jsonb_agg` by `array_agg`, which has
 /// `ORDER BY`, `DISTINCT`, `FILTER` and `OVER`.

@@ -30,7 +30,7 @@ use datafusion::execution::SessionState;
 use datafusion::logical_expr::physical_planning_context::PhysicalPlanningContext;
 use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan};
 use datafusion::physical_expr::create_physical_expr;
-use millstream_sql_dialect::unsupported;
+use millstream_sql_dialect::{guard_expression, unsupported};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use time::Time;
@@ -243,7 +243,7 @@ impl<'a> Compiler<'a> {
             return Err(self.refuse_clock());
         }
         create_physical_expr(
-            expr,
+            &guard_expression(expr.clone(), schema)?,
             schema,
             self.state.execution_props(),
             &PhysicalPlanningContext::default(),

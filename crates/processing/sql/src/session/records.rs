@@ -17,7 +17,7 @@ use millstream_schema::{
     Encoder, FieldShape, JSON_TEXT, JsonForm, SchemaLookup, SchemaType, UTC,
     json_schema_with_required, value_subject, wire,
 };
-use millstream_sql_dialect::parse_instant;
+use millstream_sql_dialect::{jsonb_text, parse_instant, wall_clock_text};
 use millstream_types::TimestampMs;
 use serde_json::Value;
 use std::collections::HashSet;
@@ -247,9 +247,24 @@ impl RecordWriter {
         Ok(parts)
     }
 
-    /// Applies the time zone to texts, dates and local times that go to a column of instants.
+    /// Applies the time zone to values that go to a column of instants, and to instants that go to
+    /// a column of dates or local times.
     fn zoned(&self, column: &ArrayRef, to: &DataType) -> Result<ArrayRef, String> {
         let from = column.data_type();
+        let zone = self.time_zone.as_deref().unwrap_or(UTC);
+        if matches!(to, DataType::Date32 | DataType::Timestamp(_, None)) {
+            let texts = match from {
+                DataType::Timestamp(unit, Some(_)) => {
+                    cast(column, &DataType::Timestamp(*unit, Some(zone.into())))?
+                }
+                _ if from.is_string() => column.clone(),
+                _ => return Ok(column.clone()),
+            };
+            let texts = cast(&texts, &DataType::Utf8)?;
+            let texts = texts.as_string::<i32>().iter();
+            let local: StringArray = texts.map(|text| text.map(wall_clock_text)).collect();
+            return Ok(Arc::new(local));
+        }
         let is_local = matches!(from, DataType::Date32 | DataType::Timestamp(_, None));
         // The plain cast, which assumes UTC, keeps nanoseconds.
         let has_nanos = matches!(to, DataType::Timestamp(TimeUnit::Nanosecond, _));
@@ -260,7 +275,6 @@ impl RecordWriter {
         if !needs_zone || !matches!(to, DataType::Timestamp(_, Some(_))) {
             return Ok(column.clone());
         }
-        let zone = self.time_zone.as_deref().unwrap_or(UTC);
         let times = cast(column, &DataType::Utf8)?
             .as_string::<i32>()
             .iter()
@@ -282,6 +296,12 @@ impl RecordWriter {
             target.data_type().is_nested() || target.metadata().contains_key(JSON_TEXT);
         if takes_json && column.data_type().is_string() {
             let texts = cast(column, &DataType::Utf8)?.as_string::<i32>().clone();
+            if target.data_type().is_string() {
+                let spelled = texts.iter().map(|text| text.map(jsonb_text).transpose());
+                return spelled
+                    .collect::<Result<StringArray, Error>>()
+                    .map_err(|error| error.to_string());
+            }
             let parsed = texts
                 .iter()
                 .flatten()

@@ -60,6 +60,9 @@ fn cell(text: &str, tokens: &[Token], column: &FieldRef) -> String {
         ""
     };
     match tokens {
+        _ if matches!(data_type, DataType::Timestamp(_, None)) => {
+            format!("CAST({text} AS timestamp(6))")
+        }
         _ if matches!(data_type, DataType::Timestamp(..)) => {
             format!("CAST({text} AS timestamptz(6))")
         }

@@ -23,7 +23,9 @@ use datafusion::logical_expr::{Expr, LogicalPlan, TableScan, Volatility};
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::Statement as Sql;
-use millstream_sql_dialect::{parse_continuous_query, unsupported};
+use millstream_sql_dialect::{
+    guard_condition, guard_expression, parse_continuous_query, unsupported,
+};
 use std::any::Any;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -291,9 +293,9 @@ impl Chain<'_> {
             LogicalPlan::SubqueryAlias(alias) => self.walk(&alias.input),
             LogicalPlan::Filter(filter) => {
                 let below = self.walk(&filter.input)?;
-                let predicate = self
-                    .state
-                    .create_physical_expr(filter.predicate.clone(), filter.input.schema())?;
+                let input = filter.input.schema();
+                let condition = guard_condition(filter.predicate.clone(), input)?;
+                let predicate = self.state.create_physical_expr(condition, input)?;
                 self.steps.push(Step::Filter(predicate));
                 Ok(below)
             }
@@ -303,7 +305,8 @@ impl Chain<'_> {
                 let mut expressions = Vec::new();
                 let mut fields = Vec::new();
                 for (expression, field) in projection.expr.iter().zip(projection.schema.fields()) {
-                    let physical = self.state.create_physical_expr(expression.clone(), input)?;
+                    let guarded = guard_expression(expression.clone(), input)?;
+                    let physical = self.state.create_physical_expr(guarded, input)?;
                     let made = physical.return_field(input.as_arrow())?;
                     fields.push(
                         Field::new(field.name(), made.data_type().clone(), true)

@@ -24,7 +24,7 @@ pub(crate) fn physical_rules() -> Vec<Rule> {
             rule,
             skips: aggregates_positions,
         }) as Rule,
-        "FilterPushdown" | "FilterPushdown(Post)" => Arc::new(ConditionalRule {
+        "FilterPushdown(Post)" => Arc::new(ConditionalRule {
             rule,
             skips: repeats_column_name,
         }),
@@ -34,6 +34,8 @@ pub(crate) fn physical_rules() -> Vec<Rule> {
         }),
         _ => rule,
     };
+    // This rule would merge a filter with its guard. Topics take only the filters of the later one.
+    let rules = rules.filter(|rule| rule.name() != "FilterPushdown");
     rules.map(except).collect()
 }
 

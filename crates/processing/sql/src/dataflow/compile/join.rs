@@ -10,6 +10,7 @@ use crate::dataflow::operator::Operator;
 use crate::dataflow::operator::join::{Join, Side, Unpaired};
 use datafusion::common::{DFSchema, JoinType, NullEquality, Result};
 use datafusion::logical_expr::{Expr, Join as JoinPlan};
+use millstream_sql_dialect::guard_condition;
 
 /// Number of panes over which the partners of a row are spread in an interval join.
 const PANES_PER_INTERVAL: i64 = 4;
@@ -33,7 +34,7 @@ impl Compiler<'_> {
             filter: plan
                 .filter
                 .as_ref()
-                .map(|filter| self.expression(filter, &pair))
+                .map(|filter| self.expression(&guard_condition(filter.clone(), &pair)?, &pair))
                 .transpose()?,
             pair_schema: nullable(&pair),
             emits_pairs,
@@ -42,7 +43,7 @@ impl Compiler<'_> {
             is_unbounded: false,
         };
         let bounds = self.bounds(plan, inputs, &pair);
-        self.check_join(plan, &join)?;
+        self.check_join(&join)?;
         let mut times = Vec::new();
         for bound in bounds {
             times.extend(self.expire_by(bound, &mut join, inputs)?);
@@ -86,10 +87,7 @@ impl Compiler<'_> {
         })
     }
 
-    fn check_join(&self, plan: &JoinPlan, join: &Join) -> Result<()> {
-        if plan.null_aware {
-            return Err(self.refuse("NOT IN with a subquery", "write NOT EXISTS"));
-        }
+    fn check_join(&self, join: &Join) -> Result<()> {
         if join.sides.iter().all(|side| side.codec.is_none()) {
             return Err(self.refuse("this join of two topics", "use CREATE MATERIALIZED VIEW"));
         }

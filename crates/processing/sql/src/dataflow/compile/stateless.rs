@@ -8,6 +8,7 @@ use arrow::array::new_null_array;
 use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::utils::split_conjunction;
 use datafusion::logical_expr::{Expr, Unnest};
+use millstream_sql_dialect::guard_condition;
 
 impl Compiler<'_> {
     pub(super) fn values(&mut self, rows: &[Vec<Expr>], schema: &DFSchema) -> Result<Compiled> {
@@ -58,7 +59,11 @@ impl Compiler<'_> {
         }
         let operator = match self.memoized(std::slice::from_ref(condition), input, true)? {
             Some(operator) => operator,
-            None => Operator::Filter(self.impure_expression(condition, self.schema(input))?),
+            None => {
+                let schema = self.schema(input);
+                let guarded = guard_condition(condition.clone(), schema)?;
+                Operator::Filter(self.impure_expression(&guarded, schema)?)
+            }
         };
         Ok((operator, properties))
     }

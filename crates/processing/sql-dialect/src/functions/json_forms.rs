@@ -1,0 +1,107 @@
+//! The function behind `->`, and the functions with which [`crate::semantics`] makes JSON text
+//! behave as `jsonb`.
+
+use crate::jsonb::{self, Jsonb};
+use arrow::array::{AsArray, StringArray};
+use arrow::compute::cast;
+use arrow::datatypes::{DataType, Field, FieldRef};
+use datafusion::common::Result;
+use datafusion::common::utils::take_function_args;
+use datafusion::logical_expr::{
+    ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
+    Volatility,
+};
+use datafusion_functions_json::udfs::json_get_json_udf;
+use serde_json::value::RawValue;
+use std::sync::{Arc, LazyLock};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) enum JsonForm {
+    /// The value at the path in the other arguments.
+    Member,
+    /// A text as JSON, in its own spelling.
+    Json,
+    /// A text as JSON, in the spelling of `jsonb`.
+    Jsonb,
+    /// JSON in one spelling for all equal values.
+    Canonical,
+    /// A text that compares as the value does.
+    SortKey,
+    /// JSON as plain text.
+    Text,
+}
+
+static SIGNATURE: LazyLock<Signature> =
+    LazyLock::new(|| Signature::variadic_any(Volatility::Immutable));
+
+impl JsonForm {
+    pub(super) fn named(name: &str) -> Option<Self> {
+        let all = [
+            Self::Json,
+            Self::Jsonb,
+            Self::Canonical,
+            Self::SortKey,
+            Self::Text,
+        ];
+        all.into_iter().find(|form| form.name() == name)
+    }
+
+    pub(crate) fn of(self, value: Expr) -> Expr {
+        ScalarUDF::new_from_impl(self).call(vec![value])
+    }
+
+    fn convert(self, text: &str) -> Result<String> {
+        Ok(match self {
+            Self::Member | Self::Text => text.to_owned(),
+            Self::Json if serde_json::from_str::<&RawValue>(text).is_ok() => text.to_owned(),
+            Self::Json | Self::Jsonb => Jsonb::parse(text)?.to_string(),
+            Self::Canonical => Jsonb::parse(text)?.canonical().to_string(),
+            Self::SortKey => Jsonb::parse(text)?.sort_key(),
+        })
+    }
+}
+
+impl ScalarUDFImpl for JsonForm {
+    fn name(&self) -> &'static str {
+        match self {
+            Self::Member => "json_get",
+            Self::Json => "as_json",
+            Self::Jsonb => "as_jsonb",
+            Self::Canonical => "jsonb_canonical",
+            Self::SortKey => "jsonb_sort_key",
+            Self::Text => "jsonb_out",
+        }
+    }
+
+    fn signature(&self) -> &Signature {
+        &SIGNATURE
+    }
+
+    fn return_type(&self, _types: &[DataType]) -> Result<DataType> {
+        Ok(DataType::Utf8)
+    }
+
+    fn return_field_from_args(&self, args: ReturnFieldArgs<'_>) -> Result<FieldRef> {
+        if *self == Self::Member {
+            json_get_json_udf().return_field_from_args(args)?;
+        }
+        Ok(match self {
+            Self::SortKey | Self::Text => Arc::new(Field::new(self.name(), DataType::Utf8, true)),
+            _ => jsonb::field(self.name()),
+        })
+    }
+
+    fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        if *self == Self::Member {
+            return json_get_json_udf().invoke_with_args(args);
+        }
+        let [values] = take_function_args(self.name(), &args.args)?;
+        let texts = cast(&values.to_array(args.number_rows)?, &DataType::Utf8)?;
+        let converted = texts
+            .as_string::<i32>()
+            .iter()
+            .map(|text| text.map(|text| self.convert(text)).transpose())
+            .collect::<Result<StringArray>>()?;
+        Ok(ColumnarValue::Array(Arc::new(converted)))
+    }
+}

@@ -1,0 +1,72 @@
+//! DataFusion's logical optimizer rules, with exceptions and additions.
+
+use crate::{guards, subqueries};
+use datafusion::common::Result;
+use datafusion::common::tree_node::Transformed;
+use datafusion::logical_expr::{Expr, LogicalPlan};
+use datafusion::optimizer::push_down_filter::PushDownFilter;
+use datafusion::optimizer::{ApplyOrder, Optimizer, OptimizerConfig, OptimizerRule};
+use std::sync::Arc;
+
+type Shared = Arc<dyn OptimizerRule + Send + Sync>;
+type Rewrite = fn(LogicalPlan, &dyn OptimizerConfig) -> Result<Transformed<LogicalPlan>>;
+
+pub(crate) fn rules() -> Vec<Shared> {
+    let ours = |name: &'static str, rewrite: Rewrite| Arc::new(Rule { name, rewrite }) as Shared;
+    let rules = Optimizer::new().rules.into_iter();
+    let rules = rules.flat_map(|rule| match rule.name() {
+        "decorrelate_predicate_subquery" => {
+            vec![rule, ours("join_subqueries", subqueries::join_subqueries)]
+        }
+        "push_down_filter" => vec![ours("push_down_filter", push_down_filter)],
+        "common_sub_expression_eliminate" => vec![ours("sort_conditions", sort_conditions), rule],
+        _ => vec![rule],
+    });
+    rules.collect()
+}
+
+#[derive(Debug)]
+struct Rule {
+    name: &'static str,
+    rewrite: Rewrite,
+}
+
+impl OptimizerRule for Rule {
+    fn name(&self) -> &str {
+        self.name
+    }
+
+    fn apply_order(&self) -> Option<ApplyOrder> {
+        Some(ApplyOrder::TopDown)
+    }
+
+    fn rewrite(
+        &self,
+        plan: LogicalPlan,
+        config: &dyn OptimizerConfig,
+    ) -> Result<Transformed<LogicalPlan>> {
+        (self.rewrite)(plan, config)
+    }
+}
+
+fn sort_conditions(plan: LogicalPlan, _: &dyn OptimizerConfig) -> Result<Transformed<LogicalPlan>> {
+    Ok(guards::sort_conditions(plan))
+}
+
+/// A filter stays above an aggregate that has a row without any input. DataFusion would move a
+/// condition without columns below it.
+fn push_down_filter(
+    plan: LogicalPlan,
+    config: &dyn OptimizerConfig,
+) -> Result<Transformed<LogicalPlan>> {
+    let mut below = &plan;
+    while let LogicalPlan::Filter(filter) = below {
+        below = &filter.input;
+    }
+    if let LogicalPlan::Aggregate(aggregate) = below
+        && matches!(aggregate.group_expr[..], [] | [Expr::GroupingSet(_)])
+    {
+        return Ok(Transformed::no(plan));
+    }
+    PushDownFilter::new().rewrite(plan, config)
+}

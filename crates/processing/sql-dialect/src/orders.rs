@@ -1,0 +1,62 @@
+//! Keeps DataFusion from taking the order of a subquery for granted. With sorted input it limits
+//! rows before they are grouped, claims orders that a join does not have, and removes sorts.
+
+use crate::opaque_filters::OPAQUE;
+use crate::semantics::columns::replace_columns;
+use datafusion::common::Result;
+use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::logical_expr::{Limit, LogicalPlan};
+use std::sync::Arc;
+
+/// A limit that no sort reaches.
+const ALL_ROWS: usize = usize::MAX / 4;
+
+/// Rewrites an optimized plan.
+pub(crate) fn rewrite(plan: LogicalPlan) -> Result<LogicalPlan> {
+    let rewritten = plan.transform_up_with_subqueries(|node| match &node {
+        LogicalPlan::Aggregate(aggregate) if aggregate.group_expr.is_empty() => {
+            Ok(Transformed::no(node))
+        }
+        LogicalPlan::Aggregate(_) | LogicalPlan::Join(_) | LogicalPlan::Sort(_) => {
+            node.map_children(hide_order)
+        }
+        LogicalPlan::Limit(Limit {
+            fetch: None, input, ..
+        }) if !matches!(**input, LogicalPlan::Sort(_)) => node.map_children(keep_sort),
+        _ => Ok(Transformed::no(node)),
+    });
+    Ok(rewritten?.data)
+}
+
+fn hide_order(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
+    if !is_ordered(&plan) {
+        return Ok(Transformed::no(plan));
+    }
+    let mut plan = Arc::new(plan);
+    replace_columns(&mut plan, |_, column, _| {
+        Ok(Some(OPAQUE.call(vec![column.clone()])))
+    })?;
+    Ok(Transformed::yes(Arc::unwrap_or_clone(plan)))
+}
+
+fn is_ordered(plan: &LogicalPlan) -> bool {
+    match plan {
+        LogicalPlan::Sort(_) | LogicalPlan::Window(_) => true,
+        LogicalPlan::Aggregate(_) | LogicalPlan::Join(_) => false,
+        other => other.inputs().into_iter().any(is_ordered),
+    }
+}
+
+/// A sort below `OFFSET` is removed if a projection drops its key, unless the sort has a limit.
+fn keep_sort(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
+    match plan {
+        LogicalPlan::Sort(mut sort) => {
+            sort.fetch.get_or_insert(ALL_ROWS);
+            Ok(Transformed::yes(LogicalPlan::Sort(sort)))
+        }
+        LogicalPlan::Projection(_) | LogicalPlan::SubqueryAlias(_) | LogicalPlan::Filter(_) => {
+            plan.map_children(keep_sort)
+        }
+        other => Ok(Transformed::no(other)),
+    }
+}
