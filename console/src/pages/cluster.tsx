@@ -18,6 +18,7 @@ interface Tier {
 interface BackupStatus {
   enabled: boolean
   rehearsal: boolean
+  problem: string | null
   age_seconds: number | null
   old: { topic: string; reason: string }[]
   error: string | null
@@ -27,9 +28,10 @@ function roughTime(seconds: number): string {
   return seconds < 120 ? many(seconds, 'second') : seconds < 7200 ? many(Math.ceil(seconds / 60), 'minute') : many(Math.ceil(seconds / 3600), 'hour')
 }
 
-function describeBackup({ enabled, rehearsal, age_seconds: age }: BackupStatus): string {
+function describeBackup({ enabled, rehearsal, problem, age_seconds: age }: BackupStatus): string {
+  if (problem) return `${problem.charAt(0).toUpperCase()}${problem.slice(1)}.`
   if (rehearsal) return 'This cluster is a rehearsal. It only reads the bucket.'
-  if (!enabled) return 'Off. With tier.backup.enable=true, the object store holds the whole cluster.'
+  if (!enabled) return 'Off. After `millstream tier backup --start`, the object store holds the whole cluster.'
   if (age === null) return 'No checkpoint of this cluster is known.'
   return `A restore would lose the changes of the last ${roughTime(age)}.`
 }
