@@ -171,6 +171,7 @@ impl Walk<'_> {
             },
             required: false,
             nullable: field.label == Label::Optional,
+            comparison: None,
         }
     }
 
