@@ -8,7 +8,7 @@ pub(crate) mod tombstones;
 mod whole;
 
 use crate::context::Context;
-use crate::{Bounds, Error};
+use crate::{Bounds, Error, Fetched};
 use millstream_record::{Columns, split};
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use std::ops::Range;
@@ -127,6 +127,10 @@ impl Input {
         if fetched.bounds.log_start > from {
             return Err(self.lost(from, fetched.bounds));
         }
+        self.decode(context, fetched, from)
+    }
+
+    fn decode(&self, context: &Context, fetched: Fetched, from: Offset) -> Result<Batch, Error> {
         let gaps_end = fetched.gaps_end(from);
         let mut records = Columns::default();
         let mut next = from;

@@ -22,7 +22,7 @@ const MORE: usize = 1;
 
 /// A source of the topics "in" and "more", whose batches the test sends.
 #[derive(Clone)]
-struct Database(Arc<tokio::sync::Mutex<mpsc::UnboundedReceiver<SourceBatch>>>);
+struct Database(Arc<tokio::sync::Mutex<mpsc::Receiver<SourceBatch>>>);
 
 #[async_trait]
 impl SourceReader for Database {
@@ -63,14 +63,14 @@ impl Kind for Database {
 struct Pipeline {
     node: Node,
     host: Host,
-    batches: mpsc::UnboundedSender<SourceBatch>,
+    batches: mpsc::Sender<SourceBatch>,
     sent: u32,
 }
 
 impl Pipeline {
     async fn start() -> Self {
         let (node, host, _) = stateful::start().await;
-        let (batches, receiver) = mpsc::unbounded_channel();
+        let (batches, receiver) = mpsc::channel(8);
         host.register(Arc::new(Database(Arc::new(receiver.into()))));
         host.deploy(source(), json!({})).await.unwrap();
         let mut pipeline = Self {
@@ -94,7 +94,7 @@ impl Pipeline {
             boundary,
             ..SourceBatch::default()
         };
-        self.batches.send(batch).unwrap();
+        self.batches.try_send(batch).unwrap();
     }
 
     fn transfer(&mut self) {
