@@ -169,7 +169,7 @@ impl Healer {
                 is_due = due => if !is_due { return },
             }
             self.mark_folders().await;
-            self.ask_leaders_to_check().await;
+            self.look_for_damage().await;
             self.heal_all().await;
         }
     }
@@ -208,9 +208,12 @@ impl Healer {
         }
     }
 
-    /// A leader sends its own recent records unchecked, so only its followers notice their damage.
-    async fn ask_leaders_to_check(&self) {
+    /// A leader sends its own recent records unchecked, so their receivers notice damage first.
+    /// A follower can ask it to check. A client can only read again.
+    async fn look_for_damage(&self) {
         for handle in self.shared.open() {
+            let end = handle.0.log.log_end();
+            handle.0.sample_below.store(end.0, Ordering::Relaxed);
             let Some(offset) = handle.0.damaged_on_leader.lock().take() else {
                 continue;
             };

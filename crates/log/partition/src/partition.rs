@@ -83,6 +83,9 @@ pub(crate) struct Partition {
     pub(crate) has_earlier_records: AtomicBool,
     /// Number of damaged ranges of the log that the gauge of the node includes.
     pub(crate) counted_damage: AtomicI64,
+    /// The next read of a consumer below this offset is verified. It is set once a second in a
+    /// cluster, so that the retry of a client that has met damage leads to its repair.
+    pub(crate) sample_below: AtomicI64,
     /// Damaged offsets that no other replica has either.
     pub(crate) lost_everywhere: Mutex<Vec<Range<Offset>>>,
     /// Offset at which the leader has sent a damaged batch, until the leader is asked to check it.
@@ -165,6 +168,7 @@ impl Partition {
             is_moving: AtomicBool::new(false),
             has_earlier_records: AtomicBool::new(checkpointed_bytes > 0),
             counted_damage: AtomicI64::new(0),
+            sample_below: AtomicI64::new(0),
             lost_everywhere: Mutex::default(),
             damaged_on_leader: Mutex::default(),
             last_write: LastWrite::default(),

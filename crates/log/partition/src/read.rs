@@ -8,6 +8,9 @@ use millstream_storage::{AbortedTxn, Slice};
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, TimestampMs};
 use std::sync::atomic::Ordering;
 
+/// Limit of the verified part of a sampled read.
+const SAMPLE_BYTES_MAX: usize = 1 << 20;
+
 impl PartitionHandle {
     /// Reads whole batches, as a range of a segment file or as bytes from the cold store.
     ///
@@ -318,6 +321,10 @@ impl Partition {
             isolation,
             ..
         } = request;
+        if isolation != Isolation::LogEnd && from.0 < self.sample_below.load(Ordering::Relaxed) {
+            self.sample_below.store(0, Ordering::Relaxed);
+            Box::pin(self.find_damage(from, max_bytes.min(SAMPLE_BYTES_MAX))).await?;
+        }
         let read = || async {
             match isolation {
                 Isolation::ReadCommitted => {

@@ -67,6 +67,19 @@ async fn a_reader_waits_for_the_repair_of_the_leader() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_repeated_fetch_of_a_client_leads_to_a_repair() {
+    let cluster = filled(&[A, B, C]).await;
+    let fetch = || async {
+        let request = ReadRequest::new(Offset(4), 1 << 20);
+        cluster.on(A, T).read(request).await
+    };
+    fetch().await.unwrap();
+    damage(&cluster, A, 4, VALUE);
+    until("a fetch is refused", || async { fetch().await.is_err() }).await;
+    until_healed(&cluster, &VALUES).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn any_changed_field_of_a_stopped_leader_is_repaired() {
     // Base offset, length, leader epoch, magic, CRC, last offset delta, record count and value.
     let fields = [6, 10, 11, 14, 16, 18, 26, 60, VALUE];
