@@ -475,6 +475,8 @@ pub(crate) async fn execute_plan(
     *state.config_mut() = state.config().clone().with_batch_size(rows);
     let views = &context.materialized;
     context.log.end_between_transactions(views).await?;
+    let warning = context.log.end_between_commits(views.clock.clone()).await?;
+    context.counters.warn(Vec::from_iter(warning));
     let physical = state
         .query_planner()
         .create_physical_plan(&optimized, &state)

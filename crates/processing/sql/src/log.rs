@@ -1,5 +1,7 @@
 //! Access of queries to the log and the system tables.
 
+mod whole_commits;
+
 use crate::uncommitted::Overlay;
 use crate::view::index::MaterializedViews;
 use crate::{Access, Error, Right, SystemTable, SystemTables};

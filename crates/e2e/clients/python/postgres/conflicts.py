@@ -31,3 +31,11 @@ def together(client, column):
 for change in [alone, upsert, together]:
     list(ThreadPoolExecutor(2).map(lambda column: [change(clients[column], column) for _ in range(ROUNDS)], clients))
 db.gives("SELECT id, a, b FROM t ORDER BY id", [(id, ROUNDS, ROUNDS) for id in range(1, 6)])
+
+# A query sees the partitions and tables of a commit together.
+db.run("CREATE TABLE counted (id int PRIMARY KEY, a int); INSERT INTO counted SELECT id, a FROM t WHERE id = 1")
+STEP = "UPDATE t SET a = a + 1; UPDATE counted SET a = a + 1"
+steps = ThreadPoolExecutor().submit(lambda: [db.run(STEP) for _ in range(ROUNDS)])
+while not steps.done():
+    clients["b"].lists("SELECT count(DISTINCT a) FROM (SELECT a FROM t UNION ALL SELECT a FROM counted) AS every", [1])
+steps.result()

@@ -43,7 +43,7 @@ pub(crate) struct MaterializedViews {
     pub(crate) engine: OnceLock<Weak<Engine>>,
     pub(super) followers: Slots,
     indexes: Mutex<HashMap<TopicId, CachedIndex>>,
-    pub(super) clock: Arc<dyn Clock>,
+    pub(crate) clock: Arc<dyn Clock>,
 }
 
 struct CachedIndex {
