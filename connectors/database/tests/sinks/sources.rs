@@ -6,6 +6,8 @@ use millstream_connect::{Phase, SourceProgress};
 use millstream_task::{DeploymentKey, DeploymentKind, State};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+use std::fs::File;
+use std::process::Stdio;
 use std::time::Duration;
 
 const TABLE: &str = "CREATE TABLE t (id int PRIMARY KEY, v int)";
@@ -267,11 +269,17 @@ async fn table_without_a_key_gives_each_row_once_as_an_event() {
         "INSERT INTO t VALUES (7); {};",
         either("SELECT pg_sleep(0.005)", "DO sleep(0.005)")
     );
-    let server = shop.0.server.clone();
-    let database = shop.0.database.clone();
-    let load = std::thread::spawn(move || server.sql(&database, &insert.repeat(ROWS - 1)));
+    let script = shop
+        .0
+        .server
+        .write_file("keyless.sql", insert.repeat(ROWS - 1));
+    let mut client = shop.0.server.client(&shop.0.database);
+    client
+        .stdin(File::open(script).unwrap())
+        .stdout(Stdio::null());
+    let mut load = client.spawn().unwrap();
     shop.capture(json!({})).await;
-    load.join().unwrap();
+    assert!(load.wait().unwrap().success());
     shop.0
         .sql("INSERT INTO t VALUES (8); DELETE FROM t WHERE id = 8; INSERT INTO t VALUES (9)");
     shop.append("t", json!({"mode": "auto"})).await;
