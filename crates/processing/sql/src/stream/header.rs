@@ -170,6 +170,7 @@ impl Header {
         let invalid = |expected: &str| Error::Invalid {
             reason: format!("the option {option} = {value:?} is not {expected}"),
         };
+        let flag = || value.parse().map_err(|_| invalid("true or false"));
         match option {
             "partitions" => {
                 let partitions = value
@@ -197,13 +198,8 @@ impl Header {
                     .map(|name| name.trim().to_owned())
                     .collect();
             }
-            "allow_history_loss" if self.is_view => {
-                self.state.allows_history_loss =
-                    value.parse().map_err(|_| invalid("true or false"))?;
-            }
-            "inline" if self.is_view => {
-                self.state.inlines = value.parse().map_err(|_| invalid("true or false"))?;
-            }
+            "allow_history_loss" if self.is_view => self.state.allows_history_loss = flag()?,
+            "inline" if self.is_view => self.state.inlines = flag()?,
             "topic" => {
                 check_name(value)?;
                 self.topic = Some(value.to_owned());
