@@ -33,6 +33,8 @@ struct Checked {
     problem: Option<String>,
     /// Set if a batch ends exactly at the recovery point.
     meets_recovery_point: bool,
+    /// Set if a leader epoch is lower than the one before. The CRC does not cover epochs.
+    has_wrong_epoch: bool,
 }
 
 /// Truncated part of a segment.
@@ -165,6 +167,9 @@ impl Segment {
     ) -> Result<Checked, Error> {
         let interval = u64::try_from(config.index_interval_bytes).unwrap_or(0);
         let mut meets_recovery_point = false;
+        let mut has_wrong_epoch = false;
+        // Its epoch counts once the next batch has not contradicted it.
+        let mut last: Option<BatchPosition> = None;
         let mut scan = self
             .scan(valid, self.log.len())
             .chunks(RECOVERY_CHUNK_BYTES);
@@ -173,7 +178,11 @@ impl Segment {
                 Ok(None) => break None,
                 Ok(Some(place)) => {
                     self.grow([place].into_iter(), interval);
-                    epochs.found(place.epoch, place.base);
+                    match last.replace(place) {
+                        Some(before) if before.epoch > place.epoch => has_wrong_epoch = true,
+                        Some(before) => epochs.found(before.epoch, before.base),
+                        None => {}
+                    }
                     valid = place.end();
                     meets_recovery_point |= place.next == scope.recovery_point;
                 }
@@ -181,10 +190,14 @@ impl Segment {
                 Err(error) => return Err(error),
             }
         };
+        if let Some(last) = last {
+            epochs.found(last.epoch, last.base);
+        }
         Ok(Checked {
             valid,
             problem,
             meets_recovery_point,
+            has_wrong_epoch,
         })
     }
 
@@ -204,10 +217,20 @@ impl Segment {
                 checked.problem = None;
                 self.trim_preallocation().await?;
             } else {
+                // A wrong base offset makes the next batch look out of order. Only a power failure
+                // can leave a whole batch of an older log there.
+                let skips_synced =
+                    !checked.meets_recovery_point && self.base < scope.recovery_point;
+                if (scope.same_boot || skips_synced) && self.is_whole_batch(checked.valid).await? {
+                    return Err(Error::corrupt(&self.path, checked.valid, problem.as_str()));
+                }
                 self.check_is_torn_write(checked.valid, size, problem, scope)
                     .await?;
                 self.truncate_file(checked.valid).await?;
             }
+        }
+        if checked.has_wrong_epoch {
+            self.set_unchecked(self.extent());
         }
         // Reset the bytes since the last index entry, as every other way of opening a segment does.
         self.tail.lock().bytes_since_entry = 0;
@@ -440,21 +463,25 @@ impl Segment {
         Ok(())
     }
 
-    /// Returns whether a valid batch follows the damaged one at `position`, according to the length
-    /// in its header.
-    async fn valid_batch_follows(&self, position: u64, size: u64) -> Result<bool, Error> {
-        let mut scan = Scan::new(&self.log, &self.path, position, size, self.base);
-        let broken = scan.next().await;
-        if !matches!(broken, Ok(Some(_))) {
-            return Ok(false);
-        }
+    /// Returns whether the batch at `position` has a valid CRC.
+    async fn is_whole_batch(&self, position: u64) -> Result<bool, Error> {
+        let mut scan = Scan::new(&self.log, &self.path, position, self.log.len(), self.base);
         let Ok(Some(place)) = scan.next().await else {
             return Ok(false);
         };
         match scan.check_crc(&place).await {
-            Ok(()) => Ok(true),
             Err(Error::Corrupt { .. }) => Ok(false),
-            Err(error) => Err(error),
+            checked => checked.map(|()| true),
+        }
+    }
+
+    /// Returns whether a valid batch follows the damaged one at `position`, according to the length
+    /// in its header.
+    async fn valid_batch_follows(&self, position: u64, size: u64) -> Result<bool, Error> {
+        let mut scan = Scan::new(&self.log, &self.path, position, size, self.base);
+        match scan.next().await {
+            Ok(Some(broken)) => self.is_whole_batch(broken.end()).await,
+            _ => Ok(false),
         }
     }
 }
