@@ -111,8 +111,10 @@ async fn missed_tombstones_stop_the_sink_until_a_snapshot() {
     let unknown = rig.host.refill(&key(), &["u".to_owned()]).await;
     assert_has(&unknown.unwrap_err().message, &["no table \"u\""]);
     rig.host.refill(&key(), &["t".to_owned()]).await.unwrap();
-    rig.settle("t").await;
-    assert_eq!(rig.sql("SELECT count(*), min(id) FROM t"), "11|10");
+    until("the table has the rows of the topic", || {
+        rig.sql("SELECT count(*), min(id) FROM t") == "11|10"
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
