@@ -35,6 +35,7 @@ mod schema_import;
 mod sdks;
 mod serializers;
 mod share_groups;
+mod sql_forms;
 mod suites;
 mod tools;
 mod tour;

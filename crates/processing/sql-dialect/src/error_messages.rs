@@ -5,6 +5,8 @@ use crate::Error;
 use arrow::error::ArrowError;
 use datafusion::common::{Column, SchemaError};
 use datafusion::error::DataFusionError;
+use regex::{Captures, Regex};
+use std::sync::LazyLock;
 
 /// Context for error messages.
 pub struct ErrorContext<'a> {
@@ -18,6 +20,17 @@ pub struct ErrorContext<'a> {
 const CANDIDATES_MAX: usize = 5;
 /// Catalog and schema prefix of table names in DataFusion's messages.
 const TABLE_PREFIX: &str = "millstream.public.";
+
+/// Matches the name of a type without or with parameters, or a remark that repeats it.
+static ARROW_TYPE: LazyLock<Regex> = LazyLock::new(|| {
+    let plain = r"\b(Utf8(?:View)?|LargeUtf8|Int16|Int32|U?Int64|Float32|Float64|Boolean|Date32)\b";
+    let with_parameters = r"\b(Decimal(?:128)?|Timestamp|Time64|Interval|Duration)\([^()]*\)";
+    let remark = r" \(DataType: (?:[^()]|\([^()]*\))*\)\.?";
+    Regex::new(&[plain, with_parameters, remark].join("|")).expect("the pattern is valid")
+});
+/// Matches the first position in the debug text of a syntax tree.
+static TREE_POSITION: LazyLock<Regex> =
+    LazyLock::new(|| Regex::new(r"Location\((\d+),(\d+)\)").expect("the pattern is valid"));
 
 /// Converts an error of DataFusion.
 pub fn explain_error(error: DataFusionError, context: &ErrorContext<'_>) -> Error {
@@ -86,19 +99,7 @@ fn explain_ref(error: &DataFusionError, context: &ErrorContext<'_>) -> Error {
                 "write it as a join; DISTINCT ON selects one row per key",
             )
         }
-        DataFusionError::NotImplemented(reason) => {
-            let mut what = reason.trim_end_matches('.');
-            while let Some(rest) = [" supported", " yet", " not", " is"]
-                .iter()
-                .find_map(|word| what.strip_suffix(word))
-            {
-                what = rest;
-            }
-            Error::Unsupported {
-                what: what.to_owned(),
-                instead: "write the query in another way".to_owned(),
-            }
-        }
+        DataFusionError::NotImplemented(reason) => not_implemented(reason),
         DataFusionError::Internal(reason) => Error::Internal {
             reason: reason.lines().next().unwrap_or_default().to_owned(),
         },
@@ -112,12 +113,62 @@ fn explain_ref(error: &DataFusionError, context: &ErrorContext<'_>) -> Error {
     }
 }
 
+fn not_implemented(reason: &str) -> Error {
+    let mut what = reason.trim_end_matches('.');
+    while let Some(rest) = [" supported", " yet", " not", " is"]
+        .iter()
+        .find_map(|word| what.strip_suffix(word))
+    {
+        what = rest;
+    }
+    let what = match what.strip_prefix("Unsupported SQL type ") {
+        Some(name) => format!("the type {name}"),
+        // The rest would be the parser's syntax tree.
+        None if what.contains(" { ") => match TREE_POSITION.captures(what) {
+            Some(at) => format!("the expression at line {}, column {}", &at[1], &at[2]),
+            None => "an expression of this statement".to_owned(),
+        },
+        None => with_sql_types(what.trim_start_matches("Unsupported ")),
+    };
+    Error::Unsupported {
+        what,
+        instead: "write the query in another way".to_owned(),
+    }
+}
+
+/// Replaces Arrow's names of types in a message that quotes no values.
+fn with_sql_types(message: &str) -> String {
+    let named = ARROW_TYPE.replace_all(message, |found: &Captures<'_>| {
+        let name = found.get(1).or_else(|| found.get(2));
+        match name.map_or("", |name| name.as_str()) {
+            "Utf8" | "Utf8View" | "LargeUtf8" => "text",
+            "Int16" => "smallint",
+            "Int32" => "integer",
+            "Int64" | "UInt64" => "bigint",
+            "Float32" => "real",
+            "Float64" => "double precision",
+            "Boolean" => "boolean",
+            "Date32" => "date",
+            "Decimal" | "Decimal128" => "numeric",
+            "Timestamp" => "timestamp",
+            "Time64" => "time",
+            "Interval" | "Duration" => "interval",
+            _ => "",
+        }
+    });
+    named.into_owned()
+}
+
 fn arrow_error(error: &ArrowError) -> Error {
     let reason = match error {
         ArrowError::OffsetOverflowError(bytes) => format!(
             "a column needs {bytes} bytes in one batch, and the limit is {}; use smaller values",
             i32::MAX
         ),
+        ArrowError::CastError(text) => match text.rsplit_once(" to value of ") {
+            Some((value, to)) => format!("{value} to value of {}", with_sql_types(to)),
+            None => strip_prefixes(&error.to_string()),
+        },
         other => strip_prefixes(&other.to_string()),
     };
     Error::Invalid { reason }
@@ -242,7 +293,7 @@ fn plan_error(reason: &str, context: &ErrorContext<'_>) -> Error {
             .strip_prefix("Invalid function '")
             .and_then(|rest| rest.split_once('\''));
         let reason = function.map_or_else(
-            || strip_prefixes(reason),
+            || with_sql_types(&strip_prefixes(reason)),
             |(name, _)| {
                 format!("function {name:?} does not exist; SHOW FUNCTIONS lists all functions")
             },

@@ -3,6 +3,7 @@
 
 mod age;
 mod arithmetic;
+mod by_row;
 mod comparison;
 mod decimal_text;
 mod difference;
@@ -12,17 +13,20 @@ pub(crate) mod internal;
 mod interval_product;
 mod json_build;
 mod json_forms;
+mod json_functions;
 mod json_members;
 mod json_path;
 mod json_values;
 mod label;
 mod milliseconds;
 mod modulo;
+mod operators;
 mod percentile;
 mod postgres_semantics;
 mod regular_expressions;
 mod sum;
 mod template;
+mod text_functions;
 mod time_zone;
 mod to_char;
 mod widened;
@@ -62,11 +66,15 @@ pub(crate) fn register(state: &mut SessionState) -> Result<()> {
     // the JSON functions.
     state.register_expr_planner(Arc::new(json_path::PathOperators))?;
     state.register_function_rewrite(Arc::new(postgres_semantics::PostgresSemantics))?;
+    state.register_expr_planner(Arc::new(operators::JsonOperators))?;
     datafusion_functions_json::register_all(state)?;
     // The library's own JSON values are Arrow unions, which cannot be compared.
     state.register_udf(Arc::new(ScalarUDF::new_from_impl(JsonForm::Member)))?;
     for name in ["json_from_scalar", "json_union_to_text"] {
         state.deregister_udf(name)?;
+    }
+    for definition in json_functions::ALL.into_iter().chain(text_functions::ALL) {
+        state.register_udf(Arc::new(by_row::ByRow::new(definition).into()))?;
     }
     state.register_udf(Arc::new(ScalarUDF::new_from_impl(to_char::ToChar::new())))?;
     state.register_udf(Arc::new(ScalarUDF::new_from_impl(age::Age::new())))?;
@@ -108,6 +116,7 @@ pub(crate) fn register(state: &mut SessionState) -> Result<()> {
         state.register_udaf(Arc::new(function.with_aliases(aliases.iter().copied())))?;
     }
     state.add_analyzer_rule(Arc::new(arithmetic::Arithmetic));
+    state.register_expr_planner(Arc::new(operators::UnknownOperators))?;
     Ok(())
 }
 
@@ -132,6 +141,9 @@ impl TypePlanner for PostgresTypes {
                 DataType::Float32
             }
             SqlType::Float(_) => DataType::Float64,
+            SqlType::Character(_) | SqlType::CharacterVarying(_) | SqlType::CharVarying(_) => {
+                DataType::Utf8
+            }
             _ => return Ok(None),
         };
         Ok(Some(Arc::new(Field::new("", data_type, true))))

@@ -42,7 +42,7 @@ pub use grammar::Postgres;
 pub use guards::{guard_condition, guard_expression};
 pub use jsonb::jsonb_text;
 pub use moving_frames::window_aggregate;
-pub use plan::{build_session, logical_plan, optimize};
+pub use plan::{build_session, logical_plan, optimize, with_or_without_extraction};
 pub use semantics::Semantics;
 pub use semantics::json::rewrite_json;
 pub use set_returning::call_with;

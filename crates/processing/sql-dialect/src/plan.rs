@@ -34,6 +34,10 @@ pub async fn logical_plan(state: &SessionState, mut statement: Statement) -> Res
         syntax::float_literals::in_array_operations(&mut statement);
         planned = state.statement_to_plan(statement.clone()).await;
     }
+    if (planned.as_ref()).is_err_and(|error| error.to_string().contains("Nested identifiers")) {
+        syntax::forms::separate_fields(&mut statement);
+        planned = state.statement_to_plan(statement.clone()).await;
+    }
     if planned.as_ref().is_err_and(is_repeated_name) {
         number_columns(&mut statement);
         planned = state.statement_to_plan(statement.clone()).await;
@@ -51,10 +55,27 @@ pub async fn logical_plan(state: &SessionState, mut statement: Statement) -> Res
 
 /// Optimizes the plan of a batch query.
 pub fn optimize(state: &SessionState, plan: &LogicalPlan) -> Result<LogicalPlan> {
-    let optimized = state.optimize(plan)?;
+    let optimized = with_or_without_extraction(state, |state| state.optimize(plan))?;
     let optimized = functions::parse_json_once(optimized)?;
     if matches!(optimized, LogicalPlan::Explain(_)) {
         return Ok(optimized);
     }
     orders::rewrite(opaque_filters::rewrite(guards::rewrite(optimized)?)?)
+}
+
+/// Runs an optimizer. The rules that move the reading of fields down to the scans can give both
+/// sides of a join a column of one name, so it then runs again without them.
+pub fn with_or_without_extraction(
+    state: &SessionState,
+    optimize: impl Fn(&SessionState) -> Result<LogicalPlan>,
+) -> Result<LogicalPlan> {
+    optimize(state).or_else(|error| {
+        if !error.to_string().contains("__datafusion_extracted") {
+            return Err(error);
+        }
+        let mut state = state.clone();
+        let options = &mut state.config_mut().options_mut().optimizer;
+        options.enable_leaf_expression_pushdown = false;
+        optimize(&state)
+    })
 }

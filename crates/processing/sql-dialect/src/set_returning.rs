@@ -3,21 +3,29 @@
 //! that return rows.
 
 use crate::Error;
+use crate::grammar::Postgres;
 use crate::statement::unsupported;
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{
     Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentList, FunctionArguments, Ident,
     ObjectName, Select, SelectItem, TableAlias, TableAliasColumnDef, TableFactor,
-    TableFunctionArgs, VisitMut, VisitorMut,
+    TableFunctionArgs, VisitMut, VisitorMut, visit_expressions_mut,
 };
+use datafusion::sql::sqlparser::parser::Parser;
 use std::ops::ControlFlow;
 
-const FUNCTIONS: [&str; 4] = [
+/// Those for JSON also exist with `jsonb`.
+const FUNCTIONS: [&str; 7] = [
     "json_array_elements",
-    "jsonb_array_elements",
     "json_array_elements_text",
-    "jsonb_array_elements_text",
+    "json_each",
+    "json_each_text",
+    "json_object_keys",
+    "regexp_matches",
+    "regexp_split_to_table",
 ];
+/// The table of `jsonb_each`. It gets the call in the place of `NULL`.
+const PAIRS: &str = "LATERAL (SELECT get_field(__pair, 'key') AS key, get_field(__pair, 'value') AS value FROM UNNEST(NULL) AS __pairs(__pair))";
 
 /// Rewrites a statement.
 ///
@@ -83,12 +91,15 @@ impl VisitorMut for Rewriter {
         } = table
             && let Some(array_exprs) = lists(name, args)?
         {
-            let column = Ident::new(if function_name(name).is_some() {
-                "value"
-            } else {
-                "unnest"
-            });
+            let function = function_name(name).unwrap_or_else(|| "unnest".to_owned());
+            let has_elements = function.contains("_elements");
+            let column = Ident::new(if has_elements { "value" } else { &function });
             let alias = alias.take().or_else(|| Some(alias_of(column)));
+            if function.contains("_each") {
+                let pairs = pairs(array_exprs, alias).filter(|_| !*with_ordinality);
+                *table = pairs.map_or(ControlFlow::Break(function), ControlFlow::Continue)?;
+                return ControlFlow::Continue(());
+            }
             let with_ordinality = *with_ordinality;
             *table = TableFactor::UNNEST {
                 alias,
@@ -113,6 +124,23 @@ impl VisitorMut for Rewriter {
         }
         ControlFlow::Continue(())
     }
+}
+
+fn pairs(mut call: Vec<Expr>, given: Option<TableAlias>) -> Option<TableFactor> {
+    let mut parser = Parser::new(&Postgres).try_with_sql(PAIRS).ok()?;
+    let mut table = parser.parse_table_factor().ok()?;
+    let _ = visit_expressions_mut(&mut table, |expr| {
+        if expr.to_string() == "NULL"
+            && let Some(call) = call.pop()
+        {
+            *expr = call;
+        }
+        ControlFlow::<()>::Continue(())
+    });
+    if let TableFactor::Derived { alias, .. } = &mut table {
+        *alias = given;
+    }
+    Some(table)
 }
 
 /// Returns the lists whose elements a table function returns, or `None` for other functions.
@@ -151,7 +179,8 @@ fn returns_rows(expr: &Expr) -> Option<String> {
 
 fn function_name(name: &ObjectName) -> Option<String> {
     let name = name.to_string().to_ascii_lowercase();
-    FUNCTIONS.contains(&name.as_str()).then_some(name)
+    let plain = name.replace("jsonb", "json");
+    FUNCTIONS.contains(&plain.as_str()).then_some(name)
 }
 
 fn unnest(list: Expr) -> Expr {

@@ -4,7 +4,7 @@
 use crate::grammar::Postgres;
 use crate::limits::PARSER_DEPTH_MAX;
 use crate::syntax::{latest, schemas, time_windows};
-use crate::tokens::{PositionedToken, first_tokens, split_statements, tokens};
+use crate::tokens::{PositionedToken, first_tokens, parser_tokens, split_statements, tokens};
 use crate::{Error, set_returning};
 use datafusion::sql::parser::{DFParserBuilder, Statement};
 use datafusion::sql::sqlparser::ast::Statement as Sql;
@@ -141,7 +141,7 @@ fn check_set_operations(tokens: &[PositionedToken]) -> Result<(), Error> {
 }
 
 fn parse(sql: &str) -> Result<Statement, Error> {
-    let parsed = DFParserBuilder::new(sql)
+    let parsed = DFParserBuilder::new(parser_tokens(sql)?)
         .with_dialect(&Postgres)
         .with_recursion_limit(PARSER_DEPTH_MAX)
         .build()

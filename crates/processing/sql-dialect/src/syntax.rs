@@ -3,12 +3,14 @@
 
 pub(crate) mod calls;
 pub(crate) mod float_literals;
+pub(crate) mod forms;
 mod json_calls;
 pub(crate) mod latest;
 mod named_windows;
 mod row_values;
 pub(crate) mod schemas;
 mod sort_keys;
+mod time_calls;
 pub(crate) mod time_windows;
 pub(crate) mod using;
 
@@ -17,9 +19,9 @@ use crate::set_returning::call_with;
 use crate::statement::{identifier, unsupported};
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{
-    BinaryOperator, DataType, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments,
-    Ident, LimitClause, OrderByKind, Query, Select, SetExpr, TableAliasColumnDef, TableFactor,
-    Value, Visit, VisitMut, VisitorMut, visit_expressions,
+    DataType, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, LimitClause,
+    OrderByKind, Query, Select, SetExpr, TableAliasColumnDef, TableFactor, Value, Visit, VisitMut,
+    VisitorMut, visit_expressions,
 };
 use std::collections::HashSet;
 use std::convert::Infallible;
@@ -106,6 +108,11 @@ impl VisitorMut for Rewriter {
         using::rewrite(query).map_or_else(ControlFlow::Break, ControlFlow::Continue)
     }
 
+    fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<Error> {
+        forms::keep_names(&mut select.projection);
+        ControlFlow::Continue(())
+    }
+
     fn post_visit_select(&mut self, select: &mut Select) -> ControlFlow<Error> {
         select.projection.iter_mut().for_each(calls::unnest_rows);
         named_windows::rewrite(select)
@@ -144,6 +151,7 @@ impl VisitorMut for Rewriter {
     }
 
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Error> {
+        forms::rewrite(expr).map_or_else(ControlFlow::Break, ControlFlow::Continue)?;
         match expr {
             Expr::Value(literal) if is_float(&literal.value) => {
                 *expr = calls::cast(string(&literal.to_string()), DataType::DoublePrecision);
@@ -171,16 +179,6 @@ impl VisitorMut for Rewriter {
                     },
                 );
             }
-            Expr::BinaryOp {
-                left,
-                op: BinaryOperator::StringConcat,
-                right,
-            } if is_json_cast(left) || is_json_cast(right) => {
-                return ControlFlow::Break(unsupported(
-                    "|| on JSON",
-                    "select the members with -> and ->>",
-                ));
-            }
             Expr::Function(call) if has_row_argument(call) => {
                 return ControlFlow::Break(unsupported(
                     "table.* as an argument",
@@ -188,8 +186,9 @@ impl VisitorMut for Rewriter {
                 ));
             }
             Expr::Function(call) => {
-                if let Some(replacement) =
-                    calls::replacement(call).or_else(|| json_calls::replacement(call))
+                if let Some(replacement) = calls::replacement(call)
+                    .or_else(|| json_calls::replacement(call))
+                    .or_else(|| time_calls::replacement(call))
                 {
                     *expr = replacement;
                 }
@@ -232,6 +231,11 @@ fn convert_literal(literal: &mut Expr, to: &DataType) {
     match (to, text.strip_prefix("\\x")) {
         (DataType::Interval { fields: None, .. }, _) if text.trim().parse::<f64>().is_ok() => {
             *literal = string(&format!("{text} seconds"));
+        }
+        (DataType::Interval { fields: None, .. }, _) => {
+            if let Some(words) = time_calls::clock_in_words(text) {
+                *literal = string(&words);
+            }
         }
         (DataType::Bytea, Some(digits)) => {
             *literal = Expr::value(Value::HexStringLiteral(digits.to_owned()))

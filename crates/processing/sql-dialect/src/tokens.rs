@@ -2,6 +2,7 @@
 //! recursive, and the size of the text is limited.
 
 use crate::Error;
+use crate::grammar::Postgres;
 use crate::limits::{STATEMENT_BYTES_MAX, TOKENS_MAX};
 use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
 use datafusion::sql::sqlparser::tokenizer::{Location, Token, TokenWithSpan, Tokenizer};
@@ -46,6 +47,38 @@ pub(crate) fn first_tokens(text: &str, count: usize) -> Result<Vec<PositionedTok
         }
     })?;
     Ok(first)
+}
+
+/// Returns the tokens for the parser. As in PostgreSQL, the sign in `x>-1` is no part of the
+/// operator.
+pub(crate) fn parser_tokens(text: &str) -> Result<Vec<TokenWithSpan>, Error> {
+    let tokenize = |text: &str| {
+        let found = Tokenizer::new(&Postgres, text).tokenize_with_location();
+        found.map_err(|error| Error::Syntax {
+            reason: error.to_string(),
+        })
+    };
+    let mut all = Vec::new();
+    for one in tokenize(text)? {
+        match &one.token {
+            Token::CustomBinaryOperator(operator) if ends_with_signs(operator) => {
+                let (head, signs) = operator.split_at(operator.trim_end_matches(['+', '-']).len());
+                let spaced = String::from_iter(signs.chars().flat_map(|sign| [' ', sign]));
+                let parts = tokenize(&format!("{head}{spaced}"))?.into_iter();
+                all.extend(parts.map(|part| TokenWithSpan::new(part.token, one.span)));
+            }
+            _ => all.push(one),
+        }
+    }
+    Ok(all)
+}
+
+/// An operator that has the start of a comment stays whole, and is refused.
+fn ends_with_signs(operator: &str) -> bool {
+    operator.ends_with(['+', '-'])
+        && !operator.contains(['~', '!', '@', '#', '%', '^', '&', '|', '?'])
+        && !operator.contains("--")
+        && !operator.contains("/*")
 }
 
 /// Splits a text at its semicolons and omits empty statements.

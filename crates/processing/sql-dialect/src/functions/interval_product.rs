@@ -1,4 +1,4 @@
-//! Products of a number and an interval: `days * INTERVAL '1 day'`.
+//! Products and quotients of an interval and a number: `days * INTERVAL '1 day'`.
 
 use crate::Error;
 use arrow::array::{AsArray, IntervalMonthDayNanoArray};
@@ -10,7 +10,7 @@ use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr};
 use datafusion::logical_expr::{
     ColumnarValue, Expr, ExprSchemable, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
-    Volatility, cast,
+    Volatility, cast, lit,
 };
 use datafusion::sql::sqlparser::ast::BinaryOperator;
 use std::sync::Arc;
@@ -35,20 +35,33 @@ impl ExprPlanner for IntervalProduct {
         expr: RawBinaryExpr,
         schema: &DFSchema,
     ) -> Result<PlannerResult<RawBinaryExpr>> {
-        // The type of a long chain of operators is costly to find.
         let is_interval = |side: &Expr| {
-            !matches!(side, Expr::BinaryExpr(_)) && side.get_type(schema).ok() == Some(INTERVAL)
+            !is_chain(side) && matches!(side.get_type(schema), Ok(INTERVAL | DataType::Duration(_)))
         };
+        let is_number = |side: &Expr| side.get_type(schema).is_ok_and(|one| one.is_numeric());
         let (interval, factor) = match expr.op {
             BinaryOperator::Multiply if is_interval(&expr.left) => (expr.left, expr.right),
             BinaryOperator::Multiply if is_interval(&expr.right) => (expr.right, expr.left),
+            BinaryOperator::Divide if is_interval(&expr.left) && is_number(&expr.right) => {
+                (expr.left, lit(1.0) / cast(expr.right, DataType::Float64))
+            }
             _ => return Ok(PlannerResult::Original(expr)),
+        };
+        let interval = match interval.get_type(schema)? {
+            INTERVAL => interval,
+            _ => cast(interval, INTERVAL),
         };
         let args = vec![interval, cast(factor, DataType::Float64)];
         Ok(PlannerResult::Planned(
             ScalarUDF::new_from_impl(Self::new()).call(args),
         ))
     }
+}
+
+/// Returns whether an expression starts with several operators. The type of a long chain is costly
+/// to find.
+fn is_chain(expr: &Expr) -> bool {
+    matches!(expr, Expr::BinaryExpr(binary) if matches!(*binary.left, Expr::BinaryExpr(_)))
 }
 
 impl ScalarUDFImpl for IntervalProduct {
@@ -80,10 +93,13 @@ impl ScalarUDFImpl for IntervalProduct {
 /// Multiplies an interval. Fractional months convert at 30 days, and fractional days at 24 hours.
 /// The result has whole microseconds.
 fn product((interval, factor): (IntervalMonthDayNano, f64)) -> Result<IntervalMonthDayNano, Error> {
-    let months = f64::from(interval.months) * factor;
-    let days = months
-        .fract()
-        .mul_add(30.0, f64::from(interval.days) * factor);
+    // The factor of a division is not exact.
+    let snap = |part: f64| match (part - part.round()).abs() < 1e-12 {
+        true => part.round(),
+        false => part,
+    };
+    let months = snap(f64::from(interval.months) * factor);
+    let days = snap(snap(months.fract() * 30.0) + f64::from(interval.days) * factor);
     let micros = days
         .fract()
         .mul_add(86_400e6, interval.nanoseconds as f64 / 1e3 * factor);
@@ -95,6 +111,9 @@ fn product((interval, factor): (IntervalMonthDayNano, f64)) -> Result<IntervalMo
         (Ok(months), Ok(days), Some(nanos)) if factor.is_finite() => {
             Ok(IntervalMonthDayNano::new(months, days, nanos))
         }
+        _ if factor.is_infinite() => Err(Error::Invalid {
+            reason: "division by zero, or an infinite factor of an interval".to_owned(),
+        }),
         _ => Err(Error::Invalid {
             reason: format!("an interval times {factor} is out of range; use a smaller factor"),
         }),

@@ -20,6 +20,7 @@ use std::sync::Arc;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Function {
     Object,
+    Array,
     /// Converts any value.
     Value,
     /// Checks JSON text, and joins a list of such texts to an array.
@@ -35,9 +36,10 @@ pub(super) struct JsonBuild {
 }
 
 impl JsonBuild {
-    pub(super) fn all() -> [Self; 3] {
+    pub(super) fn all() -> [Self; 4] {
         let names = [
             (Function::Object, "jsonb_build_object"),
+            (Function::Array, "jsonb_build_array"),
             (Function::Value, "to_jsonb"),
             (Function::Parse, "jsonb_in"),
         ];
@@ -88,6 +90,8 @@ impl ScalarUDFImpl for JsonBuild {
         }
         let texts = if self.function == Function::Object {
             objects(&columns, args.number_rows)?
+        } else if self.function == Function::Array {
+            arrays(&columns, args.number_rows)?
         } else {
             let [(field, column)] = take_function_args(self.name, columns)?;
             match self.function {
@@ -123,6 +127,18 @@ fn objects(columns: &[(FieldRef, ArrayRef)], rows: usize) -> Result<StringArray>
             );
         }
         format!("{{{}}}", Vec::from_iter(members.into_values()).join(", "))
+    })))
+}
+
+fn arrays(columns: &[(FieldRef, ArrayRef)], rows: usize) -> Result<StringArray> {
+    let encoded = columns.iter().map(|(field, values)| encode(field, values));
+    let encoded = encoded.collect::<Result<Vec<_>>>()?;
+    Ok(StringArray::from_iter_values((0..rows).map(|row| {
+        let elements = encoded.iter().map(|values| match values.is_valid(row) {
+            true => values.value(row),
+            false => "null",
+        });
+        format!("[{}]", Vec::from_iter(elements).join(", "))
     })))
 }
 

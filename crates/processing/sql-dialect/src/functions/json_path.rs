@@ -65,7 +65,7 @@ fn name_of(side: &Expr) -> String {
 }
 
 /// Parses the steps of `{a,0,"b c"}`.
-fn steps(text: &str) -> Result<Vec<String>> {
+pub(super) fn steps(text: &str) -> Result<Vec<String>> {
     let malformed = || Error::Invalid {
         reason: format!("{text:?} is not a path; write it as '{{items,0,name}}'"),
     };

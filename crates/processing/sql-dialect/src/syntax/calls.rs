@@ -3,12 +3,13 @@
 use super::{plain_arguments, string, string_of};
 use crate::set_returning::call_with;
 use datafusion::sql::sqlparser::ast::{
-    CastKind, DataType, Expr, Function, Ident, SelectItem, Value,
+    CastKind, DataType, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, Ident,
+    SelectItem, Value,
 };
 use millstream_schema::UTC;
 
 /// Functions that return rows in PostgreSQL, and a list in DataFusion.
-const RETURN_ROWS: [&str; 2] = ["generate_series", "json_object_keys"];
+const RETURN_ROWS: [&str; 1] = ["generate_series"];
 
 /// Unnests a result column that is the call of such a function.
 pub(super) fn unnest_rows(item: &mut SelectItem) {
@@ -66,6 +67,31 @@ pub(super) fn replacement(call: &Function) -> Option<Expr> {
         }
         ("encode", &[bytes, format]) if string_of(format) == Some("base64") => {
             call_with("encode", [bytes.clone(), string("base64pad")])
+        }
+        (
+            "json_extract_path"
+            | "jsonb_extract_path"
+            | "json_extract_path_text"
+            | "jsonb_extract_path_text",
+            &[json, ref steps @ ..],
+        ) => {
+            let path = call_with(
+                "make_array",
+                steps
+                    .iter()
+                    .map(|step| cast(Expr::clone(step), DataType::Text)),
+            );
+            call_with(&name, [json.clone(), path])
+        }
+        // `array_agg` has `ORDER BY`, `FILTER` and `OVER`.
+        ("json_object_agg" | "jsonb_object_agg", [_, _]) => {
+            let mut objects = call.clone();
+            objects.name = vec![Ident::new("array_agg")].into();
+            if let FunctionArguments::List(list) = &mut objects.args {
+                let object = FunctionArgExpr::Expr(renamed("jsonb_build_object"));
+                list.args = vec![FunctionArg::Unnamed(object)];
+            }
+            call_with("jsonb_merge", [Expr::Function(objects)])
         }
         ("regexp_replace", &[text, pattern, replacement, ref flags @ ..]) => {
             let replacement = match string_of(replacement) {

@@ -30,7 +30,7 @@ pub(super) fn replacement(call: &Function) -> Option<Expr> {
     let name = call.name.to_string().to_ascii_lowercase();
     let is_aggregate = match name.replace("jsonb", "json").as_str() {
         "json_agg" => true,
-        "json_build_object" | "to_json" => false,
+        "json_build_object" | "json_build_array" | "to_json" => false,
         _ => return None,
     };
     let mut call = call.clone();

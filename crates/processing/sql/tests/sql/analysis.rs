@@ -372,7 +372,6 @@ async fn queries_with_wrong_results_are_refused() {
             "to_timestamp('2026-01-01 10', 'YYYY-MM-DD HH24')",
             "incomplete time",
         ),
-        ("'{}'::jsonb || '{}'::jsonb", "|| on JSON"),
     ] {
         let error = harness.fails(&format!("{T} SELECT {sql}")).await;
         assert!(error.to_string().contains(words), "{sql}: {error}");

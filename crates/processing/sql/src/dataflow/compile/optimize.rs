@@ -8,7 +8,7 @@ use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::execution::SessionState;
 use datafusion::logical_expr::{Expr, LogicalPlan, Volatility};
 use datafusion::optimizer::Optimizer;
-use millstream_sql_dialect::unsupported;
+use millstream_sql_dialect::{unsupported, with_or_without_extraction};
 
 /// Rule that turns an aggregate with DISTINCT into two aggregates, which need more state than one.
 const SKIPPED_RULE: &str = "single_distinct_aggregation_to_group_by";
@@ -37,7 +37,10 @@ pub(super) fn optimize(state: &SessionState, plan: &LogicalPlan) -> Result<Logic
     // Generated names must not depend on other queries, because they can be part of the
     // fingerprint.
     state.mark_start_execution();
-    let optimized = Optimizer::with_rules(rules).optimize(analyzed, &state, |_, _| {})?;
+    let optimizer = Optimizer::with_rules(rules);
+    let optimized = with_or_without_extraction(&state, |state| {
+        optimizer.optimize(analyzed.clone(), state, |_, _| {})
+    })?;
     check(&optimized, check_no_subquery)?;
     Ok(optimized)
 }
