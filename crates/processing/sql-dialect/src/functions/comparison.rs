@@ -68,37 +68,39 @@ pub(super) fn comparison(expr: &Expr, schema: &DFSchema) -> Option<Expr> {
                 Box::new(high),
             )))
         }
-        Expr::InList(InList {
-            expr,
-            list,
-            negated,
-        }) => {
-            let sides = coerce_sides(std::iter::once(expr.as_ref()).chain(list), schema);
-            let is_constant =
-                |item: &Expr| !item.any_column_refs() && !item.contains_outer() && !is_null(item);
-            if sides.is_none() && list.iter().all(is_constant) {
-                return None;
-            }
-            let mut sides = sides.unwrap_or_else(|| {
-                std::iter::once(expr.as_ref())
-                    .chain(list)
-                    .cloned()
-                    .collect()
-            });
-            let expr = sides.remove(0);
-            // The optimizer intersects lists as if all their items were distinct constants.
-            let (constants, others): (Vec<Expr>, Vec<Expr>) =
-                sides.into_iter().partition(is_constant);
-            if others.is_empty() {
-                return Some(expr.in_list(constants, *negated));
-            }
-            let list = (!constants.is_empty()).then(|| expr.clone().in_list(constants, false));
-            let tests = others.into_iter().map(|item| expr.clone().eq(item));
-            let found = list.into_iter().chain(tests).reduce(Expr::or)?;
-            Some(if *negated { !found } else { found })
-        }
+        Expr::InList(test) => in_list(test, schema),
         _ => None,
     }
+}
+
+fn in_list(test: &InList, schema: &DFSchema) -> Option<Expr> {
+    let InList {
+        expr,
+        list,
+        negated,
+    } = test;
+    let sides = coerce_sides(std::iter::once(expr.as_ref()).chain(list), schema);
+    let is_constant =
+        |item: &Expr| !item.any_column_refs() && !item.contains_outer() && !is_null(item);
+    if sides.is_none() && list.iter().all(is_constant) {
+        return None;
+    }
+    let mut sides = sides.unwrap_or_else(|| {
+        std::iter::once(expr.as_ref())
+            .chain(list)
+            .cloned()
+            .collect()
+    });
+    let expr = sides.remove(0);
+    // The optimizer intersects lists as if all their items were distinct constants.
+    let (constants, others): (Vec<Expr>, Vec<Expr>) = sides.into_iter().partition(is_constant);
+    if others.is_empty() {
+        return Some(expr.in_list(constants, *negated));
+    }
+    let list = (!constants.is_empty()).then(|| expr.clone().in_list(constants, false));
+    let tests = others.into_iter().map(|item| expr.clone().eq(item));
+    let found = list.into_iter().chain(tests).reduce(Expr::or)?;
+    Some(if *negated { !found } else { found })
 }
 
 fn is_null(item: &Expr) -> bool {
