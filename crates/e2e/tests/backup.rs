@@ -74,7 +74,7 @@ fn count_events(node: &Node, more: usize, total: usize) {
         Some(ok(node, "topic consume counts")).filter(|all| all.lines().count() >= total)
     });
     let expected: String = (1..=total)
-        .map(|n| format!("{{\"count\":{n}}}\n"))
+        .map(|n| format!("{{\"key\":\"all\",\"count\":{n}}}\n"))
         .collect();
     assert_eq!(counts, expected);
 }
