@@ -147,7 +147,7 @@ fn a_node_that_joins_only_itself_forms_a_cluster_but_no_second_one() {
     cluster.nodes[0].ok(&["topic", "create", "kept"]);
     cluster.nodes[0].kill_and_restart();
     assert!(cluster.nodes[0].ok(&["topic", "list"]).contains("kept"));
-    cluster.grow(2, &[]);
+    cluster.grow(3, &[]);
     cluster.nodes[0].kill();
     let own = &cluster.nodes[0].cluster;
     let listener = format!("cluster.listener={own}");

@@ -110,6 +110,10 @@ impl Monitor {
         if now < self.check_due || !node.is_controller() || image.is_rehearsal() {
             return;
         }
+        // A restore takes over the bucket only after it has created its topics.
+        if image.topics().any(|topic| topic.is_restoring) {
+            return;
+        }
         let found = node.check_bucket().await;
         let delay = match (standing, found) {
             (Standing::Own, Ok(Finding::Own | Finding::Nothing)) => CHECK_INTERVAL,

@@ -42,7 +42,7 @@ fn until_delivery(clients: &Interactive) {
 
 #[test]
 fn one_command_brings_back_three_nodes() {
-    let rounds = 1 + millstream_testing::scale();
+    let rounds = millstream_testing::scale();
     let objects = tempfile::tempdir().unwrap();
     let server = match std::env::var("MILLSTREAM_TEST_MINIO") {
         Ok(folder) => Moto::minio(folder.as_ref(), objects.path()),

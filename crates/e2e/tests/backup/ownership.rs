@@ -112,6 +112,15 @@ fn an_old_cluster_that_returns_changes_nothing_in_the_bucket() {
     assert_eq!(store.objects("*"), before);
     new.restart();
     assert_eq!(ok(&new, "topic consume cold"), "kept\n");
+
+    // The restored cluster keeps its backup without the option, and is lost as well.
+    produce(&new, "orders", "two\n");
+    ok(&new, "tier backup");
+    drop(new);
+    let third = store.node(&[&token]);
+    refused(&third, "topic create orders", WAITING);
+    ok(&third, "tier restore --yes");
+    assert_eq!(ok(&third, "topic consume orders"), "one\ntwo\n");
 }
 
 #[test]

@@ -112,7 +112,7 @@ impl Deletions {
         let mut state = self.state.lock().await;
         // A restore can bring a deleted topic back.
         state.marked.retain(|id| image.topic(*id).is_none());
-        let has_backup = image.has_backup();
+        let has_backup = image.has_backup() && !image.waits_for_restore();
         for topic in image.topics() {
             if has_backup || topic.config.remote_storage_enable {
                 let is_new = state.topics.insert(topic.id, topic.name.clone()).is_none();
