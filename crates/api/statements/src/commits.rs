@@ -34,7 +34,8 @@ pub(crate) const CONFLICT_BACKOFF: Backoff =
 pub(crate) struct Commits {
     runtime: Runtime,
     topics: Arc<dyn Topics>,
-    time_max: Duration,
+    /// Limit of each wait, and of the attempts of a statement.
+    pub(crate) time_max: Duration,
     /// Held during a Kafka transaction, because all commits of a node share one transactional id.
     transaction: Mutex<()>,
     transactional_id: String,

@@ -17,10 +17,6 @@ use millstream_sql::{
 use millstream_task::TopicView;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
-
-/// Time for which a single statement runs again after conflicts.
-const RETRY_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// A statement that changes rows. Its queries see the changes of the statements before it.
 struct Writing<'a> {
@@ -52,7 +48,7 @@ impl Statements {
             None => None,
         };
         let clock = &self.streams.clock;
-        let deadline = clock.elapsed() + RETRY_TIME_MAX;
+        let deadline = clock.elapsed() + self.commits.time_max;
         let mut backoff = CONFLICT_BACKOFF;
         loop {
             let mut transaction = Transaction::default();

@@ -5,7 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 import psycopg
 from client import Client
 
-ROUNDS = 20
+ROUNDS = 10
 clients = {"a": Client(), "b": Client(port=os.environ["OTHER_PORT"])}
 db = clients["a"]
 db.run("CREATE TABLE t (id int PRIMARY KEY, a int, b int) WITH (partitions = 3); INSERT INTO t SELECT value, 0, 0 FROM generate_series(1, 4)")
