@@ -40,6 +40,11 @@ pub fn postgres() {
     let answered = [
         "SELECT id FROM t WHERE u = 'A0EEBC999C0B4EF8BB6D6BB9BD380A11'",
         "SELECT length(c), c || '.' FROM t WHERE lower(c) IN ('ab', 'abc') AND c <> 'abc  ' ORDER BY id",
+        "SELECT id FROM t WHERE u = ANY (ARRAY['A0EEBC999C0B4EF8BB6D6BB9BD380A11'::uuid])",
+        "SELECT id FROM t WHERE n = ANY (ARRAY[10, 200]) OR 9.0 = ANY (ns) ORDER BY id",
+        "SELECT id FROM t WHERE n > ALL (SELECT n FROM t WHERE id < 3) ORDER BY id",
+        "SELECT id FROM t a WHERE EXISTS (SELECT 1 FROM t b WHERE b.n = a.n AND b.id <> a.id) ORDER BY id",
+        "SELECT max(n), count(*) FROM t GROUP BY ROLLUP (c) ORDER BY 2, 1 DESC LIMIT 2",
         "SELECT id FROM t ORDER BY mood::text, id",
         "SELECT max(m) FROM (SELECT n::text AS m FROM t) d",
         "SELECT id FROM t WHERE n::numeric > 50 AND doc IS NULL ORDER BY id",
@@ -107,12 +112,14 @@ fn check(engine: Engine, table: &str, (answered, refused): (&[&str], &[&str])) {
     assert!(wrong.is_empty(), "{wrong:#?}");
 
     // The topic of a view keeps the type.
-    let view = "CREATE MATERIALIZED VIEW tops AS SELECT mood, max(n) AS top FROM t GROUP BY mood";
-    let created = ours(view);
     let expected = database.sql("shop", "SELECT max(n) FROM t");
-    eventually(
-        &format!("the view has the maximum: {created}"),
-        TIMEOUT,
-        || (ours("SELECT max(top) FROM tops") == expected).then_some(()),
-    );
+    for format in ["json", "avro"] {
+        let created = ours(&format!(
+            "CREATE MATERIALIZED VIEW in_{format} WITH (format = '{format}') AS SELECT mood, max(n) AS top FROM t GROUP BY mood"
+        ));
+        let query = format!("SELECT max(top) FROM in_{format}");
+        eventually(&format!("{query}: {created}"), TIMEOUT, || {
+            (ours(&query) == expected).then_some(())
+        });
+    }
 }

@@ -1,7 +1,7 @@
 //! Encodes Arrow rows as Avro records, and derives their schema. Every field and item is nullable.
 
 use crate::decimal::shortest;
-use crate::{Error, wire};
+use crate::{Comparison, Error, wire};
 use arrow::array::{Array, AsArray, RecordBatch};
 use arrow::datatypes::{
     ArrowPrimitiveType, DataType, Date32Type, Decimal128Type, Field, Fields, Float32Type,
@@ -55,7 +55,12 @@ fn record(name: &str, fields: &Fields, nested: &mut usize) -> Result<Value, Erro
             );
             return Err(Error::Mismatch { reason });
         }
-        Ok(json!({"name": name, "type": ["null", type_of(field, nested)?], "default": null}))
+        let mut entry =
+            json!({"name": name, "type": ["null", type_of(field, nested)?], "default": null});
+        if let Some(comparison) = Comparison::of(field) {
+            entry[Comparison::KEYWORD] = json!(comparison.name());
+        }
+        Ok(entry)
     };
     let fields = fields
         .iter()

@@ -269,9 +269,12 @@ fn rewrite_call(name: &str, args: &mut [Expr], inputs: &Inputs<'_>) -> Result<()
             return Ok(());
         }
     };
-    // These functions take no keys. A UUID is left, because programs spell it as the database does.
+    if let ("array_has", [list, value]) = (name, &mut *args) {
+        return compare_items(list, value, inputs);
+    }
+    // These functions take no keys.
     let comparisons = Vec::from_iter(args.iter().map(|arg| inputs.comparison(arg)));
-    let is_exact = matches!(key(&comparisons, need), Ok(None | Some(Function::UuidKey)));
+    let is_exact = key(&comparisons, need) == Ok(None);
     let first = args
         .iter()
         .zip(comparisons)
@@ -280,6 +283,22 @@ fn rewrite_call(name: &str, args: &mut [Expr], inputs: &Inputs<'_>) -> Result<()
         Some((arg, comparison)) if !is_exact => Err(refusal(arg, comparison, need).into()),
         _ => Ok(()),
     }
+}
+
+/// Replaces a value and the items of an array by their keys, as for `= ANY`.
+fn compare_items(list: &mut Expr, value: &mut Expr, inputs: &Inputs<'_>) -> Result<()> {
+    let comparisons = [inputs.comparison(value), inputs.comparison(list)];
+    let named = if comparisons[0].is_some() {
+        &*value
+    } else {
+        &*list
+    };
+    let function = key(&comparisons, Need::Equality);
+    if let Some(function) = function.map_err(|it| refusal(named, it, Need::Equality))? {
+        *value = function.call(cast(value.clone(), DataType::Utf8));
+        *list = function.call(cast(list.clone(), DataType::new_list(DataType::Utf8, true)));
+    }
+    Ok(())
 }
 
 fn rewrite_aggregate(

@@ -1,5 +1,6 @@
 //! Avro schema as a table of nodes. Names, including recursive ones, are indexes into the table.
 
+use crate::Comparison;
 use apache_avro::schema::{Alias, InnerDecimalSchema, Name, RecordSchema, Schema, UuidSchema};
 use std::collections::HashMap;
 
@@ -113,6 +114,7 @@ pub(crate) struct RecordField {
     pub(crate) aliases: Vec<String>,
     pub(crate) default: Option<serde_json::Value>,
     pub(crate) node: usize,
+    pub(crate) comparison: Option<Comparison>,
 }
 
 /// Logical type of a primitive.
@@ -278,7 +280,9 @@ impl Builder {
     fn record(&mut self, record: &RecordSchema) -> Result<Record, String> {
         let mut fields = Vec::with_capacity(record.fields.len());
         for field in &record.fields {
+            let comparison = field.custom_attributes.get(Comparison::KEYWORD);
             fields.push(RecordField {
+                comparison: comparison.and_then(|name| Comparison::parse(name.as_str()?)),
                 name: field.name.clone(),
                 aliases: field.aliases.clone(),
                 default: field

@@ -67,7 +67,7 @@ fn shape(nodes: &Nodes, index: usize, path: &mut Vec<usize>, count: &mut usize) 
                 shape: self::shape(nodes, field.node, path, count),
                 required: false,
                 nullable: true,
-                comparison: None,
+                comparison: field.comparison,
             };
             Shape::Struct(record.fields.iter().map(field).collect())
         }

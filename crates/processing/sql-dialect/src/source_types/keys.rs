@@ -1,8 +1,9 @@
 //! Functions on the texts of a database's values, most of which return keys that compare as the
-//! values do.
+//! values do. They take a text, or an array of texts.
 
 use crate::Error;
-use arrow::array::{AsArray, StringArray};
+use arrow::array::{ArrayRef, AsArray, ListArray, StringArray};
+use arrow::compute::cast;
 use arrow::datatypes::{DataType, FieldRef};
 use datafusion::common::Result;
 use datafusion::common::utils::take_function_args;
@@ -70,28 +71,49 @@ impl Function {
     }
 
     fn udf(self) -> ScalarUDF {
-        let (name, signature) = match self {
-            Self::ComparedAs(comparison) => (
+        let name = match self {
+            Self::ComparedAs(comparison) => {
                 format!(
                     "{COMPARED_AS}{}",
                     comparison.map_or("text", Comparison::name)
-                ),
-                Signature::any(1, Volatility::Immutable),
-            ),
-            _ => (
-                NAMES
-                    .iter()
-                    .filter(|it| it.0 == self)
-                    .map(|it| it.1)
-                    .collect(),
-                Signature::exact(vec![DataType::Utf8], Volatility::Immutable),
-            ),
+                )
+            }
+            _ => NAMES
+                .iter()
+                .filter(|it| it.0 == self)
+                .map(|it| it.1)
+                .collect(),
         };
         ScalarUDF::new_from_impl(Udf {
             function: self,
             name,
-            signature,
+            signature: Signature::any(1, Volatility::Immutable),
         })
+    }
+
+    fn apply_to_all(self, values: &ArrayRef) -> Result<ArrayRef> {
+        if let Some(lists) = values.as_list_opt::<i32>() {
+            let (item, offsets, items, nulls) = lists.clone().into_parts();
+            let keys = ListArray::try_new(item, offsets, self.apply_to_all(&items)?, nulls)?;
+            return Ok(Arc::new(keys));
+        }
+        let apply = |text: &str| {
+            self.apply(text).ok_or_else(|| {
+                let expected = match self {
+                    Self::TimeKey => "a time such as '10:30:00'",
+                    _ => "a number",
+                };
+                let reason =
+                    format!("{text:?} cannot be compared with the column: expected {expected}");
+                Error::Invalid { reason }
+            })
+        };
+        let texts = cast(values, &DataType::Utf8)?;
+        let keys = texts
+            .as_string::<i32>()
+            .iter()
+            .map(|text| text.map(apply).transpose());
+        Ok(Arc::new(keys.collect::<Result<StringArray, Error>>()?))
     }
 
     /// Returns `None` if the text is not a value of the type.
@@ -130,8 +152,8 @@ impl ScalarUDFImpl for Udf {
 
     fn return_type(&self, types: &[DataType]) -> Result<DataType> {
         let [given] = take_function_args(&self.name, types)?;
-        Ok(match self.function {
-            Function::ComparedAs(_) => given.clone(),
+        Ok(match (self.function, given) {
+            (Function::ComparedAs(_), _) | (_, DataType::List(_)) => given.clone(),
             _ => DataType::Utf8,
         })
     }
@@ -158,24 +180,10 @@ impl ScalarUDFImpl for Udf {
         if matches!(self.function, Function::ComparedAs(_)) {
             return Ok(value);
         }
-        let apply = |text: &str| {
-            self.function.apply(text).ok_or_else(|| {
-                let expected = match self.function {
-                    Function::TimeKey => "a time such as '10:30:00'",
-                    _ => "a number",
-                };
-                let reason =
-                    format!("{text:.80?} cannot be compared with the column: expected {expected}");
-                Error::Invalid { reason }
-            })
-        };
-        let texts = value.into_array(args.number_rows)?;
-        let keys = texts
-            .as_string::<i32>()
-            .iter()
-            .map(|text| text.map(apply).transpose());
-        let keys = keys.collect::<Result<StringArray, Error>>()?;
-        Ok(ColumnarValue::Array(Arc::new(keys)))
+        let values = value.into_array(args.number_rows)?;
+        self.function
+            .apply_to_all(&values)
+            .map(ColumnarValue::Array)
     }
 }
 
