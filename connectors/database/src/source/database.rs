@@ -132,6 +132,8 @@ pub enum Event<P> {
     },
     /// Rows of a table changed without events, so it must be copied again.
     Reload(TableName),
+    /// Rows of a table may have changed without events, for this reason.
+    Doubt(TableName, String),
     /// A transaction ended, even one without changes of the selected tables.
     Commit(P),
     /// The log has no transaction between the last one and this position.

@@ -14,8 +14,8 @@ pub struct Part {
     pub facts: Vec<String>,
     /// Follows the name in the message about other facts.
     pub change: &'static str,
-    /// Set if the part has brought rows of its own when it is new.
-    pub brings_rows: bool,
+    /// Follows the name in the message about a new part, if that can have altered rows.
+    pub arrival: Option<&'static str>,
     /// Set if rows can differ when the part is gone.
     pub is_needed: bool,
 }
@@ -40,8 +40,8 @@ impl Outline {
                 Some(Seen(count, seen, _)) if facts.get(..count).map(hash_of) != Some(seen) => {
                     changes.push(format!("{name} {}", part.change));
                 }
-                None if part.brings_rows => changes.push(format!("{name} was attached with rows")),
-                Some(_) | None => {}
+                Some(_) => {}
+                None => changes.extend(part.arrival.map(|arrival| format!("{name} {arrival}"))),
             }
             let name = part.is_needed.then(|| name.clone());
             self.0
@@ -71,7 +71,7 @@ mod tests {
             name: name.to_owned(),
             facts: facts.split(' ').map(str::to_owned).collect(),
             change: "changed",
-            brings_rows: has_rows,
+            arrival: has_rows.then_some("was attached with rows"),
             is_needed: has_rows,
         }
     }

@@ -283,6 +283,7 @@ pub fn stored_progress(
         progress.warnings.extend(table.warnings(connector, &name));
         progress.tables.push(table.progress(text, topic));
     }
+    progress.differences = progress.warnings.len();
     progress
 }
 

@@ -210,6 +210,11 @@ impl<D: Database> Session<D> {
                     );
                 }
             }
+            Event::Doubt(table, change) => {
+                if let Some(index) = self.by_name.get(&table).copied() {
+                    self.doubt(index, &change);
+                }
+            }
             Event::Commit(log) => {
                 self.log = log;
                 self.changes = 0;

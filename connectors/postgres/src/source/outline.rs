@@ -11,7 +11,8 @@ use std::collections::HashMap;
 /// no locks on tables.
 ///
 /// `CREATE TABLE ... PARTITION OF` writes the user's columns in the same command as the system's,
-/// and `ATTACH PARTITION` updates all of the user's. Only the second can bring rows.
+/// and `ATTACH PARTITION` updates all of the user's. Only the second can bring rows. A table whose
+/// file is not named after its OID has been truncated or rewritten.
 const PARTS: &str = "
     WITH RECURSIVE used(root, oid) AS (
         SELECT attrelid, atttypid FROM pg_attribute
@@ -40,11 +41,11 @@ const PARTS: &str = "
     WHERE conrelid = ANY ($1) AND contype = 'p'
     UNION ALL
     SELECT root, CASE WHEN NOT relispartition THEN 'child'
-        WHEN EXISTS (
+        WHEN NOT EXISTS (
             SELECT FROM pg_attribute own JOIN pg_attribute system USING (attrelid)
             WHERE attrelid = c.oid AND own.attnum > 0 AND NOT own.attislocal AND system.attnum = -1
                 AND own.xmin = system.xmin AND own.cmin = system.cmin)
-        THEN 'created' ELSE 'attached' END,
+        THEN 'attached' WHEN relfilenode IN (oid, 0) THEN 'created' ELSE 'rewritten' END,
         oid, oid::regclass::text, ARRAY[below.xmin || ' ' || relfilenode]
     FROM below JOIN pg_class c USING (oid) WHERE relkind <> 'p' OR NOT relispartition
     UNION ALL
@@ -95,20 +96,21 @@ impl Outlines {
                 "publication" => ("publication", "was altered, and may have left out changes"),
                 _ => ("partition", "was truncated, rewritten or attached again"),
             };
-            let mut brings_rows = false;
+            let mut arrival = (kind == "rewritten").then_some("was truncated or rewritten");
             if kind == "attached" {
-                brings_rows = match seen.get(&oid) {
+                let has_rows = match seen.get(&oid) {
                     Some(had_rows) => *had_rows,
                     None => get(&sql.row(ACTION, HAS_PAGES, &[&oid]).await?, 0)?,
                 };
-                self.had_rows.insert(oid, brings_rows);
+                self.had_rows.insert(oid, has_rows);
+                arrival = has_rows.then_some("was attached with rows");
             }
             table.parts.push(Part {
                 id: oid.to_string(),
                 name: format!("{noun} {name}"),
                 facts: get(&row, 4)?,
                 change,
-                brings_rows,
+                arrival,
                 is_needed: matches!(noun, "partition" | "constraint"),
             });
         }

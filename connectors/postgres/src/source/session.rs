@@ -44,6 +44,12 @@ pub(super) struct Session {
     change_lsn: Lsn,
     /// Tables of the last TRUNCATE that are not returned yet.
     truncated: Vec<u32>,
+    /// OID of the table that the log has described last, since its last change.
+    described: Option<u32>,
+    /// A partition that the catalog no longer has, with its table, if the next change is theirs.
+    vanished: Option<(u32, Event<Position>)>,
+    /// Event that follows the last change.
+    queued: Option<Event<Position>>,
     visibility: Visibility,
     /// Content of the last chunk's marker.
     marker: String,
@@ -106,6 +112,9 @@ impl Database for Session {
             transaction: None,
             change_lsn: position.lsn,
             truncated: Vec::new(),
+            described: None,
+            vanished: None,
+            queued: None,
             visibility: Visibility::default(),
             marker: String::new(),
             waiting: BTreeMap::new(),

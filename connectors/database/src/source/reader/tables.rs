@@ -117,6 +117,15 @@ impl<D: Database> Session<D> {
         self.restart_snapshot(index);
     }
 
+    /// Warns that a change may have altered rows, unless a snapshot has yet to read them.
+    pub(super) fn doubt(&mut self, index: usize, change: &str) {
+        let position = &mut self.captures[index].position;
+        match position.stage {
+            Stage::First | Stage::Start => self.restart_snapshot(index),
+            Stage::Rows { .. } | Stage::Sweep { .. } | Stage::Done => position.doubt(change),
+        }
+    }
+
     /// Returns whether a row without a record holds its table back, instead of going to the error
     /// policy.
     pub(super) fn holds_rows(&self, index: usize) -> bool {
@@ -134,7 +143,9 @@ impl<D: Database> Session<D> {
         let connector = &self.context.connector;
         let captures = self.captures.iter();
         let lasting = captures.flat_map(|it| it.position.warnings(connector, &it.name));
-        let present = self.refusals.iter().chain(&self.status.warnings).cloned();
+        let mut warnings = Vec::from_iter(lasting.chain(self.refusals.iter().cloned()));
+        let differences = warnings.len();
+        warnings.extend_from_slice(&self.status.warnings);
         SourceProgress {
             origin: Some(self.database.origin()),
             phase: if self.captures.iter().any(Capture::is_copying) {
@@ -145,7 +156,8 @@ impl<D: Database> Session<D> {
             tables: self.captures.iter().map(Capture::progress).collect(),
             behind_ms: self.behind_ms,
             retained_bytes: self.status.retained_bytes,
-            warnings: lasting.chain(present).collect(),
+            warnings,
+            differences,
         }
     }
 
@@ -200,18 +212,13 @@ impl<D: Database> Session<D> {
         let described = capture
             .describe::<D>(&self.context, &self.scope, table)
             .await;
-        let position = &mut capture.position;
+        let can_copy = capture.position.can_copy();
         match described {
             Ok(Outcome::Stale) => {
                 self.invalidate(index, "its columns or its identity have changed")
             }
-            Ok(Outcome::Doubts(doubts)) if doubts.is_empty() => {}
-            // The snapshot has not read a row yet.
-            Ok(Outcome::Doubts(_)) if matches!(position.stage, Stage::First | Stage::Start) => {
-                self.restart_snapshot(index);
-            }
-            Ok(Outcome::Doubts(doubts)) => doubts.iter().for_each(|it| position.doubt(it)),
-            Err(error) if error.kind == ErrorKind::Invalid && position.can_copy() => {
+            Ok(Outcome::Doubts(doubts)) => doubts.iter().for_each(|it| self.doubt(index, it)),
+            Err(error) if error.kind == ErrorKind::Invalid && can_copy => {
                 self.hold(index, Hold::Definition(error.message));
             }
             Err(error) => return Err(error),

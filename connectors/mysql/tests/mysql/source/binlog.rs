@@ -131,7 +131,8 @@ async fn huge_transaction_continues_after_a_restart() {
     ));
     shop.until_failed(&["huge.t", "day", "0000-00-00"]).await;
     let written = || shop.node.topics.records("c.huge.t", 0).len() as u64;
-    assert_eq!(written(), count / 2 - 1);
+    // Only a transaction beyond the limit of whole transactions is committed in parts.
+    assert!(written() == 0 || scale() > 1 && written() < count / 2);
 
     let spec =
         json!({"type": "mysql-cdc", "on_error": "skip", "settings": shop.settings(settings)});

@@ -123,7 +123,13 @@ impl Session {
                 let read = copy::chunk(sql, relation, request);
                 match sql.server.limited(QUERY_LIMIT, action, read).await? {
                     Ok(chunk) => Ok(Some(chunk)),
-                    Err(error) if is_passing(&error) => Ok(None),
+                    // The catalog does not show a missing privilege on the columns of a filter.
+                    Err(error)
+                        if is_passing(&error)
+                            && !(is_denied(&error) && relation.filter.is_some()) =>
+                    {
+                        Ok(None)
+                    }
                     Err(error) => Err(sql.server.error(action, &error)),
                 }
             }
@@ -167,12 +173,12 @@ impl Session {
 
 /// Returns whether an error of a chunk ends by itself, or at the next check of the catalog.
 fn is_passing(error: &tokio_postgres::Error) -> bool {
-    let codes = [
-        SqlState::LOCK_NOT_AVAILABLE,
-        SqlState::UNDEFINED_COLUMN,
-        SqlState::INSUFFICIENT_PRIVILEGE,
-    ];
-    is_gone(error) || error.code().is_some_and(|code| codes.contains(code))
+    let codes = [SqlState::LOCK_NOT_AVAILABLE, SqlState::UNDEFINED_COLUMN];
+    is_gone(error) || is_denied(error) || error.code().is_some_and(|code| codes.contains(code))
+}
+
+fn is_denied(error: &tokio_postgres::Error) -> bool {
+    error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE)
 }
 
 fn is_gone(error: &tokio_postgres::Error) -> bool {

@@ -24,14 +24,19 @@ impl Session {
         wait: Duration,
     ) -> Result<Option<Event<Position>>, OperatorError> {
         loop {
-            if let Some(relation) = self.truncated.pop() {
+            if let Some(event) = self.queued.take() {
+                return Ok(Some(event));
+            } else if let Some(relation) = self.truncated.pop() {
                 if let Some((table, ordinal, _)) = self.count_change(relation)? {
                     let table = table.name.clone();
                     return Ok(Some(Event::Truncate { table, ordinal }));
                 }
             } else if let Some(content) = self.replication.buffered()? {
                 match pgoutput::decode(&content).ok_or_else(|| self.corrupt("is malformed"))? {
-                    Message::Relation(relation) => self.describe(relation).await?,
+                    Message::Relation(relation) => {
+                        self.check_partition(&relation).await?;
+                        self.describe(relation).await?;
+                    }
                     message => {
                         if let Some(event) = self.event(message)? {
                             return Ok(Some(event));
@@ -70,6 +75,9 @@ impl Session {
                 operation,
             } => {
                 self.change_lsn = lsn;
+                self.described = None;
+                let vanished = self.vanished.take().filter(|(root, _)| *root == relation);
+                self.queued = vanished.map(|(_, event)| event);
                 self.count_change(relation)?
                     .map(|(table, ordinal, time_ms)| {
                         Event::Change(Change {
@@ -82,6 +90,8 @@ impl Session {
             }
             Message::Truncate(relations) => {
                 self.truncated = relations;
+                self.described = None;
+                self.vanished = None;
                 None
             }
             Message::Logical { content } => {
@@ -108,6 +118,24 @@ impl Session {
         Ok(table
             .clone()
             .map(|table| (table, ordinal, transaction.time_ms)))
+    }
+
+    /// Notices a partition that was created and dropped between two reads of the catalog. Before
+    /// its first change, the log describes its root and then the partition itself.
+    async fn check_partition(&mut self, logged: &pgoutput::Relation) -> Result<(), OperatorError> {
+        let Some(root) = self.described.replace(logged.oid) else {
+            return Ok(());
+        };
+        let lacking = |session: &Self| {
+            let known = session.known.values().find(|known| known.oid == root)?;
+            (!known.tree.contains(&logged.oid)).then(|| known.table.name.clone())
+        };
+        if lacking(self).is_some() {
+            self.read_catalog().await?;
+        }
+        let change = format!("partition {} was dropped or detached", logged.name.name);
+        self.vanished = lacking(self).map(|table| (root, Event::Doubt(table, change)));
+        Ok(())
     }
 
     /// Takes over the log's description of a table, with what only the catalog knows.

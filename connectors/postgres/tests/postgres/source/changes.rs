@@ -96,7 +96,7 @@ async fn random_changes_arrive_once_through_restarts_and_snapshots() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn huge_copy_is_committed_in_parts_and_resumed_inside() {
+async fn huge_copy_that_fails_is_aborted_and_repeated_whole() {
     const ROWS: usize = 40_000;
     let mut pipeline = Pipeline::new(
         "huge",
@@ -114,7 +114,7 @@ async fn huge_copy_is_committed_in_parts_and_resumed_inside() {
     pipeline
         .until_error(millstream_task::State::Failed, &["infinity"])
         .await;
-    assert_eq!(pipeline.records("t").len(), ROWS / 2);
+    assert_eq!(pipeline.records("t").len(), 0);
     pipeline.restart().await;
     let mut spec = pipeline.spec(settings);
     spec["on_error"] = json!("skip");

@@ -25,7 +25,7 @@ fn partition(number: u32) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn changed_partitions_and_types_warn_until_the_next_snapshot() {
-    let [p1, p2, p3, p4, p5] = [1, 2, 3, 4, 5].map(partition);
+    let [p1, p2, p3, p4, p5, p6, p7] = [1, 2, 3, 4, 5, 6, 7].map(partition);
     let setup = format!(
         "CREATE TYPE mood AS ENUM ('sad', 'fine'); CREATE DOMAIN moods AS mood[];
         CREATE TABLE t (id int PRIMARY KEY, m moods) PARTITION BY RANGE (id);
@@ -49,13 +49,17 @@ async fn changed_partitions_and_types_warn_until_the_next_snapshot() {
     pipeline.until_warning("partition p1 was dropped").await;
     pipeline.sql(&format!(
         "ALTER TYPE mood RENAME VALUE 'sad' TO 'blue'; TRUNCATE second;
-        CREATE TABLE p5 (LIKE t); INSERT INTO p5 VALUES (50, NULL); ALTER TABLE t ATTACH PARTITION p5 {p5}"
+        CREATE TABLE p5 (LIKE t); INSERT INTO p5 VALUES (50, NULL); ALTER TABLE t ATTACH PARTITION p5 {p5};
+        CREATE TABLE p6 PARTITION OF t {p6}; CREATE TABLE p7 PARTITION OF t {p7};
+        INSERT INTO t VALUES (60, NULL), (70, NULL); DROP TABLE p6; TRUNCATE p7"
     ));
     pipeline.resume().await;
     for part in [
         "type mood has a renamed value",
         "partition second was truncated",
         "partition p5 was attached with rows",
+        "partition p6 was dropped",
+        "partition p7 was truncated",
         "partition p1 was dropped",
     ] {
         pipeline.until_warning(part).await;

@@ -50,7 +50,9 @@ impl NodeProblems {
             problems.push(Problem::new(Kind::NodeNotReady, self.node(), message));
         }
         problems.extend(self.of_replicas(&image));
-        problems.extend(self.host.shard_status().iter().filter_map(of_deployment));
+        for status in self.host.shard_status() {
+            problems.extend(of_deployment(&status).or_else(|| of_source(&status)));
+        }
         if quorum.reaches_majority() {
             problems.extend(of_metadata(&image));
             problems.extend(self.of_cold_storage(&image));
@@ -259,6 +261,17 @@ fn of_deployment(status: &DeploymentStatus) -> Option<Problem> {
     let subject = format!("{} {}", key.kind.as_str(), key.name);
     let message = format!("{subject} {state}: {}", error.unwrap_or("see its log"));
     Some(Problem::new(Kind::DeploymentBlocked, subject, message))
+}
+
+/// A source that holds a table back, or has missed a change, still runs.
+fn of_source(status: &DeploymentStatus) -> Option<Problem> {
+    let progress = status.progress.as_ref()?;
+    let warning = progress.warnings.first()?;
+    (status.state == State::Running && progress.differences > 0).then(|| {
+        let subject = format!("connector {}", status.key.name);
+        let message = format!("{subject}: {warning}");
+        Problem::new(Kind::TopicDiffers, subject, message)
+    })
 }
 
 impl Service for NodeProblems {

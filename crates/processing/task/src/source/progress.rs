@@ -43,6 +43,9 @@ pub struct SourceProgress {
     pub retained_bytes: Option<u64>,
     /// Conditions that need attention now.
     pub warnings: Vec<String>,
+    /// Number of the first `warnings` that say that a topic may differ from its table.
+    #[serde(default)]
+    pub differences: usize,
 }
 
 impl SourceProgress {
