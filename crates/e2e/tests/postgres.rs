@@ -282,7 +282,7 @@ fn tables_keep_their_rows_and_change_their_shape() {
 #[test]
 fn transactions_write_all_rows_or_none() {
     script(
-        &Node::start(&["sql.memory.bytes=67108864"]),
+        &Node::start(&["sql.memory.bytes=33554432"]),
         "transactions.py",
     );
 }

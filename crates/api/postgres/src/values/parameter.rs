@@ -179,9 +179,13 @@ fn binary(data_type: &Type, mut bytes: Bytes) -> Option<String> {
         Type::BOOL => (bytes.try_get_u8().ok()? != 0).to_string(),
         Type::INT2 => bytes.try_get_i16().ok()?.to_string(),
         Type::INT4 => bytes.try_get_i32().ok()?.to_string(),
+        // A client sends the width that it has declared, and `CREATE TABLE` has widened the column.
+        Type::INT8 if bytes.len() == 2 => return binary(&Type::INT2, bytes),
+        Type::INT8 if bytes.len() == 4 => return binary(&Type::INT4, bytes),
         Type::INT8 => bytes.try_get_i64().ok()?.to_string(),
         Type::OID => bytes.try_get_u32().ok()?.to_string(),
         Type::FLOAT4 => format!("{:e}", bytes.try_get_f32().ok()?),
+        Type::FLOAT8 if bytes.len() == 4 => format!("{:e}", f64::from(bytes.try_get_f32().ok()?)),
         Type::FLOAT8 => format!("{:e}", bytes.try_get_f64().ok()?),
         Type::NUMERIC => numeric::decode(&mut bytes)?,
         Type::DATE => text::date(bytes.try_get_i32().ok()?.checked_add(EPOCH_DAYS)?)?,
@@ -205,7 +209,10 @@ fn binary(data_type: &Type, mut bytes: Bytes) -> Option<String> {
         Type::BYTEA => return Some(hex::encode(bytes)),
         Type::JSONB => return String::from_utf8(bytes.strip_prefix(&[1])?.to_vec()).ok(),
         Type::TEXT | Type::VARCHAR | Type::BPCHAR | Type::NAME | Type::CHAR | Type::JSON => {
-            return String::from_utf8(bytes.to_vec()).ok();
+            // As in PostgreSQL. This also refuses a binary time for a column that has become text.
+            return String::from_utf8(bytes.to_vec())
+                .ok()
+                .filter(|text| !text.contains('\0'));
         }
         _ => return None,
     };

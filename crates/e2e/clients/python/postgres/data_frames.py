@@ -25,7 +25,9 @@ same(polars.read_database_uri("SELECT * FROM people", uri).height, 4)
 same(polars.read_database_uri("SELECT n FROM people WHERE n > 2", uri).shape, (0, 1))
 
 same(polars.read_database_uri(QUERY, uri, engine="adbc").to_dicts(), rows * 2)
-table = pyarrow.Table.from_pandas(frame).append_column("small", pyarrow.array([1, None], pyarrow.int32()))
+table = pyarrow.Table.from_pandas(frame)
+for narrow in ["int16", "int32", "float32"]:
+    table = table.append_column(narrow, pyarrow.array([-1, None], narrow))
 with adbc_driver_postgresql.dbapi.connect(uri) as connection, connection.cursor() as cursor:
     for mode, end in [("create", connection.commit), ("append", connection.rollback), ("create_append", connection.commit)]:
         same(cursor.adbc_ingest("ingested", table, mode=mode), 2, mode)
@@ -34,6 +36,6 @@ with adbc_driver_postgresql.dbapi.connect(uri) as connection, connection.cursor(
     same(cursor.fetch_arrow_table().to_pylist(), table.to_pylist() * 2)
     cursor.execute("SELECT DISTINCT name, 1.5::numeric(3, 1), at::date::text FROM ingested WHERE n = $1", [2])
     same(cursor.fetchall(), [("bob", "1.5", "2026-07-01")])
-    same(connection.adbc_get_table_schema("ingested").names[:6], table.column_names)
+    same(connection.adbc_get_table_schema("ingested").names[:8], table.column_names)
     [catalog] = connection.adbc_get_objects(db_schema_filter="public", table_name_filter="ingested").read_all().to_pylist()
     same([one["table_name"] for one in catalog["catalog_db_schemas"][0]["db_schema_tables"]], ["ingested"])

@@ -1,4 +1,4 @@
-"""Transactions through both protocols, on a node with sql.memory.bytes=67108864."""
+"""Transactions through both protocols, on a node with sql.memory.bytes=33554432."""
 import os
 
 import psycopg
@@ -96,6 +96,6 @@ LARGE = "INSERT INTO two SELECT repeat('x', 100000) || value FROM generate_serie
 db.run("BEGIN;" + f"{LARGE};" * 4)
 db.gives("SELECT count(*), sum(substr(note, 100001)::int) FROM two", [(160, 4 * 820)])
 db.run("SAVEPOINT a")
-db.fails(f"{LARGE};" * 14, "53200", "transaction")
+db.fails(f"{LARGE};" * 6, "53200", "transaction")
 db.run("ROLLBACK TO a; COMMIT")
 other.lists("SELECT count(*) FROM two", [160])
