@@ -99,6 +99,21 @@ pub(crate) fn sort_conditions(mut plan: LogicalPlan) -> Transformed<LogicalPlan>
     Transformed::no(plan)
 }
 
+/// Returns whether a condition reads a cast or a division that a subquery computes after a join.
+/// Below the join, it would also get the rows without a partner.
+pub(crate) fn is_guarded_by_join(condition: &Expr, input: &LogicalPlan) -> Result<bool> {
+    let (exprs, below) = match input {
+        LogicalPlan::Projection(projection) => (&projection.expr, &projection.input),
+        LogicalPlan::Aggregate(aggregate) => (&aggregate.group_expr, &aggregate.input),
+        _ => return Ok(false),
+    };
+    let columns = condition.column_refs().into_iter();
+    let mut read =
+        columns.filter_map(|column| exprs.get(input.schema().maybe_index_of_column(column)?));
+    Ok(read.any(|expr| risk(expr, below.schema()) >= Risk::Cast)
+        && below.exists(|node| Ok(matches!(node, LogicalPlan::Join(_))))?)
+}
+
 /// Computes the argument of an aggregate only for the rows that pass its FILTER.
 pub(crate) fn behind_filter(call: &Expr, schema: &DFSchema) -> Option<Expr> {
     let mut call = call.clone();

@@ -54,7 +54,7 @@ fn sort_conditions(plan: LogicalPlan, _: &dyn OptimizerConfig) -> Result<Transfo
 }
 
 /// A filter stays above an aggregate that has a row without any input. DataFusion would move a
-/// condition without columns below it.
+/// condition without columns below it. It also stays above the joins that guard it.
 fn push_down_filter(
     plan: LogicalPlan,
     config: &dyn OptimizerConfig,
@@ -65,6 +65,11 @@ fn push_down_filter(
     }
     if let LogicalPlan::Aggregate(aggregate) = below
         && matches!(aggregate.group_expr[..], [] | [Expr::GroupingSet(_)])
+    {
+        return Ok(Transformed::no(plan));
+    }
+    if let LogicalPlan::Filter(filter) = &plan
+        && guards::is_guarded_by_join(&filter.predicate, below)?
     {
         return Ok(Transformed::no(plan));
     }

@@ -26,6 +26,10 @@ pub fn build_session(builder: SessionStateBuilder) -> Result<SessionState> {
 /// Converts a statement to a plan that is not yet optimized.
 pub async fn logical_plan(state: &SessionState, mut statement: Statement) -> Result<LogicalPlan> {
     syntax::rewrite(&mut statement)?;
+    let settings = state.config().get_extension::<semantics::Semantics>();
+    if settings.is_some_and(|settings| settings.time_zone.is_some()) {
+        syntax::time_series::rewrite(&mut statement);
+    }
     let mut planned = state.statement_to_plan(statement.clone()).await;
     if planned
         .as_ref()

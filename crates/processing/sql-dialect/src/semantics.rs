@@ -74,6 +74,9 @@ pub(crate) fn rewrite(plan: LogicalPlan, state: &SessionState) -> Result<Logical
             }
             let name = names.save(&expr);
             let rewritten = expr.transform_up(|mut expr| {
+                if let Some(zone) = &zone {
+                    zone.check_frame(&expr, &schema)?;
+                }
                 let changed = decimals::rewrite(&mut expr, &schema)
                     | columns::subquery_test(&mut expr, &schema, &to_instant)?
                     | zone

@@ -161,7 +161,7 @@ fn lists(name: &ObjectName, args: &[FunctionArg]) -> ControlFlow<String, Option<
     }
 }
 
-const fn alias_of(name: Ident) -> TableAlias {
+pub(crate) const fn alias_of(name: Ident) -> TableAlias {
     TableAlias {
         explicit: true,
         name,

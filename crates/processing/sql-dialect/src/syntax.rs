@@ -11,6 +11,7 @@ mod row_values;
 pub(crate) mod schemas;
 mod sort_keys;
 mod time_calls;
+pub(crate) mod time_series;
 pub(crate) mod time_windows;
 pub(crate) mod using;
 

@@ -29,6 +29,10 @@ SELECT e, count(*) FROM docs, jsonb_array_elements(v->'l') AS e GROUP BY e ORDER
 SELECT id FROM (SELECT id, v, lag(v) OVER (ORDER BY id) AS before FROM docs) t WHERE v = before
 SELECT j FROM (VALUES ('[]'::jsonb), (NULL), ('null'), ('"b"'), ('"a"'), ('-1'), ('-1.5'), ('0'), ('0.05'), ('true'), ('[3]'), ('[1, 2]'), ('{"b": 1}'), ('{"aa": 1}')) t (j) ORDER BY j
 SELECT id FROM docs WHERE v->'n' = ANY (ARRAY['1'::jsonb, '10']) -- refused
+SELECT to_jsonb(array_agg(v->'n' ORDER BY id)), (array_agg(v ORDER BY id))[1] = '{"ok":true,"n":1.0}', jsonb_agg(v->'n' ORDER BY id) FROM docs
+SELECT id % 2 AS odd, jsonb_agg(v->'n' ORDER BY id) AS list FROM docs GROUP BY 1 -- view
+SELECT to_jsonb(ARRAY[v->'n']), to_jsonb(array_agg(v->'ok') OVER (ORDER BY id)) FROM docs
+SELECT x, (SELECT jsonb_agg(v->'n' ORDER BY id) FROM docs WHERE id = x + 4) FROM numbers
 
 -- NULL and empty groups in subqueries
 SELECT x FROM numbers WHERE 3 NOT IN (SELECT id FROM gaps) -- 25340, view
@@ -118,6 +122,8 @@ SELECT id, max(s::int) FILTER (WHERE s ~ '^[0-9]+$') OVER (ORDER BY id) FROM dir
 SELECT s::int, s::int + 1 FROM dirty WHERE s ~ '^[0-9]+$' AND s <> '3' ORDER BY 1 LIMIT 1
 SELECT id % 2 AS odd, max(s::int) FILTER (WHERE s ~ '^[0-9]+$') AS top FROM dirty GROUP BY 1 -- view
 SELECT x, (SELECT max(s::int) FROM dirty WHERE id = x AND s ~ '^[0-9]+$') FROM numbers
+WITH c AS MATERIALIZED (SELECT s::int AS n FROM dirty JOIN numbers ON id = x * 2 - 1) SELECT n FROM c WHERE n > 5 -- view
+SELECT n FROM (SELECT s::int AS n FROM dirty WHERE id IN (SELECT x * 2 - 1 FROM numbers) OFFSET 0) c WHERE n > 5
 
 -- Time zones
 SET TIME ZONE 'America/New_York'
@@ -135,4 +141,12 @@ SELECT CASE at WHEN wall THEN 1 END FROM times
 SELECT a.at FROM times a JOIN (SELECT wall AS at FROM times) b USING (at)
 SELECT * FROM (VALUES (TIMESTAMP '2024-07-01 12:00'), (TIMESTAMPTZ '2024-07-01 12:00+00')) t
 SELECT '2024-03-10 00:30+05'::timestamp, '2024-03-10 23:30-05'::date, wall = '2024-03-10 00:30:00+02' FROM times
-SELECT at, count(*) OVER (ORDER BY at RANGE BETWEEN INTERVAL '1 day' PRECEDING AND CURRENT ROW) FROM times -- refused
+SELECT count(*) OVER (ORDER BY at RANGE BETWEEN CURRENT ROW AND INTERVAL '1 day' FOLLOWING) FROM (VALUES (TIMESTAMPTZ '2024-03-09 12:00'), (TIMESTAMPTZ '2024-03-10 12:30')) t (at) -- refused
+SELECT at, count(*) OVER (ORDER BY at RANGE INTERVAL '24 hours' PRECEDING) FROM times
+SELECT lag(at, 1, TIMESTAMP '2024-01-01 00:00') OVER (ORDER BY at), lag(at, 1, '2024-01-01 00:00:00') OVER (ORDER BY at) FROM times
+SELECT at FROM times UNION ALL SELECT '2024-01-01 00:00:00'
+SELECT date_trunc('month', wall::date), wall::date AT TIME ZONE 'UTC', '2024-03-10 00:30' AT TIME ZONE 'UTC', at::text::timestamp FROM times
+SELECT d FROM generate_series(TIMESTAMPTZ '2024-03-09 00:00', TIMESTAMPTZ '2024-03-11 00:00', INTERVAL '1 day') d
+SELECT * FROM generate_series(DATE '2024-03-09', DATE '2024-03-11', INTERVAL '12 hours')
+SELECT * FROM generate_series(TIMESTAMP '2024-03-09', TIMESTAMP '2024-03-11', '1 day'::interval) AS days (day)
+SELECT max(d)::date = current_date FROM generate_series(current_date - 2, current_date, INTERVAL '1 day') d

@@ -133,13 +133,14 @@ class Generator:
         return f"{self.value(left, kind, depth)} {self.pick(*operators)} {self.value(right, self.comparable(kind), depth)}"
 
     def subquery(self, outer, output, operators=("=", "=", "=", "<", "<>"), correlated=0.5):
-        source, scope = self.table()
+        source, scope = self.source(0) if self.chance(0.2) else self.derived(*self.query(0)) if self.chance(0.1) else self.table()
         conditions = [self.link(scope, outer, operators)] * self.chance(correlated) + [self.condition(scope, 0)] * self.chance(0.4)
+        conditions += [self.test(scope)] if self.chance(0.07) else []
         return f"(SELECT {output(scope)} FROM {source}{' WHERE ' * bool(conditions)}{' AND '.join(conditions)})"
 
     def scalar(self, outer):
         total = lambda scope: self.pick("{}", "{}", "coalesce({}, 7)", "{} + 1", "CASE WHEN {} > 1 THEN 1 ELSE 0 END").format(self.aggregate(scope))
-        return self.subquery(outer, total, ("=",), 0.7)
+        return self.subquery(outer, total, ("=",) * 12 + ("<",), 0.7)
 
     def test(self, scope):
         """Returns a condition with a subquery."""
@@ -195,9 +196,22 @@ class Generator:
         alias = self.alias()
         return f"({query}) {alias}", [(f"{alias}.c{n}", kind) for n, kind in enumerate(kinds)]
 
+    def picked(self):
+        """Returns rows that are chosen in an order that the result does not show."""
+        source, scope = self.table()
+        key = self.column(scope, self.kind(scope))
+        order = f"ORDER BY {key}{self.direction()}, {scope[0][0]}{self.direction()}"
+        kind = self.kind(scope)
+        columns = f"{self.column(scope, INT)} AS c0, {self.value(scope, kind)} AS c1"
+        return self.pick(
+            f"SELECT {columns} FROM {source} {order} {self.pick('LIMIT 3', 'OFFSET 2', 'LIMIT 3 OFFSET 1')}",
+            f"SELECT DISTINCT ON ({key}) {columns} FROM {source} {order}",
+            f"SELECT c0, c1 FROM (SELECT {columns}, row_number() OVER (PARTITION BY {self.column(scope, INT)} {order}) AS n "
+            f"FROM {source}) {self.alias()} WHERE n {self.pick('= 1', '<= 2', '> 1')}"), [INT, kind]
+
     def source(self, depth):
         single = lambda: self.pick(self.table, self.table, lambda: self.derived(*self.query(depth - 1)) if depth > 0 else self.table(),
-                                   lambda: self.derived(*self.guarded()) if self.chance(0.3) else self.table())
+                                   lambda: self.derived(*self.pick(self.guarded, self.picked)) if self.chance(0.6) else self.table())
         if depth > 0 and self.chance(0.35):
             return self.derived(*self.query(depth - 1))
         text, scope = single()
@@ -220,7 +234,8 @@ class Generator:
             items = [item for item in dict(items[:self.pick(0, 1, 1, 2)]).items() if any(name in item[0] for name, _ in scope)]
             keys = ", ".join(text for text, _ in items)
             rest = f" GROUP BY {self.pick(keys, keys, keys, keys, f'ROLLUP ({keys})')}" * bool(items)
-            rest += f" HAVING {self.aggregate(scope)} {self.pick('>', '<=')} 1" * self.chance(0.2)
+            test = lambda: self.pick("> 1", "<= 1", lambda: f"NOT IN {self.subquery([], lambda inner: self.column(inner, INT), correlated=0)}")
+            rest += f" HAVING {self.aggregate(scope)} {test()}" * self.chance(0.2)
             items += [(self.aggregate(scope), INT) for _ in range(self.pick(1, 1, 2))]
         elif shape == "window":
             items += [self.window(scope) for _ in range(self.pick(1, 1, 2))]

@@ -8,13 +8,14 @@ use crate::jsonb::{self, is_json};
 use crate::statement::unsupported;
 use arrow::datatypes::{DataType, Field};
 use datafusion::common::tree_node::{Transformed, TreeNode};
-use datafusion::common::{DFSchema, Result, ScalarValue};
+use datafusion::common::{Column, DFSchema, Result, ScalarValue};
 use datafusion::functions::core::expr_fn::coalesce;
 use datafusion::logical_expr::expr::{Cast, ScalarFunction, TryCast};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{
-    Distinct, Expr, ExprSchemable, LogicalPlan, Operator, ScalarUDF, SortExpr, cast, lit, when,
+    Aggregate, Distinct, Expr, ExprSchemable, LogicalPlan, Operator, ScalarUDF, SortExpr, Window,
+    cast, lit, when,
 };
 use datafusion_functions_json::udfs::{
     json_as_text_udf, json_get_bool_udf, json_get_float_udf, json_get_int_udf,
@@ -116,7 +117,7 @@ fn with_outer_marks(subquery: LogicalPlan, outer: &DFSchema) -> Result<LogicalPl
     if !outer.fields().iter().any(|field| is_json(field)) {
         return Ok(subquery);
     }
-    let mark = |expr: Expr| {
+    let with_mark = |expr: Expr| {
         Ok(match expr {
             Expr::OuterReferenceColumn(_, column)
                 if has_json(&Expr::Column(column.clone()), outer) =>
@@ -127,8 +128,9 @@ fn with_outer_marks(subquery: LogicalPlan, outer: &DFSchema) -> Result<LogicalPl
             other => Transformed::no(other),
         })
     };
-    let marked = subquery
-        .transform_up_with_subqueries(|node| node.map_expressions(|expr| expr.transform_up(mark)));
+    let marked = subquery.transform_up_with_subqueries(|node| {
+        node.map_expressions(|expr| expr.transform_up(with_mark))
+    });
     Ok(marked?.data)
 }
 
@@ -149,23 +151,69 @@ fn operator(mut node: LogicalPlan, schema: &DFSchema) -> Result<Transformed<Logi
             })?
         }
         LogicalPlan::Unnest(unnest) => {
-            let has_items = |index: usize| matches!(unnest.input.schema().field(index).data_type(), DataType::List(item) if is_json(item));
+            let input = unnest.input.schema();
             let lists = unnest.list_type_columns.iter();
-            let elements: Vec<Expr> = lists
-                .filter(|(index, _)| has_items(*index))
-                .map(|(_, list)| Expr::Column(list.output_column.clone()))
+            let elements: Vec<Column> = lists
+                .filter(|(index, _)| is_json_list(input.field(*index).data_type()))
+                .map(|(_, list)| list.output_column.clone())
                 .collect();
-            let mut plan = Arc::new(node.recompute_schema()?);
-            let is_changed = replace_columns(&mut plan, |_, column, _| {
-                let is_element = elements.contains(column);
-                Ok(is_element.then(|| JsonForm::Json.of(column.clone())))
-            })?;
-            node = Arc::unwrap_or_clone(plan);
-            is_changed
+            return mark(node, &elements, |element| JsonForm::Json.of(element));
+        }
+        LogicalPlan::Aggregate(Aggregate {
+            aggr_expr: calls, ..
+        })
+        | LogicalPlan::Window(Window {
+            window_expr: calls, ..
+        }) => {
+            let lists: Vec<Column> = calls
+                .iter()
+                .filter(|call| collects_json(call, schema))
+                .map(|call| Column::from_name(call.qualified_name().1))
+                .collect();
+            return mark(node, &lists, json_list);
         }
         _ => false,
     };
     Ok(Transformed::new_transformed(node, is_changed))
+}
+
+/// Converts columns of a node in a projection above it.
+fn mark(
+    node: LogicalPlan,
+    columns: &[Column],
+    convert: fn(Expr) -> Expr,
+) -> Result<Transformed<LogicalPlan>> {
+    if columns.is_empty() {
+        return Ok(Transformed::no(node));
+    }
+    let mut plan = Arc::new(node.recompute_schema()?);
+    replace_columns(&mut plan, |_, column, _| {
+        let is_chosen = column.try_as_col().is_some_and(|one| columns.contains(one));
+        Ok(is_chosen.then(|| convert(column.clone())))
+    })?;
+    Ok(Transformed::yes(Arc::unwrap_or_clone(plan)))
+}
+
+/// Matches `array_agg` of JSON values.
+fn collects_json(call: &Expr, schema: &DFSchema) -> bool {
+    let (name, args) = match call {
+        Expr::Alias(alias) => return collects_json(&alias.expr, schema),
+        Expr::AggregateFunction(call) => (call.func.name(), &call.params.args),
+        Expr::WindowFunction(call) => (call.fun.name(), &call.params.args),
+        _ => return false,
+    };
+    name == "array_agg" && args.iter().any(|arg| has_json(arg, schema))
+}
+
+fn json_list(list: Expr) -> Expr {
+    cast(
+        list,
+        DataType::List(jsonb::field(Field::LIST_FIELD_DEFAULT_NAME)),
+    )
+}
+
+fn is_json_list(data_type: &DataType) -> bool {
+    matches!(data_type, DataType::List(item) if is_json(item))
 }
 
 /// Marks a column of a union in which JSON values meet.
@@ -318,6 +366,10 @@ fn replacement(expr: &Expr, schema: &DFSchema) -> Result<Option<Expr>> {
         Expr::ScalarFunction(call) => match (call.name(), call.args.as_slice()) {
             ("json_get" | "json_as_text", [value, path @ ..]) if has_constant_path(call) => {
                 Ok(path_of(value).map(|start| call.func.call([start, path].concat())))
+            }
+            ("make_array", args) if any_json(args) => Ok(Some(json_list(expr.clone()))),
+            ("array_element", [list, _]) if is_json_list(&type_of(list, schema)) => {
+                Ok(Some(JsonForm::Json.of(expr.clone())))
             }
             ("coalesce" | "nvl", args) => choice(expr, args, schema),
             ("nullif", [value, other]) if any_json(&call.args) => {

@@ -2,7 +2,9 @@
 //! calendar converts them with `timezone(zone, time)`, which the windows of views understand.
 
 use super::{case_tests, operands, replace, text_of, type_of};
+use crate::statement::unsupported;
 use arrow::array::timezone::Tz;
+use arrow::compute::kernels::cast_utils::parse_interval_month_day_nano;
 use arrow::datatypes::{DataType, Field, IntervalMonthDayNano, TimeUnit};
 use chrono::{DateTime, Offset};
 use datafusion::common::config::ConfigOptions;
@@ -10,7 +12,9 @@ use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::execution::{FunctionRegistry, SessionState};
 use datafusion::functions::datetime::to_timestamp::ToTimestampFunc;
 use datafusion::logical_expr::expr::{Cast, ScalarFunction, TryCast};
-use datafusion::logical_expr::{BinaryExpr, Expr, Operator, ScalarUDF, binary_expr, cast, lit};
+use datafusion::logical_expr::{
+    BinaryExpr, Expr, Operator, ScalarUDF, WindowFrameBound, binary_expr, cast, lit,
+};
 use millstream_schema::UTC;
 use std::sync::Arc;
 
@@ -22,6 +26,7 @@ pub(super) struct Zone<'a> {
     name: &'a str,
     /// Set if the hours of the zone start with those of UTC.
     has_whole_hours: bool,
+    has_daylight_saving: bool,
     timezone: Arc<ScalarUDF>,
     now: Arc<ScalarUDF>,
 }
@@ -29,14 +34,14 @@ pub(super) struct Zone<'a> {
 impl<'a> Zone<'a> {
     pub(super) fn new(name: &'a str, state: &SessionState) -> Result<Self> {
         let zone: Tz = name.parse()?;
-        let mut seasons = SEASONS
-            .into_iter()
-            .filter_map(|seconds| DateTime::from_timestamp(seconds, 0));
+        let offsets = SEASONS.map(|seconds| {
+            let time = DateTime::from_timestamp(seconds, 0).unwrap_or_default();
+            time.with_timezone(&zone).offset().fix().local_minus_utc()
+        });
         Ok(Self {
             name,
-            has_whole_hours: seasons.all(|time| {
-                time.with_timezone(&zone).offset().fix().local_minus_utc() % 3_600 == 0
-            }),
+            has_whole_hours: offsets.iter().all(|seconds| seconds % 3_600 == 0),
+            has_daylight_saving: offsets[0] != offsets[1],
             timezone: state.udf("timezone")?,
             now: state.udf("now")?,
         })
@@ -61,6 +66,13 @@ impl<'a> Zone<'a> {
                 self.text(side, schema)
             });
         }
+        if let Expr::WindowFunction(call) = expr
+            && matches!(call.fun.name(), "lag" | "lead")
+            && let [value, _, default] = &mut call.params.args[..]
+            && is_instant(&type_of(value, schema))
+        {
+            return replace([default], |default| self.instant(default, schema));
+        }
         let unify = |sides: Vec<&mut Expr>| {
             sides.iter().any(|side| is_instant(&type_of(side, schema)))
                 && replace(sides, |side| self.instant(side, schema))
@@ -75,9 +87,44 @@ impl<'a> Zone<'a> {
         })
     }
 
-    /// Converts a local value that meets instants.
+    /// Converts a local value or a text that meets instants.
     pub(super) fn like(&self, value: &Expr, schema: &DFSchema, other: &Field) -> Option<Expr> {
-        is_instant(other.data_type()).then(|| self.instant(value, schema))?
+        if !is_instant(other.data_type()) {
+            return None;
+        }
+        let is_text = type_of(value, schema).is_string();
+        self.instant(value, schema)
+            .or_else(|| is_text.then(|| cast(self.zoned(value), timestamp(UTC))))
+    }
+
+    /// Refuses a frame of days over instants, in which DataFusion gives each day 24 hours.
+    pub(super) fn check_frame(&self, expr: &Expr, schema: &DFSchema) -> Result<()> {
+        let Expr::WindowFunction(call) = expr else {
+            return Ok(());
+        };
+        let has_days = |bound: &WindowFrameBound| match bound {
+            WindowFrameBound::Preceding(ScalarValue::Utf8(Some(text)))
+            | WindowFrameBound::Following(ScalarValue::Utf8(Some(text))) => {
+                parse_interval_month_day_nano(text)
+                    .is_ok_and(|parts| parts.months != 0 || parts.days != 0)
+            }
+            _ => false,
+        };
+        let frame = &call.params.window_frame;
+        if self.has_daylight_saving
+            && (has_days(&frame.start_bound) || has_days(&frame.end_bound))
+            && let [key] = &call.params.order_by[..]
+            && is_instant(&type_of(&key.expr, schema))
+        {
+            let what = format!(
+                "RANGE in days or months over a timestamptz in {}",
+                self.name
+            );
+            let instead =
+                "write the distance in hours, or cast the key of ORDER BY to timestamp or date";
+            return Err(unsupported(&what, instead).into());
+        }
+        Ok(())
     }
 
     fn before_cast(&self, value: &Expr, to: &DataType, schema: &DFSchema) -> Option<Expr> {
@@ -104,6 +151,17 @@ impl<'a> Zone<'a> {
             let mut args = call.args.clone();
             replace(&mut args, convert).then(|| call.func.call(args))
         };
+        // PostgreSQL has these functions only for times, and converts a date to an instant.
+        if matches!(call.name(), "date_trunc" | "generate_series" | "timezone")
+            && let Some(Expr::ScalarFunction(call)) = with(&|arg| {
+                let is_local_time = matches!(type_of(arg, schema), DataType::Timestamp(..));
+                self.instant(arg, schema).filter(|_| !is_local_time)
+            })
+        {
+            return self
+                .call(&call, schema)
+                .or(Some(Expr::ScalarFunction(call)));
+        }
         let on_wall_time = || with(&|arg| self.wall_time(arg, schema));
         let in_zone = || with(&|arg| is_instant(&type_of(arg, schema)).then(|| self.zoned(arg)));
         let result_type = || type_of(&Expr::ScalarFunction(call.clone()), schema);

@@ -1,0 +1,66 @@
+//! `generate_series` of times in FROM. DataFusion computes its arguments and steps in UTC while it
+//! plans, so outside of UTC it becomes the function that returns a list.
+
+use crate::set_returning::{alias_of, call_with};
+use datafusion::sql::parser::Statement;
+use datafusion::sql::sqlparser::ast::{
+    Expr, FunctionArg, FunctionArgExpr, Ident, TableAliasColumnDef, TableFactor, VisitMut,
+    VisitorMut,
+};
+use std::convert::Infallible;
+use std::ops::ControlFlow;
+
+const NAME: &str = "generate_series";
+
+pub(crate) fn rewrite(statement: &mut Statement) {
+    match statement {
+        Statement::Explain(explain) => rewrite(&mut explain.statement),
+        Statement::Statement(sql) => {
+            let ControlFlow::Continue(()) = VisitMut::visit(sql, &mut Rewriter);
+        }
+        _ => {}
+    }
+}
+
+struct Rewriter;
+
+impl VisitorMut for Rewriter {
+    type Break = Infallible;
+
+    fn post_visit_table_factor(&mut self, table: &mut TableFactor) -> ControlFlow<Infallible> {
+        if let TableFactor::Table {
+            name,
+            args: Some(call),
+            alias,
+            with_ordinality: false,
+            ..
+        } = table
+            && name.to_string().eq_ignore_ascii_case(NAME)
+            && let Some(args) = time_arguments(&call.args)
+        {
+            let mut alias = alias.take().unwrap_or_else(|| alias_of(Ident::new(NAME)));
+            if alias.columns.is_empty() {
+                alias.columns.push(TableAliasColumnDef::from_name("value"));
+            }
+            *table = TableFactor::UNNEST {
+                alias: Some(alias),
+                array_exprs: vec![call_with(NAME, args)],
+                with_offset: false,
+                with_offset_alias: None,
+                with_ordinality: false,
+            };
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+/// Returns the arguments of a series whose step is an interval.
+fn time_arguments(args: &[FunctionArg]) -> Option<Vec<Expr>> {
+    let step = args.get(2)?.to_string().to_ascii_lowercase();
+    let plain = |arg: &FunctionArg| match arg {
+        FunctionArg::Unnamed(FunctionArgExpr::Expr(arg)) => Some(arg.clone()),
+        _ => None,
+    };
+    step.contains("interval")
+        .then(|| args.iter().map(plain).collect())?
+}
