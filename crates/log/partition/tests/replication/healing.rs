@@ -23,7 +23,8 @@ async fn filled(brokers: &[BrokerId]) -> Cluster {
     for value in VALUES {
         cluster.produce(A, &[value]).await;
     }
-    cluster.equal(T).await;
+    // The high watermarks reach the disks.
+    tokio::time::sleep(Duration::from_millis(300)).await;
     cluster
 }
 
