@@ -2,7 +2,8 @@
 
 use crate::{guards, subqueries};
 use datafusion::common::Result;
-use datafusion::common::tree_node::Transformed;
+use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::{Expr, LogicalPlan};
 use datafusion::optimizer::push_down_filter::PushDownFilter;
 use datafusion::optimizer::{ApplyOrder, Optimizer, OptimizerConfig, OptimizerRule};
@@ -18,6 +19,7 @@ pub(crate) fn rules() -> Vec<Shared> {
         "decorrelate_predicate_subquery" => {
             vec![rule, ours("join_subqueries", subqueries::join_subqueries)]
         }
+        "eliminate_duplicated_expr" => vec![rule, ours("distinct_sort_keys", distinct_sort_keys)],
         "push_down_filter" => vec![ours("push_down_filter", push_down_filter)],
         "common_sub_expression_eliminate" => vec![ours("sort_conditions", sort_conditions), rule],
         _ => vec![rule],
@@ -51,6 +53,35 @@ impl OptimizerRule for Rule {
 
 fn sort_conditions(plan: LogicalPlan, _: &dyn OptimizerConfig) -> Result<Transformed<LogicalPlan>> {
     Ok(guards::sort_conditions(plan))
+}
+
+/// An aggregate panics on a key that its ORDER BY repeats, which `DISTINCT ON` passes to one.
+fn distinct_sort_keys(
+    plan: LogicalPlan,
+    _: &dyn OptimizerConfig,
+) -> Result<Transformed<LogicalPlan>> {
+    if !matches!(plan, LogicalPlan::Aggregate(_)) {
+        return Ok(Transformed::no(plan));
+    }
+    let names = NamePreserver::new(&plan);
+    let without_repeats = |mut expr: Expr| {
+        let mut is_changed = false;
+        if let Expr::AggregateFunction(call) = &mut expr {
+            let keys = &mut call.params.order_by;
+            for key in std::mem::take(keys) {
+                match keys.iter().any(|earlier| earlier.expr == key.expr) {
+                    true => is_changed = true,
+                    false => keys.push(key),
+                }
+            }
+        }
+        Ok(Transformed::new_transformed(expr, is_changed))
+    };
+    plan.map_expressions(|expr| {
+        let name = names.save(&expr);
+        let rewritten = expr.transform_up(without_repeats)?;
+        Ok(rewritten.update_data(|expr| name.restore(expr)))
+    })
 }
 
 /// A filter stays above an aggregate that has a row without any input. DataFusion would move a

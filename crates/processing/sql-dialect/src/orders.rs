@@ -1,11 +1,12 @@
 //! Keeps DataFusion from taking the order of a subquery for granted. With sorted input it limits
-//! rows before they are grouped, claims orders that a join does not have, and removes sorts.
+//! rows before they are grouped, claims orders that a join does not have, removes sorts, and moves
+//! others below an OFFSET.
 
 use crate::opaque_filters::OPAQUE;
 use crate::semantics::columns::replace_columns;
 use datafusion::common::Result;
 use datafusion::common::tree_node::{Transformed, TreeNode};
-use datafusion::logical_expr::{Limit, LogicalPlan};
+use datafusion::logical_expr::{Expr, Limit, LogicalPlan};
 use std::sync::Arc;
 
 /// A limit that no sort reaches.
@@ -14,18 +15,41 @@ const ALL_ROWS: usize = usize::MAX / 4;
 /// Rewrites an optimized plan.
 pub(crate) fn rewrite(plan: LogicalPlan) -> Result<LogicalPlan> {
     let rewritten = plan.transform_up_with_subqueries(|node| match &node {
-        LogicalPlan::Aggregate(aggregate) if aggregate.group_expr.is_empty() => {
-            Ok(Transformed::no(node))
-        }
-        LogicalPlan::Aggregate(_) | LogicalPlan::Join(_) | LogicalPlan::Sort(_) => {
-            node.map_children(hide_order)
-        }
+        _ if uses_order(&node) => node.map_children(hide_order),
         LogicalPlan::Limit(Limit {
             fetch: None, input, ..
         }) if !matches!(**input, LogicalPlan::Sort(_)) => node.map_children(keep_sort),
         _ => Ok(Transformed::no(node)),
     });
     Ok(rewritten?.data)
+}
+
+/// Returns whether DataFusion plans a node by the order of its input, or sorts that input.
+fn uses_order(node: &LogicalPlan) -> bool {
+    let has_keys = |call: &Expr| {
+        let found = call.exists(|part| {
+            Ok(match part {
+                Expr::AggregateFunction(call) => !call.params.order_by.is_empty(),
+                Expr::WindowFunction(call) => {
+                    !call.params.order_by.is_empty() || !call.params.partition_by.is_empty()
+                }
+                _ => false,
+            })
+        });
+        found.unwrap_or(true)
+    };
+    match node {
+        LogicalPlan::Join(_) | LogicalPlan::Sort(_) => true,
+        LogicalPlan::Aggregate(aggregate) => {
+            !aggregate.group_expr.is_empty() || aggregate.aggr_expr.iter().any(has_keys)
+        }
+        // The windows of one SELECT can share a sort.
+        LogicalPlan::Window(window) => {
+            let shares = matches!(&*window.input, LogicalPlan::Window(below) if below.window_expr.iter().any(has_keys));
+            !shares && window.window_expr.iter().any(has_keys)
+        }
+        _ => false,
+    }
 }
 
 fn hide_order(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {

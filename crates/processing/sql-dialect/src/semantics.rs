@@ -68,6 +68,16 @@ pub(crate) fn rewrite(plan: LogicalPlan, state: &SessionState) -> Result<Logical
         let node = node.data;
         let schema = merge_schema(&node.inputs());
         let names = NamePreserver::new(&node);
+        let has_grouping = matches!(&node, LogicalPlan::Aggregate(groups) if groups.aggr_expr.iter().any(is_grouping));
+        // DataFusion's later rewrites lose the names in a grouping set. `grouping` needs bare keys.
+        let named = |key: Expr| match key {
+            Expr::Column(_) | Expr::Alias(_) => key,
+            _ if has_grouping => key,
+            _ => {
+                let name = key.schema_name().to_string();
+                key.alias(name)
+            }
+        };
         let keeping_name = |expr: Expr| -> Result<Transformed<Expr>> {
             if zone.is_none() && !decimals::may_change(&expr, &schema)? {
                 return Ok(Transformed::no(expr));
@@ -87,7 +97,7 @@ pub(crate) fn rewrite(plan: LogicalPlan, state: &SessionState) -> Result<Logical
             Ok(rewritten.update_data(|expr| name.restore(expr)))
         };
         let rewritten = node.map_expressions(|expr| match expr {
-            Expr::GroupingSet(_) => expr.map_children(keeping_name),
+            Expr::GroupingSet(_) => expr.map_children(|key| keeping_name(named(key))),
             _ => keeping_name(expr),
         })?;
         let rewritten = rewritten
@@ -101,6 +111,10 @@ pub(crate) fn rewrite(plan: LogicalPlan, state: &SessionState) -> Result<Logical
         }
     })?;
     Ok(rewritten.data)
+}
+
+fn is_grouping(call: &Expr) -> bool {
+    matches!(call, Expr::AggregateFunction(call) if call.func.name() == "grouping")
 }
 
 /// Returns the parts of an expression that get a common type.

@@ -20,8 +20,6 @@ from client import eventually
 
 QUERIES_PER_TABLES = 500
 REFUSED_SHARE_MAX = 0.05
-# The node may refuse a form, but not fail on a value (class 22) or in itself (XX).
-REFUSALS = ("0A", "42")
 
 set_json_loads(lambda text: ("json", frozen(json.loads(text, parse_float=Decimal))))
 node, postgres = psycopg.connect(autocommit=True), psycopg.connect(sys.argv[1], autocommit=True)
@@ -75,7 +73,7 @@ def compare(what, sql, is_ordered, answer, may_refuse=True):
     try:
         found = answer(sql, is_ordered)
     except psycopg.Error as error:
-        if may_refuse and error.sqlstate.startswith(REFUSALS):
+        if may_refuse and isinstance(error, psycopg.errors.FeatureNotSupported):
             refusals[re.sub(r"\d+", "N", str(error))[:100]] += 1
         else:
             report(what, sql, f"{error.sqlstate} {error}")

@@ -156,7 +156,7 @@ async fn clauses_take_effect_or_are_refused() {
         ),
         ("SELECT 1e30 * interval '1 day'", "out of range"),
         (
-            "SELECT _key IN (SELECT _value FROM raw) FROM raw",
+            "SELECT bool_or(_key IN (SELECT _value FROM raw)) FROM raw",
             "write it as a join",
         ),
     ] {
