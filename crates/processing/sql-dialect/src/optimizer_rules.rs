@@ -85,7 +85,8 @@ fn distinct_sort_keys(
 }
 
 /// A filter stays above an aggregate that has a row without any input. DataFusion would move a
-/// condition without columns below it. It also stays above the joins that guard it.
+/// condition without columns below it. It also stays above the joins that guard it, and in its
+/// place within a subquery that has not become a join.
 fn push_down_filter(
     plan: LogicalPlan,
     config: &dyn OptimizerConfig,
@@ -100,7 +101,8 @@ fn push_down_filter(
         return Ok(Transformed::no(plan));
     }
     if let LogicalPlan::Filter(filter) = &plan
-        && guards::is_guarded_by_join(&filter.predicate, below)?
+        && (filter.predicate.contains_outer()
+            || guards::is_guarded_by_join(&filter.predicate, below)?)
     {
         return Ok(Transformed::no(plan));
     }

@@ -129,6 +129,7 @@ SELECT id % 2 AS odd, max(s::int) FILTER (WHERE s ~ '^[0-9]+$') AS top FROM dirt
 SELECT x, (SELECT max(s::int) FROM dirty WHERE id = x AND s ~ '^[0-9]+$') FROM numbers
 WITH c AS MATERIALIZED (SELECT s::int AS n FROM dirty JOIN numbers ON id = x * 2 - 1) SELECT n FROM c WHERE n > 5 -- view
 SELECT n FROM (SELECT s::int AS n FROM dirty WHERE id IN (SELECT x * 2 - 1 FROM numbers) OFFSET 0) c WHERE n > 5
+SELECT (SELECT min(id * m) FROM (SELECT id, s::bigint AS m FROM dirty WHERE s ~ '^[0-9]+$') q WHERE m < x) FROM numbers -- refused
 
 -- Time zones
 SET TIME ZONE 'America/New_York'
