@@ -150,8 +150,10 @@ fn a_pipeline_equals_its_source_after_two_disasters() {
                 rows.filter(|rows| rows == expected)
             });
         }
-        let rows = node.ok(&["sql", "-o", "csv", "-c", view]).replace(',', "|");
-        assert_eq!(rows.trim(), format!("country|amount\n{revenue}"));
+        let rows = node
+            .ok(&["sql", "-o", "csv", "-c", view])
+            .replace(',', "\t");
+        assert_eq!(rows.trim(), format!("country\tamount\n{revenue}"));
     };
     let store = Store::new();
     let url = format!("tier.url={}", store.0.path().display());
