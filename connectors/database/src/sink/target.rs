@@ -260,7 +260,7 @@ impl<S: Session> Target<S> {
         let appends_by_default = layout.key_len == 0 && self.settings.mode == Mode::Auto;
         if appends_by_default && changes.iter().any(|change| change.entry.is_delete) {
             self.warn(format!(
-                "the topic has deletes, which are left out because rows are only appended to table {name}; set mode=upsert to apply them"
+                "the topic has deletes, which are left out because rows are only appended to table {name}; set mode=upsert to apply them, or mode=append to leave them out on purpose"
             ))
             .await?;
         }

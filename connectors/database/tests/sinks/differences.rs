@@ -147,6 +147,7 @@ async fn the_warning_of_a_dropped_table_lasts_until_it_is_filled() {
     assert_eq!(rig.sql(COUNT), "1");
     restart(&mut rig).await;
     assert_has(&rig.notices(), &["lacks the earlier rows", "snapshot c t"]);
+    assert_eq!(rig.status().task_warnings().len(), 1);
     rig.host.refill(&key(), &[]).await.unwrap();
     until("the table is complete", || rig.sql(COUNT) == "20").await;
     assert_eq!(rig.notices(), "");

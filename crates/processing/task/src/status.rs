@@ -9,7 +9,7 @@ use crate::{Deployment, DeploymentKey, DeploymentKind, Error, Lag, RecordCount, 
 use millstream_types::{BrokerId, ErrorKind, Offset, TimestampMs};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::Notify;
@@ -125,6 +125,12 @@ pub struct TaskStatus {
     /// Last notices, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notices: Vec<Notice>,
+    /// Lasting differences between the task's target and its input. They are notices too.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+    /// Set if the task commits its offset in a transaction of its target.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_target_offset: bool,
     /// Counters of the task.
     #[serde(flatten)]
     pub counts: Counts,
@@ -252,6 +258,13 @@ impl DeploymentStatus {
             .collect()
     }
 
+    /// Returns the distinct warnings of the tasks.
+    #[must_use]
+    pub fn task_warnings(&self) -> BTreeSet<&str> {
+        let warnings = self.tasks.iter().flat_map(|task| &task.warnings);
+        warnings.map(String::as_str).collect()
+    }
+
     /// Returns one status for each deployment from those of its shards, sorted by key.
     pub(crate) fn merge_shards(mut all: Vec<Self>) -> Vec<Self> {
         all.sort_by_cached_key(|one| (one.key.deployment(), one.key.shard_index()));
@@ -321,6 +334,8 @@ impl Progress {
             state: State::Starting,
             error: None,
             notices: Vec::new(),
+            warnings: Vec::new(),
+            has_target_offset: false,
             counts: Counts::default(),
             committed: None,
             end: None,

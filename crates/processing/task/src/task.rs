@@ -109,6 +109,9 @@ impl Task {
 
     fn move_to(&mut self, target_offset: Offset) {
         self.has_target_offset = true;
+        self.handle
+            .progress
+            .update(|task| task.has_target_offset = true);
         self.position = target_offset;
         if target_offset < self.committed {
             // The target was restored from a backup. The group follows it at the next commit.

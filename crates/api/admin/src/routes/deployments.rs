@@ -118,7 +118,7 @@ impl KindDocs {
     fn row() -> Value {
         json!({"name": "large", "state": "running", "generation": 1, "tasks": 3, "inputs": ["orders"], "outputs": ["large"],
             "records_in": 1200, "records_out": 340, "records_failed": 0, "dead_letter_topic": null, "lag": null, "lag_estimated": false, "error": null,
-            "node": 1, "author": null, "pause_reason": null})
+            "node": 1, "author": null, "pause_reason": null, "warnings": []})
     }
 
     fn list(&self) -> RouteDoc {
@@ -395,7 +395,7 @@ fn row(stored: &Deployment, status: &DeploymentStatus) -> Value {
         "lag": status.lag.as_ref().map(|lag| lag.amount), "lag_estimated": status.lag_estimated,
         "error": status.error.as_ref().map(|error| &error.message),
         "progress": status.progress, "node": status.node,
-        "author": author(stored), "pause_reason": stored.pause_reason,
+        "author": author(stored), "pause_reason": stored.pause_reason, "warnings": status.task_warnings(),
     })
 }
 

@@ -179,13 +179,17 @@ fn progress(described: &Value, generation: &Value) -> Progress {
         .as_array()
         .is_some_and(|outputs| !outputs.is_empty());
     let source = source_progress::of(status);
+    // A database sink is awaited. A task has shown whether it is one when it has read its input.
+    let may_have_table = |task: &Value| task["has_target_offset"] == true || task["end"].is_null();
+    let tasks = status["tasks"].as_array().map_or(&[][..], Vec::as_slice);
+    let has_tables = status["kind"] == "connector" && tasks.iter().any(may_have_table);
     match status["state"].as_str() {
         Some("paused" | "finished") => Progress::Done,
         Some("failed") => Progress::Failed(error()),
         Some("retrying") => Progress::Retrying(error()),
-        // A deployment without output topics delivers to external systems, whose speed this command
-        // does not wait for.
-        Some("running") if !has_outputs && source.is_none() => Progress::Done,
+        // Any other deployment without output topics delivers to external systems, whose speed this
+        // command does not wait for.
+        Some("running") if !has_outputs && !has_tables && source.is_none() => Progress::Done,
         Some("running") if status["caught_up"] == true => Progress::Done,
         _ => Progress::Working(
             match (
@@ -300,6 +304,19 @@ mod tests {
         let status =
             json!({"generation": 2, "state": "running", "outputs": [], "progress": progress});
         assert!(matches!(progress_of(&status), Progress::Working(_)));
+    }
+
+    #[test]
+    fn only_a_sink_with_offsets_in_its_target_is_awaited() {
+        for (task, is_done) in [
+            (json!({"end": null}), false),
+            (json!({"end": 5, "has_target_offset": true}), false),
+            (json!({"end": 5}), true),
+        ] {
+            let status =
+                json!({"kind": "connector", "generation": 2, "state": "running", "tasks": [task]});
+            assert_eq!(progress_of(&status) == Progress::Done, is_done, "{status}");
+        }
     }
 
     #[test]

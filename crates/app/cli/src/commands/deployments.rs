@@ -188,14 +188,16 @@ async fn post_action(
     print_result(node.output, &format!("{name}: {verb} accepted"), &answer)
 }
 
-/// Prints deployments. A table has the column `progress` only if a database source fills it.
+/// Prints deployments. A table has the column `progress` only if a database connector fills it.
 fn list(node: &Node, mut listed: Vec<Value>) -> Result<(), Error> {
     let mut columns = COLUMNS.to_vec();
     columns.insert(COLUMNS.len() - 1, "node");
     if node.output == crate::output::Format::Table {
         for row in &mut listed {
             let progress = source_progress::of(row);
-            row["progress"] = json!(progress.as_ref().map(source_progress::summary));
+            let warnings = row["warnings"].as_array().map_or(0, Vec::len);
+            let summary = progress.as_ref().map(source_progress::summary);
+            row["progress"] = json!(summary.or_else(|| source_progress::warnings(warnings)));
         }
         if listed.iter().any(|row| !row["progress"].is_null()) {
             columns.insert(COLUMNS.len() - 1, "progress");

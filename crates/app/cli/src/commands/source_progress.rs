@@ -26,12 +26,17 @@ pub fn summary(progress: &SourceProgress) -> String {
     parts.extend(behind.map(|ms| format!("{}.{} s behind", ms / 1000, ms % 1000 / 100)));
     let retained = progress.retained_bytes;
     parts.extend(retained.map(|bytes| format!("{} MiB retained", bytes >> 20)));
-    parts.extend(match progress.warnings.len() {
+    parts.extend(warnings(progress.warnings.len()));
+    parts.join(", ")
+}
+
+/// Returns a number of warnings in words, unless it is 0.
+pub fn warnings(count: usize) -> Option<String> {
+    match count {
         0 => None,
         1 => Some("1 warning".to_owned()),
         count => Some(format!("{count} warnings")),
-    });
-    parts.join(", ")
+    }
 }
 
 /// Prints the state of a source, its problems, and a row for each table.

@@ -51,7 +51,7 @@ impl NodeProblems {
         }
         problems.extend(self.of_replicas(&image));
         for status in self.host.shard_status() {
-            problems.extend(of_deployment(&status).or_else(|| of_source(&status)));
+            problems.extend(of_deployment(&status).or_else(|| of_copy(&status)));
         }
         if quorum.reaches_majority() {
             problems.extend(of_metadata(&image));
@@ -263,11 +263,15 @@ fn of_deployment(status: &DeploymentStatus) -> Option<Problem> {
     Some(Problem::new(Kind::DeploymentBlocked, subject, message))
 }
 
-/// A source that holds a table back, or has missed a change, still runs.
-fn of_source(status: &DeploymentStatus) -> Option<Problem> {
-    let progress = status.progress.as_ref()?;
-    let warning = progress.warnings.first()?;
-    (status.state == State::Running && progress.differences > 0).then(|| {
+/// A source that holds a table back or has missed a change still runs, and so does a sink whose
+/// table lacks rows.
+fn of_copy(status: &DeploymentStatus) -> Option<Problem> {
+    let source = status.progress.as_ref();
+    let warning = match source.filter(|progress| progress.differences > 0) {
+        Some(progress) => progress.warnings.first()?.as_str(),
+        None => status.task_warnings().pop_first()?,
+    };
+    (status.state == State::Running).then(|| {
         let subject = format!("connector {}", status.key.name);
         let message = format!("{subject}: {warning}");
         Problem::new(Kind::TopicDiffers, subject, message)

@@ -50,7 +50,7 @@ impl Report {
     pub async fn warn(&self, message: String) -> Result<(), OperatorError> {
         let mut is_shown = false;
         self.progress
-            .update(|task| is_shown = task.notices.iter().any(|shown| shown.message == message));
+            .update(|task| is_shown = task.warnings.contains(&message));
         if let Some(notes) = self.notes.as_ref().filter(|_| !is_shown) {
             let mut stored = self.warnings().await?;
             if !stored.contains(&message) && stored.len() < NOTICES_MAX {
@@ -59,7 +59,7 @@ impl Report {
                 notes.store(&name, stored).await?;
             }
         }
-        self.notice(message);
+        self.show_warning(message);
         Ok(())
     }
 
@@ -69,7 +69,7 @@ impl Report {
     /// The store is unavailable.
     pub async fn show_warnings(&self) -> Result<(), OperatorError> {
         for message in self.warnings().await? {
-            self.notice(message);
+            self.show_warning(message);
         }
         Ok(())
     }
@@ -103,6 +103,15 @@ impl Report {
     pub fn recovered(&self) {
         self.progress.update(|task| task.deferred = 0);
         self.progress.recovered();
+    }
+
+    fn show_warning(&self, message: String) {
+        self.progress.update(|task| {
+            if !task.warnings.contains(&message) && task.warnings.len() < NOTICES_MAX {
+                task.warnings.push(message.clone());
+            }
+        });
+        self.notice(message);
     }
 
     async fn warnings(&self) -> Result<Vec<String>, OperatorError> {
