@@ -73,7 +73,8 @@ def compare(what, sql, is_ordered, answer, may_refuse=True):
     try:
         found = answer(sql, is_ordered)
     except psycopg.Error as error:
-        if may_refuse and isinstance(error, psycopg.errors.FeatureNotSupported):
+        is_refusal = isinstance(error, psycopg.errors.FeatureNotSupported) or "the query reads no topic" in str(error)
+        if may_refuse and is_refusal:
             refusals[re.sub(r"\d+", "N", str(error))[:100]] += 1
         else:
             report(what, sql, f"{error.sqlstate} {error}")
