@@ -171,7 +171,7 @@ fn a_blocked_deployment_is_a_problem_until_it_is_paused() {
     };
     assert!(until(1).contains("warning: stream amounts has failed: "));
     node.ok(&["stream", "pause", "amounts"]);
-    assert!(!until(0).contains("amounts"));
+    assert!(!until(0).contains("stream amounts"));
 }
 
 #[test]

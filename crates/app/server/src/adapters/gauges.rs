@@ -10,7 +10,11 @@ use millstream_telemetry::{GaugeDef, Metrics, Readings, catalogue};
 use millstream_types::BrokerId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::{Mutex, watch};
+
+/// Longest wait for the lags of groups. Prometheus gives up a scrape after 10 s.
+const GROUPS_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// One exported series: the metric's name and its label values.
 type Series = (&'static str, Vec<String>);
@@ -78,7 +82,13 @@ impl NodeGauges {
     async fn refresh_groups_and_topics(&self) {
         let mut exported = self.exported.lock().await;
         // While a partition of the offsets topic is loading, the last exported values stay.
-        let Ok(groups) = self.log.local_groups().await else {
+        // Without a majority the lags are unknown, and calls to the leaders would fail the scrape.
+        let is_current = self.log.quorum.reaches_majority();
+        let groups = match is_current {
+            true => tokio::time::timeout(GROUPS_TIMEOUT, self.log.local_groups()).await,
+            false => Ok(Ok(Vec::new())),
+        };
+        let Ok(Ok(groups)) = groups else {
             return;
         };
         let mut now = BTreeMap::new();
@@ -95,7 +105,7 @@ impl NodeGauges {
         for group in &groups {
             export_group(group, &mut export);
         }
-        for topic in self.log.quorum.image().topics() {
+        for topic in self.log.quorum.image().topics().filter(|_| is_current) {
             export(
                 &catalogue::EXPORTER_TOPIC_PARTITIONS,
                 &[&topic.name],
