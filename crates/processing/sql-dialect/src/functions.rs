@@ -35,6 +35,7 @@ pub(crate) use comparison::needs_exact_number;
 pub(crate) use json_forms::JsonForm;
 pub(crate) use json_members::parse_json_once;
 pub(crate) use label::LABEL;
+pub(crate) use operators::corrected_concat;
 
 pub use arithmetic::unchecked_formula;
 pub use time_zone::{parse_instant, wall_clock_text};

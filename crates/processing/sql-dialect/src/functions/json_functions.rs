@@ -11,6 +11,9 @@ use std::sync::Arc;
 
 type Answer = Result<Option<ScalarValue>, Error>;
 
+/// Name of the function behind the operator.
+pub(super) const CONCAT: &str = "||";
+
 /// Base of the functions that return a boolean. Like `->`, they return null for a first argument
 /// that is not JSON, because `_value` can be any text.
 const TEST: Definition = Definition {
@@ -27,8 +30,8 @@ const TEST: Definition = Definition {
 };
 
 /// Base of the functions that return JSON.
-const CHANGE: Definition = Definition {
-    name: "jsonb_concat",
+pub(super) const CHANGE: Definition = Definition {
+    name: CONCAT,
     returns: || jsonb::field("item"),
     body: |row| Ok(spelled(&concat(row.json(0)?, row.json(1)?))),
     ..TEST

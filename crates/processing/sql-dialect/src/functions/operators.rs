@@ -2,14 +2,14 @@
 //! their own symbols.
 
 use super::by_row::ByRow;
-use super::json_functions;
+use super::json_functions::{self, CONCAT};
 use crate::jsonb;
 use crate::statement::unsupported;
 use arrow::datatypes::DataType;
 use datafusion::common::{DFSchema, Result};
 use datafusion::functions_nested::expr_fn::make_array;
 use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr};
-use datafusion::logical_expr::{Expr, ExprSchemable, ScalarUDF};
+use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable, Operator, ScalarUDF, binary_expr};
 use datafusion::sql::sqlparser::ast::BinaryOperator as Op;
 
 /// It must precede the planner of the JSON functions, whose `?` finds only names.
@@ -44,6 +44,8 @@ fn function(expr: &RawBinaryExpr, schema: &DFSchema) -> Option<&'static str> {
     let RawBinaryExpr { op, left, right } = expr;
     // The text beside an array of plain values would be the literal of an array.
     let is_array = |side| matches!(type_of(side, schema), DataType::List(item) if !item.data_type().is_nested());
+    let is_text_column =
+        |side| matches!(side, &Expr::Column(_)) && type_of(side, schema).is_string();
     let is_json = |side| is_json(side, schema);
     Some(match op {
         Op::AtArrow | Op::ArrowAt if is_array(left) || is_array(right) => return None,
@@ -53,18 +55,46 @@ fn function(expr: &RawBinaryExpr, schema: &DFSchema) -> Option<&'static str> {
         Op::QuestionPipe => "jsonb_exists_any",
         Op::QuestionAnd => "jsonb_exists_all",
         Op::HashMinus => "jsonb_delete_path",
-        Op::Minus if is_json(left) || is_record_text(left) => match type_of(right, schema) {
+        Op::Minus if is_json(left) || is_text_column(left) => match type_of(right, schema) {
             index if index.is_integer() => is_json(left).then_some("jsonb_delete_index")?,
             name if name.is_string() || name.is_nested() || name.is_null() => "jsonb_delete",
             _ => return None,
         },
-        // As in PostgreSQL, JSON beside a text is a text.
-        Op::StringConcat if is_json(left) && (is_json(right) || is_untyped(right)) => {
-            "jsonb_concat"
-        }
-        Op::StringConcat if is_untyped(left) && is_json(right) => "jsonb_concat",
+        Op::StringConcat if joins_json(left, right, schema) => CONCAT,
         _ => return None,
     })
+}
+
+/// Decides again between `||` of JSON and of text. The marks of a subquery's columns are not final
+/// while its reader is planned.
+pub(crate) fn corrected_concat(expr: &Expr, schema: &DFSchema) -> Option<Expr> {
+    match expr {
+        Expr::BinaryExpr(BinaryExpr {
+            left,
+            op: Operator::StringConcat,
+            right,
+        }) if joins_json(left, right, schema) => {
+            let function = ScalarUDF::new_from_impl(ByRow::new(json_functions::CHANGE));
+            Some(function.call(vec![*left.clone(), *right.clone()]))
+        }
+        Expr::ScalarFunction(call) if call.name() == CONCAT => match call.args.as_slice() {
+            [left, right] if !joins_json(left, right, schema) => Some(binary_expr(
+                left.clone(),
+                Operator::StringConcat,
+                right.clone(),
+            )),
+            _ => None,
+        },
+        _ => None,
+    }
+}
+
+/// As in PostgreSQL, JSON beside a text is a text.
+fn joins_json(left: &Expr, right: &Expr, schema: &DFSchema) -> bool {
+    match (is_json(left, schema), is_json(right, schema)) {
+        (true, is_json) => is_json || is_untyped(right),
+        (false, is_json) => is_json && is_untyped(left),
+    }
 }
 
 fn type_of(expr: &Expr, schema: &DFSchema) -> DataType {
@@ -94,11 +124,13 @@ fn is_json(expr: &Expr, schema: &DFSchema) -> bool {
 
 /// Returns whether an expression takes the type of the other operand.
 fn is_untyped(expr: &Expr) -> bool {
-    matches!(expr, Expr::Literal(..) | Expr::Placeholder(_)) || is_record_text(expr)
-}
-
-fn is_record_text(expr: &Expr) -> bool {
-    matches!(expr, Expr::Column(column) if matches!(column.name.as_str(), "_value" | "_key"))
+    match expr {
+        Expr::Literal(..) | Expr::Placeholder(_) => true,
+        // Drivers can send JSON as a parameter of the type text.
+        Expr::Cast(cast) => matches!(*cast.expr, Expr::Literal(..) | Expr::Placeholder(_)),
+        Expr::Column(column) => matches!(column.name.as_str(), "_value" | "_key"),
+        _ => false,
+    }
 }
 
 /// It must be the last planner.

@@ -3,7 +3,7 @@
 
 use super::columns::{self, replace_columns};
 use super::{replace, type_of};
-use crate::functions::{JsonForm, needs_exact_number};
+use crate::functions::{JsonForm, corrected_concat, needs_exact_number};
 use crate::jsonb::{self, is_json};
 use crate::statement::unsupported;
 use arrow::datatypes::{DataType, Field};
@@ -356,13 +356,6 @@ fn replacement(expr: &Expr, schema: &DFSchema) -> Result<Option<Expr>> {
             choice(expr, results.chain(case.else_expr.as_deref()), schema)
         }
         Expr::ScalarSubquery(_) => choice(expr, [expr], schema),
-        Expr::BinaryExpr(binary)
-            if binary.op == Operator::StringConcat
-                && has_json(&binary.left, schema)
-                && has_json(&binary.right, schema) =>
-        {
-            Err(unsupported("this || on JSON", "cast both sides to jsonb").into())
-        }
         Expr::ScalarFunction(call) => match (call.name(), call.args.as_slice()) {
             ("json_get" | "json_as_text", [value, path @ ..]) if has_constant_path(call) => {
                 Ok(path_of(value).map(|start| call.func.call([start, path].concat())))
@@ -380,7 +373,7 @@ fn replacement(expr: &Expr, schema: &DFSchema) -> Result<Option<Expr>> {
             }
             (name @ ("least" | "greatest"), args) if any_json(args) => refuse(name),
             ("array_has" | "array_position", args) if any_json(args) => refuse("ANY of an array"),
-            _ => Ok(None),
+            _ => Ok(corrected_concat(expr, schema)),
         },
         Expr::AggregateFunction(call)
             if matches!(call.func.name(), "min" | "max") && any_json(&call.params.args) =>
@@ -393,7 +386,7 @@ fn replacement(expr: &Expr, schema: &DFSchema) -> Result<Option<Expr>> {
         {
             refuse(call.fun.name())
         }
-        _ => Ok(None),
+        _ => Ok(corrected_concat(expr, schema)),
     }
 }
 
