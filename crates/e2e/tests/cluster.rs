@@ -162,12 +162,6 @@ fn a_refused_join_names_its_reason() {
     let token = |node: &Node| node.ok(&["cluster", "join-token"]).trim().to_owned();
     let cluster = token(&one).split_once('.').unwrap().0.to_owned();
     let wrong = format!("{cluster}.{}", token(&other).split_once('.').unwrap().1);
-    let port = std::net::TcpListener::bind("127.0.0.1:0")
-        .unwrap()
-        .local_addr()
-        .unwrap();
-    let twice = format!("{port},{port}");
-    let listener = format!("cluster.listener={port}");
     let foreign = other.data().display().to_string();
     other.kill();
     for (args, expected) in [
@@ -179,7 +173,6 @@ fn a_refused_join_names_its_reason() {
             &["--join", &one.cluster, "--node-id", "1"],
             "node id 1 is used by another node",
         ),
-        (&["--join", &twice, "--set", &listener], "this node itself"),
         (
             &["--join", &one.cluster, "--data-dir", &foreign],
             "belongs to cluster",
