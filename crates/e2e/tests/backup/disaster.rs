@@ -84,6 +84,13 @@ fn one_command_brings_back_three_nodes() {
         let mut args = vec![first.to_string()];
         args.extend(cluster.nodes.iter().map(|node| node.pid().to_string()));
         let killed = run(&cluster, "write_and_kill", &args);
+        // A checkpoint with an old topic keeps deployments paused, and the logs have its reason.
+        for log in cluster.nodes.iter().map(Node::log) {
+            let lines = log
+                .lines()
+                .filter(|line| line.contains("WARN millstream_backup"));
+            lines.for_each(|line| println!("{line}"));
+        }
         cluster.lose_disks();
         run(&cluster, "find_waiting", &[]);
         let printed = follow_guide(&cluster.nodes[1]);

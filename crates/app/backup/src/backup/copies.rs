@@ -11,7 +11,7 @@ use millstream_peer::{Api, Call};
 use millstream_router::{Failure, STORE_TIMEOUT, tier_error};
 use millstream_task::Error;
 use millstream_tier::{Checkpoint, Cut, Object, SavedPartition, UnsavedTopic};
-use millstream_types::TopicPartition;
+use millstream_types::{BrokerId, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -37,6 +37,8 @@ pub(super) struct Copies {
     given_up: BTreeSet<TopicPartition>,
     /// Start of the first attempt that other partitions have failed.
     failing_since: Option<Duration>,
+    /// Partitions that have failed in the last attempt.
+    failed_last: BTreeSet<TopicPartition>,
 }
 
 impl Copies {
@@ -62,13 +64,17 @@ impl Copies {
         let begun = node.runtime.clock.elapsed();
         let failed = self.copy_all(node, image).await?;
         let now = node.quorum.image();
+        let failed_before = std::mem::take(&mut self.failed_last);
+        self.failed_last.extend(failed.keys().copied());
         for (id, error) in &failed {
             if now.topic(id.topic).is_none() {
                 return Err(unavailable(error.message.clone()));
             }
             if error.kind.is_retriable() && !self.given_up.contains(id) {
                 let since = *self.failing_since.get_or_insert(begun);
-                if node.runtime.clock.elapsed() < since + FAILURE_GRACE {
+                // One long attempt can use up the time, and one failure proves nothing.
+                let is_lasting = failed_before.contains(id) || is_stalled(&now, *id);
+                if !is_lasting || node.runtime.clock.elapsed() < since + FAILURE_GRACE {
                     return Err(error.clone());
                 }
             }
@@ -147,6 +153,14 @@ impl Copies {
             saved.clone_from(&self.published[id]);
         }
     }
+}
+
+/// Returns whether the partition has no leader, or too few replicas in sync.
+fn is_stalled(image: &Image, id: TopicPartition) -> bool {
+    let found = image.topic(id.topic).zip(image.partition(id));
+    found.is_some_and(|(topic, state)| {
+        state.leader == BrokerId::NONE || state.isr.len() < topic.min_isr(state)
+    })
 }
 
 /// Brings the copy of a partition to `cut`. Also after an error it returns the newest copy.
