@@ -135,12 +135,19 @@ impl EncoderFactory for CustomEncoders {
         &self,
         field: &'a FieldRef,
         array: &'a dyn Array,
-        _options: &'a EncoderOptions,
+        options: &'a EncoderOptions,
     ) -> Result<Option<NullableEncoder<'a>>, ArrowError> {
         match array.data_type() {
             DataType::Utf8 if field.metadata().contains_key(JSON_TEXT) => Ok(Some(
                 NullableEncoder::new(Box::new(Text(array)), array.nulls().cloned()),
             )),
+            // Arrow passes the field of a list to the encoder of its items.
+            DataType::List(item)
+                if item.metadata().contains_key(JSON_TEXT)
+                    && !field.metadata().contains_key(JSON_TEXT) =>
+            {
+                make_encoder(item, array, options).map(Some)
+            }
             DataType::Float32 | DataType::Float64 if self.non_finite_as_text => {
                 let has_names = (0..array.len()).any(|row| !Floats(array).get(row).is_finite());
                 Ok(has_names

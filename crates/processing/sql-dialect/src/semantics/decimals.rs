@@ -161,7 +161,6 @@ fn unify(sides: Vec<&mut Expr>, schema: &DFSchema) -> bool {
     for side in &sides {
         match type_of(side, schema) {
             DataType::List(item) => has_float |= item.data_type().is_floating(),
-            DataType::Union(..) => has_text = true,
             text if text.is_string() => has_text |= text_of(side).is_none(),
             other => has_float |= other.is_floating(),
         }
@@ -169,7 +168,7 @@ fn unify(sides: Vec<&mut Expr>, schema: &DFSchema) -> bool {
     if has_float {
         return replace(sides, |side| to_float(side, schema));
     }
-    // DataFusion would cast text and JSON to the few digits of the literal.
+    // DataFusion would cast text to the few digits of the literal.
     has_text && replace(sides, float_literal)
 }
 

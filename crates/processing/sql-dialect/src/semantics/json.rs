@@ -28,6 +28,8 @@ pub(crate) const JSONB_CAST: &str = "jsonb";
 /// Holds every BIGINT.
 const EXACT: DataType = DataType::Decimal128(38, 12);
 
+type Mark = fn(Expr) -> Expr;
+
 /// Rewrites the inputs of a node before its subqueries, which can refer to their columns.
 pub(super) fn rewrite(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     let mut is_changed = false;
@@ -157,7 +159,7 @@ fn operator(mut node: LogicalPlan, schema: &DFSchema) -> Result<Transformed<Logi
                 .filter(|(index, _)| is_json_list(input.field(*index).data_type()))
                 .map(|(_, list)| list.output_column.clone())
                 .collect();
-            return mark(node, &elements, |element| JsonForm::Json.of(element));
+            return mark(node, &[(&elements, json_value as Mark)]);
         }
         LogicalPlan::Aggregate(Aggregate {
             aggr_expr: calls, ..
@@ -165,12 +167,18 @@ fn operator(mut node: LogicalPlan, schema: &DFSchema) -> Result<Transformed<Logi
         | LogicalPlan::Window(Window {
             window_expr: calls, ..
         }) => {
-            let lists: Vec<Column> = calls
-                .iter()
-                .filter(|call| collects_json(call, schema))
-                .map(|call| Column::from_name(call.qualified_name().1))
-                .collect();
-            return mark(node, &lists, json_list);
+            let columns = |names: &[&str]| -> Vec<Column> {
+                let found = calls.iter().filter(|call| takes_json(call, names, schema));
+                found
+                    .map(|call| Column::from_name(call.qualified_name().1))
+                    .collect()
+            };
+            let lists = columns(&["array_agg"]);
+            let values = columns(&["first_value", "last_value", "nth_value"]);
+            return mark(
+                node,
+                &[(&lists, json_list as Mark), (&values, json_value as Mark)],
+            );
         }
         _ => false,
     };
@@ -178,31 +186,35 @@ fn operator(mut node: LogicalPlan, schema: &DFSchema) -> Result<Transformed<Logi
 }
 
 /// Converts columns of a node in a projection above it.
-fn mark(
-    node: LogicalPlan,
-    columns: &[Column],
-    convert: fn(Expr) -> Expr,
-) -> Result<Transformed<LogicalPlan>> {
-    if columns.is_empty() {
+fn mark(node: LogicalPlan, marks: &[(&Vec<Column>, Mark)]) -> Result<Transformed<LogicalPlan>> {
+    if marks.iter().all(|(columns, _)| columns.is_empty()) {
         return Ok(Transformed::no(node));
     }
     let mut plan = Arc::new(node.recompute_schema()?);
     replace_columns(&mut plan, |_, column, _| {
-        let is_chosen = column.try_as_col().is_some_and(|one| columns.contains(one));
-        Ok(is_chosen.then(|| convert(column.clone())))
+        let has_column =
+            |columns: &[Column]| column.try_as_col().is_some_and(|one| columns.contains(one));
+        let found = marks.iter().find(|(columns, _)| has_column(columns));
+        Ok(found.map(|(_, convert)| convert(column.clone())))
     })?;
     Ok(Transformed::yes(Arc::unwrap_or_clone(plan)))
 }
 
-/// Matches `array_agg` of JSON values.
-fn collects_json(call: &Expr, schema: &DFSchema) -> bool {
-    let (name, args) = match call {
-        Expr::Alias(alias) => return collects_json(&alias.expr, schema),
+/// Matches the calls of some functions on JSON values, if their results lack the mark.
+fn takes_json(whole: &Expr, names: &[&str], schema: &DFSchema) -> bool {
+    let (name, args) = match whole {
+        Expr::Alias(alias) => return takes_json(&alias.expr, names, schema),
         Expr::AggregateFunction(call) => (call.func.name(), &call.params.args),
         Expr::WindowFunction(call) => (call.fun.name(), &call.params.args),
         _ => return false,
     };
-    name == "array_agg" && args.iter().any(|arg| has_json(arg, schema))
+    names.contains(&name)
+        && args.iter().any(|arg| has_json(arg, schema))
+        && !has_json(whole, schema)
+}
+
+fn json_value(text: Expr) -> Expr {
+    JsonForm::Json.of(text)
 }
 
 fn json_list(list: Expr) -> Expr {

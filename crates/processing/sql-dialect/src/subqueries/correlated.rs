@@ -94,6 +94,11 @@ fn check(plan: &LogicalPlan) -> Result<()> {
         {
             reject("ROLLUP, CUBE or GROUPING SETS", JOIN)
         }
+        LogicalPlan::SubqueryAlias(alias)
+            if matches!(&*alias.input, LogicalPlan::Projection(top) if is_scalar_aggregate(&top.input)?) =>
+        {
+            reject("an aggregate in FROM", JOIN)
+        }
         LogicalPlan::Join(join) if pads_correlated_rows(node, join)? => {
             reject("this outer join", JOIN)
         }
