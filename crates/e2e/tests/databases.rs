@@ -196,8 +196,8 @@ impl Pipeline {
                 "{described:#}"
             );
         }
-        let status = self.node().status("json");
-        assert!(status.contains("topic_differs"), "{status}");
+        let status = self.node().status("table");
+        assert!(status.contains("is held back"), "{status}");
         let limit = format!("max.message.bytes={}", bytes + 1_000);
         self.node()
             .ok(&["topic", "alter", self.topic, "--config", &limit]);

@@ -84,6 +84,8 @@ fn check(engine: Engine, table: &str, (answered, refused): (&[&str], &[&str])) {
     let create = format!("connector create shop --type {kind}-cdc --set url={url} --set tables=t");
     node.ok(&Vec::from_iter(create.split(' ')));
     let ours = |query: &str| {
+        // Only PostgreSQL needs this cast of a literal.
+        let query = query.replace("::uuid", "");
         let table = format!(" latest({topic:?}) ");
         let query = format!("{query} ")
             .replace(" t)", " t )")
