@@ -82,10 +82,10 @@ SELECT k, body->'tags' AS x, body->'tags'->>0 AS y, (body->>'n')::int AS z FROM 
 SELECT body->>'s' AS g, sum((body->>'n')::int) FROM j WHERE body ? 'n' GROUP BY 1
 SELECT body, count(*) FROM j GROUP BY 1
 SELECT id, body::text AS x, coalesce(body, '{}') AS y, ARRAY[body] AS z FROM j
-SELECT k, max(body) AS x, array_agg(body) FILTER (WHERE id = 4001) AS y FROM j GROUP BY k
+SELECT k, max(body::text) AS x, array_agg(body) FILTER (WHERE id = 4001) AS y FROM j GROUP BY k
 SELECT id, lag(body) OVER (PARTITION BY k ORDER BY id) AS x FROM j
 SELECT b.id, body, body->'n' AS x FROM j JOIN b USING (k)
-SELECT body FROM j UNION ALL SELECT s FROM a
+SELECT body FROM j UNION ALL SELECT to_jsonb(s) FROM a
 
 -- Expressions
 SELECT id, s ILIKE 'A%' AS w, s ~* '[AB]' AS x, s SIMILAR TO '(a|b)' AS y, s NOT LIKE 'a%' AS z FROM a
