@@ -125,7 +125,9 @@ fn a_view_continues_after_poison_rows_and_its_state_limit() {
         &format!("CREATE MATERIALIZED VIEW v {query}"),
         "the record at offset 1 of orders-",
     );
-    assert_eq!(shop.rows("SELECT n FROM latest(v)"), ["5"]);
+    shop.refuses("SELECT n FROM latest(v)", "it has failed");
+    let records = node.ok(&["topic", "consume", "v", "-f", "%v"]);
+    assert_eq!(records.lines().last(), Some(r#"{"n":5}"#));
     shop.sql(&format!(
         "CREATE OR REPLACE MATERIALIZED VIEW v WITH (on_error = 'dead-letter') {query}"
     ));
