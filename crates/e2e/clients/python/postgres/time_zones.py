@@ -17,6 +17,7 @@ for expression, text in [
     ("at + 2 * INTERVAL '1 day'", "2026-03-31 00:30:00+02"), ("at AT TIME ZONE 'UTC'", "2026-03-28 23:30:00"),
     ("at >= '2026-03-29' AND at >= DATE '2026-03-29' AND at = '2026-03-28T23:30:00Z'", "t"),
     ("at = TIMESTAMPTZ '2026-03-29 00:30' AND at = '2026-03-29 05:30+06'::timestamptz", "t"),
+    ("to_char(at, 'TZ ') || to_char(at + INTERVAL '1 day', 'tz')", "CET cest"),
     ("concat(at) = at::text AND '' || at = at::text", "t"),
     ("to_char(at, 'YYYY-MM-DD')::timestamptz", "2026-03-29 00:00:00+01"),
     ("to_timestamp('2026-07-01 12:00', 'YYYY-MM-DD HH24:MI')", "2026-07-01 12:00:00+02"),
@@ -25,6 +26,14 @@ for expression, text in [
     same(oslo.run(f"SELECT {expression} FROM sales").pgresult.get_value(0, 0).decode(), text, expression)
 oslo.lists("SELECT extract(hour FROM day) FROM (SELECT generate_series(at, at + INTERVAL '2 days', INTERVAL '1 day') AS day FROM sales)", [0] * 3)
 oslo.gives("SELECT count(*) FROM sales WHERE at = %b AND at = %t", [(1,)], AT, AT)
+
+# A timestamp ignores offsets, and can have a time that the zone skips. A column has the name of a likely alias.
+oslo.run("CREATE TABLE clocks (e int PRIMARY KEY, wall timestamp); INSERT INTO clocks VALUES (1, NULL)")
+for statement in ["UPDATE clocks", "INSERT INTO clocks VALUES (1, NULL) ON CONFLICT (e) DO UPDATE"]:
+    for value, parameters, wall in [("'2026-06-01T12:00:00Z'", None, datetime(2026, 6, 1, 12)), ("%s", [AT], datetime(2026, 3, 29, 0, 30)),
+                                    ("'2026-03-29 02:30'", None, datetime(2026, 3, 29, 2, 30))]:
+        oslo.run(f"{statement} SET wall = {value}", parameters)
+        oslo.lists("SELECT wall FROM clocks", [wall])
 
 DAYS = "CREATE OR REPLACE MATERIALIZED VIEW days AS SELECT at::date AS day, count(*) AS n FROM sales GROUP BY 1"
 oslo.run(DAYS)

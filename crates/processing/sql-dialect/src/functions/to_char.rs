@@ -116,6 +116,7 @@ fn write(values: &ArrayRef, formats: &StringArray) -> Result<StringArray> {
     } else {
         zone.as_ref()
     };
+    let named_zone = name.parse::<chrono_tz::Tz>().ok();
     let times = cast(
         &to_timestamps(values)?,
         &DataType::Timestamp(TimeUnit::Microsecond, Some(zone.clone())),
@@ -140,7 +141,10 @@ fn write(values: &ArrayRef, formats: &StringArray) -> Result<StringArray> {
         };
         let moment: DateTime<FixedOffset> = moment.with_timezone(&timezone).fixed_offset();
         text.clear();
-        template.write(&moment, name, &mut text);
+        let abbreviation = named_zone
+            .filter(|_| format.contains("TZ") || format.contains("tz"))
+            .map(|zone| moment.with_timezone(&zone).offset().to_string());
+        template.write(&moment, abbreviation.as_deref().unwrap_or(name), &mut text);
         out.append_value(&text);
         last = Some((format, template));
     }

@@ -104,7 +104,7 @@ impl Modify {
                     self.verb(),
                     self.table
                 ),
-                "a log is only appended to; produce a new record, or use CREATE TABLE with PRIMARY KEY",
+                "a log is only appended to; use CREATE TABLE with PRIMARY KEY, or TRUNCATE to empty a table",
             ));
         }
         let mut insert = Insert {
@@ -167,6 +167,7 @@ fn sql_type(column: &DataType, value: &str) -> Option<String> {
         DataType::Decimal128(precision, scale) => format!("numeric({precision},{scale})"),
         // A cast would also accept a number, which the writer refuses as a time.
         DataType::Date32 if value.starts_with('$') => "date".to_owned(),
+        DataType::Timestamp(_, None) if value.starts_with(['$', '\'']) => "timestamp(6)".to_owned(),
         DataType::Timestamp(..) if value.starts_with(['$', '\'']) => "timestamptz(6)".to_owned(),
         _ => return None,
     })

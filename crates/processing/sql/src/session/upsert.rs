@@ -10,6 +10,11 @@ use crate::uncommitted::EXCLUDED_SUFFIX;
 use millstream_schema::SchemaLookup;
 use std::collections::BTreeSet;
 
+// In a subquery, a column of the table would hide an alias of the same name.
+const ROW: &str = "\"proposed row\"";
+const FIRST: &str = "\"first row\"";
+const OLD: &str = "\"existing row\"";
+
 /// `INSERT ... ON CONFLICT [(column, ...)] DO NOTHING | DO UPDATE SET ... [WHERE ...]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Upsert {
@@ -104,15 +109,15 @@ impl Upsert {
         let values = insert
             .columns
             .iter()
-            .map(|name| format!("e.{}", quoted(name)));
+            .map(|name| format!("{ROW}.{}", quoted(name)));
         let values = values.collect::<Vec<_>>().join(", ");
         let excluded = self.excluded();
         let table = quoted(&insert.topic);
         insert.query = format!(
-            "SELECT {values} FROM {excluded} AS e \
-             JOIN (SELECT {KEY}, min({OFFSET}) AS {OFFSET} FROM {excluded} GROUP BY {KEY}) AS f \
-             ON f.{KEY} = e.{KEY} AND f.{OFFSET} = e.{OFFSET} \
-             WHERE NOT EXISTS (SELECT 1 FROM {table} AS t WHERE t.{KEY} = e.{KEY})"
+            "SELECT {values} FROM {excluded} AS {ROW} \
+             JOIN (SELECT {KEY}, min({OFFSET}) AS {OFFSET} FROM {excluded} GROUP BY {KEY}) AS {FIRST} \
+             ON {FIRST}.{KEY} = {ROW}.{KEY} AND {FIRST}.{OFFSET} = {ROW}.{OFFSET} \
+             WHERE NOT EXISTS (SELECT 1 FROM {table} AS {OLD} WHERE {OLD}.{KEY} = {ROW}.{KEY})"
         );
         Ok(insert)
     }
