@@ -19,7 +19,7 @@ use self::transfer::Upload;
 use crate::catalog::PostgresFrontend;
 use crate::error::{Error, code};
 use crate::message::{Formats, Message};
-use crate::settings::Settings;
+use crate::settings::{SavedSettings, Settings};
 use crate::values::Column;
 use crate::wire::Writer;
 use bytes::Bytes;
@@ -47,8 +47,8 @@ pub(crate) struct Session<'a> {
     /// `Sync`.
     transaction: TransactionStatus,
     changes: Transaction,
-    /// Names and positions, oldest first.
-    savepoints: Vec<(String, Savepoint)>,
+    /// Names, positions and settings, oldest first.
+    savepoints: Vec<(String, Savepoint, SavedSettings)>,
     /// Set if the message after the current one is known to be `Sync`.
     pub(crate) is_sync_next: bool,
     /// Set from an error in the extended protocol to the next `Sync`.

@@ -83,6 +83,14 @@ pub(crate) struct Settings {
     session: BTreeMap<&'static str, String>,
     /// Values that end with the transaction.
     local: BTreeMap<&'static str, String>,
+    /// Values of `session` at the last commit.
+    committed: BTreeMap<&'static str, String>,
+}
+
+/// Values that a rollback to a savepoint restores.
+pub(crate) struct SavedSettings {
+    session: BTreeMap<&'static str, String>,
+    local: BTreeMap<&'static str, String>,
 }
 
 impl Settings {
@@ -108,6 +116,7 @@ impl Settings {
             initial,
             session,
             local,
+            committed: BTreeMap::new(),
         })
     }
 
@@ -119,6 +128,7 @@ impl Settings {
             initial: BTreeMap::new(),
             session: BTreeMap::new(),
             local: BTreeMap::new(),
+            committed: BTreeMap::new(),
         };
         let options = client
             .parameters
@@ -213,8 +223,26 @@ impl Settings {
         self.session.clear();
     }
 
+    pub(crate) fn commit(&mut self) {
+        self.committed.clone_from(&self.session);
+    }
+
+    /// Discards the local values, and the changes since [`Self::commit`].
     pub(crate) fn end_transaction(&mut self) {
+        self.session.clone_from(&self.committed);
         self.local.clear();
+    }
+
+    pub(crate) fn savepoint(&self) -> SavedSettings {
+        SavedSettings {
+            session: self.session.clone(),
+            local: self.local.clone(),
+        }
+    }
+
+    pub(crate) fn roll_back_to(&mut self, saved: &SavedSettings) {
+        self.session.clone_from(&saved.session);
+        self.local.clone_from(&saved.local);
     }
 
     /// Returns the name of the time zone, or `None` for UTC.

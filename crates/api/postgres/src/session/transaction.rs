@@ -40,13 +40,21 @@ impl Session<'_> {
             return Ok(());
         }
         let changes = std::mem::take(&mut self.changes);
-        Ok(self.connection.commit(changes).await?)
+        self.connection.commit(changes).await?;
+        self.settings.commit();
+        Ok(())
     }
 
     /// Ends the transaction, even if the commit fails or is cancelled.
     pub(super) async fn commit(&mut self) -> Result<(), Error> {
+        let settings = self.settings.savepoint();
         let changes = self.end_transaction();
-        Ok(self.connection.commit(changes).await?)
+        self.connection.commit(changes).await?;
+        // The settings last only if the commit has succeeded.
+        self.settings.roll_back_to(&settings);
+        self.settings.commit();
+        self.settings.end_transaction();
+        Ok(())
     }
 
     pub(super) fn roll_back(&mut self) -> Result<(), Error> {
@@ -78,8 +86,11 @@ impl Session<'_> {
             );
             return Err(Error::new(code::LIMIT_EXCEEDED, message));
         }
-        self.savepoints
-            .push((shortened(name).to_owned(), self.changes.savepoint()));
+        self.savepoints.push((
+            shortened(name).to_owned(),
+            self.changes.savepoint(),
+            self.settings.savepoint(),
+        ));
         Ok(())
     }
 
@@ -92,7 +103,9 @@ impl Session<'_> {
     pub(super) fn roll_back_to(&mut self, name: &str) -> Result<(), Error> {
         let index = self.find_savepoint(name)?;
         self.savepoints.truncate(index + 1);
-        self.changes.roll_back_to(self.savepoints[index].1);
+        let (_, changes, settings) = &self.savepoints[index];
+        self.changes.roll_back_to(*changes);
+        self.settings.roll_back_to(settings);
         self.transaction = TransactionStatus::Transaction;
         self.warn_of_lasting_effects()
     }
@@ -101,7 +114,7 @@ impl Session<'_> {
         let found = self
             .savepoints
             .iter()
-            .rposition(|(known, _)| known == shortened(name));
+            .rposition(|(known, ..)| known == shortened(name));
         found.ok_or_else(|| {
             let message = format!("savepoint {name:?} does not exist; SAVEPOINT creates one");
             Error::new(code::UNKNOWN_SAVEPOINT, message)

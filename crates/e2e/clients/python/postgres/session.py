@@ -28,12 +28,19 @@ for sql, state in [("SELEC 1", "42601"), ("SELECT * FROM nope", "42P01"), ("SELE
                    ("SELECT 1 / 0", "22012"), ("LISTEN t", "0A000"), ("SET TIME ZONE 'Asia/Nowhere'", "22023"), ("SHOW nope", "42704")]:
     db.fails(sql, state)
 
-db.run("SET application_name TO 'report'; BEGIN READ ONLY; SET LOCAL application_name = part")
+db.run("SET application_name TO 'report'")
+db.run("BEGIN READ ONLY; SET LOCAL application_name = part")
 same(db.connection.info.parameter_status("application_name"), "part")
 db.fails("CREATE VIEW one AS SELECT 1 AS n", "25006")
 db.fails("SELECT 1", "25P02")
 same(db.run("COMMIT").statusmessage, "ROLLBACK")
 db.lists("SHOW application_name", ["report"])
+for script, name in [("BEGIN; SET application_name = a; ROLLBACK", "report"), ("BEGIN; SET application_name = b; COMMIT", "b"),
+                     ("BEGIN; SET application_name = c; SAVEPOINT s; SET application_name = d; ROLLBACK TO s; COMMIT", "c")]:
+    db.run(script)
+    db.lists("SHOW application_name", [name])
+db.fails("SET TIME ZONE 'Asia/Tokyo'; SELECT 1 / 0", "22012")
+db.lists("SHOW TimeZone", ["UTC"])
 db.run("BEGIN; CREATE VIEW one AS SELECT 1 AS n; ROLLBACK")
 same(db.notices, ["CREATE, ALTER and DROP since BEGIN stay, because each commits by itself"])
 
