@@ -47,6 +47,7 @@ pub use semantics::Semantics;
 pub use semantics::json::rewrite_json;
 pub use set_returning::call_with;
 pub use sizes::{array_bytes, constant_bytes_max};
+pub use source_types::uuid_key;
 pub use statement::{
     StatementKind, first_words, identifier, parse_continuous_query, parse_query, statement_kind,
     unsupported,

@@ -7,6 +7,7 @@ mod keys;
 mod lineage;
 
 pub(crate) use keys::function;
+pub use keys::uuid_key;
 
 use crate::Error;
 use arrow::datatypes::{DataType, FieldRef};

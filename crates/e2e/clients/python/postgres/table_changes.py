@@ -71,6 +71,12 @@ eventually(lambda: db.run("SELECT items, n FROM total").fetchall() == [(4, 108)]
 same(db.run("TRUNCATE stock").statusmessage, "TRUNCATE TABLE")
 eventually(lambda: db.run("SELECT items FROM total").fetchall() == [(0,)])
 
+LOWER = "a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11"
+db.run(f"""CREATE TABLE devices (id uuid PRIMARY KEY, n int); ALTER TABLE devices ADD owner UUID; INSERT INTO devices VALUES ('{LOWER}', 1, NULL);
+    INSERT INTO devices VALUES ('{LOWER.upper()}', 2, '{LOWER.upper()}') ON CONFLICT (id) DO UPDATE SET n = excluded.n, owner = excluded.owner""")
+db.gives("SELECT * FROM devices WHERE id = %s", [(LOWER, 2, LOWER)], LOWER.upper())
+db.gives("SELECT n FROM devices JOIN (SELECT %s::text AS id) AS seen USING (id)", [(2,)], LOWER.upper())
+
 admin.create_topics([NewTopic("shop.events", 1)])["shop.events"].result()
 db.run("""CREATE SCHEMA IF NOT EXISTS ada; CREATE TABLE ada.stock (id int PRIMARY KEY, n int); INSERT INTO ada.stock VALUES (1, 1), (2, 2);
     UPDATE ada.stock SET n = stock.n + 1 WHERE ada.stock.id = 2; CREATE VIEW ada.large AS SELECT ada.stock.* FROM ada.stock WHERE n > 1;

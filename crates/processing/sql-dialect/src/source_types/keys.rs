@@ -238,7 +238,9 @@ fn time_key(text: &str) -> Option<String> {
     number_key(&format!("{sign}{seconds}.{fraction}"))
 }
 
-fn uuid_key(text: &str) -> Option<String> {
+/// Returns PostgreSQL's spelling of a UUID, or `None` for any other text.
+#[must_use]
+pub fn uuid_key(text: &str) -> Option<String> {
     let mut digits = text.replace(['-', '{', '}'], "").to_ascii_lowercase();
     if digits.len() != 32 || !digits.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         return None;

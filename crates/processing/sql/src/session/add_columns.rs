@@ -1,7 +1,7 @@
 //! `ALTER TABLE ... ADD COLUMN`, which adds optional properties to the table's JSON Schema.
 
 use super::Words;
-use super::table_columns::TableColumns;
+use super::table_columns::{TableColumns, marked};
 use crate::Error;
 use crate::topic::layout::{Layout, Rows, VALUE};
 use arrow::datatypes::Schema;
@@ -18,6 +18,8 @@ pub struct AddColumns {
     pub query: String,
     /// Set for each column with `IF NOT EXISTS`.
     may_exist: Vec<bool>,
+    /// Columns that are declared as `uuid`.
+    uuids: Vec<String>,
 }
 
 impl AddColumns {
@@ -51,6 +53,7 @@ impl AddColumns {
             if_exists,
             query: columns.query(),
             may_exist,
+            uuids: columns.uuids(),
         })
     }
 
@@ -70,7 +73,7 @@ impl AddColumns {
         for (field, may_exist) in columns.fields().iter().zip(&self.may_exist) {
             let name = field.name();
             if name != VALUE && layout.schema.index_of(name).is_err() {
-                fields.push(field.clone());
+                fields.push(marked(field, &self.uuids));
             } else if !may_exist {
                 let reason = format!(
                     "the column {name:?} of {:?} already exists; choose another name, or write IF NOT EXISTS",

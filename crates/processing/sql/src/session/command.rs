@@ -77,6 +77,8 @@ pub struct CreateTable {
     /// Empty if the table has none.
     pub primary_key: Vec<String>,
     pub not_null: Vec<String>,
+    /// Columns that are declared as `uuid`.
+    pub uuids: Vec<String>,
     /// Options of the topic by Kafka's names.
     pub configs: BTreeMap<String, String>,
     /// Source of the columns and rows. A list of columns becomes a query without rows.
@@ -242,6 +244,7 @@ fn select_into(words: &mut Words<'_>, sql: &str) -> Result<Option<CreateTable>, 
         partitions: 1,
         primary_key: Vec::new(),
         not_null: Vec::new(),
+        uuids: Vec::new(),
         configs: with_table_defaults(BTreeMap::new(), false),
         query: format!("{before} {}", &sql[words.offset()..]),
     }))
@@ -299,16 +302,19 @@ fn create_table(words: &mut Words<'_>) -> Result<Command, Error> {
         Some(columns) => words.end().map(|()| columns.query())?,
         None => words.require("AS").and_then(|()| words.query())?,
     };
+    let columns = columns.unwrap_or_default();
+    let uuids = columns.uuids();
     let TableColumns {
         primary_key,
         not_null,
         ..
-    } = columns.unwrap_or_default();
+    } = columns;
     let configs = with_table_defaults(configs, !primary_key.is_empty());
     Ok(Command::CreateTable(CreateTable {
         name,
         primary_key,
         not_null,
+        uuids,
         if_not_exists,
         partitions,
         configs,

@@ -1,6 +1,7 @@
 //! Converts the rows of `INSERT` and `CREATE TABLE ... AS` to records that match the schema of
 //! their topic.
 
+use super::table_columns::marked;
 use super::{CreateTable, Insert};
 use crate::Error;
 use crate::topic::layout::{KEY, Layout, METADATA, OFFSET, PARTITION, Part, VALUE};
@@ -14,10 +15,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use millstream_record::Columns;
 use millstream_schema::{
-    Encoder, FieldShape, JSON_TEXT, JsonForm, SchemaLookup, SchemaType, UTC,
+    Comparison, Encoder, FieldShape, JSON_TEXT, JsonForm, SchemaLookup, SchemaType, UTC,
     json_schema_with_required, value_subject, wire,
 };
-use millstream_sql_dialect::{jsonb_text, parse_instant, wall_clock_text};
+use millstream_sql_dialect::{jsonb_text, parse_instant, uuid_key, wall_clock_text};
 use millstream_types::TimestampMs;
 use serde_json::Value;
 use std::collections::HashSet;
@@ -35,7 +36,7 @@ pub fn table_schema(table: &CreateTable, columns: &Schema) -> Result<Option<Stri
         .fields()
         .iter()
         .filter(|field| !METADATA.contains(&field.name().as_str()));
-    let fields: Vec<FieldRef> = fields.cloned().collect();
+    let fields: Vec<FieldRef> = fields.map(|field| marked(field, &table.uuids)).collect();
     Ok(fields.iter().any(|field| field.name() != VALUE).then(|| {
         let open = json_schema_with_required(&table.name, &Schema::new(fields), &table.not_null);
         // A new property is a compatible change only of a closed object.
@@ -221,7 +222,8 @@ impl RecordWriter {
                     &reason,
                 )
             };
-            let column = &self.zoned(column, target.data_type()).map_err(misfit)?;
+            let column = self.zoned(column, target.data_type()).map_err(misfit)?;
+            let column = &spelled_uuids(column, target).map_err(misfit)?;
             match self.layout.parts[*index] {
                 Part::Field(field) => {
                     let texts = self.json_texts(source, column, target).map_err(misfit)?;
@@ -426,6 +428,19 @@ impl RecordWriter {
             ),
         }
     }
+}
+
+/// Gives the UUIDs for a column of that type one spelling, on which keys and comparisons rely.
+fn spelled_uuids(column: ArrayRef, target: &FieldRef) -> Result<ArrayRef, String> {
+    let is_uuid =
+        target.data_type().is_string() && Comparison::of(target) == Some(Comparison::Uuid);
+    if !is_uuid || !column.data_type().is_string() {
+        return Ok(column);
+    }
+    let spell = |text: &str| uuid_key(text).unwrap_or_else(|| text.to_owned());
+    let texts = cast(&column, &DataType::Utf8)?;
+    let spelled = texts.as_string::<i32>().iter().map(|text| text.map(spell));
+    Ok(Arc::new(spelled.collect::<StringArray>()))
 }
 
 fn value_columns(layout: &Layout) -> Vec<usize> {

@@ -4,7 +4,10 @@ use super::Words;
 use super::words::quoted;
 use crate::Error;
 use crate::topic::layout::{METADATA, VALUE};
+use arrow::datatypes::FieldRef;
+use millstream_schema::Comparison;
 use millstream_sql_dialect::unsupported;
+use std::sync::Arc;
 
 /// Phrases that end the type of a column.
 const TYPE_ENDS: [&str; 11] = [
@@ -55,6 +58,15 @@ impl TableColumns {
         )
     }
 
+    /// Returns the names of the columns of the type `uuid`, which is text in [`Self::query`].
+    pub(super) fn uuids(&self) -> Vec<String> {
+        self.columns
+            .iter()
+            .filter(|(_, sql_type)| sql_type.trim().eq_ignore_ascii_case("uuid"))
+            .map(|(name, _)| name.clone())
+            .collect()
+    }
+
     pub(super) fn item(&mut self, words: &mut Words<'_>) -> Result<(), Error> {
         if words.skip_over("CONSTRAINT") {
             words.name()?;
@@ -97,6 +109,18 @@ impl TableColumns {
         self.primary_key = columns;
         Ok(())
     }
+}
+
+/// Makes a field compare as a UUID if `uuids` has its name.
+pub(super) fn marked(field: &FieldRef, uuids: &[String]) -> FieldRef {
+    let mut field = field.as_ref().clone();
+    if uuids.contains(field.name()) {
+        let comparison = Comparison::Uuid.name().to_owned();
+        field
+            .metadata_mut()
+            .insert(Comparison::KEYWORD.to_owned(), comparison);
+    }
+    Arc::new(field)
 }
 
 fn null_of(sql_type: &str) -> String {
