@@ -87,6 +87,13 @@ impl Commits {
         lock.lock_owned().await
     }
 
+    /// Waits after a conflict. The delay is random, so that the writers of two nodes do not stay in
+    /// step.
+    pub(crate) async fn back_off(&self, backoff: &mut Backoff) {
+        let delay = Backoff::jitter(backoff.next_delay(), 100, self.runtime.random.next_u64());
+        self.runtime.clock.sleep(delay).await;
+    }
+
     /// Waits until all acknowledged records of a partition are readable, and returns the readable
     /// offsets. An open transaction hides the records behind it.
     pub(crate) async fn settled(
@@ -193,7 +200,7 @@ impl Commits {
                     if clock.elapsed() > deadline {
                         return Err(conflict(one));
                     }
-                    clock.sleep(backoff.next_delay()).await;
+                    self.back_off(&mut backoff).await;
                     seen = Some(self.check_from(one, seen.unwrap_or_default()).await?);
                 }
                 // The others wait now. They must still learn of the next batches.

@@ -135,7 +135,7 @@ impl Statements {
             client.caller.audit_change(TAG, &format!("view:{name}"));
         } else if self.streams.topics.topic(name).is_some() {
             let reason = format!(
-                "{name:?} is not a plain view; use DROP MATERIALIZED VIEW, or millstream topic delete"
+                "{name:?} is not a plain view; use DROP MATERIALIZED VIEW, DROP TABLE or DROP TOPIC"
             );
             return Err(Error::Invalid { reason });
         } else if !if_exists {

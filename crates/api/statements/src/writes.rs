@@ -63,7 +63,7 @@ impl Statements {
             {
                 return result;
             }
-            clock.sleep(backoff.next_delay()).await;
+            self.commits.back_off(&mut backoff).await;
         }
     }
 

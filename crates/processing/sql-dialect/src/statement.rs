@@ -212,8 +212,8 @@ fn check(statement: &Statement) -> Result<(), Error> {
             "use INSERT INTO topic (columns) VALUES ..., or produce with a Kafka client",
         )),
         Sql::Update(_) | Sql::Delete(_) | Sql::Merge(_) | Sql::Truncate(_) => Err(unsupported(
-            "changing records",
-            "a log is only appended to; produce a new record, or delete by retention",
+            "changing rows in this form",
+            "write UPDATE, DELETE, TRUNCATE or INSERT ... ON CONFLICT as a statement of its own",
         )),
         Sql::CreateTable(_) => Err(unsupported(
             "CREATE TABLE in this form",
@@ -275,8 +275,8 @@ mod tests {
     fn write_statements_are_refused_with_a_reason() {
         for (sql, words) in [
             ("INSERT INTO t VALUES (1)", "produce"),
-            ("UPDATE t SET a = 1", "a log is only appended to"),
-            ("DELETE FROM t", "a log is only appended to"),
+            ("UPDATE t SET a = 1", "a statement of its own"),
+            ("DELETE FROM t", "a statement of its own"),
             ("CREATE TABLE t (a int)", "a topic is a table"),
             ("CREATE VIEW v AS SELECT 1", "CREATE STREAM"),
             ("DROP TABLE t", "DROP STREAM"),
