@@ -334,10 +334,19 @@ fn rewrite_node(mut node: LogicalPlan, inputs: &Inputs<'_>) -> Result<LogicalPla
         LogicalPlan::Sort(order) => sort(&mut order.expr, inputs)?,
         LogicalPlan::Join(join) => {
             for (left, right) in &mut join.on {
-                match join.join_constraint {
-                    JoinConstraint::On => compare(vec![left, right], Need::Equality, inputs)?,
-                    JoinConstraint::Using => require([&*left, &*right], Need::Equality, inputs)?,
+                if join.join_constraint == JoinConstraint::Using {
+                    require([&*left, &*right], Need::Equality, inputs)?;
                 }
+                compare(vec![left, right], Need::Equality, inputs)?;
+            }
+            // The operands of `USING` must be columns.
+            let is_key = |side: &Expr| Function::of(side).is_some();
+            if join
+                .on
+                .iter()
+                .any(|(left, right)| is_key(left) || is_key(right))
+            {
+                join.join_constraint = JoinConstraint::On;
             }
         }
         LogicalPlan::Distinct(Distinct::On(distinct)) => {
