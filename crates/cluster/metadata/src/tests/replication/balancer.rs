@@ -44,7 +44,7 @@ fn catch_up(image: &mut Image) {
                 isr: state
                     .replicas
                     .iter()
-                    .filter(|id| image.is_alive(**id))
+                    .filter(|id| image.is_alive(**id) && !state.offline.contains(id))
                     .map(|id| (*id, BrokerEpoch::NONE))
                     .collect(),
             };
