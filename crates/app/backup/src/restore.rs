@@ -13,6 +13,7 @@ use futures::future::try_join_all;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use millstream_metadata::bucket::{Change, Finding};
+use millstream_metadata::deployments::Put;
 use millstream_metadata::restore::Finish;
 use millstream_offload::restore_replica;
 use millstream_operations::RestoreRequest;
@@ -36,6 +37,10 @@ impl Backup {
         request: &RestoreRequest,
     ) -> Result<BoxStream<'static, Result<String, Error>>, Error> {
         let plan = self.plan(request).await?;
+        for deployment in plan.held {
+            let held = self.quorum.ask(Put(deployment)).await;
+            held.map_err(|error| Error::new(error.kind(), error.to_string()))?;
+        }
         if let Some(begin) = plan.begin {
             let begun = self.quorum.ask(begin).await;
             begun.map_err(|error| Error::new(error.kind(), error.to_string()))?;

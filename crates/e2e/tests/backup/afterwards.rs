@@ -49,6 +49,45 @@ fn later_deletions_leave_a_checkpoint_whole() {
 }
 
 #[test]
+fn an_undone_deletion_holds_the_users_of_the_topic() {
+    let store = Store::new();
+    let old = store.node(&[BACKUP]);
+    refused(&old, "tier backup", &["first topic"]);
+    let status = ok(&old, "tier status");
+    assert!(!status.contains("fail"), "{status}");
+    deploy_counter(&old);
+    count_events(&old, 10, 10);
+    let number = back_up(&old);
+    count_events(&old, 5, 15);
+    for topic in ["events", "counts"] {
+        ok(&old, &format!("topic delete {topic}"));
+    }
+    eventually("the function fails", TIMEOUT, || {
+        ok(&old, "function list").find("was deleted")
+    });
+    let restore = format!("tier restore --checkpoint {number} events counts");
+    refused(&old, &restore, &["\"count\" is paused by the restore"]);
+    ok(&old, &format!("{restore} --yes"));
+    eventually("the function says why it is paused", TIMEOUT, || {
+        ok(&old, "function list").find("paused by the restore")
+    });
+    refused(&old, "function resume count", &["events", "reset"]);
+    ok(&old, "function reset count --to earliest");
+    back_up(&old);
+    drop(old);
+
+    // A restore also names the deployments that are paused in its checkpoint.
+    let node = store.node(&[BACKUP]);
+    refused(&node, "tier restore", &["earlier restore: function count"]);
+    ok(&node, "tier restore --yes");
+    ok(&node, "function resume count");
+    eventually("the function counts the events again", TIMEOUT, || {
+        let counts = ok(&node, "topic consume counts");
+        (counts.matches("\"count\":10}").count() == 2).then_some(())
+    });
+}
+
+#[test]
 fn a_deleted_topic_leaves_the_bucket_with_its_last_checkpoint() {
     let store = Store::new();
     let node = store.node(&[BACKUP, FAST, "tier.backup.interval.ms=100"]);

@@ -21,6 +21,9 @@ const BACKOFF_MIN: Duration = Duration::from_millis(250);
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
 /// Temporary failures in a row that are normal while leaders move.
 const FAILURES_UNREPORTED: u32 = 2;
+/// Refusal of a checkpoint in a new cluster, which is healthy all the same.
+const NO_TOPIC: &str =
+    "the first checkpoint follows the first topic; create one, or run `millstream tier restore`";
 
 /// The controller's knowledge of the store.
 #[derive(Default)]
@@ -92,11 +95,10 @@ impl Writer {
                 self.due = node.runtime.clock.elapsed() + delay;
                 self.failures = self.failures.saturating_add(1);
                 let is_lasting = self.failures > FAILURES_UNREPORTED || !error.kind.is_retriable();
-                if is_lasting && progress.error.as_ref() != Some(&error.message) {
-                    // A new cluster without topics is healthy.
-                    if error.kind != ErrorKind::NotFound {
-                        tracing::warn!(%error, "could not write a checkpoint to the object store");
-                    }
+                if error.message == NO_TOPIC {
+                    progress.error = None;
+                } else if is_lasting && progress.error.as_ref() != Some(&error.message) {
+                    tracing::warn!(%error, "could not write a checkpoint to the object store");
                     progress.error = Some(error.message.clone());
                 }
             }
@@ -116,8 +118,7 @@ impl Writer {
         let image = node.quorum.image();
         if highest == 0 && image.topics().all(|topic| is_internal(&topic.name)) {
             // Empty nodes with a wrong tier.url must not claim the prefix.
-            let message = "the first checkpoint follows the first topic; create one, or run `millstream tier restore`";
-            return Err(Error::new(ErrorKind::NotFound, message));
+            return Err(Error::new(ErrorKind::NotFound, NO_TOPIC));
         }
         let is_whole = image.has_backup();
         match is_whole {

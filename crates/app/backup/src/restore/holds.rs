@@ -1,7 +1,7 @@
 //! Keeps deployments paused whose topics do not come back from one moment.
 
 use millstream_access::topics_of_deployment;
-use millstream_metadata::{DeploymentRecord, Record};
+use millstream_metadata::{DeploymentRecord, Image, Record};
 use millstream_task::{DeploymentKey, DeploymentKind, matches_pattern};
 use millstream_types::internal_topics::{
     COMPONENTS_TOPIC, OFFSETS_TOPIC, RULE_OFFSETS_TOPIC, RULE_RETRIES_TOPIC,
@@ -18,17 +18,56 @@ pub(super) fn hold(records: &mut [Record], old: &[&str]) -> Vec<String> {
             continue;
         };
         let mut value = deployment.value.to_value();
-        if let Some(reason) = reason(deployment, &value["spec"], old) {
-            value["state"] = "paused".into();
-            value["restore_hold"] = reason.into();
-            deployment.value = value.clone().into();
+        if let Some(topics) = used_among(deployment, &value["spec"], old) {
+            let cause = format!(
+                "stays paused, because the restore has brought back {topics} older than its other topics, or not at all"
+            );
+            add_hold(deployment, &mut value, &cause);
         }
         reasons.extend(value["restore_hold"].as_str().map(str::to_owned));
     }
     reasons
 }
 
-fn reason(deployment: &DeploymentRecord, spec: &Value, old: &[&str]) -> Option<String> {
+/// Returns the deployments of a running cluster that use one of the `deleted` topics, each with a
+/// hold and its reason. Such a topic returns with its id but without its last records, so neither
+/// its readers nor its writers would notice the loss.
+pub(super) fn hold_users(image: &Image, deleted: &[&str]) -> Vec<(DeploymentRecord, String)> {
+    let mut held = Vec::new();
+    for (key, stored) in image.deployments() {
+        let mut deployment = DeploymentRecord {
+            kind: key.kind.clone(),
+            name: key.name.clone(),
+            generation: stored.generation,
+            value: stored.value.clone(),
+        };
+        let mut value = deployment.value.to_value();
+        if let Some(topics) = used_among(&deployment, &value["spec"], deleted) {
+            let cause = format!(
+                "is paused by the restore of {topics}, which lacks the records after the checkpoint"
+            );
+            let reason = add_hold(&mut deployment, &mut value, &cause);
+            held.push((deployment, reason));
+        }
+    }
+    held
+}
+
+/// Pauses a deployment, whose content is `value`, until a reset or a restart. Returns the reason.
+fn add_hold(deployment: &mut DeploymentRecord, value: &mut Value, cause: &str) -> String {
+    let DeploymentRecord { kind, name, .. } = &*deployment;
+    let reason = format!(
+        "{kind} {name:?} {cause}. Before you resume it, start it over with `millstream {kind} reset {name} --to earliest`, or accept skipped and repeated records with `millstream {kind} restart {name}`"
+    );
+    value["state"] = "paused".into();
+    value["failure"] = Value::Null;
+    value["restore_hold"] = reason.as_str().into();
+    deployment.value = value.clone().into();
+    reason
+}
+
+/// Lists those of the `topics` that a deployment uses, if there are any.
+fn used_among(deployment: &DeploymentRecord, spec: &Value, topics: &[&str]) -> Option<String> {
     let DeploymentRecord { kind, name, .. } = deployment;
     let key = DeploymentKey {
         kind: DeploymentKind::deserialize(json!(kind)).ok()?,
@@ -44,14 +83,9 @@ fn reason(deployment: &DeploymentRecord, spec: &Value, old: &[&str]) -> Option<S
     used.push(changelog_topic(kind, name));
     let shared = [OFFSETS_TOPIC, TRANSACTIONS_TOPIC].iter().chain(own);
     used.extend(shared.map(ToString::to_string));
-    let mut found = old.to_vec();
+    let mut found = topics.to_vec();
     found.retain(|topic| used.iter().any(|entry| matches_pattern(entry, topic)));
-    (!found.is_empty()).then(|| {
-        format!(
-            "{kind} {name:?} stays paused, because the restore has brought back {} older than its other topics, or not at all. Before you resume it, start it over with `millstream {kind} reset {name} --to earliest`, or accept skipped and repeated records with `millstream {kind} restart {name}`",
-            found.join(", ")
-        )
-    })
+    (!found.is_empty()).then(|| found.join(", "))
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use crate::Backup;
 use futures::{StreamExt, TryStreamExt};
 use millstream_metadata::restore::{Begin, Fork, Restore};
 use millstream_metadata::topics::{Create, Layout, Recover};
-use millstream_metadata::{AUTOMATIC, Command, Image, Record, Topic};
+use millstream_metadata::{AUTOMATIC, Command, DeploymentRecord, Image, Record, Topic};
 use millstream_operations::{RestorePlan, RestoreRequest, RestoredTopic};
 use millstream_router::tier_error;
 use millstream_task::Error;
@@ -24,6 +24,8 @@ pub(crate) struct Plan {
     pub summary: RestorePlan,
     /// `None` if an interrupted restore has created the topics.
     pub(super) begin: Option<Begin>,
+    /// Deployments of this cluster to store with a hold, before their topics return.
+    pub(super) held: Vec<DeploymentRecord>,
     /// Checkpoint that makes this cluster the owner of the prefix.
     pub(super) takeover: Option<Checkpoint>,
     pub(super) topics: Vec<PlannedTopic>,
@@ -59,17 +61,37 @@ impl Source {
         let old = old.map(|topic| &topic.name).chain(without);
         let old: Vec<&str> = old.map(String::as_str).collect();
         self.warnings.extend(holds::hold(&mut self.records, &old));
+        let paused = self.deployments("paused");
+        if !paused.is_empty() {
+            self.warnings.push(format!(
+                "paused in the checkpoint, by a user or an earlier restore: {}; to resume them, follow docs/guides/disaster-recovery.md",
+                paused.join(", ")
+            ));
+        }
     }
 
-    /// Returns the kind and name of each deployment that was running and is not held.
-    fn running_deployments(&self) -> Vec<String> {
-        let running = self.records.iter().filter_map(|record| match record {
-            Record::Deployment(one) if one.value.to_value()["state"] == "running" => {
-                Some(format!("{} {}", one.kind, one.name))
-            }
-            _ => None,
+    /// Returns the deployments of `own` that the undoing of a deletion must pause.
+    fn hold_users(&mut self, own: &Image, topics: &[PlannedTopic]) -> Vec<DeploymentRecord> {
+        if !self.is_whole() || self.takeover.is_some() {
+            return Vec::new();
+        }
+        let names: Vec<&str> = topics.iter().map(|one| one.row.topic.as_str()).collect();
+        let (held, reasons): (Vec<_>, Vec<_>) = holds::hold_users(own, &names).into_iter().unzip();
+        self.warnings.extend(reasons);
+        held
+    }
+
+    /// Returns the kind and name of each deployment that has this state and is not held.
+    fn deployments(&self, state: &str) -> Vec<String> {
+        let found = self.records.iter().filter_map(|record| {
+            let Record::Deployment(one) = record else {
+                return None;
+            };
+            let value = one.value.to_value();
+            let is_wanted = value["state"] == state && value["restore_hold"].is_null();
+            is_wanted.then(|| format!("{} {}", one.kind, one.name))
         });
-        running.collect()
+        found.collect()
     }
 
     /// Removes the topics that the request leaves out or that an earlier restore has brought back.
@@ -158,8 +180,11 @@ impl Backup {
         }
         let reads = futures::stream::iter(reads).buffered(PARALLEL);
         let mut topics: Vec<PlannedTopic> = reads.try_collect().await?;
+        let mut held = Vec::new();
         if restore.is_whole {
             source.hold_deployments(&request.without);
+        } else if interrupted.is_none() {
+            held = source.hold_users(&image, &topics);
         }
         for topic in &topics {
             let fork = fork(&source.image, topic, self.runtime.clock.now());
@@ -186,6 +211,7 @@ impl Backup {
         Ok(Plan {
             summary,
             begin,
+            held,
             takeover: takeover.map(|(checkpoint, number)| Checkpoint {
                 number,
                 owner: self.tier.owner(),
@@ -395,7 +421,7 @@ impl Backup {
             subjects: source.image.subjects().len(),
             users: if restore.is_whole { users.len() } else { 0 },
             paused: match restore.is_whole {
-                true => source.running_deployments(),
+                true => source.deployments("running"),
                 false => Vec::new(),
             },
             warnings,

@@ -149,7 +149,10 @@ fn describe_backup(status: &Value) -> String {
             status["checkpoint"],
             duration(age)
         ),
-        None if status["enabled"] == true => "no checkpoint of this cluster is known".to_owned(),
+        None if status["enabled"] == true => {
+            "no checkpoint of this cluster is known; the first one follows the first topic"
+                .to_owned()
+        }
         None => "off; a restore would bring back only offloaded segments and schemas".to_owned(),
     };
     for old in rows(status["old"].clone()) {

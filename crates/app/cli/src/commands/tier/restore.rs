@@ -62,7 +62,7 @@ pub async fn run(client: &Client, output: Format, options: Restore) -> Result<()
     let paused = texts(&plan["paused"]);
     if !paused.is_empty() {
         sentence = format!(
-            "{sentence}; paused until you resume them: {}\nfirst reset sources of databases, and sinks that keep a table up to date: see docs/guides/disaster-recovery.md",
+            "{sentence}; paused until you resume them: {}\nsources of databases first need a reset, and sinks that keep a table up to date a snapshot: see docs/guides/disaster-recovery.md",
             paused.join(", ")
         );
     }
