@@ -6,8 +6,9 @@
 //! ```
 
 use crate::context::Context;
+use crate::input::tombstones::TombstoneWatch;
 use crate::source::positions::Positions;
-use crate::{DeploymentKey, Error};
+use crate::{CommittedOffset, DeploymentKey, Error, TopicView};
 use millstream_types::internal_topics::SOURCE_POSITIONS_TOPIC;
 use millstream_types::{ErrorKind, TopicPartition};
 use serde::Serialize;
@@ -91,6 +92,29 @@ impl Notes {
         for name in chosen.keys() {
             let now = self.context.runtime.clock.now();
             self.positions.store(&self.owner, name, None, now).await?;
+        }
+        Ok(())
+    }
+
+    /// Stores new tombstone watches for the offsets of a reset, which accepts all earlier
+    /// compaction. A task without a watch doubts every gap.
+    pub async fn watch_from(
+        &self,
+        inputs: &[TopicView],
+        offsets: &[CommittedOffset],
+    ) -> Result<(), Error> {
+        let topics = &self.context.topics;
+        for start in offsets {
+            let partition = start.partition;
+            if let Some(input) = inputs.iter().find(|input| input.id == partition.topic)
+                && let Some(compaction) = topics.compaction(partition).await?
+                && start.offset > topics.bounds(partition).await?.log_start
+            {
+                let now = self.context.runtime.clock.now();
+                let watch = TombstoneWatch::new(now, compaction.cleaned_to);
+                let name = Note::Tombstones(partition).name(&input.name);
+                self.store(&name, watch).await?;
+            }
         }
         Ok(())
     }

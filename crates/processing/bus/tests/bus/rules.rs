@@ -552,4 +552,18 @@ async fn a_rule_that_can_have_missed_a_tombstone_stops_until_a_reset() {
     assert!(error.message.contains("can have been missed"), "{error:?}");
     host.reset(&key, ResetTo::Earliest).await.unwrap();
     until("all rows", || harness.values("out").len() == 5).await;
+
+    harness.produce("late", &[r#"{"n":0}"#]).await;
+    host.delete(&key).await.unwrap();
+    let spec = json!({"input": {"topic": "late"}, "pattern": pattern, "target": {"topic": "out"}});
+    harness.rule(spec).await.unwrap();
+    until("the row", || harness.values("out").len() == 6).await;
+    host.pause(&key).await.unwrap();
+    until("the pause", || state() == State::Paused).await;
+    harness.produce("late", &["removed"]).await;
+    harness.produce("late", &[r#"{"n":1}"#]).await;
+    // This topic becomes compacted only now.
+    topics.compact("late", 0, 1..2);
+    host.resume(&key).await.unwrap();
+    until("the failure", || state() == State::Failed).await;
 }

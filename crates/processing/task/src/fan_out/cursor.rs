@@ -186,9 +186,7 @@ impl Cursor {
         let wake = {
             let mut members = running.feed.members.lock();
             let wake = members.join(lane.id, key.clone(), offsets);
-            if let Some(watch) = watch {
-                members.watch(lane.id, watch, lanes.key.clone());
-            }
+            members.watch(lane.id, watch, lanes.key.clone());
             wake
         };
         running.feed.behind.notify_one();

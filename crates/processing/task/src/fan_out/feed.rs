@@ -343,15 +343,12 @@ impl Feed {
 
     /// Advances the tombstone watches of the members. After an error they overestimate the lag.
     async fn observe_end(&self) {
-        if !self.members.lock().is_watching() {
-            return;
-        }
         let topics = &self.context.topics;
         let now = self.context.runtime.clock.now();
-        if let Ok(Some(compaction)) = topics.compaction(self.input.partition).await
+        if let Ok(compaction) = topics.compaction(self.input.partition).await
             && let Ok(bounds) = topics.bounds(self.input.partition).await
         {
-            let retention = compaction.tombstone_retention;
+            let retention = compaction.map_or(Duration::MAX, |it| it.tombstone_retention);
             self.members
                 .lock()
                 .observe(now, bounds.high_watermark, retention);

@@ -161,19 +161,18 @@ impl Lanes {
         format!("{}/{}/{partition}", self.key.name, lane.name)
     }
 
-    /// Returns the stored or a new watch of a cursor, if its topic is compacted.
+    /// Returns the stored or a new watch of a cursor. Any topic can become compacted.
     pub(super) async fn tombstones(
         &self,
         lane: &Lane,
         partition: TopicPartition,
-    ) -> Result<Option<TombstoneWatch>, Error> {
-        let Some(compaction) = self.context.topics.compaction(partition).await? else {
-            return Ok(None);
-        };
+    ) -> Result<TombstoneWatch, Error> {
+        let compaction = self.context.topics.compaction(partition).await?;
+        let cleaned_to = compaction.map_or(Offset::ZERO, |compaction| compaction.cleaned_to);
         let table = self.shared.store.load(&self.context, self.owner.epoch);
         let stored = table.await?.tombstones(&self.cursor(lane, partition));
-        let new = TombstoneWatch::new(self.context.runtime.clock.now(), compaction.cleaned_to);
-        Ok(stored.or(Some(new)))
+        let new = TombstoneWatch::new(self.context.runtime.clock.now(), cleaned_to);
+        Ok(stored.unwrap_or(new))
     }
 
     /// Returns the offset at which a cursor continues, or `None` for the start of the log.

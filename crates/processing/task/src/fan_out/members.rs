@@ -157,10 +157,6 @@ impl Members {
         }
     }
 
-    pub fn is_watching(&self) -> bool {
-        self.all.values().any(|member| member.tombstones.is_some())
-    }
-
     /// Notes that the partition ended at `end` at the time `now`.
     pub fn observe(&mut self, now: TimestampMs, end: Offset, retention: Duration) {
         for (id, member) in &mut self.all {

@@ -294,14 +294,14 @@ impl Host {
                     start::after_next_record(topics, (topic, partition), committed).await?
                 }
             };
-            topics
-                .commit(&group, &[start::progress(partition, offset)])
-                .await?;
+            let offsets = [start::progress(partition, offset)];
+            topics.commit(&group, &offsets).await?;
             // Offsets in a sink's target have priority over those of the group.
             self.kind(key.kind)?.release(&current).await?;
             let watch = Note::Tombstones(partition).name(topic);
             let is_outdated = |name: &str| name == watch || Note::is_fact(name);
-            entry.notes().forget(is_outdated).await
+            entry.notes().forget(is_outdated).await?;
+            entry.notes().watch_from(&inputs, &offsets).await
         })
         .await
     }
@@ -315,11 +315,11 @@ impl Host {
         let current = self.existing(key)?;
         let entry = self.entry(&current)?;
         let topics = entry.context.topics.as_ref();
+        let mut watched = Vec::new();
         let offsets = match self.kind(key.kind)?.work(&current).await? {
             Work::Operator(plan) => {
-                let inputs =
-                    Subscription::of(&plan, self.kind(key.kind)?.as_ref()).topics(topics)?;
-                Some(start::reset(topics, &inputs, to).await?)
+                watched = Subscription::of(&plan, self.kind(key.kind)?.as_ref()).topics(topics)?;
+                Some(start::reset(topics, &watched, to).await?)
             }
             Work::Stateful(plan) if plan.mode == StatefulMode::View && to != ResetTo::Earliest => {
                 let message = format!(
@@ -369,7 +369,8 @@ impl Host {
             }
             // Offsets in a sink's target have priority, so the reset takes effect with this call.
             kind.release(&current).await?;
-            entry.notes().forget(|_| true).await
+            entry.notes().forget(|_| true).await?;
+            entry.notes().watch_from(&watched, &offsets).await
         })
         .await
     }

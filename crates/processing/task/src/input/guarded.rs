@@ -44,13 +44,20 @@ impl GuardedReader {
     /// to write. With `is_whole` the read ends between transactions.
     pub async fn read(&self, unwritten: Range<Offset>, is_whole: bool) -> Result<Batch, Error> {
         let position = unwritten.start;
-        let TaskHandle { input, .. } = &self.handle;
+        let TaskHandle { input, job, .. } = &self.handle;
         let name = || Note::Tombstones(input.partition).name(&input.topic);
         let mut state = self.state.lock().await;
         let compaction = state.guard.compaction(&self.handle).await?;
         if compaction.is_some() && !state.is_loaded {
             state.stored = self.notes.load(&name()).await?;
             state.guard.watch = state.stored.or(state.guard.watch);
+            if state.guard.watch.is_none() {
+                // The topic can have become compacted while the task did not run.
+                let bounds = job.context.topics.bounds(input.partition).await;
+                if position > bounds.map_err(|error| input.explain(error))?.log_start {
+                    self.rewind();
+                }
+            }
             state.is_loaded = true;
         }
         if let Some(compaction) = compaction.filter(|_| self.is_rewound.load(Ordering::Relaxed)) {

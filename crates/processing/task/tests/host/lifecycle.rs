@@ -383,3 +383,26 @@ async fn tombstones_that_expire_during_a_pause_stop_a_task_until_a_reset() {
         node.until_committed(4).await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_topic_that_becomes_compacted_during_a_pause_stops_a_task_until_a_reset() {
+    let node = Node::new();
+    node.topic("in", 1).await;
+    let host = node.start();
+    host.deploy(key(), spec(json!({}))).await.unwrap();
+    state(&host, &key(), State::Running).await;
+    node.produce("in", 0, &["row"]).await;
+    node.until_committed(1).await;
+    host.pause(&key()).await.unwrap();
+    state(&host, &key(), State::Paused).await;
+    node.produce("in", 0, &["removed"]).await;
+    node.produce("in", 0, &["a"]).await;
+    node.topics.compact("in", 0, 1..2);
+    tokio::time::sleep(Duration::from_secs(61)).await;
+    host.resume(&key()).await.unwrap();
+    let error = state(&host, &key(), State::Failed).await.error.unwrap();
+    assert!(error.message.contains("can have been missed"), "{error:?}");
+    let same = Some(ResetTo::Offset(Offset(1)));
+    host.reset_partition(&key(), ("in", 0), same).await.unwrap();
+    node.until_committed(3).await;
+}
