@@ -5,6 +5,7 @@ use super::types::Types;
 use crate::connection::quote;
 use millstream_connect::{Finding, OperatorError};
 use millstream_connector_database::source::{Column, Comparison, Scope, Table, TableName, Type};
+use std::collections::HashSet;
 use tokio_postgres::Row;
 
 /// Tables by schemas (`$1`) and names (`$2`), with their entry in the publication `$3`. The key is
@@ -221,6 +222,9 @@ pub(super) struct Catalog {
     publication: String,
     pub scope: Scope,
     pub types: Types,
+    /// Table and number of the columns that were seen as generated. `DROP EXPRESSION` makes one a
+    /// new column with values.
+    generated: HashSet<(u32, i16)>,
 }
 
 impl Catalog {
@@ -229,6 +233,7 @@ impl Catalog {
             scope,
             publication: publication.to_owned(),
             types: Types::default(),
+            generated: HashSet::new(),
         }
     }
 
@@ -336,7 +341,9 @@ impl Catalog {
         let is_filled: Vec<bool> = get(row, 19)?;
         let columns = &mut relation.table.columns;
         for (at, name) in names.into_iter().enumerate() {
+            let place = (relation.oid, numbers[at]);
             if is_generated[at] {
+                self.generated.insert(place);
                 relation.generated.push(name.to_owned());
                 continue;
             }
@@ -350,7 +357,7 @@ impl Catalog {
             columns.push(Column {
                 is_nullable: !is_required[at],
                 id: numbers[at].unsigned_abs().into(),
-                is_filled: is_filled[at],
+                is_filled: is_filled[at] || self.generated.contains(&place),
                 ..column
             });
         }

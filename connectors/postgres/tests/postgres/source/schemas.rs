@@ -42,6 +42,16 @@ async fn table_is_copied_again_only_if_its_rows_change_without_events() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn column_that_loses_its_expression_is_copied() {
+    let setup = format!("{TABLE}; ALTER TABLE t ADD g int GENERATED ALWAYS AS (v * 2) STORED");
+    let pipeline = Pipeline::new("expression", &setup);
+    pipeline.start(json!({})).await;
+    pipeline.until_records("t", 2).await;
+    pipeline.sql("ALTER TABLE t ALTER g DROP EXPRESSION");
+    pipeline.until_equal("t").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn changes_from_before_a_new_column_do_not_hide_its_default() {
     let pipeline = Pipeline::new("lagging", TABLE);
     pipeline.start(json!({})).await;
