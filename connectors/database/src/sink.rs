@@ -14,6 +14,7 @@
 mod bisect;
 mod definition;
 mod foreign_keys;
+mod identity;
 mod mapping;
 mod offsets;
 mod pool;

@@ -220,6 +220,10 @@ pub trait Session: Send + Sized + 'static {
     /// Returns the clause of ALTER TABLE that changes the type of a column, whose name is quoted.
     fn change_type(column: &str, sql_type: &str) -> String;
 
+    /// Returns a query with one row if the table exists: an id that no other table gets, or NULL,
+    /// and a text that changes when the table is created or rewritten.
+    fn identity_query(table: &TableName) -> String;
+
     async fn open(server: &Self::Server) -> Result<Self, OperatorError>;
 
     /// Returns the statements that create a table with [`Table::COMMENT`].

@@ -1,5 +1,6 @@
 //! The table of one task: its definition, and warnings about the rows that it lacks.
 
+use super::identity::{Change, Identity};
 use super::mapping::{Intent, Layout, Unfit};
 use super::pool::Pool;
 use super::setup::has_rows;
@@ -12,6 +13,10 @@ use std::time::Duration;
 
 /// Time after which a task reads its table's definition again, to notice changes by others.
 const DESCRIPTION_AGE_MAX: Duration = Duration::from_secs(5);
+/// Name of the stored [`Identity`] of the table.
+const IDENTITY: &str = "identity";
+/// Name of the stored id of the topic, which outlasts the topic.
+const TOPIC_ID: &str = "topic id";
 
 /// The table of a task.
 pub(super) struct Target<S: Session> {
@@ -27,6 +32,10 @@ pub(super) struct Target<S: Session> {
     pub was_declared: bool,
     /// Set once it is stored that a table has got records of the topic.
     is_written: bool,
+    /// The identity that this task has last stored.
+    identity: Option<Identity>,
+    /// Set once the topic's id is stored.
+    has_compared_topic: bool,
 }
 
 /// Changes with the table and the columns that they go to.
@@ -48,6 +57,8 @@ impl<S: Session> Target<S> {
             last_key: Vec::new(),
             was_declared: false,
             is_written: false,
+            identity: None,
+            has_compared_topic: false,
         }
     }
 
@@ -72,14 +83,46 @@ impl<S: Session> Target<S> {
         }
     }
 
-    pub async fn warn_of_lost_rows(&self) -> Result<(), OperatorError> {
+    /// Warns if a table that has got records was replaced or truncated since the last comparison.
+    pub async fn compare_identity(&mut self, session: &mut S) -> Result<(), OperatorError> {
+        let now = self.read_identity(session).await?;
+        let (Some(report), Some(identity)) = (&self.report, &now) else {
+            return Ok(());
+        };
+        if now == self.identity {
+            return Ok(());
+        }
+        let before: Option<Identity> = report.load_fact(&self.fact(IDENTITY)).await?;
+        let may_lack_rows = match before.and_then(|before| identity.change_since(&before)) {
+            Some(Change::Replaced) => true,
+            // A table of appends may be emptied on purpose.
+            Some(Change::Rewritten) => {
+                self.context.is_compacted && !has_rows(session, &self.name.quoted::<S>()).await
+            }
+            None => false,
+        };
+        if may_lack_rows && self.remembers("written").await? {
+            self.warn(format!(
+                "table {} may lack earlier rows and changes of topic {}, because it was replaced or truncated while its offsets stayed, or the setting `table` has changed; {}",
+                self.name,
+                self.context.topic,
+                self.remedy()
+            ))
+            .await?;
+        }
+        self.store_identity(now).await
+    }
+
+    /// Warns of a missing table. The warning also covers the next table of that name.
+    pub async fn warn_of_lost_rows(&mut self) -> Result<(), OperatorError> {
         self.warn(format!(
             "table {} lacks the earlier rows of topic {}, because the table that had them was dropped or the setting `table` has changed; {}",
             self.name,
             self.context.topic,
             self.remedy()
         ))
-        .await
+        .await?;
+        self.store_identity(None).await
     }
 
     /// Warns that deletes with a former key are left out, unless the table has never had such rows.
@@ -152,7 +195,12 @@ impl<S: Session> Target<S> {
             layout,
         };
         self.note(&mapped).await?;
+        if !self.has_compared_topic {
+            self.compare_topic(session, changes).await?;
+            self.has_compared_topic = true;
+        }
         if !self.is_written && (offset > Offset(0) || changes.iter().next().is_some()) {
+            self.compare_identity(session).await?;
             // The first of the topic's tasks to get here does so before any of them writes.
             let quoted = self.name.quoted::<S>();
             if !self.remembers("written").await? && !has_rows(session, &quoted).await {
@@ -177,10 +225,13 @@ impl<S: Session> Target<S> {
             return Ok(());
         };
         if let Some(table) = table {
-            return match self.alteration(&layout, &table) {
-                Some(sql) => definition::alter(session, &self.name, &sql).await,
-                None => Ok(()),
+            let Some(sql) = self.alteration(&layout, &table) else {
+                return Ok(());
             };
+            self.compare_identity(session).await?;
+            definition::alter(session, &self.name, &sql).await?;
+            let altered = self.read_identity(session).await?;
+            return self.store_identity(altered).await;
         }
         let definitions = definition::definitions::<S>(&layout);
         if definitions.is_empty() {
@@ -192,12 +243,57 @@ impl<S: Session> Target<S> {
             self.warn_of_lost_rows().await?;
         }
         definition::create(session, &self.name, &definitions).await?;
+        let created = self.read_identity(session).await?;
+        self.store_identity(created).await?;
         if offset > Offset(0) && !has_lost_rows {
             self.notice(format!(
                 "table {} was created at offset {offset}, so it has no earlier records; `millstream connector reset {} --to earliest` writes those that the topic still has",
                 self.name, self.context.connector
             ));
         }
+        Ok(())
+    }
+
+    /// Warns if the table has rows of a deleted topic of the same name. The new one has no
+    /// tombstones for them, and a source copies its rows again.
+    async fn compare_topic(
+        &self,
+        session: &mut S,
+        changes: &Changes<'_>,
+    ) -> Result<(), OperatorError> {
+        let Some(report) = &self.report else {
+            return Ok(());
+        };
+        let id = self.context.topic_id.to_string();
+        let former: Option<String> = report.load_fact(TOPIC_ID).await?;
+        if former.as_ref() == Some(&id) {
+            return Ok(());
+        }
+        let is_copy = self.context.is_compacted || changes.value.is_of_source();
+        if former.is_some() && is_copy && has_rows(session, &self.name.quoted::<S>()).await {
+            self.warn(format!(
+                "topic {} was deleted and created again, and table {} has the rows of the former one, so it can have deleted or repeated rows; {}",
+                self.context.topic,
+                self.name,
+                self.remedy()
+            ))
+            .await?;
+        }
+        report.store_fact(TOPIC_ID, id).await
+    }
+
+    async fn read_identity(&self, session: &mut S) -> Result<Option<Identity>, OperatorError> {
+        Identity::read(session, (&self.name, &self.settings.offsets_table())).await
+    }
+
+    async fn store_identity(&mut self, identity: Option<Identity>) -> Result<(), OperatorError> {
+        if let Some(report) = &self.report {
+            let fact = self.fact(IDENTITY);
+            if report.load_fact::<Identity>(&fact).await? != identity {
+                report.store_fact(&fact, &identity).await?;
+            }
+        }
+        self.identity = identity;
         Ok(())
     }
 

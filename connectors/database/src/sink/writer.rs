@@ -19,7 +19,7 @@ use millstream_types::{ErrorKind, Offset};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Interval at which an idle task checks that the target still has its offset and its table.
+/// Interval at which a task checks that the target still has its offset and its table.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Time until a check that has found a difference is repeated. A restore may be under way.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -199,7 +199,7 @@ impl<S: Session> Operator for Writer<S> {
         committed.inspect_err(|_| pool.close_idle())?;
         self.stored = next;
         pool.release(lease);
-        self.postpone_check();
+        self.is_suspicious = false;
         Ok(())
     }
 
@@ -245,10 +245,13 @@ impl<S: Session> Writer<S> {
 
     /// Compares the target with the last commit, and acts on a difference that it finds twice.
     async fn check(&mut self) -> Result<(), OperatorError> {
-        let pool = &self.target.pool;
+        let pool = self.target.pool.clone();
         let mut lease = pool.lease().await?;
         let look = async {
             let stored = self.offset_row.peek(&mut *lease).await?;
+            if stored == Some(self.stored) {
+                self.target.compare_identity(&mut *lease).await?;
+            }
             Ok::<_, OperatorError>((stored, self.target.is_dropped(&mut *lease).await?))
         };
         let (stored, is_dropped) = look.await.inspect_err(|_| pool.close_idle())?;

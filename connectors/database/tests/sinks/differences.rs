@@ -161,6 +161,58 @@ async fn the_warning_of_a_dropped_table_lasts_until_it_is_filled() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_table_that_is_replaced_without_its_offsets_gets_a_warning() {
+    let mut rig = twenty_rows().await;
+    let replace = |rig: &Rig, table: &str, rows: &str| {
+        let like = either(" INCLUDING ALL", "");
+        // MySQL knows the time of a creation to the second.
+        let second = either("", "DO SLEEP(1.1);");
+        rig.sql(&format!(
+            "{second} CREATE TABLE dump (LIKE {table}{like}); INSERT INTO dump SELECT * FROM {table} WHERE {rows};
+            DROP TABLE {table}; ALTER TABLE dump RENAME TO {table}"
+        ));
+    };
+    assert!(rig.host.stop().await);
+    replace(&rig, "t", "true");
+    replace(&rig, "millstream_offsets", "true");
+    rig.host = rig.node.start();
+    rig.put("t", 20..21).await;
+    until("the row arrives", || rig.sql(COUNT) == "21").await;
+    assert_eq!(rig.notices(), "");
+
+    assert!(rig.host.stop().await);
+    replace(&rig, "t", either("id < 5", "false"));
+    rig.host = rig.node.start();
+    rig.put("t", 21..22).await;
+    until("the row arrives", || rig.sql(COUNT) == either("6", "1")).await;
+    restart(&mut rig).await;
+    assert_has(&rig.notices(), &["replaced or truncated", "snapshot c t"]);
+    rig.host.refill(&key(), &[]).await.unwrap();
+    until("the table is complete", || rig.sql(COUNT) == "22").await;
+    assert_eq!(rig.notices(), "");
+
+    if either(true, false) {
+        rig.sql("TRUNCATE t");
+        until("the idle sink warns", || !rig.notices().is_empty()).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rows_of_a_deleted_topic_get_a_warning() {
+    let mut rig = twenty_rows().await;
+    assert!(rig.host.stop().await);
+    rig.node.topics.delete_topic("t");
+    rig.compacted("t").await;
+    rig.put("t", 19..21).await;
+    rig.host = rig.node.start();
+    until("the row arrives", || rig.sql(COUNT) == "21").await;
+    assert_has(&rig.notices(), &["created again", "snapshot c t"]);
+    rig.host.refill(&key(), &[]).await.unwrap();
+    until("the table equals the topic", || rig.sql(COUNT) == "2").await;
+    assert_eq!(rig.notices(), "");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_record_waits_for_its_schema() {
     let rig = Rig::new();
     rig.compacted("t").await;

@@ -32,10 +32,7 @@ pub(super) async fn describe(
     session: &mut MysqlSession,
     name: &TableName,
 ) -> Result<Option<Table>, OperatorError> {
-    let schema = name
-        .schema
-        .as_deref()
-        .map_or("DATABASE()".to_owned(), MysqlSession::literal);
+    let schema = schema_of(name);
     let condition = format!(
         "schema = {schema} AND table_name = {}",
         MysqlSession::literal(&name.name)
@@ -96,4 +93,18 @@ pub(super) async fn describe(
         }
     }
     Ok((!table.columns.is_empty()).then_some(table))
+}
+
+/// InnoDB's ids of tables need the privilege `PROCESS`, and change with most `ALTER` statements.
+pub(super) fn identity_query(name: &TableName) -> String {
+    format!(
+        "SELECT NULL, CAST(create_time AS CHAR) FROM information_schema.tables WHERE table_schema = {} AND table_name = {} AND table_type = 'BASE TABLE'",
+        schema_of(name),
+        MysqlSession::literal(&name.name)
+    )
+}
+
+fn schema_of(name: &TableName) -> String {
+    let schema = name.schema.as_deref();
+    schema.map_or("DATABASE()".to_owned(), MysqlSession::literal)
 }

@@ -61,6 +61,10 @@ impl Session for MysqlSession {
         format!("MODIFY COLUMN {column} {sql_type}")
     }
 
+    fn identity_query(table: &TableName) -> String {
+        catalog::identity_query(table)
+    }
+
     async fn open(server: &Server) -> Result<Self, OperatorError> {
         let mut session = Self {
             server: server.clone(),

@@ -35,18 +35,7 @@ pub(super) async fn describe(
     session: &mut PostgresSession,
     name: &TableName,
 ) -> Result<Option<Table>, OperatorError> {
-    // `to_regclass` would fail for a schema that the user may not use.
-    let oid = match &name.schema {
-        Some(schema) => format!(
-            "(SELECT c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE nspname = {} AND relname = {})",
-            literal(schema),
-            literal(&name.name)
-        ),
-        None => format!(
-            "to_regclass({})",
-            literal(&name.quoted::<PostgresSession>())
-        ),
-    };
+    let oid = oid(name);
     let action = format!("read the definition of table {name}");
     let lines = session
         .run(&action, &DESCRIBE.replace("$TABLE", &oid))
@@ -92,4 +81,25 @@ pub(super) async fn describe(
         }
     }
     Ok((!lines.is_empty()).then_some(table))
+}
+
+pub(super) fn identity_query(name: &TableName) -> String {
+    let oid = oid(name);
+    format!("SELECT oid, relfilenode FROM pg_class WHERE oid = {oid} AND relkind IN ('r', 'p')")
+}
+
+/// Returns an expression for the OID of a table, which is NULL if it does not exist.
+fn oid(name: &TableName) -> String {
+    // `to_regclass` would fail for a schema that the user may not use.
+    match &name.schema {
+        Some(schema) => format!(
+            "(SELECT c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE nspname = {} AND relname = {})",
+            literal(schema),
+            literal(&name.name)
+        ),
+        None => format!(
+            "to_regclass({})",
+            literal(&name.quoted::<PostgresSession>())
+        ),
+    }
 }

@@ -60,6 +60,10 @@ impl Session for PostgresSession {
         format!("ALTER COLUMN {column} TYPE {sql_type} USING {column}::{sql_type}")
     }
 
+    fn identity_query(table: &TableName) -> String {
+        catalog::identity_query(table)
+    }
+
     async fn open(server: &Server) -> Result<Self, OperatorError> {
         let mut session = Self {
             server: server.clone(),

@@ -6,6 +6,8 @@ use crate::status::{NOTICES_MAX, Progress};
 use crate::{OperatorError, State};
 use millstream_runtime::Clock;
 use millstream_telemetry::Counter;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use std::sync::Arc;
 
 /// Reports retries from the first failed attempt on, to the deployment's status, error log and
@@ -79,10 +81,8 @@ impl Report {
     /// # Errors
     /// The store is unavailable.
     pub async fn remember(&self, fact: &str) -> Result<(), OperatorError> {
-        if let Some(notes) = &self.notes
-            && !self.remembers(fact).await?
-        {
-            notes.store(&self.name(Note::Fact(fact)), true).await?;
+        if !self.remembers(fact).await? {
+            self.store_fact(fact, true).await?;
         }
         Ok(())
     }
@@ -92,11 +92,32 @@ impl Report {
     /// # Errors
     /// The store is unavailable.
     pub async fn remembers(&self, fact: &str) -> Result<bool, OperatorError> {
-        let Some(notes) = &self.notes else {
-            return Ok(false);
-        };
-        let stored: Option<bool> = notes.load(&self.name(Note::Fact(fact))).await?;
-        Ok(stored.is_some())
+        Ok(self.load_fact::<bool>(fact).await?.is_some())
+    }
+
+    /// Like [`Self::remember`], for a fact with a value, which replaces the earlier one.
+    ///
+    /// # Errors
+    /// The store is unavailable.
+    pub async fn store_fact(&self, fact: &str, value: impl Serialize) -> Result<(), OperatorError> {
+        if let Some(notes) = &self.notes {
+            notes.store(&self.name(Note::Fact(fact)), value).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the value that was stored with [`Self::store_fact`].
+    ///
+    /// # Errors
+    /// The store is unavailable.
+    pub async fn load_fact<T: DeserializeOwned>(
+        &self,
+        fact: &str,
+    ) -> Result<Option<T>, OperatorError> {
+        match &self.notes {
+            Some(notes) => Ok(notes.load(&self.name(Note::Fact(fact))).await?),
+            None => Ok(None),
+        }
     }
 
     /// Reports that no retry is pending any more, because it succeeded or the operator gave up.
