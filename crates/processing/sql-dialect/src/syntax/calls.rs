@@ -83,15 +83,8 @@ pub(super) fn replacement(call: &Function) -> Option<Expr> {
             );
             call_with(&name, [json.clone(), path])
         }
-        // `array_agg` has `ORDER BY`, `FILTER` and `OVER`.
         ("json_object_agg" | "jsonb_object_agg", [_, _]) => {
-            let mut objects = call.clone();
-            objects.name = vec![Ident::new("array_agg")].into();
-            if let FunctionArguments::List(list) = &mut objects.args {
-                let object = FunctionArgExpr::Expr(renamed("jsonb_build_object"));
-                list.args = vec![FunctionArg::Unnamed(object)];
-            }
-            call_with("jsonb_merge", [Expr::Function(objects)])
+            merged_objects(call, renamed("jsonb_build_object"))
         }
         ("regexp_replace", &[text, pattern, replacement, ref flags @ ..]) => {
             let replacement = match string_of(replacement) {
@@ -106,6 +99,16 @@ pub(super) fn replacement(call: &Function) -> Option<Expr> {
         }
         _ => return None,
     })
+}
+
+/// Merges the `object` of each row. `array_agg` keeps the call's `ORDER BY`, `FILTER` and `OVER`.
+fn merged_objects(call: &Function, object: Expr) -> Expr {
+    let mut objects = call.clone();
+    objects.name = vec![Ident::new("array_agg")].into();
+    if let FunctionArguments::List(list) = &mut objects.args {
+        list.args = vec![FunctionArg::Unnamed(FunctionArgExpr::Expr(object))];
+    }
+    call_with("jsonb_merge", [Expr::Function(objects)])
 }
 
 /// Builds `CAST(expr AS data_type)`.
