@@ -156,6 +156,7 @@ impl Backup {
         let pending: Vec<String> = restoring.map(|topic| topic.name.to_string()).collect();
         let interrupted = image.restore().filter(|_| !pending.is_empty());
         check_mode(&image, interrupted, request)?;
+        check_pending(&image, &pending, request)?;
         let number = interrupted.map_or(request.checkpoint, |restore| restore.checkpoint);
         let mut source = self.source(&image, number).await?;
         let restore = interrupted.unwrap_or(Restore {
@@ -449,6 +450,22 @@ fn check_mode(
         ));
     }
     Ok(())
+}
+
+/// Refuses the names that the continuation of a restore would ignore. It fills `pending` only.
+fn check_pending(image: &Image, pending: &[String], request: &RestoreRequest) -> Result<(), Error> {
+    if let Some(name) = request.without.iter().find(|name| pending.contains(name)) {
+        return Err(refused(format!(
+            "the restore of topic {name:?} has begun, so it can't be left out; give it up with `millstream topic delete {name}`, or begin again on empty nodes"
+        )));
+    }
+    let is_absent = |name: &&String| image.topic_named(name).is_none();
+    match pending.first().zip(request.topics.iter().find(is_absent)) {
+        Some((begun, name)) => Err(refused(format!(
+            "the restore of topic {begun:?} has not ended, and topic {name:?} is not part of it; run `millstream tier restore {begun}` first"
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// Returns the options of a restored topic, and whether its records stay in the store. They do if

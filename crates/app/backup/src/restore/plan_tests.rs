@@ -79,6 +79,21 @@ fn an_interrupted_restore_continues_only_with_its_options() {
 }
 
 #[test]
+fn an_interrupted_restore_ignores_no_name() {
+    for (pending, fields, is_accepted) in [
+        (vec!["a"], json!({}), true),
+        (vec!["a"], json!({"without": ["b"]}), true),
+        (vec!["a"], json!({"without": ["a"]}), false),
+        (vec!["a"], json!({"topics": ["b"]}), false),
+        (vec![], json!({"topics": ["b"]}), true),
+    ] {
+        let pending: Vec<String> = pending.into_iter().map(str::to_owned).collect();
+        let checked = check_pending(&Image::default(), &pending, &request(&fields));
+        assert_eq!(checked.is_ok(), is_accepted, "{fields}");
+    }
+}
+
+#[test]
 fn request_and_history_choose_the_topics() {
     let own = || Source {
         takeover: None,
