@@ -118,7 +118,7 @@ pub enum Error {
     Contended { partition: String, attempts: usize },
     /// The local log does not match the object store.
     #[error(
-        "{partition}: the object store ends at offset {remote_end}, {problem}; nothing is copied, recover the topic or delete its copy"
+        "{partition}: the object store ends at offset {remote_end}, {problem}; nothing is copied, because the records in the store may be the right ones; `millstream tier restore TOPIC` on empty nodes reads them"
     )]
     Diverged {
         partition: String,
