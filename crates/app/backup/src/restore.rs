@@ -46,6 +46,7 @@ impl Backup {
             begun.map_err(|error| Error::new(error.kind(), error.to_string()))?;
         }
         if let Some(checkpoint) = &plan.takeover {
+            self.change_bucket(Change::Claim(checkpoint.number)).await?;
             self.take_over(checkpoint).await.map_err(tier_error)?;
             self.change_bucket(Change::Found(Finding::Own)).await?;
         }

@@ -14,6 +14,18 @@ pub struct Bucket {
     pub standing: Standing,
     /// The decision to keep a backup, or `None` before the first one.
     pub has_backup: Option<bool>,
+    /// Highest number that the cluster has taken for a checkpoint. `None` until the first one after
+    /// an operator's decision, which may replace any checkpoint of this owner.
+    pub claimed: Option<u64>,
+}
+
+impl Bucket {
+    /// Returns whether the metadata are older than this checkpoint of their owner. The nodes then
+    /// run on an old copy of their data folders.
+    #[must_use]
+    pub fn predates(self, checkpoint: u64) -> bool {
+        self.claimed.is_some_and(|claimed| claimed < checkpoint)
+    }
 }
 
 /// Result of the cluster's checks of its bucket.
@@ -84,6 +96,8 @@ pub enum Change {
     SetBackup(bool),
     /// An operator ends the wait without a restore.
     NewCluster,
+    /// The cluster is about to publish the checkpoint with this number.
+    Claim(u64),
 }
 
 pub(crate) fn change(image: &Image, change: &Change) -> Result<Decision<()>, Error> {
@@ -94,6 +108,7 @@ pub(crate) fn change(image: &Image, change: &Change) -> Result<Decision<()>, Err
             owner,
             standing: Standing::Own,
             has_backup: None,
+            claimed: Some(0),
         },
         (None, _) => {
             let reason = "the cluster has not checked its bucket yet; try again".to_owned();
@@ -110,7 +125,11 @@ pub(crate) fn change(image: &Image, change: &Change) -> Result<Decision<()>, Err
             bucket.standing = after_check(bucket.standing, found, is_new(image));
         }
         Change::WantBackup => bucket.has_backup = bucket.has_backup.or(Some(true)),
-        Change::SetBackup(is_on) => bucket.has_backup = Some(is_on),
+        Change::SetBackup(is_on) => {
+            bucket.has_backup = Some(is_on);
+            bucket.claimed = None;
+        }
+        Change::Claim(number) => bucket.claimed = bucket.claimed.max(Some(number)),
         Change::NewCluster => {
             bucket.standing = match bucket.standing {
                 Standing::Waiting | Standing::Foreign => Standing::Foreign,

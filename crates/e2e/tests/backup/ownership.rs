@@ -1,7 +1,7 @@
 //! Ownership of the bucket, the wait for a restore, and the decision to keep a backup.
 
 use super::{BACKUP, Store, TIMEOUT, ok, produce, refused};
-use millstream_e2e::{Node, eventually, join_token, run_program};
+use millstream_e2e::{Node, binary, eventually, join_token, run_program};
 use std::process::Command;
 
 const OFTEN: &str = "tier.backup.interval.ms=100";
@@ -121,6 +121,33 @@ fn an_old_cluster_that_returns_changes_nothing_in_the_bucket() {
     refused(&third, "topic create orders", WAITING);
     ok(&third, "tier restore --yes");
     assert_eq!(ok(&third, "topic consume orders"), "one\ntwo\n");
+}
+
+#[test]
+fn an_old_copy_of_the_data_folder_does_not_replace_the_backup() {
+    let store = Store::new();
+    let mut node = production(&store, &[]);
+    node.kill();
+    let copy = node.folder().join("copy");
+    run_program(Command::new("cp").arg("-r").arg(node.data()).arg(&copy), "");
+    node.restart();
+    produce(&node, "orders", "two\n");
+    ok(&node, "tier backup");
+    node.kill();
+    let before = store.objects("*");
+    std::fs::remove_dir_all(node.data()).unwrap();
+    std::fs::rename(&copy, node.data()).unwrap();
+    let mut accept = Command::new(binary());
+    run_program(accept.args(["cluster", "accept-copy"]).arg(node.data()), "");
+    node.restart();
+    refused(&node, "tier backup", &["newer than these nodes", "--start"]);
+    assert_eq!(store.objects("*"), before);
+
+    ok(&node, "tier backup --start");
+    ok(&node, "tier backup");
+    let rehearsal = store.node(&[]);
+    ok(&rehearsal, "tier restore --rehearsal");
+    assert_eq!(ok(&rehearsal, "topic consume orders"), "one\n");
 }
 
 #[test]

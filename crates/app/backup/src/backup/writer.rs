@@ -116,6 +116,7 @@ impl Writer {
         node.confirm_controller().await?;
         let time = node.runtime.clock.now();
         let image = node.quorum.image();
+        self.check_not_outdated(&image)?;
         if highest == 0 && image.topics().all(|topic| is_internal(&topic.name)) {
             // Empty nodes with a wrong tier.url must not claim the prefix.
             return Err(Error::new(ErrorKind::NotFound, NO_TOPIC));
@@ -151,6 +152,9 @@ impl Writer {
                     "a checkpoint has only an old copy of a topic"
                 );
             }
+            if is_whole {
+                node.change_bucket(Change::Claim(checkpoint.number)).await?;
+            }
             node.tier.publish(&checkpoint).await.map_err(tier_error)?;
             if ends_backup {
                 checkpoint.number += 1;
@@ -167,6 +171,21 @@ impl Writer {
             .filter(|_| is_whole)
             .map(|number| (number, time));
         Ok(())
+    }
+
+    /// Refuses to replace the backup by an older state of the same cluster.
+    fn check_not_outdated(&self, image: &Image) -> Result<(), Error> {
+        let backup = self.newest.as_ref().filter(|newest| newest.is_whole);
+        match backup.zip(image.bucket()) {
+            Some((newest, bucket)) if bucket.predates(newest.number) => {
+                let message = format!(
+                    "checkpoint {} in the bucket is newer than these nodes, which run on a copy of their data folders; run `millstream tier restore` on empty nodes to get it, give these nodes their own prefix in tier.url, or replace it with `millstream tier backup --start`",
+                    newest.number
+                );
+                Err(Error::new(ErrorKind::Conflict, message))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Returns whether the checkpoint with the highest number has exactly this content.
