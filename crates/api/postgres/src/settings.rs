@@ -193,7 +193,9 @@ impl Settings {
                 || value
                     .to_lowercase()
                     .split(',')
-                    .any(|item| spellings.contains(&item.trim()));
+                    .map(str::trim)
+                    .take_while(|item| name != "search_path" || !hides_public(item))
+                    .any(|item| spellings.contains(&item));
             let message = format!("{name} is always {default:?} and can't be set to {value:?}");
             return if is_same {
                 Ok(())
@@ -257,6 +259,11 @@ impl Settings {
     pub(crate) fn statement_timeout(&self) -> Option<Duration> {
         duration(self.get("statement_timeout").ok()?.1).filter(|timeout| !timeout.is_zero())
     }
+}
+
+/// Returns whether a schema of the search path would get the names that `public` gets here.
+fn hides_public(schema: &str) -> bool {
+    !["public", "$user", "pg_catalog", "pg_temp"].contains(&schema.trim_matches(['"', '\'']))
 }
 
 fn definition(name: &str) -> Result<(&'static str, &'static str, Rule), Error> {

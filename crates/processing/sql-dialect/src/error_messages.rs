@@ -2,6 +2,7 @@
 //! alternatives.
 
 use crate::Error;
+use crate::statement::unsupported;
 use arrow::error::ArrowError;
 use datafusion::common::{Column, SchemaError};
 use datafusion::error::DataFusionError;
@@ -72,6 +73,14 @@ fn explain_ref(error: &DataFusionError, context: &ErrorContext<'_>) -> Error {
         },
         DataFusionError::SQL(..) => syntax_error(error),
         DataFusionError::SchemaError(schema, _) => schema_error(schema),
+        DataFusionError::Plan(reason)
+            if reason.contains("to grouping function is not in") && reason.contains("json") =>
+        {
+            unsupported(
+                "grouping of a JSON value",
+                "cast it to text in a subquery, and group by that column",
+            )
+        }
         DataFusionError::Plan(reason) => plan_error(reason, context),
         // `range` reports a failed allocation instead of ending its worker.
         DataFusionError::Execution(reason)
@@ -94,7 +103,7 @@ fn explain_ref(error: &DataFusionError, context: &ErrorContext<'_>) -> Error {
                 .iter()
                 .any(|node| reason.contains(node)) =>
         {
-            crate::statement::unsupported(
+            unsupported(
                 "this form of subquery",
                 "write it as a join; DISTINCT ON selects one row per key",
             )
@@ -114,6 +123,19 @@ fn explain_ref(error: &DataFusionError, context: &ErrorContext<'_>) -> Error {
 }
 
 fn not_implemented(reason: &str) -> Error {
+    let writes = ["Query INSERT ", "Query UPDATE ", "Query DELETE "];
+    if writes.iter().any(|start| reason.starts_with(start)) {
+        return unsupported(
+            "WITH around INSERT, UPDATE or DELETE",
+            "move it into the query, as in INSERT INTO t WITH ... SELECT ...",
+        );
+    }
+    if reason.starts_with("Conflicting ordering requirements") {
+        return unsupported(
+            "a different ORDER BY in each of these aggregates",
+            "write string_agg as array_to_string(array_agg(x ORDER BY y), ',')",
+        );
+    }
     let mut what = reason.trim_end_matches('.');
     while let Some(rest) = [" supported", " yet", " not", " is"]
         .iter()

@@ -3,7 +3,9 @@
 
 mod age;
 mod arithmetic;
+mod array_text;
 mod by_row;
+mod common_types;
 mod comparison;
 mod decimal_text;
 mod difference;
@@ -38,6 +40,7 @@ pub(crate) use label::LABEL;
 pub(crate) use operators::corrected_concat;
 
 pub use arithmetic::unchecked_formula;
+pub use array_text::{ARRAY_ELEMENTS_MAX, text_array};
 pub use time_zone::{parse_instant, wall_clock_text};
 
 use crate::jsonb;
@@ -74,7 +77,8 @@ pub(crate) fn register(state: &mut SessionState) -> Result<()> {
     for name in ["json_from_scalar", "json_union_to_text"] {
         state.deregister_udf(name)?;
     }
-    for definition in json_functions::ALL.into_iter().chain(text_functions::ALL) {
+    let definitions = json_functions::ALL.into_iter().chain(text_functions::ALL);
+    for definition in definitions.chain([array_text::TEXT_AS_ARRAY]) {
         state.register_udf(Arc::new(by_row::ByRow::new(definition).into()))?;
     }
     state.register_udf(Arc::new(ScalarUDF::new_from_impl(to_char::ToChar::new())))?;
@@ -106,6 +110,10 @@ pub(crate) fn register(state: &mut SessionState) -> Result<()> {
     }
     for name in finite::PARTIAL_FUNCTIONS {
         let function = finite::Finite(state.udf(name)?);
+        state.register_udf(Arc::new(ScalarUDF::new_from_impl(function)))?;
+    }
+    for name in common_types::FUNCTIONS {
+        let function = common_types::CommonType(state.udf(name)?);
         state.register_udf(Arc::new(ScalarUDF::new_from_impl(function)))?;
     }
     for (name, aliases) in SCALAR_ALIASES {

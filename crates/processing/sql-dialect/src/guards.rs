@@ -13,7 +13,13 @@ use datafusion::logical_expr::{
 };
 
 /// Functions that fail on no value.
-const TOTAL: [&str; 4] = ["get_field", "json_as_text", "json_contains", "json_get"];
+const TOTAL: [&str; 5] = [
+    "get_field",
+    "json_as_text",
+    "json_contains",
+    "json_get",
+    "jsonb_indexed",
+];
 
 /// Reason why an expression can fail. Conditions run in this order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -37,7 +37,9 @@ pub use budget::QueryBudget;
 pub use error::Error;
 pub use error_messages::{ErrorContext, explain_error};
 pub use functions::internal::{function_parameters, internal_function};
-pub use functions::{parse_instant, unchecked_formula, wall_clock_text};
+pub use functions::{
+    ARRAY_ELEMENTS_MAX, parse_instant, text_array, unchecked_formula, wall_clock_text,
+};
 pub use grammar::Postgres;
 pub use guards::{guard_condition, guard_expression};
 pub use jsonb::jsonb_text;

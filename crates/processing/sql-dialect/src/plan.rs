@@ -26,10 +26,7 @@ pub fn build_session(builder: SessionStateBuilder) -> Result<SessionState> {
 /// Converts a statement to a plan that is not yet optimized.
 pub async fn logical_plan(state: &SessionState, mut statement: Statement) -> Result<LogicalPlan> {
     syntax::rewrite(&mut statement)?;
-    let settings = state.config().get_extension::<semantics::Semantics>();
-    if settings.is_some_and(|settings| settings.time_zone.is_some()) {
-        syntax::time_series::rewrite(&mut statement);
-    }
+    syntax::time_series::rewrite(&mut statement);
     let mut planned = state.statement_to_plan(statement.clone()).await;
     if planned
         .as_ref()
@@ -64,6 +61,7 @@ pub fn optimize(state: &SessionState, plan: &LogicalPlan) -> Result<LogicalPlan>
     if matches!(optimized, LogicalPlan::Explain(_)) {
         return Ok(optimized);
     }
+    subqueries::check_levels(&optimized)?;
     orders::rewrite(opaque_filters::rewrite(guards::rewrite(optimized)?)?)
 }
 

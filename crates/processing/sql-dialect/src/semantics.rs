@@ -79,7 +79,7 @@ pub(crate) fn rewrite(plan: LogicalPlan, state: &SessionState) -> Result<Logical
             }
         };
         let keeping_name = |expr: Expr| -> Result<Transformed<Expr>> {
-            if zone.is_none() && !decimals::may_change(&expr, &schema)? {
+            if zone.is_none() && !may_change(&expr, &schema)? {
                 return Ok(Transformed::no(expr));
             }
             let name = names.save(&expr);
@@ -88,6 +88,7 @@ pub(crate) fn rewrite(plan: LogicalPlan, state: &SessionState) -> Result<Logical
                     zone.check_frame(&expr, &schema)?;
                 }
                 let changed = decimals::rewrite(&mut expr, &schema)
+                    | local_time::dates_as_times(&mut expr, &schema, zone.is_none())
                     | columns::subquery_test(&mut expr, &schema, &to_instant)?
                     | zone
                         .as_ref()
@@ -111,6 +112,24 @@ pub(crate) fn rewrite(plan: LogicalPlan, state: &SessionState) -> Result<Logical
         }
     })?;
     Ok(rewritten.data)
+}
+
+/// Returns whether any part needs a rewrite in UTC, which takes quadratic time
+/// in a chain of operators.
+fn may_change(expr: &Expr, schema: &DFSchema) -> Result<bool> {
+    expr.exists(|part| {
+        Ok(match part {
+            Expr::BinaryExpr(_) => false,
+            Expr::Case(_) => true,
+            _ => matches!(
+                type_of(part, schema),
+                DataType::Decimal128(..)
+                    | DataType::Decimal256(..)
+                    | DataType::List(_)
+                    | DataType::Date32
+            ),
+        })
+    })
 }
 
 fn is_grouping(call: &Expr) -> bool {

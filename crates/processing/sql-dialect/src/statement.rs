@@ -93,6 +93,15 @@ pub fn parse_query(sql: &str) -> Result<Statement, Error> {
             "it changes deployments: send it as a separate statement",
         ));
     }
+    if first_words(&tokens)
+        .first()
+        .is_some_and(|word| word == "refresh")
+    {
+        return Err(unsupported(
+            "REFRESH",
+            "a materialized view follows its inputs by itself; leave the statement out",
+        ));
+    }
     check_set_operations(&tokens)?;
     let mut statement = parse(statement)?;
     check(&statement)?;
@@ -223,6 +232,10 @@ fn check(statement: &Statement) -> Result<(), Error> {
             "CREATE VIEW in this form",
             "use CREATE VIEW name AS SELECT ..., or CREATE STREAM",
         )),
+        Sql::CreateIndex(_) => Err(unsupported(
+            "a unique index",
+            "only the PRIMARY KEY of CREATE TABLE is unique; leave the statement out",
+        )),
         Sql::Drop { .. } => Err(unsupported(
             "DROP",
             "use DROP STREAM, DROP [MATERIALIZED] VIEW, DROP FUNCTION, DROP TABLE or DROP TOPIC",
@@ -236,7 +249,7 @@ fn check(statement: &Statement) -> Result<(), Error> {
             let first: Vec<&str> = text.split_whitespace().take(2).collect();
             Err(unsupported(
                 &first.join(" "),
-                "use SELECT, EXPLAIN, SHOW, DESCRIBE, INSERT, CREATE or DROP; see docs/reference/sql.md",
+                "docs/reference/sql.md lists the statements",
             ))
         }
     }
@@ -296,6 +309,8 @@ mod tests {
                 "a quote within",
             ),
             ("SET a = 1", "settings are the node's"),
+            ("REFRESH MATERIALIZED VIEW v", "by itself"),
+            ("CREATE UNIQUE INDEX ON t (a)", "PRIMARY KEY"),
             ("GRANT SELECT ON t TO u", "GRANT"),
             (
                 "SELECT 1 EXCEPT ALL SELECT 1",

@@ -21,6 +21,7 @@ use std::sync::Arc;
 /// Name of the column of a subquery whose test has been rewritten.
 const VALUE: &str = "__value";
 
+pub(crate) use correlated::check_levels;
 pub(crate) use derived::check;
 
 pub(crate) fn rewrite(plan: LogicalPlan) -> Result<LogicalPlan> {

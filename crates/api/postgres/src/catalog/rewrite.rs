@@ -9,7 +9,7 @@ use datafusion::sql::sqlparser::ast::{
     ArrayElemTypeDef, BinaryOperator, DataType, Expr, Ident, ObjectName, Query, TableFactor, Value,
     VisitorMut,
 };
-use millstream_sql_dialect::{call_with, cast};
+use millstream_sql_dialect::{call_with, cast, text_array};
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
@@ -84,7 +84,7 @@ fn adjust(expr: &mut Expr) {
             data_type: DataType::Array(_),
             ..
         } => {
-            if let Some(elements) = as_string(list).and_then(parameter::text_array) {
+            if let Some(elements) = as_string(list).and_then(text_array) {
                 **list = array(
                     elements
                         .into_iter()

@@ -4,11 +4,10 @@ use super::{EPOCH_DAYS, EPOCH_MICROS, numeric, text, types};
 use crate::message::Fields;
 use bytes::{Buf, Bytes};
 use millstream_sql::Parameter;
+use millstream_sql_dialect::{ARRAY_ELEMENTS_MAX, text_array};
 use pgwire::api::Type;
 use serde_json::Value;
 
-/// Maximum number of elements of an array.
-const ELEMENTS_MAX: usize = 65_536;
 /// Maximum precision of a decimal of 128 bits.
 const DIGITS_MAX: usize = 38;
 
@@ -60,42 +59,6 @@ pub(crate) fn engine_type(data_type: &Type) -> String {
             types::sql_name(data_type, -1)
         }
         _ => "text".to_owned(),
-    }
-}
-
-/// Parses an array of one dimension, such as `{a,"b c",NULL}`.
-pub(crate) fn text_array(text: &str) -> Option<Vec<Option<String>>> {
-    let mut rest = text.trim().strip_prefix('{')?.strip_suffix('}')?.trim();
-    let mut elements = Vec::new();
-    while !rest.is_empty() && elements.len() < ELEMENTS_MAX {
-        let (element, after) = text_element(rest)?;
-        elements.push(element);
-        rest = if after.is_empty() {
-            after
-        } else {
-            after.trim_start().strip_prefix(',')?.trim_start()
-        };
-    }
-    rest.is_empty().then_some(elements)
-}
-
-/// Returns the first element and the text after it.
-fn text_element(text: &str) -> Option<(Option<String>, &str)> {
-    let Some(quoted) = text.strip_prefix('"') else {
-        let (word, rest) = text.split_at(text.find([',', '{', '"', '\\']).unwrap_or(text.len()));
-        return Some((
-            Some(word.trim().to_owned()).filter(|word| !word.eq_ignore_ascii_case("null")),
-            rest,
-        ));
-    };
-    let mut characters = quoted.chars();
-    let mut element = String::new();
-    loop {
-        match characters.next()? {
-            '"' => return Some((Some(element), characters.as_str())),
-            '\\' => element.push(characters.next()?),
-            other => element.push(other),
-        }
     }
 }
 
@@ -229,7 +192,7 @@ fn binary_array(element: &Type, mut fields: Fields) -> Option<Vec<Option<String>
     } else {
         (next()?, next()?)
     };
-    if dimensions > 1 || count as usize > ELEMENTS_MAX {
+    if dimensions > 1 || count as usize > ARRAY_ELEMENTS_MAX {
         return None;
     }
     (0..count)

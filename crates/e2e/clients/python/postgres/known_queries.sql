@@ -132,7 +132,26 @@ SELECT n FROM (SELECT s::int AS n FROM dirty WHERE id IN (SELECT x * 2 - 1 FROM 
 SELECT (SELECT min(id * m) FROM (SELECT id, s::bigint AS m FROM dirty WHERE s ~ '^[0-9]+$') q WHERE m < x) FROM numbers -- refused
 
 -- Time zones
+CREATE TABLE lists (id bigint, day date, tags text[], counts bigint[], spelled text)
+INSERT INTO lists VALUES (1, '2024-03-10', '{a,"b c",NULL}', '{1,2}', '{3,4}'), (2, NULL, '{}', NULL, NULL)
+SELECT tags, counts, spelled::bigint[] FROM lists
+SELECT id FROM lists WHERE id::text = ANY('{1,3}'::text[]) -- view, stream
+SELECT '5'::jsonb -> 0, '"a"'::jsonb ->> -1, '5'::jsonb -> 1, '5'::jsonb #> '{0}', '{"a": 5}'::jsonb -> 'a' -> 0 ->> 0, '[{"b": 1}]'::jsonb -> 0 -> 'b'
+SELECT date_trunc('month', day), date_trunc('month', day) AT TIME ZONE 'Asia/Tokyo' AS tokyo FROM lists
+SELECT date_trunc('day', later), later AT TIME ZONE 'Asia/Tokyo' FROM (SELECT day + INTERVAL '1 hour' AS later FROM lists) t
+SELECT id, d FROM lists, generate_series(day, day + 1, '12 hours') d
+SELECT generate_series(DATE '2024-03-09', '2024-03-11', '1 day')
+SELECT * FROM generate_series(DATE '2024-03-11' - INTERVAL '2 days', DATE '2024-03-11', INTERVAL '1 day')
+SELECT * FROM generate_series(TIMESTAMP '2024-03-09', TIMESTAMPTZ '2024-03-11 12:00+00', INTERVAL '1 day')
+SELECT coalesce(day, '9999-12-31') AS a, coalesce(day::timestamptz, '2030-01-01') AS b, coalesce(day > '2024-01-01', 'f') AS c FROM lists -- view
 SET TIME ZONE 'America/New_York'
+SELECT date_trunc('month', day), date_trunc('month', day) AT TIME ZONE 'Asia/Tokyo' AS tokyo FROM lists
+SELECT date_trunc('day', later), later AT TIME ZONE 'Asia/Tokyo' FROM (SELECT day + INTERVAL '1 hour' AS later FROM lists) t
+SELECT id, d FROM lists, generate_series(day, day + 1, '12 hours') d
+SELECT generate_series(DATE '2024-03-09', '2024-03-11', '1 day')
+SELECT * FROM generate_series(DATE '2024-03-11' - INTERVAL '2 days', DATE '2024-03-11', INTERVAL '1 day')
+SELECT * FROM generate_series(TIMESTAMP '2024-03-09', TIMESTAMPTZ '2024-03-11 12:00+00', INTERVAL '1 day')
+SELECT coalesce(day, '9999-12-31') AS a, coalesce(day::timestamptz, '2030-01-01') AS b, coalesce(day > '2024-01-01', 'f') AS c FROM lists -- view
 CREATE TABLE times (wall timestamp, at timestamptz)
 INSERT INTO times VALUES ('2024-03-10 00:30', '2024-03-10 00:30'), ('2024-11-03 01:30', '2024-11-03 01:30-04'), ('2024-03-10 02:30', NULL)
 INSERT INTO times VALUES (TIMESTAMPTZ '2024-07-01 12:00+00', TIMESTAMP '2024-07-01 12:00'), ('2024-07-01 12:00:00+05', DATE '2024-07-01')

@@ -29,6 +29,8 @@ pub(crate) enum JsonForm {
     SortKey,
     /// JSON as plain text.
     Text,
+    /// A scalar as an array of one element, which it is for an index of `jsonb`.
+    Indexed,
 }
 
 static SIGNATURE: LazyLock<Signature> =
@@ -42,6 +44,7 @@ impl JsonForm {
             Self::Canonical,
             Self::SortKey,
             Self::Text,
+            Self::Indexed,
         ];
         all.into_iter().find(|form| form.name() == name)
     }
@@ -52,7 +55,8 @@ impl JsonForm {
 
     fn convert(self, text: &str) -> Result<String> {
         Ok(match self {
-            Self::Member | Self::Text => text.to_owned(),
+            Self::Indexed if !text.trim_start().starts_with(['[', '{']) => format!("[{text}]"),
+            Self::Member | Self::Text | Self::Indexed => text.to_owned(),
             Self::Json if serde_json::from_str::<&RawValue>(text).is_ok() => text.to_owned(),
             Self::Json | Self::Jsonb => Jsonb::parse(text)?.to_string(),
             Self::Canonical => Jsonb::parse(text)?.canonical().to_string(),
@@ -70,6 +74,7 @@ impl ScalarUDFImpl for JsonForm {
             Self::Canonical => "jsonb_canonical",
             Self::SortKey => "jsonb_sort_key",
             Self::Text => "jsonb_out",
+            Self::Indexed => "jsonb_indexed",
         }
     }
 

@@ -1,6 +1,8 @@
 //! Rewrites expressions whose semantics differ between DataFusion and PostgreSQL. Runs before type
 //! coercion.
 
+use super::array_text::TEXT_AS_ARRAY;
+use super::by_row::ByRow;
 use super::comparison::{comparison, with_seconds};
 use super::decimal_text::decimal_text;
 use super::difference::{epoch_of_interval, part_of_difference};
@@ -311,6 +313,9 @@ fn before_cast(expr: &Expr, to: &DataType, schema: &DFSchema) -> Option<Expr> {
             .ok()?
             .is_string()
             .then(|| wall_clock(expr))?,
+        DataType::List(_) if expr.get_type(schema).ok()?.is_string() => {
+            Some(ScalarUDF::new_from_impl(ByRow::new(TEXT_AS_ARRAY)).call(vec![expr.clone()]))
+        }
         _ => round_before_cast(expr, to, schema),
     }
 }

@@ -21,20 +21,6 @@ const COERCED_FLOAT_SCALE: i8 = 15;
 /// Functions that would cut their result to the scale of a decimal argument.
 const INEXACT: [&str; 3] = ["power", "log", "to_timestamp"];
 
-/// Returns whether any part needs [`rewrite`], which takes quadratic time in a chain of operators.
-pub(super) fn may_change(expr: &Expr, schema: &DFSchema) -> Result<bool> {
-    expr.exists(|part| {
-        Ok(match part {
-            Expr::BinaryExpr(_) => false,
-            Expr::Case(_) => true,
-            _ => matches!(
-                type_of(part, schema),
-                DataType::Decimal128(..) | DataType::Decimal256(..) | DataType::List(_)
-            ),
-        })
-    })
-}
-
 /// Rewrites one expression, and returns whether it has changed.
 pub(super) fn rewrite(expr: &mut Expr, schema: &DFSchema) -> bool {
     let takes_floats = matches!(&*expr, Expr::ScalarFunction(call)

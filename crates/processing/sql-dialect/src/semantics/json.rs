@@ -353,6 +353,17 @@ fn has_constant_path(call: &ScalarFunction) -> bool {
     path.all(|step| matches!(step, Expr::Literal(..)))
 }
 
+/// The indexes 0 and -1 of a scalar return that scalar.
+fn may_index_scalar(value: &Expr, index: &Expr, schema: &DFSchema) -> bool {
+    let is_converted =
+        matches!(value, Expr::ScalarFunction(call) if call.name() == "jsonb_indexed");
+    let may_match = match index {
+        Expr::Literal(ScalarValue::Int64(Some(index)), _) => matches!(*index, 0 | -1),
+        _ => type_of(index, schema).is_integer(),
+    };
+    may_match && !is_converted && has_json(value, schema)
+}
+
 fn replacement(expr: &Expr, schema: &DFSchema) -> Result<Option<Expr>> {
     let refuse = |what: &str| -> Result<Option<Expr>> {
         let instead = "give them a type, for example (_value->>'amount')::numeric";
@@ -369,6 +380,12 @@ fn replacement(expr: &Expr, schema: &DFSchema) -> Result<Option<Expr>> {
         }
         Expr::ScalarSubquery(_) => choice(expr, [expr], schema),
         Expr::ScalarFunction(call) => match (call.name(), call.args.as_slice()) {
+            ("json_get" | "json_as_text", [value, index])
+                if may_index_scalar(value, index, schema) =>
+            {
+                let array = JsonForm::Indexed.of(value.clone().unalias());
+                Ok(Some(call.func.call(vec![array, index.clone()])))
+            }
             ("json_get" | "json_as_text", [value, path @ ..]) if has_constant_path(call) => {
                 Ok(path_of(value).map(|start| call.func.call([start, path].concat())))
             }

@@ -151,12 +151,13 @@ impl<'a> Zone<'a> {
             let mut args = call.args.clone();
             replace(&mut args, convert).then(|| call.func.call(args))
         };
+        let types = Vec::from_iter(call.args.iter().map(|arg| type_of(arg, schema)));
+        let is_local_time = |given: &DataType| matches!(given, DataType::Timestamp(_, None));
+        let stays_local = types.iter().any(is_local_time) && !types.iter().any(is_instant);
         // PostgreSQL has these functions only for times, and converts a date to an instant.
         if matches!(call.name(), "date_trunc" | "generate_series" | "timezone")
-            && let Some(Expr::ScalarFunction(call)) = with(&|arg| {
-                let is_local_time = matches!(type_of(arg, schema), DataType::Timestamp(..));
-                self.instant(arg, schema).filter(|_| !is_local_time)
-            })
+            && !stays_local
+            && let Some(Expr::ScalarFunction(call)) = with(&|arg| self.instant(arg, schema))
         {
             return self
                 .call(&call, schema)
@@ -248,6 +249,31 @@ impl<'a> Zone<'a> {
     /// Attaches the zone to the type, so that Arrow reads and writes text in it.
     fn zoned(&self, value: &Expr) -> Expr {
         cast(value.clone(), timestamp(self.name))
+    }
+}
+
+/// Converts the dates that PostgreSQL takes as times, so that later rules see the type of the
+/// result. With a zone, [`Zone`] converts those of `date_trunc`.
+pub(super) fn dates_as_times(expr: &mut Expr, schema: &DFSchema, is_utc: bool) -> bool {
+    let is_interval = |side: &Expr| matches!(type_of(side, schema), DataType::Interval(_));
+    let convert = |date: &Expr, to: DataType| {
+        (type_of(date, schema) == DataType::Date32).then(|| cast(date.clone(), to))
+    };
+    match expr {
+        Expr::BinaryExpr(BinaryExpr {
+            left,
+            op: Operator::Plus | Operator::Minus,
+            right,
+        }) => {
+            (is_interval(right) || is_interval(left))
+                && replace([left.as_mut(), right.as_mut()], |side| {
+                    convert(side, WALL_TIME)
+                })
+        }
+        Expr::ScalarFunction(call) if is_utc && call.name() == "date_trunc" => {
+            replace(&mut call.args, |arg| convert(arg, timestamp(UTC)))
+        }
+        _ => false,
     }
 }
 

@@ -60,6 +60,28 @@ pub(super) fn check_names(left: &Expr, subquery: &Subquery) -> Result<()> {
     }
 }
 
+/// Refuses an optimized plan in which a subquery has become a join without the table of its
+/// condition.
+pub(crate) fn check_levels(plan: &LogicalPlan) -> Result<()> {
+    let checked = plan.apply_with_subqueries(|node| {
+        if let LogicalPlan::Join(join) = node
+            && let Some(filter) = &join.filter
+            && let Some(column) = filter.column_refs().into_iter().find(|column| {
+                let sides = [join.left.schema(), join.right.schema()];
+                sides
+                    .iter()
+                    .all(|side| side.index_of_column(column).is_err())
+            })
+        {
+            let what = format!("a subquery that uses {column} from two levels above it");
+            let instead = "compare with a column of the level in between, or write a join";
+            return Err(unsupported(&what, instead).into());
+        }
+        Ok(TreeNodeRecursion::Continue)
+    });
+    checked.map(drop)
+}
+
 fn is_correlated(plan: &LogicalPlan) -> Result<bool> {
     plan.exists(|node| Ok(node.contains_outer_reference()))
 }

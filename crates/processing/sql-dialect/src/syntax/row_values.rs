@@ -46,6 +46,12 @@ pub(super) fn rewrite(expr: &Expr) -> Result<Option<Expr>, Error> {
             let found = tests.and_then(|tests| combine(tests, &Op::Or));
             if *negated { found.map(not) } else { found }
         }
+        Expr::InSubquery { expr: row, .. } if fields(row).is_some_and(|all| all.len() > 1) => {
+            return Err(unsupported(
+                "(a, b) IN (SELECT ...)",
+                "write EXISTS or NOT EXISTS (SELECT 1 FROM t WHERE t.x = a AND t.y = b)",
+            ));
+        }
         _ => None,
     })
 }

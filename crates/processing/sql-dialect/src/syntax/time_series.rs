@@ -1,5 +1,5 @@
-//! `generate_series` of times in FROM. DataFusion computes its arguments and steps in UTC while it
-//! plans, so outside of UTC it becomes the function that returns a list.
+//! `generate_series` of times in FROM. DataFusion's takes only literals of one type, and steps in
+//! UTC while it plans, so it becomes the function that returns a list.
 
 use crate::set_returning::{alias_of, call_with};
 use datafusion::sql::parser::Statement;
@@ -61,6 +61,6 @@ fn time_arguments(args: &[FunctionArg]) -> Option<Vec<Expr>> {
         FunctionArg::Unnamed(FunctionArgExpr::Expr(arg)) => Some(arg.clone()),
         _ => None,
     };
-    step.contains("interval")
-        .then(|| args.iter().map(plain).collect())?
+    let is_quoted = step.starts_with('\'') && step.contains(char::is_alphabetic);
+    (step.contains("interval") || is_quoted).then(|| args.iter().map(plain).collect())?
 }

@@ -7,7 +7,8 @@ use crate::Error;
 use crate::topic::layout::{KEY, Layout, METADATA, OFFSET, PARTITION, Part, VALUE};
 use crate::topic::primary_key::{key_partitions, primary_key, with_primary_key};
 use arrow::array::{
-    Array, ArrayRef, AsArray, BinaryArray, RecordBatch, StringArray, TimestampMicrosecondArray,
+    Array, ArrayRef, AsArray, BinaryArray, ListBuilder, RecordBatch, StringArray, StringBuilder,
+    TimestampMicrosecondArray,
 };
 use arrow::compute::{CastOptions, cast_with_options};
 use arrow::datatypes::{DataType, FieldRef, Schema, TimeUnit, TimestampMillisecondType};
@@ -18,7 +19,7 @@ use millstream_schema::{
     Comparison, Encoder, FieldShape, JSON_TEXT, JsonForm, SchemaLookup, SchemaType, UTC,
     json_schema_with_required, value_subject, wire,
 };
-use millstream_sql_dialect::{jsonb_text, parse_instant, uuid_key, wall_clock_text};
+use millstream_sql_dialect::{jsonb_text, parse_instant, text_array, uuid_key, wall_clock_text};
 use millstream_types::TimestampMs;
 use serde_json::Value;
 use std::collections::HashSet;
@@ -294,6 +295,9 @@ impl RecordWriter {
         column: &ArrayRef,
         target: &FieldRef,
     ) -> Result<StringArray, String> {
+        if let Some(lists) = array_literals(column, target.data_type())? {
+            return json(target, &lists);
+        }
         let takes_json =
             target.data_type().is_nested() || target.metadata().contains_key(JSON_TEXT);
         if takes_json && column.data_type().is_string() {
@@ -441,6 +445,30 @@ fn spelled_uuids(column: ArrayRef, target: &FieldRef) -> Result<ArrayRef, String
     let texts = cast(&column, &DataType::Utf8)?;
     let spelled = texts.as_string::<i32>().iter().map(|text| text.map(spell));
     Ok(Arc::new(spelled.collect::<StringArray>()))
+}
+
+/// Reads texts such as `{a,b}` for a column of arrays. Returns `None` for other values, such as JSON.
+fn array_literals(column: &ArrayRef, to: &DataType) -> Result<Option<ArrayRef>, String> {
+    let DataType::List(item) = to else {
+        return Ok(None);
+    };
+    let element = item.data_type();
+    let is_plain = element.is_numeric()
+        || matches!(element, DataType::Boolean | DataType::Date32)
+        || (element.is_string() && !item.metadata().contains_key(JSON_TEXT));
+    if !is_plain || !column.data_type().is_string() {
+        return Ok(None);
+    }
+    let mut lists = ListBuilder::new(StringBuilder::new());
+    let texts = cast(column, &DataType::Utf8)?;
+    for text in texts.as_string::<i32>() {
+        match text.map(text_array) {
+            Some(None) => return Ok(None),
+            elements => lists.append_option(elements.flatten()),
+        }
+    }
+    let lists: ArrayRef = Arc::new(lists.finish());
+    cast(&lists, to).map(Some)
 }
 
 fn value_columns(layout: &Layout) -> Vec<usize> {
