@@ -3,6 +3,7 @@
 mod catalog;
 mod copy;
 mod encodings;
+mod labels;
 mod outline;
 mod pgoutput;
 mod probe;

@@ -134,6 +134,8 @@ pub enum Event<P> {
     Reload(TableName),
     /// Rows of a table may have changed without events, for this reason.
     Doubt(TableName, String),
+    /// The next change needs a new call of [`Database::tables`].
+    CatalogChanged,
     /// A transaction ended, even one without changes of the selected tables.
     Commit(P),
     /// The log has no transaction between the last one and this position.

@@ -215,6 +215,7 @@ impl<D: Database> Session<D> {
                     self.doubt(index, &change);
                 }
             }
+            Event::CatalogChanged => self.check_catalog().await?,
             Event::Commit(log) => {
                 self.log = log;
                 self.changes = 0;

@@ -2,6 +2,7 @@
 //! message in the log.
 
 use super::catalog::Relation;
+use super::labels::Labels;
 use super::sql::{Sql, get};
 use millstream_connect::OperatorError;
 use millstream_connector_database::source::Part;
@@ -52,6 +53,9 @@ const PARTS: &str = "
     SELECT root, 'publication', oid, pubname::text, ARRAY[xmin::text]
     FROM pg_publication, unnest($1) root WHERE pubname = $2::text";
 
+/// Follows the name of an enum in a warning.
+pub(super) const RENAMED_VALUE: &str = "has a renamed value";
+
 const HAS_PAGES: &str = "SELECT coalesce(pg_relation_size($1::oid) > 0, false)";
 
 /// Reader of the parts of tables.
@@ -59,6 +63,7 @@ const HAS_PAGES: &str = "SELECT coalesce(pg_relation_size($1::oid) > 0, false)";
 pub(super) struct Outlines {
     /// For each attached partition, whether it had rows when it was first seen.
     had_rows: HashMap<u32, bool>,
+    pub labels: Labels,
 }
 
 impl Outlines {
@@ -73,6 +78,7 @@ impl Outlines {
         let oids = Vec::from_iter(relations.iter().map(|relation| relation.oid));
         let indexes: HashMap<u32, usize> = oids.iter().copied().zip(0..).collect();
         let seen = std::mem::take(&mut self.had_rows);
+        self.labels = Labels::default();
         for row in sql.query(ACTION, PARTS, &[&oids, &publication]).await? {
             let Some(index) = indexes.get(&get::<u32>(&row, 0)?) else {
                 continue;
@@ -90,7 +96,7 @@ impl Outlines {
                     ));
                     continue;
                 }
-                "enum" => ("type", "has a renamed value"),
+                "enum" => ("type", RENAMED_VALUE),
                 "composite" => ("type", "has other attributes"),
                 "key" => ("constraint", "was altered"),
                 "publication" => ("publication", "was altered, and may have left out changes"),
@@ -105,10 +111,14 @@ impl Outlines {
                 self.had_rows.insert(oid, has_rows);
                 arrival = has_rows.then_some("was attached with rows");
             }
+            let facts: Vec<String> = get(&row, 4)?;
+            if kind == "enum" {
+                self.labels.insert(oid, name, &facts);
+            }
             table.parts.push(Part {
                 id: oid.to_string(),
                 name: format!("{noun} {name}"),
-                facts: get(&row, 4)?,
+                facts,
                 change,
                 arrival,
                 is_needed: matches!(noun, "partition" | "constraint"),

@@ -4,6 +4,7 @@ mod chunks;
 mod log;
 
 use super::catalog::{Catalog, Relation};
+use super::labels::{Enum, Label};
 use super::outline::Outlines;
 use super::probe;
 use super::replication::Replication;
@@ -14,7 +15,7 @@ use super::wire::Wire;
 use async_trait::async_trait;
 use millstream_connect::{Finding, OperatorError, Severity};
 use millstream_connector_database::source::{
-    Chunk, ChunkRequest, Context, Database, Event, Refused, Row, Settings, Status, Table,
+    Change, Chunk, ChunkRequest, Context, Database, Event, Refused, Row, Settings, Status, Table,
     TableName, json,
 };
 use millstream_types::ErrorKind;
@@ -48,8 +49,14 @@ pub(super) struct Session {
     described: Option<u32>,
     /// A partition that the catalog no longer has, with its table, if the next change is theirs.
     vanished: Option<(u32, Event<Position>)>,
-    /// Event that follows the last change.
-    queued: Option<Event<Position>>,
+    /// Events that follow the last change.
+    queued: Vec<Event<Position>>,
+    /// The captured columns with enums, by the OID of their table in the log.
+    enum_columns: HashMap<u32, Vec<(usize, Enum)>>,
+    /// Logged labels for which the catalog was read again.
+    sought_labels: HashSet<Label>,
+    /// A change that waits for such a read, with the OID of its table.
+    unchecked: Option<(u32, Change)>,
     visibility: Visibility,
     /// Content of the last chunk's marker.
     marker: String,
@@ -114,7 +121,10 @@ impl Database for Session {
             truncated: Vec::new(),
             described: None,
             vanished: None,
-            queued: None,
+            queued: Vec::new(),
+            enum_columns: HashMap::new(),
+            sought_labels: HashSet::new(),
+            unchecked: None,
             visibility: Visibility::default(),
             marker: String::new(),
             waiting: BTreeMap::new(),

@@ -1,6 +1,7 @@
 //! PostgreSQL's types as the types of columns.
 
 use super::encodings;
+use super::labels::Enum;
 use super::sql::{Sql, get};
 use millstream_connect::OperatorError;
 use millstream_connector_database::source::{Column, Comparison, Type};
@@ -27,7 +28,7 @@ const BASE_TYPE: &str = "
 
 /// Cache of columns without a name, by the OID and modifier of their type.
 #[derive(Default)]
-pub(super) struct Types(HashMap<(u32, i32), Column>);
+pub(super) struct Types(HashMap<(u32, i32), (Column, Option<Enum>)>);
 
 impl Types {
     /// Returns a nullable column of a type.
@@ -38,10 +39,10 @@ impl Types {
         kind: (u32, i32),
     ) -> Result<Column, OperatorError> {
         let column = match self.0.get(&kind) {
-            Some(column) => column.clone(),
+            Some((column, _)) => column.clone(),
             None => {
-                let column = resolve(sql, kind).await?;
-                self.0.insert(kind, column.clone());
+                let (column, inner) = resolve(sql, kind).await?;
+                self.0.insert(kind, (column.clone(), inner));
                 column
             }
         };
@@ -50,27 +51,34 @@ impl Types {
             ..column
         })
     }
+
+    /// Returns the enum in a type that [`Self::column`] has resolved.
+    pub fn inner_enum(&self, kind: (u32, i32)) -> Option<Enum> {
+        self.0.get(&kind)?.1
+    }
 }
 
-async fn resolve(sql: &Sql, kind: (u32, i32)) -> Result<Column, OperatorError> {
+async fn resolve(sql: &Sql, kind: (u32, i32)) -> Result<(Column, Option<Enum>), OperatorError> {
     let mut column = Column::new("", Type::Text, "text");
     let rows = sql
         .query("read a type", BASE_TYPE, &[&kind.0, &kind.1])
         .await?;
     // The log may still have a type that has been dropped.
     let Some(row) = rows.first() else {
-        return Ok(column);
+        return Ok((column, None));
     };
     let modifier: i32 = get(row, 1)?;
     let arrays: i32 = get(row, 2)?;
     let name: &str = get(row, 4)?;
     let has_commas: bool = get(row, 5)?;
-    if get::<u32>(row, 0)? < BUILT_IN_OIDS {
+    let oid: u32 = get(row, 0)?;
+    let is_enum: bool = get(row, 6)?;
+    if oid < BUILT_IN_OIDS {
         column.kind = built_in(name, modifier);
         column.native = get(row, 3)?;
     }
     column.debezium = encodings::of(name, modifier);
-    column.comparison = match get::<bool>(row, 6)? {
+    column.comparison = match is_enum {
         true => Some(Comparison::Label),
         false => comparison(name, &column.kind),
     };
@@ -78,7 +86,7 @@ async fn resolve(sql: &Sql, kind: (u32, i32)) -> Result<Column, OperatorError> {
         comparison: Some(Comparison::Opaque),
         ..Column::new("", Type::Text, native)
     };
-    Ok(match arrays {
+    let column = match arrays {
         0 => column,
         1 if has_commas => Column {
             kind: Type::Array(Box::new(column.kind)),
@@ -87,7 +95,8 @@ async fn resolve(sql: &Sql, kind: (u32, i32)) -> Result<Column, OperatorError> {
         },
         1 => as_text(column.native + "[]"),
         _ => as_text("text".to_owned()),
-    })
+    };
+    Ok((column, is_enum.then_some(Enum { oid, arrays })))
 }
 
 /// Returns how the texts of a type compare, unless they compare as its values or are no texts.

@@ -2,10 +2,11 @@
 
 use super::Session;
 use crate::source::catalog::Relation;
+use crate::source::outline::RENAMED_VALUE;
 use crate::source::pgoutput::{self, Attribute, Message};
 use crate::source::slot::Position;
 use millstream_connect::OperatorError;
-use millstream_connector_database::source::{Change, Event, Table};
+use millstream_connector_database::source::{Change, Event, Operation, Table};
 use millstream_types::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +25,9 @@ impl Session {
         wait: Duration,
     ) -> Result<Option<Event<Position>>, OperatorError> {
         loop {
-            if let Some(event) = self.queued.take() {
+            if let Some((relation, change)) = self.unchecked.take() {
+                return Ok(Some(self.check_labels(relation, change)));
+            } else if let Some(event) = self.queued.pop() {
                 return Ok(Some(event));
             } else if let Some(relation) = self.truncated.pop() {
                 if let Some((table, ordinal, _)) = self.count_change(relation)? {
@@ -77,15 +80,16 @@ impl Session {
                 self.change_lsn = lsn;
                 self.described = None;
                 let vanished = self.vanished.take().filter(|(root, _)| *root == relation);
-                self.queued = vanished.map(|(_, event)| event);
+                self.queued.extend(vanished.map(|(_, event)| event));
                 self.count_change(relation)?
                     .map(|(table, ordinal, time_ms)| {
-                        Event::Change(Change {
+                        let change = Change {
                             table,
                             ordinal,
                             time_ms,
                             operation,
-                        })
+                        };
+                        self.check_labels(relation, change)
                     })
             }
             Message::Truncate(relations) => {
@@ -118,6 +122,31 @@ impl Session {
         Ok(table
             .clone()
             .map(|table| (table, ordinal, transaction.time_ms)))
+    }
+
+    /// Returns the event of a change, and queues a doubt if the catalog lacks one of its labels. A
+    /// new label first needs new outlines, which then also show a later rename.
+    fn check_labels(&mut self, relation: u32, change: Change) -> Event<Position> {
+        let (Operation::Insert(row) | Operation::Update { after: row, .. }) = &change.operation
+        else {
+            return Event::Change(change);
+        };
+        let Some(columns) = self.enum_columns.get(&relation) else {
+            return Event::Change(change);
+        };
+        let labels = &self.outlines.labels;
+        let unknown = labels.unknown(row, columns);
+        if !unknown.iter().all(|it| self.sought_labels.contains(it)) {
+            self.sought_labels.extend(unknown);
+            self.unchecked = Some((relation, change));
+            return Event::CatalogChanged;
+        }
+        for name in unknown.iter().filter_map(|(oid, _)| labels.name(*oid)) {
+            let doubt = format!("type {name} {RENAMED_VALUE}");
+            self.queued
+                .push(Event::Doubt(change.table.name.clone(), doubt));
+        }
+        Event::Change(change)
     }
 
     /// Notices a partition that was created and dropped between two reads of the catalog. Before
@@ -179,6 +208,12 @@ impl Session {
             column.is_left_out = self.catalog.scope.excludes(&name, &column.name)
                 || limited.is_some_and(|known| known.table.column(&column.name).is_none());
         }
+        let enum_column = |at: usize| {
+            let inner = self.catalog.types.inner_enum(logged.attributes[at].kind)?;
+            (!columns[at].is_left_out).then_some((at, inner))
+        };
+        let enum_columns = (0..columns.len()).filter_map(enum_column).collect();
+        self.enum_columns.insert(logged.oid, enum_columns);
         let table = Table {
             name,
             columns,

@@ -73,6 +73,38 @@ async fn changed_partitions_and_types_warn_until_the_next_snapshot() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn enum_values_that_are_added_used_and_renamed_in_a_pause_warn() {
+    let setup = "CREATE TYPE mood AS ENUM ('sad'); CREATE TYPE size AS ENUM ('big');
+        CREATE TABLE t (id int PRIMARY KEY, m mood, s size[]); INSERT INTO t VALUES (1)";
+    let mut pipeline = Pipeline::new("labels", setup);
+    pipeline.start(json!({})).await;
+    let add = |label: &str| {
+        format!("ALTER TYPE mood ADD VALUE '{label}'; ALTER TYPE size ADD VALUE '{label}'")
+    };
+    pipeline.sql(&add("new"));
+    pipeline.sql("INSERT INTO t VALUES (2, 'new', '{new,NULL}')");
+    pipeline.until_equal("t").await;
+    pipeline.until_no_warning().await;
+
+    pipeline.pause().await;
+    pipeline.sql(&add("a b"));
+    pipeline.sql("INSERT INTO t VALUES (3, 'a b', '{big,a b}')");
+    pipeline.sql(
+        "ALTER TYPE mood RENAME VALUE 'a b' TO 'c'; ALTER TYPE size RENAME VALUE 'a b' TO 'c'",
+    );
+    pipeline.resume().await;
+    pipeline
+        .until_warning("type mood has a renamed value")
+        .await;
+    pipeline
+        .until_warning("type size has a renamed value")
+        .await;
+    pipeline.command(true).await;
+    pipeline.until_equal("t").await;
+    pipeline.until_no_warning().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn children_rewrites_and_replaced_keys_warn_until_they_are_accepted() {
     let setup = "CREATE TABLE t (id int PRIMARY KEY, v int); INSERT INTO t VALUES (1, 1);
         CREATE TABLE child () INHERITS (t)";
