@@ -105,3 +105,25 @@ async fn a_row_that_waits_in_a_cycle_is_refused() {
     rig.deploy(json!({}), json!({})).await;
     assert_has(&rig.failure().await, &["offset 0", "cycle"]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn status_names_the_failed_parent_and_not_the_waiting_child() {
+    let rig = Rig::new();
+    rig.sql(
+        "CREATE TABLE users (id int PRIMARY KEY, password text NOT NULL);
+        CREATE TABLE profiles (id int PRIMARY KEY, FOREIGN KEY (id) REFERENCES users (id))",
+    );
+    for topic in ["users", "profiles"] {
+        rig.compacted(topic).await;
+        rig.put(topic, 0..1).await;
+    }
+    rig.deploy(json!({"topics": ["users", "profiles"]}), json!({}))
+        .await;
+    until("the child waits for its failed parent", || {
+        let tasks = rig.status().tasks;
+        let has = |state| tasks.iter().any(|task| task.state == state);
+        has(State::Failed) && has(State::Retrying)
+    })
+    .await;
+    assert_has(&rig.failure().await, &["password"]);
+}

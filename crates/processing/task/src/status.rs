@@ -299,7 +299,18 @@ impl DeploymentStatus {
             shard.caught_up || shard.state == State::Running && shard.tasks.is_empty();
         self.tasks.extend(shard.tasks);
         self.tasks.sort_by(|a, b| a.task.cmp(&b.task));
+        self.prefer_failure();
         self.add_up_lags();
+    }
+
+    /// Shows the error of a failed task rather than that of a retry, which may only wait for it.
+    fn prefer_failure(&mut self) {
+        let in_state = |state| self.tasks.iter().filter(move |task| task.state == state);
+        let failures = in_state(State::Failed).filter_map(|task| task.error.as_ref());
+        let failure = failures.max_by_key(|error| error.at).cloned();
+        if failure.is_some() && in_state(State::Retrying).any(|task| task.error == self.error) {
+            self.error = failure;
+        }
     }
 
     pub(crate) fn add_up_lags(&mut self) {
@@ -558,6 +569,7 @@ impl StatusBoard {
                 .flatten()
                 .max_by_key(|error| error.at);
         }
+        status.prefer_failure();
         status.last_error = self.errors.last();
         status.caught_up = matches!(status.state, State::Running | State::Finished)
             && !status.recomputing
