@@ -45,6 +45,8 @@ pub(crate) struct Entry {
     pub is_delete: bool,
     /// Set for a row of a snapshot whose key may have earlier records in the topic.
     pub may_repeat: bool,
+    /// Set for a row of a later snapshot than the first, which may have changes that the log lacks.
+    pub is_copied_again: bool,
 }
 
 /// One change. A field that its record lacks has no text.

@@ -106,6 +106,9 @@ impl Reader {
                     is_delete: value.is_none() || key.is_none() && operation == Some(b"d"),
                     may_repeat: header(SNAPSHOT_HEADER).is_some()
                         && operation.is_none_or(|operation| operation == b"r"),
+                    is_copied_again: header(SNAPSHOT_HEADER)
+                        .and_then(|it| it.1)
+                        .is_some_and(|id| !id.is_empty()),
                 },
                 key: key.map(|key| self.key(key)),
                 value: None,

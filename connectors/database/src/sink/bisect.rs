@@ -3,7 +3,7 @@
 use super::replaced::Replaced;
 use super::rows::Rows;
 use super::target::Mapped;
-use super::{Refusal, Session, Violation};
+use super::{Operation, Refusal, Session, Violation};
 use millstream_connect::OperatorError;
 
 /// Maximum length of a database's reason in a message. It may quote a whole value.
@@ -28,6 +28,8 @@ pub(super) struct Refused {
     pub rows: Vec<(u32, Violation, String)>,
     /// Reason of the first row that waits for another table.
     pub waiting: Option<String>,
+    /// Set if [`write()`] has left out rows.
+    pub has_left_out: bool,
 }
 
 impl Bisection<'_> {
@@ -43,7 +45,8 @@ impl Bisection<'_> {
         session.run("set a savepoint", "SAVEPOINT part").await?;
         while let Some(mut part) = parts.pop() {
             let (violation, reason) = match write(session, rows, &part).await {
-                Ok(()) => {
+                Ok(has_left_out) => {
+                    refused.has_left_out |= has_left_out;
                     let next = "RELEASE SAVEPOINT part; SAVEPOINT part";
                     session.run("use a savepoint", next).await?;
                     continue;
@@ -94,15 +97,25 @@ impl Bisection<'_> {
     }
 }
 
+/// Writes the chosen rows. Returns whether rows of a snapshot were not appended, because the table
+/// has their keys.
 pub(super) async fn write<S: Session>(
     session: &mut S,
     rows: &Rows<'_>,
     chosen: &[usize],
-) -> Result<(), Refusal> {
+) -> Result<bool, Refusal> {
+    let mut left_out = chosen.len() as u64;
+    let mut has_repeats = false;
     for statement in rows.statements(chosen) {
-        session.write(&statement).await?;
+        let affected = session.write(&statement).await?;
+        let may_repeat = statement.operation == Operation::InsertMissing;
+        has_repeats |= may_repeat;
+        left_out = left_out.saturating_sub(match may_repeat {
+            true => affected,
+            false => statement.row_count() as u64,
+        });
     }
-    Ok(())
+    Ok(has_repeats && left_out > 0)
 }
 
 pub(super) fn explain<S: Session>(
@@ -115,6 +128,7 @@ pub(super) fn explain<S: Session>(
         Violation::Type => {
             let differences = mapped.layout.differences::<S>(&mapped.table, |column, wanted| !column.holds(wanted));
             match differences.as_slice() {
+                [] if reason.contains(" enum ") => "; add the value to the enum with ALTER TYPE".to_owned(),
                 [] => "; give the column a type that can hold the value".to_owned(),
                 _ => format!("; change the column's type: {}", differences.join("; ")),
             }

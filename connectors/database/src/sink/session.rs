@@ -246,8 +246,8 @@ pub trait Session: Send + Sized + 'static {
     /// Returns a table, or `None` if it does not exist.
     async fn describe(&mut self, table: &TableName) -> Result<Option<Table>, OperatorError>;
 
-    /// Writes rows inside the open transaction.
-    async fn write(&mut self, statement: &Statement<'_>) -> Result<(), Refusal>;
+    /// Writes rows inside the open transaction. Returns the database's count of affected rows.
+    async fn write(&mut self, statement: &Statement<'_>) -> Result<u64, Refusal>;
 
     /// Returns whether the server refuses all writes, as a replica does.
     async fn is_read_only(&mut self) -> Result<bool, OperatorError>;

@@ -3,8 +3,9 @@
 use super::identity::{Change, Identity};
 use super::mapping::{Intent, Layout, Unfit};
 use super::pool::Pool;
+use super::rows::Rows;
 use super::setup::has_rows;
-use super::{Mode, Session, Settings, Table, TableName, definition};
+use super::{Mode, Session, Settings, Table, TableName, definition, offsets};
 use crate::changes::{Changes, ColumnType};
 use millstream_connect::{OperatorError, Report, SinkContext};
 use millstream_types::{ErrorKind, Offset};
@@ -134,6 +135,37 @@ impl<S: Session> Target<S> {
             "records with a former key of the source table are left out, deletes too, so table {} can have rows that the source has deleted; {}",
             self.name,
             self.remedy()
+        ))
+        .await
+    }
+
+    /// Warns of rows of a snapshot that were not appended. They are certain to be repeats only in a
+    /// first snapshot, and in a table that has no rows but those of this topic.
+    pub async fn warn_of_left_out_rows(
+        &self,
+        session: &mut S,
+        rows: &Rows<'_>,
+    ) -> Result<(), OperatorError> {
+        let SinkContext {
+            connector, topic, ..
+        } = &self.context;
+        let own = offsets::rows_of::<S>(&self.settings.offsets_table(), connector);
+        let sql = format!("SELECT DISTINCT topic FROM {own}");
+        let lines = session.run("list the sink's topics", &sql).await?;
+        let is_sharing =
+            |other: &String| other != topic && self.settings.table_name(other) == self.name;
+        let is_shared = lines.iter().flatten().flatten().any(is_sharing)
+            || !self.remembers(&self.empty_start()).await?;
+        let loss = if is_shared {
+            "It also has rows of other origin, so it can lack rows with equal keys, and updates that only the snapshot has; give each topic a table of its own"
+        } else if rows.entries.iter().any(|entry| entry.is_copied_again) {
+            "So it lacks the values that only the snapshot has, such as those of a new column, or updates while the source table was held back; a sink with mode=upsert gets them"
+        } else {
+            return Ok(());
+        };
+        self.warn(format!(
+            "rows of a snapshot in topic {topic} were not appended, because table {} has their keys. {loss}. `millstream connector accept {connector}` ends this warning",
+            self.name
         ))
         .await
     }

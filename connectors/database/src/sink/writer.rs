@@ -458,7 +458,10 @@ impl<S: Session> Writer<S> {
         };
         let chosen: Vec<usize> = (0..rows.entries.len()).filter(is_chosen).collect();
         if on_refusal == OnRefusal::Abort {
-            return bisect::write(session, &rows, &chosen).await.map(|()| None);
+            if bisect::write(session, &rows, &chosen).await? {
+                self.target.warn_of_left_out_rows(session, &rows).await?;
+            }
+            return Ok(None);
         }
         let bisection = Bisection {
             stops,
@@ -467,6 +470,9 @@ impl<S: Session> Writer<S> {
             has_former_types: is_of_source,
         };
         let refused = bisection.run(session, &rows, chosen).await?;
+        if refused.has_left_out {
+            self.target.warn_of_left_out_rows(session, &rows).await?;
+        }
         if let Some(reason) = refused.waiting {
             let clock = &self.target.context.runtime.clock;
             let waited = clock.elapsed().saturating_sub(attempts.began);

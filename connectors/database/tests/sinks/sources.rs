@@ -1,9 +1,10 @@
 //! What the sources of all databases do alike: select, hold back, and repeat.
 
-use crate::rig::{Rig, either};
+use crate::rig::{Rig, assert_has, either};
 use millstream_connect::testing::merged;
 use millstream_connect::{Phase, SourceProgress};
-use millstream_task::{DeploymentKey, DeploymentKind, State};
+use millstream_record::Columns;
+use millstream_task::{DeploymentKey, DeploymentKind, State, Topics};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -192,8 +193,41 @@ async fn snapshots_append_no_row_twice() {
     ))
     .await;
     shop.until_history("1 2 3 4").await;
+    shop.until("a warning", || {
+        shop.0
+            .notices()
+            .contains("lacks the values that only the snapshot has")
+    })
+    .await;
     shop.0.sql("UPDATE t SET v = 1 WHERE id = 2");
     shop.until_history("1 2 2 3 4").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn topics_that_share_a_table_of_appends_warn_of_equal_keys() {
+    let rig = Rig::new();
+    let topics = &rig.node.topics;
+    for topic in ["a", "b"] {
+        rig.compacted(topic).await;
+        rig.register(
+            &format!("{topic}-key"),
+            r#"{"type":"object","properties":{"id":{"type":"integer"}}}"#,
+        );
+    }
+    rig.put("a", 1..2).await;
+    let settings = json!({"table": "history", "mode": "append"});
+    rig.deploy(json!({"topics": ["a", "b"]}), settings).await;
+    rig.settle("a").await;
+    let mut records = Columns::default();
+    let row = Some(&br#"{"id":1}"#[..]);
+    records.push(0, row, row, [("millstream.snapshot", Some(&b""[..]))]);
+    let partition = topics.topic("b").unwrap().topic_partitions().next();
+    topics.append(partition.unwrap(), &records).await.unwrap();
+    rig.settle("b").await;
+    assert_has(
+        &rig.notices(),
+        &["topic b were not appended", "rows with equal keys"],
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -115,8 +115,9 @@ impl Session for MysqlSession {
         catalog::describe(self, table).await
     }
 
-    async fn write(&mut self, statement: &Statement<'_>) -> Result<(), Refusal> {
+    async fn write(&mut self, statement: &Statement<'_>) -> Result<u64, Refusal> {
         let mut statements = Statements::new(statement, self.connection.statement_bytes_max);
+        let mut affected = 0;
         while let Some(sql) = statements.next_sql()? {
             let call = self.connection.conn.query_drop(sql);
             if let Err(error) = self.server.limited(time_limit("INSERT"), call).await {
@@ -127,8 +128,9 @@ impl Session for MysqlSession {
                 };
                 return Err(of_rows.unwrap_or_else(|| self.server.error(&action, &error).into()));
             }
+            affected += self.connection.conn.affected_rows();
         }
-        Ok(())
+        Ok(affected)
     }
 
     async fn is_read_only(&mut self) -> Result<bool, OperatorError> {

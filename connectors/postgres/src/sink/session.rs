@@ -96,7 +96,7 @@ impl Session for PostgresSession {
         catalog::describe(self, table).await
     }
 
-    async fn write(&mut self, statement: &Statement<'_>) -> Result<(), Refusal> {
+    async fn write(&mut self, statement: &Statement<'_>) -> Result<u64, Refusal> {
         let action = format!("write table {}", statement.table.name);
         let call = write::write(&self.connection, statement);
         let written = self

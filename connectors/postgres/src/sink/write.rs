@@ -13,7 +13,7 @@ use tokio_postgres::{Client, Error};
 /// Number of rows from which COPY is worth its two additional round trips.
 const COPY_ROWS_MIN: usize = 64;
 
-pub(super) async fn write(client: &Client, statement: &Statement<'_>) -> Result<(), Error> {
+pub(super) async fn write(client: &Client, statement: &Statement<'_>) -> Result<u64, Error> {
     let table = statement.table.name.quoted::<PostgresSession>();
     let names: Vec<String> = statement
         .columns
@@ -30,7 +30,7 @@ pub(super) async fn write(client: &Client, statement: &Statement<'_>) -> Result<
             .await?;
         let mut sink = std::pin::pin!(sink);
         sink.send(copy_text(statement)).await?;
-        return sink.finish().await.map(drop);
+        return sink.finish().await;
     }
     let casts = statement.columns.iter().zip(1..);
     let casts: Vec<String> = casts
@@ -69,7 +69,7 @@ pub(super) async fn write(client: &Client, statement: &Statement<'_>) -> Result<
         .iter()
         .map(|array| (array as _, Type::TEXT_ARRAY))
         .collect();
-    client.execute_typed(&sql, &parameters).await.map(drop)
+    client.execute_typed(&sql, &parameters).await
 }
 
 fn on_conflict(names: &[String], key_len: usize) -> String {
