@@ -357,7 +357,7 @@ impl ObjectWriter {
     fn conflict_error(&self, folder: &str, name: &str, why: &str) -> OperatorError {
         let topic = &self.context.topic;
         let message = format!(
-            "{name} in {}/{folder} already exists with other records than those of topic {topic:?} ({why}). Was the topic deleted and created again, or does another topic or cluster write there? Set another `url` or `path`, or move the old objects away, and resume",
+            "{name} in {}/{folder} already exists with other records than those of topic {topic:?} ({why}). Was the topic deleted and created again, has it lost records, or does another topic or cluster write there? Set another `url` or `path`, or move the old objects away, and resume",
             self.settings.url.trim_end_matches('/')
         );
         OperatorError::new(ErrorKind::Conflict, message)

@@ -3,7 +3,7 @@
 use super::{Lines, Session, TableName, definition};
 use millstream_connect::{History, OperatorError, SinkContext};
 use millstream_record::Columns;
-use millstream_types::{ErrorKind, Offset};
+use millstream_types::{ErrorKind, LeaderEpoch, Offset};
 
 const DEFINITIONS: &str = "connector varchar(255) NOT NULL, topic_id varchar(36) NOT NULL, \
     topic_partition integer NOT NULL, topic varchar(255) NOT NULL, next_offset bigint NOT NULL, \
@@ -17,8 +17,8 @@ pub(super) struct OffsetRow {
     condition: String,
     action: String,
     history: History,
-    /// Value of the column `origin` for the next commit.
-    origin: String,
+    /// Offset and timestamp of the last record since [`Self::load`].
+    last: Option<(i64, i64)>,
     /// Set once the target was found to have records that the topic has lost.
     pub has_gone_back: bool,
 }
@@ -39,7 +39,7 @@ impl OffsetRow {
             action: format!("update the offset in table {table}"),
             table,
             history: context.history.clone(),
-            origin: String::new(),
+            last: None,
             has_gone_back: false,
         }
     }
@@ -51,7 +51,9 @@ impl OffsetRow {
         session: &mut S,
         initial: Offset,
     ) -> Result<Offset, OperatorError> {
-        let fresh = self.history.origin(&Columns::default());
+        self.last = None;
+        let epoch = self.history.leader_epoch().await?;
+        let fresh = self.history.origin(None, epoch);
         let sql = format!(
             "{}; INSERT INTO {} (connector, topic_id, topic_partition, topic, next_offset, origin) VALUES ({}, {initial}, {}) {}; {}; {}",
             S::BEGIN,
@@ -65,25 +67,21 @@ impl OffsetRow {
         let lines = session.run(&self.action, &sql).await?;
         let stored =
             offset_in(&lines).ok_or_else(|| self.moved(ErrorKind::Unavailable, initial, None))?;
-        self.origin = lines[0].get(1).cloned().flatten().unwrap_or_default();
-        let start = self
-            .history
-            .resume_at(stored, &self.origin, initial)
-            .await?;
+        let origin = lines[0].get(1).cloned().flatten().unwrap_or_default();
+        let start = self.history.resume_at(stored, &origin, initial).await?;
         if start < stored {
             self.has_gone_back = true;
-            self.origin = fresh;
             let begun = self.begin(session, stored).await;
             begun.map_err(|error| OperatorError::new(ErrorKind::Unavailable, error.message))?;
-            self.commit(session, start).await?;
+            self.commit(session, start, epoch).await?;
         }
         Ok(start)
     }
 
     /// Notes the records whose end the next commit stores.
     pub fn observe(&mut self, records: &Columns) {
-        if !records.is_empty() {
-            self.origin = self.history.origin(records);
+        if let Some((offset, time)) = records.offsets.last().zip(records.timestamps.last()) {
+            self.last = Some((*offset, *time));
         }
     }
 
@@ -118,12 +116,13 @@ impl OffsetRow {
         &self,
         session: &mut S,
         next: Offset,
+        epoch: LeaderEpoch,
     ) -> Result<(), OperatorError> {
         let table = self.table.quoted::<S>();
         let condition = &self.condition;
         let sql = format!(
             "UPDATE {table} SET next_offset = {next}, origin = {} WHERE {condition}; {}",
-            S::literal(&self.origin),
+            S::literal(&self.history.origin(self.last, epoch)),
             S::COMMIT
         );
         session.run(&self.action, &sql).await.map(drop)

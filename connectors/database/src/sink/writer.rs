@@ -15,7 +15,7 @@ use millstream_connect::{
 use millstream_record::Columns;
 use millstream_runtime::Backoff;
 use millstream_schema::SchemaLookup;
-use millstream_types::{ErrorKind, Offset};
+use millstream_types::{ErrorKind, LeaderEpoch, Offset};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -183,7 +183,7 @@ impl<S: Session> Operator for Writer<S> {
         }
     }
 
-    async fn commit(&mut self, next: Offset) -> Result<(), OperatorError> {
+    async fn commit(&mut self, next: Offset, epoch: LeaderEpoch) -> Result<(), OperatorError> {
         let pool = &self.target.pool;
         let mut lease = match self.transaction.take() {
             Some(lease) => lease,
@@ -195,7 +195,7 @@ impl<S: Session> Operator for Writer<S> {
                 lease
             }
         };
-        let committed = self.offset_row.commit(&mut *lease, next).await;
+        let committed = self.offset_row.commit(&mut *lease, next, epoch).await;
         committed.inspect_err(|_| pool.close_idle())?;
         self.stored = next;
         pool.release(lease);

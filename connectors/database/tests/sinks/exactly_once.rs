@@ -139,6 +139,30 @@ async fn the_offset_of_the_target_wins_and_a_reset_changes_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn records_at_the_offsets_of_lost_ones_are_written_once() {
+    let rig = Rig::new();
+    rig.append(&numbers(0..10)).await;
+    rig.deploy(json!({}), json!({})).await;
+    rig.settle("t").await;
+    rig.host.pause(&key()).await.unwrap();
+    until_state(&rig.host, State::Paused).await;
+    rig.node.topics.elect("t", 0, Offset(6));
+    rig.append(&numbers(10..20)).await;
+    rig.host.resume(&key()).await.unwrap();
+    rig.settle("t").await;
+    assert_eq!(rig.sql(COUNTS), "20|20");
+
+    // While it runs: without a loss, with a log that grows beyond its position, and a shorter one.
+    for (end, new) in [(16, 20..22), (12, 22..32), (15, 32..34)] {
+        let expected = format!("{0}|{0}", new.end);
+        rig.node.topics.elect("t", 0, Offset(end));
+        rig.append(&numbers(new)).await;
+        rig.settle("t").await;
+        assert_eq!(rig.sql(COUNTS), expected);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn moving_one_partition_keeps_the_offsets_of_the_others() {
     let rig = Rig::new();
     rig.append(&numbers(0..1)).await;

@@ -138,7 +138,7 @@ impl Call for Commit {
     }
 }
 
-/// Returns all committed offsets of a group, by topic and partition.
+/// Returns all committed offsets of a group with their leader epochs, by topic and partition.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Committed(pub String);
 
@@ -146,7 +146,7 @@ impl Call for Committed {
     const API: Api = Api::Committed;
     const IS_REPEATABLE: bool = true;
     type Service = Router;
-    type Answer = BTreeMap<String, BTreeMap<PartitionIndex, Offset>>;
+    type Answer = BTreeMap<String, BTreeMap<PartitionIndex, (Offset, LeaderEpoch)>>;
 
     async fn run(&self, node: &Router) -> Result<Self::Answer, Failure> {
         node.check_coordinates(&self.0)?;
@@ -156,7 +156,12 @@ impl Call for Committed {
                 .partitions
                 .iter()
                 .filter(|one| one.offset >= Offset::ZERO);
-            let offsets = committed.map(|one| (PartitionIndex(one.partition), one.offset));
+            let offsets = committed.map(|one| {
+                (
+                    PartitionIndex(one.partition),
+                    (one.offset, one.leader_epoch),
+                )
+            });
             (topic.topic, offsets.collect())
         });
         Ok(topics.collect())

@@ -111,6 +111,30 @@ impl Call for GetBounds {
     }
 }
 
+/// Returns the offset at which the leaders after an epoch began to write, if that epoch is over.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct GetEpochEnd(pub TopicPartition, pub LeaderEpoch);
+
+impl Call for GetEpochEnd {
+    const API: Api = Api::GetEpochEnd;
+    const IS_REPEATABLE: bool = true;
+    type Service = Router;
+    type Answer = Option<Offset>;
+
+    async fn run(&self, node: &Router) -> Result<Option<Offset>, Failure> {
+        let handle = node.led(self.0)?;
+        let bounds = handle.bounds();
+        let end = handle.epoch_end(LeaderEpoch::NONE, self.1)?.end_offset;
+        // A new leader starts its epoch in the log a moment later.
+        let end = if end == Offset::NONE {
+            bounds.log_end
+        } else {
+            end
+        };
+        Ok((self.1 < bounds.leader_epoch).then_some(end))
+    }
+}
+
 /// Returns the cleaned offset and the retention of tombstones, if the topic is compacted.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct GetCompaction(pub TopicPartition);

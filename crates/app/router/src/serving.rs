@@ -8,7 +8,7 @@ use crate::groups::{DeleteGroup, DescribeGroup, ListGroups};
 use crate::healing::ReadIntact;
 use crate::moves::CatchUp;
 use crate::offsets::{Commit, Committed, DeleteOffsets};
-use crate::reads::{GetBounds, GetCompaction, OffsetForTime, OffsetsAfter, Read};
+use crate::reads::{GetBounds, GetCompaction, GetEpochEnd, OffsetForTime, OffsetsAfter, Read};
 use crate::report::Batched;
 use crate::segments::ListSegments;
 use crate::tiering::{AcceptLoss, Offload, TierStatus};
@@ -31,6 +31,7 @@ impl Router {
         handlers.add::<ReadIntact>(node);
         handlers.add::<GetBounds>(node);
         handlers.add::<GetCompaction>(node);
+        handlers.add::<GetEpochEnd>(node);
         handlers.add::<OffsetForTime>(node);
         handlers.add::<OffsetsAfter>(node);
         handlers.add::<Wait>(node);

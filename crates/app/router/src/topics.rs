@@ -6,7 +6,9 @@ use crate::error::{coordinator_error, refusal_error};
 use crate::figures::Measure;
 use crate::offsets::{Commit, Committed, DeleteOffsets};
 use crate::producer::LogProducer;
-use crate::reads::{GetBounds, GetCompaction, OffsetForTime, OffsetsAfter, READ_BYTES_MAX, Read};
+use crate::reads::{
+    GetBounds, GetCompaction, GetEpochEnd, OffsetForTime, OffsetsAfter, READ_BYTES_MAX, Read,
+};
 use crate::report::partitions_of;
 use crate::{Failure, Router};
 use async_trait::async_trait;
@@ -20,7 +22,9 @@ use millstream_task::{
     Bounds, CommittedOffset, Compaction, Error, Fetched, Fork, Producer, RecordCount, TopicView,
     Topics, check_not_internal,
 };
-use millstream_types::{ErrorKind, Offset, PartitionIndex, TimestampMs, TopicId, TopicPartition};
+use millstream_types::{
+    ErrorKind, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId, TopicPartition,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -182,6 +186,18 @@ impl Topics for Router {
         }))
     }
 
+    async fn epoch_end(
+        &self,
+        partition: TopicPartition,
+        epoch: LeaderEpoch,
+    ) -> Result<Option<Offset>, Error> {
+        if epoch == LeaderEpoch::NONE {
+            return Ok(None);
+        }
+        self.at_leader(partition, &GetEpochEnd(partition, epoch))
+            .await
+    }
+
     async fn bounds(&self, partition: TopicPartition) -> Result<Bounds, Error> {
         let bounds = self.at_leader(partition, &GetBounds(partition)).await?;
         Ok(bounds.into())
@@ -317,15 +333,19 @@ impl Topics for Router {
         group: &str,
         partitions: &[TopicPartition],
     ) -> Result<Vec<Option<Offset>>, Error> {
-        let image = self.quorum.image();
-        let offsets = self
-            .at_coordinator(group, &Committed(group.to_owned()))
-            .await?;
-        let find = |one: &TopicPartition| {
-            let of_topic = offsets.get(&*image.topic(one.topic)?.name)?;
-            of_topic.get(&one.partition).copied()
-        };
-        Ok(partitions.iter().map(find).collect())
+        let found = self.commits(group, partitions).await?.into_iter();
+        Ok(found.map(|one| one.map(|(offset, _)| offset)).collect())
+    }
+
+    async fn committed_epochs(
+        &self,
+        group: &str,
+        partitions: &[TopicPartition],
+    ) -> Result<Vec<LeaderEpoch>, Error> {
+        let found = self.commits(group, partitions).await?.into_iter();
+        Ok(found
+            .map(|one| one.map_or(LeaderEpoch::NONE, |(_, epoch)| epoch))
+            .collect())
     }
 
     async fn delete_group(&self, group: &str) -> Result<(), Error> {
@@ -341,6 +361,22 @@ impl Router {
     /// Waits until the leader has opened a partition.
     pub async fn await_leader(&self, partition: TopicPartition) -> Result<(), Error> {
         self.at_leader(partition, &CheckLeads(partition)).await
+    }
+
+    async fn commits(
+        &self,
+        group: &str,
+        partitions: &[TopicPartition],
+    ) -> Result<Vec<Option<(Offset, LeaderEpoch)>>, Error> {
+        let image = self.quorum.image();
+        let offsets = self
+            .at_coordinator(group, &Committed(group.to_owned()))
+            .await?;
+        let find = |one: &TopicPartition| {
+            let of_topic = offsets.get(&*image.topic(one.topic)?.name)?;
+            of_topic.get(&one.partition).copied()
+        };
+        Ok(partitions.iter().map(find).collect())
     }
 
     fn plain_append(&self, partition: TopicPartition, records: &Columns) -> Result<Append, Error> {

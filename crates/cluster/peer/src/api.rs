@@ -84,6 +84,7 @@ table! {
     ReportDisks = 122 on Control,
     Offload = 123 on Control,
     AcceptLoss = 124 on Control,
+    GetEpochEnd = 125 on Control,
     ReadIntact = 140 on Reads,
     ListProblems = 141 on Control,
     ConditionalAppend = 130 on Appends,

@@ -352,6 +352,34 @@ fn an_old_backup_of_the_last_in_sync_replica_needs_an_accepted_loss() {
 }
 
 #[test]
+fn a_paused_stream_reads_the_records_that_got_the_offsets_of_lost_ones() {
+    let mut node = node_with_a_record(&[]).nodes.remove(0);
+    let segment = node.data().join(format!("numbers-0/{:020}.log", 0));
+    let surviving = std::fs::read(&segment).unwrap();
+    produce(&node, "2\n3\n");
+    node.ok(&[
+        "stream",
+        "create",
+        "CREATE STREAM copied AS SELECT _value FROM numbers",
+    ]);
+    let copy_up_to = |node: &Node, last: char| {
+        eventually("the stream has copied the topic", PATIENCE, || {
+            let copied = node.run_if_alive(&["topic", "consume", "copied"])?;
+            let digits: String = copied.chars().filter(char::is_ascii_digit).collect();
+            digits.ends_with(last).then_some(digits)
+        })
+    };
+    assert_eq!(copy_up_to(&node, '3'), "123");
+    node.ok(&["stream", "pause", "copied"]);
+    node.kill();
+    std::fs::write(&segment, surviving).unwrap();
+    node.restart();
+    produce(&node, "4\n5\n6\n");
+    node.ok(&["stream", "resume", "copied"]);
+    assert_eq!(copy_up_to(&node, '6'), "123456");
+}
+
+#[test]
 fn the_others_take_over_while_a_data_folder_is_offline() {
     let disk = tempfile::tempdir().unwrap();
     let second = disk.path().join("second");

@@ -3,7 +3,7 @@
 
 use millstream_record::{Columns, Limits, split};
 use millstream_task::{Error, Fork, Topics};
-use millstream_types::{ErrorKind, Offset, TimestampMs, TopicPartition};
+use millstream_types::{ErrorKind, LeaderEpoch, Offset, TimestampMs, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -31,6 +31,8 @@ struct Origin {
     fork: Option<(TimestampMs, Offset)>,
     /// Offset and timestamp of the last record that the sink has seen.
     last: Option<(i64, i64)>,
+    /// A leader epoch in which the log reached the stored offset.
+    epoch: Option<i32>,
 }
 
 impl History {
@@ -54,13 +56,22 @@ impl History {
         }
     }
 
-    /// Returns the text to store with the offset after `seen`, for [`Self::resume_at`].
+    /// Returns the current leader epoch.
+    ///
+    /// # Errors
+    /// Errors of the log.
+    pub async fn leader_epoch(&self) -> Result<LeaderEpoch, Error> {
+        Ok(self.topics.bounds(self.partition).await?.leader_epoch)
+    }
+
+    /// Returns the text to store with an offset that the log reached in `epoch`, for
+    /// [`Self::resume_at`]. `last` is the offset and timestamp of the last record before it.
     #[must_use]
-    pub fn origin(&self, seen: &Columns) -> String {
-        let last = seen.offsets.last().zip(seen.timestamps.last());
+    pub fn origin(&self, last: Option<(i64, i64)>, epoch: LeaderEpoch) -> String {
         let origin = Origin {
             fork: self.forks.last().map(|fork| (fork.time, fork.offset)),
-            last: last.map(|(offset, time)| (*offset, *time)),
+            last,
+            epoch: Some(epoch.0),
         };
         serde_json::json!(origin).to_string()
     }
@@ -77,12 +88,15 @@ impl History {
         committed: Offset,
     ) -> Result<Offset, Error> {
         let origin: Origin = serde_json::from_str(origin).unwrap_or_default();
+        let epoch = origin.epoch.map_or(LeaderEpoch::NONE, LeaderEpoch);
+        let epoch_end = self.topics.epoch_end(self.partition, epoch).await?;
+        let kept = epoch_end.map_or(stored, |end| end.min(stored));
         if let Some(end) = shared_end(&self.forks, origin.fork) {
-            return Ok(stored.min(end));
+            return Ok(kept.min(end));
         }
         // Copies of data folders go back without a fork, but together with the group's offset.
         let is_lost = stored > committed && self.has_lost(stored, origin.last).await?;
-        Ok(if is_lost { committed } else { stored })
+        Ok(if is_lost { committed.min(kept) } else { kept })
     }
 
     async fn has_lost(&self, stored: Offset, last: Option<(i64, i64)>) -> Result<bool, Error> {
@@ -160,7 +174,10 @@ mod tests {
 
     /// Returns a partition whose records have the timestamps 0 to 9.
     async fn history() -> History {
-        let topics = Arc::new(MemoryTopics::new());
+        history_in(Arc::new(MemoryTopics::new())).await
+    }
+
+    async fn history_in(topics: Arc<MemoryTopics>) -> History {
         let topic = topics.create("t", 1, &BTreeMap::new()).await.unwrap();
         let partition = topic.topic_partitions().next().unwrap();
         let mut records = Columns::default();
@@ -176,6 +193,26 @@ mod tests {
             let origin = format!(r#"{{"last":[{},{last_time}]}}"#, stored - 1);
             let start = history.resume_at(Offset(stored), &origin, Offset(3)).await;
             assert_eq!(start, Ok(Offset(expected)), "{origin}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_sink_goes_back_to_the_end_of_its_leader_epoch() {
+        let topics = Arc::new(MemoryTopics::new());
+        let history = history_in(topics.clone()).await;
+        topics.elect("t", 0, Offset(10));
+        topics.elect("t", 0, Offset(6));
+        let mut records = Columns::default();
+        // The timestamps do not show that these are other records.
+        (6..20).for_each(|time| records.push(time, None, Some(b"new"), []));
+        topics.append(history.partition, &records).await.unwrap();
+        for (stored, epoch, expected) in [(5, 0, 5), (6, 1, 6), (9, 0, 6), (10, 1, 6), (15, 2, 15)]
+        {
+            let origin = history.origin(Some((stored - 1, stored - 1)), LeaderEpoch(epoch));
+            for committed in [3, stored] {
+                let start = history.resume_at(Offset(stored), &origin, Offset(committed));
+                assert_eq!(start.await, Ok(Offset(expected)), "{origin}, {committed}");
+            }
         }
     }
 

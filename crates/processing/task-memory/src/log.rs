@@ -43,6 +43,8 @@ pub(super) struct Log {
     pub(super) damaged: Range<i64>,
     /// End of the last compaction; `None` if the log is not compacted.
     pub(super) cleaned_to: Option<i64>,
+    /// End of each leader epoch that is over.
+    pub(super) epoch_ends: Vec<Offset>,
 }
 
 impl Log {
@@ -52,7 +54,7 @@ impl Log {
         Bounds {
             log_start,
             high_watermark,
-            leader_epoch: LeaderEpoch::FIRST,
+            leader_epoch: LeaderEpoch(i32::try_from(self.epoch_ends.len()).unwrap_or(i32::MAX)),
         }
     }
 
@@ -90,6 +92,20 @@ impl Log {
             .iter()
             .filter(|batch| matches!(batch.txn_state, TxnState::Plain | TxnState::Committed));
         seen.map(|batch| &batch.records)
+    }
+
+    pub(super) fn elect(&mut self, end: Offset) {
+        self.end = end.0;
+        self.batches.retain_mut(|batch| {
+            let all = std::mem::take(&mut batch.records);
+            let kept = all.offsets.partition_point(|offset| *offset < end.0);
+            (0..kept).for_each(|at| batch.records.push_from(&all, at));
+            kept > 0
+        });
+        self.epoch_ends.push(end);
+        for earlier in &mut self.epoch_ends {
+            *earlier = end.min(*earlier);
+        }
     }
 
     pub(super) fn delete_before(&mut self, offset: i64) {

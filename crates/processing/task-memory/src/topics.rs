@@ -110,6 +110,19 @@ impl MemoryTopics {
         self.tick();
     }
 
+    /// Begins a leader epoch whose log ends at `end`, like an election that may be unclean.
+    pub fn elect(&self, topic: &str, partition: i32, end: Offset) {
+        let mut state = self.state.lock();
+        if let Some(log) = state
+            .partition(topic, partition)
+            .and_then(|at| state.logs.get_mut(&at))
+        {
+            log.elect(end);
+        }
+        drop(state);
+        self.tick();
+    }
+
     /// Removes the batches that end at these offsets, like compaction with a `delete.retention.ms`
     /// of one minute, unless [`Self::set_tombstone_retention`] has changed it.
     pub fn compact(&self, topic: &str, partition: i32, offsets: Range<i64>) {
@@ -341,6 +354,18 @@ impl Topics for MemoryTopics {
         Ok(state.log(partition)?.bounds().log_start)
     }
 
+    async fn epoch_end(
+        &self,
+        partition: TopicPartition,
+        epoch: LeaderEpoch,
+    ) -> Result<Option<Offset>, Error> {
+        let state = self.state.lock();
+        let ends = &state.log(partition)?.epoch_ends;
+        Ok(usize::try_from(epoch.0)
+            .ok()
+            .and_then(|at| ends.get(at).copied()))
+    }
+
     async fn bounds(&self, partition: TopicPartition) -> Result<Bounds, Error> {
         Ok(self.state.lock().log(partition)?.bounds())
     }
@@ -478,6 +503,20 @@ impl Topics for MemoryTopics {
                     .map(|offset| offset.offset)
             })
             .collect())
+    }
+
+    async fn committed_epochs(
+        &self,
+        group: &str,
+        partitions: &[TopicPartition],
+    ) -> Result<Vec<LeaderEpoch>, Error> {
+        let state = self.state.lock();
+        let kept = state.groups.get(group);
+        let epoch = |each: &TopicPartition| {
+            let offset = kept.and_then(|kept| kept.get(each));
+            offset.map_or(LeaderEpoch::NONE, |offset| offset.leader_epoch)
+        };
+        Ok(partitions.iter().map(epoch).collect())
     }
 
     async fn delete_group(&self, group: &str) -> Result<(), Error> {

@@ -419,13 +419,15 @@ impl Runner {
         names: &BTreeSet<String>,
     ) -> Result<(), Halt> {
         for topic in inputs {
-            for partition in topic.topic_partitions() {
+            let partitions: Vec<TopicPartition> = topic.topic_partitions().collect();
+            let epochs = self.committed_epochs(&partitions).await?;
+            for (partition, epoch) in partitions.into_iter().zip(epochs) {
                 let input = operation.input(topic, partition);
                 if !names.contains(&input.name()) {
                     continue;
                 }
                 if let Some(position) = self.board.task(&input.name()).status().committed {
-                    self.start_task(operation, input, position).await?;
+                    self.start_task(operation, input, (position, epoch)).await?;
                 }
             }
         }
@@ -459,6 +461,8 @@ impl Runner {
         let positions = self
             .retry(|| start::positions(topics, &group, &partitions, StartAt::Earliest))
             .await?;
+        let epochs = self.committed_epochs(&partitions).await?;
+        let positions = positions.into_iter().zip(epochs);
         for ((topic, partition), position) in new.into_iter().zip(positions) {
             self.start_task(operation, operation.input(topic, partition), position)
                 .await?;
@@ -467,11 +471,21 @@ impl Runner {
         Ok(())
     }
 
+    async fn committed_epochs(
+        &self,
+        partitions: &[TopicPartition],
+    ) -> Result<Vec<LeaderEpoch>, Halt> {
+        let group = self.deployment.key.group();
+        let topics = self.context.topics.as_ref();
+        self.retry(|| async { topics.committed_epochs(&group, partitions).await })
+            .await
+    }
+
     async fn start_task(
         &self,
         operation: &OperatorRun<'_>,
         input: Input,
-        position: Offset,
+        (position, epoch): (Offset, LeaderEpoch),
     ) -> Result<(), Halt> {
         let OperatorRun {
             job,
@@ -497,7 +511,6 @@ impl Runner {
             shutdown,
             transaction,
         };
-        let epoch = LeaderEpoch::NONE;
         let notes = Notes::new(&self.context, &self.positions, &job.key);
         let task = Task {
             reader: Arc::new(GuardedReader::new(handle.clone(), notes.clone())),

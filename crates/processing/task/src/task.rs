@@ -42,7 +42,7 @@ pub(crate) struct Task {
     pub operator: Box<dyn Operator>,
     /// Offset up to which all records are processed and written.
     pub position: Offset,
-    /// Leader epoch of the last batch read.
+    /// A leader epoch in which the log reached `position`, or `NONE` if unknown.
     pub epoch: LeaderEpoch,
     /// Offset that the task itself has committed. Commits of the transaction do not update it.
     pub committed: Offset,
@@ -86,6 +86,9 @@ impl Task {
     async fn work_from_target_offset(&mut self) -> Result<Infallible, Halt> {
         let mut backoff = self.handle.job.context.backoff();
         loop {
+            if let Some(end) = self.lost_from().await? {
+                self.go_back_to(end);
+            }
             let error = match self.operator.start_at(self.position).await {
                 Ok(None) => return self.work().await,
                 Ok(Some(start)) => {
@@ -112,12 +115,64 @@ impl Task {
         self.handle
             .progress
             .update(|task| task.has_target_offset = true);
+        if target_offset > self.position {
+            self.epoch = LeaderEpoch::NONE;
+        }
         self.position = target_offset;
         if target_offset < self.committed {
             // The target was restored from a backup. The group follows it at the next commit.
             self.committed = target_offset + -1;
             self.reader.rewind();
         }
+    }
+
+    /// Returns the first offset before the position whose record the partition has lost, by an
+    /// unclean election or a restore. Other records can have these offsets by now.
+    async fn lost_from(&mut self) -> Result<Option<Offset>, Halt> {
+        let context = self.handle.job.context.clone();
+        let partition = self.handle.input.partition;
+        let mut backoff = context.backoff();
+        loop {
+            match context.topics.epoch_end(partition, self.epoch).await {
+                Ok(end) => {
+                    if backoff.failures() > 0 {
+                        self.recovered();
+                    }
+                    return Ok(end.filter(|end| *end < self.position));
+                }
+                Err(error) => {
+                    let error = self.handle.input.explain(error);
+                    self.handle.retry(error, &mut backoff).await?;
+                }
+            }
+        }
+    }
+
+    fn go_back_to(&mut self, end: Offset) {
+        tracing::warn!(task = %self.handle.input.name(), from = self.position.0, to = end.0, "the partition has lost records that a task had processed; it goes back to read the new ones");
+        self.position = end;
+        if end < self.committed {
+            // The group follows at the next commit.
+            self.committed = end + -1;
+            self.handle.progress.update(|task| task.commit(end));
+        }
+    }
+
+    /// Ends the work if the partition has lost processed records, which the operator may still hold.
+    async fn require_processed_records(&mut self) -> Result<(), Halt> {
+        let Some(end) = self.lost_from().await? else {
+            return Ok(());
+        };
+        let lost = format!(
+            "{} has lost the processed records from offset {end} to {}, and new records get these offsets",
+            self.handle.input.name(),
+            self.position.0 - 1
+        );
+        if self.has_target_offset {
+            return Err(Halt::Aborted(Error::new(ErrorKind::Unavailable, lost)));
+        }
+        let message = format!("{lost}: resume to continue at offset {end}");
+        Err(Halt::Failed(Error::new(ErrorKind::Invalid, message)))
     }
 
     async fn work(&mut self) -> Result<Infallible, Halt> {
@@ -134,6 +189,11 @@ impl Task {
                 Some(batch) => batch,
                 None => self.read().await?,
             };
+            let epoch = batch.bounds.leader_epoch.max(batch.epoch);
+            if epoch > self.epoch {
+                self.require_processed_records().await?;
+                self.epoch = epoch;
+            }
             if std::mem::take(&mut is_first) && batch.next == self.position {
                 // The task counts as caught up from now on, so a sink must have made its table.
                 self.tick().await?;
@@ -199,7 +259,12 @@ impl Task {
                     }
                     return Ok(batch);
                 }
-                Err(error) => self.handle.retry(error, &mut backoff).await?,
+                Err(error) => {
+                    if error.kind == ErrorKind::Invalid {
+                        self.require_processed_records().await?;
+                    }
+                    self.handle.retry(error, &mut backoff).await?;
+                }
             }
         }
     }
@@ -324,16 +389,18 @@ impl Task {
         };
         let next = stop.as_ref().map_or(batch.next, |(at, _)| *at);
         if self.has_target_offset {
-            self.operator.commit(next).await.map_err(|error| {
-                if error.kind.is_retriable() || error.kind == ErrorKind::Fenced {
-                    Halt::Aborted(error.into())
-                } else {
-                    Halt::Failed(error.into())
-                }
-            })?;
+            self.operator
+                .commit(next, self.epoch)
+                .await
+                .map_err(|error| {
+                    if error.kind.is_retriable() || error.kind == ErrorKind::Fenced {
+                        Halt::Aborted(error.into())
+                    } else {
+                        Halt::Failed(error.into())
+                    }
+                })?;
         }
         self.position = next;
-        self.epoch = batch.epoch;
         if let Some(writing) = writing {
             writing.done(
                 self.handle.input.partition,

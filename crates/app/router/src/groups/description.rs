@@ -142,7 +142,7 @@ impl Router {
                     positions.entry((topic.clone(), index.0)).or_default();
                 }
             }
-            for (partition, offset) in offsets {
+            for (partition, (offset, _)) in offsets {
                 let position = positions.entry((topic.clone(), partition.0)).or_default();
                 position.offset = Some(offset.0);
             }

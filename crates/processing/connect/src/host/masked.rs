@@ -5,7 +5,7 @@ use async_trait::async_trait;
 use millstream_record::Columns;
 use millstream_secret::Secrets;
 use millstream_task::{Failure, Operator, OperatorError, Outcome, Report};
-use millstream_types::Offset;
+use millstream_types::{LeaderEpoch, Offset};
 
 /// Operator whose errors and failures contain no secrets.
 pub(super) struct MaskedOperator {
@@ -46,8 +46,8 @@ impl Operator for MaskedOperator {
         start.map_err(|error| self.error(error))
     }
 
-    async fn commit(&mut self, next: Offset) -> Result<(), OperatorError> {
-        let committed = self.inner.commit(next).await;
+    async fn commit(&mut self, next: Offset, epoch: LeaderEpoch) -> Result<(), OperatorError> {
+        let committed = self.inner.commit(next, epoch).await;
         committed.map_err(|error| self.error(error))
     }
 

@@ -19,8 +19,8 @@ use std::time::Duration;
 pub(crate) struct InputPosition {
     /// Next offset to read.
     pub offset: Offset,
-    /// Leader epoch of the last batch read. It reveals whether the log was truncated before the
-    /// task continues.
+    /// A leader epoch in which the log reached `offset`. It reveals whether the log was truncated
+    /// before the task continues.
     pub epoch: LeaderEpoch,
 }
 

@@ -294,7 +294,8 @@ impl Host {
                     start::after_next_record(topics, (topic, partition), committed).await?
                 }
             };
-            let offsets = [start::progress(partition, offset)];
+            let epoch = topics.bounds(partition).await?.leader_epoch;
+            let offsets = [start::progress(partition, offset, epoch)];
             topics.commit(&group, &offsets).await?;
             // Offsets in a sink's target have priority over those of the group.
             self.kind(key.kind)?.release(&current).await?;

@@ -129,7 +129,7 @@ pub(crate) async fn positions(
                 } else {
                     bounds.high_watermark
                 };
-                new.push(progress(*partition, offset));
+                new.push(progress(*partition, offset, bounds.leader_epoch));
                 offset
             }
         };
@@ -159,7 +159,8 @@ pub(crate) async fn adopt_target_offsets(
         let Some(stored) = operator.start_at(committed).await? else {
             break;
         };
-        topics.commit(group, &[progress(partition, stored)]).await?;
+        let offset = progress(partition, stored, LeaderEpoch::NONE);
+        topics.commit(group, &[offset]).await?;
     }
     Ok(())
 }
@@ -175,7 +176,8 @@ pub(crate) async fn reset(
     for topic in inputs {
         for partition in topic.topic_partitions() {
             let offset = resolve(topics, (&topic.name, partition), to).await?;
-            offsets.push(progress(partition, offset));
+            let epoch = topics.bounds(partition).await?.leader_epoch;
+            offsets.push(progress(partition, offset, epoch));
         }
     }
     Ok(offsets)
@@ -247,11 +249,15 @@ pub async fn after_next_record(
     }
 }
 
-pub(crate) fn progress(partition: TopicPartition, offset: Offset) -> CommittedOffset {
+pub(crate) fn progress(
+    partition: TopicPartition,
+    offset: Offset,
+    leader_epoch: LeaderEpoch,
+) -> CommittedOffset {
     CommittedOffset {
         partition,
         offset,
-        leader_epoch: LeaderEpoch::NONE,
+        leader_epoch,
         metadata: String::new(),
     }
 }

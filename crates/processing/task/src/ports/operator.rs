@@ -7,7 +7,7 @@ use crate::{
 };
 use async_trait::async_trait;
 use millstream_record::{Columns, Failure, Outcome};
-use millstream_types::{ErrorKind, Offset, TopicPartition};
+use millstream_types::{ErrorKind, LeaderEpoch, Offset, TopicPartition};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -106,8 +106,9 @@ pub trait Operator: Send {
     /// Commits the target's transaction, with the processed records and `next` as its offset. The
     /// dead letters of these records are written by now, so a crash cannot lose them. After a
     /// retriable error the outcome is unknown, and the task continues at [`Self::start_at`].
-    async fn commit(&mut self, next: Offset) -> Result<(), OperatorError> {
-        let _ = next;
+    /// The log reached `next` in the leader epoch `epoch`.
+    async fn commit(&mut self, next: Offset, epoch: LeaderEpoch) -> Result<(), OperatorError> {
+        let _ = (next, epoch);
         Ok(())
     }
 

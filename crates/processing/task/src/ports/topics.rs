@@ -163,7 +163,7 @@ pub struct CommittedOffset {
     pub partition: TopicPartition,
     /// Next offset to read.
     pub offset: Offset,
-    /// Leader epoch of the last record read, or `NONE` if unknown.
+    /// A leader epoch in which the log reached `offset`, or `NONE` if unknown.
     pub leader_epoch: LeaderEpoch,
     /// Free text stored with the offset.
     pub metadata: String,
@@ -232,6 +232,17 @@ pub trait Topics: Send + Sync + 'static {
     fn forks(&self, partition: TopicPartition) -> Vec<Fork> {
         let _ = partition;
         Vec::new()
+    }
+
+    /// Returns the offset at which the leaders after `epoch` began to write, or `None` if that
+    /// epoch is not over. A reader that was further in `epoch` has read records that are lost.
+    async fn epoch_end(
+        &self,
+        partition: TopicPartition,
+        epoch: LeaderEpoch,
+    ) -> Result<Option<Offset>, Error> {
+        let _ = (partition, epoch);
+        Ok(None)
     }
 
     /// Returns the current readable range of a partition.
@@ -353,6 +364,16 @@ pub trait Topics: Send + Sync + 'static {
         group: &str,
         partitions: &[TopicPartition],
     ) -> Result<Vec<Option<Offset>>, Error>;
+
+    /// Returns the leader epochs of [`Self::committed`], with `NONE` for an unknown one.
+    async fn committed_epochs(
+        &self,
+        group: &str,
+        partitions: &[TopicPartition],
+    ) -> Result<Vec<LeaderEpoch>, Error> {
+        let _ = group;
+        Ok(vec![LeaderEpoch::NONE; partitions.len()])
+    }
 
     /// Deletes a group and its offsets. Does nothing if the group does not exist.
     async fn delete_group(&self, group: &str) -> Result<(), Error>;

@@ -44,6 +44,25 @@ async fn a_running_task_shows_no_resolved_error() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_task_stops_at_a_loss_of_processed_records_and_resumes_with_the_new_ones() {
+    for fields in [json!({}), json!({"exactly": 100})] {
+        let node = Node::new();
+        node.topic("in", 1).await;
+        node.produce("in", 0, &["a", "b", "c"]).await;
+        let host = node.start();
+        host.deploy(key(), spec(fields)).await.unwrap();
+        until("it is committed", || node.committed(0) == Some(Offset(3))).await;
+        node.topics.elect("in", 0, Offset(1));
+        node.produce("in", 0, &["d", "e", "f"]).await;
+        let error = state(&host, &key(), State::Failed).await.error.unwrap();
+        assert!(error.message.contains("from offset 1 to 2"), "{error:?}");
+        host.resume(&key()).await.unwrap();
+        until("all is committed", || node.committed(0) == Some(Offset(4))).await;
+        assert_eq!(node.values("out", 0), ["a", "b", "c", "d", "e", "f"]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_error_is_shown_during_the_retry() {
     let node = Node::new();
     node.topic("in", 1).await;

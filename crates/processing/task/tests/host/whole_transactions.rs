@@ -9,7 +9,7 @@ use millstream_task::{
     Operator, OperatorError, Outcome, Plan, Producer, SourceBatch, SourceOutput, SourcePlan,
     SourceReader, StartAt, State, Topics, Work,
 };
-use millstream_types::{ErrorKind, Offset, TopicPartition};
+use millstream_types::{ErrorKind, LeaderEpoch, Offset, TopicPartition};
 use parking_lot::Mutex;
 use serde_json::json;
 use std::sync::Arc;
@@ -212,7 +212,7 @@ impl Operator for Target {
         Ok(Outcome::default())
     }
 
-    async fn commit(&mut self, _: Offset) -> Result<(), OperatorError> {
+    async fn commit(&mut self, _: Offset, _: LeaderEpoch) -> Result<(), OperatorError> {
         self.commits.lock().push(std::mem::take(&mut self.pending));
         Ok(())
     }

@@ -4,7 +4,7 @@ use super::{Transform, Transformed};
 use async_trait::async_trait;
 use millstream_record::Columns;
 use millstream_task::{ErrorPolicy, Failure, Operator, OperatorError, Origin, Outcome, Report};
-use millstream_types::{Offset, PartitionIndex};
+use millstream_types::{LeaderEpoch, Offset, PartitionIndex};
 
 /// A sink behind a function. Results have the offset and timestamp of their input, by which sinks
 /// track their progress. Failures refer to the input, so that dead letters can be sent again.
@@ -81,8 +81,8 @@ impl Operator for TransformedSink {
         self.inner.start_at(committed).await
     }
 
-    async fn commit(&mut self, next: Offset) -> Result<(), OperatorError> {
-        self.inner.commit(next).await
+    async fn commit(&mut self, next: Offset, epoch: LeaderEpoch) -> Result<(), OperatorError> {
+        self.inner.commit(next, epoch).await
     }
 
     fn begin_batch(&mut self, records: &Columns) -> usize {
