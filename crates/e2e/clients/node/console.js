@@ -11,6 +11,8 @@ const problems = []
 /** Replaces fields of the node's traffic. The machine's own disk may be almost full, which the overview would rightly report. */
 const HEALTHY = { disk: [{ folder: '/data', free_bytes: 8e11, used_bytes: 2e11 }], growing_lags: [] }
 let traffic = HEALTHY
+/** Replaces the node's problems with almost full disks, for the same reason. */
+let fullDisks = []
 
 async function api(method, path, body) {
   const response = await fetch(new URL(path, `${base}v1/`), { method, headers: { 'content-type': 'application/json' }, body: JSON.stringify(body) })
@@ -33,6 +35,10 @@ async function main() {
   await page.route('**/v1/traffic', async (route) => {
     const own = await fetch(route.request().url()).then((response) => response.json())
     await route.fulfill({ json: { ...own, ...traffic } }).catch(() => undefined)
+  })
+  await page.route('**/v1/cluster/problems', async (route) => {
+    const own = await fetch(route.request().url()).then((response) => response.json())
+    await route.fulfill({ json: [...own.filter((one) => one.kind !== 'disk_almost_full'), ...fullDisks] }).catch(() => undefined)
   })
   page.on('pageerror', (error) => problems.push(`${page.url()}: ${error.message}`))
   page.on('console', (message) => /Content Security Policy/.test(message.text()) && problems.push(message.text()))
@@ -291,12 +297,14 @@ async function main() {
     assert.notDeepEqual(after.value, before.value)
   })
   await job('the overview reports a full disk and a growing lag', async () => {
-    traffic = { disk: [{ folder: '/data', free_bytes: 3e9, used_bytes: 97e9 }], growing_lags: [{ kind: 'group', name: 'billing', lag: 3000, lag_estimated: true }] }
+    fullDisks = [{ kind: 'disk_almost_full', subject: 'node 1', message: 'the disk of /data has only 3 of 100 MiB free', remedy: 'free space' }]
+    traffic = { ...HEALTHY, growing_lags: [{ kind: 'group', name: 'billing', lag: 3000, lag_estimated: true }] }
     await open('')
-    await see('The disk of /data is almost full')
+    await see('The disk of /data has only 3 of 100 MiB free')
     await see('The lag of the group billing grows: it is about 3,000 records behind')
   })
   traffic = HEALTHY
+  fullDisks = []
   await job('see the last hour', async () => {
     for (const path of ['topics/orders?tab=traffic', 'groups/billing', 'streams/who']) {
       await open(path)
