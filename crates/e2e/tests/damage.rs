@@ -115,8 +115,10 @@ fn replicas_repair_each_other_and_give_up_only_what_none_has() {
         .status(0)
         .iter()
         .position(|row| row["node"] == *leader);
-    damage(&cluster.nodes[leader.unwrap()], "second");
-    assert_eq!(first.ok(&consume), "first\nsecond\nthird\n");
+    let leader = &cluster.nodes[leader.unwrap()];
+    damage(leader, "second");
+    // A follower would read its own replica.
+    assert_eq!(leader.ok(&consume), "first\nsecond\nthird\n");
     until_equal(&cluster, &intact);
 
     // `log repair` removes nothing that another replica has.
