@@ -300,13 +300,13 @@ fn report_balancer(nodes: &[Value]) {
 /// Prints the nodes and the problems. Only a table for people has the moves of replicas, and has
 /// the problems on standard output.
 async fn print_status(node: &Node, client: &Client) -> Result<(), Error> {
-    let (nodes, problems) = tokio::join!(
+    let (nodes, problems) = tokio::try_join!(
         client.get("/v1/cluster"),
         client.get("/v1/cluster/problems")
-    );
-    let nodes = rows(nodes?);
+    )?;
+    let nodes = rows(nodes);
     print(node.output, &COLUMNS, &nodes)?;
-    let problems = rows(problems?);
+    let problems = rows(problems);
     let mut lines = String::new();
     for problem in &problems {
         let [severity, message, remedy] = ["severity", "message", "remedy"]

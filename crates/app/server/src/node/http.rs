@@ -71,11 +71,12 @@ impl SwappableRouter {
             let mut replaced = replaced.clone();
             let slot = slot.clone();
             async move {
-                let limit = if request.uri().path() == "/v1/cluster" {
-                    STATUS_TIMEOUT
-                } else {
-                    Duration::MAX
-                };
+                let limit =
+                    if matches!(request.uri().path(), "/v1/cluster" | "/v1/cluster/problems") {
+                        STATUS_TIMEOUT
+                    } else {
+                        Duration::MAX
+                    };
                 let started = async { replaced.wait_for(|is_replaced| *is_replaced).await.is_ok() };
                 match tokio::time::timeout(limit, started).await {
                     Ok(true) => slot.load_full().call(request).await.into_response(),
