@@ -13,7 +13,7 @@ use datafusion::logical_expr::{
 };
 use std::sync::{Arc, LazyLock};
 
-/// Returns its argument.
+/// Returns its first argument.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct Opaque {
     signature: Signature,
@@ -21,7 +21,7 @@ struct Opaque {
 
 pub(crate) static OPAQUE: LazyLock<Arc<ScalarUDF>> = LazyLock::new(|| {
     Arc::new(ScalarUDF::new_from_impl(Opaque {
-        signature: Signature::any(1, Volatility::Immutable),
+        signature: Signature::variadic_any(Volatility::Immutable),
     }))
 });
 
@@ -82,15 +82,15 @@ impl ScalarUDFImpl for Opaque {
         args: ReturnFieldArgs<'_>,
     ) -> Result<FieldRef, DataFusionError> {
         match args.arg_fields {
-            [value] => Ok(value.clone()),
-            other => internal_err!("expected one argument, not {}", other.len()),
+            [value, ..] => Ok(value.clone()),
+            [] => internal_err!("expected an argument"),
         }
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue, DataFusionError> {
-        match <[ColumnarValue; 1]>::try_from(args.args) {
-            Ok([value]) => Ok(value),
-            Err(args) => internal_err!("expected one argument, not {}", args.len()),
+        match args.args.into_iter().next() {
+            Some(value) => Ok(value),
+            None => internal_err!("expected an argument"),
         }
     }
 }

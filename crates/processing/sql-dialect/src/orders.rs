@@ -6,7 +6,8 @@ use crate::opaque_filters::OPAQUE;
 use crate::semantics::columns::replace_columns;
 use datafusion::common::Result;
 use datafusion::common::tree_node::{Transformed, TreeNode};
-use datafusion::logical_expr::{Expr, Limit, LogicalPlan};
+use datafusion::functions::expr_fn::random;
+use datafusion::logical_expr::{Expr, Limit, LogicalPlan, lit};
 use std::sync::Arc;
 
 /// A limit that no sort reaches.
@@ -15,6 +16,11 @@ const ALL_ROWS: usize = usize::MAX / 4;
 /// Rewrites an optimized plan.
 pub(crate) fn rewrite(plan: LogicalPlan) -> Result<LogicalPlan> {
     let rewritten = plan.transform_up_with_subqueries(|node| match &node {
+        LogicalPlan::Aggregate(aggregate)
+            if matches!(aggregate.group_expr[..], [Expr::GroupingSet(_)]) =>
+        {
+            node.map_children(hide_values)
+        }
         _ if uses_order(&node) => node.map_children(hide_order),
         LogicalPlan::Limit(Limit {
             fetch: None, input, ..
@@ -61,6 +67,18 @@ fn hide_order(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
         Ok(Some(OPAQUE.call(vec![column.clone()])))
     })?;
     Ok(Transformed::yes(Arc::unwrap_or_clone(plan)))
+}
+
+/// DataFusion assumes that columns which are constant or equal below `ROLLUP` are so above it, where
+/// some are NULL, and drops them from a sort. It assumes neither of a call with these arguments.
+fn hide_values(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
+    let mut plan = Arc::new(plan);
+    let is_changed = replace_columns(&mut plan, |index, column, _| {
+        let arguments = vec![column.clone(), lit(index as u64), random()];
+        Ok(Some(OPAQUE.call(arguments)))
+    })?;
+    let plan = Arc::unwrap_or_clone(plan);
+    Ok(Transformed::new_transformed(plan, is_changed))
 }
 
 fn is_ordered(plan: &LogicalPlan) -> bool {

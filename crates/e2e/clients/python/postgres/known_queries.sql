@@ -96,6 +96,8 @@ SELECT array_agg(v ORDER BY k, v) FROM (SELECT * FROM pairs ORDER BY k, v DESC O
 SELECT DISTINCT ON (x) x FROM numbers ORDER BY x, x DESC
 SELECT k + 1, k IN (1, v), count(*) FROM pairs GROUP BY ROLLUP (k + 1, k IN (1, v))
 SELECT k + 1, grouping(k + 1), count(*) FROM pairs GROUP BY ROLLUP (k + 1)
+SELECT x, count(*) FROM numbers WHERE x = 1 GROUP BY ROLLUP (x) ORDER BY 2, 1 NULLS LAST LIMIT 1
+SELECT x, count(*) FROM numbers WHERE x = 1 GROUP BY ROLLUP (x) ORDER BY 2, 1 NULLS FIRST LIMIT 1
 SELECT -k FROM (SELECT k FROM pairs ORDER BY k LIMIT 6) t ORDER BY 1 DESC
 SELECT k::text FROM (SELECT v AS k FROM pairs ORDER BY v LIMIT 6) t ORDER BY 1
 SELECT v > 7 AND v < 15 FROM (SELECT v FROM pairs ORDER BY v LIMIT 6) t ORDER BY 1
