@@ -76,7 +76,7 @@ async fn changed_partitions_and_types_warn_until_the_next_snapshot() {
 async fn enum_values_that_are_added_used_and_renamed_in_a_pause_warn() {
     let setup = "CREATE TYPE mood AS ENUM ('sad'); CREATE TYPE size AS ENUM ('big');
         CREATE TABLE t (id int PRIMARY KEY, m mood, s size[]); INSERT INTO t VALUES (1)";
-    let mut pipeline = Pipeline::new("labels", setup);
+    let pipeline = Pipeline::new("labels", setup);
     pipeline.start(json!({})).await;
     let add = |label: &str| {
         format!("ALTER TYPE mood ADD VALUE '{label}'; ALTER TYPE size ADD VALUE '{label}'")
