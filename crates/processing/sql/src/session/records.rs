@@ -308,13 +308,7 @@ impl RecordWriter {
                     .collect::<Result<StringArray, Error>>()
                     .map_err(|error| error.to_string());
             }
-            let parsed = texts
-                .iter()
-                .flatten()
-                .try_for_each(|text| serde_json::from_str::<serde::de::IgnoredAny>(text).map(drop));
-            return parsed
-                .map(|()| texts)
-                .map_err(|error| format!("it is not JSON: {error}"));
+            return checked_json(texts);
         }
         if takes_json || column.data_type().is_nested() {
             // The encoder writes bytes as hexadecimal digits, which Avro and Protobuf would take
@@ -562,6 +556,14 @@ fn decode_hex(text: &str) -> Vec<u8> {
     bytes
         .filter(|bytes| std::str::from_utf8(bytes).is_err())
         .unwrap_or_else(|| text.into())
+}
+
+fn checked_json(texts: StringArray) -> Result<StringArray, String> {
+    for text in texts.iter().flatten() {
+        serde_json::from_str::<serde::de::IgnoredAny>(text)
+            .map_err(|error| format!("it is not JSON: {error}"))?;
+    }
+    Ok(texts)
 }
 
 fn json(field: &FieldRef, column: &ArrayRef) -> Result<StringArray, String> {
