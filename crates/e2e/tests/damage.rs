@@ -127,6 +127,14 @@ fn replicas_repair_each_other_and_give_up_only_what_none_has() {
         assert!(answer.contains("start the node"), "{answer}");
         node.restart();
     };
+    eventually(
+        "the data folders say that they have replicas",
+        patience,
+        || {
+            let is_marked = |node: &Node| node.data().join("millstream.replicated").exists();
+            cluster.nodes.iter().all(is_marked).then_some(())
+        },
+    );
     assert!(cluster.nodes[1].stop());
     damage(&cluster.nodes[1], "third");
     repair(&mut cluster.nodes[1]);
