@@ -140,6 +140,11 @@ fn replicas_repair_each_other_and_give_up_only_what_none_has() {
     repair(&mut cluster.nodes[1]);
     until_equal(&cluster, &intact);
     cluster.until_in_sync(3);
+    // Until then the consent also covers new damage.
+    let consent = log(&cluster.nodes[1]).with_file_name("millstream.loss-accepted");
+    eventually("the consent ends with the repair", patience, || {
+        (!consent.exists()).then_some(())
+    });
 
     cluster.nodes.iter().for_each(|node| damage(node, "second"));
     let error = cluster.nodes[0].fails(&consume);
