@@ -8,6 +8,13 @@ use std::time::Duration;
 
 const VALUES: [&str; 3] = ["first", "second", "third"];
 
+fn until_equal(cluster: &Cluster, content: &[u8]) {
+    eventually("the logs are equal", Duration::from_secs(60), || {
+        let is_equal = |node: &Node| std::fs::read(log(node)).is_ok_and(|stored| stored == content);
+        cluster.nodes.iter().all(is_equal).then_some(())
+    });
+}
+
 /// Changes one byte of a value in the topic's log.
 fn damage(node: &Node, value: &str) {
     replace_byte(&log(node), value);
@@ -99,13 +106,6 @@ fn replicas_repair_each_other_and_give_up_only_what_none_has() {
     }
     let intact = std::fs::read(log(first)).unwrap();
     let consume = ["topic", "consume", "orders"];
-    let until_equal = |cluster: &Cluster, content: &[u8]| {
-        eventually("the logs are equal", patience, || {
-            let is_equal =
-                |node: &Node| std::fs::read(log(node)).is_ok_and(|stored| stored == content);
-            cluster.nodes.iter().all(is_equal).then_some(())
-        });
-    };
 
     // The first reader waits for the repair.
     let described = first.ok(&["topic", "describe", "orders", "-o", "json"]);
