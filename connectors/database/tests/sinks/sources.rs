@@ -1,4 +1,4 @@
-//! What the sources of all databases do alike: select, hold back, and repeat.
+//! Tests of all database sources: selection of tables and columns, held-back tables, new snapshots.
 
 use crate::rig::{Rig, assert_has, either};
 use millstream_connect::testing::merged;
