@@ -246,9 +246,10 @@ pub(crate) const fn producer_code(error: &millstream_txn::Error) -> ResponseErro
     match error {
         E::OutOfOrderSequence { .. } => ResponseError::OutOfOrderSequenceNumber,
         E::InvalidProducerEpoch { .. } => ResponseError::InvalidProducerEpoch,
-        E::NotTransactional { .. } | E::NotInTransaction { .. } | E::InvalidTxnState { .. } => {
-            ResponseError::InvalidTxnState
-        }
+        E::NotTransactional { .. } | E::InvalidTxnState { .. } => ResponseError::InvalidTxnState,
+        // A change of leader also loses the verification of a valid batch. Kafka's
+        // INVALID_TXN_STATE would end that producer. After a retry, the coordinator decides.
+        E::NotInTransaction { .. } => ResponseError::NotEnoughReplicas,
         E::SequenceReused { .. } => ResponseError::UnknownProducerId,
         E::NotAdded { .. } => ResponseError::TransactionAbortable,
         E::CoordinatorFenced { .. } => ResponseError::TransactionCoordinatorFenced,

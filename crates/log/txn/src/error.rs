@@ -34,9 +34,10 @@ pub enum Error {
     /// INVALID_TXN_STATE: a non-transactional batch while the producer has an open transaction.
     #[error("producer {producer} has an open transaction, and sent a batch that is not part of it")]
     NotTransactional { producer: ProducerId },
-    /// INVALID_TXN_STATE: the partition does not belong to an open transaction of the producer.
+    /// NOT_ENOUGH_REPLICAS, which clients retry: the first batch of a transaction has no valid
+    /// verification.
     #[error(
-        "producer {producer} sent a batch of a transaction in epoch {epoch}, which is not open in this partition: its coordinator has not added the partition to it, or has ended it"
+        "producer {producer} sent a batch of a transaction in epoch {epoch}, which is not open in this partition: the transaction ended or the leader changed during the request; send the batch again"
     )]
     NotInTransaction {
         producer: ProducerId,

@@ -419,6 +419,47 @@ async fn add_partitions_explicitly(node: &Node, producer: ProducerIdentity) {
     );
 }
 
+/// Ends a transaction in partitions of "t" without its coordinator. Returns their error codes.
+async fn write_abort_markers(
+    node: &Node,
+    producer: ProducerIdentity,
+    partitions: &[i32],
+) -> Vec<i16> {
+    let topic = WritableTxnMarkerTopic::default()
+        .with_name(topic_name("t"))
+        .with_partition_indexes(partitions.to_vec());
+    let marker = WritableTxnMarker::default()
+        .with_producer_id(WireProducer(producer.id))
+        .with_producer_epoch(producer.epoch)
+        .with_coordinator_epoch(0)
+        .with_topics(vec![topic]);
+    let written = node
+        .ask(
+            1,
+            &WriteTxnMarkersRequest::default().with_markers(vec![marker]),
+        )
+        .await;
+    written.markers[0].topics[0]
+        .partitions
+        .iter()
+        .map(|partition| partition.error_code)
+        .collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lost_verification_is_repeated() {
+    let node = Node::ready(&Arc::new(SimDisk::new())).await;
+    node.topic("t", 2, &[]).await;
+    let producer = node.init(None).await.unwrap();
+    add_partitions_explicitly(&node, producer).await;
+    assert_eq!(write_abort_markers(&node, producer, &[0]).await, [0]);
+    let write = || node.write(producer, PRODUCE_CLASSIC, (0, 1), "y");
+    // The marker arrives while the leader waits for the coordinator.
+    let (code, _) = tokio::join!(write(), write_abort_markers(&node, producer, &[0]));
+    assert_eq!(code, E::NotEnoughReplicas.code());
+    assert_eq!(write().await, 0);
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_new_instance_fences_the_old_one() {
     let node = Node::ready(&Arc::new(SimDisk::new())).await;
@@ -580,25 +621,7 @@ async fn administrators_list_transactions_and_abort_a_hanging_one() {
         (producer.id, 0)
     );
     // The operator's tool ends the transaction in this partition only.
-    let topic = WritableTxnMarkerTopic::default()
-        .with_name(topic_name("t"))
-        .with_partition_indexes(vec![0, 9]);
-    let marker = WritableTxnMarker::default()
-        .with_producer_id(WireProducer(producer.id))
-        .with_producer_epoch(producer.epoch)
-        .with_coordinator_epoch(0)
-        .with_topics(vec![topic]);
-    let written = node
-        .ask(
-            1,
-            &WriteTxnMarkersRequest::default().with_markers(vec![marker]),
-        )
-        .await;
-    let codes: Vec<i16> = written.markers[0].topics[0]
-        .partitions
-        .iter()
-        .map(|partition| partition.error_code)
-        .collect();
+    let codes = write_abort_markers(&node, producer, &[0, 9]).await;
     assert_eq!(codes, [0, E::UnknownTopicOrPartition.code()]);
     assert_eq!(node.committed(0).await, Vec::<String>::new());
     let stable = node
