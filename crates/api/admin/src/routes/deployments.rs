@@ -209,7 +209,7 @@ struct Deletion {
 
 #[derive(Deserialize, Default)]
 #[serde(deny_unknown_fields)]
-struct Snapshot {
+struct Tables {
     #[serde(default)]
     tables: Vec<String>,
 }
@@ -273,8 +273,9 @@ async fn run_action(
             );
         }
         "reset" => reset(node, &key, &parse(body)?).await?,
-        "snapshot" if key.kind == DeploymentKind::Connector => snapshot(node, &key, body).await?,
-        "accept" if key.kind == DeploymentKind::Connector => accept(node, &key, body).await?,
+        "snapshot" | "accept" if key.kind == DeploymentKind::Connector => {
+            snapshot_or_accept(node, &key, verb == "snapshot", body).await?;
+        }
         other => {
             return Err(not_found(format!(
                 "unknown action {other:?}: expected pause, resume, restart, restart-failed, rollback, reset or take-over"
@@ -290,49 +291,37 @@ async fn run_action(
     Ok(Json(result))
 }
 
-async fn snapshot(node: &Node, key: &DeploymentKey, body: &[u8]) -> ApiResult<()> {
-    let request: Snapshot = if body.is_empty() {
-        Snapshot::default()
-    } else {
-        parse(body)?
-    };
-    let spec = node.host.deployment(key).map(|stored| stored.spec);
-    let spec = spec.unwrap_or_default();
-    let kind = spec["type"].as_str().unwrap_or_default();
-    if node.connector_types.direction(kind) == Some(Direction::Sink) {
-        node.host.refill(key, &request.tables).await?;
-        return Ok(());
-    }
-    let edit = |position| {
-        Ok(node
-            .connector_types
-            .snapshot(&spec, position, &request.tables)?)
-    };
-    node.host.edit_positions(key, edit).await?;
-    Ok(())
-}
-
-async fn accept(node: &Node, key: &DeploymentKey, body: &[u8]) -> ApiResult<()> {
-    let request: Snapshot = if body.is_empty() {
-        Snapshot::default()
+/// Copies tables of a database connector again, or accepts its warnings about them.
+async fn snapshot_or_accept(
+    node: &Node,
+    key: &DeploymentKey,
+    is_snapshot: bool,
+    body: &[u8],
+) -> ApiResult<()> {
+    let Tables { tables } = if body.is_empty() {
+        Tables::default()
     } else {
         parse(body)?
     };
     let spec = node.host.deployment(key).map(|stored| stored.spec);
     let spec = spec.unwrap_or_default();
     let types = &node.connector_types;
-    if types.direction(spec["type"].as_str().unwrap_or_default()) == Some(Direction::Sink) {
-        if !request.tables.is_empty() {
-            return Err(crate::response::invalid(format!(
-                "connector {:?} is a sink, whose warnings are accepted together: name no table",
-                key.name
-            )));
-        }
+    if types.direction(spec["type"].as_str().unwrap_or_default()) != Some(Direction::Sink) {
+        let edit = |position| match is_snapshot {
+            true => Ok(types.snapshot(&spec, position, &tables)?),
+            false => Ok(types.accept(&spec, position, &tables)?),
+        };
+        node.host.edit_positions(key, edit).await?;
+    } else if is_snapshot {
+        node.host.refill(key, &tables).await?;
+    } else if tables.is_empty() {
         node.host.accept_warnings(key).await?;
-        return Ok(());
+    } else {
+        return Err(crate::response::invalid(format!(
+            "connector {:?} is a sink, whose warnings are accepted together: name no table",
+            key.name
+        )));
     }
-    let edit = |position| Ok(types.accept(&spec, position, &request.tables)?);
-    node.host.edit_positions(key, edit).await?;
     Ok(())
 }
 
