@@ -1,5 +1,8 @@
 //! End offsets at which a query sees each commit to its tables completely or not at all. The
 //! partitions of a transaction become readable one after another.
+//!
+//! This covers the tables of `CREATE TABLE`. Their writers store no cuts, unlike a database source
+//! (see `Host::whole_bounds`), so a query waits for a moment without an open transaction.
 
 use super::Log;
 use crate::{Error, is_sql_table};

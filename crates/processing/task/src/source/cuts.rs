@@ -4,6 +4,9 @@
 //! part of it. A source therefore stores the ends of its partitions with each position, before it
 //! commits. A reader takes last stable offsets first, and then raises them to the newest cuts, which
 //! cover every commit of which it can have seen a part.
+//!
+//! Tables of `CREATE TABLE` have no cuts. For them `whole_commits.rs` in the SQL crate waits for a
+//! moment without an open transaction, which a busy source never has.
 
 use crate::source::positions::Positions;
 use crate::{Bounds, Error, Topics};
