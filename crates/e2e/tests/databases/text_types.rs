@@ -34,10 +34,13 @@ const COMMON_REFUSED: &[&str] = &[
 pub fn postgres() {
     let table = "CREATE TYPE mood AS ENUM ('sad', 'fine');
         CREATE TABLE t (id int PRIMARY KEY, n numeric, at time, c char(5), mood mood, u uuid, i interval,
-            ip inet, doc jsonb, ns numeric[]);
+            ip inet, doc jsonb, ns numeric[], f real DEFAULT 0.1);
         INSERT INTO t (id, u, i, ip, doc, ns) VALUES (5, 'a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11', '1 day', '10.0.0.1', '{\"a\": 1}', '{9, 10}');
         UPDATE t SET n = -3, at = '24:00', c = 'abc', mood = 'fine'";
     let answered = [
+        "SELECT count(*) FROM t WHERE f = 0.1::real AND f = '0.1' AND f IN (0.1, 0.2)",
+        "SELECT count(*) FROM t WHERE f > 0.1",
+        "SELECT f, coalesce(f, 0.5), f::float8 FROM t WHERE id = 1",
         "SELECT id FROM t WHERE u = 'A0EEBC999C0B4EF8BB6D6BB9BD380A11'",
         "SELECT length(c), c || '.' FROM t WHERE lower(c) IN ('ab', 'abc') AND c <> 'abc  ' ORDER BY id",
         "SELECT id FROM t WHERE u = ANY (ARRAY['A0EEBC999C0B4EF8BB6D6BB9BD380A11'::uuid])",

@@ -20,7 +20,7 @@ pub enum Shape {
     /// Avro's int.
     Int32,
     Int64,
-    /// Avro's float.
+    /// Avro's float, or a database's `real`.
     Float32,
     Float64,
     Text,

@@ -87,7 +87,8 @@ pub(crate) fn rewrite(plan: LogicalPlan, state: &SessionState) -> Result<Logical
                 if let Some(zone) = &zone {
                     zone.check_frame(&expr, &schema)?;
                 }
-                let changed = decimals::rewrite(&mut expr, &schema)
+                let changed = decimals::among_reals(&mut expr, &schema)
+                    | decimals::rewrite(&mut expr, &schema)
                     | local_time::dates_as_times(&mut expr, &schema, zone.is_none())
                     | columns::subquery_test(&mut expr, &schema, &to_instant)?
                     | zone

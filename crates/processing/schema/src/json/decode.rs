@@ -254,7 +254,7 @@ impl Value {
                 [&b"\""[..], json, &b"\""[..]].concat()
             }
             (
-                Self::Scalar(Shape::Int64 | Shape::Float64 | Shape::Decimal(..)),
+                Self::Scalar(Shape::Int64 | Shape::Float32 | Shape::Float64 | Shape::Decimal(..)),
                 [b'"', digits @ .., b'"'],
             ) => digits.to_vec(),
             _ => return false,

@@ -65,7 +65,8 @@ impl<'a> Walk<'a> {
             ["number"] | ["integer", "number"] | ["number", "integer"] => {
                 decimal(schema).unwrap_or(Shape::Float64)
             }
-            ["number", "string"] if source_type(schema).starts_with("float") => Shape::Float64,
+            ["number", "string"] if source_type(schema) == "float32" => Shape::Float32,
+            ["number", "string"] if source_type(schema) == "float64" => Shape::Float64,
             ["string"] => text(schema),
             ["array"] => self.list(schema, document),
             ["object"] => self.object(schema, document),

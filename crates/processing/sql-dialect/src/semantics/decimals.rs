@@ -65,6 +65,26 @@ pub(super) fn rewrite(expr: &mut Expr, schema: &DFSchema) -> bool {
     }
 }
 
+/// Casts decimals to `real` where that is their common type with other values. An operator would
+/// make both sides `double precision` instead.
+pub(super) fn among_reals(expr: &mut Expr, schema: &DFSchema) -> bool {
+    let has_common_type = match &*expr {
+        Expr::InList(test) => test.list.len() > 1 && !test.list.iter().any(Expr::any_column_refs),
+        Expr::ScalarFunction(call) => matches!(call.name(), "coalesce" | "greatest" | "least"),
+        other => matches!(other, Expr::Case(_)),
+    };
+    if !has_common_type {
+        return false;
+    }
+    let values = operands(expr);
+    let types = Vec::from_iter(values.iter().map(|value| type_of(value, schema)));
+    types.contains(&DataType::Float32)
+        && !types.contains(&DataType::Float64)
+        && replace(values, |value| {
+            Some(cast(to_float(value, schema)?, DataType::Float32))
+        })
+}
+
 /// Casts the decimal columns of a union to floats where another input has floats.
 pub(super) fn rewrite_union(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     let LogicalPlan::Union(union) = &plan else {

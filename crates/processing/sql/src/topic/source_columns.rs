@@ -114,7 +114,9 @@ fn kind(column: &Value, native: &str) -> String {
         native_name.ends_with("text") || matches!(native_name, "character varying" | "varchar");
     match column["millstream.type"].as_str().unwrap_or_default() {
         "int16" | "int32" | "int64" => "integer".to_owned(),
-        "float32" | "float64" => "float".to_owned(),
+        // A plan for `real` would round wider values without an error.
+        "float32" => "real".to_owned(),
+        "float64" => "double precision".to_owned(),
         "array" => format!("{}[]", kind(&column["items"], native)),
         "text" if !is_plain => native_name.to_owned(),
         other => other.to_owned(),
