@@ -15,6 +15,28 @@ fn mysql_readers_follow_the_meaning_of_columns() {
     Shop::start(Engine::Mysql).run();
 }
 
+#[test]
+fn readers_of_debezium_envelopes_notice_a_renamed_column() {
+    let shop = Shop::with_format(Engine::Postgres, "debezium");
+    shop.sql("CREATE STREAM prices AS SELECT after.price AS n FROM TOPIC");
+    shop.sql("CREATE STREAM whole AS SELECT after FROM TOPIC");
+    shop.until("SELECT sum(after.price) FROM latest(TOPIC)", "30");
+    shop.change("ALTER TABLE items RENAME COLUMN price TO amount");
+    shop.until_stopped("prices", "dropped or renamed");
+    shop.until_stopped("whole", "dropped or renamed");
+    for statement in [
+        "SELECT sum(after.price) FROM latest(TOPIC)",
+        "CREATE STREAM late AS SELECT before.price AS n FROM TOPIC",
+    ] {
+        let refusal = shop.node.fails(&["sql", "-c", &shop.with_topic(statement)]);
+        assert!(refusal.contains("price"), "{refusal}");
+    }
+    shop.sql("CREATE MATERIALIZED VIEW total AS SELECT sum(after.amount) AS n FROM latest(TOPIC)");
+    shop.until("SELECT n FROM total", "30");
+    // The history keeps the column.
+    shop.until("SELECT max(after.price) FROM TOPIC", "20");
+}
+
 struct Shop {
     database: Database,
     engine: Engine,
@@ -24,6 +46,10 @@ struct Shop {
 
 impl Shop {
     fn start(engine: Engine) -> Self {
+        Self::with_format(engine, "row")
+    }
+
+    fn with_format(engine: Engine, format: &str) -> Self {
         let database = Database::start(engine);
         database.create_database("shop");
         database.create_database("reports");
@@ -40,7 +66,11 @@ impl Shop {
             "CREATE TABLE items (id int PRIMARY KEY, price int, rank_ text, zip int, note text, body text);
              INSERT INTO items VALUES (1, 10, 'x', 7, '', ''), (2, 20, '20', 8, '', '')",
         );
-        shop.connector("shop", "-cdc", "--set tables=items");
+        shop.connector(
+            "shop",
+            "-cdc",
+            &format!("--set tables=items --set format={format}"),
+        );
         shop.change("UPDATE items SET rank_ = '9' WHERE id = 1");
         shop
     }

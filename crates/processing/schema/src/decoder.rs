@@ -42,7 +42,7 @@ pub struct Decoded {
 
 /// Handling of JSON values that were written when their column had another type. In every case a
 /// number is read as text, and the text of a number as that number.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum FormerValues {
     /// Any other value makes its row invalid.
     Refuse,

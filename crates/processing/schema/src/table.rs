@@ -2,7 +2,7 @@
 
 use crate::protobuf::{MessageColumns, every_message};
 use crate::schema::{Body, Schema};
-use crate::shape::FieldShape;
+use crate::shape::{FieldShape, Shape};
 use crate::{Error, Registered, SchemaLookup, SchemaType};
 use arrow::datatypes::{Fields, Schema as ArrowSchema, SchemaRef};
 use std::sync::Arc;
@@ -57,6 +57,17 @@ impl TableSchema {
             self.fields = fields;
             self.messages = messages;
             self.is_record = true;
+        }
+        self
+    }
+
+    /// Removes members from the columns that are objects. Only a JSON Schema allows this.
+    #[must_use]
+    pub fn without_members(mut self, names: &[String]) -> Self {
+        for field in &mut self.fields {
+            if let Shape::Struct(members) = &mut field.shape {
+                members.retain(|member| !names.contains(&member.name));
+            }
         }
         self
     }

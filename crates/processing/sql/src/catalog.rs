@@ -73,11 +73,9 @@ impl SchemaProvider for PublicSchema {
         let mut layout = Layout::of(topic, rows, self.0.schemas.as_ref())?;
         if name.ends_with(LATEST_SUFFIX) {
             // A source copies its table again after a change of a type, which replaces these values.
-            layout = layout.without_dropped_columns();
-            layout = layout.with_former_values(FormerValues::Null);
+            layout = layout.with_present_columns(FormerValues::Null);
         } else if rows == Rows::Valid && self.0.bindings.is_continuous.load(Ordering::Relaxed) {
-            layout = layout.without_dropped_columns();
-            layout = layout.with_former_values(FormerValues::RefuseSelected);
+            layout = layout.with_present_columns(FormerValues::RefuseSelected);
         }
         let layout = Arc::new(layout);
         let mut table = TopicTable {

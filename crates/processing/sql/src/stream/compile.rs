@@ -69,7 +69,12 @@ pub(crate) async fn spec(
             ));
         }
         StreamSpec {
-            source_columns: read_columns(&program.layout, &program.projection, &header.query),
+            source_columns: read_columns(
+                &program.layout,
+                &program.projection,
+                &header.query,
+                &program.schema,
+            ),
             ..header.spec(&program.input, &program.schema)?
         }
     };

@@ -150,15 +150,19 @@ impl Layout {
         }
     }
 
-    /// Sets the handling of values of former types, if the topic is a database source's.
-    pub(crate) fn with_former_values(mut self, handling: FormerValues) -> Self {
+    /// Gives a database source's topic the present columns of its table, without the dropped ones
+    /// that only old records have, and sets the handling of values of former types.
+    pub(crate) fn with_present_columns(mut self, handling: FormerValues) -> Self {
         self.former_values = self.former_values.and(Some(handling));
-        self
-    }
-
-    /// Removes the columns that a database source has dropped, which only old records have.
-    pub(crate) fn without_dropped_columns(mut self) -> Self {
-        let dropped = source_columns::dropped(&self);
+        let (dropped, is_nested) = source_columns::dropped(&self);
+        if is_nested {
+            let values = self.values.as_deref().cloned();
+            let values = values.map(|table| Arc::new(table.without_members(&dropped)));
+            return Self {
+                former_values: self.former_values,
+                ..Self::with_schemas(&self.topic, self.rows, values, self.keys)
+            };
+        }
         let columns = self.schema.fields().iter().cloned().zip(self.parts);
         let (fields, parts): (Vec<FieldRef>, Vec<Part>) = columns
             .filter(|(field, part)| {

@@ -7,7 +7,7 @@ use super::scan::Scan;
 use crate::Error;
 use crate::query::Context;
 use datafusion::common::Result;
-use millstream_schema::TableSchema;
+use millstream_schema::{FormerValues, TableSchema};
 use millstream_types::{Offset, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
@@ -19,6 +19,7 @@ pub(crate) struct SavedScan {
     rows: Rows,
     value_schema: Option<i32>,
     key_schema: Option<i32>,
+    former_values: Option<FormerValues>,
     projection: Vec<usize>,
     scope: Scope,
     rows_max: Option<usize>,
@@ -45,6 +46,7 @@ impl SavedScan {
             rows: first.layout.rows,
             value_schema: first.layout.values.as_ref().map(|schema| schema.id()),
             key_schema: first.layout.keys.as_ref().map(|schema| schema.id()),
+            former_values: first.layout.former_values,
             projection: first.projection.clone(),
             scope: first.scope.clone(),
             rows_max: first.rows_max,
@@ -61,7 +63,11 @@ impl SavedScan {
             .key_schema
             .map(|id| self.schema(id, context))
             .transpose()?;
-        let layout = Arc::new(Layout::with_schemas(&self.topic, self.rows, values, keys));
+        let layout = Layout::with_schemas(&self.topic, self.rows, values, keys);
+        let layout = Arc::new(match self.former_values {
+            None | Some(FormerValues::Refuse) => layout,
+            Some(handling) => layout.with_present_columns(handling),
+        });
         let schema = Arc::new(layout.schema.project(&self.projection)?);
         let load = |saved: &SavedPartition| Scan {
             log: context.log.clone(),

@@ -3,6 +3,7 @@
 
 use super::layout::Layout;
 use crate::Error;
+use arrow::datatypes::{DataType, Schema};
 use millstream_schema::{SchemaLookup, value_subject};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -59,28 +60,38 @@ impl SourceColumns {
 }
 
 /// Returns the columns of a source table that a query reads; none for any other topic. Inside of
-/// Debezium's envelope these are the columns that the text of the query names.
-pub(crate) fn read_columns(layout: &Layout, projection: &[usize], query: &str) -> ColumnKinds {
+/// Debezium's envelope these are the columns that the text of the query names, or that are in a row
+/// of its `output`.
+pub(crate) fn read_columns(
+    layout: &Layout,
+    projection: &[usize],
+    query: &str,
+    output: &Schema,
+) -> ColumnKinds {
     let root = source_schema(layout);
     let names = projection.iter().map(|at| layout.schema.field(*at).name());
     let mut read: BTreeSet<String> = names.map(|name| name.to_lowercase()).collect();
     if is_envelope(&root) {
         let words = query.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
         read = words.map(str::to_lowercase).collect();
+        for field in output.fields() {
+            if let DataType::Struct(members) = field.data_type() {
+                read.extend(members.iter().map(|member| member.name().to_lowercase()));
+            }
+        }
     }
     let mut columns = kinds(&root);
     columns.retain(|name, _| read.contains(&name.to_lowercase()));
     columns
 }
 
-/// Returns the columns that a source table no longer has.
-pub(super) fn dropped(layout: &Layout) -> Vec<String> {
+/// Returns the columns that a source table no longer has, and whether they are inside of Debezium's
+/// envelope.
+pub(super) fn dropped(layout: &Layout) -> (Vec<String>, bool) {
     let root = source_schema(layout);
-    let properties = root["properties"].as_object().into_iter().flatten();
-    properties
-        .filter(|(_, column)| column["deprecated"] == true)
-        .map(|(name, _)| name.clone())
-        .collect()
+    let dropped = properties(&root).filter(|(_, column)| column["deprecated"] == true);
+    let names = dropped.map(|(name, _)| name.clone()).collect();
+    (names, is_envelope(&root))
 }
 
 fn source_schema(layout: &Layout) -> Value {
@@ -93,13 +104,17 @@ fn is_envelope(root: &Value) -> bool {
     root["millstream.format"] == "debezium"
 }
 
-fn kinds(root: &Value) -> ColumnKinds {
+/// Returns the schemas of the table's columns by name.
+fn properties(root: &Value) -> impl Iterator<Item = (&String, &Value)> {
     let row = match is_envelope(root) {
         true => &root["properties"]["after"],
         false => root,
     };
-    let properties = row["properties"].as_object().into_iter().flatten();
-    properties
+    row["properties"].as_object().into_iter().flatten()
+}
+
+fn kinds(root: &Value) -> ColumnKinds {
+    properties(root)
         .filter(|(_, column)| column["deprecated"] != true)
         .filter_map(|(name, column)| {
             let native = column["millstream.native"].as_str()?;

@@ -31,7 +31,8 @@ pub(super) struct InputRows {
 impl InputRows {
     pub(super) fn new(source: &Source, schemas: Arc<dyn SchemaLookup>) -> Self {
         // A value that does not fit the planned type may have a newer one, so it is never null.
-        let layout = Layout::clone(&source.layout).with_former_values(FormerValues::RefuseSelected);
+        let layout =
+            Layout::clone(&source.layout).with_present_columns(FormerValues::RefuseSelected);
         Self {
             topic: source.topic.clone(),
             former_values: source.layout.former_values.unwrap_or(FormerValues::Refuse),
@@ -70,7 +71,7 @@ impl InputRows {
             && self.newest.as_ref().is_none_or(|(id, _)| *id != latest.id)
             && let Ok(layout) = Layout::of(&self.topic, Rows::Valid, self.schemas.as_ref())
         {
-            let layout = layout.with_former_values(self.former_values);
+            let layout = layout.with_present_columns(self.former_values);
             let read = self.planned.schema();
             let projection: Vec<usize> = read
                 .fields()

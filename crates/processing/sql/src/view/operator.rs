@@ -42,7 +42,12 @@ impl DataflowOperator {
             .map(|source| InputRows::new(source, schemas.clone()))
             .collect();
         let watch = |source: &Source| {
-            let read = read_columns(&source.layout, &source.projection, &spec.query);
+            let read = read_columns(
+                &source.layout,
+                &source.projection,
+                &spec.query,
+                &program.schema,
+            );
             SourceColumns::new(&source.topic, read)
         };
         let source_columns = program.sources.iter().map(watch).collect();
