@@ -9,7 +9,7 @@ use millstream_connector_database::source::Part;
 use std::collections::HashMap;
 
 /// The parts of the tables `$1` in the publication `$2`: table, kind, OID, name and facts. It takes
-/// no locks on tables.
+/// no locks on tables. A `layout` is no part: it has the `typtype` of a type and the types inside it.
 ///
 /// `CREATE TABLE ... PARTITION OF` writes the user's columns in the same command as the system's,
 /// and `ATTACH PARTITION` updates all of the user's. Only the second can bring rows. A table whose
@@ -37,6 +37,14 @@ const PARTS: &str = "
         SELECT array_agg(attnum ORDER BY attnum)::text FROM pg_attribute
         WHERE attrelid = typrelid AND NOT attisdropped)
     FROM used JOIN pg_type USING (oid) WHERE typtype = 'c'
+    UNION ALL
+    SELECT root, 'layout', oid, typtype::text, ARRAY(
+        SELECT inside::text FROM (
+            SELECT 0, t.typbasetype UNION ALL SELECT 0, t.typelem
+            UNION ALL SELECT 0, rngsubtype FROM pg_range WHERE t.oid IN (rngtypid, rngmultitypid)
+            UNION ALL SELECT attnum, atttypid FROM pg_attribute WHERE attrelid = t.typrelid AND attnum > 0
+        ) contained(place, inside) WHERE inside <> 0 ORDER BY place)
+    FROM used JOIN pg_type t USING (oid) WHERE typtype <> 'e'
     UNION ALL
     SELECT conrelid, 'key', oid, conname::text, '{}' FROM pg_constraint
     WHERE conrelid = ANY ($1) AND contype = 'p'
@@ -87,7 +95,12 @@ impl Outlines {
             let kind: &str = get(&row, 1)?;
             let oid: u32 = get(&row, 2)?;
             let name: &str = get(&row, 3)?;
+            let facts: Vec<String> = get(&row, 4)?;
             let (noun, change) = match kind {
+                "layout" => {
+                    self.labels.insert_layout(oid, name, &facts);
+                    continue;
+                }
                 "child" if indexes.contains_key(&oid) => continue,
                 "child" => {
                     table.gaps.push(format!(
@@ -111,7 +124,6 @@ impl Outlines {
                 self.had_rows.insert(oid, has_rows);
                 arrival = has_rows.then_some("was attached with rows");
             }
-            let facts: Vec<String> = get(&row, 4)?;
             if kind == "enum" {
                 self.labels.insert(oid, name, &facts);
             }

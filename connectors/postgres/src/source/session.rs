@@ -4,7 +4,7 @@ mod chunks;
 mod log;
 
 use super::catalog::{Catalog, Relation};
-use super::labels::{Enum, Label};
+use super::labels::Label;
 use super::outline::Outlines;
 use super::probe;
 use super::replication::Replication;
@@ -51,8 +51,9 @@ pub(super) struct Session {
     vanished: Option<(u32, Event<Position>)>,
     /// Events that follow the last change.
     queued: Vec<Event<Position>>,
-    /// The captured columns with enums, by the OID of their table in the log.
-    enum_columns: HashMap<u32, Vec<(usize, Enum)>>,
+    /// The captured columns and the OIDs of their types, which can contain enums, by the OID of
+    /// their table in the log.
+    enum_columns: HashMap<u32, Vec<(usize, u32)>>,
     /// Logged labels for which the catalog was read again.
     sought_labels: HashSet<Label>,
     /// A change that waits for such a read, with the OID of its table.

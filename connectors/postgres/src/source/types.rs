@@ -1,7 +1,6 @@
 //! PostgreSQL's types as the types of columns.
 
 use super::encodings;
-use super::labels::Enum;
 use super::sql::{Sql, get};
 use millstream_connect::OperatorError;
 use millstream_connector_database::source::{Column, Comparison, Type};
@@ -28,7 +27,7 @@ const BASE_TYPE: &str = "
 
 /// Cache of columns without a name, by the OID and modifier of their type.
 #[derive(Default)]
-pub(super) struct Types(HashMap<(u32, i32), (Column, Option<Enum>)>);
+pub(super) struct Types(HashMap<(u32, i32), Column>);
 
 impl Types {
     /// Returns a nullable column of a type.
@@ -39,10 +38,10 @@ impl Types {
         kind: (u32, i32),
     ) -> Result<Column, OperatorError> {
         let column = match self.0.get(&kind) {
-            Some((column, _)) => column.clone(),
+            Some(column) => column.clone(),
             None => {
-                let (column, inner) = resolve(sql, kind).await?;
-                self.0.insert(kind, (column.clone(), inner));
+                let column = resolve(sql, kind).await?;
+                self.0.insert(kind, column.clone());
                 column
             }
         };
@@ -51,21 +50,16 @@ impl Types {
             ..column
         })
     }
-
-    /// Returns the enum in a type that [`Self::column`] has resolved.
-    pub fn inner_enum(&self, kind: (u32, i32)) -> Option<Enum> {
-        self.0.get(&kind)?.1
-    }
 }
 
-async fn resolve(sql: &Sql, kind: (u32, i32)) -> Result<(Column, Option<Enum>), OperatorError> {
+async fn resolve(sql: &Sql, kind: (u32, i32)) -> Result<Column, OperatorError> {
     let mut column = Column::new("", Type::Text, "text");
     let rows = sql
         .query("read a type", BASE_TYPE, &[&kind.0, &kind.1])
         .await?;
     // The log may still have a type that has been dropped.
     let Some(row) = rows.first() else {
-        return Ok((column, None));
+        return Ok(column);
     };
     let modifier: i32 = get(row, 1)?;
     let arrays: i32 = get(row, 2)?;
@@ -86,7 +80,7 @@ async fn resolve(sql: &Sql, kind: (u32, i32)) -> Result<(Column, Option<Enum>), 
         comparison: Some(Comparison::Opaque),
         ..Column::new("", Type::Text, native)
     };
-    let column = match arrays {
+    Ok(match arrays {
         0 => column,
         1 if has_commas => Column {
             kind: Type::Array(Box::new(column.kind)),
@@ -95,8 +89,7 @@ async fn resolve(sql: &Sql, kind: (u32, i32)) -> Result<(Column, Option<Enum>), 
         },
         1 => as_text(column.native + "[]"),
         _ => as_text("text".to_owned()),
-    };
-    Ok((column, is_enum.then_some(Enum { oid, arrays })))
+    })
 }
 
 /// Returns how the texts of a type compare, unless they compare as its values or are no texts.

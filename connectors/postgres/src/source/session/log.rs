@@ -2,6 +2,7 @@
 
 use super::Session;
 use crate::source::catalog::Relation;
+use crate::source::labels::USER_OIDS;
 use crate::source::outline::RENAMED_VALUE;
 use crate::source::pgoutput::{self, Attribute, Message};
 use crate::source::slot::Position;
@@ -209,8 +210,8 @@ impl Session {
                 || limited.is_some_and(|known| known.table.column(&column.name).is_none());
         }
         let enum_column = |at: usize| {
-            let inner = self.catalog.types.inner_enum(logged.attributes[at].kind)?;
-            (!columns[at].is_left_out).then_some((at, inner))
+            let oid = logged.attributes[at].kind.0;
+            (oid >= USER_OIDS && !columns[at].is_left_out).then_some((at, oid))
         };
         let enum_columns = (0..columns.len()).filter_map(enum_column).collect();
         self.enum_columns.insert(logged.oid, enum_columns);

@@ -75,30 +75,37 @@ async fn changed_partitions_and_types_warn_until_the_next_snapshot() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn enum_values_that_are_added_used_and_renamed_in_a_pause_warn() {
     let setup = "CREATE TYPE mood AS ENUM ('sad'); CREATE TYPE size AS ENUM ('big');
-        CREATE TABLE t (id int PRIMARY KEY, m mood, s size[]); INSERT INTO t VALUES (1)";
+        CREATE TYPE hue AS ENUM ('red'); CREATE TYPE pair AS (gone int, note text, h hue);
+        ALTER TYPE pair DROP ATTRIBUTE gone; CREATE TYPE pairs AS RANGE (subtype = pair);
+        CREATE TYPE rank AS ENUM ('low'); CREATE TYPE ranks AS RANGE (subtype = rank);
+        CREATE TABLE t (id int PRIMARY KEY, m mood, s size[], p pairs, r ranks); INSERT INTO t VALUES (1)";
     let pipeline = Pipeline::new("labels", setup);
     pipeline.start(json!({})).await;
-    let add = |label: &str| {
-        format!("ALTER TYPE mood ADD VALUE '{label}'; ALTER TYPE size ADD VALUE '{label}'")
+    let names = ["mood", "size", "hue", "rank"];
+    let alter = |change: &str| {
+        pipeline.sql(
+            &names
+                .map(|name| format!("ALTER TYPE {name} {change}"))
+                .join(";"),
+        );
     };
-    pipeline.sql(&add("new"));
-    pipeline.sql("INSERT INTO t VALUES (2, 'new', '{new,NULL}')");
+    alter("ADD VALUE 'new'");
+    pipeline.sql(
+        "INSERT INTO t VALUES (2, 'new', '{new,NULL}', pairs(('x, y', 'new'), NULL), '[new,)')",
+    );
     pipeline.until_equal("t").await;
     pipeline.until_no_warning().await;
 
     pipeline.pause().await;
-    pipeline.sql(&add("a b"));
-    pipeline.sql("INSERT INTO t VALUES (3, 'a b', '{big,a b}')");
-    pipeline.sql(
-        "ALTER TYPE mood RENAME VALUE 'a b' TO 'c'; ALTER TYPE size RENAME VALUE 'a b' TO 'c'",
-    );
+    alter("ADD VALUE 'a b'");
+    pipeline
+        .sql("INSERT INTO t VALUES (3, 'a b', '{big,a b}', pairs(NULL, (NULL, 'a b')), ranks('low', 'a b'))");
+    alter("RENAME VALUE 'a b' TO 'c'");
     pipeline.resume().await;
-    pipeline
-        .until_warning("type mood has a renamed value")
-        .await;
-    pipeline
-        .until_warning("type size has a renamed value")
-        .await;
+    for name in names {
+        let warning = format!("type {name} has a renamed value");
+        pipeline.until_warning(&warning).await;
+    }
     pipeline.command(true).await;
     pipeline.until_equal("t").await;
     pipeline.until_no_warning().await;
