@@ -45,6 +45,8 @@ pub struct Field {
     pub(crate) is_nullable: bool,
     /// Cleared for a column that the source has dropped, and while all values are null.
     pub(crate) needs_column: bool,
+    /// Set for a column that the source has captured, and excludes now.
+    pub(crate) is_excluded: bool,
 }
 
 /// An SQL type of one kind of database.
@@ -65,6 +67,7 @@ impl Field {
             encoding,
             is_nullable: false,
             needs_column: true,
+            is_excluded: false,
         }
     }
 }
@@ -185,6 +188,12 @@ impl RecordSchema {
         self.fields.iter().any(|field| field.native.is_some())
     }
 
+    /// Returns the names of the columns that the source has captured, and excludes now.
+    pub fn excluded(&self) -> Vec<String> {
+        let fields = self.fields.iter().filter(|field| field.is_excluded);
+        fields.map(|field| field.name.clone()).collect()
+    }
+
     /// Sets the JSON text of each field that the part has. Returns whether it has other fields.
     pub(super) fn read<'a>(
         &self,
@@ -250,6 +259,7 @@ fn declared(shape: &FieldShape, node: &Value, is_avro: bool) -> Field {
             shape.nullable
         },
         needs_column: node["deprecated"] != true || node.get("millstream.type").is_none(),
+        is_excluded: node["millstream.excluded"] == true,
         ..Field::new(&shape.name, kind, encoding)
     }
 }

@@ -24,6 +24,8 @@ pub(super) enum Change {
     Replaced,
     /// The table has new storage, with or without its rows.
     Rewritten,
+    /// The table was replaced or altered, in a database whose tables have no ids.
+    Unknown,
 }
 
 impl Identity {
@@ -49,6 +51,8 @@ impl Identity {
     pub fn change_since(&self, before: &Self) -> Option<Change> {
         if self.offsets != before.offsets || self.table == before.table {
             None
+        } else if self.table.id.is_none() {
+            Some(Change::Unknown)
         } else if self.table.id == before.table.id {
             Some(Change::Rewritten)
         } else {

@@ -1,13 +1,14 @@
 //! The table of offsets in the target: one row for each connector, topic id and partition.
 
-use super::{Lines, Session, TableName, definition};
+use super::{Lines, Session, Settings, TableName, definition};
 use millstream_connect::{History, OperatorError, SinkContext};
 use millstream_record::Columns;
 use millstream_types::{ErrorKind, LeaderEpoch, Offset};
 
 const DEFINITIONS: &str = "connector varchar(255) NOT NULL, topic_id varchar(36) NOT NULL, \
     topic_partition integer NOT NULL, topic varchar(255) NOT NULL, next_offset bigint NOT NULL, \
-    origin varchar(255) NOT NULL DEFAULT '', PRIMARY KEY (connector, topic_id, topic_partition)";
+    origin varchar(255) NOT NULL DEFAULT '', table_name text, \
+    PRIMARY KEY (connector, topic_id, topic_partition)";
 
 /// The row of one task.
 pub(super) struct OffsetRow {
@@ -15,6 +16,8 @@ pub(super) struct OffsetRow {
     /// Values of the columns before `next_offset`.
     values: String,
     condition: String,
+    /// Name of the task's table without its schema, as a literal.
+    target: String,
     action: String,
     history: History,
     /// Offset and timestamp of the last record since [`Self::load`].
@@ -24,7 +27,8 @@ pub(super) struct OffsetRow {
 }
 
 impl OffsetRow {
-    pub fn new<S: Session>(table: TableName, context: &SinkContext) -> Self {
+    pub fn new<S: Session>(settings: &Settings, context: &SinkContext) -> Self {
+        let table = settings.offsets_table();
         let connector = S::literal(&context.connector);
         let id = S::literal(&context.topic_id.to_string());
         let partition = context.partition;
@@ -36,6 +40,7 @@ impl OffsetRow {
             condition: format!(
                 "connector = {connector} AND topic_id = {id} AND topic_partition = {partition}"
             ),
+            target: S::literal(&settings.table_name(&context.topic).name),
             action: format!("update the offset in table {table}"),
             table,
             history: context.history.clone(),
@@ -121,8 +126,9 @@ impl OffsetRow {
         let table = self.table.quoted::<S>();
         let condition = &self.condition;
         let sql = format!(
-            "UPDATE {table} SET next_offset = {next}, origin = {} WHERE {condition}; {}",
+            "UPDATE {table} SET next_offset = {next}, origin = {}, table_name = {} WHERE {condition}; {}",
             S::literal(&self.history.origin(self.last, epoch)),
+            self.target,
             S::COMMIT
         );
         session.run(&self.action, &sql).await.map(drop)

@@ -1,5 +1,6 @@
 //! Connections that the tasks of one connector share.
 
+use super::identity::Identity;
 use super::{Session, TableName};
 use millstream_connect::OperatorError;
 use millstream_types::ErrorKind;
@@ -16,6 +17,8 @@ pub(super) struct Pool<S: Session> {
     idle: Mutex<Vec<S>>,
     /// The topic that has last written to each table.
     writers: Mutex<HashMap<String, String>>,
+    /// The identities of tables before and after each `ALTER` of these tasks, oldest first.
+    alterations: Mutex<Vec<(TableName, Identity, Identity)>>,
     /// Held while a table is created or altered, because several tasks may write to it.
     pub definitions: tokio::sync::Mutex<()>,
 }
@@ -33,6 +36,7 @@ impl<S: Session> Pool<S> {
             permits: Arc::new(Semaphore::new(connections)),
             idle: Mutex::default(),
             writers: Mutex::default(),
+            alterations: Mutex::default(),
             definitions: tokio::sync::Mutex::default(),
         }
     }
@@ -64,6 +68,21 @@ impl<S: Session> Pool<S> {
             .lock()
             .insert(table.to_string(), topic.to_owned());
         previous.filter(|previous| previous != topic)
+    }
+
+    /// Records an `ALTER` of a task, for the other topics of its table.
+    pub fn note_alteration(&self, table: &TableName, (before, after): (Identity, Identity)) {
+        self.alterations.lock().push((table.clone(), before, after));
+    }
+
+    /// Returns the identity that a table has got by the recorded alterations.
+    pub fn after_alterations(&self, table: &TableName, mut identity: Identity) -> Identity {
+        for (name, before, after) in self.alterations.lock().iter() {
+            if name == table && *before == identity {
+                identity.clone_from(after);
+            }
+        }
+        identity
     }
 
     /// Closes the idle connections. If one connection is broken, the others usually are too.

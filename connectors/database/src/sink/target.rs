@@ -1,19 +1,26 @@
 //! The table of one task: its definition, and warnings about the rows that it lacks.
 
 use super::identity::{Change, Identity};
-use super::mapping::{Intent, Layout, Unfit};
+use super::mapping::{Intent, Layout, Source, Unfit};
 use super::pool::Pool;
 use super::rows::Rows;
 use super::setup::has_rows;
-use super::{Mode, Session, Settings, Table, TableName, definition, offsets};
+use super::{Mode, Session, Settings, Table, TableName, definition};
 use crate::changes::{Changes, ColumnType};
 use millstream_connect::{OperatorError, Report, SinkContext};
 use millstream_types::{ErrorKind, Offset};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Time after which a task reads its table's definition again, to notice changes by others.
 const DESCRIPTION_AGE_MAX: Duration = Duration::from_secs(5);
+/// Time in which a task on another node stores the identity of a table that it has altered.
+const IDENTITY_DELAY: Duration = Duration::from_millis(500);
+/// Name of the stored names of the fields that have had a column.
+const FIELDS: &str = "fields";
+/// Name of the stored names of the fields that the source excludes.
+const EXCLUDED: &str = "excluded";
 /// Name of the stored [`Identity`] of the table.
 const IDENTITY: &str = "identity";
 /// Name of the stored id of the topic, which outlasts the topic.
@@ -37,6 +44,10 @@ pub(super) struct Target<S: Session> {
     identity: Option<Identity>,
     /// Set once the topic's id is stored.
     has_compared_topic: bool,
+    /// The [`FIELDS`] that this task knows to be stored.
+    fields: BTreeSet<String>,
+    /// The [`EXCLUDED`] fields that this task knows to be stored.
+    excluded: Option<Vec<String>>,
 }
 
 /// Changes with the table and the columns that they go to.
@@ -60,6 +71,8 @@ impl<S: Session> Target<S> {
             is_written: false,
             identity: None,
             has_compared_topic: false,
+            fields: BTreeSet::new(),
+            excluded: None,
         }
     }
 
@@ -68,6 +81,11 @@ impl<S: Session> Target<S> {
         mapped.layout.key_len > 0
             && self.settings.key().is_empty()
             && (self.context.is_compacted || mapped.changes.has_envelopes)
+    }
+
+    /// Returns whether the source excludes other columns than at the last [`Self::map`].
+    pub fn has_other_exclusions(&self, changes: &Changes<'_>) -> bool {
+        changes.value.is_of_source() && self.excluded != Some(changes.value.excluded())
     }
 
     /// Returns whether the table is gone, although it has got records.
@@ -86,16 +104,16 @@ impl<S: Session> Target<S> {
 
     /// Warns if a table that has got records was replaced or truncated since the last comparison.
     pub async fn compare_identity(&mut self, session: &mut S) -> Result<(), OperatorError> {
-        let now = self.read_identity(session).await?;
-        let (Some(report), Some(identity)) = (&self.report, &now) else {
-            return Ok(());
-        };
-        if now == self.identity {
+        let (mut now, mut change) = self.find_change(session).await?;
+        if change == Some(Change::Unknown) {
+            self.context.runtime.clock.sleep(IDENTITY_DELAY).await;
+            (now, change) = self.find_change(session).await?;
+        }
+        if now.is_none() || now == self.identity {
             return Ok(());
         }
-        let before: Option<Identity> = report.load_fact(&self.fact(IDENTITY)).await?;
-        let may_lack_rows = match before.and_then(|before| identity.change_since(&before)) {
-            Some(Change::Replaced) => true,
+        let may_lack_rows = match change {
+            Some(Change::Replaced | Change::Unknown) => true,
             // A table of appends may be emptied on purpose.
             Some(Change::Rewritten) => {
                 self.context.is_compacted && !has_rows(session, &self.name.quoted::<S>()).await
@@ -103,8 +121,14 @@ impl<S: Session> Target<S> {
             None => false,
         };
         if may_lack_rows && self.remembers("written").await? {
+            let doubt = match change {
+                Some(Change::Unknown) => {
+                    ". MySQL shows an ALTER TABLE or OPTIMIZE TABLE in the same way, which loses no rows"
+                }
+                _ => "",
+            };
             self.warn(format!(
-                "table {} may lack earlier rows and changes of topic {}, because it was replaced or truncated while its offsets stayed, or the setting `table` has changed; {}",
+                "table {} may lack earlier rows and changes of topic {}, because it was replaced or truncated while its offsets stayed, or the setting `table` has changed{doubt}; {}",
                 self.name,
                 self.context.topic,
                 self.remedy()
@@ -149,13 +173,20 @@ impl<S: Session> Target<S> {
         let SinkContext {
             connector, topic, ..
         } = &self.context;
-        let own = offsets::rows_of::<S>(&self.settings.offsets_table(), connector);
-        let sql = format!("SELECT DISTINCT topic FROM {own}");
-        let lines = session.run("list the sink's topics", &sql).await?;
-        let is_sharing =
-            |other: &String| other != topic && self.settings.table_name(other) == self.name;
-        let is_shared = lines.iter().flatten().flatten().any(is_sharing)
-            || !self.remembers(&self.empty_start()).await?;
+        let sql = format!(
+            "SELECT DISTINCT connector, topic FROM {} WHERE table_name = {}",
+            self.settings.offsets_table().quoted::<S>(),
+            S::literal(&self.name.name)
+        );
+        let lines = session.run("list the writers of a table", &sql).await?;
+        let is_sharing = |line: &Vec<Option<String>>| match line.as_slice() {
+            [Some(writer), Some(other)] if writer == connector => {
+                other != topic && self.settings.table_name(other) == self.name
+            }
+            _ => true,
+        };
+        let is_shared =
+            lines.iter().any(is_sharing) || !self.remembers(&self.empty_start()).await?;
         let loss = if is_shared {
             "It also has rows of other origin, so it can lack rows with equal keys, and updates that only the snapshot has; give each topic a table of its own"
         } else if rows.entries.iter().any(|entry| entry.is_copied_again) {
@@ -227,6 +258,8 @@ impl<S: Session> Target<S> {
             layout,
         };
         self.note(&mapped).await?;
+        self.store_fields(&mapped.layout).await?;
+        self.warn_of_excluded_columns(&mapped).await?;
         if !self.has_compared_topic {
             self.compare_topic(session, changes).await?;
             self.has_compared_topic = true;
@@ -261,8 +294,12 @@ impl<S: Session> Target<S> {
                 return Ok(());
             };
             self.compare_identity(session).await?;
+            self.warn_of_dropped_columns(session, &layout).await?;
             definition::alter(session, &self.name, &sql).await?;
             let altered = self.read_identity(session).await?;
+            if let Some(identities) = self.identity.clone().zip(altered.clone()) {
+                pool.note_alteration(&self.name, identities);
+            }
             return self.store_identity(altered).await;
         }
         let definitions = definition::definitions::<S>(&layout);
@@ -273,6 +310,10 @@ impl<S: Session> Target<S> {
         let has_lost_rows = self.remembers("written").await?;
         if has_lost_rows {
             self.warn_of_lost_rows().await?;
+            self.fields.clear();
+            if let Some(report) = &self.report {
+                report.store_fact(&self.fact(FIELDS), &self.fields).await?;
+            }
         }
         definition::create(session, &self.name, &definitions).await?;
         let created = self.read_identity(session).await?;
@@ -283,6 +324,85 @@ impl<S: Session> Target<S> {
                 self.name, self.context.connector
             ));
         }
+        Ok(())
+    }
+
+    /// Warns before a column is added again, because the existing rows have lost its values.
+    async fn warn_of_dropped_columns(
+        &self,
+        session: &mut S,
+        layout: &Layout<'_>,
+    ) -> Result<(), OperatorError> {
+        let stored = self.load_fields().await?;
+        let is_dropped = |source: &&Source<'_>| {
+            source.needs_column() && source.column.is_none() && stored.contains(source.name)
+        };
+        let names = Vec::from_iter(layout.in_order().filter(is_dropped).map(|it| it.name));
+        if names.is_empty() || !has_rows(session, &self.name.quoted::<S>()).await {
+            return Ok(());
+        }
+        self.warn(format!(
+            "table {} has lost the columns ({}). The sink adds them again, and earlier rows have NULL there; {}",
+            self.name,
+            names.join(", "),
+            self.remedy()
+        ))
+        .await
+    }
+
+    async fn load_fields(&self) -> Result<BTreeSet<String>, OperatorError> {
+        let Some(report) = &self.report else {
+            return Ok(BTreeSet::new());
+        };
+        let stored = report.load_fact(&self.fact(FIELDS)).await?;
+        Ok(stored.unwrap_or_default())
+    }
+
+    async fn store_fields(&mut self, layout: &Layout<'_>) -> Result<(), OperatorError> {
+        let is_written = |source: &&Source<'_>| source.needs_column() && source.column.is_some();
+        let names = Vec::from_iter(layout.sources.iter().filter(is_written).map(|it| it.name));
+        if names.iter().all(|name| self.fields.contains(*name)) {
+            return Ok(());
+        }
+        let mut fields = self.load_fields().await?;
+        let count = fields.len();
+        fields.extend(names.into_iter().map(str::to_owned));
+        if let Some(report) = self.report.as_ref().filter(|_| fields.len() > count) {
+            report.store_fact(&self.fact(FIELDS), &fields).await?;
+        }
+        self.fields = fields;
+        Ok(())
+    }
+
+    /// Warns once of each column that the source no longer captures. Only an upsert clears its value,
+    /// and only if the column has no default.
+    async fn warn_of_excluded_columns(&mut self, mapped: &Mapped<'_>) -> Result<(), OperatorError> {
+        let has_changed = self.has_other_exclusions(mapped.changes);
+        let Some(report) = self.report.as_ref().filter(|_| has_changed) else {
+            return Ok(());
+        };
+        let fact = self.fact(EXCLUDED);
+        let known: Vec<String> = report.load_fact(&fact).await?.unwrap_or_default();
+        for source in &mapped.layout.sources {
+            let is_new = source.field.is_excluded && !known.contains(&source.field.name);
+            let Some(at) = source.column.filter(|_| is_new) else {
+                continue;
+            };
+            let column = &mapped.table.columns[at].name;
+            self.warn(format!(
+                "the source excludes column {column} now, but table {} can still have its earlier values; run ALTER TABLE {} DROP COLUMN {}, and then `millstream connector accept {}`, which ends this warning",
+                self.name,
+                self.name.quoted::<S>(),
+                S::quote(column),
+                self.context.connector
+            ))
+            .await?;
+        }
+        let excluded = mapped.changes.value.excluded();
+        if excluded != known {
+            report.store_fact(&fact, &excluded).await?;
+        }
+        self.excluded = Some(excluded);
         Ok(())
     }
 
@@ -312,6 +432,24 @@ impl<S: Session> Target<S> {
             .await?;
         }
         report.store_fact(TOPIC_ID, id).await
+    }
+
+    /// Returns the table's identity, and its change since the stored one.
+    async fn find_change(
+        &self,
+        session: &mut S,
+    ) -> Result<(Option<Identity>, Option<Change>), OperatorError> {
+        let now = self.read_identity(session).await?;
+        let (Some(report), Some(identity)) = (&self.report, &now) else {
+            return Ok((now, None));
+        };
+        if now == self.identity {
+            return Ok((now, None));
+        }
+        let before: Option<Identity> = report.load_fact(&self.fact(IDENTITY)).await?;
+        let expected = before.map(|before| self.pool.after_alterations(&self.name, before));
+        let change = expected.and_then(|expected| identity.change_since(&expected));
+        Ok((now, change))
     }
 
     async fn read_identity(&self, session: &mut S) -> Result<Option<Identity>, OperatorError> {

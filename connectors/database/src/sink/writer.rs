@@ -46,7 +46,7 @@ pub fn writer<S: Session>(
         .get_or_init(|| Pool::<S>::new(server, settings.connections));
     Box::new(Writer {
         reader: Reader::new(&context.topic, registry),
-        offset_row: OffsetRow::new::<S>(settings.offsets_table(), &context),
+        offset_row: OffsetRow::new::<S>(settings, &context),
         stored: Offset(0),
         transaction: None,
         waiting: None,
@@ -281,15 +281,16 @@ impl<S: Session> Writer<S> {
         self.next_check = self.target.context.runtime.clock.elapsed() + CHECK_INTERVAL;
     }
 
-    /// Creates the table of a topic that has a schema, but no records yet.
+    /// Creates the table of a topic that has a schema, but no records yet. A column that the
+    /// source excludes may bring no record either.
     async fn declare(&mut self) -> Result<(), OperatorError> {
-        if self.target.was_declared {
-            return Ok(());
-        }
         let Some(changes) = self.reader.declared() else {
             return Ok(());
         };
         let target = &mut self.target;
+        if target.was_declared && !target.has_other_exclusions(&changes) {
+            return Ok(());
+        }
         let needs_key = target.context.is_compacted
             || changes.has_envelopes
             || target.settings.mode == Mode::Upsert;

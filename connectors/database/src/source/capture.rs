@@ -249,7 +249,7 @@ impl Capture {
             self.register(context, &key_subject(&self.topic), &schemas.key())
                 .await?;
         }
-        self.register(context, &value_subject(&self.topic), &schemas.value())
+        self.register(context, &value_subject(&self.topic), &schemas.value(scope))
             .await?;
         let shape = self.shape(&table, scope, D::LOGS_DDL);
         let is_stale = match old {

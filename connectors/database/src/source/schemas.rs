@@ -3,7 +3,7 @@
 //! The objects are closed, so that the registry accepts a new column. A dropped column stays as a
 //! deprecated property, because older records have it and views may select it.
 
-use super::{Column, Encoding, Format, Table, Type, debezium};
+use super::{Column, Encoding, Format, Scope, Table, Type, debezium};
 use millstream_schema::Comparison;
 use serde_json::{Map, Value, json};
 
@@ -59,7 +59,7 @@ impl<'a> Schemas<'a> {
         self.document(&format!(r#"{},"required":{required}"#, closed(properties)))
     }
 
-    pub fn value(&self) -> String {
+    pub fn value(&self, scope: &Scope) -> String {
         let columns = self.table.columns.iter();
         let present = columns.map(|column| (&column.name, self.property(column, true)));
         let dropped = (self.registered.iter())
@@ -67,6 +67,9 @@ impl<'a> Schemas<'a> {
             .map(|(name, property)| {
                 let mut property = property.clone();
                 property["deprecated"] = json!(true);
+                if scope.excludes(&self.table.name, name) {
+                    property["millstream.excluded"] = json!(true);
+                }
                 (name, property)
             });
         let row = closed(present.chain(dropped));

@@ -181,10 +181,10 @@ async fn a_table_that_is_replaced_without_its_offsets_gets_a_warning() {
     assert_eq!(rig.notices(), "");
 
     assert!(rig.host.stop().await);
-    replace(&rig, "t", either("id < 5", "false"));
+    replace(&rig, "t", "id < 5");
     rig.host = rig.node.start();
     rig.put("t", 21..22).await;
-    until("the row arrives", || rig.sql(COUNT) == either("6", "1")).await;
+    until("the row arrives", || rig.sql(COUNT) == "6").await;
     restart(&mut rig).await;
     assert_has(&rig.notices(), &["replaced or truncated", "snapshot c t"]);
     rig.host.refill(&key(), &[]).await.unwrap();
@@ -195,6 +195,41 @@ async fn a_table_that_is_replaced_without_its_offsets_gets_a_warning() {
         rig.sql("TRUNCATE t");
         until("the idle sink warns", || !rig.notices().is_empty()).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_column_that_is_added_again_gets_a_warning() {
+    let mut rig = Rig::new();
+    for (topic, ids) in [("t", 0..1), ("u", 1..2)] {
+        rig.compacted(topic).await;
+        rig.put(topic, ids).await;
+    }
+    rig.deploy(json!({"topics": ["t", "u"]}), json!({"table": "t"}))
+        .await;
+    rig.settle("t").await;
+    rig.settle("u").await;
+    // MySQL knows the time of an alteration to the second.
+    rig.sql(either("SELECT 1", "DO SLEEP(1.1)"));
+    for (topic, value) in [("t", r#"{"id":2,"n":7}"#), ("u", r#"{"id":2,"n":7,"m":1}"#)] {
+        rig.produce(topic, &[(r#"{"id":2}"#, value)]).await;
+        rig.settle(topic).await;
+    }
+    assert!(rig.status().task_warnings().is_empty(), "{}", rig.notices());
+
+    assert!(rig.host.stop().await);
+    rig.sql("ALTER TABLE t DROP COLUMN n");
+    rig.host = rig.node.start();
+    rig.produce("t", &[(r#"{"id":3}"#, r#"{"id":3,"n":8}"#)])
+        .await;
+    until("the row arrives", || rig.sql(COUNT) == "4").await;
+    restart(&mut rig).await;
+    assert_has(&rig.notices(), &["lost the columns (n)", "snapshot c t"]);
+    rig.host.refill(&key(), &[]).await.unwrap();
+    until("the column is complete", || {
+        rig.sql("SELECT sum(n) FROM t") == "15"
+    })
+    .await;
+    assert!(rig.status().task_warnings().is_empty(), "{}", rig.notices());
 }
 
 #[tokio::test(flavor = "multi_thread")]

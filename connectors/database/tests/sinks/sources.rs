@@ -1,7 +1,7 @@
 //! Tests of all database sources: selection of tables and columns, held-back tables, new snapshots.
 
 use crate::rig::{Rig, assert_has, either};
-use millstream_connect::testing::merged;
+use millstream_connect::testing::{key, merged, until};
 use millstream_connect::{Phase, SourceProgress};
 use millstream_record::Columns;
 use millstream_task::{DeploymentKey, DeploymentKind, State, Topics};
@@ -174,6 +174,28 @@ async fn renamed_excluded_column_holds_its_table_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn column_that_is_excluded_later_gets_a_warning_in_the_sink() {
+    let shop = Shop::new(&format!(
+        "{TABLE}; CREATE TABLE history (id int PRIMARY KEY, v int DEFAULT 0)"
+    ));
+    // Without a snapshot, no record follows the exclusion.
+    shop.capture(json!({"snapshot": false})).await;
+    shop.0.sql("INSERT INTO t VALUES (1, 7)");
+    shop.append("t", json!({"mode": "upsert"})).await;
+    shop.until_history("1").await;
+    shop.capture(json!({"snapshot": false, "exclude_columns": "t.v"}))
+        .await;
+    shop.until("a warning", || !shop.0.status().task_warnings().is_empty())
+        .await;
+    assert_has(&shop.0.notices(), &["excludes column v", "DROP COLUMN"]);
+
+    shop.0.host.accept_warnings(&key()).await.unwrap();
+    shop.0.sql("INSERT INTO t VALUES (2, 7)");
+    shop.until_history("1 2").await;
+    assert_eq!(shop.0.notices(), "");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn snapshots_append_no_row_twice() {
     let mut shop = Shop::new(TABLE);
     shop.capture(json!({})).await;
@@ -203,10 +225,45 @@ async fn snapshots_append_no_row_twice() {
     shop.until_history("1 2 2 3 4").await;
 }
 
+/// Appends the row 1 as a first snapshot does, and waits for the sink.
+async fn append_snapshot_row(rig: &Rig, topic: &str) {
+    let topics = &rig.node.topics;
+    let mut records = Columns::default();
+    let row = Some(&br#"{"id":1}"#[..]);
+    records.push(0, row, row, [("millstream.snapshot", Some(&b""[..]))]);
+    let partition = topics.topic(topic).unwrap().topic_partitions().next();
+    topics.append(partition.unwrap(), &records).await.unwrap();
+    rig.settle(topic).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn connectors_that_share_a_table_of_appends_warn_of_equal_keys() {
+    let rig = Rig::new();
+    let settings = json!({"table": "history", "mode": "append"});
+    rig.put("t", 0..1).await;
+    rig.deploy(json!({}), settings.clone()).await;
+    rig.settle("t").await;
+    let other = DeploymentKey {
+        name: "other".to_owned(),
+        ..key()
+    };
+    rig.put("u", 1..2).await;
+    let spec = rig.spec(json!({"topics": ["u"]}), settings);
+    rig.host.deploy(other, spec).await.unwrap();
+    until("the other connector has written", || {
+        rig.sql("SELECT count(*) FROM history") == "2"
+    })
+    .await;
+    append_snapshot_row(&rig, "t").await;
+    assert_has(
+        &rig.notices(),
+        &["topic t were not appended", "rows with equal keys"],
+    );
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn topics_that_share_a_table_of_appends_warn_of_equal_keys() {
     let rig = Rig::new();
-    let topics = &rig.node.topics;
     for topic in ["a", "b"] {
         rig.compacted(topic).await;
         rig.register(
@@ -218,12 +275,7 @@ async fn topics_that_share_a_table_of_appends_warn_of_equal_keys() {
     let settings = json!({"table": "history", "mode": "append"});
     rig.deploy(json!({"topics": ["a", "b"]}), settings).await;
     rig.settle("a").await;
-    let mut records = Columns::default();
-    let row = Some(&br#"{"id":1}"#[..]);
-    records.push(0, row, row, [("millstream.snapshot", Some(&b""[..]))]);
-    let partition = topics.topic("b").unwrap().topic_partitions().next();
-    topics.append(partition.unwrap(), &records).await.unwrap();
-    rig.settle("b").await;
+    append_snapshot_row(&rig, "b").await;
     assert_has(
         &rig.notices(),
         &["topic b were not appended", "rows with equal keys"],
