@@ -7,6 +7,7 @@ use datafusion::physical_optimizer::PhysicalOptimizerRule;
 use datafusion::physical_optimizer::optimizer::PhysicalOptimizer;
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::aggregates::{AggregateExec, AggregateMode};
+use datafusion::physical_plan::filter::FilterExec;
 use datafusion::physical_plan::sorts::sort::SortExec;
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -31,6 +32,10 @@ pub(crate) fn physical_rules() -> Vec<Rule> {
         "LimitAggregation" => Arc::new(ConditionalRule {
             rule,
             skips: has_large_limit,
+        }),
+        "ProjectionPushdown" => Arc::new(ConditionalRule {
+            rule,
+            skips: is_projecting_filter,
         }),
         _ => rule,
     };
@@ -74,6 +79,13 @@ fn has_large_limit(node: &dyn ExecutionPlan) -> bool {
     node.downcast_ref::<SortExec>()
         .and_then(SortExec::fetch)
         .is_some_and(|rows| rows > TOP_GROUPS_MAX)
+}
+
+/// The first run of the rule moves projections into filters. The second would take the output
+/// columns of such a filter for its input columns.
+fn is_projecting_filter(node: &dyn ExecutionPlan) -> bool {
+    node.downcast_ref::<FilterExec>()
+        .is_some_and(|filter| filter.projection().is_some())
 }
 
 /// DataFusion finds the columns of a pushed filter by name. Above a join of tables with equal
