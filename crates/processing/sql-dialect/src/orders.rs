@@ -21,7 +21,13 @@ pub(crate) fn rewrite(plan: LogicalPlan) -> Result<LogicalPlan> {
         {
             node.map_children(hide_values)
         }
-        _ if uses_order(&node) => node.map_children(hide_order),
+        _ if uses_order(&node) => {
+            let is_hidden = sorts_union(&node);
+            node.map_children(|input| match is_hidden || is_ordered(&input) {
+                true => hide_order(input),
+                false => Ok(Transformed::no(input)),
+            })
+        }
         LogicalPlan::Limit(Limit {
             fetch: None, input, ..
         }) if !matches!(**input, LogicalPlan::Sort(_)) => node.map_children(keep_sort),
@@ -32,18 +38,6 @@ pub(crate) fn rewrite(plan: LogicalPlan) -> Result<LogicalPlan> {
 
 /// Returns whether DataFusion plans a node by the order of its input, or sorts that input.
 fn uses_order(node: &LogicalPlan) -> bool {
-    let has_keys = |call: &Expr| {
-        let found = call.exists(|part| {
-            Ok(match part {
-                Expr::AggregateFunction(call) => !call.params.order_by.is_empty(),
-                Expr::WindowFunction(call) => {
-                    !call.params.order_by.is_empty() || !call.params.partition_by.is_empty()
-                }
-                _ => false,
-            })
-        });
-        found.unwrap_or(true)
-    };
     match node {
         LogicalPlan::Join(_) | LogicalPlan::Sort(_) => true,
         LogicalPlan::Aggregate(aggregate) => {
@@ -58,10 +52,38 @@ fn uses_order(node: &LogicalPlan) -> bool {
     }
 }
 
-fn hide_order(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
-    if !is_ordered(&plan) {
-        return Ok(Transformed::no(plan));
+fn has_keys(call: &Expr) -> bool {
+    let found = call.exists(|part| {
+        Ok(match part {
+            Expr::AggregateFunction(call) => !call.params.order_by.is_empty(),
+            Expr::WindowFunction(call) => {
+                !call.params.order_by.is_empty() || !call.params.partition_by.is_empty()
+            }
+            _ => false,
+        })
+    });
+    found.unwrap_or(true)
+}
+
+/// Returns whether a node may sort a union. DataFusion would sort each input, take a key for another
+/// column that is equal in one of them, and then miss the key in the order of the union.
+fn sorts_union(node: &LogicalPlan) -> bool {
+    let sorts = match node {
+        LogicalPlan::Aggregate(aggregate) => aggregate.aggr_expr.iter().any(has_keys),
+        other => matches!(other, LogicalPlan::Sort(_) | LogicalPlan::Window(_)),
+    };
+    sorts && node.inputs().into_iter().any(reads_union)
+}
+
+fn reads_union(plan: &LogicalPlan) -> bool {
+    match plan {
+        LogicalPlan::Union(_) => true,
+        LogicalPlan::Aggregate(_) => false,
+        other => other.inputs().into_iter().any(reads_union),
     }
+}
+
+fn hide_order(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     let mut plan = Arc::new(plan);
     replace_columns(&mut plan, |_, column, _| {
         Ok(Some(OPAQUE.call(vec![column.clone()])))
