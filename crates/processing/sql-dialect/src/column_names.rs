@@ -5,7 +5,10 @@ use crate::functions::LABEL;
 use crate::set_returning::call_with;
 use crate::statement::identifier;
 use crate::syntax::normalized;
+use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::error::DataFusionError;
+use datafusion::logical_expr::utils::grouping_set_to_exprlist;
+use datafusion::logical_expr::{Distinct, LogicalPlan};
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, Expr, Ident, Query, Select, SelectItem, SetExpr, Statement as Sql, TableFactor,
@@ -129,6 +132,29 @@ pub(crate) fn needs_labels(error: &DataFusionError) -> bool {
     ["duplicate unqualified field name", "Windows require unique"]
         .iter()
         .any(|words| message.contains(words))
+}
+
+/// Returns whether different keys of GROUP BY or DISTINCT ON have one name, as `x` and `x::text`
+/// do. Only the optimizer would fail on them.
+pub(crate) fn repeats_key_name(plan: &LogicalPlan) -> bool {
+    let found = plan.apply_with_subqueries(|node| {
+        let keys = match node {
+            LogicalPlan::Aggregate(aggregate) => grouping_set_to_exprlist(&aggregate.group_expr)?,
+            LogicalPlan::Distinct(Distinct::On(distinct)) => distinct.on_expr.iter().collect(),
+            _ => Vec::new(),
+        };
+        let names: HashSet<String> = keys
+            .iter()
+            .map(|key| key.schema_name().to_string())
+            .collect();
+        Ok(
+            match names.len() < keys.iter().collect::<HashSet<_>>().len() {
+                true => TreeNodeRecursion::Stop,
+                false => TreeNodeRecursion::Continue,
+            },
+        )
+    });
+    matches!(found, Ok(TreeNodeRecursion::Stop))
 }
 
 /// Adds what DataFusion leaves out of the names of expressions: the type of a cast, and the table

@@ -1,6 +1,8 @@
 //! Sets up a DataFusion session with this dialect, and plans statements in it.
 
-use crate::column_names::{is_repeated_name, label_expressions, needs_labels, number_columns};
+use crate::column_names::{
+    is_repeated_name, label_expressions, needs_labels, number_columns, repeats_key_name,
+};
 use crate::moving_frames::MovingFrames;
 use crate::{
     functions, guards, lateral, opaque_filters, optimizer_rules, orders, result_types, semantics,
@@ -43,7 +45,7 @@ pub async fn logical_plan(state: &SessionState, mut statement: Statement) -> Res
         number_columns(&mut statement);
         planned = state.statement_to_plan(statement.clone()).await;
     }
-    if planned.as_ref().is_err_and(needs_labels) {
+    if planned.as_ref().map_or_else(needs_labels, repeats_key_name) {
         label_expressions(&mut statement);
         planned = state.statement_to_plan(statement).await.or(planned);
     }
@@ -51,6 +53,7 @@ pub async fn logical_plan(state: &SessionState, mut statement: Statement) -> Res
     result_types::check(planned.schema().fields())?;
     let planned = lateral::rewrite(crate::source_types::rewrite(planned)?)?;
     subqueries::check(&planned)?;
+    let planned = subqueries::outer_types::rewrite(planned, state)?;
     subqueries::rewrite(semantics::rewrite(planned, state)?)
 }
 

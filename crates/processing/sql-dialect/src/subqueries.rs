@@ -3,6 +3,7 @@
 
 mod correlated;
 mod derived;
+pub(crate) mod outer_types;
 
 use crate::statement::unsupported;
 use datafusion::common::tree_node::{Transformed, TreeNode};

@@ -74,8 +74,25 @@ SELECT k, count(*) FROM pairs GROUP BY ROLLUP (k) HAVING k IS NULL
 SELECT * FROM (SELECT k, count(*) FROM pairs GROUP BY CUBE (k)) t WHERE coalesce(k, 0) < 2
 SELECT count(*) FILTER (WHERE v > 100), count(DISTINCT k) FROM pairs WHERE k > 100
 SELECT count(v), count(DISTINCT k) FROM pairs WHERE k > 100
+SELECT x FROM numbers WHERE EXISTS (SELECT 1 FROM pairs p WHERE p.k % 2 = x AND p.v > (SELECT count(*) FROM gaps WHERE g % 2 = p.k))
+SELECT x, (SELECT count(*) FROM pairs p WHERE p.k % 2 = x AND p.v > (SELECT count(*) FROM gaps WHERE g % 2 = p.k)) FROM numbers
+
+-- Columns that are mistaken for others, or for another type
+SELECT b.v - a.v AS d, a.k FROM pairs a LEFT JOIN pairs b ON a.k = b.k WHERE (b.k <= 1) IS NOT TRUE
+SELECT c FROM (SELECT s AS c FROM dirty UNION SELECT x::text FROM numbers) t WHERE EXISTS (SELECT 1 FROM dirty WHERE s = c)
+SELECT c FROM (SELECT x::int AS c FROM numbers UNION ALL SELECT 1.5) t WHERE EXISTS (SELECT 1 FROM pairs WHERE k = c)
+SELECT c FROM (SELECT CASE WHEN x > 1 THEN x::int ELSE 1.5 END AS c FROM numbers) t WHERE EXISTS (SELECT 1 FROM pairs WHERE k = c) -- view
+SELECT c, k FROM (SELECT x::int AS c FROM numbers UNION ALL SELECT 1.5) t, LATERAL (SELECT k FROM pairs WHERE k = c) l
+SELECT k::text AS a, k AS b, min(v) AS c FROM pairs GROUP BY k::text, k -- view
+SELECT k, k::text, count(DISTINCT v), max(v) FROM pairs GROUP BY 1, 2
+SELECT k::text, k, min(v) FROM pairs GROUP BY ROLLUP (k::text, k)
+SELECT DISTINCT ON (k, k::text) k, v FROM pairs ORDER BY k, k::text, v
 
 -- Orders and limits
+SELECT k AS a, k AS b FROM pairs UNION ALL SELECT 1, 2 FROM numbers ORDER BY b DESC
+SELECT v->'n' AS a, v->'n' AS b FROM docs UNION ALL SELECT NULL, NULL FROM numbers ORDER BY b DESC, a
+SELECT a, b, rank() OVER (ORDER BY abs(b) DESC, abs(a)) FROM (SELECT k AS a, k AS b FROM pairs UNION ALL SELECT 1, 2 FROM numbers) t
+SELECT array_agg(a ORDER BY abs(b) DESC, abs(a)) FROM (SELECT k AS a, k AS b FROM pairs UNION ALL SELECT 1, 2 FROM numbers) t
 WITH s AS (SELECT x FROM numbers ORDER BY x LIMIT 3) SELECT DISTINCT x FROM (SELECT * FROM s UNION ALL SELECT * FROM s UNION ALL SELECT * FROM s) t ORDER BY x LIMIT 3 -- 24927
 SELECT k, sum(v) FROM (SELECT * FROM pairs ORDER BY k LIMIT 6) t GROUP BY k ORDER BY k LIMIT 2 -- 23822
 SELECT a.k, b.v FROM (SELECT * FROM pairs ORDER BY v LIMIT 6) b JOIN (SELECT k FROM pairs ORDER BY k LIMIT 6) a ON a.k = b.k ORDER BY a.k, b.v -- 25052

@@ -13,6 +13,7 @@ use datafusion::logical_expr::{
 };
 
 pub(super) fn rewrite(plan: LogicalPlan) -> Result<LogicalPlan> {
+    let mut key_count = 0;
     let rewritten = plan.transform_up_with_subqueries(|node| {
         match &node {
             LogicalPlan::Subquery(subquery) if !subquery.outer_ref_columns.is_empty() => {
@@ -32,9 +33,8 @@ pub(super) fn rewrite(plan: LogicalPlan) -> Result<LogicalPlan> {
                 .update_data(|expr| name.restore(expr)))
         })?;
         node.transform_data(|node| match &node {
-            LogicalPlan::Filter(filter) => Ok(
-                with_keys_below(filter)?.map_or_else(|| Transformed::no(node), Transformed::yes)
-            ),
+            LogicalPlan::Filter(filter) => Ok(with_keys_below(filter, &mut key_count)?
+                .map_or_else(|| Transformed::no(node), Transformed::yes)),
             _ => Ok(Transformed::no(node)),
         })
     });
@@ -235,8 +235,8 @@ fn rewrite_aggregate_test(expr: Expr) -> Result<Transformed<Expr>> {
 
 /// For `inner::date = outer`, DataFusion groups by the column instead of its cast, which repeats
 /// rows of the outer query, and it has no join for other expressions. This computes them below the
-/// filter.
-fn with_keys_below(filter: &Filter) -> Result<Option<LogicalPlan>> {
+/// filter. `key_count` numbers them in the whole plan, because those of nested subqueries meet.
+fn with_keys_below(filter: &Filter, key_count: &mut usize) -> Result<Option<LogicalPlan>> {
     if !filter.predicate.contains_outer() || matches!(*filter.input, LogicalPlan::Aggregate(_)) {
         return Ok(None);
     }
@@ -256,7 +256,8 @@ fn with_keys_below(filter: &Filter) -> Result<Option<LogicalPlan>> {
             };
             let is_computed = inner.any_column_refs() && !matches!(**inner, Expr::Column(_));
             if is_computed && outer.contains_outer() && !inner.contains_outer() {
-                let name = format!("__correlation_{known}");
+                let name = format!("__correlation_{key_count}");
+                *key_count += 1;
                 keys.push(
                     std::mem::replace(inner.as_mut(), Expr::Column(Column::from_name(&name)))
                         .alias(name),
