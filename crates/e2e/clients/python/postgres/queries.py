@@ -1,6 +1,7 @@
 """Generates tables and queries from seeds. Each query has one right answer in PostgreSQL: it has no
 floats, divisions or collations, and a limit or an order-dependent window sorts by all columns."""
 import random
+import re
 
 INT, TEXT, BOOL, JSON, INSTANT, WALL, DATE = "bigint", "text", "boolean", "jsonb", "timestamptz", "timestamp", "date"
 ZONES = ["UTC", "America/New_York", "Europe/Oslo", "Asia/Kolkata"]
@@ -39,6 +40,13 @@ def tables(seed):
         cells = lambda: ["NULL" if rng.random() < 0.2 else rng.choice(VALUES[kind]) for _, kind in columns[1:]]
         rows = [f"({', '.join([str(n)] + cells())})" for n in rng.sample(range(count), count)]
         yield name, definition, partitions, rows
+
+
+def by_peers(window):
+    """Returns a similar window function that has one result for equal rows."""
+    for by_position, instead in [(r"^(row_number|ntile)\(\d*", "rank("), (r"^(lag|lead)", "first_value"), (r" ROWS BETWEEN [^)]*", "")]:
+        window = re.sub(by_position, instead, window)
+    return window
 
 
 class Generator:
@@ -238,7 +246,11 @@ class Generator:
             rest += f" HAVING {self.aggregate(scope)} {test()}" * self.chance(0.2)
             items += [(self.aggregate(scope), INT) for _ in range(self.pick(1, 1, 2))]
         elif shape == "window":
-            items += [self.window(scope) for _ in range(self.pick(1, 1, 2))]
+            windows = [self.window(scope) for _ in range(self.pick(1, 1, 2))]
+            # A subquery can have equal rows. Two windows that tell them apart could pair their results in any way.
+            if any(".c" in name for name, _ in scope) and by_peers(windows[0][0]) != windows[0][0]:
+                windows[1:] = [(by_peers(text), kind) for text, kind in windows[1:]]
+            items += windows
         elif shape == "scalar":
             items.append(self.pick(lambda: (self.scalar(scope), INT), lambda: (self.scalar(scope), INT), lambda: (f"({self.test(scope)})", BOOL)))
         columns = ", ".join(f"{text} AS c{n}" for n, (text, _) in enumerate(items))
