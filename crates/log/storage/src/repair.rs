@@ -130,12 +130,20 @@ impl<'a> ClosedPartition<'a> {
                 *base,
                 next.unwrap_or(Offset(i64::MAX)),
             );
-            let found = segment.await?.all_damages().await?;
+            let segment = segment.await?;
+            let found = segment.all_damages().await?;
+            let known = damages.len();
             damages.extend(
                 found
                     .into_iter()
                     .filter_map(|damage| self.bound_damage(damage, next)),
             );
+            if next.is_none()
+                && damages.len() == known
+                && let Some(last) = segment.last_batch().await?
+            {
+                damages.extend(segment.damage_of_last(last, &self.checkpoint, &self.epochs));
+            }
         }
         damages.extend(
             self.missing(&damages)

@@ -3,6 +3,7 @@
 mod cleaned;
 mod count;
 mod damage;
+mod last_batch;
 mod lookup;
 mod patch;
 mod preallocation;
@@ -12,6 +13,7 @@ mod scrub;
 mod times;
 
 pub use damage::Damage;
+pub use last_batch::LastBatch;
 pub use patch::{INTACT_BYTES, Intact};
 pub use recover::{Cut, RecoveryScope};
 pub use roll::NextBatch;

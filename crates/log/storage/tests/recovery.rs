@@ -6,7 +6,7 @@ mod preallocation;
 use crate::fixtures::id_in;
 use bytes::Bytes;
 use millstream_runtime::{Disk, OpenMode, Random, SeededRandom};
-use millstream_storage::{Error, Log, Pace, Recovery};
+use millstream_storage::{ClosedPartition, Error, Log, Pace, Recovery};
 use millstream_types::{LeaderEpoch, Offset};
 use node::{CHECKPOINT, FIRST, INDEX, KEPT, Node, RECORDS, TIMES, fill};
 use std::path::Path;
@@ -221,6 +221,43 @@ async fn damage_below_the_recovery_point_is_not_served() {
                     "what lies around it is served"
                 );
             }
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_changed_offset_or_epoch_of_the_last_batch_is_damage() {
+    let (base_offset, epoch) = (6, 14);
+    for (byte, unsynced, recovery) in [
+        (base_offset, 0, Recovery::CLEAN),
+        (base_offset, 0, Recovery::KILLED),
+        (base_offset, 0, Recovery::POWER_LOST),
+        (base_offset, 2, Recovery::KILLED),
+        (epoch, 0, Recovery::CLEAN),
+        (epoch, 0, Recovery::KILLED),
+    ] {
+        // The last batch is the first one, has an index entry, or follows one.
+        for synced in 1..7 {
+            let case = format!("byte {byte}, {synced} + {unsynced} batches, {recovery:?}");
+            let mut node = Node::new();
+            node.fill_and_kill(synced, unsynced).await;
+            let last = synced + unsynced - 1;
+            let position = usize::try_from(last).unwrap() * node.batch_size() + byte;
+            assert!(node.disk.flip(Path::new(FIRST), position, 1));
+            let opened = node.try_open(recovery).await.map(|log| log.log_end());
+            assert!(
+                matches!(opened, Err(Error::Corrupt { .. })),
+                "{case}: {opened:?}"
+            );
+            let closed = ClosedPartition::open(&node.runtime, Path::new("data/t-0"))
+                .await
+                .unwrap();
+            let damages = closed.damages().await.unwrap();
+            let end = Offset((last + 1) * RECORDS);
+            assert_eq!(damages.len(), 1, "{case}");
+            assert_eq!(damages[0].offsets, Offset(last * RECORDS)..end, "{case}");
+            closed.repair(&damages).await.unwrap();
+            assert_eq!(node.open(Recovery::KILLED).await.log_end(), end, "{case}");
         }
     }
 }

@@ -108,6 +108,9 @@ async fn replicas_that_are_damaged_at_different_places_repair_each_other() {
         [(1, VALUE), (2, 16)],
         [(5, VALUE), (0, VALUE)],
         [(5, VALUE), (3, 16)],
+        // Base offset and leader epoch of the last batch.
+        [(5, 6), (0, VALUE)],
+        [(5, 14), (0, VALUE)],
     ] {
         eprintln!("{places:?}");
         let mut cluster = filled(&[A, B]).await;

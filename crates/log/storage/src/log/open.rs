@@ -10,7 +10,7 @@ use crate::epochs::{self, Epochs};
 use crate::error::Error;
 use crate::names::{self, Suffix};
 use crate::partition_metadata::{self, MetadataState};
-use crate::segment::{Cut, RecoveryScope, Segment};
+use crate::segment::{Cut, LastBatch, RecoveryScope, Segment};
 use crate::tally::Tally;
 use crate::txn_index::Digest;
 use millstream_runtime::Runtime;
@@ -433,10 +433,17 @@ impl Opener<'_> {
         base: Offset,
         next: Option<Offset>,
     ) -> Result<(Segment, Option<Cut>), Error> {
+        // A power failure can keep the checkpoint of a flush and lose its epochs.
+        let has_epochs = self.has_epochs && (self.recovery.clean || self.recovery.same_boot);
+        let stored_epochs = match next {
+            None if has_epochs => self.epochs.clone(),
+            _ => Epochs::default(),
+        };
         if self.recovery.clean && next.is_none() {
-            if let Some(segment) =
+            if let Some((segment, last)) =
                 Segment::open_clean(self.runtime, self.folder, base, self.jitter_ms()).await?
             {
+                self.check_last_batch(&segment, last, &stored_epochs)?;
                 return Ok((unchecked(segment), None));
             }
             tracing::warn!(folder = %self.folder.display(), "the log was closed cleanly, but its end has changed since; checking the last segment");
@@ -470,6 +477,11 @@ impl Opener<'_> {
         )
         .await?;
         self.recovery_report.segments_checked += 1;
+        if next.is_none() {
+            // After a power failure, unsynced bytes can be those of an older log.
+            let is_kept = |last: &LastBatch| scope.same_boot || last.floor < scope.recovery_point;
+            self.check_last_batch(&segment, cut.last.filter(is_kept), &stored_epochs)?;
+        }
         if let Some(next) = next
             && cut.problem.is_none()
         {
@@ -479,6 +491,17 @@ impl Opener<'_> {
             }
         }
         Ok((segment, Some(cut)))
+    }
+
+    fn check_last_batch(
+        &self,
+        segment: &Segment,
+        last: Option<LastBatch>,
+        epochs: &Epochs,
+    ) -> Result<(), Error> {
+        last.zip(self.stored)
+            .and_then(|(last, stored)| segment.damage_of_last(last, stored, epochs))
+            .map_or(Ok(()), |damage| Err(damage.error()))
     }
 
     /// Returns a problem if a power failure removed whole batches from the end of a segment other

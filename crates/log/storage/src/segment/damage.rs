@@ -222,7 +222,12 @@ impl Segment {
         Ok(None)
     }
 
-    fn damage(&self, bytes: Range<u64>, offsets: Range<Offset>, problem: String) -> Damage {
+    pub(super) fn damage(
+        &self,
+        bytes: Range<u64>,
+        offsets: Range<Offset>,
+        problem: String,
+    ) -> Damage {
         Damage {
             path: self.path().to_owned(),
             bytes,

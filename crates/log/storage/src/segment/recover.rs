@@ -1,6 +1,7 @@
 //! Recovery of segments after an unclean stop: checks batches, truncates unfinished ones and
 //! rebuilds indexes.
 
+use super::last_batch::LastBatch;
 use super::preallocation::{LARGE_PIECE_BYTES, Preallocation};
 use super::{Extent, MaxTimestamp, Segment};
 use crate::epochs::Epochs;
@@ -35,6 +36,7 @@ struct Checked {
     meets_recovery_point: bool,
     /// Set if a leader epoch is lower than the one before. The CRC does not cover epochs.
     has_wrong_epoch: bool,
+    last: Option<LastBatch>,
 }
 
 /// Truncated part of a segment.
@@ -46,6 +48,8 @@ pub struct Cut {
     pub bytes: u64,
     /// Reason for the truncation.
     pub problem: Option<String>,
+    /// Last valid batch.
+    pub last: Option<LastBatch>,
 }
 
 impl Segment {
@@ -56,7 +60,7 @@ impl Segment {
         folder: &Path,
         base: Offset,
         jitter_ms: i64,
-    ) -> Result<Option<Self>, Error> {
+    ) -> Result<Option<(Self, Option<LastBatch>)>, Error> {
         let segment = Self::open(runtime, folder, base, jitter_ms).await?;
         let size = segment.size();
         let entries = segment.offsets.activate().await?;
@@ -70,10 +74,14 @@ impl Segment {
         }
         let mut scan = Scan::new(&segment.log, &segment.path, start, size, base);
         let mut first_seen = None;
-        let mut last = None;
+        let mut last: Option<BatchPosition> = None;
+        let mut floor = base;
         while let Ok(place) = scan.next().await {
             let Some(place) = place else { break };
             first_seen.get_or_insert(place);
+            // The index confirms the offsets of the batch at which the scan starts.
+            let confirmed = if start == 0 { base } else { place.base };
+            floor = last.map_or(confirmed, |before| before.next);
             last = Some(place);
         }
         if scan.position() != size || !segment.is_tail_valid(&mut scan, first_seen, last).await? {
@@ -86,7 +94,10 @@ impl Segment {
             segment.scan(0, size).next().await?
         };
         segment.prepare_for_appends(first).await?;
-        Ok(Some(segment))
+        Ok(Some((
+            segment,
+            last.map(|place| LastBatch { place, floor }),
+        )))
     }
 
     async fn is_tail_valid(
@@ -170,6 +181,7 @@ impl Segment {
         let mut has_wrong_epoch = false;
         // Its epoch counts once the next batch has not contradicted it.
         let mut last: Option<BatchPosition> = None;
+        let mut floor = self.base;
         let mut scan = self
             .scan(valid, self.log.len())
             .chunks(RECOVERY_CHUNK_BYTES);
@@ -177,6 +189,7 @@ impl Segment {
             match self.next_checked(&mut scan).await {
                 Ok(None) => break None,
                 Ok(Some(place)) => {
+                    floor = self.extent().next;
                     self.grow([place].into_iter(), interval);
                     match last.replace(place) {
                         Some(before) if before.epoch > place.epoch => has_wrong_epoch = true,
@@ -198,6 +211,7 @@ impl Segment {
             problem,
             meets_recovery_point,
             has_wrong_epoch,
+            last: last.map(|place| LastBatch { place, floor }),
         })
     }
 
@@ -238,6 +252,7 @@ impl Segment {
             next,
             bytes: size - checked.valid,
             problem: checked.problem,
+            last: checked.last,
         })
     }
 
@@ -376,15 +391,8 @@ impl Segment {
     /// Returns the offset after the last batch before any damage, for a segment whose end is
     /// unknown.
     pub async fn scanned_end(&self) -> Result<Offset, Error> {
-        let mut scan = self.scan(0, self.size()).chunks(BATCH_HEADER_BYTES);
-        let mut end = self.base;
-        loop {
-            match scan.next().await {
-                Ok(Some(place)) => end = place.next,
-                Ok(None) | Err(Error::Corrupt { .. }) => return Ok(end),
-                Err(error) => return Err(error),
-            }
-        }
+        let last = self.last_batch().await?;
+        Ok(last.map_or(self.base, |last| last.place.next))
     }
 
     /// Returns the offset after the last batch if the file has fewer than `size` bytes and ends
