@@ -7,6 +7,7 @@ pub(crate) mod start;
 pub(crate) mod tombstones;
 mod whole;
 
+use crate::commit::pending::InputPosition;
 use crate::context::Context;
 use crate::{Bounds, Error, Fetched};
 use millstream_record::{Columns, split};
@@ -43,6 +44,13 @@ pub(crate) struct Batch {
     pub has_transactions: bool,
     /// Start of the transactional batches after the last marker, if the read ends with any.
     pub open_from: Option<Offset>,
+}
+
+impl Batch {
+    /// Returns the leader epoch in which the batch was read.
+    pub fn read_epoch(&self) -> LeaderEpoch {
+        self.bounds.leader_epoch.max(self.epoch)
+    }
 }
 
 /// Range of records that cannot be read because their batches are damaged.
@@ -165,6 +173,28 @@ impl Input {
             has_transactions,
             open_from,
         })
+    }
+
+    /// Returns the first offset before a position whose record the partition has lost, by an
+    /// unclean election or a restore. Other records can have these offsets by now.
+    pub async fn lost_from(
+        &self,
+        context: &Context,
+        position: InputPosition,
+    ) -> Result<Option<Offset>, Error> {
+        let end = context.topics.epoch_end(self.partition, position.epoch);
+        let end = end.await.map_err(|error| self.explain(error))?;
+        Ok(end.filter(|end| *end < position.offset))
+    }
+
+    /// Describes the loss of the processed records at these offsets.
+    pub fn describe_loss(&self, offsets: Range<Offset>) -> String {
+        format!(
+            "{} has lost the processed records from offset {} to {}, and new records get these offsets",
+            self.name(),
+            offsets.start,
+            offsets.end.0 - 1
+        )
     }
 
     /// Checks that retention has not deleted records between `from` and the log start.

@@ -126,24 +126,23 @@ impl Task {
         }
     }
 
-    /// Returns the first offset before the position whose record the partition has lost, by an
-    /// unclean election or a restore. Other records can have these offsets by now.
+    /// Runs [`crate::input::Input::lost_from`] with retries.
     async fn lost_from(&mut self) -> Result<Option<Offset>, Halt> {
         let context = self.handle.job.context.clone();
-        let partition = self.handle.input.partition;
+        let position = InputPosition {
+            offset: self.position,
+            epoch: self.epoch,
+        };
         let mut backoff = context.backoff();
         loop {
-            match context.topics.epoch_end(partition, self.epoch).await {
+            match self.handle.input.lost_from(&context, position).await {
                 Ok(end) => {
                     if backoff.failures() > 0 {
                         self.recovered();
                     }
-                    return Ok(end.filter(|end| *end < self.position));
+                    return Ok(end);
                 }
-                Err(error) => {
-                    let error = self.handle.input.explain(error);
-                    self.handle.retry(error, &mut backoff).await?;
-                }
+                Err(error) => self.handle.retry(error, &mut backoff).await?,
             }
         }
     }
@@ -163,11 +162,7 @@ impl Task {
         let Some(end) = self.lost_from().await? else {
             return Ok(());
         };
-        let lost = format!(
-            "{} has lost the processed records from offset {end} to {}, and new records get these offsets",
-            self.handle.input.name(),
-            self.position.0 - 1
-        );
+        let lost = self.handle.input.describe_loss(end..self.position);
         if self.has_target_offset {
             return Err(Halt::Aborted(Error::new(ErrorKind::Unavailable, lost)));
         }
@@ -189,7 +184,7 @@ impl Task {
                 Some(batch) => batch,
                 None => self.read().await?,
             };
-            let epoch = batch.bounds.leader_epoch.max(batch.epoch);
+            let epoch = batch.read_epoch();
             if epoch > self.epoch {
                 self.require_processed_records().await?;
                 self.epoch = epoch;

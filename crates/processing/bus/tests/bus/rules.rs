@@ -6,8 +6,8 @@ use crate::harness::{Harness, event, put, until};
 use millstream_bus::{DEAD_LETTER_TOPIC, test};
 use millstream_secret as secret;
 use millstream_task::{DeploymentKey, DeploymentKind, Error, ResetTo, State, Topics};
-use millstream_types::ErrorKind;
 use millstream_types::internal_topics::RULE_RETRIES_TOPIC;
+use millstream_types::{ErrorKind, Offset};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -523,6 +523,49 @@ async fn an_event_over_the_match_budget_becomes_a_dead_letter() {
     })
     .await;
     assert_eq!(harness.values(DEAD_LETTER_TOPIC).len(), 2);
+}
+
+#[tokio::test]
+async fn a_rule_skips_no_record_that_has_the_offset_of_a_lost_one() {
+    let rows = [r#"{"n":0}"#, r#"{"n":1}"#, r#"{"n":2}"#];
+    for is_paused in [false, true] {
+        let harness = Harness::new().await;
+        let Harness { host, topics, .. } = &harness;
+        let endpoint = Endpoint::start(&harness.runtime.tasks, &[]).await;
+        harness.produce("rows", &rows[..2]).await;
+        let pattern = json!({"n": [{"exists": true}]});
+        let spec = |target: Value| json!({"input": {"topic": "rows"}, "pattern": pattern, "target": target, "from": "earliest"});
+        let to_topic = harness.rule(spec(json!({"topic": "out"}))).await.unwrap();
+        let http = spec(json!({"http": {"url": endpoint.url}}));
+        let to_http = harness.named_rule("h", http).await.unwrap();
+        let counts = || [harness.values("out").len(), endpoint.requests().len()];
+        let status = |key: &DeploymentKey| host.deployment_status(key).unwrap();
+        until("two rows", || counts() == [2, 2]).await;
+        // An election that loses nothing repeats nothing.
+        topics.elect("rows", 0, Offset(2));
+        harness.produce("rows", &rows[2..]).await;
+        until("three rows", || counts() == [3, 3]).await;
+        let paused = [&to_topic, &to_http].map(|key| is_paused.then_some(key));
+        for key in paused.into_iter().flatten() {
+            host.pause(key).await.unwrap();
+            until("the pause", || status(key).state == State::Paused).await;
+        }
+        topics.elect("rows", 0, Offset(1));
+        harness.produce("rows", &rows).await;
+        for key in paused.into_iter().flatten() {
+            host.resume(key).await.unwrap();
+        }
+        until("the new rows", || counts()[0] == 6).await;
+        until("the failure", || status(&to_http).state == State::Failed).await;
+        let error = status(&to_http).error.unwrap();
+        let remedy = "rule reset h --partition rows:0 --to 1";
+        assert!(error.message.contains(remedy), "{error:?}");
+        let before = counts()[1];
+        host.reset(&to_http, ResetTo::Offset(Offset(1)))
+            .await
+            .unwrap();
+        until("the new requests", || counts() == [6, before + 3]).await;
+    }
 }
 
 #[tokio::test]

@@ -35,7 +35,7 @@ pub(super) struct Cursor {
     pub lane: Arc<RunningLane>,
     pub partition: TopicPartition,
     /// Key in the store.
-    pub key: String,
+    key: String,
     progress: Arc<Progress>,
     running: Arc<RunningFeed>,
     wake: Arc<Notify>,
@@ -109,6 +109,12 @@ impl Cursor {
         }
     }
 
+    /// Returns the change that stores the end of the cursor's finished work.
+    pub fn done(&self, offset: Offset) -> store::Change {
+        let epoch = self.feed().members.lock().epoch_of(self.lane.id);
+        store::done(&self.key, offset, epoch)
+    }
+
     pub async fn write_dead_letters(
         &self,
         transaction: Option<&Arc<Transaction>>,
@@ -157,7 +163,7 @@ impl Cursor {
         let mut written = Vec::from_iter(plan.output.clone());
         written.push(plan.dead_letter_topic.clone());
         start::create_topics(topics, &written, topic.partitions).await?;
-        let position = lanes.position(plan, partition).await?;
+        let stored = lanes.position(plan, partition).await?;
         let input = Input {
             topic: topic.name.clone(),
             partition,
@@ -167,6 +173,9 @@ impl Cursor {
             .bounds(partition)
             .await
             .map_err(|error| input.explain(error))?;
+        let position = lanes
+            .start(plan, &input, stored, bounds.leader_epoch)
+            .await?;
         let offsets = position.unwrap_or(bounds.log_start)..plan.end(partition);
         progress.update(|task| {
             task.limit = Some(offsets.end).filter(|end| *end != NO_END);
@@ -180,11 +189,16 @@ impl Cursor {
         let watch = watch.map_err(|error| input.explain(error))?;
         let shared = &lanes.shared;
         let ports = (shared.context.clone(), shared.store.clone());
-        let start = || Feed::start(ports, lane.filters.clone(), input, bounds.high_watermark);
+        let start = || Feed::start(ports, lane.filters.clone(), input, bounds);
         let running = shared.feeds.get(partition, start);
         let key = lanes.cursor(plan, partition);
+        running.feed.enter_epoch(bounds.leader_epoch).await?;
         let wake = {
             let mut members = running.feed.members.lock();
+            if members.epoch != bounds.leader_epoch {
+                let message = format!("the leader of {} has changed", running.feed.input.name());
+                return Err(Error::new(ErrorKind::Unavailable, message));
+            }
             let wake = members.join(lane.id, key.clone(), offsets);
             members.watch(lane.id, watch, lanes.key.clone());
             wake
@@ -398,7 +412,7 @@ impl Cursor {
         let deferred = sink.operator.deferred(finished);
         self.progress.update(|task| task.deferred = deferred);
         if finished > sink.stored {
-            let done = vec![store::done(&self.key, finished)];
+            let done = vec![self.done(finished)];
             lanes.shared.store.write(&lanes.context, done).await?;
             sink.stored = finished;
         }

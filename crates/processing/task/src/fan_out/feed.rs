@@ -6,9 +6,9 @@ use super::store::{self, Store};
 use super::{Filter, Lane, Selector};
 use crate::context::Context;
 use crate::input::{Batch, Input};
-use crate::{Error, LastError};
+use crate::{Bounds, Error, LastError};
 use millstream_runtime::{Clock, Tasks};
-use millstream_types::{ErrorKind, Offset};
+use millstream_types::{ErrorKind, LeaderEpoch, Offset};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -165,7 +165,7 @@ impl Feed {
         (context, store): (Arc<Context>, Arc<Store>),
         filters: Arc<Filters>,
         input: Input,
-        head: Offset,
+        bounds: Bounds,
     ) -> RunningFeed {
         let tasks = context.runtime.tasks.child();
         let feed = Arc::new(Self {
@@ -173,13 +173,12 @@ impl Feed {
             store,
             filters,
             input: Arc::new(input),
-            members: Mutex::default(),
+            members: Mutex::new(Members::new(bounds.high_watermark, bounds.leader_epoch)),
             behind: Notify::new(),
             errors: Default::default(),
             checkpointing: RwLock::new(()),
             needs_session: AtomicBool::new(true),
         });
-        feed.members.lock().head = head;
         let this = feed.clone();
         tasks.spawn_until_stopped("feed", async move {
             tokio::join!(
@@ -203,6 +202,21 @@ impl Feed {
         };
         if !stored {
             self.needs_session.store(true, Ordering::SeqCst);
+        }
+    }
+
+    /// Moves the members to a leader epoch, before they get records that were read in it.
+    pub async fn enter_epoch(&self, epoch: LeaderEpoch) -> Result<(), Error> {
+        loop {
+            let known = self.members.lock().epoch;
+            if known >= epoch {
+                return Ok(());
+            }
+            let end = self.context.topics.epoch_end(self.input.partition, known);
+            let end = end.await.map_err(|error| self.input.explain(error))?;
+            self.members
+                .lock()
+                .change_epoch(known..epoch, end, &self.input);
         }
     }
 
@@ -283,6 +297,8 @@ impl Feed {
 
     async fn scan(&self, from: Offset) -> Result<Option<Scan>, Error> {
         let batch = self.input.read(&self.context, from).await?;
+        let epoch = batch.read_epoch();
+        self.enter_epoch(epoch).await?;
         if batch.next == from {
             return Ok(None);
         }
@@ -301,10 +317,12 @@ impl Feed {
         let clock = runtime.clock.clone();
         let scan = async move {
             let scan = filters.scan(from, batch, clock.as_ref()).await;
-            Some(Scan { gaps, ..scan })
+            Scan { gaps, ..scan }
         };
         let scan = runtime.compute.run(scan).await;
-        scan.map_err(|lost| Error::new(ErrorKind::Unavailable, lost.to_string()))
+        let scan = scan.map_err(|lost| Error::new(ErrorKind::Unavailable, lost.to_string()))?;
+        // A later leader may lack these records.
+        Ok((self.members.lock().epoch == epoch).then_some(scan))
     }
 
     async fn checkpoints(&self) {
@@ -330,9 +348,12 @@ impl Feed {
             if self.needs_session.swap(false, Ordering::SeqCst) {
                 session = runtime.random.next_u64();
             }
-            let mut changes = self.members.lock().marks(session, offset);
+            let (mut changes, epoch) = {
+                let mut members = self.members.lock();
+                (members.marks(session, offset), members.epoch)
+            };
             if std::mem::replace(&mut stored, offset) != offset {
-                changes.push(store::checkpoint(session, offset));
+                changes.push(store::checkpoint(session, offset, epoch));
             }
             if let Err(error) = self.store.write(&context, changes).await {
                 tracing::debug!(%error, "a feed could not store its checkpoint");
@@ -352,6 +373,8 @@ impl Feed {
             self.members
                 .lock()
                 .observe(now, bounds.high_watermark, retention);
+            // No read follows while the log ends before the head. The next read reports an error.
+            let _ = self.enter_epoch(bounds.leader_epoch).await;
         }
     }
 

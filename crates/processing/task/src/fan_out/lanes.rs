@@ -4,11 +4,13 @@ use super::feed::{Filters, RunningFeed};
 use super::outlet::Outlet;
 use super::store::{self, Change, Store};
 use super::{FanOutPlan, Lane, NO_END};
+use crate::commit::pending::InputPosition;
 use crate::context::Context;
+use crate::input::Input;
 use crate::input::start;
 use crate::input::tombstones::TombstoneWatch;
 use crate::{DeploymentKey, Error, Owner, Owners, RecordCount, ResetTo, TopicView};
-use millstream_types::{ErrorKind, Offset, TopicId, TopicPartition};
+use millstream_types::{ErrorKind, LeaderEpoch, Offset, TopicId, TopicPartition};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -108,17 +110,14 @@ impl Lanes {
                 }
                 let input = (lane.input.as_str(), partition);
                 // This also waits for the lane's last transaction.
-                let position = self.position(lane, partition).await?;
+                let position = self.position(lane, partition).await?.map(|at| at.offset);
+                let epoch = topics.bounds(partition).await?.leader_epoch;
                 let offset = match to {
                     _ if lane.end(partition) != NO_END => lane.end(partition),
                     Some(to) => start::resolve(topics, input, to).await?,
                     None => start::after_next_record(topics, input, position).await?,
                 };
-                let cursor = self.cursor(lane, partition);
-                changes.extend([
-                    store::done(&cursor, offset),
-                    store::mark(&cursor, offset, None),
-                ]);
+                changes.extend(store::reset(&self.cursor(lane, partition), offset, epoch));
             }
         }
         if let (Some((topic, index)), true) = (only, changes.is_empty()) {
@@ -138,7 +137,7 @@ impl Lanes {
             let topic = self.input(lane)?;
             for partition in topic.topic_partitions() {
                 let position = self.position(lane, partition).await?;
-                let offsets = position.unwrap_or(Offset(0))..lane.end(partition);
+                let offsets = position.map_or(Offset(0), |at| at.offset)..lane.end(partition);
                 total += self.context.topics.count(partition, offsets).await?;
             }
         }
@@ -175,25 +174,69 @@ impl Lanes {
         Ok(stored.unwrap_or(new))
     }
 
-    /// Returns the offset at which a cursor continues, or `None` for the start of the log.
+    /// Returns the offset at which a cursor starts in the leader epoch `epoch`, or `None` for the
+    /// start of the log. A cursor that has passed lost records goes back to the first new one.
+    pub(super) async fn start(
+        &self,
+        lane: &Lane,
+        input: &Input,
+        stored: Option<InputPosition>,
+        epoch: LeaderEpoch,
+    ) -> Result<Option<Offset>, Error> {
+        let Some(position) = stored else {
+            return Ok(None);
+        };
+        // A lane with an end repeats old records, so new ones are not for it.
+        if position.epoch >= epoch || lane.end(input.partition) != NO_END {
+            return Ok(Some(position.offset));
+        }
+        let Some(end) = input.lost_from(&self.context, position).await? else {
+            return Ok(Some(position.offset));
+        };
+        let lost = input.describe_loss(end..position.offset);
+        if lane.output.is_none() {
+            // The operator identifies the records that wait for a retry by their offsets.
+            let message = format!(
+                "{lost}: `millstream {} reset {} --partition {}:{} --to {end}` moves all its targets there, and drops the events that wait for a retry",
+                self.key.kind.as_str(),
+                self.key.name,
+                input.topic,
+                input.partition.partition
+            );
+            return Err(Error::new(ErrorKind::Invalid, message));
+        }
+        tracing::warn!(name = %self.key.name, lane = %lane.name, "{lost}; the task goes back to read them");
+        let changes = store::reset(&self.cursor(lane, input.partition), end, epoch);
+        self.shared
+            .store
+            .write(&self.context, changes.into())
+            .await?;
+        Ok(Some(end))
+    }
+
+    /// Returns the stored position of a cursor, or the start of its lane.
     pub(super) async fn position(
         &self,
         lane: &Lane,
         partition: TopicPartition,
-    ) -> Result<Option<Offset>, Error> {
+    ) -> Result<Option<InputPosition>, Error> {
         let table = self
             .shared
             .store
             .load(&self.context, self.owner.epoch)
             .await?;
-        let stored = table.offset(&self.cursor(lane, partition));
+        let stored = table.position(&self.cursor(lane, partition));
         let span = lane.span.as_ref();
         let start = span.and_then(|span| span.offset(&span.start, partition));
+        let start = start.map(|offset| InputPosition {
+            offset,
+            epoch: LeaderEpoch::NONE,
+        });
         // Only a lane without an end can be reset to an offset before its start.
         Ok(if lane.end(partition) == NO_END {
             stored.or(start)
         } else {
-            stored.max(start)
+            stored.into_iter().chain(start).max_by_key(|at| at.offset)
         })
     }
 }

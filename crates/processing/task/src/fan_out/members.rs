@@ -9,7 +9,7 @@ use crate::input::Input;
 use crate::input::tombstones::{self, TombstoneWatch};
 use crate::{DeploymentKey, Error};
 use millstream_record::Columns;
-use millstream_types::{Offset, TimestampMs};
+use millstream_types::{ErrorKind, LeaderEpoch, Offset, TimestampMs};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
@@ -70,6 +70,8 @@ pub(super) struct Member {
     key: String,
     wake: Arc<Notify>,
     end: Offset,
+    /// Last leader epoch of a member that has passed records which the partition has lost.
+    lost_in: Option<LeaderEpoch>,
     queue: VecDeque<Selection>,
     queue_bytes: usize,
     /// First offset that the cursor has taken and not finished.
@@ -105,9 +107,10 @@ impl Member {
         self.wake.notify_one();
     }
 
-    fn mark_at(&self, offset: Offset, session: Option<u64>) -> Stored {
+    fn mark_at(&self, offset: Offset, epoch: LeaderEpoch, session: Option<u64>) -> Stored {
         Stored {
             offset,
+            epoch: self.lost_in.unwrap_or(epoch),
             session,
             tombstones: self.tombstones.as_ref().map(|(watch, _)| *watch),
         }
@@ -120,10 +123,11 @@ impl Member {
     }
 }
 
-#[derive(Default)]
 pub(super) struct Members {
     /// Next offset of the attached members.
     pub head: Offset,
+    /// Leader epoch in which the log has reached the next offsets of the members.
+    pub epoch: LeaderEpoch,
     /// Number of records that the head has passed.
     passed: u64,
     all: BTreeMap<LaneId, Member>,
@@ -134,6 +138,17 @@ pub(super) struct Members {
 }
 
 impl Members {
+    pub const fn new(head: Offset, epoch: LeaderEpoch) -> Self {
+        Self {
+            head,
+            epoch,
+            passed: 0,
+            all: BTreeMap::new(),
+            detached: BTreeMap::new(),
+            last_served: 0,
+        }
+    }
+
     /// Adds a member, and returns the notification of its records and errors.
     pub fn join(&mut self, id: LaneId, key: String, offsets: Range<Offset>) -> Arc<Notify> {
         let member = Member {
@@ -186,7 +201,7 @@ impl Members {
         let member = self.all.remove(&id)?;
         Some(store::stored_mark(
             &member.key,
-            member.mark_at(position, None),
+            member.mark_at(position, self.epoch, None),
         ))
     }
 
@@ -194,6 +209,36 @@ impl Members {
     pub fn position(&self, id: LaneId) -> Option<Offset> {
         let next = self.detached.get(&id).unwrap_or(&self.head);
         Some(self.all.get(&id)?.position(*next))
+    }
+
+    /// Returns a leader epoch in which the log had the records that a member has passed.
+    pub fn epoch_of(&self, id: LaneId) -> LeaderEpoch {
+        let member = self.all.get(&id);
+        member.map_or(LeaderEpoch::NONE, |one| one.lost_in.unwrap_or(self.epoch))
+    }
+
+    /// Moves from the start of `epochs`, which has ended at `end`, to their end. Members that are
+    /// beyond that offset get an error that makes them join again.
+    pub fn change_epoch(&mut self, epochs: Range<LeaderEpoch>, end: Option<Offset>, input: &Input) {
+        if self.epoch != epochs.start {
+            return;
+        }
+        self.epoch = epochs.end;
+        let Some(end) = end else { return };
+        let mut failed = Vec::new();
+        for (id, member) in &mut self.all {
+            let next = member.end.min(*self.detached.get(id).unwrap_or(&self.head));
+            if next > end {
+                let lost = Error::new(ErrorKind::Unavailable, input.describe_loss(end..next));
+                member.lost_in.get_or_insert(epochs.start);
+                member.error = Some(lost);
+                member.wake.notify_one();
+                failed.push(*id);
+            }
+        }
+        for id in failed {
+            self.detach(id);
+        }
     }
 
     /// Returns the numbers of passed and of selected records since the last call.
@@ -305,12 +350,12 @@ impl Members {
         let mut changes = Vec::new();
         for (id, member) in &mut self.all {
             let offset = member.position(*self.detached.get(id).unwrap_or(&self.head));
-            let session = (offset >= checkpoint).then_some(session);
+            let session = (offset >= checkpoint && member.lost_in.is_none()).then_some(session);
             let is_stored = member.mark.is_some_and(|mark| {
                 mark.session == session && (session.is_some() || mark.offset == offset)
             });
             if std::mem::take(&mut member.has_outdated_watch) || !is_stored {
-                let mark = member.mark_at(offset, session);
+                let mark = member.mark_at(offset, self.epoch, session);
                 member.mark = Some(mark);
                 changes.push(store::stored_mark(&member.key, mark));
             }
@@ -379,7 +424,7 @@ mod tests {
     }
 
     fn members() -> Members {
-        let mut members = Members::default();
+        let mut members = Members::new(Offset(0), LeaderEpoch::FIRST);
         for id in 1..=3 {
             members.join(id, id.to_string(), Offset(0)..NO_END);
         }
@@ -434,12 +479,12 @@ mod tests {
         members.take(2).unwrap();
         assert_eq!(
             members.marks(7, Offset(1)),
-            [store::mark("2", Offset(0), None)]
+            [store::mark("2", Offset(0), LeaderEpoch::FIRST, None)]
         );
         members.finish(2, None);
         assert_eq!(
             members.marks(7, Offset(1)),
-            [store::mark("2", Offset(1), Some(7))]
+            [store::mark("2", Offset(1), LeaderEpoch::FIRST, Some(7))]
         );
     }
 }

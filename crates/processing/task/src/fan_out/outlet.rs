@@ -178,7 +178,7 @@ impl Outlet {
                 .write_dead_letters(Some(transaction), &one.input, failures);
             written.await.map_err(cause)?;
             let last = one.input.offsets.last();
-            changes.extend(last.map(|last| store::done(&one.cursor.key, Offset(last + 1))));
+            changes.extend(last.map(|last| one.cursor.done(Offset(last + 1))));
         }
         // The offsets come last, so that they hide those of other outlets only during the commit.
         let partition = store::partition(context).await?;

@@ -8,6 +8,7 @@
 //! A cursor continues at the largest of the three.
 
 use crate::Error;
+use crate::commit::pending::InputPosition;
 use crate::context::Context;
 use crate::input::Input;
 use crate::input::start;
@@ -15,7 +16,7 @@ use crate::input::tombstones::TombstoneWatch;
 use crate::source::positions::CONFIGS;
 use millstream_record::Columns;
 use millstream_types::internal_topics::RULE_OFFSETS_TOPIC;
-use millstream_types::{ErrorKind, Offset, PartitionIndex, TopicPartition};
+use millstream_types::{ErrorKind, LeaderEpoch, Offset, PartitionIndex, TopicPartition};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,6 +35,8 @@ const BARRIER: &str = "barrier";
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Stored {
     pub offset: Offset,
+    /// A leader epoch in which the input reached `offset`.
+    pub epoch: LeaderEpoch,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub session: Option<u64>,
     /// Set in the mark of a cursor that reads a compacted topic.
@@ -42,9 +45,10 @@ pub(super) struct Stored {
 }
 
 impl Stored {
-    const fn new(offset: Offset, session: Option<u64>) -> Self {
+    const fn new(offset: Offset, epoch: LeaderEpoch, session: Option<u64>) -> Self {
         Self {
             offset,
+            epoch,
             session,
             tombstones: None,
         }
@@ -54,20 +58,39 @@ impl Stored {
 /// A key with its next value.
 pub(super) type Change = (String, Option<Stored>);
 
-pub(super) fn done(cursor: &str, offset: Offset) -> Change {
-    (format!("{cursor}/done"), Some(Stored::new(offset, None)))
+pub(super) fn done(cursor: &str, offset: Offset, epoch: LeaderEpoch) -> Change {
+    (
+        format!("{cursor}/done"),
+        Some(Stored::new(offset, epoch, None)),
+    )
 }
 
-pub(super) fn mark(cursor: &str, offset: Offset, session: Option<u64>) -> Change {
-    stored_mark(cursor, Stored::new(offset, session))
+/// Returns the changes that move a stopped cursor, also backwards.
+pub(super) fn reset(cursor: &str, offset: Offset, epoch: LeaderEpoch) -> [Change; 2] {
+    [
+        done(cursor, offset, epoch),
+        mark(cursor, offset, epoch, None),
+    ]
+}
+
+pub(super) fn mark(
+    cursor: &str,
+    offset: Offset,
+    epoch: LeaderEpoch,
+    session: Option<u64>,
+) -> Change {
+    stored_mark(cursor, Stored::new(offset, epoch, session))
 }
 
 pub(super) fn stored_mark(cursor: &str, mark: Stored) -> Change {
     (format!("{cursor}/mark"), Some(mark))
 }
 
-pub(super) fn checkpoint(session: u64, offset: Offset) -> Change {
-    (format!(":{session}"), Some(Stored::new(offset, None)))
+pub(super) fn checkpoint(session: u64, offset: Offset, epoch: LeaderEpoch) -> Change {
+    (
+        format!(":{session}"),
+        Some(Stored::new(offset, epoch, None)),
+    )
 }
 
 /// Access to the topic. Concurrent callers share reads and appends, because thousands of cursors
@@ -149,13 +172,14 @@ impl Store {
 }
 
 impl Table {
-    /// Returns the offset at which a cursor continues.
-    pub fn offset(&self, cursor: &str) -> Option<Offset> {
+    /// Returns the position at which a cursor continues.
+    pub fn position(&self, cursor: &str) -> Option<InputPosition> {
         let done = self.values.get(&format!("{cursor}/done"));
         let mark = self.values.get(&format!("{cursor}/mark"));
         let checkpoint = mark.and_then(|mark| self.values.get(&format!(":{}", mark.session?)));
         let all = [done, mark, checkpoint].into_iter().flatten();
-        all.map(|stored| stored.offset).max()
+        let (offset, epoch) = all.map(|stored| (stored.offset, stored.epoch)).max()?;
+        Some(InputPosition { offset, epoch })
     }
 
     pub fn tombstones(&self, cursor: &str) -> Option<TombstoneWatch> {

@@ -15,7 +15,9 @@ use crate::input::tombstones::TombstoneWatch;
 use crate::{DeploymentKey, Error, Topics};
 use millstream_record::{Columns, Limits, split};
 use millstream_types::internal_topics::changelog_topic;
-use millstream_types::{ErrorKind, Offset, PartitionIndex, TimestampMs, TopicId, TopicPartition};
+use millstream_types::{
+    ErrorKind, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId, TopicPartition,
+};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
@@ -56,6 +58,8 @@ pub(super) struct Checkpoint {
     pub id: u64,
     /// Topic of each input, with the next offset of each partition.
     pub inputs: Vec<(TopicId, Vec<Offset>)>,
+    /// For each of these offsets, a leader epoch in which the log reached it.
+    pub epochs: Vec<Vec<LeaderEpoch>>,
     /// Indexes of the inputs that are tables.
     pub tables: Vec<usize>,
     /// Topic of the first output of a view or stream.

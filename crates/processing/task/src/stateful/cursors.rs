@@ -8,7 +8,7 @@ use crate::input::Batch;
 use crate::input::tombstones::TombstoneGuard;
 use crate::output::handle::TaskHandle;
 use millstream_record::Columns;
-use millstream_types::{LeaderEpoch, Offset};
+use millstream_types::{ErrorKind, LeaderEpoch, Offset};
 use std::time::Duration;
 
 /// Reader of one partition, with the records that are read but not processed.
@@ -75,7 +75,17 @@ impl Cursor {
             return Ok(());
         }
         let from = self.position.offset;
-        let batch = self.tombstones.read(&self.handle, from..from).await?;
+        let batch = match self.tombstones.read(&self.handle, from..from).await {
+            Err(error) if error.kind == ErrorKind::Invalid => {
+                self.require_processed_records().await?;
+                return Err(error);
+            }
+            batch => batch?,
+        };
+        if batch.read_epoch() > self.position.epoch {
+            self.require_processed_records().await?;
+            self.position.epoch = batch.read_epoch();
+        }
         let context = &self.handle.job.context;
         self.end = batch.bounds.high_watermark;
         self.has_transactions |= batch.has_transactions;
@@ -89,6 +99,21 @@ impl Cursor {
         }
         (self.buffer, self.taken) = ((batch.next > self.position.offset).then_some(batch), 0);
         Ok(())
+    }
+
+    /// Fails if the state contains records that the partition has lost.
+    async fn require_processed_records(&self) -> Result<(), Error> {
+        let TaskHandle { input, job, .. } = &self.handle;
+        let Some(end) = input.lost_from(&job.context, self.position).await? else {
+            return Ok(());
+        };
+        let message = format!(
+            "{}. The state contains the lost records: `millstream {} reset {} --to earliest` computes it again",
+            input.describe_loss(end..self.position.offset),
+            job.key.kind.as_str(),
+            job.key.name
+        );
+        Err(Error::new(ErrorKind::Invalid, message))
     }
 
     pub fn is_at_target(&self) -> bool {

@@ -7,7 +7,6 @@ use super::cursors::{Cursor, reset_idle_timers, take_oldest};
 use super::outputs::{Results, check_results};
 use super::store::Store;
 use super::{InputPartition, StatefulMode, StatefulPlan, halt, staging};
-use crate::commit::pending::InputPosition;
 use crate::commit::transaction::Transaction;
 use crate::context::Halt;
 use crate::input::start;
@@ -22,7 +21,7 @@ use futures::StreamExt;
 use futures::future::try_join_all;
 use futures::stream::FuturesUnordered;
 use millstream_record::Columns;
-use millstream_types::{ErrorKind, Offset, TopicId};
+use millstream_types::{ErrorKind, LeaderEpoch, Offset, TopicId};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -159,6 +158,7 @@ impl StatefulTask<'_> {
                     partition: partition.partition.0,
                 };
                 let mut cursor = Cursor::new(id, is_table, handle, offset);
+                cursor.position.epoch = self.stored_epoch(id).unwrap_or(LeaderEpoch::NONE);
                 cursor.tombstones.watch = self.stored_watch(id);
                 self.cursors.push(cursor);
             }
@@ -177,6 +177,12 @@ impl StatefulTask<'_> {
                 && checkpoint.tables.contains(at) == self.plan.inputs[input].is_table
         };
         Some((checkpoint, (0..checkpoint.inputs.len()).find(is_same)?))
+    }
+
+    fn stored_epoch(&self, id: InputPartition) -> Option<LeaderEpoch> {
+        let (checkpoint, at) = self.stored_input(id.input)?;
+        let of_input = checkpoint.epochs.get(at)?;
+        of_input.get(usize::try_from(id.partition).ok()?).copied()
     }
 
     fn stored_watch(&self, id: InputPartition) -> Option<TombstoneWatch> {
@@ -328,10 +334,7 @@ impl StatefulTask<'_> {
         let cursor = &mut self.cursors[at];
         self.is_dirty |= offset != cursor.position.offset;
         cursor.event_time = self.store.event_time(id).await;
-        cursor.position = InputPosition {
-            offset,
-            epoch: batch.epoch,
-        };
+        cursor.position.offset = offset;
         Ok(stop.map(|(_, halt)| halt))
     }
 
@@ -491,9 +494,11 @@ impl StatefulTask<'_> {
             .iter()
             .map(|topic| (topic.id, Vec::new()))
             .collect();
-        self.cursors
-            .iter()
-            .for_each(|cursor| inputs[cursor.id.input].1.push(cursor.position.offset));
+        let mut epochs = vec![Vec::new(); inputs.len()];
+        for cursor in &self.cursors {
+            inputs[cursor.id.input].1.push(cursor.position.offset);
+            epochs[cursor.id.input].push(cursor.position.epoch);
+        }
         let mut tombstones: Vec<Vec<TombstoneWatch>> = vec![Vec::new(); inputs.len()];
         self.cursors
             .iter()
@@ -502,6 +507,7 @@ impl StatefulTask<'_> {
         Checkpoint {
             id: self.job.context.runtime.random.next_u64(),
             inputs,
+            epochs,
             tables: tables.collect(),
             output: self.output,
             tombstones,

@@ -215,6 +215,32 @@ async fn fails_with(host: &Host, words: &str) {
 }
 
 #[tokio::test(start_paused = true)]
+async fn state_with_lost_records_stops_until_a_reset() {
+    for is_paused in [false, true] {
+        let (node, host, _) = start().await;
+        node.produce("in", 0, &["a", "b"]).await;
+        expect(&node, json!({"a": 1, "b": 1})).await;
+        // An election that loses nothing is no reason to stop.
+        node.topics.elect("in", 0, Offset(2));
+        node.produce("in", 0, &["c"]).await;
+        expect(&node, json!({"a": 1, "b": 1, "c": 1})).await;
+        if is_paused {
+            host.pause(&key()).await.unwrap();
+            state(&host, &key(), State::Paused).await;
+        }
+        node.topics.elect("in", 0, Offset(1));
+        node.produce("in", 0, &["d", "e", "f"]).await;
+        if is_paused {
+            host.resume(&key()).await.unwrap();
+        }
+        fails_with(&host, "from offset 1 to 2").await;
+        fails_with(&host, "stream reset counts --to earliest").await;
+        host.reset(&key(), ResetTo::Earliest).await.unwrap();
+        expect(&node, json!({"a": 1, "d": 1, "e": 1, "f": 1})).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn errors_and_aborts_neither_count_twice_nor_restore() {
     let (node, host, kind) = start().await;
     state(&host, &key(), State::Running).await;
