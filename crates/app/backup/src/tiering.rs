@@ -6,6 +6,7 @@ use async_trait::async_trait;
 use futures::stream::BoxStream;
 use millstream_metadata::bucket::Change;
 use millstream_operations::{BackupStatus, RestorePlan, RestoreRequest, TierRow, Tiering};
+use millstream_router::tier_error;
 use millstream_task::Error;
 use millstream_types::ErrorKind;
 
@@ -45,6 +46,11 @@ impl Tiering for Backup {
     async fn set_backup(&self, is_on: bool) -> Result<BackupStatus, Error> {
         if is_on {
             self.check_store()?;
+            // Nodes on an old copy of their data folders may replace this checkpoint, but no later one.
+            let newest = self.tier.newest_checkpoint().await.map_err(tier_error)?;
+            if let Some(own) = newest.checkpoint.filter(|one| self.tier.owns(one)) {
+                self.change_bucket(Change::Claim(own.number)).await?;
+            }
         }
         self.change_bucket(Change::SetBackup(is_on)).await?;
         Ok(self.backup_status().await)

@@ -14,17 +14,17 @@ pub struct Bucket {
     pub standing: Standing,
     /// The decision to keep a backup, or `None` before the first one.
     pub has_backup: Option<bool>,
-    /// Highest number that the cluster has taken for a checkpoint. `None` until the first one after
-    /// an operator's decision, which may replace any checkpoint of this owner.
-    pub claimed: Option<u64>,
+    /// Highest number that the cluster has taken for a checkpoint, or that an operator has let it
+    /// replace.
+    pub claimed: u64,
 }
 
 impl Bucket {
     /// Returns whether the metadata are older than this checkpoint of their owner. The nodes then
     /// run on an old copy of their data folders.
     #[must_use]
-    pub fn predates(self, checkpoint: u64) -> bool {
-        self.claimed.is_some_and(|claimed| claimed < checkpoint)
+    pub const fn predates(self, checkpoint: u64) -> bool {
+        self.claimed < checkpoint
     }
 }
 
@@ -96,7 +96,7 @@ pub enum Change {
     SetBackup(bool),
     /// An operator ends the wait without a restore.
     NewCluster,
-    /// The cluster is about to publish the checkpoint with this number.
+    /// The cluster is about to publish or replace the checkpoint with this number.
     Claim(u64),
 }
 
@@ -108,7 +108,7 @@ pub(crate) fn change(image: &Image, change: &Change) -> Result<Decision<()>, Err
             owner,
             standing: Standing::Own,
             has_backup: None,
-            claimed: Some(0),
+            claimed: 0,
         },
         (None, _) => {
             let reason = "the cluster has not checked its bucket yet; try again".to_owned();
@@ -125,11 +125,8 @@ pub(crate) fn change(image: &Image, change: &Change) -> Result<Decision<()>, Err
             bucket.standing = after_check(bucket.standing, found, is_new(image));
         }
         Change::WantBackup => bucket.has_backup = bucket.has_backup.or(Some(true)),
-        Change::SetBackup(is_on) => {
-            bucket.has_backup = Some(is_on);
-            bucket.claimed = None;
-        }
-        Change::Claim(number) => bucket.claimed = bucket.claimed.max(Some(number)),
+        Change::SetBackup(is_on) => bucket.has_backup = Some(is_on),
+        Change::Claim(number) => bucket.claimed = bucket.claimed.max(number),
         Change::NewCluster => {
             bucket.standing = match bucket.standing {
                 Standing::Waiting | Standing::Foreign => Standing::Foreign,

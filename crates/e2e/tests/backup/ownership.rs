@@ -46,6 +46,19 @@ fn empty_nodes_with_the_same_token_wait_and_leave_the_bucket_alone() {
     }
     node.kill_and_restart();
     assert!(ok(&node, "tier status").contains(WAITING[0]));
+    let status = node.status("table");
+    assert!(
+        status.contains("critical: the cluster is waiting for a restore"),
+        "{status}"
+    );
+    refused(&node, "cluster status", WAITING);
+    let mut curl = Command::new("curl");
+    curl.args(["-s", "--noproxy", "*"]);
+    let problems = run_program(
+        curl.arg(format!("http://{}/v1/cluster/problems", node.http)),
+        "",
+    );
+    assert!(problems.contains("\"waiting_for_restore\""), "{problems}");
     eventually("the log says so", TIMEOUT, || node.log().find(WAITING[0]));
 
     let declared = ok(&node, "tier new-cluster");
@@ -127,6 +140,8 @@ fn an_old_cluster_that_returns_changes_nothing_in_the_bucket() {
 fn an_old_copy_of_the_data_folder_does_not_replace_the_backup() {
     let store = Store::new();
     let mut node = production(&store, &[]);
+    // No checkpoint lies between this decision and the copy.
+    ok(&node, "tier backup --start");
     node.kill();
     let copy = node.folder().join("copy");
     run_program(Command::new("cp").arg("-r").arg(node.data()).arg(&copy), "");
