@@ -52,6 +52,9 @@ fn empty_nodes_with_the_same_token_wait_and_leave_the_bucket_alone() {
         "{status}"
     );
     refused(&node, "cluster status", WAITING);
+    let waited = node.run(&["cluster", "status", "--wait", "1"]);
+    let warning = String::from_utf8_lossy(&waited.stderr);
+    assert!(warning.contains(WAITING[0]), "{warning}");
     let mut curl = Command::new("curl");
     curl.args(["-s", "--noproxy", "*"]);
     let problems = run_program(

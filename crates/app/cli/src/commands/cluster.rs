@@ -194,11 +194,7 @@ pub async fn run(command: Cluster) -> Result<(), Error> {
         Verb::Status {
             wait: Some(count),
             timeout,
-        } => print(
-            node.output,
-            &COLUMNS,
-            &wait_until_safe(&client, count, Duration::from_secs(timeout)).await?,
-        ),
+        } => print_when_safe(node, &client, count, Duration::from_secs(timeout)).await,
         Verb::JoinToken { new: true, .. } => {
             let token = millstream_server::new_token().map_err(Error::Local)?.text();
             print_result(node.output, &token, &json!({"token": token}))
@@ -297,6 +293,37 @@ fn report_balancer(nodes: &[Value]) {
     }
 }
 
+/// Waits for the nodes and prints them. Problems do not change the exit code, because scripts wait
+/// here before they restore or repair.
+async fn print_when_safe(
+    node: &Node,
+    client: &Client,
+    count: usize,
+    timeout: Duration,
+) -> Result<(), Error> {
+    print(
+        node.output,
+        &COLUMNS,
+        &wait_until_safe(client, count, timeout).await?,
+    )?;
+    let problems = client.get("/v1/cluster/problems").await;
+    let lines = describe_problems(&problems.map(rows).unwrap_or_default());
+    if !lines.is_empty() {
+        eprintln!("problems:{lines}");
+    }
+    Ok(())
+}
+
+fn describe_problems(problems: &[Value]) -> String {
+    let mut lines = String::new();
+    for problem in problems {
+        let [severity, message, remedy] = ["severity", "message", "remedy"]
+            .map(|name| problem[name].as_str().unwrap_or_default());
+        lines.extend(["\n", severity, ": ", message, "\n  next: ", remedy]);
+    }
+    lines
+}
+
 /// Prints the nodes and the problems. Only a table for people has the moves of replicas, and has
 /// the problems on standard output.
 async fn print_status(node: &Node, client: &Client) -> Result<(), Error> {
@@ -307,12 +334,7 @@ async fn print_status(node: &Node, client: &Client) -> Result<(), Error> {
     let nodes = rows(nodes);
     print(node.output, &COLUMNS, &nodes)?;
     let problems = rows(problems);
-    let mut lines = String::new();
-    for problem in &problems {
-        let [severity, message, remedy] = ["severity", "message", "remedy"]
-            .map(|name| problem[name].as_str().unwrap_or_default());
-        lines.extend(["\n", severity, ": ", message, "\n  next: ", remedy]);
-    }
+    let lines = describe_problems(&problems);
     if node.output == Format::Table {
         report_balancer(&nodes);
         print_moves(node, client).await?;
