@@ -162,7 +162,7 @@ impl Commits {
 
     async fn write(&self, changes: &Changes, checked: &Checked) -> Result<(), Error> {
         let appends: usize = changes.0.values().map(|one| groups(one).len()).sum();
-        if appends <= 1 {
+        if appends == 0 || (appends == 1 && changes.0.len() == 1) {
             return self.append_all(changes, checked, None).await;
         }
         let id = &self.transactional_id;
@@ -180,6 +180,15 @@ impl Commits {
         let id = &self.transactional_id;
         let producer = self.topics.producer(id, TRANSACTION_TIME_MAX).await?;
         self.append_all(changes, checked, Some(&producer)).await?;
+        // `TRUNCATE` also has partitions without records, where no condition of an append guards
+        // it. Of two such commits, at least one sees the records of the other here.
+        for one in changes.0.values().filter(|one| one.batches().is_empty()) {
+            if let Some(seen) = checked.get(&one.partition)
+                && self.topics.log_end(one.partition).await? > *seen
+            {
+                return Err(conflict(one));
+            }
+        }
         Ok(producer.commit(id, &[]).await?)
     }
 
@@ -269,9 +278,14 @@ impl Commits {
             return Err(conflict(changes));
         }
         let batches = changes.batches();
-        let oldest = batches.iter().filter_map(|(known, _)| *known).min();
+        let emptied_at = changes.emptied_at();
+        let known = batches.iter().filter_map(|(known, _)| *known);
+        let oldest = known.chain(emptied_at).min();
         let from = oldest.unwrap_or(readable.end).max(checked);
         let changed = self.changed_keys(changes, from..readable.end).await?;
+        if emptied_at.is_some_and(|end| changed.values().any(|offset| *offset >= end.0)) {
+            return Err(conflict(changes));
+        }
         for (known, batch) in batches {
             let Some(known) = known.filter(|_| !changed.is_empty()) else {
                 continue;

@@ -39,7 +39,8 @@ pub(crate) struct Target {
 pub(crate) struct Change {
     pub(crate) target: Target,
     pub(crate) records: Records,
-    /// Set if the statement removes the records in the target's offsets.
+    /// Set for `TRUNCATE`, which conflicts with every new record. Without a key it removes the
+    /// records in the target's offsets; with a key, its records are tombstones.
     pub(crate) truncates: bool,
 }
 
@@ -51,7 +52,7 @@ pub(crate) struct Changes(pub(crate) BTreeMap<TopicPartition, PartitionChanges>)
 #[derive(Clone)]
 pub(crate) struct PartitionChanges {
     pub(crate) partition: TopicPartition,
-    /// Never empty. Only the first can truncate.
+    /// Never empty. Without a key, only the first can truncate.
     changes: Vec<Arc<Change>>,
 }
 
@@ -126,13 +127,13 @@ impl Changes {
         } else {
             0
         };
-        for index in truncated.chain(change.records.batches.keys().copied()) {
+        for index in BTreeSet::from_iter(truncated.chain(change.records.batches.keys().copied())) {
             let partition = TopicPartition::new(topic, PartitionIndex(index));
             let known = self.0.entry(partition).or_insert(PartitionChanges {
                 partition,
                 changes: Vec::new(),
             });
-            if change.truncates {
+            if change.truncates && !change.target.has_key {
                 known.changes.clear();
             }
             known.changes.push(change.clone());
@@ -183,7 +184,15 @@ impl PartitionChanges {
     /// Returns the offsets that `TRUNCATE` removes.
     pub(crate) fn truncated(&self) -> Option<Range<Offset>> {
         let first = &self.changes[0];
-        self.offsets(first).filter(|_| first.truncates)
+        self.offsets(first)
+            .filter(|_| first.truncates && !first.target.has_key)
+    }
+
+    /// Returns the end of the records that the first `TRUNCATE` of a table with a key knew.
+    pub(crate) fn emptied_at(&self) -> Option<Offset> {
+        let mut changes = self.changes.iter();
+        let first = changes.find(|change| change.truncates && change.target.has_key)?;
+        Some(self.offsets(first)?.end)
     }
 
     /// Returns the batches in order, each with the end of the records that its statement knew.

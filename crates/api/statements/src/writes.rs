@@ -310,9 +310,11 @@ impl Writing<'_> {
         )?;
         if target.has_key {
             let schemas = statements.streams.lookup.as_ref();
-            return self
-                .insert(target, &Modify::delete_all(name).to_insert(schemas)?)
-                .await;
+            let deletes = Modify::delete_all(name).to_insert(schemas)?;
+            let mut change = self.records(target, &deletes).await?;
+            change.truncates = true;
+            self.transaction.push(change);
+            return Ok(());
         }
         statements
             .check_truncation(&self.client.caller, &target.topic)
