@@ -15,6 +15,7 @@ pub(crate) mod code {
     pub const INVALID_TEXT: &str = "22P02";
     pub const INVALID_BINARY: &str = "22P03";
     pub const BAD_COPY_FORMAT: &str = "22P04";
+    pub const NOT_NULL_VIOLATION: &str = "23502";
     pub const READ_ONLY_TRANSACTION: &str = "25006";
     pub const NO_TRANSACTION: &str = "25P01";
     pub const FAILED_TRANSACTION: &str = "25P02";
@@ -104,6 +105,12 @@ impl From<Sql> for Error {
             }
             Sql::Invalid { reason } if reason.starts_with("function \"") => {
                 code::UNDEFINED_FUNCTION
+            }
+            Sql::Invalid { reason }
+                if reason.ends_with("is a required property")
+                    || reason.ends_with("of the primary key is null") =>
+            {
+                code::NOT_NULL_VIOLATION
             }
             other => of_kind(other.kind()),
         };

@@ -17,7 +17,7 @@ list(ThreadPoolExecutor(2).map(lambda _: Client().run("UPDATE stock SET n = n + 
 for table in ["stock", "latest(public.stock)"]:
     db.gives(f"SELECT _key, n FROM {table} ORDER BY id", [('{"shop":"a","id":1}', 16), ('{"shop":"a","id":2}', 7)])
 eventually(lambda: db.run("SELECT items FROM shops").fetchall() == [([{"id": 1, "n": 16}, {"id": 2, "n": 7}],)])
-db.fails("INSERT INTO stock (id) VALUES (1)", "22000", "primary key is null")
+db.fails("INSERT INTO stock (id) VALUES (1)", "23502", "primary key is null")
 db.fails("UPDATE stock SET id = 3", "22000", "primary key")
 db.fails("CREATE TABLE other (a int, PRIMARY KEY (b))", "22000", "not a column")
 for column in ["a int UNIQUE", "_key text NOT NULL"]:
@@ -25,14 +25,14 @@ for column in ["a int UNIQUE", "_key text NOT NULL"]:
 
 db.run("""CREATE TABLE people (id int NOT NULL PRIMARY KEY, name text NOT NULL, tags jsonb NOT NULL, age int);
     INSERT INTO people VALUES (1, 'Ada', '[]', NULL), (2, 'Bob', '[]', 3); DELETE FROM people WHERE id = 2""")
-db.fails("INSERT INTO people VALUES (3, 'Cy', '[]', 1), (4, NULL, '[]', 1)", "22000", "name")
-db.fails("INSERT INTO people (id, name) VALUES (3, 'Cy')", "22000", "tags")
-db.fails("UPDATE people SET name = NULL", "22000", "name")
+db.fails("INSERT INTO people VALUES (3, 'Cy', '[]', 1), (4, NULL, '[]', 1)", "23502", "name")
+db.fails("INSERT INTO people (id, name) VALUES (3, 'Cy')", "23502", "tags")
+db.fails("UPDATE people SET name = NULL", "23502", "name")
 try:
     with db.connection.cursor().copy("COPY people FROM STDIN") as copy:
         copy.write_row((3, None, "[]", 1))
     raise AssertionError("COPY wrote a null")
-except psycopg.DataError as error:
+except psycopg.IntegrityError as error:
     assert "name" in str(error), error
 db.gives("SELECT * FROM people", [(1, "Ada", [], None)])
 

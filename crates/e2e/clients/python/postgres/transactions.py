@@ -49,7 +49,7 @@ db.lists("SELECT n FROM notes WHERE _timestamp > now() - interval '1 hour' ORDER
 other.gives(RATES, FIRST)
 other.lists("SELECT n FROM notes", [0])
 db.run("SAVEPOINT a; DELETE FROM rates; SAVEPOINT b; INSERT INTO notes VALUES (9, 'undone')")
-db.fails("INSERT INTO rates VALUES (NULL, 1)", "22000")
+db.fails("INSERT INTO rates VALUES (NULL, 1)", "23502")
 db.run("ROLLBACK TO a")
 db.fails("RELEASE b", "3B001")
 db.run("ROLLBACK TO SAVEPOINT a; INSERT INTO notes VALUES (3, 'c'); RELEASE a; COMMIT")
