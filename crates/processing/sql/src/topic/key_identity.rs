@@ -3,11 +3,11 @@
 
 use super::table::TopicTable;
 use arrow::array::{ArrayRef, AsArray, StringArray};
-use millstream_schema::{JsonForm, Schema, SchemaLookup, SchemaType, wire};
+use millstream_schema::{JsonForm, Schema, SchemaLookup, SchemaType, key_subject, wire};
 use parking_lot::Mutex;
 use serde_json::value::RawValue;
 use std::borrow::Cow;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 /// Maximum number of cached schemas.
@@ -17,7 +17,15 @@ const WRITERS_MAX: usize = 128;
 pub(crate) struct KeyIdentity {
     /// `None` for a topic without a schema for its keys.
     schemas: Option<Arc<dyn SchemaLookup>>,
-    writers: Mutex<HashMap<i32, Option<JsonForm>>>,
+    subject: String,
+    writers: Mutex<HashMap<i32, Option<Writer>>>,
+}
+
+/// A schema that has written keys.
+struct Writer {
+    form: JsonForm,
+    /// The Avro schemas of the subject that were registered before it, oldest first.
+    older: Vec<JsonForm>,
 }
 
 impl std::fmt::Debug for KeyIdentity {
@@ -31,6 +39,7 @@ impl KeyIdentity {
         let has_schema = table.layout.keys.is_some();
         Self {
             schemas: has_schema.then(|| table.context.schemas.clone()),
+            subject: key_subject(&table.layout.topic),
             writers: Mutex::default(),
         }
     }
@@ -59,25 +68,58 @@ impl KeyIdentity {
         if writers.len() > WRITERS_MAX {
             writers.clear();
         }
-        let load = || JsonForm::new(Schema::of(&schemas.by_id(id)?, schemas).ok()?).ok();
+        let load = || Writer::load(id, &self.subject, schemas);
         let writer = writers.entry(id).or_insert_with(load).as_ref()?;
-        match writer.schema().schema_type() {
+        match writer.form.schema().schema_type() {
             SchemaType::Json => String::from_utf8(framed.payload.to_vec()).ok(),
             SchemaType::Protobuf => Some(format!("\0{}", hex::encode(framed.payload))),
-            SchemaType::Avro => Some(format!(
-                "\0{}",
-                by_name(&writer.decode(framed.payload).ok()?)?
-            )),
+            SchemaType::Avro => Some(format!("\0{}", writer.oldest_form(framed.payload)?)),
         }
     }
 }
 
-/// Sorts the fields of a record and leaves out those that are null, because another version can
+impl Writer {
+    fn load(id: i32, subject: &str, schemas: &dyn SchemaLookup) -> Option<Self> {
+        let form = |id: i32| JsonForm::new(Schema::of(&schemas.by_id(id)?, schemas).ok()?).ok();
+        let ids = BTreeSet::from_iter(schemas.version_ids(subject).into_iter().map(|it| it.1));
+        let older = ids.range(..id).copied().filter_map(form);
+        Some(Self {
+            form: form(id)?,
+            older: older
+                .filter(|older| older.schema().schema_type() == SchemaType::Avro)
+                .collect(),
+        })
+    }
+
+    /// Returns an Avro key in the oldest version that loses nothing of it, which lacks the newer
+    /// fields that have their defaults. Later versions do not change this form, which views store.
+    fn oldest_form(&self, payload: &[u8]) -> Option<String> {
+        let own = self.form.decode(payload).ok()?;
+        // A null in a field with another default makes a new key.
+        let mut keeps_nulls = false;
+        for older in &self.older {
+            let Ok(old) = self.form.decode_for(older, payload) else {
+                continue;
+            };
+            let Ok(written) = older.encode(&old) else {
+                continue;
+            };
+            let back = older.decode_for(&self.form, &written);
+            if back.is_ok_and(|back| by_name(&back, true) == by_name(&own, true)) {
+                return by_name(&old, keeps_nulls);
+            }
+            keeps_nulls = true;
+        }
+        by_name(&own, keeps_nulls)
+    }
+}
+
+/// Sorts the fields of a record and can leave out those that are null, because another version can
 /// reorder fields and add optional ones.
-fn by_name(json: &[u8]) -> Option<String> {
+fn by_name(json: &[u8], keeps_nulls: bool) -> Option<String> {
     let Ok(mut fields) = serde_json::from_slice::<BTreeMap<String, &RawValue>>(json) else {
         return String::from_utf8(json.to_vec()).ok();
     };
-    fields.retain(|_, value| value.get() != "null");
+    fields.retain(|_, value| keeps_nulls || value.get() != "null");
     serde_json::to_string(&fields).ok()
 }
