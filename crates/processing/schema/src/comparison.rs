@@ -19,6 +19,8 @@ pub enum Comparison {
     Time,
     /// Like a time, but also negative and above 24 hours.
     Duration,
+    /// Months, days and a time, which compare by their length.
+    Interval,
     /// A name that has one spelling, in an order that only the database knows.
     Label,
     /// A value that the database prints in one way, reads in several, and sorts by its meaning.
@@ -27,7 +29,7 @@ pub enum Comparison {
     Opaque,
 }
 
-const NAMES: [(Comparison, &str); 10] = [
+const NAMES: [(Comparison, &str); 11] = [
     (Comparison::Number, "number"),
     (Comparison::Padded, "padded"),
     (Comparison::Caseless, "caseless"),
@@ -35,6 +37,7 @@ const NAMES: [(Comparison, &str); 10] = [
     (Comparison::UnorderedUuid, "unordered-uuid"),
     (Comparison::Time, "time"),
     (Comparison::Duration, "duration"),
+    (Comparison::Interval, "interval"),
     (Comparison::Label, "label"),
     (Comparison::Canonical, "canonical"),
     (Comparison::Opaque, "opaque"),
@@ -63,6 +66,16 @@ impl Comparison {
     pub fn of(field: &Field) -> Option<Self> {
         let comparison = Self::parse(field.metadata().get(Self::KEYWORD)?);
         comparison.filter(|_| Self::applies_to(field.data_type()))
+    }
+
+    /// Returns the comparison of the texts that JSON has for the values of a type.
+    pub(crate) fn of_encoded(data_type: &DataType) -> Option<Self> {
+        match data_type {
+            DataType::Time32(_) | DataType::Time64(_) => Some(Self::Time),
+            DataType::Duration(_) | DataType::Interval(_) => Some(Self::Interval),
+            DataType::List(item) => Self::of_encoded(item.data_type()).map(|_| Self::Opaque),
+            other => other.is_binary().then_some(Self::Canonical),
+        }
     }
 
     /// Returns whether a type is text, or an array of text.

@@ -5,6 +5,10 @@ use crate::{Comparison, JSON_TEXT, decimal};
 use arrow::datatypes::{DataType, Field, Schema};
 use serde_json::{Map, Value, json};
 
+/// Key in the metadata of a column of bytes whose writer uses base64, which readers decode. The
+/// hexadecimal digits of [`crate::Encoder`] stay text.
+pub const BASE64: &str = "millstream.base64";
+
 /// Returns the text of a JSON Schema. The properties have the order of the columns and are all
 /// nullable.
 #[must_use]
@@ -16,11 +20,17 @@ pub fn json_schema(title: &str, schema: &Schema) -> String {
 #[must_use]
 pub fn json_schema_with_required(title: &str, schema: &Schema, required: &[String]) -> String {
     let property = |field: &Field| {
-        if required.contains(field.name()) {
+        let mut property = if required.contains(field.name()) {
             of_field(field)
         } else {
             nullable(field)
+        };
+        if field.metadata().contains_key(BASE64) {
+            property["millstream.type"] = json!("bytes");
+        } else if let Some(comparison) = Comparison::of_encoded(field.data_type()) {
+            property[Comparison::KEYWORD] = json!(comparison.name());
         }
+        property
     };
     // The top level is written manually, because a JSON map would sort the properties.
     let properties: Vec<String> = schema

@@ -5,6 +5,7 @@ mod age;
 mod arithmetic;
 mod array_text;
 mod by_row;
+pub(crate) mod bytes;
 mod common_types;
 mod comparison;
 mod decimal_text;
@@ -41,6 +42,7 @@ pub(crate) use operators::corrected_concat;
 
 pub use arithmetic::unchecked_formula;
 pub use array_text::{ARRAY_ELEMENTS_MAX, text_array};
+pub use bytes::parse_bytea;
 pub use time_zone::{parse_instant, wall_clock_text};
 
 use crate::jsonb;
@@ -78,6 +80,7 @@ pub(crate) fn register(state: &mut SessionState) -> Result<()> {
         state.deregister_udf(name)?;
     }
     let definitions = json_functions::ALL.into_iter().chain(text_functions::ALL);
+    let definitions = definitions.chain(bytes::ALL);
     for definition in definitions.chain([array_text::TEXT_AS_ARRAY]) {
         state.register_udf(Arc::new(by_row::ByRow::new(definition).into()))?;
     }

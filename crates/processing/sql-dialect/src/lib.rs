@@ -38,7 +38,7 @@ pub use error::Error;
 pub use error_messages::{ErrorContext, explain_error};
 pub use functions::internal::{function_parameters, internal_function};
 pub use functions::{
-    ARRAY_ELEMENTS_MAX, parse_instant, text_array, unchecked_formula, wall_clock_text,
+    ARRAY_ELEMENTS_MAX, parse_bytea, parse_instant, text_array, unchecked_formula, wall_clock_text,
 };
 pub use grammar::Postgres;
 pub use guards::{guard_condition, guard_expression};
@@ -49,7 +49,7 @@ pub use semantics::Semantics;
 pub use semantics::json::rewrite_json;
 pub use set_returning::call_with;
 pub use sizes::{array_bytes, constant_bytes_max};
-pub use source_types::uuid_key;
+pub use source_types::{interval_text, time_text, uuid_key};
 pub use statement::{
     StatementKind, first_words, identifier, parse_continuous_query, parse_query, statement_kind,
     unsupported,

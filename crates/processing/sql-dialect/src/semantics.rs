@@ -4,6 +4,7 @@ pub(crate) mod columns;
 mod decimals;
 pub(crate) mod json;
 pub(crate) mod local_time;
+mod text_forms;
 
 use self::local_time::Zone;
 use arrow::datatypes::{DataType, Field};
@@ -56,10 +57,9 @@ pub(crate) fn rewrite(plan: LogicalPlan, state: &SessionState) -> Result<Logical
         .map(|name| Zone::new(name, state))
         .transpose()?;
     let mut is_changed = false;
-    let to_instant = |value: &Expr, schema: &DFSchema, other: &Field| -> Result<Option<Expr>> {
-        Ok(zone
-            .as_ref()
-            .and_then(|zone| zone.like(value, schema, other)))
+    let convert = |value: &Expr, schema: &DFSchema, other: &Field| -> Result<Option<Expr>> {
+        let instant = || zone.as_ref()?.like(value, schema, other);
+        Ok(text_forms::like(value, schema, other).or_else(instant))
     };
     let plan = json::rewrite(plan)?.data;
     let rewritten = plan.transform_up_with_subqueries(|node| {
@@ -89,8 +89,9 @@ pub(crate) fn rewrite(plan: LogicalPlan, state: &SessionState) -> Result<Logical
                 }
                 let changed = decimals::among_reals(&mut expr, &schema)
                     | decimals::rewrite(&mut expr, &schema)
+                    | text_forms::rewrite(&mut expr, &schema)?
                     | local_time::dates_as_times(&mut expr, &schema, zone.is_none())
-                    | columns::subquery_test(&mut expr, &schema, &to_instant)?
+                    | columns::subquery_test(&mut expr, &schema, &convert)?
                     | zone
                         .as_ref()
                         .is_some_and(|zone| zone.rewrite(&mut expr, &schema));
@@ -104,8 +105,8 @@ pub(crate) fn rewrite(plan: LogicalPlan, state: &SessionState) -> Result<Logical
         })?;
         let rewritten = rewritten
             .transform_data(decimals::rewrite_union)?
-            .transform_data(|node| columns::union(node, &to_instant))?
-            .transform_data(|node| columns::join_keys(node, &to_instant))?;
+            .transform_data(|node| columns::union(node, &convert))?
+            .transform_data(|node| columns::join_keys(node, &convert))?;
         is_changed |= rewritten.transformed;
         match is_changed {
             true => rewritten.data.recompute_schema().map(Transformed::yes),
@@ -122,12 +123,26 @@ fn may_change(expr: &Expr, schema: &DFSchema) -> Result<bool> {
         Ok(match part {
             Expr::BinaryExpr(_) => false,
             Expr::Case(_) => true,
+            Expr::ScalarFunction(call) if text_forms::is_concat(call.name()) => true,
+            Expr::InSubquery(test)
+                if test
+                    .subquery
+                    .subquery
+                    .schema()
+                    .fields()
+                    .iter()
+                    .any(|field| field.data_type().is_binary()) =>
+            {
+                true
+            }
             _ => matches!(
                 type_of(part, schema),
                 DataType::Decimal128(..)
                     | DataType::Decimal256(..)
                     | DataType::List(_)
                     | DataType::Date32
+                    | DataType::Binary
+                    | DataType::BinaryView
             ),
         })
     })

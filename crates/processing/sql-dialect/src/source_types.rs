@@ -5,9 +5,11 @@
 
 mod keys;
 mod lineage;
+mod times;
 
 pub(crate) use keys::function;
 pub use keys::uuid_key;
+pub use times::{interval_text, time_text};
 
 use crate::Error;
 use arrow::datatypes::{DataType, FieldRef};
@@ -86,7 +88,7 @@ fn texts_suffice(comparison: Comparison, need: Need) -> bool {
     match comparison {
         C::Padded | C::Uuid | C::Time => true,
         C::UnorderedUuid | C::Duration | C::Label | C::Canonical => need == Need::Equality,
-        C::Number | C::Caseless | C::Opaque => false,
+        C::Number | C::Caseless | C::Interval | C::Opaque => false,
     }
 }
 
@@ -101,11 +103,14 @@ fn key(operands: &[Option<Comparison>], need: Need) -> Result<Option<Function>, 
     Ok(Some(match (first, need) {
         // Two columns can have different lengths.
         (C::Padded, _) if operands.len() > 1 => Function::PaddedKey,
+        // A stream writes zeros at the end of a fraction, which a database leaves out.
+        (C::Time, Need::Equality) if operands.len() > 1 => Function::TimeKey,
         _ if is_uniform && texts_suffice(first, need) => return Ok(None),
         (C::Label, Need::Equality) => return Ok(None),
         (C::Number, _) => Function::NumberKey,
         (C::Caseless, _) => Function::CaselessKey,
         (C::Time | C::Duration, _) => Function::TimeKey,
+        (C::Interval, _) => Function::IntervalKey,
         (C::Uuid, _) | (C::UnorderedUuid, Need::Equality) => Function::UuidKey,
         (C::Padded | C::UnorderedUuid | C::Label | C::Canonical | C::Opaque, _) => {
             return Err(first);
@@ -472,13 +477,14 @@ fn refusal(operand: &Expr, comparison: Comparison, need: Need) -> Error {
     };
     let example = match comparison {
         Comparison::Number => format!("{name}::numeric(38, 10)"),
+        Comparison::Interval => format!("extract(epoch FROM {name}::interval)"),
         Comparison::Caseless => format!("lower({name})"),
         _ => format!("{name}::text, which compares its letters"),
     };
     Error::Unsupported {
         what: format!("{verb} {name} in this way"),
         instead: format!(
-            "its type in the database arrives as text, which would give another answer; convert it first, for example {example}"
+            "its type arrives as text, which would give another answer; convert it first, for example {example}"
         ),
     }
 }

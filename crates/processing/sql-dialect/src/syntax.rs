@@ -10,7 +10,7 @@ mod named_windows;
 mod row_values;
 pub(crate) mod schemas;
 mod sort_keys;
-mod time_calls;
+pub(crate) mod time_calls;
 pub(crate) mod time_series;
 pub(crate) mod time_windows;
 pub(crate) mod using;

@@ -70,6 +70,25 @@ db.gives("SELECT * FROM stock ORDER BY id", [(1, 15, ["a"], None), (2, 20, None,
 eventually(lambda: db.run("SELECT items, n FROM total").fetchall() == [(4, 108)])
 same(db.run("TRUNCATE stock").statusmessage, "TRUNCATE TABLE")
 eventually(lambda: db.run("SELECT items FROM total").fetchall() == [(0,)])
+for partitions in [1, 4]:
+    db.run(f"CREATE TABLE loaded (id int PRIMARY KEY) WITH (partitions = {partitions})")
+    db.run("BEGIN; TRUNCATE loaded; INSERT INTO loaded VALUES (1)")
+    other.run("TRUNCATE loaded; INSERT INTO loaded VALUES (2)")
+    db.fails("COMMIT", "40001")
+    db.lists("SELECT id FROM loaded", [2])
+    db.run("BEGIN; INSERT INTO loaded VALUES (3); TRUNCATE loaded; INSERT INTO loaded VALUES (4); COMMIT")
+    db.lists("SELECT id FROM loaded", [4])
+    db.run("DROP TABLE loaded")
+
+db.fails("CREATE TABLE spans (i interval PRIMARY KEY)", "0A000", "interval")
+db.run("CREATE TABLE blobs (k bytea PRIMARY KEY, t time); ALTER TABLE blobs ADD b bytea")
+db.fails("INSERT INTO blobs VALUES ('a', 'noon')", "22000", "not a time")
+db.run("INSERT INTO blobs VALUES (%s, '9:00', NULL)", [b"\0\xff"])
+db.run(r"INSERT INTO blobs VALUES ('\x00FF', NULL, '\x01') ON CONFLICT (k) DO UPDATE SET b = excluded.b || '\xfe'")
+db.gives("SELECT * FROM blobs WHERE k = %s", [(b"\0\xff", "09:00:00", b"\1\xfe")], b"\0\xff")
+db.run(r"UPDATE blobs SET b = '\x80'; CREATE TABLE blob_copies AS SELECT b FROM blobs; CREATE STREAM digits AS SELECT b FROM blob_copies")
+db.lists("SELECT b FROM blob_copies", [b"\x80"])
+db.fails(r"SELECT b FROM digits WHERE b = '\x80'", "0A000", "as text")
 
 LOWER = "a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11"
 db.run(f"""CREATE TABLE devices (id uuid PRIMARY KEY, n int); ALTER TABLE devices ADD owner UUID; INSERT INTO devices VALUES ('{LOWER}', 1, NULL);

@@ -21,6 +21,7 @@ pub(super) enum Type {
     Integer,
     Float,
     Text,
+    Bytes,
     /// An array of texts, or its literal such as `'{a,b}'`.
     Texts,
     /// JSON text. A struct or an array is converted.
@@ -170,6 +171,7 @@ impl Type {
             Self::Integer if is_text || given.is_integer() => DataType::Int64,
             Self::Float if is_text || given.is_numeric() => DataType::Float64,
             Self::Text | Self::Texts | Self::Json if is_text => DataType::Utf8,
+            Self::Bytes if given.is_binary() || given.is_null() => DataType::Binary,
             Self::Texts if matches!(given, DataType::List(_)) => {
                 DataType::new_list(DataType::Utf8, true)
             }
@@ -195,6 +197,11 @@ impl<'a> Row<'a> {
     pub(super) fn text(&self, index: usize) -> &'a str {
         let found = self.get(index);
         found.map_or("", |(column, at)| column.as_string::<i32>().value(at))
+    }
+
+    pub(super) fn bytes(&self, index: usize) -> &'a [u8] {
+        let found = self.get(index);
+        found.map_or(&[][..], |(column, at)| column.as_binary::<i32>().value(at))
     }
 
     pub(super) fn boolean(&self, index: usize) -> Option<bool> {

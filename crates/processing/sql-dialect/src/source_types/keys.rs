@@ -1,6 +1,7 @@
 //! Functions on the texts of a database's values, most of which return keys that compare as the
 //! values do. They take a text, or an array of texts.
 
+use super::times::interval_nanos;
 use crate::Error;
 use arrow::array::{ArrayRef, AsArray, ListArray, StringArray};
 use arrow::compute::cast;
@@ -29,6 +30,7 @@ pub(super) enum Function {
     /// The number without zeros at the end of its fraction.
     Trimmed,
     TimeKey,
+    IntervalKey,
     UuidKey,
     PaddedKey,
     CaselessKey,
@@ -36,12 +38,13 @@ pub(super) enum Function {
     ComparedAs(Option<Comparison>),
 }
 
-const NAMES: [(Function, &str); 8] = [
+const NAMES: [(Function, &str); 9] = [
     (Function::NumberKey, "numeric_key"),
     (Function::Ranked, "numeric_ranked"),
     (Function::Unranked, "numeric_unranked"),
     (Function::Trimmed, "numeric_trimmed"),
     (Function::TimeKey, "time_key"),
+    (Function::IntervalKey, "interval_key"),
     (Function::UuidKey, "uuid_key"),
     (Function::PaddedKey, "padded_key"),
     (Function::CaselessKey, "caseless_key"),
@@ -101,6 +104,7 @@ impl Function {
             self.apply(text).ok_or_else(|| {
                 let expected = match self {
                     Self::TimeKey => "a time such as '10:30:00'",
+                    Self::IntervalKey => "an interval such as '1 day 02:30:00'",
                     _ => "a number",
                 };
                 let reason =
@@ -126,6 +130,7 @@ impl Function {
                 text.trim_end_matches('0').trim_end_matches('.').to_owned()
             }
             Self::TimeKey => time_key(text)?,
+            Self::IntervalKey => number_key(&interval_nanos(text)?.to_string())?,
             Self::UuidKey => uuid_key(text).unwrap_or_else(|| text.to_owned()),
             Self::PaddedKey => text.trim_end_matches(' ').to_owned(),
             Self::CaselessKey => text.to_lowercase(),

@@ -78,7 +78,7 @@ fn make_interval(call: &Function) -> Option<Expr> {
 }
 
 /// Converts the time of day at the end of an interval, as in `1 day 02:30:00`, to words.
-pub(super) fn clock_in_words(text: &str) -> Option<String> {
+pub(crate) fn clock_in_words(text: &str) -> Option<String> {
     let text = text.trim();
     let (before, clock) = text.rsplit_once(' ').unwrap_or(("", text));
     let sign = if clock.starts_with('-') { "-" } else { "" };

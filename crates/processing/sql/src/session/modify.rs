@@ -162,6 +162,7 @@ fn sql_type(column: &DataType, value: &str) -> Option<String> {
         DataType::List(item) if value.starts_with('$') => sql_type(item.data_type(), value)? + "[]",
         DataType::Utf8 if value.starts_with('$') => "text".to_owned(),
         DataType::Boolean => "boolean".to_owned(),
+        DataType::Binary => "bytea".to_owned(),
         DataType::Int64 => "bigint".to_owned(),
         DataType::Float64 => "float8".to_owned(),
         DataType::Decimal128(precision, scale) => format!("numeric({precision},{scale})"),

@@ -19,7 +19,10 @@ use millstream_schema::{
     Comparison, Encoder, FieldShape, JSON_TEXT, JsonForm, SchemaLookup, SchemaType, UTC,
     json_schema_with_required, value_subject, wire,
 };
-use millstream_sql_dialect::{jsonb_text, parse_instant, text_array, uuid_key, wall_clock_text};
+use millstream_sql_dialect::{
+    interval_text, jsonb_text, parse_bytea, parse_instant, text_array, time_text, unsupported,
+    uuid_key, wall_clock_text,
+};
 use millstream_types::TimestampMs;
 use serde_json::Value;
 use std::collections::HashSet;
@@ -30,7 +33,7 @@ use std::sync::Arc;
 /// `_value`.
 ///
 /// # Errors
-/// A name repeats.
+/// A name repeats, or the primary key has an interval.
 pub fn table_schema(table: &CreateTable, columns: &Schema) -> Result<Option<String>, Error> {
     check_distinct(columns.fields().iter().map(|field| field.name()))?;
     let fields = columns
@@ -38,6 +41,11 @@ pub fn table_schema(table: &CreateTable, columns: &Schema) -> Result<Option<Stri
         .iter()
         .filter(|field| !METADATA.contains(&field.name().as_str()));
     let fields: Vec<FieldRef> = fields.map(|field| marked(field, &table.uuids)).collect();
+    let is_interval = |field: &FieldRef| matches!(field.data_type(), DataType::Interval(_));
+    if (fields.iter()).any(|field| is_interval(field) && table.primary_key.contains(field.name())) {
+        let instead = "'1 day' and '24 hours' would be two keys; store a number of seconds";
+        return Err(unsupported("an interval in a primary key", instead));
+    }
     Ok(fields.iter().any(|field| field.name() != VALUE).then(|| {
         let open = json_schema_with_required(&table.name, &Schema::new(fields), &table.not_null);
         // A new property is a compatible change only of a closed object.
@@ -224,7 +232,7 @@ impl RecordWriter {
                 )
             };
             let column = self.zoned(column, target.data_type()).map_err(misfit)?;
-            let column = &spelled_uuids(column, target).map_err(misfit)?;
+            let column = &spelled(column, target).map_err(misfit)?;
             match self.layout.parts[*index] {
                 Part::Field(field) => {
                     let texts = self.json_texts(source, column, target).map_err(misfit)?;
@@ -324,7 +332,10 @@ impl RecordWriter {
             }
             return json(source, column);
         }
-        if column.data_type().is_binary() && self.binary_id.is_none() {
+        if column.data_type().is_binary()
+            && !target.data_type().is_binary()
+            && self.binary_id.is_none()
+        {
             return json(source, column);
         }
         let from = column.data_type();
@@ -341,9 +352,9 @@ impl RecordWriter {
                 let schema_type = self.form.as_ref().map(|form| form.schema().schema_type());
                 let text = |bytes: &[u8]| {
                     let text: String = match schema_type {
-                        Some(SchemaType::Protobuf) => STANDARD.encode(bytes),
                         // Avro's JSON form has one character per byte.
-                        _ => bytes.iter().copied().map(char::from).collect(),
+                        Some(SchemaType::Avro) => bytes.iter().copied().map(char::from).collect(),
+                        _ => STANDARD.encode(bytes),
                     };
                     Value::from(text).to_string()
                 };
@@ -428,17 +439,35 @@ impl RecordWriter {
     }
 }
 
-/// Gives the UUIDs for a column of that type one spelling, on which keys and comparisons rely.
-fn spelled_uuids(column: ArrayRef, target: &FieldRef) -> Result<ArrayRef, String> {
-    let is_uuid =
-        target.data_type().is_string() && Comparison::of(target) == Some(Comparison::Uuid);
-    if !is_uuid || !column.data_type().is_string() {
-        return Ok(column);
+/// Reads the texts for a column of bytes, and gives UUIDs, times and intervals one spelling, on
+/// which keys and comparisons rely.
+fn spelled(column: ArrayRef, target: &FieldRef) -> Result<ArrayRef, String> {
+    let is_text = column.data_type().is_string();
+    if is_text && target.data_type().is_binary() {
+        let texts = cast(&column, &DataType::Utf8)?;
+        let texts = texts.as_string::<i32>().iter();
+        let bytes = texts.map(|text| text.map(parse_bytea).transpose());
+        let bytes = bytes.collect::<Result<BinaryArray, _>>();
+        return Ok(Arc::new(bytes.map_err(|error| error.to_string())?));
     }
-    let spell = |text: &str| uuid_key(text).unwrap_or_else(|| text.to_owned());
+    let comparison = Comparison::of(target).filter(|_| target.data_type().is_string());
+    let spell: fn(&str) -> Result<String, String> = match comparison {
+        Some(Comparison::Uuid) if is_text => {
+            |text| Ok(uuid_key(text).unwrap_or_else(|| text.to_owned()))
+        }
+        Some(Comparison::Time) => {
+            |text| time_text(text).ok_or_else(|| format!("{text:?} is not a time such as '10:30'"))
+        }
+        Some(Comparison::Interval) => |text| {
+            interval_text(text)
+                .ok_or_else(|| format!("{text:?} is not an interval such as '1 day 02:30:00'"))
+        },
+        _ => return Ok(column),
+    };
     let texts = cast(&column, &DataType::Utf8)?;
-    let spelled = texts.as_string::<i32>().iter().map(|text| text.map(spell));
-    Ok(Arc::new(spelled.collect::<StringArray>()))
+    let texts = texts.as_string::<i32>().iter();
+    let spelled = texts.map(|text| text.map(spell).transpose());
+    Ok(Arc::new(spelled.collect::<Result<StringArray, _>>()?))
 }
 
 /// Reads texts such as `{a,b}` for a column of arrays. Returns `None` for other values, such as JSON.

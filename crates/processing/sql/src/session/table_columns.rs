@@ -5,7 +5,7 @@ use super::words::quoted;
 use crate::Error;
 use crate::topic::layout::{METADATA, VALUE};
 use arrow::datatypes::FieldRef;
-use millstream_schema::Comparison;
+use millstream_schema::{BASE64, Comparison};
 use millstream_sql_dialect::unsupported;
 use std::sync::Arc;
 
@@ -111,7 +111,7 @@ impl TableColumns {
     }
 }
 
-/// Makes a field compare as a UUID if `uuids` has its name.
+/// Makes a field compare as a UUID if `uuids` has its name, and makes bytes keep their type.
 pub(super) fn marked(field: &FieldRef, uuids: &[String]) -> FieldRef {
     let mut field = field.as_ref().clone();
     if uuids.contains(field.name()) {
@@ -119,6 +119,11 @@ pub(super) fn marked(field: &FieldRef, uuids: &[String]) -> FieldRef {
         field
             .metadata_mut()
             .insert(Comparison::KEYWORD.to_owned(), comparison);
+    }
+    if field.data_type().is_binary() {
+        field
+            .metadata_mut()
+            .insert(BASE64.to_owned(), String::new());
     }
     Arc::new(field)
 }

@@ -67,6 +67,7 @@ fn cell(text: &str, tokens: &[Token], column: &FieldRef) -> String {
             format!("CAST({text} AS timestamptz(6))")
         }
         _ if *data_type == DataType::Date32 => format!("CAST({text} AS date)"),
+        _ if data_type.is_binary() => format!("CAST({text} AS bytea)"),
         _ if data_type.is_floating() => format!("CAST({text} AS float8)"),
         [Token::Number(digits, _)] | [Token::Minus, Token::Number(digits, _)] => {
             match digits.split_once('.') {

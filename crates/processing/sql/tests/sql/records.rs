@@ -62,7 +62,7 @@ async fn every_protobuf_message_of_a_file_is_a_row() {
     let sql = "SELECT concat_ws(' ', _message, id, note, refund_note, is_full) AS row FROM t";
     let expected = [
         "shop.Order 1 a",
-        "shop.Refund 2 5 true",
+        "shop.Refund 2 5 t",
         "shop.Ping",
         "shop.Order 3 ",
     ];
@@ -110,4 +110,40 @@ async fn a_key_stays_the_same_in_every_version_of_its_schema() {
         .rows("SELECT _value FROM latest(t) ORDER BY 1")
         .await;
     assert_eq!(rows, ["newest", "other"].map(|one| json!({"_value": one})));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_field_of_a_key_counts_unless_it_has_its_default() {
+    let harness = Harness::new();
+    harness.topic("t", 1, None).await;
+    let version = |more: &str| {
+        let schema = format!(
+            r#"{{"type":"record","name":"K","fields":[{{"name":"a","type":"int"}}{more}]}}"#
+        );
+        register(&harness, "t-key", SchemaType::Avro, &schema)
+    };
+    let b = r#",{"name":"b","type":["int","null"],"default":5}"#;
+    let first = version("");
+    let second = version(b);
+    let third = version(&format!(
+        r#"{b},{{"name":"c","type":"string","default":"x"}}"#
+    ));
+    for (id, key, value) in [
+        (first, &[2][..], "replaced"),
+        (second, &[2, 0, 10], "replaced"),
+        (third, &[2, 0, 10, 2, b'x'], "defaults"),
+        (second, &[2, 0, 12], "replaced"),
+        (third, &[2, 0, 12, 2, b'x'], "other b"),
+        (third, &[2, 0, 10, 2, b'y'], "other c"),
+        (second, &[2, 2], "null b"),
+    ] {
+        let key = String::from_utf8(framed(id, key)).expect("small numbers");
+        let record = (1, Some(key.as_str()), Some(value.as_bytes()));
+        harness.append("t", 0, &[record]).await;
+    }
+    let rows = harness
+        .rows("SELECT _value FROM latest(t) ORDER BY 1")
+        .await;
+    let expected = ["defaults", "null b", "other b", "other c"];
+    assert_eq!(rows, expected.map(|one| json!({"_value": one})));
 }
