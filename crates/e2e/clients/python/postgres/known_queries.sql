@@ -108,7 +108,7 @@ SELECT k::text, k, min(v) FROM pairs GROUP BY ROLLUP (k::text, k)
 SELECT DISTINCT ON (k, k::text) k, v FROM pairs ORDER BY k, k::text, v
 
 -- Orders and limits
-SELECT k AS a, k AS b FROM pairs UNION ALL SELECT 1, 2 FROM numbers ORDER BY b DESC
+SELECT k AS a, k AS b FROM pairs UNION ALL SELECT 1, 7 FROM numbers ORDER BY b DESC
 SELECT v->'n' AS a, v->'n' AS b FROM docs UNION ALL SELECT NULL, NULL FROM numbers ORDER BY b DESC, a
 SELECT a, b, rank() OVER (ORDER BY abs(b) DESC, abs(a)) FROM (SELECT k AS a, k AS b FROM pairs UNION ALL SELECT 1, 2 FROM numbers) t
 SELECT array_agg(a ORDER BY abs(b) DESC, abs(a)) FROM (SELECT k AS a, k AS b FROM pairs UNION ALL SELECT 1, 2 FROM numbers) t
