@@ -78,7 +78,7 @@ async fn enum_values_that_are_added_used_and_renamed_in_a_pause_warn() {
         CREATE TYPE hue AS ENUM ('red'); CREATE TYPE pair AS (gone int, note text, h hue);
         ALTER TYPE pair DROP ATTRIBUTE gone; CREATE TYPE pairs AS RANGE (subtype = pair);
         CREATE TYPE rank AS ENUM ('low'); CREATE TYPE ranks AS RANGE (subtype = rank);
-        CREATE TABLE t (id int PRIMARY KEY, m mood, s size[], p pairs, r ranks); INSERT INTO t VALUES (1)";
+        CREATE TABLE t (id int PRIMARY KEY, m mood, s size[], p pairs, span ranks); INSERT INTO t VALUES (1)";
     let pipeline = Pipeline::new("labels", setup);
     pipeline.start(json!({})).await;
     let names = ["mood", "size", "hue", "rank"];
