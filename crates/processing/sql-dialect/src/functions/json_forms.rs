@@ -29,7 +29,8 @@ pub(crate) enum JsonForm {
     SortKey,
     /// JSON as plain text.
     Text,
-    /// A scalar as an array of one element, which it is for an index of `jsonb`.
+    /// A scalar as an array of one element, which it is for an index of `jsonb`. It takes a path as
+    /// `Member` does and returns plain text, because computed JSON keeps a query on one node.
     Indexed,
 }
 
@@ -91,7 +92,9 @@ impl ScalarUDFImpl for JsonForm {
             json_get_json_udf().return_field_from_args(args)?;
         }
         Ok(match self {
-            Self::SortKey | Self::Text => Arc::new(Field::new(self.name(), DataType::Utf8, true)),
+            Self::SortKey | Self::Text | Self::Indexed => {
+                Arc::new(Field::new(self.name(), DataType::Utf8, true))
+            }
             _ => jsonb::field(self.name()),
         })
     }
@@ -100,8 +103,14 @@ impl ScalarUDFImpl for JsonForm {
         if *self == Self::Member {
             return json_get_json_udf().invoke_with_args(args);
         }
-        let [values] = take_function_args(self.name(), &args.args)?;
-        let texts = cast(&values.to_array(args.number_rows)?, &DataType::Utf8)?;
+        let rows = args.number_rows;
+        let values = if *self == Self::Indexed && args.args.len() > 1 {
+            json_get_json_udf().invoke_with_args(args)?
+        } else {
+            let [values] = take_function_args(self.name(), args.args)?;
+            values
+        };
+        let texts = cast(&values.to_array(rows)?, &DataType::Utf8)?;
         let converted = texts
             .as_string::<i32>()
             .iter()

@@ -383,7 +383,9 @@ fn replacement(expr: &Expr, schema: &DFSchema) -> Result<Option<Expr>> {
             ("json_get" | "json_as_text", [value, index])
                 if may_index_scalar(value, index, schema) =>
             {
-                let array = JsonForm::Indexed.of(value.clone().unalias());
+                let path =
+                    path_of(value).map_or_else(|| vec![value.clone().unalias()], <[Expr]>::to_vec);
+                let array = ScalarUDF::new_from_impl(JsonForm::Indexed).call(path);
                 Ok(Some(call.func.call(vec![array, index.clone()])))
             }
             ("json_get" | "json_as_text", [value, path @ ..]) if has_constant_path(call) => {
