@@ -39,15 +39,16 @@ CREATE TABLE kinds (id bigint, b bytea, t time, i interval)
 INSERT INTO kinds VALUES (1, '\x00ff', '9:00', '1 day'), (2, '\x00FF'::bytea, '09:00:00'::time, INTERVAL '24 hours'), (3, 'abc', '10:00:00.50', '36:00:00'), (4, NULL, NULL, NULL)
 INSERT INTO kinds SELECT 5, decode('616263', 'hex'), '10:00:00.5'::time, TIMESTAMP '2024-01-01 09:00' - TIMESTAMP '2024-01-01'
 INSERT INTO kinds SELECT 6, 'a\\\303\251', '1:30 PM', 'P-1DT-2S'
-SELECT id, b, b::text AS s, b::text::bytea AS r, length(b) AS n, b || '\x01' AS j, concat(b) AS c, coalesce(b, '\x02') AS d FROM kinds -- view
+SELECT id, b, b::text AS s, b::text::bytea AS r, length(b) AS n, b || '\x01' AS j, concat(b) AS c, coalesce(b, '\x02'::bytea) AS d FROM kinds -- view
 SELECT id, b = '\x00ff', b = 'abc'::bytea, b IN ('\x616263', 'x'), b > bytea '\x61', CASE b WHEN '\x00ff' THEN 1 END FROM kinds ORDER BY b, id
 SELECT b, count(*) AS n FROM kinds GROUP BY b -- view
 SELECT b FROM kinds UNION SELECT '\x00ff'
 SELECT '\x00ff' IN (SELECT b FROM kinds WHERE id = 1), convert_from(convert_to('a\é', 'UTF8'), 'UTF8')
-SELECT substring(b FROM 3 FOR 1) FROM kinds WHERE id = 6 -- refused
+SELECT overlay(b PLACING b FROM 4) FROM kinds WHERE id = 6 -- refused
 SELECT id, t::text AS s, t = '9:00', t < '10:00'::time FROM kinds ORDER BY t, id
 SELECT min(t)::text, max(t)::text, count(DISTINCT t), count(DISTINCT i) FROM kinds
-SELECT id, i::interval AS v, i = '1 day', i > INTERVAL '10 hours', i BETWEEN '9:00' AND 'P1D' FROM kinds ORDER BY i, id
+SELECT id, i::interval AS v, i = '1 day', i BETWEEN '9:00' AND 'P1D' FROM kinds ORDER BY i, id
+SELECT id FROM kinds WHERE i > INTERVAL '10 hours'
 SELECT a.id AS l, b.id AS r FROM kinds a JOIN kinds b ON a.i = b.i AND a.t = b.t -- view
 SELECT count(*) FROM kinds GROUP BY i -- refused
 SELECT max(i)::interval FROM kinds -- refused

@@ -8,9 +8,6 @@ use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::expr::Cast;
 use datafusion::logical_expr::{BinaryExpr, Expr, Operator, case, lit};
 
-/// Functions that would count the letters of bytes that are UTF-8.
-const BY_LETTER: [&str; 4] = ["substr", "substring", "strpos", "overlay"];
-
 /// Rewrites one expression, and returns whether it has changed.
 pub(super) fn rewrite(expr: &mut Expr, schema: &DFSchema) -> Result<bool> {
     let is_bytes = |value: &Expr| type_of(value, schema).is_binary();
@@ -44,13 +41,14 @@ pub(super) fn rewrite(expr: &mut Expr, schema: &DFSchema) -> Result<bool> {
         }),
         Expr::ScalarFunction(call) if call.args.first().is_some_and(is_bytes) => {
             match call.name() {
-                "character_length" | "octet_length" => {
+                "character_length" => {
                     *expr = bytes::length(&call.args[0]);
                     true
                 }
-                name if BY_LETTER.contains(&name) => {
+                // It would count the letters of bytes that are UTF-8.
+                "overlay" => {
                     let instead = "apply it to encode(bytes, 'hex'), and decode the result";
-                    return Err(unsupported(&format!("{name} of a bytea"), instead).into());
+                    return Err(unsupported("overlay of a bytea", instead).into());
                 }
                 _ => unify(operands(expr)),
             }
