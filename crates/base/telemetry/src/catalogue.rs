@@ -125,6 +125,7 @@ catalogue! {
     GaugeDef SOURCE_ESTIMATED_ROWS = "millstream_source_estimated_rows", Count, ["name", "table"], "Rows of a table, as its database estimates them.";
     CounterDef GUEST_CPU = "millstream_guest_cpu_ms_total", Milliseconds, ["name"], "CPU time used by a function's WebAssembly code.";
     GaugeDef GUEST_MEMORY = "millstream_guest_memory_bytes", Bytes, ["name"], "Linear memory of a function's WebAssembly instances.";
+    CounterDef FUNCTION_LOOKUPS = "millstream_function_lookups_total", Count, ["name", "table", "result"], "Lookups of a function in a table, by result: found or missed.";
 
     HistogramDef QUERY_TIME = "millstream_query_ms", Milliseconds, ["outcome"], "Duration of queries, by outcome.";
     CounterDef QUERY_ROWS = "millstream_query_rows_total", Count, [], "Rows returned by queries.";
