@@ -77,7 +77,8 @@ fn of(data_type: &DataType, is_json: bool) -> Value {
         T::Int8 | T::Int16 | T::Int32 | T::Int64 | T::UInt8 | T::UInt16 | T::UInt32 | T::UInt64 => {
             json!({"type": "integer"})
         }
-        T::Float16 | T::Float32 | T::Float64 => json!({"type": "number"}),
+        T::Float32 => json!({"type": "number", "millstream.type": "float32"}),
+        T::Float16 | T::Float64 => json!({"type": "number"}),
         T::Decimal128(precision, scale @ 0..) => {
             json!({"type": "number", decimal::KEYWORD: [precision, scale]})
         }

@@ -62,10 +62,10 @@ impl<'a> Walk<'a> {
         let shape = match types.as_slice() {
             ["boolean"] => Shape::Boolean,
             ["integer"] => Shape::Int64,
+            ["number"] | ["number", "string"] if source_type(schema) == "float32" => Shape::Float32,
             ["number"] | ["integer", "number"] | ["number", "integer"] => {
                 decimal(schema).unwrap_or(Shape::Float64)
             }
-            ["number", "string"] if source_type(schema) == "float32" => Shape::Float32,
             ["number", "string"] if source_type(schema) == "float64" => Shape::Float64,
             ["string"] => text(schema),
             ["array"] => self.list(schema, document),
@@ -257,8 +257,8 @@ fn text(schema: &Json) -> Shape {
     }
 }
 
-/// Returns the type that a database source gives to a column. Its floats may be the strings `NaN`,
-/// `Infinity` and `-Infinity`, and its bytes are base64.
+/// Returns the type that a database source or SQL gives to a column. A source's floats may be the
+/// strings `NaN`, `Infinity` and `-Infinity`. Bytes are base64.
 fn source_type(schema: &Json) -> &str {
     let keyword = schema.get("millstream.type");
     keyword.and_then(Json::as_str).unwrap_or_default()

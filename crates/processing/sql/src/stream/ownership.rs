@@ -203,11 +203,11 @@ fn with_earlier_columns(
     Ok(json_schema(&spec.output, &Schema::new(fields)))
 }
 
-/// Keeps a float column that now gets decimals, because a float column can read both types. Older
+/// Keeps a float column that now gets decimals or `real`, because it can read these types. Older
 /// versions registered decimals as floats.
 fn keep_floats(now: &mut Shape, earlier: &Shape) {
     match (now, earlier) {
-        (now @ Shape::Decimal(..), Shape::Float64) => *now = Shape::Float64,
+        (now @ (Shape::Decimal(..) | Shape::Float32), Shape::Float64) => *now = Shape::Float64,
         (Shape::List(now), Shape::List(earlier)) | (Shape::Map(now), Shape::Map(earlier)) => {
             keep_floats(now, earlier)
         }
