@@ -35,6 +35,7 @@ mod to_char;
 mod widened;
 
 pub(crate) use comparison::needs_exact_number;
+pub(crate) use difference::length as interval_length;
 pub(crate) use json_forms::JsonForm;
 pub(crate) use json_members::parse_json_once;
 pub(crate) use label::LABEL;

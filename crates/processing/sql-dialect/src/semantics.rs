@@ -2,6 +2,7 @@
 
 pub(crate) mod columns;
 mod decimals;
+mod intervals;
 pub(crate) mod json;
 pub(crate) mod local_time;
 mod text_forms;
@@ -90,6 +91,8 @@ pub(crate) fn rewrite(plan: LogicalPlan, state: &SessionState) -> Result<Logical
                 let changed = decimals::among_reals(&mut expr, &schema)
                     | decimals::rewrite(&mut expr, &schema)
                     | text_forms::rewrite(&mut expr, &schema)?
+                    | intervals::rewrite(&mut expr, &schema)?
+                    | columns::subquery_test(&mut expr, &schema, &intervals::compared)?
                     | local_time::dates_as_times(&mut expr, &schema, zone.is_none())
                     | columns::subquery_test(&mut expr, &schema, &convert)?
                     | zone
@@ -104,6 +107,7 @@ pub(crate) fn rewrite(plan: LogicalPlan, state: &SessionState) -> Result<Logical
             _ => keeping_name(expr),
         })?;
         let rewritten = rewritten
+            .transform_data(|node| Ok(intervals::rewrite_keys(node, &schema)))?
             .transform_data(decimals::rewrite_union)?
             .transform_data(|node| columns::union(node, &convert))?
             .transform_data(|node| columns::join_keys(node, &convert))?;
@@ -123,7 +127,7 @@ fn may_change(expr: &Expr, schema: &DFSchema) -> Result<bool> {
         Ok(match part {
             Expr::BinaryExpr(_) => false,
             Expr::Case(_) => true,
-            Expr::ScalarFunction(call) if text_forms::is_concat(call.name()) => true,
+            Expr::ScalarFunction(call) if text_forms::prints_arguments(call.name()) => true,
             Expr::InSubquery(test)
                 if test
                     .subquery
@@ -141,6 +145,7 @@ fn may_change(expr: &Expr, schema: &DFSchema) -> Result<bool> {
                     | DataType::Decimal256(..)
                     | DataType::List(_)
                     | DataType::Date32
+                    | DataType::Interval(_)
                     | DataType::Binary
                     | DataType::BinaryView
             ),

@@ -53,8 +53,28 @@ SELECT a.id AS l, b.id AS r FROM kinds a JOIN kinds b ON a.i = b.i AND a.t = b.t
 SELECT count(*) FROM kinds GROUP BY i -- refused
 SELECT max(i)::interval FROM kinds -- refused
 SELECT concat(true, id > 1, t < '10:00') AS a, concat_ws(',', t < '10:00', id) AS b, 'x' || true AS c FROM kinds -- view, stream
+SELECT id FROM kinds ORDER BY i::interval DESC, id
+SELECT DISTINCT ON (i::interval) id FROM kinds ORDER BY i::interval, id
+SELECT id, rank() OVER (ORDER BY i::interval), count(*) OVER (PARTITION BY i::interval) FROM kinds
+SELECT min(i::interval), max(i::interval), array_agg(id ORDER BY i::interval, id) FROM kinds
+SELECT id % 4 AS g, min(i::interval) AS low, max(i::interval) FILTER (WHERE id <> 1) AS high FROM kinds GROUP BY 1 -- view
+SELECT id FROM kinds WHERE i::interval > ALL (SELECT i::interval FROM kinds WHERE id = 1)
+SELECT id FROM kinds WHERE i::interval IN (SELECT i::interval FROM kinds WHERE id = 1)
+SELECT greatest(i::interval, INTERVAL '1 day') FROM kinds -- refused
+SELECT max(i::interval) OVER () FROM kinds -- refused
+SELECT format('%s %L %s', true, id > 1, b) FROM kinds
+SELECT array_to_string(ARRAY[id > 1, t < '10:00'], ',', '*') AS a, array_to_string(CASE WHEN id > 1 THEN ARRAY[true] END, ',') AS b FROM kinds -- view, stream
+SELECT array_to_string(ARRAY[ARRAY[true], ARRAY[false]], ',')
+SELECT array_to_string(ARRAY[b], ',') FROM kinds -- refused
+CREATE TABLE printed (s text)
+INSERT INTO printed SELECT b FROM kinds
+SELECT s FROM printed
+CREATE TABLE reals (id bigint, f real, fs real[], d float)
+INSERT INTO reals VALUES (1, 0.1, '{0.1}', 0.1), (2, 16777217, NULL, 16777217), (3, NULL, NULL, NULL)
+SELECT id, f, f = 0.1::real AS a, f = 0.1 AS b, fs[1] = 0.1::real AS c, f = d AS e FROM reals -- view, stream
 
 -- NULL and empty groups in subqueries
+SELECT v FROM (SELECT x AS v FROM numbers UNION ALL SELECT 1.5) a WHERE EXISTS (SELECT 1 FROM gaps WHERE EXISTS (SELECT 1 FROM numbers WHERE x = a.v)) -- refused
 SELECT x FROM numbers WHERE 3 NOT IN (SELECT id FROM gaps) -- 25340, view
 SELECT x FROM numbers WHERE NOT (3 IN (SELECT id FROM gaps)) OR x = 1 -- 8241
 SELECT x FROM numbers WHERE 3 NOT IN (SELECT id FROM gaps WHERE g = x) -- 25347

@@ -76,7 +76,7 @@ pub(super) fn epoch_of_interval(call: &ScalarFunction, schema: &DFSchema) -> Opt
 }
 
 /// Returns the length of an interval as a duration.
-pub(super) fn length(interval: Expr) -> Expr {
+pub(crate) fn length(interval: Expr) -> Expr {
     let interval = cast(interval, DataType::Interval(IntervalUnit::MonthDayNano));
     ScalarUDF::new_from_impl(Length::new()).call(vec![interval])
 }

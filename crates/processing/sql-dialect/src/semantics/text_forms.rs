@@ -5,8 +5,9 @@ use crate::functions::bytes;
 use crate::statement::unsupported;
 use arrow::datatypes::{DataType, Field};
 use datafusion::common::{DFSchema, Result};
+use datafusion::functions_nested::expr_fn::{array_replace_all, flatten};
 use datafusion::logical_expr::expr::Cast;
-use datafusion::logical_expr::{BinaryExpr, Expr, Operator, case, lit};
+use datafusion::logical_expr::{BinaryExpr, Expr, Operator, case, cast, lit};
 
 /// Rewrites one expression, and returns whether it has changed.
 pub(super) fn rewrite(expr: &mut Expr, schema: &DFSchema) -> Result<bool> {
@@ -36,9 +37,17 @@ pub(super) fn rewrite(expr: &mut Expr, schema: &DFSchema) -> Result<bool> {
                 None => false,
             }
         }
-        Expr::ScalarFunction(call) if is_concat(call.name()) => replace(&mut call.args, |arg| {
-            written(arg).or_else(|| letter(arg, schema))
-        }),
+        Expr::ScalarFunction(call) if prints_arguments(call.name()) => {
+            replace(&mut call.args, |arg| {
+                written(arg).or_else(|| letter(arg, schema))
+            })
+        }
+        Expr::ScalarFunction(call) if call.name() == "array_to_string" => {
+            match call.args.first_mut() {
+                Some(array) => print_elements(array, schema)?,
+                None => false,
+            }
+        }
         Expr::ScalarFunction(call) if call.args.first().is_some_and(is_bytes) => {
             match call.name() {
                 "character_length" => {
@@ -62,8 +71,8 @@ pub(super) fn like(value: &Expr, schema: &DFSchema, other: &Field) -> Option<Exp
     (other.data_type().is_binary()).then(|| from_text(value, schema))?
 }
 
-pub(super) fn is_concat(function: &str) -> bool {
-    matches!(function, "concat" | "concat_ws")
+pub(super) fn prints_arguments(function: &str) -> bool {
+    matches!(function, "concat" | "concat_ws" | "format")
 }
 
 fn from_text(value: &Expr, schema: &DFSchema) -> Option<Expr> {
@@ -80,4 +89,26 @@ fn letter(value: &Expr, schema: &DFSchema) -> Option<Expr> {
         .when(lit(false), lit("f"))
         .end()
         .ok()
+}
+
+/// Converts the booleans of an array to `t` and `f`, and returns whether it has such elements.
+fn print_elements(array: &mut Expr, schema: &DFSchema) -> Result<bool> {
+    let mut element = type_of(array, schema);
+    let mut dimensions = 0;
+    while let DataType::List(item) = &element {
+        element = item.data_type().clone();
+        dimensions += 1;
+    }
+    if dimensions > 0 && element.is_binary() {
+        let instead = "unnest the array, and use string_agg(bytes::text, ',')";
+        return Err(unsupported("array_to_string of a bytea[]", instead).into());
+    }
+    if dimensions == 0 || element != DataType::Boolean {
+        return Ok(false);
+    }
+    let flat = (1..dimensions).fold(array.clone(), |array, _| flatten(array));
+    let words = cast(flat, DataType::new_list(DataType::Utf8, true));
+    let words = array_replace_all(words, lit("true"), lit("t"));
+    *array = array_replace_all(words, lit("false"), lit("f"));
+    Ok(true)
 }

@@ -332,6 +332,13 @@ impl RecordWriter {
             }
             return json(source, column);
         }
+        // A stream's column of bytes has a comparison, and its digits have no prefix.
+        if column.data_type().is_binary()
+            && target.data_type().is_string()
+            && Comparison::of(target).is_none()
+        {
+            return bytea_texts(column);
+        }
         if column.data_type().is_binary()
             && !target.data_type().is_binary()
             && self.binary_id.is_none()
@@ -605,6 +612,14 @@ fn json(field: &FieldRef, column: &ArrayRef) -> Result<StringArray, String> {
         );
     }
     Ok(texts)
+}
+
+/// Returns PostgreSQL's text form of each `bytea`, as JSON.
+fn bytea_texts(column: &ArrayRef) -> Result<StringArray, String> {
+    let column = cast(column, &DataType::Binary)?;
+    let text = |bytes: &[u8]| format!(r#""\\x{}""#, hex::encode(bytes));
+    let values = column.as_binary::<i32>().iter();
+    Ok(values.map(|bytes| bytes.map(text)).collect())
 }
 
 fn bytes(column: Option<&ArrayRef>, row: usize) -> Option<&[u8]> {
