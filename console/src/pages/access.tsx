@@ -38,7 +38,7 @@ function Users() {
     { title: 'Login', cell: loginOf, optional: true },
     { title: '', right: true, cell: (one) => (
       <>
-        {!one.in_options && one.name !== user.name && <Remove what={one.name} effect="The user's sessions and tokens end. The ACLs remain." action={() => send('DELETE', `/v1/users/${encodeURIComponent(one.name)}`)} />}
+        {!one.in_options && one.name !== user.name && <Remove what={one.name} effect="The user's sessions and tokens end, and its Allow ACLs are deleted. Deny ACLs remain." action={() => send('DELETE', `/v1/users/${encodeURIComponent(one.name)}`)} />}
         <Button size="compact-xs" variant="subtle" aria-label={`Edit ${one.name}`} onClick={() => editUser(one)}>Edit</Button>
       </>
     ) },

@@ -7,7 +7,9 @@ use crate::throttle::Throttle;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use millstream_connect::ConnectorTypes;
-use millstream_metadata::access::{ANONYMOUS, Authorizer, CreateToken, Outcome, Role, Token};
+use millstream_metadata::access::{
+    ANONYMOUS, Acl, AclFilter, Authorizer, CreateToken, Outcome, Role, Token,
+};
 use millstream_metadata::{Command, Image};
 use millstream_quorum::Handle as Quorum;
 use millstream_runtime::Runtime;
@@ -318,6 +320,13 @@ impl Access {
 
     pub fn role(&self, user: &str) -> Option<Role> {
         self.config.authorizer.role(&self.image(), user)
+    }
+
+    /// Returns one of the `removed` ACLs without which a resource would be open to all users.
+    pub fn last_protection(&self, removed: &AclFilter) -> Option<Acl> {
+        self.config
+            .authorizer
+            .last_protection(&self.image(), removed)
     }
 
     /// Checks that the cluster can store roles and ACLs.

@@ -111,7 +111,6 @@ fn deployments_pause_when_the_rights_of_their_author_end() {
     ann.expect(200, "POST /v1/streams/copy/resume {}");
     until_copied(&root, "copy", 2);
 
-    // The ACLs of a deleted user remain.
     node.ok(&["user", "delete", "ann"]);
     until_paused(&root, "streams/copy", "\"ann\" was deleted");
     node.ok(&["user", "alter", "bob", "--role", "read-only"]);

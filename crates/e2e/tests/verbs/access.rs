@@ -129,7 +129,38 @@ const STEPS: &[(&str, &str, &str)] = &[
     ("topic create b-1", "", "created"),
     ("profile use default", "", "in use"),
     ("profile list -o csv", "", "root,true"),
+    (
+        "acl create ann --operation read --deny --topic d",
+        "",
+        "deny",
+    ),
+    ("acl create * --operation read --topic w", "", "allow"),
     ("user delete ann", "", "deleted"),
+    ("!user delete *", "", "does not exist"),
+    ("acl create bob --operation read --topic b", "", "allow"),
+    ("user create bob --role none", "bob's password", "created"),
+    ("user create ann --role none", "new password", "created"),
+    (
+        "acl list -o csv",
+        "",
+        "User:ann,deny,read,topic,literal,d,*",
+    ),
+    ("acl list -o csv", "", "User:*,allow,read,topic,literal,w,*"),
+    (
+        "acl list -o csv",
+        "",
+        "User:bob,allow,read,topic,literal,b,*",
+    ),
+    (
+        "profile login URL --name ann --user ann --ca-file @/node.pem",
+        "new password",
+        "as ann",
+    ),
+    (
+        "!topic create a-2 --replicas 1",
+        "",
+        "lacks the permission create",
+    ),
 ];
 
 pub fn users(line: &CommandLine, folder: &Path) {

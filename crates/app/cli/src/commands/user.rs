@@ -43,7 +43,7 @@ enum Verb {
         #[arg(long, required_unless_present = "role")]
         password: bool,
     },
-    /// Delete a user's password, role, sessions and tokens. The ACLs remain.
+    /// Delete a user's password, role, sessions, tokens and Allow ACLs. Deny ACLs remain.
     Delete {
         /// The name of the user.
         name: String,

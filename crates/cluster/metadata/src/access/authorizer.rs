@@ -1,6 +1,8 @@
 //! The authorizer of a node: decides whether permissions are enforced, and which role a user has.
 
-use super::{ANONYMOUS, AuditLog, Caller, Permissions, Role, WILDCARD};
+use super::{
+    ANONYMOUS, Acl, AclFilter, AuditLog, Caller, PatternType, Permissions, Resource, Role, WILDCARD,
+};
 use crate::{Error, Image};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -94,6 +96,31 @@ impl Authorizer {
             role: self.role(image, &caller.user),
             caller,
         }
+    }
+
+    /// Returns one of the `removed` ACLs without which `allow.everyone.if.no.acl.found` would open a
+    /// resource to all users.
+    #[must_use]
+    pub fn last_protection(&self, image: &Image, removed: &AclFilter) -> Option<Acl> {
+        let is_prefix = |acl: &Acl| acl.pattern_type == PatternType::Prefixed;
+        let is_wildcard = |acl: &Acl| !is_prefix(acl) && acl.name == WILDCARD;
+        let has_substitute = |acl: &Acl| {
+            let resource = Resource {
+                kind: acl.resource_type,
+                name: &acl.name,
+            };
+            let is_single = !is_prefix(acl) && !is_wildcard(acl);
+            image.access().acls_of(resource).any(|other| {
+                !removed.matches(other)
+                    && (is_single || is_wildcard(other) || is_prefix(acl) && is_prefix(other))
+            })
+        };
+        if !self.policy.allows_without_acl {
+            return None;
+        }
+        let mut acls = image.access().acls();
+        acls.find(|acl| removed.matches(acl) && !has_substitute(acl))
+            .cloned()
     }
 
     fn is_unlimited(&self, image: &Image, user: &str) -> bool {

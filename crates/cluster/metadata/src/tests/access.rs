@@ -260,3 +260,42 @@ fn a_new_password_ends_sessions_and_a_deleted_one_all_tokens() {
     );
     assert_eq!(image.access().tokens().count(), 0);
 }
+
+#[test]
+fn a_removal_that_would_open_a_resource_is_found() {
+    use PatternType::{Literal, Prefixed};
+    let removed = AclFilter {
+        principal: Some("User:ann".into()),
+        ..AclFilter::default()
+    };
+    // The ACL of ann, that of bob, and whether a topic would be left without one.
+    for (own, other, opens) in [
+        ((Literal, "ab"), (Literal, "ab"), false),
+        ((Literal, "ab"), (Prefixed, "a"), false),
+        ((Literal, "ab"), (Literal, "a"), true),
+        ((Prefixed, "ab"), (Prefixed, "a"), false),
+        ((Prefixed, "ab"), (Literal, "*"), false),
+        ((Prefixed, "ab"), (Literal, "ab"), true),
+        ((Literal, "*"), (Prefixed, "a"), true),
+    ] {
+        let image = &mut Image::default();
+        let of_bob = Acl {
+            principal: "User:bob".into(),
+            ..writing(Permission::Allow, other.0, other.1)
+        };
+        let of_ann = writing(Permission::Allow, own.0, own.1);
+        run(image, CreateAcls(vec![of_ann, of_bob]));
+        for allows_without_acl in [false, true] {
+            let policy = Policy {
+                allows_without_acl,
+                ..Policy::default()
+            };
+            let found = Authorizer::new(policy, None).last_protection(image, &removed);
+            assert_eq!(
+                found.is_some(),
+                opens && allows_without_acl,
+                "{own:?} {other:?}"
+            );
+        }
+    }
+}

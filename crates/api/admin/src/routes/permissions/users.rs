@@ -10,7 +10,9 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
 use millstream_access::{Access, Caller, random_bytes};
-use millstream_metadata::access::{ANONYMOUS, DeleteUser, Role, SetRole, WILDCARD};
+use millstream_metadata::access::{
+    self, ANONYMOUS, AclFilter, DeleteAcls, DeleteUser, Role, SetRole, WILDCARD,
+};
 use millstream_metadata::scram::{AlterCredentials, Upsertion};
 use millstream_sasl::{Credential, Scram};
 use millstream_task::Error;
@@ -33,9 +35,10 @@ pub fn routes() -> Api {
             .request::<Change>(json!({"password": "a long secret", "role": "write"}))
             .response_like(row.clone())
     };
-    let delete_doc =
-        RouteDoc::new("Delete a user's password, role, sessions and tokens. The ACLs remain.")
-            .status(204);
+    let delete_doc = RouteDoc::new(
+        "Delete a user's password, role, sessions, tokens and Allow ACLs. Deny ACLs remain.",
+    )
+    .status(204);
     let password_doc =
         RouteDoc::new("Change the caller's own password. It ends the caller's sessions.")
             .needs(Permission::Login)
@@ -195,12 +198,33 @@ async fn delete(
             "user {name:?} is in sasl.users or sasl.users.file: remove it there and restart the node first"
         )));
     }
+    // The ACLs go first: after a failure between the two steps the user is still listed.
+    let had_acls = name != WILDCARD && delete_allow_acls(&node.access, &caller, &name).await?;
     let existed = node.access.ask(DeleteUser { user: name.clone() }).await?;
-    if existed {
+    if existed || had_acls {
         Ok(StatusCode::NO_CONTENT)
     } else {
         Err(no_such_user(&name))
     }
+}
+
+/// Deletes the rights that a later user with this name would inherit. Returns whether there were any.
+async fn delete_allow_acls(access: &Access, caller: &Caller, name: &str) -> ApiResult<bool> {
+    let filter = AclFilter {
+        principal: Some(format!("User:{name}")),
+        permission: Some(access::Permission::Allow),
+        ..AclFilter::default()
+    };
+    if let Some(acl) = access.last_protection(&filter) {
+        return Err(invalid(format!(
+            "user {name:?} has the last ACL of a resource ({acl}), and without it allow.everyone.if.no.acl.found would open the resource to all users: create another ACL for the resource, or delete this one first"
+        )));
+    }
+    let deleted = access.ask(DeleteAcls(vec![filter])).await?.concat();
+    for acl in &deleted {
+        caller.audit_change("delete ACL", &acl.to_string());
+    }
+    Ok(!deleted.is_empty())
 }
 
 /// Stores the role before the password, so that a new user never logs in with other rights.
