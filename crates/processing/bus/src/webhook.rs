@@ -31,7 +31,7 @@ pub struct Webhook {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SignatureScheme {
-    /// The symmetric scheme of <https://www.standardwebhooks.com>.
+    /// The symmetric scheme of <https://www.standardwebhooks.com>, also with the header names of Svix.
     Standard,
     /// The header `X-Hub-Signature-256`.
     Github,
@@ -78,7 +78,7 @@ impl Webhook {
         let header = |name| request.header(name).ok();
         let (id, kind) = match self.signature {
             SignatureScheme::Standard | SignatureScheme::None => {
-                (header("webhook-id"), field("type"))
+                (request.standard_header("id").ok(), field("type"))
             }
             SignatureScheme::Github => (header("x-github-delivery"), header("x-github-event")),
             SignatureScheme::Stripe => (field("id"), field("type")),
@@ -96,11 +96,11 @@ impl Webhook {
         let (prefix, signatures): (String, Vec<Vec<u8>>) = match self.signature {
             SignatureScheme::None => return Ok(()),
             SignatureScheme::Standard => {
-                let time = request.recent(request.header("webhook-timestamp")?)?;
-                let all = request.header("webhook-signature")?.split(' ');
+                let time = request.recent(request.standard_header("timestamp")?)?;
+                let all = request.standard_header("signature")?.split(' ');
                 let all = all.filter_map(|one| STANDARD.decode(one.strip_prefix("v1,")?).ok());
                 (
-                    format!("{}.{time}.", request.header("webhook-id")?),
+                    format!("{}.{time}.", request.standard_header("id")?),
                     all.collect(),
                 )
             }
@@ -154,6 +154,13 @@ impl WebhookRequest<'_> {
         crate::receive::header(self.headers, name).ok_or_else(|| Error::Signature {
             problem: format!("the header {name} is missing"),
         })
+    }
+
+    /// Returns the header `webhook-NAME`, or `svix-NAME` if the request has its id under that prefix.
+    fn standard_header(&self, name: &str) -> Result<&str, Error> {
+        let is_svix = self.header("webhook-id").is_err() && self.header("svix-id").is_ok();
+        let prefix = if is_svix { "svix" } else { "webhook" };
+        self.header(&format!("{prefix}-{name}"))
     }
 
     /// Returns a timestamp if it is close to the node's clock.
