@@ -29,6 +29,8 @@ fn boto3_gets_the_answers_of_moto() {
             "bad_input",
             "scheduled_rule",
             "disabled_rule",
+            "tags",
+            "in_use",
             "permissions",
             "webhooks",
         ],

@@ -29,6 +29,7 @@ mod kcat;
 mod listeners;
 mod migration;
 mod numbers;
+mod opentofu;
 mod operations;
 mod postgres;
 mod schema_import;

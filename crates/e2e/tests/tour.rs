@@ -16,6 +16,7 @@ const TUTORIAL: &str = "docs/tutorial.md";
 const GUIDES: &str = "docs/guides";
 /// Start of the paths of the guides for each language of functions.
 const LANGUAGE_GUIDES: &str = "docs/guides/functions-";
+const TERRAFORM_GUIDE: &str = "docs/guides/terraform.md";
 
 /// Commands that these tests do not run, with the reason. A command that no page has any more fails
 /// a test.
@@ -63,7 +64,7 @@ fn tutorial_runs_as_printed() {
 #[test]
 fn guides_run_as_printed() {
     for guide in guides() {
-        if !guide.starts_with(LANGUAGE_GUIDES) {
+        if !guide.starts_with(LANGUAGE_GUIDES) && guide != TERRAFORM_GUIDE {
             run_page(&guide);
         }
     }
@@ -102,6 +103,12 @@ fn python_pages_run_as_printed() {
 fn go_pages_run_as_printed() {
     run_page(&format!("{LANGUAGE_GUIDES}go.md"));
     run_page("examples/drop-duplicates/README.md");
+}
+
+#[test]
+#[ignore = "needs OpenTofu; `cargo xtask test --all` runs it"]
+fn opentofu_page_runs_as_printed() {
+    run_page(TERRAFORM_GUIDE);
 }
 
 #[test]

@@ -12,10 +12,11 @@ struct Check(&'static str, &'static str);
 
 /// Servers and tools from conda-forge, which are installed for the checks that name them, as in
 /// `MILLSTREAM_TEST_MYSQL={mysql}`.
-const SERVERS: [(&str, &[&str]); 5] = [
+const SERVERS: [(&str, &[&str]); 6] = [
     ("containers", &["kubernetes-helm=4", "docker-compose=5"]),
     ("minio", &["minio-server=2025.01.20.14.49.07"]),
     ("mysql", &["mysql-server=8.4", "mysql-client=8.4"]),
+    ("opentofu", &["opentofu", "terraform-provider-aws=6"]),
     ("postgres", &["postgresql=18"]),
     ("prometheus", &["prometheus"]),
 ];
@@ -92,6 +93,10 @@ const LONG: &[Check] = &[
     Check(
         "all-alerts",
         "MILLSTREAM_TEST_PROMETHEUS={prometheus} cargo test --workspace --test e2e alerts:: -- --ignored",
+    ),
+    Check(
+        "all-opentofu",
+        "MILLSTREAM_TEST_OPENTOFU={opentofu} cargo test --workspace --test e2e opentofu -- --ignored",
     ),
     Check(
         "all-sql-tools",

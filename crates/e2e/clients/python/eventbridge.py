@@ -192,7 +192,14 @@ def like_moto():
 def bad_input():
     events = client(*access_key())
     invalid = "ValidationException"
-    refused("UnknownOperationException", "ListArchives", events.list_archives)
+    for words, call in [
+        ("topic alter", events.list_archives),
+        ("rule replay", events.list_replays),
+        ("acl create", events.put_permission),
+        ("webhook create", events.list_event_sources),
+        ("load balancer", events.list_endpoints),
+    ]:
+        refused("UnknownOperationException", words, call)
     refused(invalid, "KmsKeyIdentifier", events.create_event_bus, Name="b", KmsKeyIdentifier="k")
     refused("InvalidEventPatternException", "source", events.put_rule, Name="r", EventPattern='{"source": "a"}')
     refused(invalid, "cron(99", events.put_rule, Name="r", ScheduleExpression="cron(99 * * * ? *)")
@@ -247,6 +254,53 @@ def disabled_rule():
     native("DELETE", "rules/default.lags")
 
 
+def tags():
+    events = client(*access_key())
+    pairs = lambda **tags: [{"Key": key, "Value": value} for key, value in tags.items()]
+    read = lambda arn: {tag["Key"]: tag["Value"] for tag in events.list_tags_for_resource(ResourceARN=arn)["Tags"]}
+    rule = {"Name": "tagged", "EventPattern": PATTERN}
+    arns = [events.create_event_bus(Name="tagged", Tags=pairs(a="1", b="2"))["EventBusArn"]]
+    arns += [events.put_rule(**rule, EventBusName=bus, Tags=pairs(a="1", b="2"))["RuleArn"] for bus in ("tagged", "default")]
+    events.update_event_bus(Name="tagged", Description="changed")
+    events.put_rule(**rule, Description="changed", Tags=pairs(ignored=""))
+    for arn in arns:
+        assert read(arn) == {"a": "1", "b": "2"}, arn
+        events.tag_resource(ResourceARN=arn, Tags=pairs(b="3", c=""))
+        events.untag_resource(ResourceARN=arn, TagKeys=["a", "unknown"])
+        refused("ValidationException", "51 tags", events.tag_resource, ResourceARN=arn, Tags=pairs(**{str(n): "" for n in range(49)}))
+        assert read(arn) == {"b": "3", "c": ""}, arn
+    assert events.describe_event_bus(Name="tagged")["Description"] == "changed"
+    for bus in ("tagged", "default"):
+        events.delete_rule(Name="tagged", EventBusName=bus)
+    events.delete_event_bus(Name="tagged")
+    for arn in arns:
+        refused("ResourceNotFoundException", "tagged", events.list_tags_for_resource, ResourceARN=arn)
+    assert read(events.create_event_bus(Name="tagged")["EventBusArn"]) == {}
+
+
+def in_use():
+    """A connection or destination can be deleted only after its last user."""
+    events = client(*access_key())
+    url = "http://127.0.0.1:9"
+    native("POST", "buses", {"name": "quiet"})
+    native("POST", "connections", {"name": "used", "spec": {"authorization": {"basic": {"username": "u", "password": "hush"}}}})
+    native("POST", "destinations", {"name": "used", "spec": {"url": url, "method": "POST", "connection": "used"}})
+    rule = {"input": {"bus": "quiet"}, "pattern": {"type": ["a"]}}
+    native("POST", "rules", {"name": "direct", "spec": {**rule, "target": {"http": {"url": url, "connection": "used"}}}})
+    native("POST", "rules", {"name": "named", "spec": {**rule, "targets": [{"id": "a", "destination": {"name": "used"}}]}})
+    native("POST", "rules/named/pause", {})
+    native("POST", "connectors", {"name": "out", "spec": {"type": "http-sink", "topics": ["bus.quiet"], "settings": {"url": url, "connection": "used"}}})
+    for noun, delete, users in [
+        ("destination", events.delete_api_destination, ["rule named"]),
+        ("connection", events.delete_connection, ["destination used", "rule direct", "connector out"]),
+    ]:
+        for kind, name in map(str.split, users):
+            refused("ValidationException", f'{kind} "{name}"', delete, Name="used")
+            assert f'{kind} \\"{name}' in native("DELETE", f"{noun}s/used", status=409).text
+            native("DELETE", f"{kind}s/{name}")
+    events.delete_connection(Name="used")
+
+
 def permissions():
     root = client(*access_key())
     root.create_event_bus(Name="private")
@@ -265,10 +319,12 @@ def permissions():
     key, secret = access_key("writer")
     writer, reader, nobody = client(key, secret), client(*access_key("reader")), client(*access_key("nobody"))
     bus = {"EventBusName": "private"}
-    writer.put_rule(Name="r", EventPattern=PATTERN, **bus)
+    tagged = [writer.put_rule(Name="r", EventPattern=PATTERN, **bus)["RuleArn"], root.describe_event_bus(Name="private")["Arn"]]
     assert nobody.list_event_buses()["EventBuses"] == []
     for call, arguments in [
         (nobody.list_rules, bus),
+        *[(nobody.list_tags_for_resource, {"ResourceARN": arn}) for arn in tagged],
+        *[(reader.tag_resource, {"ResourceARN": arn, "Tags": [{"Key": "a", "Value": ""}]}) for arn in tagged],
         (reader.put_events, {"Entries": [entry(1, "private")]}),
         (reader.create_event_bus, {"Name": "new"}),
         (reader.update_event_bus, {"Name": "private"}),
@@ -344,6 +400,10 @@ def standard(body, age=0):
     return {"webhook-id": "msg_1", "webhook-timestamp": str(int(at.timestamp())), "webhook-signature": f"v1,b2xk {signature}"}
 
 
+def svix(body, age=0):
+    return {name.replace("webhook", "svix"): value for name, value in standard(body, age).items()}
+
+
 def github(body):
     signature = hmac.digest(b"hush", body.encode(), "sha256").hex()
     return {"x-hub-signature-256": f"sha256={signature}", "x-github-delivery": "d-1", "x-github-event": "push"}
@@ -365,9 +425,9 @@ def post(webhook, body, headers, status):
 def webhooks():
     native("POST", "buses", {"name": "hooks"})
     body = '{"id": "evt_1",\n "type": "invoice.paid", "city": "Zürich"}'
-    for sign, secret in [(standard, STANDARD_SECRET), (github, "hush"), (stripe, "whsec_hush")]:
+    for sign, secret in [(standard, STANDARD_SECRET), (svix, STANDARD_SECRET), (github, "hush"), (stripe, "whsec_hush")]:
         name = sign.__name__
-        spec = {"bus": "hooks", "signature": name}
+        spec = {"bus": "hooks", "signature": "standard" if sign is svix else name}
         native("POST", "webhooks", {"name": name, "spec": spec}, status=400)
         native("POST", "webhooks", {"name": name, "spec": {**spec, "secret": secret}})
         assert "is missing" in post(name, body, {}, 401).text
@@ -376,8 +436,8 @@ def webhooks():
         for age in [] if sign is github else [400, -400]:
             assert "timestamp" in post(name, body, sign(body, age), 401).text
         assert [post(name, body, sign(body), 202).json()["duplicates"] for _ in range(3)] == [0, 1, 1]
-    found = [(event["source"], event["id"], event["type"], event["data"]) for event in values("bus.hooks", 3)]
-    expected = [("standard", "msg_1", "invoice.paid"), ("github", "d-1", "push"), ("stripe", "evt_1", "invoice.paid")]
+    found = [(event["source"], event["id"], event["type"], event["data"]) for event in values("bus.hooks", 4)]
+    expected = [("standard", "msg_1", "invoice.paid"), ("svix", "msg_1", "invoice.paid"), ("github", "d-1", "push"), ("stripe", "evt_1", "invoice.paid")]
     assert found == [(f"/webhooks/{name}", id, kind, json.loads(body)) for name, id, kind in expected], found
 
 

@@ -81,6 +81,9 @@ impl Terminal {
         )
         .unwrap();
         std::fs::set_permissions(&script, std::fs::Permissions::from_mode(0o755)).unwrap();
+        if std::env::var_os(crate::opentofu::VARIABLE).is_some() {
+            crate::opentofu::write_command(&tools);
+        }
         let path = format!("{}:{}", tools.display(), std::env::var("PATH").unwrap());
         let ports = std::fs::File::create(PORTS).unwrap();
         ports.lock().unwrap();

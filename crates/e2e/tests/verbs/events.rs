@@ -79,6 +79,11 @@ pub fn webhooks_and_connections(shell: &Shell<'_>) {
             .fails(&words("destination create a http://e"))
             .contains("already exists")
     );
+    let refusal = shell.fails(&words("connection delete a"));
+    assert!(
+        refusal.contains(r#"in use by destination "a""#),
+        "{refusal}"
+    );
     for noun in ["webhook", "destination", "connection"] {
         shell.ok(&[noun, "delete", "a"]);
         assert!(shell.rows(&[noun, "list"]).is_empty());

@@ -62,7 +62,7 @@ pub fn routes() -> Api {
         )
 }
 
-/// Kind of the documents with the description and the times of a bus, for EventBridge's API.
+/// Kind of the documents with the description, tags and times of a bus, for EventBridge's API.
 #[derive(Serialize, Deserialize)]
 pub struct BusDescription;
 

@@ -19,6 +19,8 @@ use utoipa::ToSchema;
 
 /// Limit of EventBridge's names.
 const NAME_BYTES_MAX: usize = 64;
+/// Number of users that a refusal names.
+const USERS_SHOWN_MAX: usize = 10;
 
 /// A kind of documents that users manage.
 pub trait Resource: DocumentKind {
@@ -29,6 +31,11 @@ pub trait Resource: DocumentKind {
 
     /// Validates a spec whose references to secrets are resolved.
     fn validate(&self, node: &Node) -> ApiResult<()>;
+
+    /// Returns the users of the document `name`, such as `rule "big"`.
+    fn users(_node: &Node, _name: &str) -> Vec<String> {
+        Vec::new()
+    }
 
     /// Returns the fields of its list entry, without secrets.
     fn row(&self) -> Value;
@@ -66,7 +73,10 @@ pub fn routes<T: Resource>(spec: Value) -> Api {
         .delete(
             format!("{path}/{{name}}"),
             delete::<T>,
-            doc(format!("Delete a {noun}.")).status(204),
+            doc(format!(
+                "Delete a {noun}. Status 409 names anything that still uses it."
+            ))
+            .status(204),
         )
 }
 
@@ -83,6 +93,25 @@ pub async fn store<T: Resource>(
     check_name(T::NOUN, &document.name)?;
     resolved(node, &document.spec)?.validate(node)?;
     Ok(caller.store_document(document).await?)
+}
+
+/// Checks that a document can be deleted.
+pub fn require_unused<T: Resource>(node: &Node, document: &Document<T>) -> Result<(), Error> {
+    let mut users = T::users(node, &document.name);
+    if users.is_empty() {
+        return Ok(());
+    }
+    if users.len() > USERS_SHOWN_MAX {
+        let more = users.split_off(USERS_SHOWN_MAX).len();
+        users.push(format!("{more} more"));
+    }
+    let message = format!(
+        "{} {:?} is in use by {}: change or delete each of them first",
+        T::NOUN,
+        document.name,
+        users.join(", ")
+    );
+    Err(Error::new(ErrorKind::Conflict, message))
 }
 
 /// Returns a spec with the value of each `${env:...}`.
@@ -145,6 +174,7 @@ async fn delete<T: Resource>(
 ) -> ApiResult<StatusCode> {
     let document = node.access.document::<T>(&name)?;
     require(&caller, &document.spec)?;
+    require_unused(&node, &document)?;
     caller.delete_document(&document).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -9,11 +9,13 @@ mod error;
 mod events;
 mod paging;
 mod rules;
+mod tags;
 mod targets;
 
 pub use error::AwsError;
 
 use super::buses::event_id;
+use super::documents::{Resource, require_unused};
 use crate::api::Api;
 use crate::middleware::authorization::Permission;
 use crate::ports::Node;
@@ -46,6 +48,9 @@ struct Call {
     node: Arc<Node>,
     caller: Caller,
     body: Bytes,
+    /// Set for Terraform's provider. Its updates state the whole resource and leave out what the
+    /// user has removed. In those of other clients, a missing field keeps its value.
+    is_declarative: bool,
 }
 
 #[derive(Deserialize)]
@@ -73,15 +78,20 @@ async fn handle(
     headers: HeaderMap,
     body: Body,
 ) -> Answer<Response> {
-    let target = headers
-        .get("x-amz-target")
-        .and_then(|value| value.to_str().ok())
-        .unwrap_or_default();
+    let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
+    let target = text("x-amz-target").unwrap_or_default();
+    let is_declarative =
+        text("user-agent").is_some_and(|agent| agent.contains("terraform-provider-aws"));
     let operation = target
         .strip_prefix("AWSEvents.")
         .ok_or_else(|| AwsError::unknown_service(target))?;
     let body = read_body(body, BODY_BYTES_MAX).await?;
-    let call = Call { node, caller, body };
+    let call = Call {
+        node,
+        caller,
+        body,
+        is_declarative,
+    };
     let mut answer = call.run_with_retries(operation).await?;
     remove_nulls(&mut answer);
     let request_id = [("x-amzn-requestid", event_id(&call.node))];
@@ -127,6 +137,8 @@ impl Call {
             "ListTargetsByRule" => self.list_targets(),
             "ListRuleNamesByTarget" => self.list_rules_of_target(),
             "RemoveTargets" => self.remove_targets().await,
+            "ListTagsForResource" => self.list_tags(),
+            "TagResource" | "UntagResource" => self.change_tags().await,
             "CreateConnection" => self.create_connection().await,
             "DescribeConnection" => self.describe_connection(),
             "ListConnections" => self.list_connections(),
@@ -149,6 +161,31 @@ impl Call {
     fn named_document<T: DocumentKind>(&self) -> Answer<Document<T>> {
         self.caller.require(Right::Admin)?;
         Ok(self.node.access.document(&self.input::<Named>()?.name)?)
+    }
+
+    /// Returns the connection or destination that an update starts from.
+    fn document_to_update<T: DocumentKind>(&self) -> Answer<Document<T>> {
+        let mut document = self.named_document()?;
+        if self.is_declarative {
+            document.description = None;
+            document.labels = Value::Null;
+        }
+        Ok(document)
+    }
+
+    /// Deletes the connection or destination in the field `Name`, unless it is in use.
+    async fn delete_document<T: Resource>(&self) -> Answer<Document<T>> {
+        let document = self.named_document()?;
+        require_unused(&self.node, &document).map_err(|error| {
+            // AWS's SDKs would retry a conflict.
+            let mut message = error.message;
+            if self.is_declarative {
+                message += ". To replace it, give it `lifecycle { create_before_destroy = true }`";
+            }
+            AwsError::invalid(message)
+        })?;
+        self.caller.delete_document(&document).await?;
+        Ok(document)
     }
 
     /// Returns a connection or destination to store, unless its name is taken.

@@ -12,6 +12,7 @@ const ID: &str = "00000000-0000-0000-0000-000000000000";
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Arn<'a> {
     Bus(&'a str),
+    Rule { bus: &'a str, name: &'a str },
     Connection(&'a str),
     Destination(&'a str),
     Topic(&'a str),
@@ -26,6 +27,10 @@ impl<'a> Arn<'a> {
         let (kind, path) = resource.split_once('/')?;
         match (service, kind) {
             ("events", "event-bus") => Some(Self::Bus(path)),
+            ("events", "rule") => {
+                let (bus, name) = path.split_once('/').unwrap_or((DEFAULT_BUS, path));
+                Some(Self::Rule { bus, name })
+            }
             ("events", "connection") => path.split('/').next().map(Self::Connection),
             ("events", "api-destination") => path.split('/').next().map(Self::Destination),
             // Amazon MSK has the cluster before the name.
@@ -37,6 +42,13 @@ impl<'a> Arn<'a> {
     pub fn format(self) -> String {
         match self {
             Self::Bus(name) => format!("arn:aws:events:{REGION}:{ACCOUNT}:event-bus/{name}"),
+            Self::Rule {
+                bus: DEFAULT_BUS,
+                name,
+            } => format!("arn:aws:events:{REGION}:{ACCOUNT}:rule/{name}"),
+            Self::Rule { bus, name } => {
+                format!("arn:aws:events:{REGION}:{ACCOUNT}:rule/{bus}/{name}")
+            }
             Self::Connection(name) => {
                 format!("arn:aws:events:{REGION}:{ACCOUNT}:connection/{name}/{ID}")
             }
@@ -45,13 +57,6 @@ impl<'a> Arn<'a> {
             }
             Self::Topic(name) => format!("arn:aws:kafka:{REGION}:{ACCOUNT}:topic/{name}"),
         }
-    }
-}
-
-pub fn of_rule(bus: &str, rule: &str) -> String {
-    match bus {
-        DEFAULT_BUS => format!("arn:aws:events:{REGION}:{ACCOUNT}:rule/{rule}"),
-        _ => format!("arn:aws:events:{REGION}:{ACCOUNT}:rule/{bus}/{rule}"),
     }
 }
 

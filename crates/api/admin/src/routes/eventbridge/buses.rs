@@ -2,13 +2,13 @@
 
 use super::arn::{Arn, DEFAULT_BUS, bus_name};
 use super::paging::Listing;
+use super::tags::{Tag, TagChange};
 use super::{Answer, AwsError, Call, Named, merged, times};
 use crate::routes::buses::{BusDescription, create_bus, delete_bus, new_topic, require_bus};
 use millstream_access::{Document, Right};
 use millstream_bus::Buses;
 use millstream_types::ErrorKind;
 use serde::Deserialize;
-use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
@@ -17,8 +17,8 @@ use std::collections::BTreeSet;
 struct BusInput {
     name: Option<String>,
     description: Option<String>,
-    #[serde(rename = "Tags")]
-    _tags: Option<IgnoredAny>,
+    #[serde(default)]
+    tags: Vec<Tag>,
 }
 
 impl Call {
@@ -30,9 +30,12 @@ impl Call {
         if self.require_bus(&name).is_ok() {
             return Err(AwsError::exists("event bus", &name));
         }
+        let tags = TagChange::adding(input.tags).apply(&Value::Null)?;
         create_bus(&self.node, &self.caller, &name, None).await?;
-        self.set_description(&name, input.description.clone())
-            .await?;
+        let mut document = self.bus_document(&name);
+        document.description.clone_from(&input.description);
+        document.labels = tags;
+        self.caller.store_document(&mut document).await?;
         Ok(json!({"EventBusArn": Arn::Bus(&name).format(), "Description": input.description}))
     }
 
@@ -54,10 +57,9 @@ impl Call {
     pub(super) async fn update_bus(&self) -> Answer {
         let input: BusInput = self.input()?;
         let name = self.visible_bus(input.name.as_deref())?;
-        self.caller
-            .require(Right::AlterConfigs(&Buses::topic(name)))?;
-        self.set_description(name, input.description.clone())
-            .await?;
+        let mut document = self.bus_document(name);
+        document.description.clone_from(&input.description);
+        self.alter_bus(document).await?;
         Ok(json!({"Arn": Arn::Bus(name).format(), "Name": name, "Description": input.description}))
     }
 
@@ -108,18 +110,23 @@ impl Call {
         Ok(())
     }
 
+    /// Returns the description of a bus. Its labels are the tags.
+    pub(super) fn bus_document(&self, name: &str) -> Document<BusDescription> {
+        let stored = self.node.access.document(name);
+        stored.unwrap_or_else(|_| Document::new(name, BusDescription))
+    }
+
+    pub(super) async fn alter_bus(&self, mut document: Document<BusDescription>) -> Answer<()> {
+        self.caller
+            .require(Right::AlterConfigs(&Buses::topic(&document.name)))?;
+        Ok(self.caller.store_document(&mut document).await?)
+    }
+
     fn require_bus(&self, name: &str) -> Answer<()> {
         if name != DEFAULT_BUS {
             require_bus(&self.node, name)?;
         }
         Ok(())
-    }
-
-    async fn set_description(&self, name: &str, description: Option<String>) -> Answer<()> {
-        let stored = self.node.access.document::<BusDescription>(name);
-        let mut document = stored.unwrap_or_else(|_| Document::new(name, BusDescription));
-        document.description = description;
-        Ok(self.caller.store_document(&mut document).await?)
     }
 
     fn bus_row(&self, name: &str) -> Value {

@@ -44,12 +44,13 @@ impl Call {
 
     pub(super) async fn update_connection(&self) -> Answer {
         let input: ConnectionInput = self.input()?;
-        let mut document: Document<Connection> = self.named_document()?;
+        let mut document: Document<Connection> = self.document_to_update()?;
         let kind = input
             .authorization_type
             .as_deref()
             .unwrap_or(type_of(&document.spec));
-        document.spec = apply(&json!(document.spec), kind, &input.auth_parameters)?;
+        let kept = json!((!self.is_declarative).then_some(&document.spec));
+        document.spec = apply(&kept, kind, &input.auth_parameters)?;
         self.store_connection(document, input).await
     }
 
@@ -76,8 +77,7 @@ impl Call {
     }
 
     pub(super) async fn delete_connection(&self) -> Answer {
-        let document: Document<Connection> = self.named_document()?;
-        self.caller.delete_document(&document).await?;
+        let document: Document<Connection> = self.delete_document().await?;
         Ok(merged(
             summary(&document),
             json!({"ConnectionState": "DELETING"}),

@@ -40,7 +40,7 @@ impl Call {
     }
 
     pub(super) async fn update_destination(&self) -> Answer {
-        self.change_destination(self.named_document()?, self.input()?)
+        self.change_destination(self.document_to_update()?, self.input()?)
             .await
     }
 
@@ -69,9 +69,7 @@ impl Call {
     }
 
     pub(super) async fn delete_destination(&self) -> Answer {
-        self.caller
-            .delete_document(&self.named_document::<Destination>()?)
-            .await?;
+        self.delete_document::<Destination>().await?;
         Ok(json!({}))
     }
 

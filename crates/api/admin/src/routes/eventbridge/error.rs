@@ -12,6 +12,33 @@ use serde_json::json;
 const CONFLICT: &str = "ConcurrentModificationException";
 const UNKNOWN_OPERATION: &str = "UnknownOperationException";
 const VALIDATION: &str = "ValidationException";
+const SUPPORTED: &str = "it has those that put events, test patterns, and manage buses, rules, targets, tags, connections and API destinations";
+/// Advice for the missing operations, by a part of their names.
+const REPLACEMENTS: [(&str, &str); 7] = [
+    (
+        "Archive",
+        "a bus keeps all its events in the topic bus.NAME; `millstream topic alter` sets their retention, and `millstream rule replay` sends them again",
+    ),
+    (
+        "Replay",
+        "`millstream rule replay RULE --from TIME` sends the events of a bus to a rule's targets again",
+    ),
+    (
+        "Permission",
+        "`millstream acl create` lets a user write to the topic bus.NAME, and `millstream token create --aws` makes its access key",
+    ),
+    ("Partner", WEBHOOKS),
+    ("EventSource", WEBHOOKS),
+    (
+        "Endpoint",
+        "every node of a cluster takes the events of every bus, so put a load balancer in front of the nodes",
+    ),
+    (
+        "Deauthorize",
+        "replace the credentials with UpdateConnection, or remove them with DeleteConnection",
+    ),
+];
+const WEBHOOKS: &str = "`millstream webhook create` receives the events of another service";
 
 /// An error as AWS's SDKs read it.
 #[derive(Debug)]
@@ -42,9 +69,12 @@ impl AwsError {
     }
 
     pub(super) fn unknown_operation(operation: &str) -> Self {
-        let message = format!(
-            "Millstream does not support the operation {operation}; it has those that put events, test patterns, and manage buses, rules, targets, connections and API destinations"
-        );
+        let replacement = REPLACEMENTS
+            .iter()
+            .find(|(part, _)| operation.contains(part))
+            .map_or(SUPPORTED, |(_, replacement)| replacement);
+        let message =
+            format!("Millstream does not support the operation {operation}: {replacement}");
         Self::new(UNKNOWN_OPERATION, message)
     }
 

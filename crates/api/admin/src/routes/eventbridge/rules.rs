@@ -2,9 +2,10 @@
 //! An enabled rule with a `ScheduleExpression` also has a schedule of that name, and matches its
 //! events.
 
-use super::arn::{self, bus_name};
+use super::arn::{Arn, bus_name};
 use super::events::parse_pattern;
 use super::paging::Listing;
+use super::tags::{Tag, TagChange};
 use super::{Answer, AwsError, Call, items};
 use crate::response::not_found;
 use crate::routes::deployments::audit;
@@ -13,7 +14,6 @@ use crate::routes::schedules;
 use millstream_bus::envelope::ACCOUNT;
 use millstream_task::{Deployment, DeploymentKey, DeploymentKind};
 use serde::Deserialize;
-use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
@@ -32,8 +32,8 @@ struct PutRule {
     state: Option<RuleState>,
     description: Option<String>,
     role_arn: Option<String>,
-    #[serde(rename = "Tags")]
-    _tags: Option<IgnoredAny>,
+    #[serde(default)]
+    tags: Vec<Tag>,
 }
 
 #[derive(Deserialize, PartialEq)]
@@ -57,7 +57,11 @@ impl Call {
         check_name("rule", &input.name)?;
         let bus = self.visible_bus(input.event_bus_name.as_deref())?;
         let key = key(bus, &input.name);
-        let arn = arn::of_rule(bus, &input.name);
+        let arn = Arn::Rule {
+            bus,
+            name: &input.name,
+        }
+        .format();
         let stored = self.node.host.deployment(&key);
         if stored
             .as_ref()
@@ -65,6 +69,11 @@ impl Call {
         {
             return Err(taken(&key));
         }
+        // As in EventBridge, only a new rule takes the tags of the request.
+        let tags = match &stored {
+            Some(stored) => stored.spec["labels"]["tags"].clone(),
+            None => TagChange::adding(input.tags).apply(&Value::Null)?,
+        };
         let text = input.event_pattern.filter(|text| !text.is_empty());
         let schedule = input.schedule_expression.filter(|text| !text.is_empty());
         let scheduled = schedule
@@ -76,7 +85,7 @@ impl Call {
             "disabled": input.state == Some(RuleState::Disabled),
             "targets": stored.as_ref().map(|one| items(&one.spec["targets"])).unwrap_or_default(),
             "labels": {"name": input.name, "arn": arn, "pattern": text, "schedule": schedule,
-                "description": input.description, "role": input.role_arn},
+                "description": input.description, "role": input.role_arn, "tags": tags},
         });
         self.store_rule(key, stored.as_ref(), spec).await?;
         Ok(json!({"RuleArn": arn}))
@@ -102,14 +111,15 @@ impl Call {
 
     pub(super) async fn delete_rule(&self) -> Answer {
         let input: RuleName = self.input()?;
-        self.visible_bus(input.event_bus_name.as_deref())?;
-        let Some(rule) = self.stored_rule(&input) else {
+        let bus = self.visible_bus(input.event_bus_name.as_deref())?;
+        let Some(rule) = self.stored_rule(bus, &input.name) else {
             return Ok(json!({}));
         };
         self.caller.require_stored(&rule)?;
         if !items(&rule.spec["targets"]).is_empty() {
+            // Terraform's provider knows AWS's sentence, and retries while it removes the targets.
             return Err(AwsError::invalid(format!(
-                "rule {:?} can't be deleted since it has targets: call RemoveTargets first",
+                "Rule can't be deleted since it has targets: call RemoveTargets for {:?} first",
                 input.name
             )));
         }
@@ -121,16 +131,16 @@ impl Call {
     /// Returns the rule that the request names, if the caller may see it.
     pub(super) fn named_rule(&self) -> Answer<Deployment> {
         let input: RuleName = self.input()?;
-        let bus = self.visible_bus(input.event_bus_name.as_deref())?;
+        self.visible_rule(bus_name(input.event_bus_name.as_deref()), &input.name)
+    }
+
+    pub(super) fn visible_rule(&self, bus: &str, name: &str) -> Answer<Deployment> {
+        self.visible_bus(Some(bus))?;
         let rule = self
-            .stored_rule(&input)
+            .stored_rule(bus, name)
             .filter(|rule| self.caller.may_see(rule));
         rule.ok_or_else(|| {
-            not_found(format!(
-                "rule {:?} does not exist on event bus {bus:?}",
-                input.name
-            ))
-            .into()
+            not_found(format!("rule {name:?} does not exist on event bus {bus:?}")).into()
         })
     }
 
@@ -210,10 +220,9 @@ impl Call {
         }
     }
 
-    fn stored_rule(&self, input: &RuleName) -> Option<Deployment> {
-        let bus = bus_name(input.event_bus_name.as_deref());
-        let stored = self.node.host.deployment(&key(bus, &input.name));
-        stored.filter(|one| name_on(bus, one) == Some(input.name.as_str()))
+    fn stored_rule(&self, bus: &str, name: &str) -> Option<Deployment> {
+        let stored = self.node.host.deployment(&key(bus, name));
+        stored.filter(|one| name_on(bus, one) == Some(name))
     }
 
     async fn delete_deployment(&self, stored: &Deployment) -> Answer<()> {

@@ -119,7 +119,7 @@ fn spec_of(given: &Value) -> Answer {
             json!({"name": name, "headers": http["HeaderParameters"],
                 "query": http["QueryStringParameters"], "path_values": http["PathParameterValues"]}),
         ),
-        Some(Arn::Connection(_)) | None => {
+        Some(Arn::Connection(_) | Arn::Rule { .. }) | None => {
             return Err(unsupported(
                 arn,
                 &[
@@ -145,7 +145,9 @@ fn spec_of(given: &Value) -> Answer {
         let attempts = policy
             .maximum_retry_attempts
             .map(|retries| u32::from(retries) + 1);
-        json!({"attempts": attempts, "max_age_seconds": policy.maximum_event_age_in_seconds})
+        // Terraform's provider sends 0 for an age that the user has not set.
+        let age = policy.maximum_event_age_in_seconds.filter(|age| *age > 0);
+        json!({"attempts": attempts, "max_age_seconds": age})
     });
     let dead_letters = target.dead_letter_config["Arn"]
         .as_str()
