@@ -38,8 +38,9 @@ impl Session {
             } else if let Some(content) = self.replication.buffered()? {
                 match pgoutput::decode(&content).ok_or_else(|| self.corrupt("is malformed"))? {
                     Message::Relation(relation) => {
-                        self.check_partition(&relation).await?;
-                        self.describe(relation).await?;
+                        // Without the boxes, every event copies the 5 KB of these futures.
+                        Box::pin(self.check_partition(&relation)).await?;
+                        Box::pin(self.describe(relation)).await?;
                     }
                     message => {
                         if let Some(event) = self.event(message)? {
@@ -47,7 +48,7 @@ impl Session {
                         }
                     }
                 }
-            } else if !self.replication.fill(wait).await? {
+            } else if !Box::pin(self.replication.fill(wait)).await? {
                 return Ok(None);
             }
         }
