@@ -90,9 +90,25 @@ fn rejections_name_their_records_and_store_nothing() {
         &rejected(&node, "people", &[PLAIN])[0].1,
         &["changed its key"],
     );
+    own_headers_survive(&node);
     run(&node, "topic alter people --config produce.function=");
     run(&node, "function delete row");
     assert_eq!(rejected(&node, "people", &["!trap"]), []);
+}
+
+/// The function `row` replaces the headers by two named `h`.
+fn own_headers_survive(node: &Node) {
+    run(node, "topic create rows --config produce.function=row");
+    let headers = [("millstream.snapshot", Some(&b"7"[..])), ("other", None)];
+    let mut builder = BatchBuilder::new(Codec::Lz4);
+    builder.push(TimestampMs::NONE, Some(b"k"), Some(b"1"), headers);
+    let batch = builder.build(Offset::ZERO, LeaderEpoch::NONE).unwrap();
+    let request = produce("rows", 0, &batch.into_bytes());
+    Connection::open(node).ask(api::PRODUCE, 8, &request);
+    let stored = run(node, "topic consume rows -f %h");
+    assert_contains(&stored, &["h=1", "millstream.snapshot=7"]);
+    assert!(!stored.contains("other"), "{stored}");
+    run(node, "topic alter rows --config produce.function=");
 }
 
 fn schemas_check_inputs_and_results(node: &Node) {

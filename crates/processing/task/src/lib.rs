@@ -16,6 +16,7 @@ mod host;
 mod input;
 mod notes;
 mod output;
+mod own_headers;
 mod ports;
 mod runner;
 mod source;
@@ -35,6 +36,7 @@ pub use input::pattern::{is_pattern, matches_pattern};
 pub use input::start::{ResetTo, after_next_record};
 pub use millstream_record::{Failure, Outcome, Output};
 pub use output::partitioner::partition_for_key as partition_of;
+pub use own_headers::keep_own_headers;
 pub use ports::functions::{FunctionReference, FunctionRunner, FunctionUse, OpenFunction, Origin};
 pub use ports::operator::{
     ErrorPolicy, Guarantee, Kind, Operator, OperatorError, Plan, StartAt, Work,

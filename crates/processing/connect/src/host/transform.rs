@@ -4,7 +4,9 @@ mod sink;
 mod source;
 
 use millstream_record::Columns;
-use millstream_task::{ErrorPolicy, Failure, OpenFunction, OperatorError, Origin, Outcome};
+use millstream_task::{
+    ErrorPolicy, Failure, OpenFunction, OperatorError, Origin, Outcome, keep_own_headers,
+};
 use millstream_types::ErrorKind;
 use std::sync::Arc;
 
@@ -44,11 +46,11 @@ impl Transform {
         let mut start = 0;
         while start < input.len() && (!stops || results.failures.is_empty()) {
             let called = if call_len == input.len() {
-                self.function.call(origin, input).await
+                self.call(origin, input).await
             } else {
                 let mut single = Columns::default();
                 single.push_from(input, start);
-                self.function.call(origin, &single).await
+                self.call(origin, &single).await
             };
             let first = u32::try_from(start).unwrap_or(u32::MAX);
             match called {
@@ -73,6 +75,12 @@ impl Transform {
             start += call_len;
         }
         Ok(results)
+    }
+
+    async fn call(&self, origin: Origin<'_>, input: &Columns) -> Result<Outcome, OperatorError> {
+        let mut outcome = self.function.call(origin, input).await?;
+        keep_own_headers(input, &mut outcome);
+        Ok(outcome)
     }
 
     /// Adds the outcome of a call that starts at the input `first`.

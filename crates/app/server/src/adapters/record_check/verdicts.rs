@@ -6,7 +6,7 @@ use millstream_record::{
     Batch, BatchBuilder, Columns, Error, InvalidRecord, Outcome, ValidationRules,
 };
 use millstream_schema::{SchemaCache, key_subject, value_subject};
-use millstream_task::{OpenFunction, OperatorError, Origin};
+use millstream_task::{OpenFunction, OperatorError, Origin, keep_own_headers};
 use millstream_types::{ErrorKind, LeaderEpoch, Offset};
 use std::collections::BTreeMap;
 
@@ -163,6 +163,7 @@ impl Checker<'_> {
 
     /// Accepts each input that has exactly one output, with the same key.
     fn judge(&self, input: &Columns, mut outcome: Outcome, verdicts: &mut Verdicts) {
+        keep_own_headers(input, &mut outcome);
         let output = outcome.outputs.pop().unwrap_or_default();
         let accepts_all = outcome.failures.is_empty()
             && output

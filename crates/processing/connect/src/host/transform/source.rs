@@ -10,8 +10,6 @@ use millstream_task::{
 };
 use millstream_types::{ErrorKind, PartitionIndex};
 
-/// Prefix of the headers that a source reads back from its topics.
-const OWN_HEADERS: &str = "millstream.";
 /// Maximum number of characters of a position in a message.
 const POSITION_CHARS_MAX: usize = 200;
 
@@ -113,7 +111,6 @@ impl SourceReader for TransformedSource {
 impl TransformedSource {
     /// Returns the records to write, with the parts of their inputs that must not get lost.
     fn records(&self, input: &Columns, results: &Transformed) -> Result<Columns, OperatorError> {
-        let is_own = |name: &str| self.reads_topics && name.starts_with(OWN_HEADERS);
         let mut records = Columns::default();
         for (at, from) in results.inputs.iter().enumerate() {
             let from = *from as usize;
@@ -126,17 +123,11 @@ impl TransformedSource {
                 return Err(OperatorError::new(ErrorKind::Guest, message));
             }
             let timestamp = Some(results.records.timestamps[at]).filter(|time| *time >= 0);
-            let own = input.headers.get(from).filter(|(name, _)| is_own(name));
-            let others = results
-                .records
-                .headers
-                .get(at)
-                .filter(|(name, _)| !is_own(name));
             records.push(
                 timestamp.unwrap_or(input.timestamps[from]),
                 key,
                 results.records.values.get(at),
-                own.chain(others),
+                results.records.headers.get(at),
             );
         }
         Ok(records)
