@@ -2,6 +2,7 @@
 //! of the topics.
 
 mod batch;
+mod losses;
 mod outputs;
 
 use crate::{Error, FunctionSpec, Input, Values};
@@ -59,6 +60,8 @@ pub(crate) struct Codec {
     /// Schemas of the deploy, by topic.
     deployed: BTreeMap<String, Version>,
     outputs: Vec<Target>,
+    /// Set if outputs with the schemas of the inputs can be made from stored records.
+    rewrites_from_state: bool,
     /// Set for a dry run: outputs are checked but stay JSON, and no schema is registered.
     pub(crate) is_preview: bool,
 }
@@ -82,6 +85,7 @@ impl Codec {
             inputs: Vec::new(),
             deployed: BTreeMap::new(),
             outputs: Vec::new(),
+            rewrites_from_state: false,
             is_preview: false,
         };
         match used_for {
@@ -132,6 +136,12 @@ impl Codec {
             );
             return Err(OperatorError::new(ErrorKind::Guest, message));
         }
+        if self.rewrites_from_state {
+            let indexes = (0..).take(input.records().len());
+            for value in indexes.filter_map(|index| input.values(index)) {
+                batch.check_losses(value, None)?;
+            }
+        }
         Ok(input)
     }
 
@@ -151,7 +161,11 @@ impl Codec {
             let texts = &output.records.values;
             let mut values = BinaryColumn::with_capacity(texts.len(), texts.data().len());
             for (json, index) in texts.iter().zip(&output.inputs) {
-                let encoded = json.map(|json| batch.encode(&encoding, input.values(*index), json));
+                let value = input.values(*index);
+                if let (Encoding::OfInput, Some(value), Some(json)) = (&encoding, value, json) {
+                    batch.check_losses(value, Some(json))?;
+                }
+                let encoded = json.map(|json| batch.encode(&encoding, value, json));
                 let value: Option<Cow<'_, [u8]>> = encoded.transpose().unwrap_or_else(|error| {
                     failed.entry(*index).or_insert_with(|| {
                         format!("its output can't be encoded: {error}; correct the function or the schema")

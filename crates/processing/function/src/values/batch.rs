@@ -1,9 +1,12 @@
 //! Converts the values of one call. It looks up each schema once.
 
+use super::losses::{dropped_field, hidden_field, parse};
 use super::outputs::Encoding;
 use super::{Codec, Version};
 use millstream_schema::wire::{self, Framed};
-use millstream_schema::{Error, JsonForm, value_subject};
+use millstream_schema::{Error, JsonForm, SchemaType, TableSchema, value_subject};
+use millstream_task::OperatorError;
+use millstream_types::ErrorKind;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,6 +21,17 @@ pub(super) struct Batch<'a> {
     reader: Option<&'a Version>,
     /// Schemas by the id in the prefix.
     writers: BTreeMap<Option<i32>, Result<Writer, Error>>,
+    /// Relation of other schemas to `reader`, by id.
+    changes: BTreeMap<i32, Change>,
+}
+
+/// Relation of the schema of a value to that of the deploy.
+enum Change {
+    Older,
+    /// A later version in Avro or Protobuf.
+    Newer,
+    /// A later JSON Schema, with its fields and those of the deploy.
+    NewerJson(Box<[TableSchema; 2]>),
 }
 
 impl<'a> Batch<'a> {
@@ -27,6 +41,7 @@ impl<'a> Batch<'a> {
             topic,
             reader: codec.deployed.get(topic),
             writers: BTreeMap::new(),
+            changes: BTreeMap::new(),
         }
     }
 
@@ -72,6 +87,74 @@ impl<'a> Batch<'a> {
                 .rewrite(input.map(|(stored, _)| stored), json)
                 .map(Cow::Owned),
         }
+    }
+
+    /// Stops the function if the `output`, or without one the state, would lack data of a value with
+    /// a newer schema. No record is at fault, so the error policy does not apply.
+    pub(super) fn check_losses(
+        &mut self,
+        (stored, seen): (&[u8], &[u8]),
+        output: Option<&[u8]>,
+    ) -> Result<(), OperatorError> {
+        let framed = wire::split(stored);
+        let Some((id, reader)) = framed.id.zip(self.reader) else {
+            return Ok(());
+        };
+        if id == reader.id || output == Some(seen) {
+            return Ok(());
+        }
+        let lost = self.lost_field(id, reader, (framed.payload, seen), output);
+        let Some(field) = lost.map_err(|error| self.codec.failure(&error))? else {
+            return Ok(());
+        };
+        let message = format!(
+            "function {}: topic {:?} has records with the newer schema {id}, and the outputs would lose their field {field:?}, because the function was deployed with schema {}. No such output was written: add the field to the function's types if it has any, and deploy it again",
+            self.codec.function, self.topic, reader.id
+        );
+        Err(OperatorError::new(ErrorKind::Invalid, message))
+    }
+
+    fn lost_field(
+        &mut self,
+        id: i32,
+        reader: &Version,
+        (payload, seen): (&[u8], &[u8]),
+        output: Option<&[u8]>,
+    ) -> Result<Option<String>, Error> {
+        let Some(writer) = self.lookup(Some(id)).clone()? else {
+            return Ok(None);
+        };
+        if !self.changes.contains_key(&id) {
+            let change = self.change([id, reader.id], &writer)?;
+            self.changes.insert(id, change);
+        }
+        match &self.changes[&id] {
+            Change::Older => Ok(None),
+            Change::Newer => hidden_field([&writer, &reader.form], payload, seen),
+            Change::NewerJson(tables) => Ok(output.and_then(|output| {
+                let fields = [tables[0].fields(), tables[1].fields()];
+                dropped_field(fields, [&parse(seen), &parse(output)])
+            })),
+        }
+    }
+
+    fn change(&self, [id, deployed]: [i32; 2], writer: &JsonForm) -> Result<Change, Error> {
+        let registry = self.codec.registry.as_ref();
+        let versions = registry.version_ids(&value_subject(self.topic));
+        let place = |id: i32| versions.iter().position(|(_, known)| *known == id);
+        // A deleted version has no place.
+        let places = place(id).zip(place(deployed));
+        if places.map_or(id < deployed, |(own, deployed)| own < deployed) {
+            return Ok(Change::Older);
+        }
+        if writer.schema().schema_type() != SchemaType::Json {
+            return Ok(Change::Newer);
+        }
+        let table = |id: i32| {
+            let registered = registry.by_id(id).ok_or(Error::UnknownId { id })?;
+            TableSchema::of(&registered, registry)
+        };
+        Ok(Change::NewerJson(Box::new([table(id)?, table(deployed)?])))
     }
 
     /// Encodes JSON with the schema in whose form the guest got the `stored` value.

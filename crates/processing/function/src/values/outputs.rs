@@ -96,6 +96,7 @@ impl Codec {
                 (None, Some(version)) => Target::Fixed(Encoding::Schema(version.clone())),
                 (None, None) => Target::Fixed(Encoding::Json),
             };
+            self.rewrites_from_state |= spec.has_state() && matches!(target, Target::Same { .. });
             self.outputs.push(target);
         }
         Ok(())

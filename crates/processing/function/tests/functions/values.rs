@@ -5,7 +5,7 @@ use super::{Node, key, until};
 use millstream_function::Runner;
 use millstream_record::Columns;
 use millstream_schema::SchemaType;
-use millstream_task::{FunctionReference, FunctionRunner, FunctionUse, Origin};
+use millstream_task::{FunctionReference, FunctionRunner, FunctionUse, Origin, State};
 use millstream_types::PartitionIndex;
 use serde_json::{Value, json};
 
@@ -89,4 +89,38 @@ async fn an_output_that_does_not_fit_changes_no_state() {
         node.values("out") == ["\0\0\0\0\u{1}1"]
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_field_stops_a_mask_until_the_next_deploy() {
+    for state in [Value::Null, json!({})] {
+        let node = Node::start();
+        node.topic("in", 1).await;
+        let register = |added: &str| {
+            let text = format!(
+                r#"{{"type":"record","name":"R","fields":[{{"name":"email","type":"string"}}{added}]}}"#
+            );
+            let registered = node
+                .schemas
+                .register("in-value", SchemaType::Avro, &text, &[]);
+            registered.unwrap();
+        };
+        register("");
+        let spec = json!({"inputs": ["in"], "outputs": ["out"], "settings": {"mode": "mask"}, "values": "decoded",
+            "same_schema": true, "on_error": "skip", "state": state});
+        deploy(&node, spec).await;
+        register(r#",{"name":"currency","type":"string","default":"EUR"}"#);
+        node.produce("in", 0, &["\0\0\0\0\x02\x02a\x06JPY"]).await;
+        let status = || node.host.deployment_status(&key("f"));
+        until("the function fails", || {
+            status().is_some_and(|status| status.state == State::Failed)
+        })
+        .await;
+        let message = status().unwrap().error.unwrap().message;
+        assert!(message.contains(r#"field "currency""#), "{message}");
+        let spec = node.host.deployment(&key("f")).unwrap().spec.clone();
+        node.host.deploy(key("f"), spec).await.unwrap();
+        until("the record is out", || !node.values("out").is_empty()).await;
+        assert_eq!(node.values("out"), ["\0\0\0\0\x02\x06***\x06JPY"]);
+    }
 }
