@@ -219,6 +219,7 @@ function Detail({ kind, name }: { kind: Kind; name: string }) {
           <Figure label="Records out" value={count(data.records_out)} note={data.outputs.length > 0 ? <>since the last start, to <Topics names={data.outputs} /></> : 'since the last start'} />
           <Figure label="Failed records" value={count(data.records_failed)} colour={data.records_failed > 0 ? 'red' : undefined} note={data.dead_letter_topic ? <>dead letters in <Topics names={[data.dead_letter_topic]} /></> : 'since the last start'} />
           <Figure label="Tasks" value={count(data.tasks)} note={failed.length > 0 ? `${failed.length} failed` : 'none has failed'} />
+          {Boolean(data.status.lookups_missed) && <Figure label="Missed lookups" value={count(data.status.lookups_missed ?? 0)} note="found no row, since the last start" />}
           {data.status.query?.late_rows != null && <Figure label="Late rows" value={count(data.status.query.late_rows)} note={data.status.query.watermark ? `the watermark is ${data.status.query.watermark}` : 'no watermark yet'} />}
         </SimpleGrid>
         {kind === 'rules' && <Deliveries name={name} spec={data.spec} mayChange={data.may_change} />}

@@ -91,6 +91,7 @@ export default function FunctionForm({ name: edited, spec = {}, close }: { name?
     time: stored ? (stored.time ?? 'wall-clock') : '',
     keyBy: stored?.key_by ?? '',
     tables: (spec.tables ?? []) as string[],
+    currentTables: Boolean(spec.current_tables),
     http: (spec.http ?? []) as string[],
   })
   const [trial, setTrial] = useState<Trial>()
@@ -117,7 +118,7 @@ export default function FunctionForm({ name: edited, spec = {}, close }: { name?
     const dead_letter_topic = policy === 'dead-letter' ? deadLetters || `${name}-dead-letters` : null
     const shards = canShard && form.shards ? Number(form.shards) : undefined
     // Fields that this form does not show, such as the limits, stay as they are.
-    return { name, spec: { ...spec, component: file ? uploads.current.get(file) : spec.component, inputs, outputs, settings, on_error: policy, dead_letter_topic, from, state, tables, http, shards } }
+    return { name, spec: { ...spec, component: file ? uploads.current.get(file) : spec.component, inputs, outputs, settings, on_error: policy, dead_letter_topic, from, state, tables, current_tables: form.currentTables, http, shards } }
   }
   const run = (verb: 'try' | 'deploy', action: () => Promise<void>) => {
     if (!frame.current?.reportValidity()) return
@@ -145,6 +146,7 @@ export default function FunctionForm({ name: edited, spec = {}, close }: { name?
           <TagsInput label="Reads" description="None for a source, or for use in SQL and elsewhere." data={topics} limit={50} value={form.inputs} onChange={(inputs) => change({ inputs })} />
           <TagsInput label="Writes" description="The output topics in order. Missing ones are created." data={topics} limit={50} value={form.outputs} onChange={(outputs) => change({ outputs })} />
           <TagsInput label="Looks up keys in" placeholder="Topics or views" data={topics} limit={50} value={form.tables} onChange={(tables) => change({ tables })} />
+          {form.tables.length > 0 && <NativeSelect label="Rows of the tables" data={[{ value: '', label: "As of each record's timestamp" }, { value: 'current', label: 'The newest' }]} value={form.currentTables ? 'current' : ''} onChange={(event) => change({ currentTables: Boolean(event.currentTarget.value) })} />}
           <TagsInput label="Sends requests to" placeholder="https://api.example.com" value={form.http} onChange={(http) => change({ http })} />
           <NativeSelect label="State" data={STATES} value={form.time} onChange={(event) => change({ time: event.currentTarget.value })} />
           {form.time && <TextInput label="Field with the key" placeholder="The key of the record" value={form.keyBy} onChange={(event) => change({ keyBy: event.currentTarget.value })} />}

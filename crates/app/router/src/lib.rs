@@ -21,6 +21,7 @@ mod offsets;
 mod producer;
 mod reads;
 mod report;
+mod retention;
 mod router;
 mod segments;
 mod serving;

@@ -10,7 +10,7 @@ use crate::reads::{
     GetBounds, GetCompaction, GetEpochEnd, OffsetForTime, OffsetsAfter, READ_BYTES_MAX, Read,
 };
 use crate::report::partitions_of;
-use crate::{Failure, Router};
+use crate::{Failure, Router, retention};
 use async_trait::async_trait;
 use millstream_metadata::topics::{Create, Delete, Layout, TopicRef};
 use millstream_metadata::{AUTOMATIC, Topic};
@@ -289,6 +289,15 @@ impl Topics for Router {
         let config = &image.topic(topic.id)?.config;
         (config.delete && !config.log_append_time && config.retention_ms >= 0)
             .then_some(config.retention_ms)
+    }
+
+    fn output_configs(&self, inputs: &[TopicView]) -> Result<BTreeMap<String, String>, Error> {
+        let image = self.quorum.image();
+        let defaults = image.topic_config(&BTreeMap::new());
+        let defaults = defaults.map_err(|error| Error::new(error.kind(), error.to_string()))?;
+        let known = inputs.iter().filter_map(|input| image.topic(input.id));
+        let configs: Vec<_> = known.map(|topic| topic.config.as_ref()).collect();
+        Ok(retention::outlasting(&configs, &defaults))
     }
 
     async fn offset_for_time(

@@ -43,6 +43,35 @@ pub fn state_and_tables(shell: &Shell<'_>) {
     shell.ok(&deploy("answers", r#"--input questions --to answers --settings {"mode":"lookup"} --table visitors --allow-http https://example.com"#));
     let answer = shell.lines_of("answers", 1).remove(0);
     assert!(answer.contains("\"n\":2"), "{answer}");
+    old_records(shell);
+}
+
+/// A record of 2001 finds a row of today, and the outputs keep it as long as its topic does.
+fn old_records(shell: &Shell<'_>) {
+    shell.ok(&["topic", "create", "archive", "--config", "retention.ms=-1"]);
+    let record = r#"{"value": "{\"user\":\"ada\"}", "timestamp": 1000000000000}"#;
+    shell.ok_with_input(&["topic", "produce", "archive", "--json"], record);
+    shell.ok(&deploy(
+        "found",
+        r#"--input archive --to found --settings {"mode":"lookup"} --table visitors --current-tables"#,
+    ));
+    let answer = shell.lines_of("found", 1).remove(0);
+    assert!(answer.contains("\"n\":2"), "{answer}");
+    shell.ok(&deploy(
+        "copied",
+        "--input archive --to copied --on-error dead-letter --dead-letter-topic failed",
+    ));
+    let stream = "CREATE STREAM selected AS SELECT _value ->> 'user' AS name FROM archive";
+    shell.ok(&["stream", "create", stream]);
+    for topic in ["found", "copied", "selected", "failed", "answers"] {
+        let described = shell.rows(&["topic", "describe", topic]).remove(0);
+        let is_kept = described["configs"]["retention.ms"] == "-1";
+        assert_eq!(
+            is_kept,
+            !["failed", "answers"].contains(&topic),
+            "{described}"
+        );
+    }
 }
 
 pub fn uses(shell: &Shell<'_>) {

@@ -63,6 +63,9 @@ pub struct FunctionSpec {
     /// Topics and materialized views in which the function may look up the latest value of a key.
     #[serde(default)]
     pub tables: Vec<String>,
+    /// Look up the newest rows of the tables, instead of those at each record's timestamp.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub current_tables: bool,
     /// Origins to which the function may send HTTP requests, such as `https://api.example.com`.
     #[serde(default)]
     pub http: Vec<String>,

@@ -98,6 +98,7 @@ pub(crate) fn plan(
         mode: StatefulMode::Function {
             start_at: spec.from,
             has_timers: spec.has_state(),
+            current_tables: spec.current_tables,
             batch_bytes_max: usize::try_from(spec.limits.batch_bytes).unwrap_or(1 << 20),
         },
         policy: spec.on_error,

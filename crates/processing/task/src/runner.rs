@@ -207,13 +207,11 @@ impl Runner {
             .map(|topic| topic.partitions)
             .max()
             .unwrap_or(1);
-        let written: Vec<String> = plan
-            .outputs
-            .iter()
-            .chain(&plan.dead_letter_topic)
-            .cloned()
-            .collect();
-        self.retry(|| start::create_topics(self.context.topics.as_ref(), &written, partitions))
+        let topics = self.context.topics.as_ref();
+        self.retry(|| start::create_topics(topics, &plan.outputs, partitions, &inputs))
+            .await?;
+        let dead_letters = plan.dead_letter_topic.as_slice();
+        self.retry(|| start::create_topics(topics, dead_letters, partitions, &[]))
             .await?;
         let job = Arc::new(Job {
             context: self.context.clone(),
@@ -540,8 +538,10 @@ impl Runner {
             .cloned()
             .collect();
         let partitions = plan.partitions;
-        self.retry(|| start::create_topics(self.context.topics.as_ref(), &written, partitions))
-            .await?;
+        self.retry(|| {
+            start::create_topics(self.context.topics.as_ref(), &written, partitions, &[])
+        })
+        .await?;
         let job = Arc::new(SourceJob {
             context: self.context.clone(),
             key: self.deployment.key.clone(),

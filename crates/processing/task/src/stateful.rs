@@ -7,6 +7,7 @@
 mod bisect;
 pub(crate) mod changelog;
 mod cursors;
+mod misses;
 mod outputs;
 mod run;
 mod staging;
@@ -18,7 +19,7 @@ pub use changelog::{MissingRows, committed_state};
 
 use crate::commit::pending::{ErrorScope, error_scope};
 use crate::context::Halt;
-use crate::{Error, ErrorPolicy, Failure, Outcome, StartAt};
+use crate::{Error, ErrorPolicy, Failure, Outcome, StartAt, TopicView};
 use async_trait::async_trait;
 use millstream_record::Columns;
 use millstream_types::TimestampMs;
@@ -99,6 +100,12 @@ pub trait StatefulOperator: Send {
         records: &Columns,
         now: TimestampMs,
     ) -> Result<Outcome, Rejection>;
+
+    /// Returns each table in which lookups have found nothing since the last call: its index into
+    /// [`StatefulPlan::inputs`], and the number of those lookups.
+    fn take_misses(&mut self) -> Vec<(usize, u64)> {
+        Vec::new()
+    }
 
     /// Advances the operator's time, and returns the first due timers as records.
     fn due_timers(&mut self, _now: TimestampMs) -> Columns {
@@ -205,6 +212,8 @@ pub enum StatefulMode {
         start_at: StartAt,
         /// Set if the operator has timers.
         has_timers: bool,
+        /// Set if all changes of tables precede the records, whatever their timestamps.
+        current_tables: bool,
         /// Maximum number of log bytes in one read.
         batch_bytes_max: usize,
     },
@@ -254,6 +263,22 @@ fn no_operator() -> Factory {
 impl StatefulPlan {
     pub(crate) const fn is_function(&self) -> bool {
         matches!(self.mode, StatefulMode::Function { .. })
+    }
+
+    /// Returns whether changes of tables and other records are ordered by their timestamps.
+    const fn orders_tables(&self) -> bool {
+        match self.mode {
+            StatefulMode::View => false,
+            StatefulMode::Stream(_) => true,
+            StatefulMode::Function { current_tables, .. } => !current_tables,
+        }
+    }
+
+    /// Returns those topics of the inputs that are not tables.
+    fn streams(&self, topics: &[TopicView]) -> Vec<TopicView> {
+        let all = topics.iter().zip(&self.inputs);
+        let streams = all.filter(|(_, input)| !input.is_table);
+        streams.map(|(topic, _)| topic.clone()).collect()
     }
 
     /// Returns the names of the input topics, each once.

@@ -98,6 +98,8 @@ pub struct Counts {
     pub retries: u64,
     /// Commits that hold only a part of a transaction of the input, because it was too large.
     pub split_commits: u64,
+    /// Lookups of a function that found no row in their table.
+    pub lookups_missed: u64,
 }
 
 impl Counts {
@@ -109,6 +111,7 @@ impl Counts {
         self.dead_letters += other.dead_letters;
         self.retries += other.retries;
         self.split_commits += other.split_commits;
+        self.lookups_missed += other.lookups_missed;
     }
 }
 

@@ -79,6 +79,9 @@ struct Deploy {
     /// A topic or materialized view in which the function may look up keys. Can be repeated.
     #[arg(long = "table", value_name = "NAME")]
     tables: Vec<String>,
+    /// Look up the newest rows of the tables, instead of those at each record's timestamp.
+    #[arg(long, requires = "tables")]
+    current_tables: bool,
     /// An origin to which the function may send requests, such as `https://api.example.com`. Can be
     /// repeated.
     #[arg(long, value_name = "ORIGIN")]
@@ -205,6 +208,10 @@ async fn deploy(node: &Node, deploy: Deploy) -> Result<(), Error> {
     for (name, value) in [
         ("state", json!(deploy.state.spec())),
         ("tables", json!(deploy.tables)),
+        (
+            "current_tables",
+            json!(deploy.current_tables.then_some(true)),
+        ),
         ("shards", json!(deploy.shards)),
         ("http", json!(deploy.allow_http)),
     ] {

@@ -36,20 +36,25 @@ pub fn state_key<'a>(
     })
 }
 
-/// Returns the form in which a table stores and finds a key. Views and database sources have JSON
-/// objects as keys: one with a single member counts as that member, and the order of several
-/// members does not matter.
+/// Returns the form in which a table stores and finds a key. A JSON string counts without its
+/// quotes. Views and database sources have JSON objects as keys: one with a single member counts as
+/// that member, and the order of several members does not matter. The result is its own form, so
+/// that a function finds a key by its content too.
 pub(super) fn table_key(key: &[u8]) -> Cow<'_, [u8]> {
-    let parse = || serde_json::from_slice::<BTreeMap<String, Value>>(key).ok();
-    let Some(members) = key.starts_with(b"{").then(parse).flatten() else {
-        return key.into();
+    let parse = || serde_json::from_slice::<Value>(key).ok();
+    let may_be_json = matches!(key.first(), Some(b'{' | b'"'));
+    let content = match may_be_json.then(parse).flatten() {
+        Some(Value::String(text)) => text,
+        Some(Value::Object(members)) if members.len() == 1 => {
+            members.values().map(Value::to_string).collect()
+        }
+        Some(Value::Object(members)) => {
+            let sorted = BTreeMap::from_iter(members);
+            return serde_json::json!(sorted).to_string().into_bytes().into();
+        }
+        _ => return key.into(),
     };
-    let text = match members.values().next().filter(|_| members.len() == 1) {
-        Some(Value::String(text)) => text.clone(),
-        Some(only) => only.to_string(),
-        None => serde_json::json!(members).to_string(),
-    };
-    text.into_bytes().into()
+    table_key(content.as_bytes()).into_owned().into()
 }
 
 /// Returns the JSON of an object's member, without building the other members.
@@ -106,12 +111,16 @@ mod tests {
     }
 
     #[test]
-    fn objects_as_keys_of_tables_have_one_form() {
+    fn json_keys_of_tables_have_one_form() {
         for (key, expected) in [
             (r#"{"user": "ada"}"#, "ada"),
             (r#"{"id": 7}"#, "7"),
             (r#"{"b": 1, "a": 2}"#, r#"{"a":2,"b":1}"#),
             ("{ada", "{ada"),
+            (r#""ada""#, "ada"),
+            (r#""\u00e9""#, "é"),
+            (r#""{\"id\": 7}""#, "7"),
+            (r#""ada"#, r#""ada"#),
         ] {
             assert_eq!(table_key(key.as_bytes()), expected.as_bytes());
         }

@@ -2,13 +2,12 @@
 //! and applies the changes when the call has succeeded.
 
 use super::store::Store;
-use super::tables::{self, Tables};
+use super::tables::Tables;
 use super::watermark::Partitions;
 use super::{KeyState, STATE, SUMMARY, Summary, state_key};
 use crate::{Caller, FunctionSpec, Input, Ports, StateSpec, Time, caller};
 use async_trait::async_trait;
 use millstream_record::{Columns, Failure, Outcome};
-use millstream_schema::SchemaCache;
 use millstream_task::{
     Deployment, Error, ErrorPolicy, InputPartition, OperatorError, Rejection, StateSink,
     StatefulOperator,
@@ -34,7 +33,6 @@ pub(crate) struct StatefulFunction {
     spec: FunctionSpec,
     options: StateSpec,
     ports: Ports,
-    schemas: SchemaCache,
     caller: Arc<Caller>,
     input_ids: Vec<TopicId>,
     store: Store,
@@ -68,7 +66,8 @@ impl StatefulFunction {
                 .map_or(TopicId::ZERO, |topic| topic.id)
         };
         let input_ids = spec.inputs.iter().map(id).collect();
-        let tables = Arc::new(Tables::new(spec.tables.iter().map(id)));
+        let tables = Vec::from_iter(spec.tables.iter().map(|name| (name.as_str(), id(name))));
+        let tables = Arc::new(Tables::new(ports, &deployment.key.name, &tables));
         let options = spec.state.clone().unwrap_or_default();
         Self {
             name: deployment.key.name.clone(),
@@ -77,7 +76,6 @@ impl StatefulFunction {
             spec,
             options,
             ports: ports.clone(),
-            schemas: SchemaCache::new(ports.schemas.clone()),
             caller,
             input_ids,
             tables,
@@ -245,14 +243,15 @@ impl StatefulFunction {
         Err(Rejection::Fatal(Error::new(ErrorKind::Invalid, message)))
     }
 
-    fn update_table(
+    async fn update_table(
         &self,
         table: usize,
         partition: i32,
         records: &Columns,
     ) -> Result<(), Rejection> {
         let topic = &self.spec.tables[table];
-        let rows = tables::rows(self.ports.schemas.as_ref(), &self.schemas, topic, records)?;
+        let registry = self.ports.schemas.as_ref();
+        let rows = self.tables.rows(registry, topic, records).await?;
         let bytes = self.store.bytes() + self.tables.bytes_after(table, &rows);
         self.check_size(bytes, || batch_name(topic, partition, records))?;
         self.tables.update(table, rows);
@@ -318,7 +317,7 @@ impl StatefulOperator for StatefulFunction {
         let partition = from.partition;
         self.store.expire(self.time(now));
         if let Some(table) = from.input.checked_sub(self.input_ids.len()) {
-            self.update_table(table, partition, records)?;
+            self.update_table(table, partition, records).await?;
             return Ok(Outcome::default());
         }
         let topic = &self.spec.inputs[from.input];
@@ -430,6 +429,14 @@ impl StatefulOperator for StatefulFunction {
         self.store.abort();
         self.tables.abort();
         self.summary = self.committed.clone();
+    }
+
+    fn take_misses(&mut self) -> Vec<(usize, u64)> {
+        let first = self.input_ids.len();
+        let misses = self.tables.take_misses();
+        misses
+            .map(|(table, count)| (first + table, count))
+            .collect()
     }
 
     fn state_bytes(&self) -> usize {

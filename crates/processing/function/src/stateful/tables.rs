@@ -3,15 +3,18 @@
 use super::keys::table_key;
 use super::store::Store;
 use super::{KeyState, TABLE};
-use millstream_record::{Columns, Failure};
-use millstream_schema::{JsonForm, SchemaCache, SchemaLookup, key_subject, value_subject, wire};
+use crate::Ports;
+use millstream_record::{BinaryColumn, Columns, Failure};
+use millstream_schema::{JsonForm, Registry, SchemaCache, key_subject, value_subject, wire};
 use millstream_task::{Error, Rejection, StateSink};
+use millstream_telemetry::{Counter, catalogue};
 use millstream_types::TopicId;
 use parking_lot::Mutex;
 use std::borrow::Cow;
 use std::collections::hash_map::Entry;
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// A key with its new value, or without one if it is deleted.
 type Row = (Vec<u8>, KeyState);
@@ -23,10 +26,31 @@ pub(super) struct Tables {
     stores: Vec<(Vec<u8>, Mutex<Store>)>,
     /// Entries of the tables of earlier generations, which the next commit deletes.
     obsolete: Mutex<HashSet<Vec<u8>>>,
+    lookups: Vec<Lookups>,
+    schemas: SchemaCache,
+}
+
+/// Counts of the lookups in one table.
+struct Lookups {
+    found: Counter,
+    missed: Counter,
+    /// Misses that the task has not taken yet.
+    unreported: AtomicU64,
 }
 
 impl Tables {
-    pub fn new(topics: impl Iterator<Item = TopicId>) -> Self {
+    pub fn new(ports: &Ports, function: &str, topics: &[(&str, TopicId)]) -> Self {
+        let lookups = |table: &str| {
+            let counter = |result: &str| {
+                let labels = [function, table, result];
+                ports.metrics.counter(&catalogue::FUNCTION_LOOKUPS, &labels)
+            };
+            Lookups {
+                found: counter("found"),
+                missed: counter("missed"),
+                unreported: AtomicU64::new(0),
+            }
+        };
         let table = |id: TopicId| {
             (
                 [TABLE, id.0.as_bytes().as_slice()].concat(),
@@ -34,9 +58,44 @@ impl Tables {
             )
         };
         Self {
-            stores: topics.map(table).collect(),
+            stores: topics.iter().map(|(_, id)| table(*id)).collect(),
             obsolete: Mutex::default(),
+            lookups: topics.iter().map(|(name, _)| lookups(name)).collect(),
+            schemas: SchemaCache::new(ports.schemas.clone()),
         }
+    }
+
+    /// Returns the last change of each key. Keys and values with a schema become JSON, and records
+    /// without a key are left out.
+    pub async fn rows(
+        &self,
+        registry: &dyn Registry,
+        topic: &str,
+        records: &Columns,
+    ) -> Result<Vec<Row>, Rejection> {
+        let lacks_schema = |subject: String, column: &BinaryColumn| {
+            let ids = column.iter().filter_map(|bytes| wire::split(bytes?).id);
+            let known = registry.version_ids(&subject);
+            BTreeSet::from_iter(ids)
+                .iter()
+                .any(|id| known.iter().all(|(_, known)| known != id))
+        };
+        if lacks_schema(key_subject(topic), &records.keys)
+            || lacks_schema(value_subject(topic), &records.values)
+        {
+            // A record can reach this node before the registration of its schema.
+            let caught_up = registry.catch_up().await;
+            caught_up
+                .map_err(|error| Rejection::Retry(Error::new(error.kind(), error.to_string())))?;
+        }
+        rows(registry, &self.schemas, topic, records)
+    }
+
+    /// Returns the index of each table with misses since the last call, and their number.
+    pub fn take_misses(&self) -> impl Iterator<Item = (usize, u64)> {
+        let take = |lookups: &Lookups| lookups.unreported.swap(0, Ordering::Relaxed);
+        let all = self.lookups.iter().map(take).enumerate();
+        all.filter(|(_, misses)| *misses > 0)
     }
 
     pub fn bytes(&self) -> usize {
@@ -97,18 +156,28 @@ impl Tables {
 impl millstream_wasm::Tables for Tables {
     fn get(&self, table: usize, key: &[u8], to: &mut Vec<u8>) -> bool {
         let store = self.stores[table].1.lock();
-        let value = store
-            .get(&table_key(key))
-            .and_then(|row| row.value.as_deref());
+        let find = |key: &[u8]| store.get(&table_key(key))?.value.as_deref();
+        // A function can pass the key of its record, which the node has not decoded. The bytes come
+        // first, because a binary key can look like a prefix.
+        let value = find(key).or_else(|| {
+            let framed = wire::split(key);
+            let form = self.schemas.by_id(framed.id?).ok()?;
+            find(&form.decode(framed.payload).ok()?)
+        });
+        let lookups = &self.lookups[table];
+        if value.is_some() {
+            lookups.found.inc();
+        } else {
+            lookups.missed.inc();
+            lookups.unreported.fetch_add(1, Ordering::Relaxed);
+        }
         to.extend_from_slice(value.unwrap_or_default());
         value.is_some()
     }
 }
 
-/// Returns the last change of each key. Keys and values with a schema become JSON, and records
-/// without a key are left out.
-pub(super) fn rows(
-    lookup: &dyn SchemaLookup,
+fn rows(
+    lookup: &dyn Registry,
     schemas: &SchemaCache,
     topic: &str,
     records: &Columns,

@@ -2,8 +2,10 @@
 
 use super::{Node, key, until};
 use millstream_record::Columns;
+use millstream_schema::SchemaType;
 use millstream_task::{ResetTo, State, Topics};
 use millstream_task_memory::Operation;
+use millstream_telemetry::catalogue;
 use millstream_types::{ErrorKind, PartitionIndex, TopicPartition};
 use serde_json::{Value, json};
 
@@ -226,4 +228,64 @@ async fn a_record_sees_a_table_as_of_its_timestamp() {
     function
         .expect("found", json!([null, 1, null, 2, 2, null]))
         .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn old_records_miss_new_rows_unless_the_tables_are_current() {
+    for (current_tables, found, misses) in [(false, Value::Null, 2), (true, json!(2), 1)] {
+        let function = Function::new("lookup").await;
+        let node = &function.node;
+        node.topic("users", 1).await;
+        let rows = [(10, "ada", "1"), (20, "ada", "2")];
+        function.send("users", &rows).await;
+        let records = [(5, "k", r#"{"user":"ada"}"#), (6, "k", r#"{"user":"bob"}"#)];
+        function.send("in", &records).await;
+        let spec = json!({"tables": ["users"], "current_tables": current_tables});
+        function.deploy(spec).await;
+        function.expect("found", json!([found, null])).await;
+        let status = node.host.deployment_status(&key("f")).unwrap();
+        assert_eq!(status.counts.lookups_missed, misses);
+        let labels = ["f", "users", "missed"];
+        let metric = node.metrics.counter(&catalogue::FUNCTION_LOOKUPS, &labels);
+        assert_eq!(metric.value(), misses);
+        let mut notices = status.tasks.iter().flat_map(|task| &task.notices);
+        let is_advised = notices.any(|notice| notice.message.contains("--current-tables"));
+        assert_eq!(is_advised, !current_tables);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_with_a_schema_is_found_by_its_content_and_by_its_bytes() {
+    let protobuf = "syntax = 'proto3'; message K { string name = 1; }";
+    for (schema_type, schema, payload, content) in [
+        (SchemaType::Avro, r#""string""#, "\x06ada", json!("ada")),
+        (SchemaType::Avro, r#""long""#, "\x0e", json!(7)),
+        (
+            SchemaType::Json,
+            r#"{"type":"string"}"#,
+            r#""ada""#,
+            json!("ada"),
+        ),
+        (
+            SchemaType::Protobuf,
+            protobuf,
+            "\0\x0a\x03ada",
+            json!("ada"),
+        ),
+    ] {
+        let function = Function::new("lookup").await;
+        function.node.topic("users", 1).await;
+        let schemas = &function.node.schemas;
+        schemas
+            .register("users-key", schema_type, schema, &[])
+            .unwrap();
+        let stored = format!("\0\0\0\0\x01{payload}");
+        function.send("users", &[(1, &stored, "1")]).await;
+        for user in [content, json!(stored), json!("bob")] {
+            let value = json!({"user": user}).to_string();
+            function.send("in", &[(2, "k", &value)]).await;
+        }
+        function.deploy(json!({"tables": ["users"]})).await;
+        function.expect("found", json!([1, 1, null])).await;
+    }
 }

@@ -11,7 +11,7 @@ use crate::commit::transaction::Transaction;
 use crate::context::Halt;
 use crate::input::Input;
 use crate::input::start;
-use crate::output::dead_letters::CAUSE_HEADERS;
+use crate::output::dead_letters::{CAUSE_HEADERS, original_time};
 use crate::output::handle::TaskHandle;
 use crate::output::policy;
 use crate::status::Progress;
@@ -22,6 +22,7 @@ use millstream_runtime::Backoff;
 use millstream_types::{ErrorKind, Offset, TopicPartition};
 use std::convert::Infallible;
 use std::panic::AssertUnwindSafe;
+use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -160,9 +161,10 @@ impl Cursor {
             plan, lanes, topic, ..
         } = &**lane;
         let topics = lanes.context.topics.as_ref();
-        let mut written = Vec::from_iter(plan.output.clone());
-        written.push(plan.dead_letter_topic.clone());
-        start::create_topics(topics, &written, topic.partitions).await?;
+        let inputs = slice::from_ref(topic);
+        start::create_topics(topics, plan.output.as_slice(), topic.partitions, inputs).await?;
+        let dead_letters = slice::from_ref(&plan.dead_letter_topic);
+        start::create_topics(topics, dead_letters, topic.partitions, &[]).await?;
         let stored = lanes.position(plan, partition).await?;
         let input = Input {
             topic: topic.name.clone(),
@@ -482,6 +484,11 @@ impl Cursor {
                     .get(at)
                     .filter(|(name, _)| !is_cause(name));
                 push_with(&mut records, (&selection.records, at), headers);
+                if self.lane.plan.reads_dead_letters
+                    && let Some(time) = original_time(&selection.records, at)
+                {
+                    records.timestamps[failures.len()] = time;
+                }
                 failures.push(failure);
             }
         }

@@ -70,17 +70,19 @@ pub(crate) fn refresh_topics(topics: &dyn Topics, inputs: &[TopicView]) -> Vec<T
 }
 
 /// Creates any missing topics that a deployment writes to. Refuses internal topics and those of
-/// materialized views.
+/// materialized views. The topics keep records at least as long as the `inputs`, whose timestamps
+/// they get.
 pub(crate) async fn create_topics(
     topics: &dyn Topics,
     names: &[String],
     partitions: i32,
+    inputs: &[TopicView],
 ) -> Result<(), Error> {
     names
         .iter()
         .try_for_each(|name| topics.check_writable(name))?;
-    for name in names {
-        create_topic(topics, name, partitions, &BTreeMap::new()).await?;
+    for name in names.iter().filter(|name| topics.topic(name).is_none()) {
+        create_topic(topics, name, partitions, &topics.output_configs(inputs)?).await?;
     }
     Ok(())
 }

@@ -10,9 +10,13 @@ use millstream_types::ErrorKind;
 
 /// Header with the reason why a record became a dead letter.
 pub(crate) const ERROR: &str = "millstream.error";
+/// Header with the timestamp of the record. The dead letter has the time of the failure, because
+/// retention would delete that of an old record at once.
+pub(crate) const TIMESTAMP: &str = "millstream.timestamp";
 /// Headers with the reason and origin of a dead letter. They are never omitted.
-pub(crate) const CAUSE_HEADERS: [&str; 8] = [
+pub(crate) const CAUSE_HEADERS: [&str; 9] = [
     ERROR,
+    TIMESTAMP,
     crate::TARGET_HEADER,
     "millstream.deployment",
     "millstream.generation",
@@ -95,7 +99,7 @@ impl Writer<'_> {
         dead_letters: &Columns,
     ) -> Result<Option<(Columns, Error)>, Halt> {
         let topics = self.context.topics.as_ref();
-        match start::create_topics(topics, &[name.to_owned()], topic.partitions).await {
+        match start::create_topics(topics, &[name.to_owned()], topic.partitions, &[]).await {
             Ok(()) => {}
             Err(error) if error.kind.is_retriable() => {
                 return Ok(Some((dead_letters.clone(), error)));
@@ -147,15 +151,21 @@ impl Writer<'_> {
         keyless_partition: i32,
         dead_letters: &Columns,
     ) -> Result<Vec<Refusal>, Halt> {
-        let timestamp = |at: usize| dead_letters.timestamps[at];
+        let now = self.context.runtime.clock.now().0;
         self.write(&Write {
             topic,
             records: dead_letters,
             keyless_partition,
-            timestamp: &timestamp,
+            timestamp: &|_| now,
         })
         .await
     }
+}
+
+/// Returns the timestamp that the record of a dead letter had.
+pub(crate) fn original_time(dead_letters: &Columns, at: usize) -> Option<i64> {
+    let text = std::str::from_utf8(cause(dead_letters, at, TIMESTAMP)?).ok()?;
+    text.parse().ok()
 }
 
 /// Adds dead letter `at` of `dead_letters` without the `omitted` parts. An omitted value becomes

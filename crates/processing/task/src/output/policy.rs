@@ -184,13 +184,15 @@ fn push_dead_letter(
     origin: &Origin,
 ) {
     let at = failure.input as usize;
-    let causes = cause_headers(&failure.message, input.offsets[at], origin);
+    let mut causes = cause_headers(&failure.message, input.offsets[at], origin);
+    causes.push((dead_letters::TIMESTAMP, input.timestamps[at].to_string()));
     let causes = causes
         .iter()
         .map(|(name, value)| (*name, Some(value.as_bytes())));
     let headers = input.headers.get(at).chain(causes);
+    // The writer sets the time of the failure.
     dead_letters.push(
-        input.timestamps[at],
+        TimestampMs::NONE.0,
         input.keys.get(at),
         input.values.get(at),
         headers,

@@ -120,7 +120,7 @@ fn a_dead_letter_is_the_input_with_its_cause_in_headers() {
             dead_letters.values.get(0),
             dead_letters.timestamps[0]
         ),
-        (1, Some(&b"k"[..]), Some(&b"b"[..]), 1)
+        (1, Some(&b"k"[..]), Some(&b"b"[..]), -1)
     );
     let headers: Vec<_> = dead_letters
         .headers
@@ -135,6 +135,7 @@ fn a_dead_letter_is_the_input_with_its_cause_in_headers() {
         ("millstream.source.topic", "in"),
         ("millstream.source.partition", "2"),
         ("millstream.source.offset", "41"),
+        ("millstream.timestamp", "1"),
     ];
     assert_eq!(
         headers,

@@ -67,9 +67,8 @@ impl Writer<'_> {
         Ok(refused)
     }
 
-    /// Outputs and dead letters have the timestamp of their input. If the input topic keeps its
-    /// records for longer than the output topic, they can be due for deletion when they are
-    /// written.
+    /// Outputs have the timestamp of their input. If the input topic keeps its records for longer
+    /// than the output topic, they can be due for deletion when they are written.
     fn warn_of_retention(&self, topic: &TopicView, chunks: &[Chunk]) {
         let Some(retention_ms) = self.context.topics.retention_ms(topic) else {
             return;

@@ -327,6 +327,15 @@ pub trait Topics: Send + Sync + 'static {
             .filter(|age| *age >= 0)
     }
 
+    /// Returns the options of a new topic that must not delete a record earlier than these topics.
+    ///
+    /// # Errors
+    /// The defaults of topics are invalid.
+    fn output_configs(&self, inputs: &[TopicView]) -> Result<BTreeMap<String, String>, Error> {
+        let _ = inputs;
+        Ok(BTreeMap::new())
+    }
+
     /// Returns the offset of the first record with a timestamp of at least `time`, if there is one.
     async fn offset_for_time(
         &self,

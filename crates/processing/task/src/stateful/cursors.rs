@@ -125,6 +125,12 @@ impl Cursor {
         self.position.offset < self.end
     }
 
+    /// Returns whether a stream has read records since the last read of this partition.
+    pub fn is_older_than(&self, others: &[Self]) -> bool {
+        let mut streams = others.iter().filter(|other| !other.is_table);
+        streams.any(|stream| stream.active_at > self.read_at)
+    }
+
     /// Returns whether the results contain all records that existed at the first read. Final
     /// results also wait for the watermark, which a quiet partition holds back until it is idle.
     pub fn has_caught_up(&self, emits_final: bool) -> bool {

@@ -55,6 +55,7 @@ pub(super) async fn prepare(
     context: &Context,
     plan: &StatefulPlan,
     checkpoint: Option<&Checkpoint>,
+    streams: &[TopicView],
 ) -> Result<Option<TopicId>, Error> {
     let is_view = plan.mode == StatefulMode::View;
     let mut ids = Vec::new();
@@ -65,9 +66,17 @@ pub(super) async fn prepare(
         }
         ids.push(match context.topics.topic(&output.topic) {
             None => {
+                // Only the results of a stream have the timestamps of its inputs.
+                let inputs = if is_view || !ids.is_empty() {
+                    &[]
+                } else {
+                    streams
+                };
+                let mut configs = context.topics.output_configs(inputs)?;
+                configs.extend(output.configs.clone());
                 context
                     .topics
-                    .create(&output.topic, output.partitions, &output.configs)
+                    .create(&output.topic, output.partitions, &configs)
                     .await?
                     .id
             }

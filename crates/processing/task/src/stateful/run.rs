@@ -156,16 +156,10 @@ impl Runner {
         let now = self.context.runtime.clock.now();
         store.call(move |operator| operator.start(now)).await??;
         let results = self.report_results(plan, store).await.map_err(halt)?;
+        let streams = plan.streams(&inputs);
         let output = if plan.is_function() {
-            let streams = inputs
-                .iter()
-                .zip(&plan.inputs)
-                .filter(|(_, input)| !input.is_table);
-            let partitions = streams
-                .map(|(topic, _)| topic.partitions)
-                .max()
-                .unwrap_or(1);
-            start::create_topics(topics, &job.outputs, partitions)
+            let partitions = streams.iter().map(|topic| topic.partitions).max();
+            start::create_topics(topics, &job.outputs, partitions.unwrap_or(1), &streams)
                 .await
                 .map_err(halt)?;
             None
@@ -173,13 +167,18 @@ impl Runner {
             if let Some(checkpoint) = &store.committed {
                 check_inputs(checkpoint, &inputs)?;
             }
-            outputs::prepare(&self.context, plan, store.committed.as_ref())
+            outputs::prepare(&self.context, plan, store.committed.as_ref(), &streams)
                 .await
                 .map_err(halt)?
         };
-        start::create_topics(topics, job.dead_letter_topic.as_slice(), job.partitions)
-            .await
-            .map_err(halt)?;
+        start::create_topics(
+            topics,
+            job.dead_letter_topic.as_slice(),
+            job.partitions,
+            &[],
+        )
+        .await
+        .map_err(halt)?;
         StatefulTask {
             runner: self,
             plan,

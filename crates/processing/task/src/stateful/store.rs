@@ -110,6 +110,10 @@ impl Store {
         self.operator.lock().await.records_max()
     }
 
+    pub async fn take_misses(&self) -> Vec<(usize, u64)> {
+        self.operator.lock().await.take_misses()
+    }
+
     pub async fn next_timer(&self) -> Option<TimestampMs> {
         self.operator.lock().await.next_timer()
     }

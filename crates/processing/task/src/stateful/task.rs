@@ -248,7 +248,7 @@ impl StatefulTask<'_> {
 
     /// Processes buffered records until a partition needs a read. Returns whether there were any.
     pub(super) async fn process_buffers(&mut self) -> Result<bool, Halt> {
-        let is_exact = self.plan.mode != StatefulMode::View;
+        let is_exact = self.plan.orders_tables();
         let clock = self.job.context.runtime.clock.clone();
         let deadline = clock.elapsed() + TICK;
         let mut has_moved = false;
@@ -259,8 +259,9 @@ impl StatefulTask<'_> {
             let stop = self.process(at, batch).await?;
             self.end_call(stop).await?;
             let cursor = &self.cursors[at];
-            let needs_read =
-                cursor.head().is_none() && (cursor.is_behind() || (is_exact && cursor.is_table));
+            let may_lack_rows = cursor.is_table
+                && (is_exact || self.plan.is_function() && cursor.is_older_than(&self.cursors));
+            let needs_read = cursor.head().is_none() && (cursor.is_behind() || may_lack_rows);
             if needs_read || clock.elapsed() >= deadline {
                 break;
             }
@@ -352,6 +353,7 @@ impl StatefulTask<'_> {
             .store
             .apply(from, records, self.job.policy, clock.now());
         let (BatchResult { outcome, stop }, records) = applying.await?;
+        self.report_misses(handle).await;
         instruments
             .batch_time
             .observe(clock.elapsed().saturating_sub(started));

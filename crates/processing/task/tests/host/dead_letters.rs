@@ -20,6 +20,27 @@ async fn all_done(node: &Node, end: i64) {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_dead_letter_has_the_time_of_its_failure() {
+    for spec in specs() {
+        let node = Node::new();
+        node.topic("in", 1).await;
+        node.produce("in", 0, &["bad"]).await;
+        let written = node.topics.records("in", 0).timestamps[0];
+        let deployed = node.runtime.clock.now().0;
+        assert!(written < deployed);
+        let host = node.start();
+        host.deploy(key(), spec).await.unwrap();
+        all_done(&node, 1).await;
+        let dead_letters = node.topics.records("dead", 0);
+        assert!(dead_letters.timestamps[0] >= deployed);
+        assert_eq!(
+            header(&dead_letters, 0, "millstream.timestamp"),
+            Some(written.to_string())
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_oversized_dead_letter_is_written_without_its_value() {
     for spec in specs() {
         let node = Node::new();
