@@ -1,10 +1,12 @@
 //! Status of deployments and their tasks.
 
 pub(crate) mod error_log;
+pub(crate) mod hidden;
 pub(crate) mod instruments;
 pub(crate) mod report;
 
 use crate::status::error_log::ErrorLog;
+use crate::status::hidden::HiddenOutputs;
 use crate::{Deployment, DeploymentKey, DeploymentKind, Error, Lag, RecordCount, SourceProgress};
 use millstream_types::{BrokerId, ErrorKind, Offset, TimestampMs};
 use parking_lot::Mutex;
@@ -53,6 +55,18 @@ impl State {
             Self::Retrying => "retrying",
             Self::Failed => "failed",
             Self::Finished => "finished",
+        }
+    }
+
+    /// Returns the state of a task in a run that has the state `run`. A run that ends or waits
+    /// takes its tasks with it.
+    const fn in_run(self, run: Self) -> Self {
+        match (self, run) {
+            (
+                Self::Starting | Self::Running | Self::Retrying,
+                Self::Failed | Self::Retrying | Self::Paused,
+            ) => run,
+            _ => self,
         }
     }
 }
@@ -338,6 +352,7 @@ type Refresh = Box<dyn Fn(&mut TaskStatus) -> Option<LastError> + Send>;
 pub(crate) struct Progress {
     status: Mutex<TaskStatus>,
     refresh: Mutex<Option<Refresh>>,
+    pub hidden: Mutex<HiddenOutputs>,
     errors: Arc<ErrorLog>,
 }
 
@@ -364,6 +379,7 @@ impl Progress {
         Self {
             status: Mutex::new(status),
             refresh: Mutex::default(),
+            hidden: Mutex::default(),
             errors,
         }
     }
@@ -547,6 +563,10 @@ impl StatusBoard {
             .clone()
     }
 
+    pub fn existing_task(&self, name: &str) -> Option<Arc<Progress>> {
+        self.tasks.lock().get(name).cloned()
+    }
+
     pub fn remove_tasks(&self) {
         self.tasks.lock().clear();
     }
@@ -573,6 +593,9 @@ impl StatusBoard {
                 .max_by_key(|error| error.at);
         }
         status.prefer_failure();
+        for task in &mut status.tasks {
+            task.state = task.state.in_run(status.state);
+        }
         status.last_error = self.errors.last();
         status.caught_up = matches!(status.state, State::Running | State::Finished)
             && !status.recomputing

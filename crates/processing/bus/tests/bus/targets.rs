@@ -336,3 +336,32 @@ fn the_secrets_of_a_target_are_masked_and_follow_its_id() {
         rule(json!([target("b")]))
     );
 }
+
+#[tokio::test]
+async fn outputs_behind_an_open_transaction_count_as_lag() {
+    let harness = Harness::new().await;
+    harness.produce("out", &["0"]).await;
+    let dead = harness.topics.producer("dead", Duration::from_secs(600));
+    let dead = dead.await.unwrap();
+    let mut open = Columns::default();
+    open.push(1, None, Some(b"1"), []);
+    let partition = first_partition(&harness, "out");
+    dead.append(partition, &open).await.unwrap();
+    let targets = json!([{"id": "a", "topic": "out"}]);
+    let key = harness.rule(rule(targets)).await.unwrap();
+    for id in 0..3 {
+        send(&harness, id).await;
+    }
+    until("the rule has committed", || {
+        let status = harness.host.deployment_status(&key).unwrap();
+        status.counts.records_out == 3 && status.lag.is_some_and(|lag| lag.amount == 0)
+    })
+    .await;
+    let status = harness.host.counted_status().await.remove(0);
+    assert_eq!(
+        (status.lag.unwrap().amount, status.lag_estimated),
+        (3, true)
+    );
+    harness.topics.abort("dead").await.unwrap();
+    drained(&harness).await;
+}

@@ -120,6 +120,7 @@ impl Outlet {
         let timeout = context.config.transaction_timeout * (1u32 << committer.doublings);
         // After an error or a cancellation, the next commit takes the id over again.
         let idle = committer.producer.take().filter(|(_, of)| of.is_owned());
+        let mut ends = BTreeMap::new();
         let committed = async {
             let (transaction, of) = match idle {
                 Some(idle) => idle,
@@ -135,6 +136,7 @@ impl Outlet {
             };
             self.write(context, &transaction, &mut all).await?;
             transaction.commit_durably().await?;
+            ends = transaction.take_ends();
             committer.producer = Some((transaction, of));
             Ok::<(), Error>(())
         }
@@ -147,9 +149,13 @@ impl Outlet {
             // Only this node uses the id. If the abort fails, the transaction times out.
             let _ = lanes.shared.context.topics.abort(&self.id).await;
         }
+        let target = context.topics.topic(&self.topic).map(|topic| topic.id);
+        ends.retain(|partition, _| Some(partition.topic) == target);
         for one in all {
-            if committed.is_ok() {
-                one.cursor.handle(None).report().delivered(one.written);
+            if committed.is_ok() && one.written > 0 {
+                let handle = one.cursor.handle(None);
+                handle.progress.hidden.lock().push(&ends, one.written);
+                handle.report().delivered(one.written);
             }
             let _ = one.reply.send(committed.clone());
         }

@@ -2,10 +2,11 @@
 //! long ago if it is paused, failed or retrying.
 
 use super::Host;
+use crate::status::hidden::Ends;
 use crate::{
     DeploymentKey, DeploymentKind, DeploymentStatus, Lag, RecordCount, State, TaskStatus, Work,
 };
-use millstream_types::{Offset, PartitionIndex, TopicPartition};
+use millstream_types::{ErrorKind, Offset, PartitionIndex, TopicPartition};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -20,8 +21,10 @@ impl Host {
     pub(super) async fn count_lags(&self, all: &mut [DeploymentStatus]) {
         let counted = async {
             let mut counted = Counted::new();
+            let mut readable = Ends::new();
             for status in all {
                 self.count_lag(status, &mut counted).await;
+                self.add_hidden_outputs(status, &mut readable).await;
             }
         };
         tokio::select! {
@@ -67,6 +70,36 @@ impl Host {
             counted.insert(range, count);
             if let Some(count) = count {
                 task.set_lag(count);
+            }
+        }
+        status.add_up_lags();
+    }
+
+    /// Adds the outputs of a rule that an open transaction hides. All outputs of a commit count
+    /// while one of its partitions is blocked, so this is an estimate.
+    async fn add_hidden_outputs(&self, status: &mut DeploymentStatus, readable: &mut Ends) {
+        let entry = self.inner.entries.lock().get(&status.key).cloned();
+        let Some(entry) = entry.filter(|_| !status.tasks.is_empty()) else {
+            return;
+        };
+        for task in &mut status.tasks {
+            let Some(progress) = entry.board().existing_task(&task.task) else {
+                continue;
+            };
+            let mut partitions = progress.hidden.lock().partitions();
+            partitions.retain(|partition| !readable.contains_key(partition));
+            for partition in partitions {
+                let end = match self.inner.context.topics.bounds(partition).await {
+                    Ok(bounds) => bounds.high_watermark,
+                    Err(error) if error.kind == ErrorKind::NotFound => Offset(i64::MAX),
+                    Err(_) => Offset::ZERO,
+                };
+                readable.insert(partition, end);
+            }
+            let hidden = progress.hidden.lock().count(readable);
+            if let Some(lag) = &mut task.lag {
+                lag.amount += hidden;
+                task.lag_estimated |= hidden > 0;
             }
         }
         status.add_up_lags();

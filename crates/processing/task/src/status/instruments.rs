@@ -43,6 +43,9 @@ pub(crate) fn update_gauges(metrics: &Metrics, status: &DeploymentStatus) {
             .iter()
             .filter(|task| task.state == state)
             .count();
+        // A deployment can stop before it has a task.
+        let is_stopped = matches!(state, State::Failed | State::Retrying | State::Paused);
+        let count = count.max(usize::from(is_stopped && state == status.state));
         metrics
             .gauge(&catalogue::TASKS, &[kind, name, state.as_str()])
             .set(i64::try_from(count).unwrap_or(i64::MAX));
