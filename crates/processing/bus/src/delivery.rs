@@ -93,8 +93,13 @@ pub enum Attempt {
     Delivered,
     /// The endpoint rejects the event permanently.
     Rejected(String),
-    /// The endpoint may accept the event later, after the given time if it sent one.
-    Retriable(String, Option<Duration>),
+    /// The endpoint may accept the event later.
+    Retriable {
+        reason: String,
+        status: Option<u16>,
+        /// Delay that the endpoint asked for.
+        asked: Option<Duration>,
+    },
 }
 
 impl Delivery {
@@ -143,7 +148,11 @@ impl Delivery {
         Some(if fault.is_final {
             Attempt::Rejected(fault.reason)
         } else {
-            Attempt::Retriable(fault.reason, fault.retry_after)
+            Attempt::Retriable {
+                reason: fault.reason,
+                status: fault.status,
+                asked: fault.retry_after,
+            }
         })
     }
 
@@ -205,6 +214,17 @@ impl Delivery {
             None => self.target_name(),
         };
         self.route.services.ports.sender.pace(&limit, rate).await;
+    }
+
+    /// Names an event in messages.
+    pub fn name(&self, record: &Columns) -> String {
+        match &self.route.rule.input {
+            Input::Bus(_) => format!("event {:?}", Identity::of(record.values.get(0)).id),
+            Input::Topic(topic) => {
+                let partition = self.partition.partition;
+                format!("offset {} of {topic}-{partition}", record.offsets[0])
+            }
+        }
     }
 
     fn target_name(&self) -> String {

@@ -290,7 +290,15 @@ impl Shared {
             let (reason, asked) = match self.attempt(&event.record).await {
                 Some(Attempt::Delivered) => break None,
                 Some(Attempt::Rejected(reason)) => break Some(reason),
-                Some(Attempt::Retriable(reason, asked)) => (reason, asked),
+                Some(Attempt::Retriable {
+                    reason,
+                    status,
+                    asked,
+                }) => {
+                    self.state.lock().queue.suspects_events =
+                        status == Some(500) && asked.is_none();
+                    (reason, asked)
+                }
                 None => return,
             };
             let Some(wait) =
@@ -300,7 +308,7 @@ impl Shared {
             else {
                 break Some(exhausted_reason(attempts, &reason));
             };
-            self.report_failure(reason);
+            self.report_attempt(&event.record, &reason);
             self.state.lock().queue.retry(event.offset);
             self.changed.notify_one();
             if wait > MEMORY_WAIT_MAX {
@@ -349,6 +357,11 @@ impl Shared {
     fn age(&self, received: TimestampMs) -> Duration {
         let now = self.receiver.delivery.runtime.clock.now();
         Duration::from_millis(u64::try_from(now.0 - received.0).unwrap_or_default())
+    }
+
+    fn report_attempt(&self, record: &Columns, reason: &str) {
+        let name = self.receiver.delivery.name(record);
+        self.report_failure(format!("{reason} ({name})"));
     }
 
     /// Reports an error after which the delivery continues.

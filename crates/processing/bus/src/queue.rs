@@ -6,6 +6,7 @@
 //! ```
 //! An unavailable endpoint fails every event. To avoid using up the attempts of all queued events
 //! during an outage, new ones are started only now and then while nothing is delivered.
+//! The failing events may also be the cause, so these probes come from both ends of the queue.
 
 use bytes::Bytes;
 use millstream_record::{Columns, Failure};
@@ -26,6 +27,10 @@ const RETRYING_MAX: usize = 64;
 const FAILURES_MIN: usize = 8;
 /// Interval between new events while the endpoint is unavailable.
 const PROBE_INTERVAL: Duration = Duration::from_secs(10);
+/// First interval if the endpoint answers with the status 500, and its growth with each failed
+/// probe. It reaches [`PROBE_INTERVAL`] after 45 probes.
+const FAST_PROBE_SECONDS: f64 = 0.02;
+const FAST_PROBE_GROWTH: f64 = 1.15;
 
 /// An event to deliver.
 #[derive(Debug, Clone)]
@@ -70,6 +75,10 @@ pub struct DeliveryQueue {
     retrying: BTreeSet<i64>,
     /// Number of events whose first attempt failed since the last delivery.
     failures: usize,
+    /// Set if the last failed attempt got the status 500.
+    pub suspects_events: bool,
+    /// Highest offset that was started.
+    newest_started: Option<i64>,
     /// Time of the last start on the monotonic clock.
     last_start: Duration,
     /// Offsets of finished events after the first unfinished event.
@@ -117,7 +126,14 @@ impl DeliveryQueue {
         {
             return None;
         }
-        let (_, event) = self.ready.pop_first()?;
+        let has_news = self.ready.keys().next_back().copied() > self.newest_started;
+        let (_, event) = if self.is_down(parallel) && (has_news || self.failures.is_multiple_of(2))
+        {
+            self.ready.pop_last()?
+        } else {
+            self.ready.pop_first()?
+        };
+        self.newest_started = self.newest_started.max(Some(event.offset));
         self.in_flight += 1;
         self.last_start = now;
         Some(event)
@@ -125,12 +141,18 @@ impl DeliveryQueue {
 
     /// Returns whether the endpoint seems to be unavailable.
     pub fn is_down(&self, parallel: usize) -> bool {
-        self.failures >= FAILURES_MIN.max(2 * parallel)
+        self.failures >= failures_max(parallel)
     }
 
     /// Returns when the next event may start while the endpoint is unavailable.
     pub fn next_start(&self, parallel: usize) -> Option<Duration> {
-        (self.is_down(parallel) && !self.ready.is_empty()).then(|| self.last_start + PROBE_INTERVAL)
+        let probes = self.failures.checked_sub(failures_max(parallel))?;
+        let mut interval = PROBE_INTERVAL;
+        if self.suspects_events {
+            let seconds = FAST_PROBE_SECONDS * FAST_PROBE_GROWTH.powf(probes as f64);
+            interval = Duration::from_secs_f64(seconds.min(interval.as_secs_f64()));
+        }
+        (!self.ready.is_empty()).then(|| self.last_start + interval)
     }
 
     /// Returns whether no event is queued or being sent.
@@ -265,6 +287,11 @@ impl DeliveryQueue {
             .map(|event| event.record.offsets[0]);
         abandoned.chain(self.open.first().copied()).min()
     }
+}
+
+/// Returns the number of failed first attempts at which the endpoint counts as unavailable.
+fn failures_max(parallel: usize) -> usize {
+    FAILURES_MIN.max(2 * parallel)
 }
 
 #[cfg(test)]

@@ -180,3 +180,22 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn probes_come_from_both_ends_and_soon_after_a_status_500() {
+    let mut queue = queue(&[""; 100]);
+    while let Some(event) = queue.start(4, NOW) {
+        queue.retry(event.offset);
+    }
+    queue.suspects_events = true;
+    let mut now = NOW;
+    let mut probes = Vec::new();
+    while let Some(at) = queue.next_start(4).filter(|_| probes.len() < 50) {
+        now = at;
+        let probe = queue.start(4, now).unwrap();
+        queue.retry(probe.offset);
+        probes.push((probe.offset, (now - NOW).as_secs()));
+    }
+    assert_eq!(probes[..4], [(99, 0), (8, 0), (98, 0), (9, 0)]);
+    assert_eq!(queue.next_start(4), Some(now + PROBE_INTERVAL));
+}

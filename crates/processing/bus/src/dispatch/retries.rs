@@ -131,7 +131,7 @@ impl Shared {
         let (reason, asked) = match self.attempt(&record).await {
             Some(Attempt::Delivered) => return self.delivered(&event).await,
             Some(Attempt::Rejected(reason)) => return self.abandon(&event, record, reason),
-            Some(Attempt::Retriable(reason, asked)) => (reason, asked),
+            Some(Attempt::Retriable { reason, asked, .. }) => (reason, asked),
             None => return,
         };
         let Some(wait) =
@@ -141,7 +141,7 @@ impl Shared {
         else {
             return self.abandon(&event, record, exhausted_reason(event.attempts, &reason));
         };
-        self.report_failure(reason);
+        self.report_attempt(&record, &reason);
         if let Err(error) = self
             .receiver
             .topic

@@ -1,4 +1,5 @@
-//! An HTTP endpoint with scripted responses that records its requests.
+//! An HTTP endpoint with scripted responses that records its requests. A body with the word
+//! "poison" always gets the status 500.
 
 use millstream_runtime::Tasks;
 use parking_lot::Mutex;
@@ -102,6 +103,8 @@ async fn serve(mut stream: TcpStream, shared: Shared) {
         let is_busy = shared.busy.lock().is_some_and(|text| body.contains(text));
         let status = if is_busy {
             503
+        } else if body.contains("poison") {
+            500
         } else {
             shared.script.lock().pop_front().unwrap_or(200)
         };

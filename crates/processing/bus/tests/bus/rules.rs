@@ -232,7 +232,7 @@ async fn an_event_that_fails_delays_its_own_subject_only() {
     assert_eq!(
         error,
         format!(
-            "{} responded with 503 Service Unavailable: what it is",
+            "{} responded with 503 Service Unavailable: what it is (event \"slow-0\")",
             endpoint.shown()
         )
     );
@@ -244,6 +244,26 @@ async fn an_event_that_fails_delays_its_own_subject_only() {
     until("the slow subject", || taken(&endpoint, "slow").len() == 10).await;
     assert_eq!(taken(&endpoint, "slow"), ids("slow"));
     until("the progress", || committed(&harness) == 40).await;
+}
+
+#[tokio::test]
+async fn events_that_always_get_500_hold_back_no_good_one() {
+    let harness = Harness::new().await;
+    let endpoint = Endpoint::start(&harness.runtime.tasks, &[]).await;
+    let target = json!({"http": {"url": endpoint.url}});
+    let spec =
+        json!({"input": {"bus": "shop"}, "pattern": {"source": ["/shop"]}, "target": target});
+    harness.rule(spec).await.unwrap();
+    let mut events: Vec<_> = (0..120)
+        .map(|at| about(&format!("poison{at}"), 0))
+        .collect();
+    events.insert(40, about("middle", 0));
+    events.push(about("last", 0));
+    put(&harness.buses, &events).await.unwrap();
+    until("the good events", || {
+        taken(&endpoint, "middle").len() + taken(&endpoint, "last").len() == 2
+    })
+    .await;
 }
 
 #[tokio::test]
