@@ -9,7 +9,9 @@ use millstream_connect::{
 };
 use millstream_record::Columns;
 use millstream_runtime::Clock;
-use millstream_sender::{Connection, Error as SendError, Response, Sender, Url, header};
+use millstream_sender::{
+    Connection, Error as SendError, Failures, Response, Sender, Url, Verdict, header,
+};
 use millstream_types::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
@@ -117,6 +119,7 @@ struct Attempt {
     may_be_accepted: bool,
     /// Time of the first 409.
     conflict_since: Option<Duration>,
+    failures: Failures,
 }
 
 /// Final result of a request.
@@ -146,7 +149,8 @@ impl Operator for SinkOperator {
         self.progress.refused = self.progress.refused.split_off(&first);
         let (posts, mut failures) = posts(&self.settings, &self.origin, input, &self.progress);
         for post in posts {
-            let message = match self.send(&post).await? {
+            let sent = self.send(&post).await;
+            let message = match sent.map_err(|error| self.with_place(error, input, &post))? {
                 Delivery::Accepted => {
                     // The results of a transform share the offset of their input.
                     let next = post.indexes.last().map_or(0, |at| *at as usize + 1);
@@ -187,6 +191,22 @@ impl Operator for SinkOperator {
 }
 
 impl SinkOperator {
+    /// Names the records of a request that is retried.
+    fn with_place(&self, error: OperatorError, input: &Columns, post: &Post) -> OperatorError {
+        if !error.kind.is_retriable() {
+            return error;
+        }
+        let Origin {
+            topic, partition, ..
+        } = &self.origin;
+        let first = input.offsets[post.indexes[0] as usize];
+        let message = format!(
+            "{error} (offsets {first} to {} of {topic}-{partition})",
+            post.last
+        );
+        OperatorError::new(error.kind, message)
+    }
+
     /// Sends one request. All retries use the same key.
     async fn send(&mut self, post: &Post) -> Result<Delivery, OperatorError> {
         self.check_retry_after()?;
@@ -219,7 +239,11 @@ impl SinkOperator {
         post: &Post,
         connection: Option<&Connection>,
     ) -> Result<Delivery, OperatorError> {
-        let sent = request(&self.outgoing.sender, &self.settings, post, connection).await;
+        // All partitions of the connector share the health of its receiver.
+        let sender = self.outgoing.sender.clone();
+        let health = sender.health();
+        let ticket = health.ticket(&self.origin.connector);
+        let sent = request(&sender, &self.settings, post, connection).await;
         let response = sent.map_err(|error| self.explain(&error))?;
         let status = response.status();
         // A token can end before its time, so only the refusal of a new one stops the sink.
@@ -233,11 +257,22 @@ impl SinkOperator {
         match class {
             StatusClass::Accepted => {
                 self.sent_before = None;
+                health.succeeded(&self.origin.connector, ticket, &self.attempt.failures);
                 Ok(Delivery::Accepted)
             }
             StatusClass::Refused => Ok(Delivery::Refused(describe(response).await)),
             StatusClass::Conflict => self.handle_conflict(post, describe(response).await),
             StatusClass::Retry => {
+                let verdict = health.failed(
+                    &self.origin.connector,
+                    &mut self.attempt.failures,
+                    response.may_be_caused_by_request(),
+                    self.clock.elapsed(),
+                );
+                if verdict == Verdict::BadRequest {
+                    let note = " (in every attempt, while other requests succeeded)";
+                    return Ok(Delivery::Refused(describe(response).await + note));
+                }
                 self.attempt.may_be_accepted |= status.is_server_error();
                 let wait = response.retry_after(RETRY_AFTER_MAX).unwrap_or_default();
                 self.not_before = self.clock.elapsed() + wait;

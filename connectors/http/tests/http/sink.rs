@@ -8,8 +8,9 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
 use millstream_connect::testing::{key, merged, until, until_state};
+use millstream_record::Columns;
 use millstream_runtime::Runtime;
-use millstream_task::{ResetTo, State};
+use millstream_task::{ResetTo, State, Topics};
 use millstream_types::ErrorKind;
 use parking_lot::Mutex;
 use reqwest::Client;
@@ -91,6 +92,9 @@ fn classify(receiver: &Receiver, headers: &HeaderMap, body: &[u8]) -> (StatusCod
         receiver.authorizations.lock().push(value);
     }
     let body = String::from_utf8(body.to_vec()).unwrap();
+    if body.contains("poison") {
+        return (StatusCode::INTERNAL_SERVER_ERROR, "I crash on it");
+    }
     if let Some(status) = receiver.next.lock().pop_front() {
         return (StatusCode::from_u16(status).unwrap(), "told to");
     }
@@ -206,6 +210,32 @@ async fn a_rejected_record_is_isolated_as_a_dead_letter() {
         cause,
         b"the receiver responded with 422 Unprocessable Entity: I don't want it"
     );
+}
+
+#[tokio::test]
+async fn a_record_that_always_gets_500_fails_once_another_partition_succeeds() {
+    let node = Node::new();
+    let receiver = Receiver::default();
+    let url = receiver.start(&node.runtime).await;
+    let topic = node
+        .topics
+        .create("t", 2, &Default::default())
+        .await
+        .unwrap();
+    produce(&node, &["\"poison\"", "1"]).await;
+    sink(&node, &url, json!({"batch_max": 1}), "dead-letter").await;
+    until("the record is named", || {
+        let error = node.status().error;
+        error.is_some_and(|error| error.message.contains("(offsets 0 to 0 of t-0)"))
+    })
+    .await;
+    let mut other = Columns::default();
+    other.push(1, None, Some(b"2"), []);
+    let partition = topic.topic_partitions().last().unwrap();
+    node.topics.append(partition, &other).await.unwrap();
+    until("all is committed", || node.committed() == Some(2)).await;
+    assert_eq!(numbers(&receiver), [2, 1]);
+    assert_eq!(node.status().counts.dead_letters, 1);
 }
 
 /// Numbers in the arrays that a receiver accepted.

@@ -2,7 +2,7 @@
 
 use crate::pool::{Mode, NO_TOPIC, Pool};
 use crate::values::Codec;
-use crate::{Error, FunctionSpec, HttpClient, Input, Ports};
+use crate::{Error, FunctionSpec, HttpClient, Input, Ports, Session};
 use millstream_record::Columns;
 use millstream_runtime::Clock;
 use millstream_schema::{Schema, Validator, value_subject};
@@ -31,8 +31,9 @@ pub struct Caller {
     validators: BTreeMap<String, Validator>,
     /// Set for a function with decoded values.
     pub(crate) codec: Option<Codec>,
-    /// Set for a function with HTTP.
-    records_max: Option<AtomicUsize>,
+    http: Option<Arc<HttpClient>>,
+    /// Records per call; it has a limit only with HTTP.
+    records_max: AtomicUsize,
     clock: Arc<dyn Clock>,
 }
 
@@ -65,14 +66,14 @@ impl Caller {
             }
         }
         let runtime = ports.engine.runtime();
-        let http: Option<Arc<dyn Http>> = if spec.http.is_empty() {
+        let http = if spec.http.is_empty() {
             None
         } else {
             Some(Arc::new(HttpClient::new(runtime, function, &spec.http)?))
         };
         let compiled = ports.compiled(spec.hash(function)?).await?;
         check_needs(function, spec, used_for)?;
-        let records_max = http.is_some().then(|| AtomicUsize::new(HTTP_RECORDS_FIRST));
+        let records_max = http.as_ref().map_or(usize::MAX, |_| HTTP_RECORDS_FIRST);
         let config = InstanceConfig {
             function: function.to_owned(),
             settings: settings.to_string(),
@@ -80,14 +81,14 @@ impl Caller {
             limits: spec.limits(),
             log: ports.logs.sink(function, NO_TOPIC, PartitionIndex(0)),
             context: context(spec, used_for),
-            http,
         };
         Ok(Self {
-            pool: Pool::new(ports, compiled, config, secrets.clone()),
+            pool: Pool::new(ports, compiled, config, secrets.clone(), http.is_some()),
             secrets,
             validators,
             codec: Codec::open(&ports.schemas, function, spec, used_for)?,
-            records_max,
+            http,
+            records_max: AtomicUsize::new(records_max),
             clock: runtime.clock.clone(),
         })
     }
@@ -159,12 +160,13 @@ impl Caller {
         input: &Input<'_>,
         call: &Call<'_>,
     ) -> Result<Processed, OperatorError> {
-        let started = self.clock.elapsed();
-        let result = self.pool.call(input.records(), call, mode).await;
-        self.adapt(
-            input.records().len(),
-            self.clock.elapsed().saturating_sub(started),
-        );
+        let result = match &self.http {
+            Some(client) => {
+                self.call_with_http(client, input.records(), call, mode)
+                    .await
+            }
+            None => self.pool.call(input.records(), call, mode).await,
+        };
         let mut processed = result.map_err(|error| self.masked(&error))?;
         if let Some(codec) = &self.codec
             && let Some(message) = codec
@@ -188,9 +190,7 @@ impl Caller {
     /// Returns the number of records that the next call should have at most.
     #[must_use]
     pub fn records_max(&self) -> usize {
-        self.records_max
-            .as_ref()
-            .map_or(usize::MAX, |max| max.load(Ordering::Relaxed))
+        self.records_max.load(Ordering::Relaxed)
     }
 
     /// Frees unused instances. Call it about once a second.
@@ -204,16 +204,39 @@ impl Caller {
         self.pool.cpu()
     }
 
-    /// Halves the size of calls after a slow one, and doubles it after a fast one that was full.
-    fn adapt(&self, records: usize, elapsed: Duration) {
-        let Some(max) = &self.records_max else {
-            return;
+    /// Calls the guest, and adapts the size of calls: half after a slow one, and double after a fast
+    /// one that was full.
+    async fn call_with_http(
+        &self,
+        client: &Arc<HttpClient>,
+        records: &Columns,
+        call: &Call<'_>,
+        mode: Mode<'_>,
+    ) -> Result<Processed, millstream_wasm::Error> {
+        let session = Arc::new(Session::new(client, call, records));
+        let http: Arc<dyn Http> = session.clone();
+        let call = Call {
+            http: Some(http),
+            ..call.clone()
         };
-        if elapsed > HTTP_CALL_TIME {
-            max.fetch_min((records / 2).max(HTTP_RECORDS_MIN), Ordering::Relaxed);
-        } else if elapsed < HTTP_CALL_TIME / 2 {
-            max.fetch_max((records * 2).min(HTTP_RECORDS_MAX), Ordering::Relaxed);
+        let started = self.clock.elapsed();
+        let result = self.pool.call(records, &call, mode).await;
+        let elapsed = self.clock.elapsed().saturating_sub(started);
+        if result.is_ok() {
+            session.complete();
         }
+        let max = &self.records_max;
+        let len = records.len();
+        if session.is_given_up() {
+            // The requests of further records show whether the server works.
+            let more = len.min(HTTP_RECORDS_MAX) + HTTP_RECORDS_MIN;
+            max.fetch_max(more, Ordering::Relaxed);
+        } else if elapsed > HTTP_CALL_TIME && !session.has_retried() {
+            max.fetch_min((len / 2).max(HTTP_RECORDS_MIN), Ordering::Relaxed);
+        } else if elapsed < HTTP_CALL_TIME / 2 {
+            max.fetch_max((len * 2).min(HTTP_RECORDS_MAX), Ordering::Relaxed);
+        }
+        result
     }
 
     fn masked(&self, error: &millstream_wasm::Error) -> OperatorError {

@@ -1,14 +1,16 @@
 //! Sends the HTTP requests of a function: within its grant and limits, and with retries.
 
+mod session;
+
+pub use session::Session;
+
 use crate::Error;
-use async_trait::async_trait;
-use futures::StreamExt;
-use futures::stream::FuturesUnordered;
-use millstream_runtime::{Backoff, Clock, Runtime};
+use millstream_runtime::{Clock, Runtime};
 use millstream_sender::{Error as SendError, Grant, Method, Request, Response, Sender, Url};
-use millstream_wasm::{Http, HttpRequest, HttpResponse};
+use millstream_wasm::{HttpRequest, HttpResponse};
 use parking_lot::Mutex;
-use std::collections::VecDeque;
+use session::History;
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -17,15 +19,12 @@ use tokio::sync::Semaphore;
 const IN_FLIGHT_MAX: usize = 64;
 /// Time limit for a request with its response.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// Maximum size of the body of one response, and of all responses to one list of requests.
+/// Maximum size of the body of one response.
 const BODY_BYTES_MAX: usize = 8 << 20;
-const RESPONSES_BYTES_MAX: usize = 32 << 20;
-/// Pauses before failed requests are repeated, while none succeeds.
-const BACKOFF: Backoff = Backoff::new(Duration::from_millis(25), Duration::from_secs(10));
 /// Time without any response after which the batch is given up, and its task reports the error.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// The same after a status 429; it outlasts a quota per minute. A repeated batch would spend the next
-/// quota on the requests that were already answered, and never end.
+/// The same after a status 429; it outlasts a quota per minute. A repeated batch can spend the next
+/// quota on requests that were already answered, and never end.
 const THROTTLED_PATIENCE: Duration = Duration::from_secs(70);
 /// Maximum wait for a `Retry-After`.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
@@ -46,21 +45,16 @@ pub struct HttpClient {
     clock: Arc<dyn Clock>,
     /// Elapsed time of the clock at which the last `Retry-After` ends.
     resume_at: Mutex<Duration>,
-}
-
-/// Progress of one list of requests.
-struct Exchange {
-    responses: Vec<Option<HttpResponse>>,
-    /// Indexes of the requests without a response.
-    waiting: VecDeque<usize>,
-    bytes: usize,
-    last_error: Retriable,
+    /// History of the call that was given up last, by topic and partition.
+    given_up: Mutex<HashMap<(String, i32), History>>,
 }
 
 /// Failure of a request that another attempt may not have.
-#[derive(Default)]
 struct Retriable {
     reason: String,
+    status: Option<u16>,
+    /// Set if the content of the request may be the cause.
+    may_be_cause: bool,
     /// Time without progress after which the batch is given up.
     patience: Duration,
 }
@@ -82,33 +76,8 @@ impl HttpClient {
             in_flight: Semaphore::new(IN_FLIGHT_MAX),
             clock: runtime.clock.clone(),
             resume_at: Mutex::default(),
+            given_up: Mutex::default(),
         })
-    }
-
-    /// Sends each waiting request once. A failure narrows the window, so that a server in trouble
-    /// gets at most [`IN_FLIGHT_MAX`] failing requests before the next pause.
-    async fn round(&self, requests: &[HttpRequest], exchange: &mut Exchange) {
-        let mut running = FuturesUnordered::new();
-        let mut failed = Vec::new();
-        while exchange.bytes <= RESPONSES_BYTES_MAX {
-            while running.len() + failed.len() < IN_FLIGHT_MAX
-                && let Some(index) = exchange.waiting.pop_front()
-            {
-                running.push(async move { (index, self.attempt(&requests[index]).await) });
-            }
-            match running.next().await {
-                Some((index, Ok(response))) => {
-                    exchange.bytes += size(&response);
-                    exchange.responses[index] = Some(response);
-                }
-                Some((index, Err(reason))) => {
-                    failed.push(index);
-                    exchange.last_error = reason;
-                }
-                None => break,
-            }
-        }
-        exchange.waiting.extend(failed);
     }
 
     /// Sends one request. An error means that another attempt may succeed. Messages name only the
@@ -144,6 +113,8 @@ impl HttpClient {
             }
             return Err(Retriable {
                 reason: format!("{origin} answered {status}"),
+                status: Some(status.as_u16()),
+                may_be_cause: response.may_be_caused_by_request(),
                 patience: if status.as_u16() == 429 {
                     THROTTLED_PATIENCE
                 } else {
@@ -182,39 +153,6 @@ impl HttpClient {
     }
 }
 
-#[async_trait]
-impl Http for HttpClient {
-    /// Repeats only the failed requests. Otherwise a large batch would never get through to a
-    /// server that fails now and then.
-    async fn send(&self, requests: Vec<HttpRequest>) -> Result<Vec<HttpResponse>, String> {
-        let mut exchange = Exchange {
-            responses: vec![None; requests.len()],
-            waiting: (0..requests.len()).collect(),
-            bytes: 0,
-            last_error: Retriable::default(),
-        };
-        let mut backoff = BACKOFF;
-        let mut advanced_at = self.clock.elapsed();
-        loop {
-            let before = exchange.waiting.len();
-            self.round(&requests, &mut exchange).await;
-            if exchange.waiting.is_empty() || exchange.bytes > RESPONSES_BYTES_MAX {
-                return Ok(exchange.responses.into_iter().flatten().collect());
-            }
-            if exchange.waiting.len() < before {
-                backoff.reset();
-                advanced_at = self.clock.elapsed();
-            } else if self.clock.elapsed() >= advanced_at + exchange.last_error.patience {
-                return Err(format!(
-                    "{}. The records wait until the server answers",
-                    exchange.last_error.reason
-                ));
-            }
-            self.clock.sleep(backoff.next_delay()).await;
-        }
-    }
-}
-
 async fn read(origin: &str, mut response: Response) -> Result<HttpResponse, SendError> {
     let Some(body) = response.body(BODY_BYTES_MAX).await? else {
         return Ok(HttpResponse::refused(format!(
@@ -249,6 +187,8 @@ fn explain(origin: &str, error: SendError) -> Result<HttpResponse, Retriable> {
     }
     Err(Retriable {
         reason: format!("{origin} did not answer: {error}"),
+        status: None,
+        may_be_cause: matches!(error, SendError::Timeout | SendError::Interrupted(_)),
         patience: PATIENCE,
     })
 }

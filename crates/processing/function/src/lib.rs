@@ -28,7 +28,7 @@ pub use components::{
 };
 pub use error::Error;
 pub use functions::Functions;
-pub use http::HttpClient;
+pub use http::{HttpClient, Session};
 pub use input::Input;
 pub use logs::{LogLine, Logs};
 pub use ports::Ports;

@@ -52,6 +52,10 @@ impl Operator for FunctionOperator {
         Ok(self.caller.call_in(mode, &input, &call).await?.outcome)
     }
 
+    fn retries_with_later_records(&self) -> bool {
+        true
+    }
+
     fn outputs_written(&mut self) {
         self.retained.permit = None;
     }

@@ -62,8 +62,9 @@ impl Pool {
         compiled: Compiled,
         config: InstanceConfig,
         secrets: Secrets,
+        has_http: bool,
     ) -> Self {
-        let waiting = config.http.as_ref().map_or(0, |_| WAITING_INSTANCES);
+        let waiting = if has_http { WAITING_INSTANCES } else { 0 };
         let labels = [config.function.as_str()];
         Self {
             cpu_ms: ports.metrics.counter(&catalogue::GUEST_CPU, &labels),

@@ -42,6 +42,13 @@ impl Response {
         self.status().is_server_error() || matches!(self.status().as_u16(), 408 | 429)
     }
 
+    /// Returns whether this may be a server's failure on the content of the request: a status 5xx
+    /// without `Retry-After`.
+    #[must_use]
+    pub fn may_be_caused_by_request(&self) -> bool {
+        self.status().is_server_error() && !self.headers().contains_key(RETRY_AFTER)
+    }
+
     /// Returns whether the server refused an OAuth token. The next request gets a new one.
     #[must_use]
     pub const fn is_token_refused(&self) -> bool {

@@ -2,7 +2,7 @@
 
 use crate::addresses::Addresses;
 use crate::response::shown;
-use crate::{Authorization, Connection, Error, Grant, Request, Response};
+use crate::{Authorization, Connection, Error, Grant, Health, Request, Response};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use millstream_runtime::Clock;
 use parking_lot::Mutex;
@@ -38,6 +38,7 @@ pub struct Sender {
     rates: Slots<Duration>,
     /// Token by connection.
     tokens: Slots<Option<Token>>,
+    health: Health,
 }
 
 struct Token {
@@ -57,6 +58,7 @@ impl Sender {
             client: OnceLock::new(),
             rates: Slots::default(),
             tokens: Slots::default(),
+            health: Health::default(),
         }
     }
 
@@ -67,6 +69,12 @@ impl Sender {
             addresses: Addresses::Granted(grant),
             ..Self::new(clock)
         }
+    }
+
+    /// Returns the health of the servers, which the callers of this sender maintain together.
+    #[must_use]
+    pub const fn health(&self) -> &Health {
+        &self.health
     }
 
     /// Creates a request. `timeout` includes the body of the response. The user and the password of

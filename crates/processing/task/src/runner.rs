@@ -520,6 +520,7 @@ impl Runner {
             committed: position,
             is_commit_failing: false,
             has_target_offset: false,
+            rereading: None,
         };
         self.spawn(running_tasks, progress, task.run());
         Ok(())

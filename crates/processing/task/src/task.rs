@@ -16,6 +16,7 @@ use crate::{
     DeploymentKind, Error, ErrorPolicy, Failure, Operator, OperatorError, Outcome, Report, State,
 };
 use millstream_record::Columns;
+use millstream_runtime::Backoff;
 use millstream_types::{ErrorKind, LeaderEpoch, Offset};
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -50,6 +51,8 @@ pub(crate) struct Task {
     pub is_commit_failing: bool,
     /// Set if the operator stores the task's offset in its target.
     pub has_target_offset: bool,
+    /// Set from a failed attempt to the next one if the input is read again between them.
+    pub rereading: Option<Backoff>,
 }
 
 impl Task {
@@ -207,7 +210,7 @@ impl Task {
                     progress.update(|task| task.counts.split_commits += 1);
                 }
                 // An error is ignored here, because the next read encounters and handles it.
-                ahead = more.ok();
+                ahead = more.ok().filter(|_| self.rereading.is_none());
             }
             if context.runtime.clock.elapsed().saturating_sub(last_commit)
                 >= self.handle.job.commit_interval
@@ -234,6 +237,9 @@ impl Task {
             }
             self.process_batch(&part(batch, &(start..len.min(start + part_len))))
                 .await?;
+            if self.rereading.is_some() {
+                break;
+            }
             if clock.elapsed().saturating_sub(last_commit) >= self.handle.job.commit_interval {
                 self.commit().await?;
                 last_commit = clock.elapsed();
@@ -429,6 +435,7 @@ impl Task {
                 self.attempt(&slice(input, &range)).await?
             };
             match attempt {
+                Err(_) if self.rereading.is_some() => waiting.clear(),
                 Ok(outcome) => {
                     bytes += outcome
                         .outputs
@@ -462,9 +469,11 @@ impl Task {
         Ok((first..end, merged))
     }
 
-    /// Calls the operator, with retries. The inner error means that the records cause the failure.
+    /// Calls the operator, with retries. The inner error means that the records cause the failure,
+    /// unless `rereading` is set.
     async fn attempt(&mut self, input: &Columns) -> Result<Result<Outcome, OperatorError>, Halt> {
-        let mut backoff = self.handle.job.context.backoff();
+        let context = &self.handle.job.context;
+        let mut backoff = self.rereading.take().unwrap_or_else(|| context.backoff());
         loop {
             let outcome = self.operator.process(input).await;
             let outcome = outcome.and_then(|outcome| {
@@ -488,7 +497,13 @@ impl Task {
                     }
                     // Earlier progress must not wait for the end of this batch, which may take hours.
                     self.commit().await?;
-                    self.handle.retry(error.into(), &mut backoff).await?;
+                    self.handle
+                        .retry(error.clone().into(), &mut backoff)
+                        .await?;
+                    if self.operator.retries_with_later_records() {
+                        self.rereading = Some(backoff);
+                        return Ok(Err(error));
+                    }
                 }
             }
         }

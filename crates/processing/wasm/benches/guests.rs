@@ -142,7 +142,6 @@ async fn main() {
             limits,
             log: Arc::new(InstanceLog),
             context: millstream_wasm::Context::default(),
-            http: None,
         };
         let mut instance = compiled.instance(config).unwrap();
         let mut best = (f64::MAX, f64::MAX, 0);

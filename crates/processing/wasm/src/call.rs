@@ -1,5 +1,6 @@
 //! Everything that a guest gets and returns besides records.
 
+use crate::Http;
 use millstream_record::Outcome;
 use std::sync::Arc;
 
@@ -57,6 +58,8 @@ pub struct Call<'a> {
     pub states: &'a [State<'a>],
     /// Tables for lookups. The engine drops its reference when the call returns.
     pub tables: Option<Arc<dyn Tables>>,
+    /// Sender of the HTTP requests of this call, if it may send any.
+    pub http: Option<Arc<dyn Http>>,
 }
 
 /// State of one key before a call.

@@ -7,7 +7,7 @@ use crate::limits::{REQUESTS_PER_CALL, REQUESTS_PER_RECORD};
 use crate::lines::{InstanceLog, LogLevel, StdioLog};
 use crate::packed::fields;
 use crate::pool::Lease;
-use crate::{Error, InstanceConfig, Tables, http};
+use crate::{Error, Http, InstanceConfig, Tables, http};
 use std::sync::Arc;
 use tokio::sync::OwnedSemaphorePermit;
 use wasmtime::component::{ComponentType, Lift, Linker, ResourceTable, WasmList, WasmStr};
@@ -23,6 +23,8 @@ pub struct Host {
     pub permit: Option<OwnedSemaphorePermit>,
     /// Tables of this call.
     pub tables: Option<Arc<dyn Tables>>,
+    /// Sender of the HTTP requests of this call.
+    pub http: Option<Arc<dyn Http>>,
     /// Number of HTTP requests that this call may still send.
     pub requests_left: usize,
     /// Output batches that the guest emitted in this call.
@@ -111,6 +113,7 @@ impl Host {
             is_processing: false,
             permit: None,
             tables: None,
+            http: None,
             requests_left: REQUESTS_PER_CALL,
             emitted: Vec::new(),
             emitted_bytes: 0,

@@ -8,7 +8,7 @@ use millstream_runtime::Compute;
 use std::sync::Arc;
 
 /// Request of a guest. Nothing in it is validated.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct HttpRequest {
     pub method: String,
     pub url: String,
@@ -26,7 +26,8 @@ pub struct HttpResponse {
 }
 
 impl HttpResponse {
-    /// Creates the answer to a request that is invalid or not allowed, which SDKs raise as an error.
+    /// Creates the answer to a request that is invalid, not allowed or given up, which SDKs raise as
+    /// an error.
     #[must_use]
     pub fn refused(message: impl Into<String>) -> Self {
         Self {
@@ -90,14 +91,11 @@ fn granted(host: &Host) -> Result<Arc<dyn Http>, &'static str> {
     if !host.is_processing {
         return Err("HTTP is not allowed while the function is configured");
     }
-    host.config
-        .http
-        .clone()
-        .ok_or(match host.config.context.used_for {
-            Some("sql") => "HTTP is not allowed in an SQL function",
-            Some("produce") => "HTTP is not allowed in a check on produce",
-            _ => "HTTP is not allowed for this function; deploy it with --allow-http ORIGIN",
-        })
+    host.http.clone().ok_or(match host.config.context.used_for {
+        Some("sql") => "HTTP is not allowed in an SQL function",
+        Some("produce") => "HTTP is not allowed in a check on produce",
+        _ => "HTTP is not allowed for this function; deploy it with --allow-http ORIGIN",
+    })
 }
 
 fn read_requests(mut list: &[u8], count_max: usize) -> wasmtime::Result<Vec<HttpRequest>> {

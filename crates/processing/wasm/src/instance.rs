@@ -8,7 +8,7 @@ use crate::limits::{HOSTCALL_BYTES, LARGE_OUTPUT_BYTES, LARGE_OUTPUT_RECORDS, Li
 use crate::lines::{InstanceLog, LogSink};
 use crate::packed::{Assembler, OUTPUTS_MAX, pack_call};
 use crate::pool::MemoryShortage;
-use crate::{Call, Compiled, Context, Error, Http, Processed};
+use crate::{Call, Compiled, Context, Error, Processed};
 use millstream_record::{Columns, Outcome};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -31,8 +31,6 @@ pub struct InstanceConfig {
     pub log: Arc<dyn LogSink>,
     /// Use of the function.
     pub context: Context,
-    /// Sender of the function's HTTP requests, if it may send any.
-    pub http: Option<Arc<dyn Http>>,
 }
 
 /// Instance of a function. It instantiates the component on first use, after a trap, and after its
@@ -159,6 +157,7 @@ impl Instance {
         };
         live.store.data_mut().permit = permit;
         live.store.data_mut().tables = call.tables.clone();
+        live.store.data_mut().http = call.http.clone();
         let invocation = Invocation {
             live,
             packed,
@@ -433,6 +432,7 @@ impl Invocation {
         };
         let outgrown = store.data().memory.used > config.limits.recycle_threshold_bytes();
         store.data_mut().tables = None;
+        store.data_mut().http = None;
         CallResult {
             permit: store.data_mut().permit.take(),
             live: (keep && !outgrown).then_some(LiveInstance { store, process }),

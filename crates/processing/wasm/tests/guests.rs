@@ -60,7 +60,6 @@ pub fn instance_with(
         limits,
         log,
         context: millstream_wasm::Context::default(),
-        http: None,
     };
     compiled.instance(config).unwrap()
 }

@@ -2,9 +2,12 @@
 
 use super::calls::deploy;
 use super::{Node, key, until};
-use millstream_function::HttpClient;
+use millstream_function::{HttpClient, Session};
+use millstream_record::Columns;
 use millstream_runtime::{Runtime, Tasks};
-use millstream_wasm::{EngineLimits, Http, HttpRequest};
+use millstream_task::{State, Topics};
+use millstream_telemetry::catalogue;
+use millstream_wasm::{Call, EngineLimits, Http, HttpRequest};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,7 +17,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Barrier;
 
-/// Answers each request with its body.
+/// Answers each request with its body. The body "bad" always gets the status 500.
 struct Server {
     origin: String,
     /// Returns the status for the request with this number.
@@ -62,7 +65,11 @@ impl Server {
         let status = {
             let mut all = self.headers.lock();
             all.push(headers);
-            (self.status)(all.len())
+            if body == b"bad" {
+                500
+            } else {
+                (self.status)(all.len())
+            }
         };
         self.together.wait().await;
         let head = format!("HTTP/1.1 {status} X\r\nlocation: /\r\ncontent-length: {len}\r\n\r\n");
@@ -70,6 +77,16 @@ impl Server {
             .write_all(&[head.into_bytes(), body].concat())
             .await
             .ok()
+    }
+
+    /// Returns the number of requests for the record at each offset below `end`.
+    fn counts(&self, end: usize) -> Vec<usize> {
+        let mut counts = vec![0; end];
+        for headers in self.headers.lock().iter() {
+            let (_, offset) = headers["idempotency-key"].rsplit_once('-').unwrap();
+            counts[offset.parse::<usize>().unwrap()] += 1;
+        }
+        counts
     }
 
     fn spec(&self) -> Value {
@@ -164,6 +181,7 @@ async fn requests_stay_within_the_grant_and_the_limits() {
     let by_name = other.origin.replace("127.0.0.1", machine.trim());
     let origins = [server.origin.clone(), by_name.clone()];
     let client = HttpClient::new(&Runtime::real(), "f", &origins).unwrap();
+    let client = Session::new(&Arc::new(client), &Call::default(), &Columns::default());
     let mut cases = vec![
         (server.origin.as_str(), 1, 307, "x"),
         (server.origin.as_str(), 9 << 20, 0, "is larger than"),
@@ -190,4 +208,121 @@ async fn requests_stay_within_the_grant_and_the_limits() {
     assert_eq!(server.headers.lock().len(), 2);
     assert_ne!(server.headers.lock()[0]["host"], "other");
     assert!(other.headers.lock().is_empty());
+}
+
+/// Appends records without keys to "events", whose requests are sent together.
+async fn produce_keyless(node: &Node, values: &[&str]) {
+    let mut records = Columns::default();
+    for value in values {
+        records.push(1, None, Some(value.as_bytes()), []);
+    }
+    let topic = node.topics.topic("events").unwrap();
+    let partition = topic.topic_partitions().next().unwrap();
+    node.topics.append(partition, &records).await.unwrap();
+}
+
+async fn until_error(node: &Node, words: &str) {
+    until(words, || {
+        let status = node.host.deployment_status(&key("f")).unwrap();
+        status
+            .error
+            .is_some_and(|error| error.message.contains(words))
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_record_that_always_gets_500_is_a_dead_letter() {
+    let run = async |bad: usize| {
+        let server = Server::start(1, |_| 200).await;
+        let node = Node::start();
+        node.topic("events", 1).await;
+        let mut values = ["good"; 100];
+        values[bad] = "bad";
+        produce_keyless(&node, &values).await;
+        deploy(&node, server.spec()).await;
+        until("all are settled", || {
+            node.values("out").len() == 99 && node.values("dead") == ["bad"]
+        })
+        .await;
+        let mut counts = server.counts(100);
+        counts.remove(bad);
+        counts.iter().sum::<usize>()
+    };
+    // After the last record, only a repeated request can show that the server works.
+    assert_eq!(tokio::join!(run(3), run(99)), (99, 100));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_single_bad_record_waits_until_a_later_one_succeeds() {
+    let server = Server::start(1, |_| 200).await;
+    let node = Node::start();
+    node.topic("events", 1).await;
+    produce_keyless(&node, &["bad"]).await;
+    deploy(&node, server.spec()).await;
+    until_error(
+        &node,
+        "answered 500 Internal Server Error for offset 0 of events-0",
+    )
+    .await;
+    produce_keyless(&node, &["good"]).await;
+    until("both are settled", || {
+        node.values("out") == ["good"] && node.values("dead") == ["bad"]
+    })
+    .await;
+    assert_eq!(server.counts(2)[1], 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_outage_that_begins_within_a_batch_fails_no_record() {
+    static STATUS: AtomicU16 = AtomicU16::new(500);
+    let accepted = Arc::new(Mutex::new(0));
+    let counter = accepted.clone();
+    let server = Server::start(1, move |number| {
+        let status = if number <= 30 {
+            200
+        } else {
+            STATUS.load(Ordering::Relaxed)
+        };
+        *counter.lock() += usize::from(status == 200);
+        status
+    })
+    .await;
+    let node = Node::start();
+    node.topic("events", 1).await;
+    produce_keyless(&node, &["good"; 60]).await;
+    deploy(&node, server.spec()).await;
+    let counts = || node.host.deployment_status(&key("f")).unwrap().counts;
+    until("the outage outlasts the limit of a bad record", || {
+        counts().retries >= 5
+    })
+    .await;
+    STATUS.store(200, Ordering::Relaxed);
+    until("all are out", || node.values("out").len() == 60).await;
+    assert_eq!((counts().records_failed, *accepted.lock()), (0, 61));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bad_record_stops_a_function_with_state_and_the_metric_says_so() {
+    let server = Server::start(1, |_| 200).await;
+    let node = Node::start();
+    node.topic("events", 1).await;
+    node.produce("events", 0, &["1", "2", "bad", "3"]).await;
+    let spec = json!({
+        "inputs": ["events"], "outputs": ["out"], "http": [server.origin], "state": {},
+        "settings": {"mode": "http-count", "url": server.origin},
+    });
+    deploy(&node, spec).await;
+    until_error(&node, "while other requests succeeded").await;
+    assert_eq!(node.values("out").len(), 2);
+    let tasks = |state: State| {
+        let labels = ["function", "f", state.as_str()];
+        node.metrics.gauge(&catalogue::TASKS, &labels).value()
+    };
+    until("the metric has only failed tasks", || {
+        State::ALL
+            .into_iter()
+            .all(|state| (tasks(state) > 0) == (state == State::Failed))
+    })
+    .await;
 }

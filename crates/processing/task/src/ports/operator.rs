@@ -148,6 +148,12 @@ pub trait Operator: Send {
         false
     }
 
+    /// Returns whether the task reads its input again after a retriable error, so that the next
+    /// attempt begins with the same record and has those that have arrived meanwhile.
+    fn retries_with_later_records(&self) -> bool {
+        false
+    }
+
     /// Returns the records of earlier batches that the operator has given up on, with the errors.
     /// The `input` of a failure is an index into these records. Only a lane asks for them, and
     /// writes their dead letters. They remain unsettled until [`Self::clear_abandoned`].

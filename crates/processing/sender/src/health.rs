@@ -1,0 +1,186 @@
+//! Tells a request that its server cannot process from an outage of that server, without I/O.
+//!
+//! A server counts as healthy if a request has succeeded at its first attempt that was sent after
+//! the last request began to fail. Only failures at a healthy server count against a request.
+
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::time::Duration;
+
+/// Minimum number and duration of the failures at a healthy server before a request is given up.
+const STRIKES_MIN: i32 = 8;
+const STRIKES_TIME_MIN: Duration = Duration::from_secs(5);
+/// Number of such failures that suffices even at a server that fails now and then.
+const STRIKES_MAX: i32 = 40;
+/// Accepted probability that a request fails that often by chance.
+const CHANCE_MAX: f64 = 1e-9;
+/// Number of servers at which all are forgotten.
+const SERVERS_MAX: usize = 4096;
+
+/// Results of the requests to the servers that have had failures, by a name of the caller's choice.
+#[derive(Default)]
+pub struct Health(Mutex<HashMap<String, Server>>);
+
+#[derive(Debug, Clone, Copy, Default)]
+struct Server {
+    /// Number of requests that have begun to fail.
+    failed: u64,
+    is_healthy: bool,
+    succeeded: u64,
+    /// Number of requests that have succeeded after a failure.
+    recovered: u64,
+}
+
+/// Number of failing requests of a server when an attempt was sent.
+#[derive(Debug, Clone, Copy)]
+pub struct Ticket(u64);
+
+/// Failures of one request in all its attempts.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Failures {
+    /// The server at the first failure.
+    first: Option<Server>,
+    /// Number of failures at a healthy server.
+    strikes: i32,
+    first_strike: Duration,
+}
+
+/// Cause of a failed attempt.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Verdict {
+    /// Nothing shows that the server works. The request is retried without a limit.
+    Outage,
+    /// The server works, and the request gets more attempts.
+    Suspect,
+    /// The request is at fault, and is given up.
+    BadRequest,
+}
+
+impl Health {
+    /// Call it before each attempt.
+    #[must_use]
+    pub fn ticket(&self, server: &str) -> Ticket {
+        Ticket(self.0.lock().get(server).map_or(0, |known| known.failed))
+    }
+
+    /// Records a response that needs no retry. `failures` are the earlier ones of its request.
+    pub fn succeeded(&self, server: &str, ticket: Ticket, failures: &Failures) {
+        if let Some(known) = self.0.lock().get_mut(server) {
+            known.succeeded += 1;
+            known.recovered += u64::from(failures.exist());
+            known.is_healthy |= !failures.exist() && ticket.0 == known.failed;
+        }
+    }
+
+    /// Records that the server has worked since all failures, which the caller knows from the order
+    /// of concurrent requests.
+    pub fn has_worked(&self, server: &str) {
+        if let Some(known) = self.0.lock().get_mut(server) {
+            known.is_healthy = true;
+        }
+    }
+
+    /// Records a failed attempt. `may_be_cause` is unset if the content of a request cannot cause
+    /// the failure, as for a refused connection or a rate limit.
+    pub fn failed(
+        &self,
+        server: &str,
+        failures: &mut Failures,
+        may_be_cause: bool,
+        now: Duration,
+    ) -> Verdict {
+        let mut all = self.0.lock();
+        if all.len() >= SERVERS_MAX {
+            all.clear();
+        }
+        let known = all.entry(server.to_owned()).or_default();
+        if !failures.exist() {
+            known.failed += 1;
+            known.is_healthy = false;
+        }
+        let first = *failures.first.get_or_insert(*known);
+        if !may_be_cause || !known.is_healthy {
+            return Verdict::Outage;
+        }
+        if failures.strikes == 0 {
+            failures.first_strike = now;
+        }
+        failures.strikes += 1;
+        let chance = known.share_recovered_since(&first).powi(failures.strikes);
+        let is_bad = failures.strikes >= STRIKES_MIN
+            && now >= failures.first_strike + STRIKES_TIME_MIN
+            && (chance < CHANCE_MAX || failures.strikes >= STRIKES_MAX);
+        if is_bad {
+            Verdict::BadRequest
+        } else {
+            Verdict::Suspect
+        }
+    }
+}
+
+impl Server {
+    /// Estimates the probability that an attempt of a good request fails.
+    fn share_recovered_since(&self, earlier: &Self) -> f64 {
+        let succeeded = self.succeeded.saturating_sub(earlier.succeeded);
+        self.recovered.saturating_sub(earlier.recovered) as f64 / succeeded.max(1) as f64
+    }
+}
+
+impl Failures {
+    /// Returns whether an attempt has failed.
+    #[must_use]
+    pub const fn exist(&self) -> bool {
+        self.first.is_some()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the number of attempts, `pause_ms` apart, after which a request is given up. The
+    /// events follow its first failure: a new request succeeds (s), fails (f), or fails and then
+    /// succeeds (r); an older one succeeds (o); a request to another server succeeds (x).
+    fn attempts(events: &str, may_be_cause: bool, pause_ms: u64) -> Option<u64> {
+        let health = Health::default();
+        let old = health.ticket("a");
+        let mut failures = Failures::default();
+        health.failed("a", &mut failures, may_be_cause, Duration::ZERO);
+        for event in events.chars() {
+            let mut other = Failures::default();
+            if matches!(event, 'f' | 'r') {
+                health.failed("a", &mut other, true, Duration::ZERO);
+            }
+            match event {
+                's' | 'r' => health.succeeded("a", health.ticket("a"), &other),
+                'o' => health.succeeded("a", old, &other),
+                'x' => health.succeeded("b", health.ticket("b"), &other),
+                _ => {}
+            }
+        }
+        (1..1000).find(|attempt| {
+            let now = Duration::from_millis(attempt * pause_ms);
+            health.failed("a", &mut failures, may_be_cause, now) == Verdict::BadRequest
+        })
+    }
+
+    #[test]
+    fn a_request_is_given_up_only_while_later_ones_succeed() {
+        for (events, may_be_cause, pause_ms, expected) in [
+            ("s", true, 1000, Some(8)),
+            ("fffs", true, 1000, Some(8)),
+            ("s", true, 100, Some(51)),
+            ("rs", true, 1000, Some(30)),
+            ("rrrrrrrrrs", true, 1000, Some(40)),
+            ("", true, 1000, None),
+            ("ooo", true, 1000, None),
+            ("sssf", true, 1000, None),
+            ("rrr", true, 1000, None),
+            ("x", true, 1000, None),
+            ("s", false, 1000, None),
+        ] {
+            let found = attempts(events, may_be_cause, pause_ms);
+            assert_eq!(found, expected, "{events:?} {may_be_cause} {pause_ms}");
+        }
+    }
+}
