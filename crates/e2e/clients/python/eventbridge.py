@@ -289,7 +289,7 @@ def in_use():
     native("POST", "rules", {"name": "direct", "spec": {**rule, "target": {"http": {"url": url, "connection": "used"}}}})
     native("POST", "rules", {"name": "named", "spec": {**rule, "targets": [{"id": "a", "destination": {"name": "used"}}]}})
     native("POST", "rules/named/pause", {})
-    native("POST", "connectors", {"name": "out", "spec": {"type": "http-sink", "topics": ["bus.quiet"], "settings": {"url": url, "connection": "used"}}})
+    native("POST", "connectors", {"name": "out", "type": "http-sink", "topics": ["bus.quiet"], "settings": {"url": url, "connection": "used"}})
     for noun, delete, users in [
         ("destination", events.delete_api_destination, ["rule named"]),
         ("connection", events.delete_connection, ["destination used", "rule direct", "connector out"]),
