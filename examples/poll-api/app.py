@@ -1,11 +1,10 @@
 """Reads the tickets of a paged API, and then polls its last page for new ones."""
 
-import json
 from datetime import timedelta
 from urllib.request import urlopen
 
 from dateutil.parser import parse
-from millstream import Output, Record
+from millstream import Output, Record, from_json
 
 
 def configure(settings):
@@ -16,7 +15,7 @@ def configure(settings):
 def timer(due: Record, out: Output):
     position = due.state.get({"page": 1, "read": 0})
     with urlopen(f"{api}/tickets/{position['page']}.json") as response:
-        page = json.load(response)
+        page = from_json(response.read())
     for ticket in page["tickets"][position["read"] :]:
         out.json(ticket | {"opened": parse(ticket["opened"]).date()}, key=str(ticket["id"]))
     if page["next"]:

@@ -10,9 +10,11 @@ import (
 	"io"
 	"log"
 	"maps"
+	"math"
 	"math/rand/v2"
 	"net/http"
 	"os"
+	"reflect"
 	"strconv"
 	"strings"
 	"time"
@@ -58,6 +60,9 @@ var modes = map[string]ms.Handler{
 	"http":       forward,
 	"http-count": count,
 	"poll":       poll,
+	"move":       move,
+	"store":      storeSample,
+	"http-json":  forwardJSON,
 }
 
 func init() {
@@ -148,7 +153,7 @@ func row(_ *ms.Record, out ms.Output) error {
 }
 
 func mask(record *ms.Record, out ms.Output) error {
-	var value object
+	var value map[string]any
 	if err := record.JSON(&value); err != nil && record.Value() != nil && !json.Valid(record.Value()) {
 		return err
 	}
@@ -156,7 +161,7 @@ func mask(record *ms.Record, out ms.Output) error {
 	if value[field] == nil {
 		return out.Keep()
 	}
-	value[field] = []byte(`"***"`)
+	value[field] = "***"
 	return out.JSON(value)
 }
 
@@ -298,6 +303,56 @@ func forward(record *ms.Record, out ms.Output) error {
 		return err
 	}
 	return out.Value(body)
+}
+
+func forwardJSON(record *ms.Record, out ms.Output) error {
+	var value any
+	body, err := post(record)
+	if err = cmp.Or(err, ms.Unmarshal(body, &value)); err != nil {
+		return err
+	}
+	return out.JSON(value)
+}
+
+func move(record *ms.Record, out ms.Output) error {
+	var event, previous map[string]any
+	var row struct{ Rate any }
+	_, stateErr := record.State().Get(&previous)
+	_, tableErr := ms.Table("rates").Get("r", &row)
+	if err := cmp.Or(record.JSON(&event), stateErr, tableErr); err != nil {
+		return err
+	}
+	record.State().Set(map[string]any{"last": event["from"]})
+	twice := event["price"].(float64) * 2
+	return out.JSON(map[string]any{"to": []any{event["from"]}, "twice": twice, "count": 1, "previous": previous, "found": row.Rate})
+}
+
+func storeSample(record *ms.Record, out ms.Output) error {
+	type sample struct {
+		List   []float64
+		Counts map[int]int64
+		Time   time.Time
+		Any    any
+	}
+	type stamped struct {
+		time.Time
+		Count int
+	}
+	storable := sample{[]float64{0.1 + 0.2, 1e20, 5e-324}, map[int]int64{1: 1 << 62}, time.Unix(1, 2).UTC(), []any{1.5, nil}}
+	unstorable := []any{
+		math.NaN(), sample{Any: []any{math.Inf(1)}}, []struct{ count int }{{1}}, map[string]any{"a": 1},
+		sample{Any: time.Now()}, []string{"\xff"}, map[string]bool{"\xff": true}, stamped{Count: 1},
+	}
+	switch command := string(record.Value()); command {
+	case "set":
+		return record.State().Set(&storable)
+	case "get":
+		var back sample
+		_, err := record.State().Get(&back)
+		return cmp.Or(err, out.JSON(reflect.DeepEqual(back, storable)))
+	default:
+		return record.State().Set(unstorable[command[0]-'0'])
+	}
 }
 
 func poll(due *ms.Record, out ms.Output) error {

@@ -5,7 +5,9 @@ import json
 import logging
 import os
 import random
-from datetime import timedelta
+from collections import Counter
+from datetime import date, timedelta
+from http import HTTPStatus
 from urllib.request import urlopen
 
 from millstream import Table, context, fetch
@@ -130,6 +132,28 @@ async def http(record, out):
         out.value(response.body)
 
 
+def move(record, out):
+    event = record.json()
+    previous = record.state.get()
+    record.state.set({"last": event["from"]})
+    found = Table("rates").get("r")["rate"]
+    out.json({"to": [event["from"]], "twice": event["price"] * 2, "count": 1, "previous": previous, "found": found})
+
+
+def store_sample(record, out):
+    storable = {"list": [0.1 + 0.2, 1e20, 1e300, 5e-324, -0.0, 1.0, 1, 2**64, None]}
+    unstorable = [float("nan"), {"a": [1e999]}, [(1, 2)], {"a": {1}}, [{1: 2}], [date.min], Counter(), [HTTPStatus.OK]]
+    command = record.text()
+    if command == "get":
+        out.json(repr(record.state.get()) == repr(storable))
+    else:
+        record.state.set(storable if command == "set" else unstorable[int(command)])
+
+
+async def http_json(record, out):
+    out.json((await post(record)).json())
+
+
 async def http_count(record, out):
     count = next_count(record.state)
     await asyncio.gather(post(record), asyncio.sleep(0))
@@ -192,4 +216,7 @@ MODES = {
     "http": http,
     "http-count": http_count,
     "poll": poll,
+    "move": move,
+    "store": store_sample,
+    "http-json": http_json,
 }

@@ -1,6 +1,7 @@
 //! The SDKs of the four languages, through `millstream function new`, `build` and `test`.
 
 mod conformance;
+mod exact;
 mod server;
 mod templates;
 

@@ -13,6 +13,9 @@ const goroutinesMax = 256
 // running is the call in progress, or nil.
 var running *call
 
+// hasHTTP is set if the function can send requests. Otherwise no record waits for another.
+var hasHTTP bool
+
 // call runs the records of one batch. One goroutine runs them all, unless a handler waits for a
 // response. Then more goroutines start, so that their requests go to the host together.
 type call struct {
@@ -24,11 +27,16 @@ type call struct {
 	changed    sync.Cond
 	next       int
 	goroutines int
-	// isBusy marks the states of the records in progress, and queues has their later records.
-	isBusy   []bool
-	queues   [][]int
+	// queues has the keys of the records in progress, with their later records.
+	queues   map[sequence][]int
 	requests []byte
 	replies  []chan response
+}
+
+// sequence identifies the records that run one after the other: by their state, or by their key.
+type sequence struct {
+	state int
+	key   string
 }
 
 type response struct{ status, headers, body []byte }
@@ -36,12 +44,7 @@ type response struct{ status, headers, body []byte }
 // process runs a packed batch and returns the packed output.
 func process(data []byte) []byte {
 	b := readBatch(data)
-	c := &call{
-		batch:   b,
-		records: make([]Record, b.length),
-		isBusy:  make([]bool, len(b.states)),
-		queues:  make([][]int, len(b.states)),
-	}
+	c := &call{batch: b, records: make([]Record, b.length), queues: map[sequence][]int{}}
 	c.changed.L = c
 	running = c
 	c.run()
@@ -109,20 +112,25 @@ func (c *call) work() {
 	for c.next < len(c.records) {
 		index := c.next
 		c.next++
-		switch state := c.batch.stateIndex(index); {
-		case state == noState:
-			c.handle(index)
-		case c.isBusy[state]:
-			c.queues[state] = append(c.queues[state], index)
-		default:
-			c.isBusy[state] = true
-			c.handle(index)
-			for i := 0; i < len(c.queues[state]); i++ {
-				c.handle(c.queues[state][i])
+		id := sequence{state: c.batch.stateIndex(index)}
+		if id.state == noState {
+			key := c.batch.keys.get(index)
+			if key == nil || !hasHTTP {
+				c.handle(index)
+				continue
 			}
-			c.queues[state] = nil
-			c.isBusy[state] = false
+			id.key = string(key)
 		}
+		if queue, isBusy := c.queues[id]; isBusy {
+			c.queues[id] = append(queue, index)
+			continue
+		}
+		c.queues[id] = nil
+		c.handle(index)
+		for i := 0; i < len(c.queues[id]); i++ {
+			c.handle(c.queues[id][i])
+		}
+		delete(c.queues, id)
 	}
 	c.goroutines--
 	c.changed.Signal()

@@ -15,7 +15,10 @@ import (
 	"strings"
 )
 
-func init() { http.DefaultTransport = transport{} }
+func init() {
+	http.DefaultTransport = transport{}
+	hasHTTP = true
+}
 
 // transport sends requests through the host, which owns timeouts and retries.
 type transport struct{}

@@ -6,7 +6,7 @@
 //	func main() {}
 //
 // The default transport of net/http sends requests through the node. While a handler waits for a
-// response, the next records start on other goroutines, unless they have the same state.
+// response, the next records start on other goroutines, unless they have the same key.
 package millstream
 
 import (
@@ -102,7 +102,7 @@ func indexOf(names []string, name, kind, flag string) (int, error) {
 }
 
 func unmarshal(text []byte, into any, name string) error {
-	switch err := json.Unmarshal(text, into); err.(type) {
+	switch err := Unmarshal(text, into); err.(type) {
 	case nil:
 		return nil
 	case *json.SyntaxError:

@@ -2,7 +2,6 @@ package millstream
 
 import (
 	"bytes"
-	"encoding/json"
 	"time"
 )
 
@@ -50,7 +49,7 @@ func (o Output) Keep() error {
 func (o Output) Value(value []byte) error { return o.write(bytes.Clone(value), nil) }
 
 // JSON writes the value as JSON.
-func (o Output) JSON(value any) error { return o.write(json.Marshal(value)) }
+func (o Output) JSON(value any) error { return o.write(Marshal(value)) }
 
 // To selects an output topic by name. An unknown name fails the record.
 func (o Output) To(topic string) Output {

@@ -1,9 +1,6 @@
 package millstream
 
-import (
-	"encoding/json"
-	"time"
-)
+import "time"
 
 // State is the state of one key: a JSON value, a timer and an expiry. Each record works on a copy,
 // which is stored if the record succeeds. A duration counts from the record's timestamp with event
@@ -36,9 +33,10 @@ func (s *State) Get(into any) (bool, error) {
 	return true, unmarshal(s.value, into, "the state")
 }
 
-// Set stores the value as JSON. An error also fails the record.
+// Set stores the value as JSON. It returns an error, which also fails the record, if Get could not
+// return the value as it is.
 func (s *State) Set(value any) (err error) {
-	s.value, err = json.Marshal(value)
+	s.value, err = marshalState(value)
 	s.isChanged = true
 	return s.record.fail(err)
 }

@@ -12,11 +12,12 @@ const VALUES_ASCII = 2;
 const LONG_DIGITS = 4;
 const STATES_ASCII = 8;
 const EVENT_TIME = 16;
+const STATE_FRACTIONS = 32;
 const SECTIONS = 25;
 const VERSION = 2;
 
 /** State index of a record without state. */
-export const NO_STATE = 0xffffffff;
+const NO_STATE = 0xffffffff;
 
 /** A column of byte strings in the batch. */
 class Column {
@@ -48,6 +49,11 @@ class Column {
 
   get(index) {
     return this.isNull(index) ? null : this.bytes.subarray(this.data + this.start(index), this.data + this.end(index));
+  }
+
+  binaryText(index) {
+    const bytes = this.get(index);
+    return bytes && binary(bytes);
   }
 
   text(index) {
@@ -87,6 +93,8 @@ export class Batch {
     this.keys = new Column(bytes, view, 2, true, (flags & KEYS_ASCII) !== 0);
     this.values = new Column(bytes, view, 5, true, (flags & VALUES_ASCII) !== 0);
     this.hasLongDigits = (flags & LONG_DIGITS) !== 0;
+    /** Set if a state may have a number that a double does not keep. */
+    this.hasOddStates = (flags & (LONG_DIGITS | STATE_FRACTIONS)) !== 0;
     this.headerEnds = section(view, 8);
     this.headerNames = new Column(bytes, view, 9, false, false);
     this.headerValues = new Column(bytes, view, 11, true, false);
@@ -110,6 +118,12 @@ export class Batch {
 
   stateIndex(index) {
     return this.stateIndexes[index] ?? NO_STATE;
+  }
+
+  /** Returns the value that the records of one key share: the index of their state, or their key. Null if there is neither. */
+  sequence(index) {
+    const state = this.stateIndex(index);
+    return state === NO_STATE ? this.keys.binaryText(index) : state;
   }
 }
 
@@ -187,7 +201,7 @@ export class Record {
   }
 
   json() {
-    return parse(this.text(), "the value", this.batch.hasLongDigits);
+    return parse(this.text(), "the value", this.batch.hasLongDigits, this);
   }
 
   headers() {

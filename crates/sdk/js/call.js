@@ -1,11 +1,12 @@
 /**
  * Runs the records of one batch. A record that waits for a response does not hold up the next one, so that their requests go to the
- * host together. Records with the same state run one after the other.
+ * host together. Records with the same key run one after the other.
  */
-import { NO_STATE, Record } from "./batch.js";
+import { Record } from "./batch.js";
 import { requests, send } from "./fetch.js";
 import { hint } from "./globals.js";
 import { shown } from "./inspect.js";
+import { running } from "./json.js";
 import { Output, Results } from "./output.js";
 import { NEVER_SETTLED, forgetJobs, hasJobs, runJobs } from "./promise.js";
 import { takeChanges } from "./state.js";
@@ -43,7 +44,7 @@ export class Call {
     this.results = new Results(batch.length, batch.failures);
     /** Records that wait, each with the number of its promises and requests that are still open. */
     this.tasks = [];
-    /** For the state of each waiting record, the later records with that state. */
+    /** For the key of each waiting record, the later records with that key. */
     this.queues = new Map();
     /** Requests to send, each with its task. */
     this.requests = [];
@@ -60,7 +61,7 @@ export class Call {
       while (this.requests.length >= REQUESTS_MAX) {
         this.exchange();
       }
-      const queue = this.queues.get(batch.stateIndex(index));
+      const queue = this.queues.get(batch.sequence(index));
       if (queue === undefined) {
         this.start(index);
       } else {
@@ -70,16 +71,18 @@ export class Call {
     while (this.tasks.length > 0) {
       this.exchange();
     }
+    // The engine can free the batch before the next one arrives.
+    running.record = {};
     return this.results.pack(takeChanges(batch));
   }
 
   /** Runs a record until it is complete or waits. Returns whether it waits. */
   start(index) {
     const { batch, results } = this;
-    const record = new Record(batch, index);
+    const record = (running.record = new Record(batch, index));
     let returned;
     try {
-      returned = (batch.kinds?.[index] === 1 ? this.timer : this.process)(record, new Output(results, index));
+      returned = (batch.kinds?.[index] === 1 ? this.timer : this.process)(record, new Output(results, index, record));
     } catch (error) {
       results.fail(index, messageOf(error));
     }
@@ -108,15 +111,16 @@ export class Call {
       return false;
     }
     this.tasks.push(task);
-    const state = this.batch.stateIndex(record.index);
-    if (state !== NO_STATE && !this.queues.has(state)) {
-      this.queues.set(state, []);
+    const sequence = this.batch.sequence(record.index);
+    if (sequence !== null && !this.queues.has(sequence)) {
+      this.queues.set(sequence, []);
     }
     return true;
   }
 
   /** Runs the pending callbacks. Their requests and unhandled errors belong to `task`. */
   resume(task) {
+    running.record = task.record;
     try {
       runJobs();
     } catch (error) {
@@ -145,17 +149,17 @@ export class Call {
     const complete = this.tasks.filter((task) => task.open === 0);
     this.tasks = this.tasks.filter((task) => task.open > 0);
     for (const { record } of complete) {
-      this.startQueued(this.batch.stateIndex(record.index));
+      this.startQueued(this.batch.sequence(record.index));
     }
   }
 
-  startQueued(state) {
-    const queue = this.queues.get(state) ?? [];
+  startQueued(sequence) {
+    const queue = this.queues.get(sequence) ?? [];
     while (queue.length > 0) {
       if (this.start(queue.shift())) {
         return;
       }
     }
-    this.queues.delete(state);
+    this.queues.delete(sequence);
   }
 }

@@ -112,7 +112,7 @@ function checkedBody(body) {
   if (body instanceof ArrayBuffer) {
     return new Uint8Array(body).slice();
   }
-  throw new TypeError("the body of a request must be text or bytes; JSON.stringify(..) converts an object");
+  throw new TypeError("the body of a request must be text or bytes; stringify(..) of the SDK converts an object");
 }
 
 globalThis.Headers = Headers;

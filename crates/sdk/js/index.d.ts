@@ -44,6 +44,7 @@ export interface State {
   readonly timer: number | null;
   /** Returns a copy of the value, or undefined if the key has none. */
   get<T = any>(): T | undefined;
+  /** Stores JSON data. Throws for anything that `get` could not return as it is, such as NaN, undefined, a Date or a Map. */
   set(value: unknown): void;
   /** Deletes the value, the timer and the expiry. */
   delete(): void;
@@ -110,12 +111,15 @@ export interface FunctionModule {
   configure?(settings: any, context: Context): void | Promise<void>;
   /**
    * Processes one record and writes the output to `out`. Throw an error if the record cannot be processed. A return value is
-   * not an output. While an async function waits for `fetch`, the next records start, unless they have the same state.
+   * not an output. While an async function waits for `fetch`, the next records start, unless they have the same key.
    */
   process?(record: Record, out: Output): void | Promise<void>;
   /** Processes a due timer, which is a record with the key and state, no value, and the timer's time as timestamp. */
   timer?(timer: Record, out: Output): void | Promise<void>;
 }
+
+/** Like `JSON.stringify`, but with bigints and the digits of the numbers that the record has read. */
+export function stringify(value: unknown): string;
 
 /** Writes a line to the function's log. */
 export function log(level: "debug" | "info" | "warn" | "error", message: unknown): void;

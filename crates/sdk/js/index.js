@@ -12,7 +12,7 @@ import { Batch } from "./batch.js";
 import { Call, messageOf } from "./call.js";
 import { context, setConfigured } from "./context.js";
 import { shown } from "./inspect.js";
-import { parse } from "./json.js";
+import { parse, stringify as exactJson } from "./json.js";
 
 export { Record } from "./batch.js";
 export { Output } from "./output.js";
@@ -21,6 +21,11 @@ export { table } from "./table.js";
 /** Writes a line to the function's log. The level is "debug", "info", "warn" or "error". */
 export function log(level, message) {
   write(level, shown(message));
+}
+
+/** Like `JSON.stringify`, but with bigints and the digits of the numbers that the record has read. */
+export function stringify(value) {
+  return exactJson(value);
 }
 
 /**

@@ -1,57 +1,48 @@
 /**
- * JSON with exact integers. A JavaScript number has 53 bits, so `JSON.parse` rounds 64-bit ids and times in nanoseconds. Here they
- * are bigints.
+ * JSON that loses no digits. Integers beyond 53 bits, such as ids and times in nanoseconds, are bigints. Other numbers are doubles,
+ * and get their digits back when they are written.
  */
+import { digitsOf, isBigint } from "./digits.js";
 
 const LONG_DIGITS = /\d{16}/;
-/** A string, or a number with its fraction and exponent. Strings are matched so that their digits are skipped. */
-const TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
-const INTEGER = /^-?\d+$/;
 
-/** Returns a prefix for strings that stand for integers. It is random, so that no other string has it. */
-function marker() {
-  return `bigint${Math.random()}${Math.random()}:`;
+/** Holds the running `Record`. Its `sources` list the JSON that it has parsed, as `[text, value, earlier sources]`. */
+export const running = { record: {} };
+
+function exactInteger(_, value, { source }) {
+  return typeof value === "number" && isBigint(value, source) ? BigInt(source) : value;
 }
 
-/** Parses valid JSON again, with bigints for the integers that a number cannot hold. `parsed` is the result of `JSON.parse(text)`. */
-function withExactIntegers(text, parsed) {
-  if (text.length < 16 || !LONG_DIGITS.test(text)) {
-    return parsed;
-  }
-  let mark;
-  const isRounded = (token) => token.length > 15 && INTEGER.test(token) && !Number.isSafeInteger(Number(token));
-  const marked = text.replace(TOKEN, (token) => (isRounded(token) ? `"${(mark ??= marker())}${token}"` : token));
-  if (mark === undefined) {
-    return parsed;
-  }
-  return JSON.parse(marked, (_, value) => (typeof value === "string" && value.startsWith(mark) ? BigInt(value.slice(mark.length)) : value));
-}
-
-/** Parses JSON with exact integers. `name` is the subject of the error message. */
-export function parse(text, name, hasLongDigits = true) {
-  let parsed;
+/** Parses JSON. `name` is the subject of the error message. The text is added to the sources of `record`, unless that is null. */
+export function parse(text, name, hasLongDigits = true, record = running.record) {
+  let value;
   try {
-    parsed = JSON.parse(text);
+    value = hasLongDigits && LONG_DIGITS.test(text) ? JSON.parse(text, exactInteger) : JSON.parse(text);
   } catch (error) {
     throw new Error(`${name} is not JSON: ${error.message}`);
   }
-  return hasLongDigits ? withExactIntegers(text, parsed) : parsed;
+  if (record !== null) {
+    record.sources = [text, value, record.sources];
+  }
+  return value;
 }
 
-/** Set once `stringify` has written a bigint. Until then, its results need no search for long integers. */
-export let hasWrittenBigint = false;
+function bigintReplacer(_, item) {
+  return typeof item === "bigint" ? JSON.rawJSON(`${item}`) : item;
+}
 
-/** Like `JSON.stringify`, but a bigint becomes a JSON number. */
-export function stringify(value) {
+/** Like `JSON.stringify`, but a bigint becomes a JSON number, and a number from the sources of `record` has its digits. */
+export function stringify(value, record = running.record) {
+  const digits = record.sources && digitsOf(record);
+  if (digits !== undefined) {
+    return digits.stringify(value, bigintReplacer);
+  }
   try {
     return JSON.stringify(value);
   } catch (error) {
     if (!(error instanceof TypeError)) {
       throw error;
     }
-    hasWrittenBigint = true;
-    const mark = marker();
-    const [first, ...rest] = JSON.stringify(value, (_, item) => (typeof item === "bigint" ? `${mark}${item}` : item)).split(`"${mark}`);
-    return first + rest.map((part) => part.replace('"', "")).join("");
+    return JSON.stringify(value, bigintReplacer);
   }
 }

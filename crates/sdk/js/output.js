@@ -47,8 +47,8 @@ const WITHOUT_JSON = [Map, Set, Uint8Array, ArrayBuffer];
 const ROW_FIELDS = ["topic", "key", "value", "json", "headers", "timestamp"];
 
 /** Returns a value as JSON. `caller` is the subject of the error message. */
-export function checkedJson(value, caller) {
-  const text = value?.constructor !== Object && WITHOUT_JSON.some((type) => value instanceof type) ? undefined : stringify(value);
+function checkedJson(value, caller, record) {
+  const text = value?.constructor !== Object && WITHOUT_JSON.some((type) => value instanceof type) ? undefined : stringify(value, record);
   if (text === undefined) {
     const found = value === undefined ? value : `a ${value[Symbol.toStringTag] ?? typeof value}`;
     throw new TypeError(`${caller} got ${found}, which has no JSON form; expected plain data`);
@@ -115,8 +115,9 @@ const ABSENT = { ends: [], nulls: [], data: [], length: 0, latin1: false };
 
 /** Output of one record. */
 export class Output {
-  constructor(results, input) {
+  constructor(results, input, record) {
     this.results = results;
+    this.record = record;
     this.input = input;
   }
 
@@ -156,13 +157,13 @@ export class Output {
 
   /** Forwards the record with `value` as JSON to the first output topic. */
   json(value, surplus) {
-    this.value(checkedJson(value, "out.json"), surplus);
+    this.value(checkedJson(value, "out.json", this.record), surplus);
   }
 
   /** Writes a record. Key, value, headers and timestamp are copied from the input if they are omitted. */
   row(fields) {
     const { topic = 0, key, headers, timestamp } = checkedRow(fields);
-    const value = "json" in fields ? checkedJson(fields.json, "out.row") : fields.value;
+    const value = "json" in fields ? checkedJson(fields.json, "out.row", this.record) : fields.value;
     const own = headers === undefined ? undefined : [...headers].map(checkedHeader);
     const time = timestamp === undefined ? undefined : checkedTimestamp(timestamp);
     const row = { topic: checkedTopic(topic), key: key === undefined ? undefined : checked(key), headers: own, timestamp: time, inherits: 0 };

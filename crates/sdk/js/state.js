@@ -2,10 +2,16 @@
  * Keyed state. The records of a key run one after the other and share one object, because creating it takes QuickJS a microsecond.
  * Each record notes what it found, which is restored if it fails.
  */
-import { hasWrittenBigint, parse } from "./json.js";
-import { checkedJson, checkedTimestamp } from "./output.js";
+import { digitsOf } from "./digits.js";
+import { shown } from "./inspect.js";
+import { parse, running } from "./json.js";
+import { checkedTimestamp } from "./output.js";
 
 const NONE = -1;
+/** Maximum depth of a value, which also ends a cycle. */
+const DEPTH_MAX = 128;
+const OBJECT = Object.prototype;
+const { getPrototypeOf } = Object;
 
 export class State {
   constructor(batch, input, index) {
@@ -36,11 +42,21 @@ export class State {
 
   get() {
     const text = this.text ?? this.currentText();
-    return text === null ? undefined : parse(text, "the state", this.batch.hasLongDigits || hasWrittenBigint);
+    if (text === null) {
+      return undefined;
+    }
+    return this.batch.hasOddStates ? parse(text, "the state") : parse(text, "the state", false, null);
   }
 
   set(value) {
-    this.text = checkedJson(value, "state.set");
+    const isPlain = check(value, 0);
+    const digits = running.record.sources && digitsOf(running.record);
+    if (isPlain && digits === undefined) {
+      this.text = JSON.stringify(value);
+    } else {
+      this.text = digits ? digits.stringify(value, exactNumber) : JSON.stringify(value, exactNumber);
+      this.batch.hasOddStates = true;
+    }
   }
 
   delete() {
@@ -90,6 +106,55 @@ export class State {
   toJSON() {
     throw new TypeError("a state has no JSON form: use state.get()");
   }
+}
+
+/**
+ * Throws unless `get` can return the value as it is. Returns false if it has a number that needs `exactNumber`. `key` names the value
+ * in its object. The loop tests the common members itself, because a call costs more than they do.
+ */
+function check(value, depth, key) {
+  const type = typeof value;
+  if (type === "object" && value !== null) {
+    const prototype = getPrototypeOf(value);
+    if (prototype !== OBJECT && prototype !== null && !(prototype === Array.prototype && Object.keys(value).length === value.length)) {
+      refuse(value, key, "plain objects and arrays without holes: convert it, for example with getTime() or Object.fromEntries(..)");
+    }
+    if (depth === DEPTH_MAX) {
+      refuse(value, key, `at most ${DEPTH_MAX} levels, and no cycle`);
+    }
+    let isPlain = true;
+    for (const name in value) {
+      const item = value[name];
+      if (!(typeof item === "number" && item > 0 && item < 9e15) && !check(item, depth + 1, name)) {
+        isPlain = false;
+      }
+    }
+    return isPlain;
+  }
+  if (type === "number") {
+    return value === 0 ? 1 / value > 0 : value > -9e15 && value < 9e15;
+  }
+  if (type === "bigint") {
+    return Number.isSafeInteger(Number(value)) && refuse(value, key, "a bigint beyond 2^53: convert it with Number(..) or String(..)");
+  }
+  return type === "string" || type === "boolean" || value === null || refuse(value, key, "JSON data: use null for a missing value");
+}
+
+/** Writes the numbers that `JSON.stringify` would change, or that would be read as bigints. */
+function exactNumber(key, item) {
+  if (typeof item === "bigint") {
+    return JSON.rawJSON(`${item}`);
+  }
+  if (typeof item !== "number" || (Math.abs(item) <= Number.MAX_SAFE_INTEGER && !Object.is(item, -0))) {
+    return item;
+  }
+  return Number.isFinite(item) ? JSON.rawJSON(item === 0 ? "-0" : item.toExponential()) : refuse(item, key, "a finite number: look for a missing field in the calculation");
+}
+
+function refuse(value, key, expected) {
+  const kind = typeof value === "object" ? ` (${value.constructor?.name || "of a class"})` : "";
+  const found = `${shown(value).slice(0, 100)}${kind}${key ? ` in "${key}"` : ""}`;
+  throw new TypeError(`state.set got ${found}, which would not come back as it is; expected ${expected}`);
 }
 
 /** Returns the changed states of a batch as columns. */

@@ -97,6 +97,25 @@ const MODES = {
     if (!settings.sink) out.value(await response.bytes());
   },
 
+  move(record, out) {
+    const { from, price } = record.json();
+    const previous = record.state.get() ?? null;
+    record.state.set({ last: from });
+    out.json({ to: [from], twice: price * 2, count: 1, previous, found: table("rates").get("r").rate });
+  },
+
+  store(record, out) {
+    const list = [0.1 + 0.2, 1e20, 1e300, 5e-324, -0, 1, 2n ** 64n, null, "\ud800"];
+    const unstorable = [NaN, { a: [1 / 0] }, { a: undefined }, [new Date()], { a: { b: new Map() } }, { a: 1n }, new (class Cart {})(), new Array(2)];
+    const command = record.text();
+    if (command === "get") out.json(record.state.get().list.every((item, at) => Object.is(item, list[at])));
+    else record.state.set(command === "set" ? { list } : unstorable[command]);
+  },
+
+  async "http-json"(record, out) {
+    out.json(await (await post(record)).json());
+  },
+
   async "http-count"(record, out) {
     const count = nextCount(record.state);
     await post(record);

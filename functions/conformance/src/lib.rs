@@ -1,6 +1,7 @@
 //! The Rust guest of the conformance suite. The setting `mode` selects one capability of the SDK,
 //! and the guests in the other languages behave alike.
 
+mod exact;
 mod keyed;
 
 use millstream::http::Request;
@@ -61,6 +62,9 @@ impl Transform for Guest {
             "sessions" => Self::sessions,
             "http-count" => Self::http_count,
             "poll" => Self::poll,
+            "move" => Self::moves,
+            "http-json" => Self::http_json,
+            "store" => Self::store,
             other => return Err(format!("unknown mode {other:?}")),
         };
         Ok(Self {

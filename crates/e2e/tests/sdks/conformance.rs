@@ -1,7 +1,7 @@
 //! The conformance suite: each SDK must give the same results. `functions/conformance` defines the
 //! modes of the guests.
 
-use super::{server, test, test_command};
+use super::{exact, server, test, test_command};
 use millstream_e2e::guest;
 use serde_json::{Value, json};
 use std::path::Path;
@@ -33,9 +33,10 @@ fn suite(language: &str) {
     ] {
         part(&guest);
     }
+    exact::suite(&guest);
 }
 
-fn mode(name: &str) -> Value {
+pub fn mode(name: &str) -> Value {
     json!({"mode": name})
 }
 
@@ -44,11 +45,11 @@ fn count(key: &str, count: usize) -> String {
 }
 
 /// Returns a line for `--json`.
-fn record(key: &str, timestamp: i64, value: &str) -> String {
+pub fn record(key: &str, timestamp: i64, value: &str) -> String {
     json!({"key": key, "timestamp": timestamp, "value": value}).to_string()
 }
 
-fn lines(texts: &[String]) -> Vec<&str> {
+pub fn lines(texts: &[String]) -> Vec<&str> {
     texts.iter().map(String::as_str).collect()
 }
 
@@ -251,6 +252,10 @@ fn http(guest: &Path) {
         )
     };
     run("http", "/three", "", &["é", "missing", "c"]).are(&["é", "failed: status 404", "c"]);
+    let keyed = ["a", "b", "c"].map(|key| record(key, 0, key));
+    run("http", "/three", "--json", &lines(&keyed)).are(&["a", "b", "c"]);
+    let versions = server::VERSIONS.map(|body| record(&body[..1], 0, body));
+    run("http", "/ordered", "--json", &lines(&versions)).are(&server::VERSIONS);
     run("http", "/headers", "", &["x"]).are(&[r#"["Bearer hush-hush",true]"#]);
     run("poll", "/items", "--source --advance-ms 100", &[])
         .are(&["1", "2", "3", "dropped", "dropped"]);

@@ -4,28 +4,48 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::sync::{Arc, Barrier};
+use std::sync::{Arc, Barrier, Mutex};
+
+/// Bodies for `/ordered`: a key and its version.
+pub const VERSIONS: [&str; 5] = ["a1", "a2", "b1", "a3", "b2"];
 
 /// Starts the server and returns its origin. It answers the body `missing` with 404, and otherwise:
 ///
 /// - `/echo` with the body;
 /// - `/three` with the body, but only when three such requests wait;
+/// - `/ordered` with the body; the first request of a key gets 503, and one out of order 409;
 /// - `/headers` with the authorization, and whether there is an idempotency key;
 /// - `/items?after=N` with pages of the numbers 1 to 3.
 pub fn start() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let origin = format!("http://{}", listener.local_addr().unwrap());
     let three = Arc::new(Barrier::new(3));
+    let versions = Arc::new(Versions::default());
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
             let three = three.clone();
-            std::thread::spawn(move || answer(&stream, &three));
+            let versions = versions.clone();
+            std::thread::spawn(move || answer(&stream, &three, &versions));
         }
     });
     origin
 }
 
-fn answer(mut stream: &TcpStream, three: &Barrier) -> Option<()> {
+/// Latest version of each key that has had a request.
+type Versions = Mutex<BTreeMap<u8, u8>>;
+
+fn ordered(versions: &Versions, key: u8, version: u8) -> &'static str {
+    let mut versions = versions.lock().unwrap();
+    let (latest, status) = match versions.get(&key).copied() {
+        None => (b'0', "503 Service Unavailable"),
+        Some(latest) if version == latest + 1 => (version, "200 OK"),
+        Some(latest) => (latest, "409 Conflict"),
+    };
+    versions.insert(key, latest);
+    status
+}
+
+fn answer(mut stream: &TcpStream, three: &Barrier, versions: &Versions) -> Option<()> {
     let mut reader = BufReader::new(stream);
     let lines = reader.by_ref().lines().map_while(Result::ok);
     let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
@@ -35,12 +55,13 @@ fn answer(mut stream: &TcpStream, three: &Barrier) -> Option<()> {
         .collect();
     let length: u64 = headers.get("content-length").unwrap_or(&"0").parse().ok()?;
     let body = std::io::read_to_string(reader.take(length)).ok()?;
-    let status = if body == "missing" {
-        "404 Not Found"
-    } else {
-        "200 OK"
+    let path = head.first()?.split(' ').nth(1)?;
+    let status = match (path, body.as_bytes()) {
+        (_, b"missing") => "404 Not Found",
+        ("/ordered", &[key, version]) => ordered(versions, key, version),
+        _ => "200 OK",
     };
-    let body = match head.first()?.split(' ').nth(1)? {
+    let body = match path {
         "/three" => {
             three.wait();
             body

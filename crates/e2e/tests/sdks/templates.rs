@@ -1,5 +1,6 @@
 //! Each template builds and works in each language.
 
+use super::conformance::{lines, record};
 use super::{server, test};
 use millstream_e2e::Node;
 use serde_json::json;
@@ -66,13 +67,12 @@ fn templates(language: &str) {
     let origin = server::start();
     let url = |path: &str| json!({"url": format!("{origin}{path}")});
     let grant = format!("--allow-http {origin}");
-    test(
-        &build("--template", "sink"),
-        &url("/three"),
-        &grant,
-        &["1", "missing", "3"],
-    )
-    .are(&["dropped", "failed: 404", "dropped"]);
+    let sink = build("--template", "sink");
+    let input = ["1", "missing", "3"];
+    test(&sink, &url("/three"), &grant, &input).are(&["dropped", "failed: 404", "dropped"]);
+    let versions = server::VERSIONS.map(|body| record(&body[..1], 0, body));
+    let options = format!("--json {grant}");
+    test(&sink, &url("/ordered"), &options, &lines(&versions)).are(&["dropped"; 5]);
     test(
         &build("--template", "source"),
         &url("/items"),

@@ -28,6 +28,8 @@ const DIGITS_ROUNDED: usize = 16;
 const STATES_ASCII: u32 = 8;
 /// Flag: the function uses event time.
 const EVENT_TIME: u32 = 16;
+/// Flag: a state value may have a fraction, an exponent or -0, whose spelling a double loses.
+const STATE_FRACTIONS: u32 = 32;
 /// A watermark, timer or expiry that is not set.
 const NO_TIME: i64 = -1;
 /// Size of the output header before the section table.

@@ -19,10 +19,11 @@ class Loop(asyncio.BaseEventLoop):
         self._requests = []
 
     def run_batch(self, batch, run):
-        """Awaits `run(index)` for each record. Those with one state run one after the other."""
+        """Awaits `run(index)` for each record. Those with one key run one after the other."""
         sequences = {}
         for index, state in enumerate(batch.state_indexes):
-            sequences.setdefault(-1 - index if state == NO_STATE else state, []).append(index)
+            key = batch.keys[index] if state == NO_STATE else state
+            sequences.setdefault(-1 - index if key is None else key, []).append(index)
         waiting = deque(sequences.values())
 
         async def work():

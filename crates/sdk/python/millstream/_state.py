@@ -3,7 +3,7 @@
 from datetime import datetime, timedelta
 from typing import Any
 
-from ._json import dumps, loads
+from ._json import check_storable, dumps, loads
 from ._output import milliseconds
 
 _NONE = -1
@@ -39,7 +39,8 @@ class State:
         return default if self._value is None else loads(self._value, "the state")
 
     def set(self, value) -> None:
-        """Stores the value as JSON."""
+        """Stores the value as JSON. Raises an error for anything that `get` could not return as it is."""
+        check_storable(value)
         self._value = dumps(value)
 
     def delete(self) -> None:

@@ -143,27 +143,38 @@ impl<'a> Batch<'a> {
         (0..self.len).map(|index| self.record(index))
     }
 
-    /// Sends the requests of all records together, and keeps the results.
+    /// Sends the requests of all records, and keeps the results. Each round has the next request of
+    /// every key.
     pub(crate) fn fetch(
         &self,
         mut request: impl FnMut(&Record) -> Result<Option<Request>, String>,
     ) {
         let mut responses = BTreeMap::new();
-        let mut indexes = Vec::new();
-        let mut requests = Vec::new();
+        let mut rounds: Vec<(Vec<usize>, Vec<Request>)> = Vec::new();
+        let mut counts = BTreeMap::new();
         for record in self.iter().filter(|record| !record.is_timer()) {
             match request(&record) {
                 Ok(None) => {}
                 Ok(Some(request)) => {
-                    indexes.push(record.index);
-                    requests.push(request);
+                    let state = record.state_index();
+                    let key = state.map_or(record.key(), |at| self.states.keys.get(at));
+                    let round = key.map_or(0, |key| {
+                        *counts.entry(key).and_modify(|n| *n += 1).or_insert(0)
+                    });
+                    if round == rounds.len() {
+                        rounds.push(Default::default());
+                    }
+                    rounds[round].0.push(record.index);
+                    rounds[round].1.push(request);
                 }
                 Err(message) => {
                     responses.insert(record.index, Err(message));
                 }
             }
         }
-        responses.extend(indexes.into_iter().zip(http::send_all(&requests)));
+        for (indexes, requests) in rounds {
+            responses.extend(indexes.into_iter().zip(http::send_all(&requests)));
+        }
         self.responses.replace(responses);
     }
 }
@@ -229,7 +240,7 @@ impl<'a> Record<'a> {
     /// # Errors
     /// Returns an error if there is no value or it does not fit `T`.
     pub fn json<T: Deserialize<'a>>(&self) -> Result<T, String> {
-        serde_json::from_str(self.text()?).map_err(|error| {
+        crate::json::from_text(self.text()?).map_err(|error| {
             if error.is_data() {
                 format!("the value does not fit its type: {error}")
             } else {

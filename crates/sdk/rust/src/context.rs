@@ -34,7 +34,7 @@ pub fn context() -> &'static Context {
 /// # Errors
 /// Returns the setting that is missing or has another type.
 pub fn settings<T: DeserializeOwned>(settings: &str) -> Result<T, String> {
-    serde_json::from_str(settings).map_err(|error| error.to_string())
+    crate::json::from_text(settings).map_err(|error| error.to_string())
 }
 
 pub(crate) fn initialize(json: &[u8]) {

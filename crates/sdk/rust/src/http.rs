@@ -127,7 +127,7 @@ impl Response {
     /// # Errors
     /// Returns an error if it does not fit `T`.
     pub fn json<'a, T: Deserialize<'a>>(&'a self) -> Result<T, String> {
-        serde_json::from_slice(&self.body).map_err(|error| {
+        crate::from_json(&self.body).map_err(|error| {
             format!(
                 "the response with status {} can't be read: {error}",
                 self.status

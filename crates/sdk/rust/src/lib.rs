@@ -34,14 +34,17 @@ mod abi;
 mod batch;
 mod context;
 pub mod http;
+mod json;
 mod layout;
 mod log;
 mod output;
 mod state;
+mod storable;
 mod table;
 
 pub use batch::{Batch, Headers, Record};
 pub use context::{context, settings, Context};
+pub use json::from_json;
 pub use log::{log, Level};
 pub use output::{Output, Row};
 pub use state::State;
@@ -72,9 +75,10 @@ pub trait Transform: Sized {
         Err("a timer is due, but the function does not implement Transform::timer".into())
     }
 
-    /// Returns the HTTP request that a record needs. The requests of a batch are sent concurrently
-    /// before any of its records is processed, and [`Record::response`] returns the answer. This
-    /// method must not change state, and it is not called for timers.
+    /// Returns the HTTP request that a record needs. The requests of a batch are sent before any
+    /// of its records is processed: concurrently, but those of one key one after the other.
+    /// [`Record::response`] returns the answer. This method must not change state, and it is not
+    /// called for timers.
     ///
     /// # Errors
     /// The record fails without a call of [`Self::process`], as it does if the request is refused.

@@ -72,7 +72,7 @@ impl<'a> State<'a> {
     pub fn get<T: DeserializeOwned>(&self) -> Result<Option<T>, String> {
         let parsed = self
             .states
-            .with_value(self.index, |value| value.map(serde_json::from_slice));
+            .with_value(self.index, |value| value.map(crate::from_json));
         parsed.transpose().map_err(|error| {
             let key = String::from_utf8_lossy(self.key());
             format!("the state of key {key:?} can't be read: {error}. Deploy code that reads it, or reset the function")
@@ -82,12 +82,16 @@ impl<'a> State<'a> {
     /// Stores a value as JSON. Timer and expiry stay.
     ///
     /// # Errors
-    /// Returns an error if the value has no JSON form or exceeds 1 MiB.
+    /// Returns an error if the value has no JSON form, exceeds 1 MiB, or has a part that would
+    /// come back as `None`, such as NaN or `Some(None)`.
     pub fn set<T: Serialize + ?Sized>(&self, value: &T) -> Result<(), String> {
         let mut json = self.states.scratch.borrow_mut();
         json.clear();
         serde_json::to_writer(&mut *json, value)
             .map_err(|error| format!("the state can't be written as JSON: {error}"))?;
+        if json.windows(4).any(|word| word == b"null") {
+            crate::storable::check(value)?;
+        }
         self.set_bytes(Some(&json))
     }
 

@@ -25,7 +25,7 @@ impl Table {
     /// # Errors
     /// Returns an error if the value does not fit `T`.
     pub fn get<T: DeserializeOwned>(&self, key: impl AsRef<[u8]>) -> Result<Option<T>, String> {
-        let parsed = self.bytes(key).map(|value| serde_json::from_slice(&value));
+        let parsed = self.bytes(key).map(|value| crate::from_json(&value));
         parsed.transpose().map_err(|error| {
             format!(
                 "a value of table {:?} can't be read: {error}",

@@ -24,11 +24,13 @@ const RUST: Files = files!["rust":
     "src/batch.rs",
     "src/context.rs",
     "src/http.rs",
+    "src/json.rs",
     "src/layout.rs",
     "src/lib.rs",
     "src/log.rs",
     "src/output.rs",
     "src/state.rs",
+    "src/storable.rs",
     "src/table.rs",
     "src/transform-2.0.0.world",
 ];
@@ -37,6 +39,7 @@ const JAVASCRIPT: Files = files!["js":
     "call.js",
     "console.js",
     "context.js",
+    "digits.js",
     "fetch.js",
     "fields.js",
     "globals.js",
@@ -71,11 +74,13 @@ const GO: Files = files!["go":
     "host_other.go",
     "host_wasip1.go",
     "http.go",
+    "json.go",
     "millstream.go",
     "output.go",
     "packed.go",
     "record.go",
     "state.go",
+    "storable.go",
 ];
 
 /// Writes this version's SDK into a project, unless its manifest takes the SDK from another place.

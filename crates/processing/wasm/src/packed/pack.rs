@@ -2,7 +2,7 @@
 
 use super::{
     DIGITS_ROUNDED, EVENT_TIME, INPUT_HEADER, INPUT_MAGIC, INPUT_SECTIONS, KEYS_ASCII, LONG_DIGITS,
-    NO_TIME, STATES_ASCII, VALUES_ASCII, VERSION,
+    NO_TIME, STATE_FRACTIONS, STATES_ASCII, VALUES_ASCII, VERSION,
 };
 use crate::Call;
 use millstream_record::{BinaryColumn, Columns};
@@ -30,6 +30,7 @@ pub fn pack_call(records: &Columns, call: &Call<'_>, now: i64, to: &mut Vec<u8>)
             STATES_ASCII,
             keys.data().is_ascii() && values.data().is_ascii(),
         )
+        | flag(STATE_FRACTIONS, has_fractions(values.data()))
         | flag(LONG_DIGITS, any_has_long_digits(&values));
     let kinds: Vec<u8> = call.timers.iter().copied().map(u8::from).collect();
     let mut packer = pack_records(records, flags, to);
@@ -116,6 +117,15 @@ fn has_long_digits(bytes: &[u8]) -> bool {
                 .count();
             before + after >= DIGITS_ROUNDED
         })
+}
+
+/// Reads all bytes without a branch, so that the loop is vectorized.
+fn has_fractions(bytes: &[u8]) -> bool {
+    let pairs = bytes.iter().zip(bytes.get(1..).unwrap_or_default());
+    pairs.fold(false, |found, (&first, &second)| {
+        let continues = (second == b'.') | ((second | 0x20) == b'e');
+        found | (first.is_ascii_digit() & continues) | ((first == b'-') & (second == b'0'))
+    })
 }
 
 struct Packer<'a> {

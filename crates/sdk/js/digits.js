@@ -1,0 +1,163 @@
+/**
+ * Gives numbers their digits back. A JavaScript number cannot carry its text, and an object in its place would break `typeof` and
+ * `===`. A number that is written is therefore found among those that the record has parsed, by its value and its place.
+ *
+ * A number is odd if `JSON.stringify` would write it differently. Only the values of odd numbers cost time and memory here.
+ */
+
+/** Matches every odd number, and few others. */
+const ODD = /(?:^|[:,[])\s*(-0|-?(?:[\d.]{17,}|0\.0{6}\d*|\d+\.\d*0|[\d.]+[eE][+-]?\d+))(?=\s*(?:[,}\]]|$))/g;
+const INTEGER = /^-?\d+$/;
+const TOP = { path: "", name: "" };
+
+/** Returns whether the SDK reads a number with this text as a bigint. */
+export function isBigint(number, text) {
+  return !Number.isSafeInteger(number) && INTEGER.test(text);
+}
+
+/** Returns the `Digits` of a record that has parsed an odd number, and otherwise undefined. */
+export function digitsOf(record) {
+  const digits = (record.digits ??= new Digits());
+  digits.read(record.sources);
+  return digits.numbers.size > 0 ? digits : undefined;
+}
+
+/** The odd numbers that a record has parsed, and the other numbers with their values. */
+class Digits {
+  constructor() {
+    /** For each value, its texts in groups: by name, by path, and all under null. */
+    this.numbers = new Map();
+    /** For each parsed object or array, a copy whose numbers are texts. */
+    this.copies = new Map();
+    this.searched = this.indexed = undefined;
+  }
+
+  /** Adds the sources that are new in the list. */
+  read(sources) {
+    for (let source = sources; source !== this.searched; source = source[2]) {
+      for (let match; (match = ODD.exec(source[0])) !== null; ) {
+        const number = Number(match[1]);
+        if (`${number}` !== match[1] && !isBigint(number, match[1]) && !this.numbers.has(keyOf(number))) {
+          this.numbers.set(keyOf(number), new Map());
+        }
+      }
+    }
+    this.searched = sources;
+    if (this.numbers.size > 0) {
+      for (let source = sources; source !== this.indexed; source = source[2]) {
+        this.add(JSON.parse(source[0], numberText), source[1], TOP, source[0]);
+      }
+      this.indexed = sources;
+    }
+  }
+
+  add(copy, value, place, source) {
+    if (typeof copy === "string") {
+      const groups = this.numbers.get(keyOf(Number(copy)));
+      for (const name of groups === undefined ? [] : [place.name, `/${place.path}`, null]) {
+        const group = groups.get(name);
+        if (group === undefined) {
+          groups.set(name, { texts: [copy], source });
+        } else {
+          group.source = group.source === source ? source : null;
+          if (!group.texts.includes(copy)) {
+            group.texts.push(copy);
+          }
+        }
+      }
+    } else if (copy !== null) {
+      this.copies.set(value, copy);
+      for (const key in copy) {
+        if (copy[key] !== null) {
+          this.add(copy[key], value?.[key], below(place, copy, key), source);
+        }
+      }
+    }
+  }
+
+  /** Like `JSON.stringify(value, replacer)`, but the replacer gets only bigints and the numbers that have no text here. */
+  stringify(value, replacer) {
+    const digits = this;
+    const places = new Map();
+    const found = new Set();
+    const doubtful = new Map();
+    const text = JSON.stringify(value, function (key, item) {
+      const type = typeof item;
+      if (type !== "number" && type !== "object") {
+        return type === "bigint" ? replacer(key, item) : item;
+      }
+      const groups = type === "number" ? digits.numbers.get(keyOf(item)) : undefined;
+      if (type === "number" && !groups?.size) {
+        return replacer(key, item);
+      }
+      const place = places.has(this) ? below(places.get(this), this, key) : TOP;
+      if (type === "object") {
+        places.set(item, place);
+        return item;
+      }
+      const named = groups.get(place.name);
+      if (named !== undefined) {
+        found.add(groups);
+        // With several sources, the function may have replaced a number by the one of another.
+        const own = named.source !== null && digits.textAt(this, key, item);
+        return JSON.rawJSON(own || agreed((named.source !== null && groups.get(`/${place.path}`)) || named, place));
+      }
+      if (!Number.isSafeInteger(keyOf(item))) {
+        return JSON.rawJSON(agreed(groups.get(null), place));
+      }
+      // A whole number with a new name is more often a count than a copy, and must not become 1.0.
+      if (groups.get(null).texts.every((text) => significant(text) !== significant(`${item}`))) {
+        doubtful.set(groups, [place, item]);
+      }
+      return item;
+    });
+    for (const [groups, [place, item]] of doubtful) {
+      if (!found.has(groups)) {
+        throw ambiguous(place, [item, ...groups.get(null).texts]);
+      }
+    }
+    return text;
+  }
+
+  /** Returns the text of a number that is still in its parsed object. */
+  textAt(holder, key, number) {
+    const text = this.copies.get(holder)?.[key];
+    return typeof text === "string" && Object.is(Number(text), number) ? text : undefined;
+  }
+}
+
+/** Keeps only the structure, and the texts of the numbers that are not bigints. */
+function numberText(_, item, { source }) {
+  if (typeof item === "number") {
+    return isBigint(item, source) ? null : source;
+  }
+  return typeof item === "object" ? item : null;
+}
+
+/** A `Map` does not distinguish the two zeros. */
+function keyOf(number) {
+  return number === 0 && 1 / number < 0 ? "-0" : number;
+}
+
+/** Returns the place of a member. The elements of an array have its name. */
+function below(place, holder, key) {
+  return Array.isArray(holder) ? { path: `${place.path}[${key}]`, name: place.name } : { path: `${place.path}.${key}`, name: `.${key}` };
+}
+
+function significant(text) {
+  return text.replace(/[eE].*|[-.]/g, "").replace(/^0+|0+$/g, "");
+}
+
+/** Returns the text of a group, or its shortest if they are spellings of one number. */
+function agreed({ texts }, place) {
+  const [first, ...others] = texts.sort((a, b) => a.length - b.length);
+  const other = others.find((text) => significant(text) !== significant(first));
+  if (other !== undefined) {
+    throw ambiguous(place, [first, other]);
+  }
+  return first;
+}
+
+function ambiguous(place, [first, second]) {
+  return new Error(`the number at value${place.path} may be ${first} or ${second}, which JavaScript can't tell apart; leave it in its field, or send it as text`);
+}
