@@ -8,15 +8,20 @@ import { hint } from "./globals.js";
 import { shown } from "./inspect.js";
 import { running } from "./json.js";
 import { Output, Results } from "./output.js";
+import { placeOf } from "./place.js";
 import { NEVER_SETTLED, forgetJobs, hasJobs, runJobs } from "./promise.js";
 import { takeChanges } from "./state.js";
+import { adoptTimeouts, clearTimeouts, dueTimeouts, queueDueTimeouts, sleep, untilNextMs } from "./timeouts.js";
 
 /** No record starts while this many requests wait, which bounds the memory of their responses. */
 const REQUESTS_MAX = 256;
+/** Maximum time for which one record waits for timeouts. */
+const SLEEP_MS_MAX = 10_000;
+const SLEEPS_TOO_LONG = `a timeout or an interval would keep the record waiting for more than ${SLEEP_MS_MAX} ms; clear it, or set a timer with record.state.setTimerIn(..)`;
 
 /** Returns the message of a thrown value. */
 export function messageOf(error) {
-  return error instanceof Error ? `${error.message}${hint(error)}` : shown(error);
+  return error instanceof Error ? `${error.message}${hint(error)}${placeOf(error)}` : shown(error);
 }
 
 /**
@@ -42,7 +47,7 @@ export class Call {
     this.timer = module.timer ?? missing("timer(timer, out)");
     this.batch = batch;
     this.results = new Results(batch.length, batch.failures);
-    /** Records that wait, each with the number of its promises and requests that are still open. */
+    /** Records that wait, each with the number of its promises, requests and timeouts that are still open. */
     this.tasks = [];
     /** For the key of each waiting record, the later records with that key. */
     this.queues = new Map();
@@ -53,6 +58,8 @@ export class Call {
   /** Processes all records and returns the packed output. */
   run() {
     const { batch } = this;
+    // Timeouts that no record waits for run with the first record.
+    queueDueTimeouts();
     for (let index = 0; index < batch.length; index++) {
       if (this.tasks.length === 0) {
         this.start(index);
@@ -91,7 +98,7 @@ export class Call {
 
   /** Runs the promise callbacks of a record. Returns whether the record still waits afterwards. */
   suspend(record, returned) {
-    const task = { record, open: 1 };
+    const task = { record, open: 1, sleptMs: 0 };
     const fail = (error) => this.results.fail(record.index, messageOf(error));
     const settle = (check) => (value) => {
       task.open--;
@@ -118,7 +125,7 @@ export class Call {
     return true;
   }
 
-  /** Runs the pending callbacks. Their requests and unhandled errors belong to `task`. */
+  /** Runs the pending callbacks. Their requests, timeouts and unhandled errors belong to `task`. */
   resume(task) {
     running.record = task.record;
     try {
@@ -127,13 +134,14 @@ export class Call {
       forgetJobs();
       this.results.fail(task.record.index, messageOf(error));
     }
+    adoptTimeouts(task);
     for (const request of requests.splice(0)) {
       task.open++;
       this.requests.push({ ...request, task });
     }
   }
 
-  /** Sends the waiting requests, and continues the records that can. */
+  /** Sends the waiting requests or waits for a timeout, and continues the records that can. */
   exchange() {
     if (this.requests.length > 0) {
       send(this.requests.splice(0), ({ task }) => {
@@ -141,15 +149,32 @@ export class Call {
         this.resume(task);
       });
     } else if (this.tasks.every((task) => task.open > 0)) {
-      for (const task of this.tasks) {
-        task.open = 0;
-        this.results.fail(task.record.index, NEVER_SETTLED);
-      }
+      this.wait();
     }
     const complete = this.tasks.filter((task) => task.open === 0);
     this.tasks = this.tasks.filter((task) => task.open > 0);
     for (const { record } of complete) {
       this.startQueued(this.batch.sequence(record.index));
+    }
+  }
+
+  /** Runs the next timeouts, or fails the records that can't wait for them. */
+  wait() {
+    const ms = untilNextMs();
+    const late = this.tasks.filter((task) => task.sleptMs + ms > SLEEP_MS_MAX);
+    for (const task of late) {
+      this.results.fail(task.record.index, clearTimeouts(task) ? SLEEPS_TOO_LONG : NEVER_SETTLED);
+      task.open = 0;
+    }
+    if (late.length > 0) {
+      return;
+    }
+    const sleptMs = sleep(ms);
+    this.tasks.forEach((task) => (task.sleptMs += sleptMs));
+    for (const timeout of dueTimeouts()) {
+      const task = timeout.holds ? timeout.task : this.tasks[0];
+      queueMicrotask(() => timeout.run());
+      this.resume(task);
     }
   }
 

@@ -1,6 +1,7 @@
 /** `console`, which writes to the function's log. */
 import { log } from "millstream:transform/logger@2.0.0";
 import { format, inspect } from "./inspect.js";
+import { placeOf } from "./place.js";
 
 let indent = "";
 const counts = new Map();
@@ -21,7 +22,7 @@ globalThis.console = {
   debug: (...values) => write("debug", values),
   warn: (...values) => write("warn", values),
   error: (...values) => write("error", values),
-  trace: (...values) => write("debug", [format(["Trace:", ...values]), `\n${new Error().stack}`]),
+  trace: (...values) => write("debug", [format(["Trace:", ...values]) + placeOf(new Error())]),
   dir: (value) => write("info", [inspect(value)]),
   table: (value) => write("info", [inspect(value)]),
   assert(holds, ...values) {

@@ -1,8 +1,10 @@
-/** `fetch` and `Headers` over the import `http`. Bodies are whole, never streams. */
+/** `fetch` over the import `http`, with `Headers`, `Request` and `Response`. */
 import { send as sendFields } from "millstream:transform/http@2.0.0";
+import { Body, encodeBody } from "./body.js";
 import { checkConfigured } from "./context.js";
 import { packFields, unpackFields } from "./fields.js";
-import { parse } from "./json.js";
+import { stringify } from "./json.js";
+import { decodeLeniently } from "./text.js";
 
 /** Requests that `fetch` has queued. The running call takes them from here. */
 export const requests = [];
@@ -10,6 +12,7 @@ export const requests = [];
 const HEADER_NAME = /^[\w!#$%&'*+.^`|~-]+$/;
 
 class Headers {
+  /** The values of each name. */
   #values = new Map();
 
   constructor(headers = []) {
@@ -19,7 +22,9 @@ class Headers {
   }
 
   append(name, value) {
-    this.set(name, this.has(name) ? `${this.get(name)}, ${value}` : value);
+    const earlier = this.#values.get(name.toLowerCase()) ?? [];
+    this.set(name, value);
+    this.#values.get(name.toLowerCase()).unshift(...earlier);
   }
 
   set(name, value) {
@@ -27,11 +32,15 @@ class Headers {
     if (!HEADER_NAME.test(name) || /[\r\n\0]/.test(text)) {
       throw new TypeError(`the header ${JSON.stringify(name)} has an invalid name or a line break in its value`);
     }
-    this.#values.set(name.toLowerCase(), text);
+    this.#values.set(name.toLowerCase(), [text]);
   }
 
   get(name) {
-    return this.#values.get(name.toLowerCase()) ?? null;
+    return this.#values.get(name.toLowerCase())?.join(", ") ?? null;
+  }
+
+  getSetCookie() {
+    return [...(this.#values.get("set-cookie") ?? [])];
   }
 
   has(name) {
@@ -42,20 +51,21 @@ class Headers {
     this.#values.delete(name.toLowerCase());
   }
 
-  forEach(callback) {
-    this.#values.forEach((value, name) => callback(value, name, this));
+  forEach(callback, self) {
+    this.entries().forEach(([name, value]) => callback.call(self, value, name, this));
   }
 
   keys() {
-    return this.#values.keys();
+    return this.entries().map(([name]) => name);
   }
 
   values() {
-    return this.#values.values();
+    return this.entries().map(([, value]) => value);
   }
 
   entries() {
-    return this.#values.entries();
+    const pairs = (name) => (name === "set-cookie" ? this.getSetCookie() : [this.get(name)]).map((value) => [name, value]);
+    return [...this.#values.keys()].sort().flatMap(pairs).values();
   }
 
   [Symbol.iterator]() {
@@ -63,68 +73,107 @@ class Headers {
   }
 }
 
-let decoder;
-
-function textOf(bytes) {
-  return (decoder ??= new TextDecoder()).decode(bytes);
+/** Returns a copy of the headers, with `type` as the default of the content type. */
+function withType(given, type) {
+  const headers = new Headers(given);
+  if (type && !headers.has("content-type")) {
+    headers.set("content-type", type);
+  }
+  return headers;
 }
 
-class Response {
-  #lines;
-  #headers;
-  #body;
+class Request extends Body {
+  #signal;
 
-  constructor(url, status, lines, body) {
-    Object.assign(this, { url, status, statusText: "", ok: status >= 200 && status < 300 });
-    this.#lines = lines;
-    this.#body = body;
+  constructor(input, { method, headers, body, signal } = {}) {
+    const base = input instanceof Request ? input : undefined;
+    const [content, type] = encodeBody(body ?? base?.body);
+    super(content);
+    this.url = base?.url ?? String(input);
+    this.method = (method ?? base?.method ?? "GET").toUpperCase();
+    this.headers = withType(headers ?? base?.headers, type);
+    this.#signal = signal ?? base?.#signal;
+  }
+
+  get signal() {
+    return (this.#signal ??= new AbortController().signal);
+  }
+
+  clone() {
+    return new Request(this);
+  }
+
+  /** Calls `reject` when the request is aborted. Returns a function that ends the watch. */
+  _watch(reject) {
+    const signal = this.#signal;
+    if (signal === undefined) {
+      return undefined;
+    }
+    signal.throwIfAborted();
+    const listener = () => reject(signal.reason);
+    signal.addEventListener("abort", listener);
+    return () => signal.removeEventListener("abort", listener);
+  }
+}
+
+class Response extends Body {
+  /** Headers, or the host's lines until they are read. */
+  #headers;
+
+  constructor(body, { status = 200, statusText = "", headers } = {}) {
+    const [content, type] = encodeBody(body);
+    super(content);
+    Object.assign(this, { url: "", status, statusText, ok: status >= 200 && status < 300, redirected: false, type: "default" });
+    this.#headers = withType(headers, type);
   }
 
   get headers() {
-    return (this.#headers ??= new Headers(Array.from(textOf(this.#lines).matchAll(/([^:]+):([^\n]*)\n/g), (line) => line.slice(1))));
+    if (!(this.#headers instanceof Headers)) {
+      this.#headers = new Headers(Array.from(decodeLeniently(this.#headers).matchAll(/([^:]+):([^\n]*)\n/g), (line) => line.slice(1)));
+    }
+    return this.#headers;
   }
 
-  bytes() {
-    return Promise.resolve(this.#body.slice());
+  clone() {
+    return Object.assign(new Response(this.body, this), { url: this.url, type: this.type });
   }
 
-  arrayBuffer() {
-    return Promise.resolve(this.#body.slice().buffer);
+  static json(value, options = {}) {
+    return new Response(stringify(value), { ...options, headers: withType(options.headers, "application/json") });
   }
 
-  text() {
-    return Promise.resolve(textOf(this.#body));
+  static redirect(url, status = 302) {
+    return new Response(null, { status, headers: { location: url } });
   }
 
-  json() {
-    return Promise.try(parse, textOf(this.#body), `the response (status ${this.status})`);
+  static error() {
+    return Object.assign(new Response(null, { status: 0 }), { type: "error" });
+  }
+
+  static _received(url, status, lines, body) {
+    const response = Object.assign(new Response(null, { status }), { url, _content: body });
+    response.#headers = lines;
+    return response;
   }
 }
 
-/** Returns a body as text or as a copy of its bytes. */
-function checkedBody(body) {
-  if (typeof body === "string") {
-    return body;
-  }
-  if (ArrayBuffer.isView(body)) {
-    return new Uint8Array(body.buffer, body.byteOffset, body.byteLength).slice();
-  }
-  if (body instanceof ArrayBuffer) {
-    return new Uint8Array(body).slice();
-  }
-  throw new TypeError("the body of a request must be text or bytes; stringify(..) of the SDK converts an object");
+for (const [name, type] of Object.entries({ Headers, Request, Response })) {
+  globalThis[name] = type;
+  type.prototype[Symbol.toStringTag] = name;
 }
 
-globalThis.Headers = Headers;
-globalThis.fetch = (url, { method = "GET", headers, body } = {}) =>
+globalThis.fetch = (input, options) =>
   new Promise((resolve, reject) => {
     checkConfigured("fetch");
-    const all = new Headers(headers);
-    if (typeof body === "string" && !all.has("content-type")) {
-      all.set("content-type", "text/plain;charset=UTF-8");
+    const request = new Request(input, options);
+    const lines = Array.from(request.headers, ([name, value]) => `${name}:${value}\n`).join("");
+    const unwatch = request._watch(reject);
+    const queue = (content) => requests.push({ fields: [request.method, request.url, lines, content ?? ""], resolve, reject, unwatch });
+    if (request._content instanceof Promise) {
+      request._content.then(queue, reject);
+    } else {
+      queue(request._content);
     }
-    const lines = Array.from(all, ([name, value]) => `${name}:${value}\n`).join("");
-    requests.push({ fields: [method.toUpperCase(), String(url), lines, checkedBody(body ?? "")], resolve, reject });
   });
 
 /** Sends requests together, settles the promise of each one, and then calls `settled` with it. */
@@ -133,10 +182,11 @@ export function send(queued, settled) {
   queued.forEach((request, at) => {
     const [digits, headers, body] = fields.slice(at * 3, at * 3 + 3);
     const status = Number(String.fromCharCode(...digits));
+    request.unwatch?.();
     if (status === 0) {
-      request.reject(new TypeError(textOf(body)));
+      request.reject(new TypeError(decodeLeniently(body)));
     } else {
-      request.resolve(new Response(request.fields[1], status, headers, body));
+      request.resolve(Response._received(request.fields[1], status, headers, body));
     }
     settled(request);
   });

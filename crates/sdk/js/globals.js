@@ -1,8 +1,10 @@
 /**
- * Standard globals that QuickJS lacks: text encodings and random numbers. Also explains which other globals are not available.
+ * Small standard globals that QuickJS lacks. The folder `web` has the large ones. Also explains which globals are not available.
  */
 import { getRandomBytes } from "wasi:random/random@0.2.0";
-import { binary, decode, utf8 } from "./text.js";
+import { utf8 } from "./text.js";
+import { nowMs } from "./timeouts.js";
+import { GROUPS } from "./web/groups.js";
 
 const RANDOM_WORDS = 1024;
 
@@ -20,18 +22,42 @@ function randomWord() {
 // The state of the engine's own generator is part of the component, so every instance would produce the same numbers.
 Math.random = () => ((randomWord() >>> 5) * 0x4000000 + (randomWord() >>> 6)) / 0x20000000000000;
 
-globalThis.crypto = {
+globalThis.Crypto = class Crypto {
   getRandomValues(array) {
     new Uint8Array(array.buffer, array.byteOffset, array.byteLength).set(getRandomBytes(array.byteLength));
     return array;
-  },
+  }
+
   randomUUID() {
     const bytes = Uint8Array.from(getRandomBytes(16));
     bytes[6] = (bytes[6] & 0x0f) | 0x40;
     bytes[8] = (bytes[8] & 0x3f) | 0x80;
     return bytes.toHex().replace(/^(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-");
-  },
+  }
 };
+globalThis.crypto = new Crypto();
+
+// The engine's own `performance` counts from the time of the build.
+globalThis.Performance = class Performance {
+  #origin;
+
+  now() {
+    return nowMs();
+  }
+
+  get timeOrigin() {
+    return (this.#origin ??= Date.now() - nowMs());
+  }
+
+  toJSON() {
+    return { timeOrigin: this.timeOrigin };
+  }
+};
+globalThis.performance = new Performance();
+
+globalThis.self = globalThis;
+globalThis.navigator = { userAgent: "Millstream" };
+globalThis.reportError = (error) => console.error(error);
 
 globalThis.TextEncoder = class TextEncoder {
   get encoding() {
@@ -57,70 +83,6 @@ globalThis.TextEncoder = class TextEncoder {
   }
 };
 
-/** Characters of the bytes 0x80 to 0x9f in windows-1252, for which latin1 is an alias on the web. */
-const WINDOWS_1252 = "\u20ac\x81\u201a\u0192\u201e\u2026\u2020\u2021\u02c6\u2030\u0160\u2039\u0152\x8d\u017d\x8f\x90\u2018\u2019\u201c\u201d\u2022\u2013\u2014\u02dc\u2122\u0161\u203a\u0153\x9d\u017e\u0178";
-
-const ENCODINGS = {
-  "utf-8": ["utf-8", "utf8", "unicode-1-1-utf-8"],
-  "windows-1252": ["windows-1252", "latin1", "iso-8859-1", "ascii", "us-ascii", "cp1252", "l1"],
-  "utf-16le": ["utf-16le", "utf-16", "ucs-2", "unicode"],
-};
-
-/** One valid UTF-8 character, or one invalid byte. */
-const UTF8 = /[\x00-\x7f]+|[\xc2-\xdf][\x80-\xbf]|\xe0[\xa0-\xbf][\x80-\xbf]|[\xe1-\xec\xee\xef][\x80-\xbf]{2}|\xed[\x80-\x9f][\x80-\xbf]|\xf0[\x90-\xbf][\x80-\xbf]{2}|[\xf1-\xf3][\x80-\xbf]{3}|\xf4[\x80-\x8f][\x80-\xbf]{2}|[^]/g;
-
-function lenient(bytes) {
-  return bytes.replace(UTF8, (part) => (part.length === 1 && part > "\x7f" ? "\ufffd" : decode(part)));
-}
-
-function utf16(bytes) {
-  let text = "";
-  for (let at = 0; at + 1 < bytes.length; at += 2) {
-    text += String.fromCharCode(bytes[at] | (bytes[at + 1] << 8));
-  }
-  return text.toWellFormed();
-}
-
-globalThis.TextDecoder = class TextDecoder {
-  constructor(label = "utf-8", { fatal = false, ignoreBOM = false } = {}) {
-    const wanted = String(label).trim().toLowerCase();
-    const known = Object.entries(ENCODINGS).find(([, names]) => names.includes(wanted));
-    if (known === undefined) {
-      throw new RangeError(`TextDecoder does not know "${label}" in a function; it knows utf-8, latin1 and utf-16le`);
-    }
-    Object.assign(this, { encoding: known[0], fatal, ignoreBOM });
-  }
-
-  decode(input, { stream = false } = {}) {
-    if (stream) {
-      throw new TypeError("TextDecoder decodes whole texts in a function; leave { stream: true } out");
-    }
-    if (input === undefined) {
-      return "";
-    }
-    const bytes = ArrayBuffer.isView(input) ? new Uint8Array(input.buffer, input.byteOffset, input.byteLength) : new Uint8Array(input);
-    const text = this.text(bytes);
-    return !this.ignoreBOM && text.startsWith("\ufeff") ? text.slice(1) : text;
-  }
-
-  text(bytes) {
-    if (this.encoding === "utf-16le") {
-      return utf16(bytes);
-    }
-    if (this.encoding === "windows-1252") {
-      return binary(bytes).replace(/[\x80-\x9f]/g, (byte) => WINDOWS_1252[byte.charCodeAt(0) - 0x80]);
-    }
-    try {
-      return decode(binary(bytes));
-    } catch (error) {
-      if (this.fatal) {
-        throw new TypeError(error.message);
-      }
-      return lenient(binary(bytes));
-    }
-  }
-};
-
 /** Errors that structuredClone copies with their type. */
 const ERRORS = { EvalError, RangeError, ReferenceError, SyntaxError, TypeError, URIError };
 const BOXES = [Boolean, Number, String, BigInt];
@@ -139,7 +101,7 @@ function clonedError(value, done, keep) {
 
 function cloned(value, done) {
   if (typeof value === "function" || typeof value === "symbol") {
-    throw new TypeError(`structuredClone can't copy a ${typeof value}`);
+    throw new DOMException(`structuredClone can't copy a ${typeof value}`, "DataCloneError");
   }
   if (typeof value !== "object" || value === null) {
     return value;
@@ -153,7 +115,7 @@ function cloned(value, done) {
   };
   const unclonable = UNCLONABLE.find((type) => value instanceof type);
   if (unclonable !== undefined) {
-    throw new TypeError(`structuredClone can't copy a ${unclonable.name}`);
+    throw new DOMException(`structuredClone can't copy a ${unclonable.name}`, "DataCloneError");
   }
   if (BOXES.some((type) => value instanceof type)) {
     return keep(Object(value.valueOf()));
@@ -194,7 +156,14 @@ function cloned(value, done) {
   return copy;
 }
 
-globalThis.structuredClone = (value) => cloned(value, new Map());
+globalThis.structuredClone = (value, { transfer = [] } = {}) => {
+  if (!transfer.every((item) => item instanceof ArrayBuffer)) {
+    throw new DOMException("structuredClone can transfer only an ArrayBuffer", "DataCloneError");
+  }
+  const copy = cloned(value, new Map());
+  transfer.forEach((buffer) => buffer.transfer());
+  return copy;
+};
 
 // Without Intl, these functions would silently ignore their arguments.
 for (const [type, names] of [
@@ -213,20 +182,15 @@ for (const [type, names] of [
   }
 }
 
-const TIMERS = "a function can't sleep; set a timer with record.state.setTimerIn(..)";
 const NETWORK = "a function has no sockets; use fetch";
 const NODE = "functions do not run in Node.js; use a package that works in browsers";
-const BROWSER = "functions have the language's own objects, console, fetch, TextEncoder, TextDecoder, structuredClone and crypto; an npm package may bring the rest (core-js does)";
+const BROWSER = "functions do not run in a browser; use a package that works in web workers";
 
 /** Explanations for missing globals of browsers and Node.js. */
 const ABSENT = {
   Intl: "functions have no Intl; format it in code or by an npm package",
-  setTimeout: TIMERS,
-  setInterval: TIMERS,
-  setImmediate: TIMERS,
-  clearTimeout: TIMERS,
-  clearInterval: TIMERS,
-  requestAnimationFrame: TIMERS,
+  setImmediate: `${NODE}, and setTimeout`,
+  requestAnimationFrame: BROWSER,
   XMLHttpRequest: NETWORK,
   WebSocket: NETWORK,
   EventSource: NETWORK,
@@ -238,23 +202,24 @@ const ABSENT = {
   global: `${NODE}, and globalThis`,
   __dirname: NODE,
   __filename: NODE,
-  URL: BROWSER,
-  URLSearchParams: BROWSER,
-  AbortController: BROWSER,
-  Blob: BROWSER,
-  Event: BROWSER,
-  EventTarget: BROWSER,
-  Request: BROWSER,
-  Response: BROWSER,
-  WebAssembly: BROWSER,
+  WebAssembly: "functions can't load WebAssembly; use a package that is all JavaScript",
   document: BROWSER,
-  navigator: BROWSER,
-  self: BROWSER,
   window: BROWSER,
 };
+
+function explanation(name) {
+  if (Object.hasOwn(ABSENT, name)) {
+    return ABSENT[name];
+  }
+  if (GROUPS.some((group) => group.globals.includes(name))) {
+    return "the build includes it only if the source or a package names it";
+  }
+  return /^(Readable|Writable|Transform|(Dec|C)ompression|Text(De|En)coder)Stream/.test(name) ? "functions have no streams; use whole texts or bytes" : undefined;
+}
 
 /** Returns an explanation to append to an error message, or an empty text. */
 export function hint(error) {
   const name = error instanceof ReferenceError ? /^'?([\w$]+)'? is not defined/.exec(error.message)?.[1] : undefined;
-  return name !== undefined && Object.hasOwn(ABSENT, name) ? `: ${ABSENT[name]}` : "";
+  const text = name && explanation(name);
+  return text ? `: ${text}` : "";
 }

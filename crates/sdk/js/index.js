@@ -13,6 +13,8 @@ import { Call, messageOf } from "./call.js";
 import { context, setConfigured } from "./context.js";
 import { shown } from "./inspect.js";
 import { parse, stringify as exactJson } from "./json.js";
+import { setPlaces } from "./place.js";
+import { adoptTimeouts } from "./timeouts.js";
 
 export { Record } from "./batch.js";
 export { Output } from "./output.js";
@@ -31,9 +33,11 @@ export function stringify(value) {
 /**
  * Creates the exports of the component for a function's module. The build calls it. `load` evaluates and returns the module. This
  * happens when an instance starts, not when the component is built, so that constants such as the current time are correct.
+ * `places` is described in place.js.
  */
-export function component(load) {
+export function component(load, places) {
   let module;
+  setPlaces(places);
   return {
     configure(settings, contextText) {
       try {
@@ -43,6 +47,7 @@ export function component(load) {
           throw new TypeError("the function's module must export process(record, out) or timer(timer, out)");
         }
         settled(module.configure?.(parse(settings, "the settings"), context));
+        adoptTimeouts(undefined);
         setConfigured();
       } catch (error) {
         forgetJobs();

@@ -1,4 +1,5 @@
 /** Formats values for `console` and error messages. */
+import { placeOf } from "./place.js";
 
 const DEPTH_MAX = 4;
 const ITEMS_MAX = 100;
@@ -26,7 +27,7 @@ export function inspect(value, depth = 0, above = []) {
 
 function object(value, depth, above) {
   if (value instanceof Error) {
-    return `${value}${value.cause === undefined ? "" : ` (cause: ${shown(value.cause)})`}`;
+    return `${value}${placeOf(value)}${value.cause === undefined ? "" : ` (cause: ${shown(value.cause)})`}`;
   }
   if (value instanceof Date) {
     return Number.isNaN(value.getTime()) ? "Invalid Date" : value.toISOString();

@@ -7,7 +7,7 @@
 const [PENDING, FULFILLED, REJECTED] = [0, 1, 2];
 
 /** Message for a promise that nothing can settle. */
-export const NEVER_SETTLED = "it waits for something that never comes: a function can wait only for fetch";
+export const NEVER_SETTLED = "it waits for something that never comes: a function can wait only for fetch and setTimeout, and only in process or timer";
 
 let jobs = [];
 /** Rejected promises without a handler. */

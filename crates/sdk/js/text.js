@@ -22,6 +22,18 @@ export function decode(bytes) {
   }
 }
 
+/** One valid UTF-8 character, or one invalid byte. */
+const UTF8 = /[\x00-\x7f]+|[\xc2-\xdf][\x80-\xbf]|\xe0[\xa0-\xbf][\x80-\xbf]|[\xe1-\xec\xee\xef][\x80-\xbf]{2}|\xed[\x80-\x9f][\x80-\xbf]|\xf0[\x90-\xbf][\x80-\xbf]{2}|[\xf1-\xf3][\x80-\xbf]{3}|\xf4[\x80-\x8f][\x80-\xbf]{2}|[^]/g;
+
+/** Decodes bytes as UTF-8. An invalid byte becomes U+FFFD. */
+export function decodeLeniently(bytes) {
+  try {
+    return decode(binary(bytes));
+  } catch {
+    return binary(bytes).replace(UTF8, (part) => (part.length === 1 && part > "\x7f" ? "\ufffd" : decode(part)));
+  }
+}
+
 /** Encodes text as Latin-1. Returns undefined if a character is above 255. */
 export function latin1(text) {
   try {

@@ -108,6 +108,8 @@ async fn typescript_builds_and_writes_every_kind_of_output() {
     std::fs::remove_file(project.join("src/index.js")).unwrap();
     std::fs::write(project.join("src/index.ts"), TYPED).unwrap();
     let built = build(&project, &cache()).unwrap_or_else(|error| panic!("{error}"));
+    // The function names no web global, so the component has little more than the engine.
+    assert!(built.bytes < 2_400_000, "{built:?}");
     let exact = r#"{"id":9007199254740993,"a":[-18446744073709551615,0.30000000000000004],"s":"\"9007199254740993"}"#;
     let trial = trial(&built.path, "{}", ["zero \u{e9}", "one", "two", exact]);
     let report = test(&Runtime::real(), trial).await.unwrap();
@@ -129,7 +131,7 @@ async fn typescript_builds_and_writes_every_kind_of_output() {
     };
     let failed = TrialRow::Failed {
         input: Some(2),
-        message: "not th\u{ef}s one".into(),
+        message: "not th\u{ef}s one (src/index.ts:19)".into(),
     };
     let [kept, first, second, third] = [
         (0, 1, Some("zero \u{e9}")),
@@ -220,7 +222,14 @@ fn compiler_errors_are_reported() {
 }
 
 /// Each record contains the body of `process`, so that one build runs all cases.
-const BODIES: &str = r#"const began = Date.now();
+const BODIES: &str = r#"import { check } from "./web.js";
+const began = Date.now();
+function nameOf(order: any) {
+  const customer = /^[äöüäöüäöüäöü☃☃☃☃☃☃☃☃☃☃☃☃]/.test(order.id) ? {} : order.customer;
+  return order.id +
+    customer.name;
+}
+Object.assign(globalThis, { check, nameOf });
 export async function process(record: any, out: any) {
   await null;
   return new Function("record", "out", "began", record.text())(record, out, began);
@@ -228,7 +237,68 @@ export async function process(record: any, out: any) {
 "#;
 
 /// Function body with the value that it writes, or with the start of its error message.
-const CASES: [(&str, Result<&str, &str>); 29] = [
+const CASES: [(&str, Result<&str, &str>); 45] = [
+    (
+        "return check('url').then((it) => out.value(it))",
+        Ok("as expected"),
+    ),
+    (
+        "return check('pattern').then((it) => out.value(it))",
+        Ok("as expected"),
+    ),
+    (
+        "return check('decoder').then((it) => out.value(it))",
+        Ok("as expected"),
+    ),
+    (
+        "return check('events').then((it) => out.value(it))",
+        Ok("as expected"),
+    ),
+    (
+        "return check('abort').then((it) => out.value(it))",
+        Ok("as expected"),
+    ),
+    (
+        "return check('channel').then((it) => out.value(it))",
+        Ok("as expected"),
+    ),
+    (
+        "return check('blob').then((it) => out.value(it))",
+        Ok("as expected"),
+    ),
+    (
+        "return check('form').then((it) => out.value(it))",
+        Ok("as expected"),
+    ),
+    (
+        "return check('response').then((it) => out.value(it))",
+        Ok("as expected"),
+    ),
+    (
+        "return check('timeouts').then((it) => out.value(it))",
+        Ok("as expected"),
+    ),
+    (
+        "return check('small').then((it) => out.value(it))",
+        Ok("as expected"),
+    ),
+    (
+        "nameOf({})",
+        Err("cannot read property 'name' of undefined (src/index.ts:6)"),
+    ),
+    (
+        "new URL('nowhere')",
+        Err("Invalid URL: nowhere (src/index.ts:11)"),
+    ),
+    ("setTimeout(() => out.json(1), 2)", Ok("1")),
+    (
+        "setTimeout(() => out.json(1), 60000)",
+        Err("a timeout or an interval would keep the record waiting"),
+    ),
+    (
+        "new ReadableStream()",
+        Err("ReadableStream is not defined: functions have no streams"),
+    ),
     (
         "return Promise.resolve(7).then((it) => out.json(it))",
         Ok("7"),
@@ -343,9 +413,11 @@ async fn javascript_features_work_or_fail_with_a_reason() {
     .unwrap();
     std::fs::remove_file(project.join("src/index.js")).unwrap();
     std::fs::write(project.join("src/index.ts"), BODIES).unwrap();
+    std::fs::write(project.join("src/web.js"), include_str!("project/web.js")).unwrap();
     let built = build(&project, &cache()).unwrap_or_else(|error| panic!("{error}"));
     let trial = trial(&built.path, "{}", CASES.map(|(body, _)| body));
     let report = test(&Runtime::real(), trial).await.unwrap();
+    assert_eq!(report.rows.len(), CASES.len(), "{report:?}");
     for ((body, expected), row) in CASES.iter().zip(&report.rows) {
         match (expected, row) {
             (

@@ -1,33 +1,16 @@
-//! Builds JavaScript and TypeScript to a component: esbuild bundles the function with its packages,
-//! and componentize-qjs adds the JavaScript engine.
+//! Builds JavaScript and TypeScript to a component: the SDK's `build.js` bundles the function with
+//! its packages, and componentize-qjs adds the JavaScript engine.
 
 use super::build::{Built, built, package_name};
-use super::files::write;
 use super::toolchain::run;
 use crate::Error;
 use std::path::Path;
 use std::process::Command;
 
-/// Async functions are compiled to generators over `Promise`. The SDK replaces `Promise` by a class
-/// that runs all callbacks before a record is complete, because the engine never runs the callbacks
-/// of its own promises in a component.
-const BUNDLE: [&str; 11] = [
-    "esbuild",
-    "node_modules/.millstream/entry.js",
-    "--bundle",
-    "--minify",
-    "--format=esm",
-    "--supported:async-await=false",
-    "--supported:async-generator=false",
-    "--supported:for-await=false",
-    "--external:millstream:*",
-    "--external:wasi:*",
-    "--log-level=warning",
-];
-
 /// `--opt-size` is not used: its engine is a third smaller, but each record costs a quarter more.
-/// WASI imports are included, because `Date` traps without them.
-const COMPONENT: [&str; 10] = [
+/// WASI imports are included, because `Date` traps without them. `--minify` would move the code
+/// away from the positions that give errors their file and line.
+const COMPONENT: [&str; 9] = [
     "componentize-qjs",
     "--wit",
     "node_modules/millstream/wit",
@@ -36,7 +19,6 @@ const COMPONENT: [&str; 10] = [
     "--js",
     "node_modules/.millstream/bundle.js",
     "--sync",
-    "--minify",
     "-o",
 ];
 
@@ -60,18 +42,9 @@ pub(super) fn javascript(folder: &Path) -> Result<Built, Error> {
             "--loglevel=error",
         ]))?;
     }
-    let work = folder.join("node_modules/.millstream");
-    // `require` delays the evaluation of the function's module until an instance starts. Otherwise
-    // its constants would contain the time of the build.
-    let entry = format!(
-        "import {{ component }} from \"millstream\";\nexport const transform = component(() => require(\"../../{source}\"));\n"
-    );
-    write(&work.join("entry.js"), entry)?;
-    let bundle = ["--outfile=node_modules/.millstream/bundle.js"];
-    run(Command::new("npx")
+    run(Command::new("node")
         .current_dir(folder)
-        .args(BUNDLE)
-        .args(bundle))
+        .args(["node_modules/millstream/build.js", source]))
     .map_err(with_advice)?;
     let path = folder.join(format!("{name}.wasm"));
     run(Command::new("npx")

@@ -141,7 +141,7 @@ fn command_output(command: &str, arguments: &[&str]) -> Option<String> {
 pub fn run(command: &mut Command) -> Result<String, Error> {
     let name = command.get_program().to_string_lossy().into_owned();
     let install_hint = match name.as_str() {
-        "npm" | "npx" => "Install Node.js 18 or later",
+        "node" | "npm" | "npx" => "Install Node.js 18 or later",
         "python3" => PYTHON_HINT,
         "go" => "Install Go 1.24 or later: https://go.dev/doc/install",
         "bash" => "Install bash",
