@@ -1,5 +1,7 @@
 //! Tests that create, build and run functions with the toolchains of this machine.
 
+mod python;
+
 use bytes::Bytes;
 use millstream_function::project::{Language, Template, Trial, TrialRow, build, scaffold, test};
 use millstream_record::Columns;

@@ -1,28 +1,26 @@
 """Entry point of the component.
 
-The build runs this module and stores the interpreter's memory. Only the modules that are imported
-by then exist in the component.
+The build runs this module and stores the interpreter's memory.
 """
 
-import importlib
 import inspect
 import json
 import os
 import sys
+from importlib.machinery import SourceFileLoader
 
 from componentize_py_types import Err
 from wit_world import exports, imports
 from wit_world.imports import http, logger, sink, tables  # noqa: F401
 
-import app
-from millstream import _host, _http
+from millstream import _files, _host, _http
 from millstream._batch import Batch, Record
 from millstream._output import Output, pack
 
-# The standard library imports these modules at their first use.
-for _name in ("ascii", "cp1252", "idna", "latin_1", "unicode_escape", "utf_8_sig", "utf_16"):
-    importlib.import_module(f"encodings.{_name}")
-importlib.import_module("_strptime")
+# Packages may keep references to `open` and the functions of `os`.
+_files.install()
+
+import app  # noqa: E402
 
 
 def _handlers():
@@ -49,21 +47,40 @@ if _is_async():
 
     _http.loop = Loop()
 
-if "urllib.request" in sys.modules:
+
+def _connect_urllib():
     from millstream import _urllib
 
     _urllib.install()
 
-if "logging" in sys.modules:
+
+def _connect_logging():
     import logging
 
-    class _LogHandler(logging.Handler):
+    class LogHandler(logging.Handler):
         def emit(self, record):
             level = min(max(record.levelno // 10 - 1, 0), 3)
             logger.log(logger.Level(level), self.format(record))
 
     # This has no effect if the function has configured logging itself.
-    logging.basicConfig(level=logging.INFO, format="%(message)s", handlers=[_LogHandler()])
+    logging.basicConfig(level=logging.INFO, format="%(message)s", handlers=[LogHandler()])
+
+
+# Modules that are connected to the host, now or when they are imported.
+_CONNECT = {"urllib.request": _connect_urllib, "logging": _connect_logging}
+
+
+def _exec_module(loader, module, execute=SourceFileLoader.exec_module):
+    execute(loader, module)
+    if module.__name__ in _CONNECT:
+        _CONNECT[module.__name__]()
+
+
+for _name, _connect in _CONNECT.items():
+    if _name in sys.modules:
+        _connect()
+SourceFileLoader.exec_module = _exec_module
+_files.store(_PROJECT)
 
 
 class Transform(exports.Transform):
@@ -133,6 +150,12 @@ def _refuse(returned):
     )
 
 
+_HINTS = {
+    ModuleNotFoundError: "list its package in requirements.txt; native code is not available",
+    FileNotFoundError: "a function has only the files of packages; read others at the top of app.py",
+}
+
+
 def _message(error):
     """Describes an exception, with the last line of the project's own code that it passed."""
     place = ""
@@ -142,6 +165,5 @@ def _message(error):
         if file.startswith(_PROJECT) and not file.startswith(_PROJECT + "millstream/"):
             place = f" ({file.removeprefix(_PROJECT)}:{trace.tb_lineno})"
         trace = trace.tb_next
-    is_import = isinstance(error, ModuleNotFoundError)
-    hint = "; import it at the top of app.py, so that the build includes it" if is_import else ""
+    hint = next((f"; {hint}" for kind, hint in _HINTS.items() if isinstance(error, kind)), "")
     return f"{type(error).__name__}: {error}{place}{hint}"

@@ -3,17 +3,16 @@
 import http.client
 import io
 import urllib.error
-import urllib.request
 import urllib.response
+from urllib.request import HTTPHandler
 
 from . import _http
 
 
 def install():
     """Replaces the connections of every opener, also of those from `build_opener`."""
-    handler = urllib.request.HTTPHandler
-    handler.http_open = handler.https_open = _open
-    handler.https_request = handler.http_request
+    HTTPHandler.http_open = HTTPHandler.https_open = _open
+    HTTPHandler.https_request = HTTPHandler.http_request
 
 
 def _open(_handler, request):

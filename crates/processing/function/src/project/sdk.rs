@@ -72,6 +72,7 @@ const PYTHON: Files = files!["python/millstream":
     "__init__.py",
     "_batch.py",
     "_component.py",
+    "_files.py",
     "_host.py",
     "_http.py",
     "_json.py",
