@@ -140,7 +140,7 @@ const Connections = () => <List<Connection> path="/v1/connections" noun="connect
   NAME,
   { title: 'Type', cell: (one) => TYPES[one.type] },
   { title: 'User, header or client', cell: (one) => one.identity },
-  actions<Connection>('connections', 'Deliveries that use it fail.', editConnection),
+  actions<Connection>('connections', 'Its credentials are lost. It is not deleted while a destination, rule or connector uses it.', editConnection),
 ]} />
 
 type Destination = Named & { url: string; method: string; connection: string | null; rate_per_second: number | null }
@@ -160,7 +160,7 @@ const Destinations = () => <List<Destination> path="/v1/destinations" noun="dest
   { title: 'Request', cell: (one) => <Code>{one.method} {one.url}</Code> },
   { title: 'Connection', cell: (one) => one.connection },
   { title: 'Requests per second', right: true, cell: (one) => one.rate_per_second ?? 'no limit', optional: true },
-  actions<Destination>('destinations', 'Deliveries to it fail.', editDestination),
+  actions<Destination>('destinations', 'It is not deleted while a rule uses it.', editDestination),
 ]} />
 
 const TABS = [['buses', 'Buses', BusList], ['schedules', 'Schedules', Schedules], ['webhooks', 'Webhooks', Webhooks]] as const
