@@ -89,7 +89,7 @@ export class Call {
     const record = (running.record = new Record(batch, index));
     let returned;
     try {
-      returned = (batch.kinds?.[index] === 1 ? this.timer : this.process)(record, new Output(results, index, record));
+      returned = (batch.kinds?.[index] === 1 ? this.timer : this.process)(record, new Output(results, record));
     } catch (error) {
       results.fail(index, messageOf(error));
     }

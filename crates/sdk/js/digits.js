@@ -5,8 +5,8 @@
  * A number is odd if `JSON.stringify` would write it differently. Only the values of odd numbers cost time and memory here.
  */
 
-/** Matches every odd number, and few others. */
-const ODD = /(?:^|[:,[])\s*(-0|-?(?:[\d.]{17,}|0\.0{6}\d*|\d+\.\d*0|[\d.]+[eE][+-]?\d+))(?=\s*(?:[,}\]]|$))/g;
+/** Matches the numbers in an object or array that may be odd. */
+const ODD = /[:,[]\s*(-0|-?\d+[.eE][\d.eE+-]+)(?=\s*[,}\]])/g;
 const INTEGER = /^-?\d+$/;
 const TOP = { path: "", name: "" };
 
@@ -35,9 +35,10 @@ class Digits {
   /** Adds the sources that are new in the list. */
   read(sources) {
     for (let source = sources; source !== this.searched; source = source[2]) {
-      for (let match; (match = ODD.exec(source[0])) !== null; ) {
+      const text = `[${source[0]}]`;
+      for (let match; (match = ODD.exec(text)) !== null; ) {
         const number = Number(match[1]);
-        if (`${number}` !== match[1] && !isBigint(number, match[1]) && !this.numbers.has(keyOf(number))) {
+        if (`${number}` !== match[1] && !this.numbers.has(keyOf(number))) {
           this.numbers.set(keyOf(number), new Map());
         }
       }

@@ -115,15 +115,15 @@ const ABSENT = { ends: [], nulls: [], data: [], length: 0, latin1: false };
 
 /** Output of one record. */
 export class Output {
-  constructor(results, input, record) {
+  constructor(results, record) {
     this.results = results;
     this.record = record;
-    this.input = input;
   }
 
   /** Forwards the record unchanged to the output topic with this name or index. */
   keep(topic = 0) {
-    const { results, input } = this;
+    const { results } = this;
+    const input = this.record.index;
     const index = topic === 0 ? 0 : checkedTopic(topic);
     // The packed batch keeps a record once, before its rows, and has one byte for its topic. Anything else needs a row.
     if (input <= results.last || index > 0xff) {
@@ -141,7 +141,8 @@ export class Output {
     if (surplus !== undefined) {
       throw new TypeError("out.value and out.json take one argument; out.row({ topic, key, value }) sets the topic or the key");
     }
-    const { results, input } = this;
+    const { results } = this;
+    const input = this.record.index;
     if (typeof value !== "string") {
       value = checked(value);
       results.texts = false;
@@ -177,7 +178,7 @@ export class Output {
 
   /** Reports that the record cannot be processed, and why. Its output and its change of state are discarded. */
   fail(message) {
-    this.results.fail(this.input, String(message));
+    this.results.fail(this.record.index, String(message));
   }
 }
 

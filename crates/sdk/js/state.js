@@ -11,7 +11,8 @@ const NONE = -1;
 /** Maximum depth of a value, which also ends a cycle. */
 const DEPTH_MAX = 128;
 const OBJECT = Object.prototype;
-const { getPrototypeOf } = Object;
+const { getPrototypeOf, keys, values } = Object;
+const { isSafeInteger } = Number;
 
 export class State {
   constructor(batch, input, index) {
@@ -49,9 +50,8 @@ export class State {
   }
 
   set(value) {
-    const isPlain = check(value, 0);
     const digits = running.record.sources && digitsOf(running.record);
-    if (isPlain && digits === undefined) {
+    if ((isFlat(value) || check(value, 0)) && digits === undefined) {
       this.text = JSON.stringify(value);
     } else {
       this.text = digits ? digits.stringify(value, exactNumber) : JSON.stringify(value, exactNumber);
@@ -108,24 +108,33 @@ export class State {
   }
 }
 
+/** Returns whether a value is an object of integers other than 0, such as counts and times. Native calls make this faster than `check`. */
+function isFlat(value) {
+  if (value?.__proto__ !== OBJECT) {
+    return false;
+  }
+  const items = values(value);
+  return items.every(isSafeInteger) && !items.includes(0);
+}
+
 /**
  * Throws unless `get` can return the value as it is. Returns false if it has a number that needs `exactNumber`. `key` names the value
- * in its object. The loop tests the common members itself, because a call costs more than they do.
+ * in its object.
  */
 function check(value, depth, key) {
   const type = typeof value;
   if (type === "object" && value !== null) {
     const prototype = getPrototypeOf(value);
-    if (prototype !== OBJECT && prototype !== null && !(prototype === Array.prototype && Object.keys(value).length === value.length)) {
+    if (prototype !== OBJECT && prototype !== null && !(prototype === Array.prototype && keys(value).length === value.length)) {
       refuse(value, key, "plain objects and arrays without holes: convert it, for example with getTime() or Object.fromEntries(..)");
     }
     if (depth === DEPTH_MAX) {
       refuse(value, key, `at most ${DEPTH_MAX} levels, and no cycle`);
     }
     let isPlain = true;
-    for (const name in value) {
+    for (const name of keys(value)) {
       const item = value[name];
-      if (!(typeof item === "number" && item > 0 && item < 9e15) && !check(item, depth + 1, name)) {
+      if (typeof item !== "string" && !check(item, depth + 1, name)) {
         isPlain = false;
       }
     }
