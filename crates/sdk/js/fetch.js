@@ -168,7 +168,9 @@ globalThis.fetch = (input, options) =>
     const request = new Request(input, options);
     const lines = Array.from(request.headers, ([name, value]) => `${name}:${value}\n`).join("");
     const unwatch = request._watch(reject);
-    const queue = (content) => requests.push({ fields: [request.method, request.url, lines, content ?? ""], resolve, reject, unwatch });
+    // An error that is created now has the line of this call.
+    const error = new TypeError();
+    const queue = (content) => requests.push({ fields: [request.method, request.url, lines, content ?? ""], resolve, reject, unwatch, error });
     if (request._content instanceof Promise) {
       request._content.then(queue, reject);
     } else {
@@ -184,7 +186,7 @@ export function send(queued, settled) {
     const status = Number(String.fromCharCode(...digits));
     request.unwatch?.();
     if (status === 0) {
-      request.reject(new TypeError(decodeLeniently(body)));
+      request.reject(Object.assign(request.error, { message: decodeLeniently(body) }));
     } else {
       request.resolve(Response._received(request.fields[1], status, headers, body));
     }

@@ -239,7 +239,13 @@ export async function process(record: any, out: any) {
 "#;
 
 /// Function body with the value that it writes, or with the start of its error message.
-const CASES: [(&str, Result<&str, &str>); 45] = [
+const CASES: [(&str, Result<&str, &str>); 46] = [
+    (
+        "return fetch('http://localhost:1/')",
+        Err(
+            "HTTP is not allowed for this function; deploy it with --allow-http ORIGIN (src/index.ts:11)",
+        ),
+    ),
     (
         "return check('url').then((it) => out.value(it))",
         Ok("as expected"),
