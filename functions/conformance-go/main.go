@@ -57,6 +57,7 @@ var modes = map[string]ms.Handler{
 	"count":      count,
 	"window":     window,
 	"sessions":   sessions,
+	"quiet":      quiet,
 	"http":       forward,
 	"http-count": count,
 	"poll":       poll,
@@ -109,6 +110,13 @@ func process(record *ms.Record, out ms.Output) error {
 func timer(due *ms.Record, out ms.Output) error {
 	if settings.Mode == "poll" {
 		return poll(due, out)
+	}
+	if settings.Mode == "quiet" {
+		var count int64
+		if _, err := due.State().Get(&count); err != nil {
+			return err
+		}
+		return out.JSON(map[string]any{"key": due.State().Key(), "quiet": count})
 	}
 	ended := session{Key: due.State().Key()}
 	if _, err := due.State().Get(&ended); err != nil {
@@ -278,6 +286,15 @@ type session struct {
 	Start int64  `json:"start"`
 	End   int64  `json:"end"`
 	Count int64  `json:"count"`
+}
+
+func quiet(record *ms.Record, out ms.Output) error {
+	if record.Value() == nil {
+		out.Keep()
+		return nil
+	}
+	record.State().SetTimerIn(time.Duration(settings.GapMs) * time.Millisecond)
+	return count(record, out)
 }
 
 func sessions(record *ms.Record, out ms.Output) error {

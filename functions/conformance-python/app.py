@@ -50,6 +50,8 @@ async def process(record, out):
 def timer(due, out):
     if settings.get("mode") == "poll":
         poll(due, out)
+    elif settings.get("mode") == "quiet":
+        out.json({"key": due.state.key, "quiet": due.state.get()})
     else:
         out.json({"key": due.state.key, **due.state.get()})
         due.state.delete()
@@ -110,6 +112,14 @@ def window(record, out):
     count = old["count"] + 1 if old and old["start"] == start else 1
     state.set({"start": start, "count": count})
     out.json({"key": state.key, "start": start, "count": count})
+
+
+def quiet(record, out):
+    if record.value is None:
+        out.keep()
+        return
+    record.state.set_timer_in(timedelta(milliseconds=settings.get("gap_ms", 60000)))
+    MODES["count"](record, out)
 
 
 def sessions(record, out):
@@ -213,6 +223,7 @@ MODES = {
     "count": lambda record, out: store_count(record.state, next_count(record.state), out),
     "window": window,
     "sessions": sessions,
+    "quiet": quiet,
     "http": http,
     "http-count": http_count,
     "poll": poll,

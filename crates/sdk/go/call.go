@@ -142,10 +142,14 @@ func (c *call) handle(index int) {
 	record := &c.records[index]
 	record.batch = c.batch
 	record.index = index
+	if c.batch.mustWait(index) {
+		return
+	}
 	c.Unlock()
 	err := record.fail(invoke(record))
 	c.Lock()
-	if err == nil && record.state != nil {
+	if err == nil && record.state != nil && record.state.isChanged {
+		record.state.changedBy = index
 		c.batch.states[record.state.index] = record.state.stored
 	}
 }
@@ -156,7 +160,7 @@ func invoke(record *Record) (err error) {
 			err = fmt.Errorf("panic: %v", cause)
 		}
 	}()
-	isTimer := len(record.batch.kinds) > 0 && record.batch.kinds[record.index] == 1
+	isTimer := record.batch.isTimer(record.index)
 	switch {
 	case isTimer && onTimer == nil:
 		return errors.New("a timer is due, but the function has not called millstream.OnTimer")

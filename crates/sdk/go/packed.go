@@ -21,7 +21,8 @@ const (
 type batch struct {
 	length                    int
 	partition                 int32
-	watermark, time           int64
+	times, watermarks         []byte
+	partitions                []byte
 	isEventTime               bool
 	topic, source             string
 	offsets, timestamps       []byte
@@ -47,8 +48,9 @@ func readBatch(data []byte) *batch {
 		length:       uint32At(data[8:], 0),
 		isEventTime:  data[16]&flagEventTime != 0,
 		partition:    int32(little.Uint32(data[24:])),
-		watermark:    int64At(data[32:], 0),
-		time:         int64At(data[40:], 0),
+		times:        section(25),
+		watermarks:   section(26),
+		partitions:   section(27),
 		offsets:      section(0),
 		timestamps:   section(1),
 		keys:         column{section(2), section(3), section(4)},
@@ -70,6 +72,22 @@ func (b *batch) stateIndex(record int) int {
 		return noState
 	}
 	return uint32At(b.stateIndexes, record)
+}
+
+func (b *batch) isTimer(record int) bool { return len(b.kinds) > 0 && b.kinds[record] == 1 }
+
+// mustWait reports whether the host must first apply a timer or an expiry of the record's state. It
+// then passes the record again.
+func (b *batch) mustWait(record int) bool {
+	index := b.stateIndex(record)
+	if index == noState || b.isTimer(record) {
+		return false
+	}
+	state, now := &b.states[index], int64At(b.times, record)
+	if state.timer >= 0 && state.timer <= now || state.expiry >= 0 && state.expiry <= now {
+		state.isWaiting = true
+	}
+	return state.isWaiting
 }
 
 // column is a list of byte strings. A nil slice is null.
@@ -116,6 +134,7 @@ func pack(b *batch, records []Record) []byte {
 	for i, state := range b.states {
 		if state.isChanged {
 			indexes = little.AppendUint32(indexes, uint32(i))
+			indexes = little.AppendUint32(indexes, uint32(state.changedBy))
 			states.add(state.value)
 			timers = little.AppendUint64(timers, uint64(state.timer))
 			expiries = little.AppendUint64(expiries, uint64(state.expiry))

@@ -56,13 +56,23 @@ func (r *Record) Timestamp() time.Time { return time.UnixMilli(int64At(r.batch.t
 func (r *Record) Topic() string { return r.batch.topic }
 
 // Partition returns the partition of the input topic.
-func (r *Record) Partition() int32 { return r.batch.partition }
+func (r *Record) Partition() int32 {
+	if len(r.batch.partitions) == 0 {
+		return r.batch.partition
+	}
+	return int32(uint32At(r.batch.partitions, r.index))
+}
 
 // Offset returns the offset in the partition.
 func (r *Record) Offset() int64 { return int64At(r.batch.offsets, r.index) }
 
 // Watermark returns the watermark of event time, or the zero time.
-func (r *Record) Watermark() time.Time { return optionalTime(r.batch.watermark) }
+func (r *Record) Watermark() time.Time {
+	if len(r.batch.watermarks) == 0 {
+		return time.Time{}
+	}
+	return optionalTime(int64At(r.batch.watermarks, r.index))
+}
 
 // IdempotencyKey returns text that is the same each time this record is processed. It is empty if
 // the record is not from a topic.
@@ -70,19 +80,24 @@ func (r *Record) IdempotencyKey() string {
 	if r.batch.source == "" {
 		return ""
 	}
-	return r.batch.source + "-" + strconv.FormatInt(r.Offset(), 10)
+	source := r.batch.source
+	if len(r.batch.partitions) > 0 {
+		source += "-" + strconv.Itoa(int(r.Partition()))
+	}
+	return source + "-" + strconv.FormatInt(r.Offset(), 10)
 }
 
-// State returns the state of the record's key. If the function has no state or the record has no
-// key, the record fails, and Get and Set return the reason.
+// State returns the state of the record's key. If the function has no state or the record is a
+// tombstone with --key-by, the record fails, and Get and Set return the reason.
 func (r *Record) State() *State {
 	if r.state == nil {
 		r.state = &State{record: r, index: r.batch.stateIndex(r.index)}
 		switch {
 		case r.state.index != noState:
 			r.state.stored = r.batch.states[r.state.index]
+			r.state.isChanged = false
 		case context.State:
-			r.fail(errors.New("the record has no key, so it has no state"))
+			r.fail(errors.New("the record is a tombstone, which has no field for --key-by and so no state: check for a null value first"))
 		default:
 			r.fail(errors.New("the function has no state here; deploy it with --state"))
 		}

@@ -4,7 +4,7 @@ import "time"
 
 // State is the state of one key: a JSON value, a timer and an expiry. Each record works on a copy,
 // which is stored if the record succeeds. A duration counts from the record's timestamp with event
-// time, and otherwise from the node's clock.
+// time, and otherwise from the wall clock.
 type State struct {
 	record *Record
 	index  int
@@ -15,6 +15,10 @@ type stored struct {
 	value         []byte
 	timer, expiry int64
 	isChanged     bool
+	// changedBy is the last record that has changed the state.
+	changedBy int
+	// isWaiting is set once a record was left out.
+	isWaiting bool
 }
 
 // Key returns the record's key, or the field by which the function is keyed.
@@ -72,8 +76,8 @@ func (s *State) ExpireAt(expiry time.Time) {
 func (s *State) ExpireIn(duration time.Duration) { s.ExpireAt(s.now().Add(duration)) }
 
 func (s *State) now() time.Time {
-	if s.record.batch.isEventTime {
+	if s.record.batch.isEventTime || s.index == noState {
 		return s.record.Timestamp()
 	}
-	return time.UnixMilli(s.record.batch.time)
+	return time.UnixMilli(int64At(s.record.batch.times, s.record.index))
 }

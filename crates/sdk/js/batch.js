@@ -13,7 +13,8 @@ const LONG_DIGITS = 4;
 const STATES_ASCII = 8;
 const EVENT_TIME = 16;
 const STATE_FRACTIONS = 32;
-const SECTIONS = 25;
+const DEADLINES = 64;
+const SECTIONS = 28;
 const VERSION = 2;
 
 /** State index of a record without state. */
@@ -99,8 +100,13 @@ export class Batch {
     this.headerNames = new Column(bytes, view, 9, false, false);
     this.headerValues = new Column(bytes, view, 11, true, false);
     this.partition = view.getInt32(24, true);
-    this.watermark = Number(view.getBigInt64(32, true));
-    this.time = Number(view.getBigInt64(40, true));
+    this.times = numbers(BigInt64Array, view, 25);
+    this.watermarks = numbers(BigInt64Array, view, 26);
+    this.partitions = numbers(Int32Array, view, 27);
+    /** Set once a state has a timer or an expiry. */
+    this.hasDeadlines = (flags & DEADLINES) !== 0;
+    /** Indexes of the states whose remaining records are left out. */
+    this.waiting = new Set();
     this.isEventTime = (flags & EVENT_TIME) !== 0;
     this.topic = decode(binary(numbers(Uint8Array, view, 14)));
     this.source = binary(numbers(Uint8Array, view, 15));
@@ -118,6 +124,25 @@ export class Batch {
 
   stateIndex(index) {
     return this.stateIndexes[index] ?? NO_STATE;
+  }
+
+  /** Returns whether the host must first apply a timer or an expiry of the record's state. It then passes the record again. */
+  mustWait(index) {
+    const at = this.stateIndex(index);
+    if (at === NO_STATE || this.kinds?.[index] === 1) {
+      return false;
+    }
+    const state = this.states[at];
+    if (this.failures.size > 0) {
+      state?.settle();
+    }
+    const time = this.times[index];
+    const timer = state?.times?.[0] ?? this.stateTimers[at];
+    const expiry = state?.times?.[1] ?? this.stateExpiries[at];
+    if ((timer >= 0 && timer <= time) || (expiry >= 0 && expiry <= time)) {
+      this.waiting.add(at);
+    }
+    return this.waiting.has(at);
   }
 
   /** Returns the value that the records of one key share: the index of their state, or their key. Null if there is neither. */
@@ -155,22 +180,24 @@ export class Record {
   }
 
   get partition() {
-    return this.batch.partition;
+    return this.batch.partitions[this.index] ?? this.batch.partition;
   }
 
   get watermark() {
-    return this.batch.watermark < 0 ? null : this.batch.watermark;
+    const watermark = this.batch.watermarks[this.index];
+    return watermark >= 0 ? Number(watermark) : null;
   }
 
   get idempotencyKey() {
-    return this.batch.source === "" ? null : `${this.batch.source}-${this.offset}`;
+    const { source, partitions } = this.batch;
+    return source === "" ? null : `${source}-${partitions.length > 0 ? `${this.partition}-` : ""}${this.offset}`;
   }
 
   get state() {
     const batch = this.batch;
     const index = batch.stateIndexes[this.index] ?? NO_STATE;
     if (index === NO_STATE) {
-      throw new Error(context.state ? "the record has no key, so it has no state" : "the function has no state here; deploy it with --state");
+      throw new Error(context.state ? "the record is a tombstone, which has no field for --key-by and so no state: check for a null value first" : "the function has no state here; deploy it with --state");
     }
     const state = (batch.states[index] ??= new State(batch, this.index, index));
     if (state.input < this.index) {
@@ -180,6 +207,7 @@ export class Record {
       state.input = this.index;
       state.oldText = state.text;
       state.oldTimes = state.times;
+      state.oldChangedBy = state.changedBy;
     }
     return state;
   }

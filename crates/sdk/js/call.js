@@ -86,6 +86,9 @@ export class Call {
   /** Runs a record until it is complete or waits. Returns whether it waits. */
   start(index) {
     const { batch, results } = this;
+    if (batch.hasDeadlines && batch.mustWait(index)) {
+      return false;
+    }
     const record = (running.record = new Record(batch, index));
     let returned;
     try {

@@ -36,7 +36,7 @@ export interface Record {
 
 /**
  * State of one key: a JSON value, a timer and an expiry. The changes of a record that fails are undone. A duration counts from the
- * record's timestamp with event time, and otherwise from the node's clock.
+ * record's timestamp with event time, and otherwise from the wall clock.
  */
 export interface State {
   readonly key: string;

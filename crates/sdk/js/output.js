@@ -225,7 +225,7 @@ export class Results {
     }
     const rows = this.special.size === 0 ? [] : this.inputs.map((_, at) => this.special.get(at));
     const headers = rows.flatMap((row) => row?.headers ?? []);
-    const writer = new Writer([this.records, this.inputs.length, headers.length, this.failures.size, 0, states.indexes.length]);
+    const writer = new Writer([this.records, this.inputs.length, headers.length, this.failures.size, 0, states.texts.length]);
     writer.verdicts(this);
     writer.rows(this, rows);
     writer.headers(rows, headers);

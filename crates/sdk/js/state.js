@@ -22,6 +22,8 @@ export class State {
     this.index = index;
     /** Value and `[timer, expiry]`. Each is undefined until it is changed. */
     this.text = this.times = this.oldText = this.oldTimes = undefined;
+    /** Latest record that has changed the state. */
+    this.changedBy = this.oldChangedBy = 0;
   }
 
   /** Undoes the changes of the latest record if it has failed. */
@@ -29,6 +31,7 @@ export class State {
     if (this.batch.failures.has(this.input)) {
       this.text = this.oldText;
       this.times = this.oldTimes;
+      this.changedBy = this.oldChangedBy;
     }
   }
 
@@ -57,9 +60,11 @@ export class State {
       this.text = digits ? digits.stringify(value, exactNumber) : JSON.stringify(value, exactNumber);
       this.batch.hasOddStates = true;
     }
+    this.changedBy = this.input;
   }
 
   delete() {
+    this.changedBy = this.input;
     this.text = null;
     this.times = [NONE, NONE];
   }
@@ -88,6 +93,8 @@ export class State {
     // A changed state includes its value.
     this.text = this.currentText();
     this.times = [due, expiry];
+    this.changedBy = this.input;
+    this.batch.hasDeadlines = true;
   }
 
   currentText() {
@@ -100,7 +107,7 @@ export class State {
 
   after(milliseconds) {
     const { batch } = this;
-    return (batch.isEventTime ? Number(batch.timestamps[this.input]) : batch.time) + Math.ceil(milliseconds);
+    return Number((batch.isEventTime ? batch.timestamps : batch.times)[this.input]) + Math.ceil(milliseconds);
   }
 
   toJSON() {
@@ -179,7 +186,8 @@ export function takeChanges(batch) {
     }
     if (state?.text !== undefined) {
       const times = state.times;
-      indexes[at] = index;
+      indexes[2 * at] = index;
+      indexes[2 * at + 1] = state.changedBy;
       texts[at] = state.text;
       timers[at] = times ? BigInt(times[0]) : batch.stateTimers[index];
       expiries[at++] = times ? BigInt(times[1]) : batch.stateExpiries[index];

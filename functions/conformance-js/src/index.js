@@ -16,6 +16,7 @@ export let process = withFaults;
 
 export function timer(timer, out) {
   if (settings.mode === "poll") return poll(timer, out);
+  if (settings.mode === "quiet") return out.json({ key: timer.state.key, quiet: timer.state.get() });
   out.json({ key: timer.state.key, ...timer.state.get() });
   timer.state.delete();
 }
@@ -77,6 +78,12 @@ const MODES = {
     const count = open?.start === start ? open.count + 1 : 1;
     state.set({ start, count });
     out.json({ key: state.key, start, count });
+  },
+
+  quiet(record, out) {
+    if (record.value === null) return out.keep();
+    record.state.setTimerIn(settings.gap_ms ?? 60000);
+    MODES.count(record, out);
   },
 
   sessions({ state, timestamp }, out) {

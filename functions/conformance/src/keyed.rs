@@ -90,6 +90,21 @@ impl Guest {
         state.set(&session)
     }
 
+    /// Counts, and writes the count again when the key has been quiet. Keeps tombstones.
+    pub fn quiet(&mut self, record: &Record, out: &mut Output) -> Done {
+        if record.is_timer() {
+            let state = record.state()?;
+            return write(state, json!({ "quiet": state.get::<i64>()? }), out);
+        }
+        if record.value().is_none() {
+            out.keep();
+            return Ok(());
+        }
+        let gap = self.settings.gap_ms.unwrap_or(MINUTE_MS).unsigned_abs();
+        record.state()?.set_timer_in(Duration::from_millis(gap));
+        self.count(record, out)
+    }
+
     pub fn http_count(&mut self, record: &Record, out: &mut Output) -> Done {
         self.post(record).send()?.error_for_status()?;
         self.count(record, out)

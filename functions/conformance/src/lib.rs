@@ -60,6 +60,7 @@ impl Transform for Guest {
             "count" => Self::count,
             "window" => Self::window,
             "sessions" => Self::sessions,
+            "quiet" => Self::quiet,
             "http-count" => Self::http_count,
             "poll" => Self::poll,
             "move" => Self::moves,
@@ -93,7 +94,7 @@ impl Transform for Guest {
 
     fn timer(&mut self, timer: &Record, out: &mut Output) -> Done {
         match self.settings.mode.as_deref() {
-            Some("sessions" | "poll") => (self.mode)(self, timer, out),
+            Some("sessions" | "quiet" | "poll") => (self.mode)(self, timer, out),
             _ => Ok(()),
         }
     }

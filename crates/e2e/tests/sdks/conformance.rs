@@ -29,7 +29,7 @@ fn go_conforms() {
 fn suite(language: &str) {
     let guest = guest::conformance(language);
     for part in [
-        context, values, outputs, state, timers, tables, http, faults,
+        context, values, outputs, state, timers, order, tables, http, faults,
     ] {
         part(&guest);
     }
@@ -142,7 +142,6 @@ fn outputs(guest: &Path) {
 }
 
 fn state(guest: &Path) {
-    // The last record is in a call of its own, because the clock has moved.
     let input = [
         record("é", 0, ""),
         record("b", 0, ""),
@@ -215,6 +214,41 @@ fn timers(guest: &Path) {
         &lines(&input),
     )
     .are(&["dropped", "dropped", first, "dropped", second]);
+}
+
+/// All records are in one batch, so the SDK must notice the timers and expiries between them.
+fn order(guest: &Path) {
+    let quiet = |key: &str, count: usize| json!({"key": key, "quiet": count}).to_string();
+    let input = [
+        record("a", 1000, ""),
+        record("a", 1099, ""),
+        record("b", 1150, ""),
+        // A failed record neither postpones the timer nor counts as the last change.
+        record("a", 1198, "!reject"),
+        record("a", 1199, ""),
+        record("a", 1198, ""),
+        record("a", 9000, ""),
+    ];
+    let settings = json!({"mode": "quiet", "gap_ms": 100, "expire_ms": 500, "faults": true});
+    for options in ["--json --state", "--json --event-time"] {
+        test(guest, &settings, options, &lines(&input)).are(&[
+            &count("a", 1),
+            &count("a", 2),
+            &count("b", 1),
+            "failed: rejected on request",
+            &quiet("a", 2),
+            &count("a", 3),
+            &count("a", 4),
+            &quiet("b", 1),
+            &quiet("a", 4),
+            &count("a", 1),
+        ]);
+    }
+
+    let input = [r#"{"key":"k","value":null}"#, r#"{"value":{"id":"k"}}"#];
+    let settings = json!({"mode": "quiet", "gap_ms": 100});
+    test(guest, &settings, "--json --key-by id", &input).are(&["null", &count("k", 1)]);
+    test(guest, &mode("count"), "--json --key-by id", &input[..1]).are(&["failed: tombstone"]);
 }
 
 fn tables(guest: &Path) {

@@ -56,13 +56,21 @@ fn templates(language: &str) {
         &input,
     )
     .are(&["dropped", r#"{"id":1,"amount":50,"large":true}"#]);
-    test(
-        &build("--template", "state"),
-        &json!({}),
-        "--key-by id --advance-ms 10000",
-        &input,
-    )
-    .are(&["dropped", "dropped", r#"{"key":"1","count":2}"#]);
+    let state = build("--template", "state");
+    let session = |count: u32| json!({"key": "1", "count": count}).to_string();
+    let options = "--key-by id --advance-ms 10000";
+    test(&state, &json!({}), options, &input).are(&["dropped", "dropped", &session(2)]);
+    let at = |seconds: u32| json!({"timestamp": seconds * 1000, "value": {"id": 1}}).to_string();
+    let timed = [0, 1, 300, 301, 302, 600].map(at);
+    let mut timed = Vec::from_iter(timed.iter().map(String::as_str));
+    timed.insert(1, r#"{"timestamp":0,"key":"1","value":null}"#);
+    let options = "--json --key-by id --event-time --advance-ms 15000";
+    let rows = test(&state, &json!({}), options, &timed).0.into_iter();
+    super::Rows(rows.filter(|row| row["outcome"] != "dropped").collect()).are(&[
+        &session(2),
+        &session(3),
+        &session(1),
+    ]);
 
     let origin = server::start();
     let url = |path: &str| json!({"url": format!("{origin}{path}")});

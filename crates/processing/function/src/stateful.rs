@@ -6,17 +6,20 @@
 //! | `s`, then a key | its [`KeyState`] |
 //! | `t`, then the id of a topic and a key | a row of a table, as a [`KeyState`] |
 
+mod clock;
 mod keys;
 mod operator;
+mod results;
+mod schedule;
 mod store;
 mod tables;
-mod watermark;
 
 pub use keys::state_key;
 pub(crate) use operator::StatefulFunction;
 pub use store::KeyState;
 
 use crate::{Caller, FunctionSpec, Ports, Time};
+use clock::Clock;
 use millstream_task::{
     Deployment, DeploymentKey, Error, StatefulInput, StatefulMode, StatefulOutput, StatefulPlan,
     Topics, committed_state,
@@ -26,13 +29,12 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use watermark::EventTime;
 
 const SUMMARY: &[u8] = b"m";
 const STATE: &[u8] = b"s";
 const TABLE: &[u8] = b"t";
 /// Version of the entries. Neither the component nor the spec is part of it.
-const FINGERPRINT: &str = "function 1";
+const FINGERPRINT: &str = "function 2";
 /// Time without records after which a partition no longer holds the watermark back.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -45,7 +47,9 @@ struct Summary {
     time: Time,
     /// Last generation of a polling source that got its first timer.
     started_generation: Option<u32>,
-    event_time: EventTime,
+    /// Set once the function has had a timer or an expiry.
+    has_deadlines: bool,
+    clock: Clock,
 }
 
 impl Summary {

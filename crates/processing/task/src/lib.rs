@@ -54,8 +54,9 @@ pub use source::{
     SourceReader,
 };
 pub use stateful::{
-    InputPartition, MissingRows, QueryStatus, Rejection, StateSink, StatefulInput, StatefulMode,
-    StatefulOperator, StatefulOutput, StatefulPlan, committed_state,
+    InputPartition, MergedBatch, MergedResult, MergedStop, MissingRows, QueryStatus, Rejection,
+    StateSink, StatefulInput, StatefulMode, StatefulOperator, StatefulOutput, StatefulPlan,
+    WithTimers, committed_state,
 };
 pub use status::error_log::LoggedError;
 pub use status::report::Report;

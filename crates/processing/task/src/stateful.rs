@@ -7,15 +7,20 @@
 mod bisect;
 pub(crate) mod changelog;
 mod cursors;
+mod function;
+mod merged;
 mod misses;
 mod outputs;
 mod run;
+mod skip;
 mod staging;
 mod store;
 mod task;
 mod whole;
 
 pub use changelog::{MissingRows, committed_state};
+pub use merged::{MergedBatch, MergedResult, MergedStop, WithTimers};
+pub(crate) use skip::skip_records;
 
 use crate::commit::pending::{ErrorScope, error_scope};
 use crate::context::Halt;
@@ -107,20 +112,26 @@ pub trait StatefulOperator: Send {
         Vec::new()
     }
 
-    /// Advances the operator's time, and returns the first due timers as records.
-    fn due_timers(&mut self, _now: TimestampMs) -> Columns {
-        Columns::default()
+    /// Returns whether the records of all partitions must come in the order of their timestamps.
+    /// Otherwise each [`MergedBatch`] has those of one partition.
+    fn merges_partitions(&self) -> bool {
+        false
+    }
+
+    /// Advances the operator's time, and processes the first records with the timers that are due
+    /// between them. In [`StatefulMode::Function`], [`Self::process`] only gets the tables.
+    async fn process_merged(&mut self, _batch: &MergedBatch, _now: TimestampMs) -> MergedResult {
+        let message = "the operator is not that of a function";
+        let error = Error::new(millstream_types::ErrorKind::Internal, message);
+        MergedResult {
+            stop: Some(MergedStop::Fatal(error)),
+            ..MergedResult::default()
+        }
     }
 
     /// Returns the time of the next timer, if the node's clock decides it.
     fn next_timer(&self) -> Option<TimestampMs> {
         None
-    }
-
-    /// Like [`Self::process`] for due timers. Rejected timers remain due, so a timer that the error
-    /// policy may skip must end as a failure in an outcome.
-    async fn fire(&mut self, _timers: &Columns, _now: TimestampMs) -> Result<Outcome, Rejection> {
-        Ok(Outcome::default())
     }
 
     /// Returns pending records for the first output, and passes the entries that changed since the

@@ -44,9 +44,15 @@ pub struct Call<'a> {
     /// Topic of the records, or empty.
     pub topic: &'a str,
     pub partition: i32,
+    /// Partition of each record. If it is not empty, `source` lacks the partition.
+    pub partitions: &'a [i32],
     /// Prefix of the records' idempotency keys, or empty if their offsets do not identify them.
     pub source: &'a str,
-    pub watermark: Option<i64>,
+    /// Watermark at each record. May be empty.
+    pub watermarks: &'a [i64],
+    /// For each record, the time up to which the timer and the expiry of its state are due before
+    /// it. Empty without states.
+    pub times: &'a [i64],
     /// Set if timers and expiries follow the watermark instead of the clock.
     pub is_event_time: bool,
     /// Time of the call, or `None` for the engine's clock.
@@ -78,6 +84,8 @@ pub struct State<'a> {
 pub struct StateChange {
     /// Index into [`Call::states`]. Each occurs at most once.
     pub index: u32,
+    /// Index of the last record that has changed it, as the guest reports it.
+    pub input: u32,
     pub value: Option<Vec<u8>>,
     pub timer: Option<i64>,
     pub expiry: Option<i64>,

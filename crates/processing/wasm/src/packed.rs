@@ -30,7 +30,9 @@ const STATES_ASCII: u32 = 8;
 const EVENT_TIME: u32 = 16;
 /// Flag: a state value may have a fraction, an exponent or -0, whose spelling a double loses.
 const STATE_FRACTIONS: u32 = 32;
-/// A watermark, timer or expiry that is not set.
+/// Flag: a state has a timer or an expiry.
+const DEADLINES: u32 = 64;
+/// A timer or expiry that is not set.
 const NO_TIME: i64 = -1;
 /// Size of the output header before the section table.
 const OUTPUT_HEADER: usize = 32;
@@ -44,7 +46,7 @@ const STATES_LATIN1: u32 = 4;
 const VERSION: u16 = 2;
 /// Size of the input header before the section table.
 const INPUT_HEADER: usize = 48;
-const INPUT_SECTIONS: u16 = 25;
+const INPUT_SECTIONS: u16 = 28;
 const OUTPUT_SECTIONS: u16 = 27;
 
 /// Parts that a row takes from its input record.

@@ -432,7 +432,7 @@ fn the_golden_bytes_of_an_input_stay() {
         .collect();
     assert_eq!(
         &packed[..24],
-        b"MSIB\x02\0\x19\0\x01\0\0\0\x01\0\0\0\x0b\0\0\0\0\0\0\0"
+        b"MSIB\x02\0\x1c\0\x01\0\0\0\x01\0\0\0\x0b\0\0\0\0\0\0\0"
     );
     assert_eq!(
         table.iter().map(|(_, len)| *len).collect::<Vec<_>>(),
@@ -441,7 +441,7 @@ fn the_golden_bytes_of_an_input_stay() {
     assert_eq!(
         table.iter().map(|(at, _)| *at).collect::<Vec<_>>(),
         [
-            248, 256, 264, 272, 272, 280, 288, 296, 296, 304, 312, 320, 328, 328, 336
+            272, 280, 288, 296, 296, 304, 312, 320, 320, 328, 336, 344, 352, 352, 360
         ]
     );
 }
@@ -486,7 +486,8 @@ fn counted() -> (Columns, Vec<u8>) {
         topic: "orders",
         partition: 3,
         source: "id-3",
-        watermark: Some(50),
+        watermarks: &[50; 6],
+        times: &[0, 0, 0, 0, 0, 9],
         is_event_time: true,
         timers: &[false, false, false, false, false, true],
         state_indexes: &[0, 1, 0, 0, NO_STATE, 2],
@@ -527,16 +528,17 @@ fn states_have_the_changes_of_the_records_that_did_not_fail() {
     let processed = assembler(&input)
         .assemble_with_states(&[packed], 4)
         .unwrap();
-    let change = |index, value: Option<&str>, timer, expiry| StateChange {
+    let change = |(index, input), value: Option<&str>, timer, expiry| StateChange {
         index,
+        input,
         value: value.map(Vec::from),
         timer,
         expiry,
     };
     let expected = [
-        change(0, Some("7"), Some(7), Some(9)),
-        change(1, Some("1"), Some(1100), None),
-        change(2, None, None, None),
+        change((0, 3), Some("7"), Some(7), Some(9)),
+        change((1, 1), Some("1"), Some(1100), None),
+        change((2, 5), None, None, None),
     ];
     assert_eq!(processed.states, expected);
     assert_eq!(processed.outcome.failures.len(), 2);

@@ -11,8 +11,9 @@ from ._state import State
 
 NO_STATE = 0xFFFFFFFF
 _EVENT_TIME = 16
-_HEADER = struct.Struct("<8xI4xI4xi4xqq")
-_SECTIONS = struct.Struct("<50I")
+_DEADLINES = 64
+_HEADER = struct.Struct("<8xI4xI4xi20x")
+_SECTIONS = struct.Struct("<56I")
 
 
 class Batch:
@@ -21,7 +22,7 @@ class Batch:
     def __init__(self, data):
         self._data = memoryview(data)
         self._sections = _SECTIONS.unpack_from(data, _HEADER.size)
-        self.length, flags, self.partition, self.watermark, self.time = _HEADER.unpack_from(data)
+        self.length, flags, self.partition = _HEADER.unpack_from(data)
         self.is_event_time = bool(flags & _EVENT_TIME)
         self.offsets = self._section(0, "q")
         self.timestamps = self._section(1, "q")
@@ -34,8 +35,28 @@ class Batch:
         values = self._column(20, 22, nulls=21)
         #: Value, timer and expiry of each state.
         self.states = list(zip(values, self._section(23, "q"), self._section(24, "q")))
-        #: Indexes of the changed states.
-        self.changed = set()
+        self.times = self._section(25, "q")
+        self.watermarks = self._section(26, "q")
+        self.partitions = self._section(27, "i")
+        #: Indexes of the changed states, each with the last record that has changed it.
+        self.changed = {}
+        #: Set once a state has a timer or an expiry.
+        self.has_deadlines = bool(flags & _DEADLINES)
+        #: Indexes of the states whose remaining records are left out.
+        self._waiting = set()
+
+    def must_wait(self, index):
+        """Returns whether the host must first apply a timer or an expiry of the record's state.
+
+        It then passes the record again.
+        """
+        state = self.state_indexes[index]
+        if state == NO_STATE or self.kinds[index]:
+            return False
+        _, timer, expiry = self.states[state]
+        if 0 <= timer <= self.times[index] or 0 <= expiry <= self.times[index]:
+            self._waiting.add(state)
+        return state in self._waiting
 
     @cached_property
     def keys(self):
@@ -115,7 +136,8 @@ class Record:
 
     @property
     def partition(self) -> int:
-        return self._batch.partition
+        partitions = self._batch.partitions
+        return partitions[self._index] if partitions else self._batch.partition
 
     @property
     def offset(self) -> int:
@@ -124,12 +146,14 @@ class Record:
     @property
     def watermark(self) -> int | None:
         """The watermark of event time in milliseconds."""
-        return None if self._batch.watermark < 0 else self._batch.watermark
+        watermarks = self._batch.watermarks
+        return watermarks[self._index] if watermarks and watermarks[self._index] >= 0 else None
 
     @property
     def idempotency_key(self) -> str | None:
         """Text that is the same each time this record is processed, if it is from a topic."""
-        return f"{self._batch.source}-{self.offset}" if self._batch.source else None
+        partition = f"{self.partition}-" if self._batch.partitions else ""
+        return f"{self._batch.source}-{partition}{self.offset}" if self._batch.source else None
 
     @property
     def state(self) -> State:
@@ -138,7 +162,7 @@ class Record:
             index = self._batch.state_indexes[self._index]
             if index == NO_STATE:
                 raise LookupError(
-                    "the record has no key, so it has no state"
+                    "the record is a tombstone, which has no field for --key-by and so no state: check for a null value first"
                     if context.state
                     else "the function has no state here; deploy it with --state"
                 )

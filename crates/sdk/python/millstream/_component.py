@@ -107,6 +107,8 @@ class Transform(exports.Transform):
 def _run(batch, rows, failures):
     handlers = _handlers()
     for index, kind in enumerate(batch.kinds):
+        if batch.has_deadlines and batch.must_wait(index):
+            continue
         record = Record(batch, index)
         try:
             returned = handlers[kind](record, Output(rows, index))
@@ -125,6 +127,8 @@ def _run_async(batch, rows, failures):
     handlers = _handlers()
 
     async def run(index):
+        if batch.has_deadlines and batch.must_wait(index):
+            return
         record = Record(batch, index)
         try:
             returned = handlers[batch.kinds[index]](record, Output(rows, index))

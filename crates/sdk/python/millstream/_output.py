@@ -105,7 +105,7 @@ def pack(batch, rows, failures):
         array("I", accumulate(map(len, header_lists))),
         *_column([name for name, _ in headers]),
         *_nullable_column([value for _, value in headers]),
-        array("I", changed),
+        array("I", [index for pair in batch.changed.items() for index in pair]),
         *_nullable_column(states),
         array("q", timers),
         array("q", expiries),

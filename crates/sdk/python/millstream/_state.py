@@ -14,7 +14,7 @@ class State:
     """State of one key: a JSON value, a timer and an expiry.
 
     A time is a `datetime`, or milliseconds since the Unix epoch. A duration counts from the
-    record's timestamp with event time, and otherwise from the node's clock.
+    record's timestamp with event time, and otherwise from the wall clock.
     """
 
     __slots__ = ("_batch", "_input", "_index", "_value", "_timer", "_expiry")
@@ -69,11 +69,13 @@ class State:
         if not isinstance(duration, timedelta):
             raise TypeError(f"the duration is {duration!r}; expected a datetime.timedelta")
         batch = self._batch
-        start = batch.timestamps[self._input] if batch.is_event_time else batch.time
+        start = (batch.timestamps if batch.is_event_time else batch.times)[self._input]
         return start + duration // _MILLISECOND
 
     def _commit(self):
         state = (self._value, self._timer, self._expiry)
         if state != self._batch.states[self._index]:
             self._batch.states[self._index] = state
-            self._batch.changed.add(self._index)
+            self._batch.changed[self._index] = self._input
+            if self._timer >= 0 or self._expiry >= 0:
+                self._batch.has_deadlines = True

@@ -46,7 +46,9 @@ pub struct Batch<'a> {
     topic: &'a str,
     source: &'a str,
     partition: i32,
-    watermark: i64,
+    partitions: &'a [u8],
+    watermarks: &'a [u8],
+    times: &'a [u8],
     time: i64,
     is_event_time: bool,
     kinds: &'a [u8],
@@ -102,7 +104,9 @@ impl<'a> Batch<'a> {
             topic: text(input::TOPIC),
             source: text(input::SOURCE),
             partition: u32_at(packed, 24 / 4) as i32,
-            watermark: i64_at(packed, 32 / 8),
+            partitions: section(input::PARTITIONS),
+            watermarks: section(input::WATERMARKS),
+            times: section(input::TIMES),
             time: i64_at(packed, 40 / 8),
             is_event_time: u32_at(packed, 16 / 4) & layout::EVENT_TIME != 0,
             kinds: section(input::KINDS),
@@ -258,22 +262,30 @@ impl<'a> Record<'a> {
     /// Returns the index of the partition.
     #[must_use]
     pub fn partition(&self) -> i32 {
-        self.batch.partition
+        if self.batch.partitions.is_empty() {
+            return self.batch.partition;
+        }
+        u32_at(self.batch.partitions, self.index) as i32
     }
 
     /// Returns the event time up to which the inputs are considered complete.
     #[must_use]
     pub fn watermark(&self) -> Option<i64> {
-        (self.batch.watermark >= 0).then_some(self.batch.watermark)
+        let all = self.batch.watermarks;
+        let watermark = (!all.is_empty()).then(|| i64_at(all, self.index));
+        watermark.filter(|watermark| *watermark >= 0)
     }
 
-    /// Returns the function's time: the timestamp with event time, and otherwise the node's clock.
+    /// Returns the function's time: the timestamp with event time, and otherwise the wall clock.
+    /// With state, the wall clock follows the timestamps while the function is behind.
     #[must_use]
     pub fn now(&self) -> i64 {
         if self.batch.is_event_time {
             self.timestamp()
-        } else {
+        } else if self.batch.times.is_empty() {
             self.batch.time
+        } else {
+            i64_at(self.batch.times, self.index)
         }
     }
 
@@ -289,22 +301,27 @@ impl<'a> Record<'a> {
     #[must_use]
     pub fn idempotency_key(&self) -> Option<String> {
         let source = self.batch.source;
-        (!source.is_empty()).then(|| format!("{source}-{}", self.offset()))
+        (!source.is_empty()).then(|| match self.batch.partitions {
+            [] => format!("{source}-{}", self.offset()),
+            _ => format!("{source}-{}-{}", self.partition(), self.offset()),
+        })
     }
 
     /// Returns the state of the record's key.
     ///
     /// # Errors
-    /// Returns an error if the function is deployed without state, or the record has no key.
+    /// Returns an error if the function is deployed without state, or for a tombstone with
+    /// `--key-by`.
     pub fn state(&self) -> Result<State<'a>, String> {
         match self.state_index() {
             Some(index) => Ok(State {
                 states: &self.batch.states,
                 index,
+                input: self.index as u32,
                 now: self.now(),
             }),
             None if crate::context().state => {
-                Err("the record has no key, so it has no state".into())
+                Err("the record is a tombstone, which has no field for --key-by and so no state: check for a null value first".into())
             }
             None => Err("the function has no state here; deploy it as a task with --state".into()),
         }
@@ -321,16 +338,22 @@ impl<'a> Record<'a> {
 
     /// Runs `process` for this record. After an error the record fails, and its output and its
     /// changes of state are undone. Only needed in [`crate::Transform::process_batch`].
+    ///
+    /// If the key's timer or expiry is due first, nothing runs, and the record comes again later.
     #[inline]
     pub fn attempt(
         &self,
         out: &mut Output,
         process: impl FnOnce(&mut Output) -> Result<(), String>,
     ) {
-        let changes = &self.batch.states.changes;
-        let before = self
-            .state_index()
-            .map(|index| (index, changes.borrow()[index].clone()));
+        let states = &self.batch.states;
+        let index = self.state_index();
+        let must_wait = |index| states.must_wait(index, i64_at(self.batch.times, self.index));
+        if !self.is_timer() && index.is_some_and(must_wait) {
+            return;
+        }
+        let changes = &states.changes;
+        let before = index.map(|index| (index, changes.borrow()[index].clone()));
         out.begin(self.index);
         if let Err(message) = process(out) {
             out.fail(&message);

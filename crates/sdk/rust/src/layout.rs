@@ -36,7 +36,10 @@ pub mod input {
     pub const STATE_VALUES: usize = 20;
     pub const TIMERS: usize = 23;
     pub const EXPIRIES: usize = 24;
-    pub const COUNT: usize = 25;
+    pub const TIMES: usize = 25;
+    pub const WATERMARKS: usize = 26;
+    pub const PARTITIONS: usize = 27;
+    pub const COUNT: usize = 28;
 }
 
 /// Number of sections in an output batch.

@@ -239,8 +239,8 @@ impl Output {
     pub fn add_states(&mut self, batch: &Batch) {
         batch
             .states
-            .for_each_changed(|index, value, timer, expiry| {
-                self.state_indexes.push(index as u32);
+            .for_each_changed(|indexes, value, timer, expiry| {
+                self.state_indexes.extend(indexes);
                 self.state_values.push(value);
                 self.timers.push(timer);
                 self.expiries.push(expiry);
@@ -315,7 +315,7 @@ impl Output {
             self.header_names.ends.len(),
             self.message_ends.len(),
             0, // flags
-            self.state_indexes.len(),
+            self.timers.len(),
         ] {
             packed.extend_from_slice(&(count as u32).to_le_bytes());
         }

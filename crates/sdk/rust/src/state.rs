@@ -27,16 +27,32 @@ pub(crate) struct Change {
     value: Option<Option<Rc<[u8]>>>,
     timer: Option<i64>,
     expiry: Option<i64>,
+    /// Last record that has set a part.
+    input: Option<u32>,
+    /// Set once a record was left out.
+    is_waiting: bool,
 }
 
 impl States<'_> {
-    /// Calls `visit` with index, value, timer and expiry of each changed state.
-    pub fn for_each_changed(&self, mut visit: impl FnMut(usize, Option<&[u8]>, i64, i64)) {
+    /// Returns whether the host must first apply a timer or an expiry, before a record at `time`.
+    #[inline]
+    pub fn must_wait(&self, index: usize, time: i64) -> bool {
+        let change = &mut self.changes.borrow_mut()[index];
+        let timer = change.timer.unwrap_or(i64_at(self.timers, index));
+        let expiry = change.expiry.unwrap_or(i64_at(self.expiries, index));
+        change.is_waiting |= (0..=time).contains(&timer) || (0..=time).contains(&expiry);
+        change.is_waiting
+    }
+
+    /// Calls `visit` for each changed state: with its index and that of its last change, and with
+    /// value, timer and expiry.
+    pub fn for_each_changed(&self, mut visit: impl FnMut([u32; 2], Option<&[u8]>, i64, i64)) {
         for (index, change) in self.changes.borrow().iter().enumerate() {
-            if change.value.is_some() || change.timer.is_some() || change.expiry.is_some() {
+            if let Some(input) = change.input {
+                let indexes = [index as u32, input];
                 let timer = change.timer.unwrap_or(i64_at(self.timers, index));
                 let expiry = change.expiry.unwrap_or(i64_at(self.expiries, index));
-                self.with_value(index, |value| visit(index, value, timer, expiry));
+                self.with_value(index, |value| visit(indexes, value, timer, expiry));
             }
         }
     }
@@ -55,6 +71,7 @@ impl States<'_> {
 pub struct State<'a> {
     pub(crate) states: &'a States<'a>,
     pub(crate) index: usize,
+    pub(crate) input: u32,
     pub(crate) now: i64,
 }
 
@@ -118,18 +135,16 @@ impl<'a> State<'a> {
 
     /// Deletes value, timer and expiry.
     pub fn delete(&self) {
-        *self.change() = Change {
-            value: Some(None),
-            timer: Some(NO_TIME),
-            expiry: Some(NO_TIME),
-        };
+        let mut change = self.change();
+        change.value = Some(None);
+        change.timer = Some(NO_TIME);
+        change.expiry = Some(NO_TIME);
     }
 
     /// Returns the time at which the timer is due.
     #[must_use]
     pub fn timer(&self) -> Option<i64> {
-        let time = self
-            .change()
+        let time = self.states.changes.borrow()[self.index]
             .timer
             .unwrap_or(i64_at(self.states.timers, self.index));
         (time >= 0).then_some(time)
@@ -167,6 +182,7 @@ impl<'a> State<'a> {
 
     fn change(&self) -> std::cell::RefMut<'a, Change> {
         std::cell::RefMut::map(self.states.changes.borrow_mut(), |changes| {
+            changes[self.index].input = Some(self.input);
             &mut changes[self.index]
         })
     }

@@ -35,6 +35,8 @@ pub struct Session {
     source: String,
     first_offset: i64,
     last_offset: i64,
+    /// Set if the records are from several partitions.
+    is_merged: bool,
     state: Mutex<State>,
 }
 
@@ -130,6 +132,7 @@ impl Session {
             source: call.source.to_owned(),
             first_offset,
             last_offset: records.offsets.iter().copied().max().unwrap_or_default(),
+            is_merged: !call.partitions.is_empty(),
             state: Mutex::new(State {
                 history,
                 ..State::default()
@@ -296,14 +299,20 @@ impl Session {
         let body = String::from_utf8_lossy(&request.body);
         let headers = request.headers.iter().map(|(_, value)| value.as_str());
         let mut texts = headers.chain([request.url.as_str(), &*body]);
-        let offset = texts.find_map(|text| {
+        let numbers = texts.find_map(|text| {
             let (_, rest) = text.split_once(&prefix)?;
-            rest.split(|one: char| !one.is_ascii_digit())
-                .next()?
-                .parse::<i64>()
-                .ok()
+            let mut numbers = rest.split(|one: char| !one.is_ascii_digit());
+            let mut next = || numbers.next()?.parse::<i64>().ok();
+            Some((next()?, next()))
         });
+        let offset = numbers.map(|(first, _)| first);
         let (topic, partition) = &self.origin;
+        if self.is_merged {
+            return match numbers {
+                Some((index, Some(offset))) => format!(" for offset {offset} of {topic}-{index}"),
+                _ => format!(" for one of the next records of {topic}"),
+            };
+        }
         let Self {
             first_offset,
             last_offset,

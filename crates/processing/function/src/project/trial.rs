@@ -1,6 +1,7 @@
 //! Runs a component over records from a file, with the node's operator but without a node.
 //!
-//! The clock is simulated. It follows the timestamps of the records, and stops at each timer.
+//! The clock is simulated. It follows the timestamps of the records, as that of a function
+//! with a backlog does. After the last record it stops at each timer.
 
 use super::trial_row::{TrialRow, rows_of};
 use crate::stateful::StatefulFunction;
@@ -10,7 +11,8 @@ use millstream_record::Columns;
 use millstream_runtime::Runtime;
 use millstream_schema::MemorySchemas;
 use millstream_task::{
-    Deployment, DeploymentKey, DeploymentKind, InputPartition, Rejection, StatefulOperator,
+    Deployment, DeploymentKey, DeploymentKind, InputPartition, MergedBatch, MergedStop, Rejection,
+    StatefulOperator,
 };
 use millstream_task_memory::MemoryTopics;
 use millstream_telemetry::Metrics;
@@ -112,6 +114,8 @@ pub async fn test(runtime: &Runtime, trial: Trial) -> Result<TrialReport, Error>
         operator: StatefulFunction::new(&ports, &deployment, spec, caller),
         now: first.map_or(runtime.clock.now(), |first| TimestampMs(*first)),
         rows: Vec::new(),
+        last_timer: i64::MIN,
+        repeats: 0,
     };
     let stopped = run.all(&trial).await.err();
     Ok(TrialReport {
@@ -144,6 +148,10 @@ struct Run {
     operator: StatefulFunction,
     now: TimestampMs,
     rows: Vec<TrialRow>,
+    /// Latest time of the timers in the last call.
+    last_timer: i64,
+    /// Calls in a row whose timers were no later. A long call counts as several.
+    repeats: usize,
 }
 
 impl Run {
@@ -167,97 +175,82 @@ impl Run {
             return Err(stop(format!("table {name}: {reason}")));
         }
         if let Some(records) = &trial.records {
-            let mut start = 0;
-            while let Some(&time) = records.timestamps.get(start) {
-                self.advance(time).await?;
-                let next = records.timestamps[start..]
-                    .iter()
-                    .take(self.operator.records_max().unwrap_or(BATCH_RECORDS));
-                let end = start + next.take_while(|time| **time <= self.now.0).count();
-                self.call(select(records, start..end), false).await?;
-                start = end;
-            }
+            self.operator.set_idle(INPUT, false);
+            self.records(records).await?;
             self.operator.set_idle(INPUT, true);
         }
         self.advance(self.now.0.saturating_add_unsigned(trial.advance_ms))
             .await
     }
 
-    /// Moves the clock, and fires the timers on the way.
-    async fn advance(&mut self, to: i64) -> Result<(), Error> {
-        let mut calls = 0;
-        while calls < TIMER_CALLS_MAX {
-            let timers = self.operator.due_timers(self.now);
-            if !timers.is_empty() {
-                calls += 1;
-                self.call(timers, true).await?;
-            } else if self.now.0 < to {
-                calls = 0;
-                self.now =
-                    TimestampMs(self.operator.next_timer().map_or(to, |next| next.0.min(to)));
-            } else {
-                return Ok(());
-            }
+    async fn records(&mut self, records: &Columns) -> Result<(), Error> {
+        let all = MergedBatch {
+            records: records.clone(),
+            origins: vec![0; records.len()],
+            partitions: vec![INPUT],
+            ..MergedBatch::empty(TimestampMs(i64::MIN))
+        };
+        let mut start = 0;
+        while start < records.len() {
+            let len_max = self.operator.records_max().unwrap_or(BATCH_RECORDS);
+            let batch = all.slice(start..records.len().min(start + len_max));
+            let times = batch.records.timestamps.iter().copied();
+            self.now.0 = times.fold(self.now.0, i64::max);
+            start += self.call(&batch).await?.0;
         }
-        Err(stop(format!(
-            "the test ends here, because a timer was due at once {TIMER_CALLS_MAX} times in a row; a node would continue"
-        )))
-    }
-
-    /// Runs a batch. If it fails as a whole, as with a trap, bisection finds the record.
-    async fn call(&mut self, batch: Columns, are_timers: bool) -> Result<(), Error> {
-        let first_row = self.rows.len();
-        let mut batches = vec![batch];
-        while let Some(batch) = batches.pop() {
-            let input = |at: usize| (!are_timers).then(|| batch.offsets[at]);
-            let called = if are_timers {
-                self.operator.fire(&batch, self.now).await
-            } else {
-                self.operator.process(INPUT, &batch, self.now).await
-            };
-            match called {
-                Ok(outcome) => self.rows.extend(rows_of(outcome, batch.len(), input)),
-                Err(Rejection::Retry(error) | Rejection::Fatal(error)) => return Err(error.into()),
-                Err(Rejection::Batch(message)) if batch.len() == 1 => {
-                    self.rows.push(TrialRow::Failed {
-                        input: input(0),
-                        message,
-                    })
-                }
-                Err(Rejection::Batch(_)) => {
-                    let middle = batch.len() / 2;
-                    batches.extend([
-                        select(&batch, middle..batch.len()),
-                        select(&batch, 0..middle),
-                    ]);
-                }
-                Err(Rejection::Records(failures)) => {
-                    let mut rest: BTreeSet<usize> = (0..batch.len()).collect();
-                    for failure in failures {
-                        let at = failure.input as usize;
-                        rest.remove(&at);
-                        self.rows.push(TrialRow::Failed {
-                            input: input(at),
-                            message: failure.message,
-                        });
-                    }
-                    batches.extend((!rest.is_empty()).then(|| select(&batch, rest)));
-                }
-            }
-        }
-        self.rows[first_row..].sort_by_key(TrialRow::input);
-        self.operator.flush(self.now, &mut |_, _| {}).await?;
-        self.operator.commit();
         Ok(())
     }
-}
 
-fn select(records: &Columns, indexes: impl IntoIterator<Item = usize>) -> Columns {
-    let mut selected = Columns::default();
-    for index in indexes {
-        selected.push_from(records, index);
+    /// Moves the clock, and fires the timers on the way.
+    async fn advance(&mut self, to: i64) -> Result<(), Error> {
+        loop {
+            let (_, has_fired) = self.call(&MergedBatch::empty(self.now)).await?;
+            if has_fired {
+                continue;
+            }
+            if self.now.0 >= to {
+                return Ok(());
+            }
+            self.now.0 = self.operator.next_timer().map_or(to, |next| next.0.min(to));
+        }
     }
-    selected
+
+    /// Returns the number of processed records, and whether timers have fired.
+    async fn call(&mut self, batch: &MergedBatch) -> Result<(usize, bool), Error> {
+        let result = self.operator.process_merged(batch, self.now).await;
+        match result.stop {
+            Some(MergedStop::Retry(error) | MergedStop::Fatal(error)) => return Err(error.into()),
+            Some(MergedStop::Record(message) | MergedStop::Timer(_, message)) => {
+                return Err(stop(message));
+            }
+            None => {}
+        }
+        let indexes = match &result.with_timers {
+            Some(all) => all.indexes.clone(),
+            None => (0..result.taken as u32).map(Some).collect(),
+        };
+        let input = |at: usize| indexes[at].map(|at| batch.records.offsets[at as usize]);
+        self.rows
+            .extend(rows_of(result.outcome, indexes.len(), input));
+        self.operator.flush(self.now, &mut |_, _| {}).await?;
+        self.operator.commit();
+        let Some(all) = result.with_timers else {
+            return Ok((result.taken, false));
+        };
+        let times = &all.records.timestamps;
+        let latest = times.iter().copied().max().unwrap_or(i64::MIN);
+        self.repeats = match result.taken {
+            0 if latest <= self.last_timer => self.repeats + 1 + times.len() / TIMER_CALLS_MAX,
+            _ => 1,
+        };
+        self.last_timer = latest;
+        if self.repeats >= TIMER_CALLS_MAX {
+            return Err(stop(format!(
+                "the test ends here, because a timer was due at once {TIMER_CALLS_MAX} times in a row; a node would continue"
+            )));
+        }
+        Ok((result.taken, true))
+    }
 }
 
 fn stop(message: String) -> Error {

@@ -24,16 +24,6 @@ pub enum TrialRow {
     Dropped { input: Option<i64> },
 }
 
-impl TrialRow {
-    pub(super) fn input(&self) -> Option<i64> {
-        match self {
-            Self::Written { input, .. } | Self::Failed { input, .. } | Self::Dropped { input } => {
-                *input
-            }
-        }
-    }
-}
-
 /// Returns the results of a batch of `len` records. `input` names the record at an index.
 pub(super) fn rows_of(
     outcome: Outcome,

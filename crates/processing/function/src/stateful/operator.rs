@@ -1,29 +1,27 @@
 //! The operator of a function with state or tables: passes each batch with the states of its keys,
 //! and applies the changes when the call has succeeded.
 
+mod calls;
+
+use super::clock::Reading;
 use super::store::Store;
 use super::tables::Tables;
-use super::watermark::Partitions;
-use super::{KeyState, STATE, SUMMARY, Summary, state_key};
-use crate::{Caller, FunctionSpec, Input, Ports, StateSpec, Time, caller};
+use super::{KeyState, STATE, SUMMARY, Summary};
+use crate::{Caller, FunctionSpec, Input, Ports, StateSpec, Time};
 use async_trait::async_trait;
-use millstream_record::{Columns, Failure, Outcome};
+use calls::Setback;
+use millstream_record::{Columns, Outcome};
 use millstream_task::{
-    Deployment, Error, ErrorPolicy, InputPartition, OperatorError, Rejection, StateSink,
-    StatefulOperator,
+    Deployment, Error, InputPartition, MergedBatch, MergedResult, OperatorError, Rejection,
+    StateSink, StatefulOperator,
 };
-use millstream_types::{ErrorKind, PartitionIndex, TimestampMs, TopicId, TopicPartition};
-use millstream_wasm::{Call, Processed, State, StateChange};
+use millstream_types::{ErrorKind, TimestampMs, TopicId};
+use millstream_wasm::{Call, Processed};
 use std::borrow::Cow;
-use std::collections::HashMap;
 use std::sync::Arc;
 
 /// Key of the state of a polling source.
 const SOURCE_KEY: &[u8] = b"source";
-/// Pause of a polling source after a failure that its error policy skips.
-const SOURCE_RETRY_MS: i64 = 10_000;
-/// Maximum number of timers in one call.
-const TIMERS_MAX: usize = 4096;
 /// A call is split if its states need more than the guest's memory divided by this.
 const MEMORY_SHARES: u64 = 16;
 
@@ -37,18 +35,12 @@ pub(crate) struct StatefulFunction {
     input_ids: Vec<TopicId>,
     store: Store,
     tables: Arc<Tables>,
-    partitions: Partitions,
+    /// Input partitions that are not idle.
+    active: Vec<InputPartition>,
+    /// Number of records for the next attempt. It shrinks after a batch with too many timers.
+    prefix_max: usize,
     summary: Summary,
     committed: Summary,
-}
-
-/// The distinct keys of a call.
-#[derive(Default)]
-struct Keys<'a> {
-    /// Each key with the time of a change to its state.
-    distinct: Vec<(Cow<'a, [u8]>, i64)>,
-    /// Index into `distinct` for each record.
-    indexes: Vec<u32>,
 }
 
 impl StatefulFunction {
@@ -79,7 +71,8 @@ impl StatefulFunction {
             caller,
             input_ids,
             tables,
-            partitions: Partitions::default(),
+            active: Vec::new(),
+            prefix_max: usize::MAX,
             summary: Summary::default(),
             committed: Summary::default(),
         }
@@ -89,96 +82,31 @@ impl StatefulFunction {
         self.options.time == Time::Event
     }
 
-    /// Returns the time up to which timers and expiries are due.
-    fn time(&self, now: TimestampMs) -> i64 {
-        match self.options.time {
-            Time::WallClock => now.0,
-            Time::Event => self.summary.event_time.watermark.unwrap_or(i64::MIN),
+    fn reading(&self, now: TimestampMs) -> Reading<'_> {
+        Reading {
+            options: &self.options,
+            topics: &self.spec.inputs,
+            active: &self.active,
+            now: now.0,
         }
     }
 
-    /// Finds the key of each record that the guest gets.
-    fn keys<'a>(
-        &self,
-        input: &'a Input<'_>,
-        key_by: Option<&str>,
-        now: TimestampMs,
-    ) -> Result<Keys<'a>, Rejection> {
-        let mut keys = Keys::default();
-        if !self.spec.has_state() {
-            return Ok(keys);
-        }
-        let records = input.records();
-        let mut known = HashMap::with_capacity(records.len());
-        let mut failures = Vec::new();
-        for at in 0..records.len() {
-            let key = match state_key(key_by, records.keys.get(at), records.values.get(at)) {
-                Ok(key) => key,
-                Err(message) => {
-                    failures.push(Failure {
-                        input: input.place(at as u32),
-                        message,
-                    });
-                    continue;
-                }
-            };
-            let index = *known.entry(key).or_insert_with_key(|key| {
-                keys.distinct.push((key.clone(), self.time(now)));
-                keys.distinct.len() - 1
-            });
-            if self.is_event_time() {
-                let changed_at = &mut keys.distinct[index].1;
-                *changed_at = records.timestamps[at].min(now.0).max(*changed_at);
-            }
-            keys.indexes.push(index as u32);
-        }
-        if failures.is_empty() {
-            Ok(keys)
-        } else {
-            Err(Rejection::Records(failures))
-        }
-    }
-
-    /// Calls the guest with the states of `keys`, and changes nothing.
-    async fn call(
-        &self,
-        input: &Input<'_>,
-        keys: &Keys<'_>,
-        origin: Call<'_>,
-    ) -> Result<Processed, Rejection> {
-        let mut states = Vec::with_capacity(keys.distinct.len());
-        let mut bytes = 0;
-        for (key, _) in &keys.distinct {
-            let stored = self.store.get(key);
-            let value = stored.and_then(|state| state.value.as_deref());
-            bytes += value.map_or(0, <[u8]>::len) as u64;
-            states.push(State {
-                key,
-                value,
-                timer: stored
-                    .and_then(|state| state.timer)
-                    .filter(|_| origin.timers.is_empty()),
-                expiry: stored.and_then(|state| state.expiry),
-            });
-        }
-        if states.len() > 1 && bytes > self.spec.limits.memory_bytes / MEMORY_SHARES {
+    /// Calls the guest, and changes nothing.
+    async fn call(&self, input: &Input<'_>, call: Call<'_>) -> Result<Processed, Rejection> {
+        let values = call.states.iter().filter_map(|state| state.value);
+        let bytes = values.map(<[u8]>::len).sum::<usize>() as u64;
+        if call.states.len() > 1 && bytes > self.spec.limits.memory_bytes / MEMORY_SHARES {
             return Err(Rejection::Batch(
                 "the states are too large for one call".to_owned(),
             ));
         }
         let tables: Arc<dyn millstream_wasm::Tables> = self.tables.clone();
         let call = Call {
-            watermark: self.summary.event_time.watermark,
             is_event_time: self.is_event_time(),
-            state_indexes: &keys.indexes,
-            states: &states,
             tables: Some(tables),
-            ..origin
+            ..call
         };
         let processed = self.caller.call(input, &call).await.map_err(rejection)?;
-        if self.spec.on_error == ErrorPolicy::Fail && !processed.outcome.failures.is_empty() {
-            return Err(Rejection::Records(processed.outcome.failures));
-        }
         self.check_outputs(&processed.outcome).await?;
         Ok(processed)
     }
@@ -201,31 +129,6 @@ impl StatefulFunction {
             }
         }
         Ok(())
-    }
-
-    /// Returns the new states with their keys, if they fit into the limit.
-    fn changes<'a>(
-        &self,
-        keys: &'a Keys<'_>,
-        changes: Vec<StateChange>,
-        cause: impl Fn() -> String,
-    ) -> Result<Vec<(&'a [u8], KeyState)>, Rejection> {
-        let with_key = |change: StateChange| {
-            let (key, changed_at) = &keys.distinct[change.index as usize];
-            let state = KeyState {
-                value: change.value,
-                timer: change.timer,
-                expiry: change.expiry,
-                changed_at: *changed_at,
-            };
-            (&**key, state)
-        };
-        let changes: Vec<_> = changes.into_iter().map(with_key).collect();
-        self.check_size(
-            self.store.bytes_after(&changes) + self.tables.bytes(),
-            cause,
-        )?;
-        Ok(changes)
     }
 
     /// Stops the task before the state grows beyond its limit. No record is at fault, so the error
@@ -257,11 +160,6 @@ impl StatefulFunction {
         self.tables.update(table, rows);
         Ok(())
     }
-
-    fn set_timer(&mut self, key: &[u8], timer: Option<i64>) {
-        let state = self.store.get(key).cloned().unwrap_or_default();
-        self.store.set(key, KeyState { timer, ..state });
-    }
 }
 
 #[async_trait]
@@ -279,7 +177,7 @@ impl StatefulOperator for StatefulFunction {
 
     fn start(&mut self, now: TimestampMs) -> Result<(), Error> {
         self.summary = self.committed.clone();
-        self.partitions = Partitions::default();
+        self.active.clear();
         let StateSpec { key_by, time, .. } = self.options.clone();
         if !self.spec.has_state() || key_by != self.summary.key_by || time != self.summary.time {
             if self.summary.keys > 0 {
@@ -293,14 +191,17 @@ impl StatefulOperator for StatefulFunction {
         }
         if self.spec.is_source() && self.summary.started_generation != Some(self.generation) {
             self.summary.started_generation = Some(self.generation);
-            self.set_timer(SOURCE_KEY, Some(now.0));
+            let state = self.store.get(SOURCE_KEY).cloned().unwrap_or_default();
+            let timer = Some(now.0);
+            self.store.set(SOURCE_KEY, KeyState { timer, ..state });
         }
         Ok(())
     }
 
     fn set_idle(&mut self, partition: InputPartition, is_idle: bool) {
-        if partition.input < self.input_ids.len() {
-            self.partitions.set_idle(partition, is_idle);
+        self.active.retain(|active| *active != partition);
+        if !is_idle && partition.input < self.input_ids.len() {
+            self.active.push(partition);
         }
     }
 
@@ -312,59 +213,57 @@ impl StatefulOperator for StatefulFunction {
         &mut self,
         from: InputPartition,
         records: &Columns,
-        now: TimestampMs,
+        _: TimestampMs,
     ) -> Result<Outcome, Rejection> {
-        let partition = from.partition;
-        self.store.expire(self.time(now));
-        if let Some(table) = from.input.checked_sub(self.input_ids.len()) {
-            self.update_table(table, partition, records).await?;
-            return Ok(Outcome::default());
-        }
-        let topic = &self.spec.inputs[from.input];
-        let input = self
-            .caller
-            .decode(topic, records)
-            .await
-            .map_err(rejection)?;
-        let keys = self.keys(&input, self.options.key_by.as_deref(), now)?;
-        let source = caller::source(TopicPartition::new(
-            self.input_ids[from.input],
-            PartitionIndex(partition),
-        ));
-        let origin = Call {
-            topic,
-            partition,
-            source: &source,
-            time: Some(now.0),
-            ..Call::default()
-        };
-        let Processed { outcome, states } = self.call(&input, &keys, origin).await?;
-        for (key, state) in self.changes(&keys, states, || batch_name(topic, partition, records))? {
-            self.store.set(key, state);
-        }
-        if self.is_event_time() {
-            self.partitions.observe(
-                &mut self.summary.event_time,
-                from,
-                &records.timestamps,
-                now.0,
-            );
-        }
-        Ok(outcome)
+        let table = from.input - self.input_ids.len();
+        self.update_table(table, from.partition, records).await?;
+        Ok(Outcome::default())
     }
 
-    fn due_timers(&mut self, now: TimestampMs) -> Columns {
-        let delay_ms = self.options.watermark_delay_ms;
-        self.partitions
-            .advance(&mut self.summary.event_time, delay_ms, now.0);
-        let time = self.time(now);
-        self.store.expire(time);
-        let mut timers = Columns::default();
-        let due = self.store.timers().take_while(|(at, _)| *at <= time);
-        for (at, key) in due.take(self.caller.records_max().min(TIMERS_MAX)) {
-            timers.push(at, Some(key), None, []);
+    /// Merging costs a copy. The partitions of one topic rarely share record keys, so they are only
+    /// merged for a function that has timers or expiries, or may be about to set its first.
+    fn merges_partitions(&self) -> bool {
+        let shares_keys = self.options.key_by.is_some() || self.input_ids.len() > 1;
+        let has_deadlines = self.summary.has_deadlines || self.options.ttl_ms.is_some();
+        self.spec.has_state() && (shares_keys || has_deadlines || self.store.keys() == 0)
+    }
+
+    async fn process_merged(&mut self, batch: &MergedBatch, now: TimestampMs) -> MergedResult {
+        if self.spec.has_state() {
+            let mut clock = std::mem::take(&mut self.summary.clock);
+            clock.begin(&self.reading(now), batch);
+            self.summary.clock = clock;
         }
-        timers
+        let mut len = batch.records.len().min(self.prefix_max);
+        self.prefix_max = self.prefix_max.saturating_mul(2);
+        let mut stop = None;
+        loop {
+            let prefix = match len == batch.records.len() {
+                true => Cow::Borrowed(batch),
+                false => Cow::Owned(batch.slice(0..len)),
+            };
+            match self.attempt(&prefix, now).await {
+                Ok(result) => {
+                    let stop = stop.filter(|_| result.taken == len);
+                    return MergedResult { stop, ..result };
+                }
+                Err(Setback::Shorten(shorter)) => {
+                    len = shorter;
+                    self.prefix_max = 2 * shorter;
+                    stop = None;
+                }
+                Err(Setback::Stop(0, reason)) => {
+                    return MergedResult {
+                        stop: Some(reason),
+                        ..MergedResult::default()
+                    };
+                }
+                Err(Setback::Stop(at, reason)) => {
+                    len = at;
+                    stop = Some(reason);
+                }
+            }
+        }
     }
 
     fn next_timer(&self) -> Option<TimestampMs> {
@@ -372,44 +271,14 @@ impl StatefulOperator for StatefulFunction {
         (!self.is_event_time()).then_some(TimestampMs(at))
     }
 
-    async fn fire(&mut self, timers: &Columns, now: TimestampMs) -> Result<Outcome, Rejection> {
-        let input = Input::raw(timers);
-        let keys = self.keys(&input, None, now)?;
-        let kinds = vec![true; timers.len()];
-        let origin = Call {
-            timers: &kinds,
-            time: Some(now.0),
-            ..Call::default()
-        };
-        let may_skip = timers.len() == 1 && self.spec.on_error != ErrorPolicy::Fail;
-        let Processed { outcome, states } = match self.call(&input, &keys, origin).await {
-            Err(Rejection::Batch(message)) if may_skip => {
-                let mut failed = Processed::default();
-                failed.outcome.failures.push(Failure { input: 0, message });
-                failed
-            }
-            called => called?,
-        };
-        let changes = self.changes(&keys, states, || "the timers that are due".to_owned())?;
-        // Without a timer, a source would end at its first failure.
-        let retries = self.spec.is_source() && !outcome.failures.is_empty();
-        for (key, _) in &keys.distinct {
-            self.set_timer(key, retries.then_some(now.0 + SOURCE_RETRY_MS));
-        }
-        for (key, state) in changes {
-            self.store.set(key, state);
-        }
-        Ok(outcome)
-    }
-
     async fn flush(&mut self, _: TimestampMs, sink: &mut StateSink<'_>) -> Result<Columns, Error> {
         self.caller.tick();
         self.store.flush(STATE, sink);
         self.tables.flush(sink);
         self.summary.keys = self.store.keys();
-        // The watermark moves with the clock while the inputs are idle, which needs no commit.
+        // The time moves with the node's clock while the inputs are idle, which needs no commit.
         let mut unchanged = self.committed.clone();
-        unchanged.event_time.watermark = self.summary.event_time.watermark;
+        unchanged.clock.time = unchanged.clock.time.and(self.summary.clock.time);
         if self.store.has_changes() || self.summary != unchanged {
             sink(
                 SUMMARY,

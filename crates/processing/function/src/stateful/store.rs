@@ -55,8 +55,17 @@ impl KeyState {
         }
     }
 
-    fn exists(&self) -> bool {
-        self.value.is_some() || self.timer.is_some()
+    pub(super) fn exists(&self) -> bool {
+        self.value.is_some() || self.timer.is_some() || self.expiry.is_some()
+    }
+
+    /// Returns the earlier of timer and expiry, and whether it is the timer.
+    pub(super) fn deadline(&self, ttl_ms: Option<u64>) -> Option<(i64, bool)> {
+        let expiry = self.expires_at(ttl_ms).filter(|_| self.exists());
+        match self.timer {
+            Some(timer) if expiry.is_none_or(|expiry| timer <= expiry) => Some((timer, true)),
+            _ => Some((expiry?, false)),
+        }
     }
 
     fn bytes(&self, key: &[u8]) -> usize {
@@ -109,7 +118,7 @@ impl Store {
         })
     }
 
-    /// Replaces a state. One with neither value nor timer is deleted.
+    /// Replaces a state. One without value, timer and expiry is deleted.
     pub fn set(&mut self, key: &[u8], state: KeyState) {
         let (key, old) = self.replace(key, state);
         self.undo.entry(key).or_insert(old);
@@ -182,13 +191,10 @@ impl Store {
 
     /// Returns the index and the time of a state's earlier deadline.
     fn deadline(&mut self, state: &KeyState) -> Option<(&mut BTreeSet<(i64, Key)>, i64)> {
-        let expiry = state.expires_at(self.ttl_ms).filter(|_| state.exists());
-        match state.timer {
-            Some(timer) if expiry.is_none_or(|expiry| timer <= expiry) => {
-                Some((&mut self.timers, timer))
-            }
-            _ => Some((&mut self.expiries, expiry?)),
-        }
+        Some(match state.deadline(self.ttl_ms)? {
+            (time, true) => (&mut self.timers, time),
+            (time, false) => (&mut self.expiries, time),
+        })
     }
 }
 

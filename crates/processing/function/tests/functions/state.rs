@@ -1,5 +1,7 @@
 //! State, timers and tables, with the conformance guest.
 
+mod order;
+
 use super::{Node, key, until};
 use millstream_record::Columns;
 use millstream_schema::SchemaType;
@@ -116,6 +118,39 @@ async fn failed_records_and_aborted_transactions_leave_no_trace_in_the_state() {
         .fail_next(Operation::End, 2, ErrorKind::Timeout);
     function.send("in", &[(1, "k", "e")]).await;
     function.expect("count", json!([1, 2, 3, 4, 5])).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_record_can_be_skipped_and_a_tombstone_reaches_the_code() {
+    let function = Function::new("quiet").await;
+    let now = function.node.ports.engine.runtime().clock.now().0;
+    let id = r#"{"id":1}"#;
+    let values = [id, "no id", "", "none either", id];
+    function
+        .send("in", &values.map(|value| (now, "1", value)))
+        .await;
+    let settings = json!({"mode": "quiet"});
+    function
+        .deploy(json!({"state": {"key_by": "id"}, "settings": settings}))
+        .await;
+    let host = &function.node.host;
+    let name = key("f");
+    for offset in [1, 3] {
+        let place = format!("offset {offset} of in-0");
+        let has_failed = || {
+            let status = host.deployment_status(&name).unwrap();
+            let error = status.error.filter(|_| status.state == State::Failed);
+            error.is_some_and(|error| error.message.contains(&place))
+        };
+        until(&place, has_failed).await;
+        function.fails_with(&["--partition in:0 --to skip"]).await;
+        host.reset_partition(&name, ("in", 0), None).await.unwrap();
+    }
+    until("all is written", || function.node.values("out").len() == 3).await;
+    let counts = [r#"{"key":"1","count":1}"#, "", r#"{"key":"1","count":2}"#];
+    assert_eq!(function.node.values("out"), counts);
+    let back = host.reset_partition(&name, ("in", 0), Some(ResetTo::Earliest));
+    assert!(back.await.unwrap_err().message.contains("can't go back"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

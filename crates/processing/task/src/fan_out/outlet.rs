@@ -225,7 +225,7 @@ impl Outlet {
         let write = Write {
             topic: &self.topic,
             records: &records,
-            keyless_partition: handle.input.partition.partition.0,
+            keyless_partition: &|_| handle.input.partition.partition.0,
             timestamp: &|_| now.0,
         };
         for (refused, reason) in handle.writer().write(&write).await? {

@@ -8,6 +8,7 @@ use crate::deployment::lifecycle;
 use crate::input::pattern::Subscription;
 use crate::input::start;
 use crate::notes::Note;
+use crate::stateful::skip_records;
 use crate::{
     Author, Deployment, DeploymentKey, DeploymentKind, DeploymentState, Error, Kind, OwnerRequest,
     ResetTo, Span, State, StatefulMode, TopicView, Work,
@@ -247,7 +248,7 @@ impl Host {
     ///
     /// # Errors
     /// `NotFound`; `Invalid` for an offset out of range, for a partition that is not an input, and
-    /// for a deployment with state or without input topics.
+    /// for a source, a view or a stream with state.
     pub async fn reset_partition(
         &self,
         key: &DeploymentKey,
@@ -263,22 +264,32 @@ impl Host {
             let reset = entry.lanes.reset(plan, Some((topic, index)), to);
             return self.restart_after(&current, reset).await;
         }
-        let Work::Operator(plan) = work else {
-            let why = "has state or is a source, so one partition can't be moved: set its error policy (on_error) to skip or dead-letter, or reset all of it";
-            return Err(invalid(why.to_owned()));
+        let find = |inputs: &[TopicView], names: &[String]| {
+            let of_topic = inputs.iter().filter(|input| input.name == topic);
+            let mut partitions = of_topic.flat_map(TopicView::topic_partitions);
+            let found = partitions.find(|one| one.partition.0 == index);
+            found.ok_or_else(|| {
+                invalid(format!(
+                    "does not read partition {index} of {topic:?}: its inputs are {names:?}"
+                ))
+            })
+        };
+        let plan = match work {
+            Work::Operator(plan) => plan,
+            Work::Stateful(mut plan) if plan.is_function() => {
+                plan.inputs.retain(|input| !input.is_table);
+                let names = plan.input_topics();
+                let partition = find(&start::inputs(topics, &names)?, &names)?;
+                let skip = skip_records(&entry.context, key, (topic, partition), to);
+                return self.restart_after(&current, skip).await;
+            }
+            _ => {
+                let why = "has state or is a source, so one partition can't be moved: set its error policy (on_error) to skip or dead-letter, or reset all of it";
+                return Err(invalid(why.to_owned()));
+            }
         };
         let inputs = Subscription::of(&plan, self.kind(key.kind)?.as_ref()).topics(topics)?;
-        let partition = inputs
-            .iter()
-            .filter(|input| input.name == topic)
-            .flat_map(TopicView::topic_partitions)
-            .find(|one| one.partition.0 == index)
-            .ok_or_else(|| {
-                invalid(format!(
-                    "does not read partition {index} of {topic:?}: its inputs are {:?}",
-                    plan.inputs
-                ))
-            })?;
+        let partition = find(&inputs, &plan.inputs)?;
         let group = key.group();
         self.restart_after(&current, async {
             topics.abort(&group).await?;

@@ -155,7 +155,7 @@ impl Writer<'_> {
         self.write(&Write {
             topic,
             records: dead_letters,
-            keyless_partition,
+            keyless_partition: &|_| keyless_partition,
             timestamp: &|_| now,
         })
         .await

@@ -84,7 +84,8 @@ impl TaskHandle {
         let decision = policy::decide(input, outcome, self.job.policy, &origin);
         let mut refused = Vec::new();
         for output in &decision.writes {
-            refused.extend(self.write(input, output).await?);
+            let partition = |_: u32| self.input.partition.partition.0;
+            refused.extend(self.write(input, output, &partition).await?);
         }
         if let (Some(first), Some(transaction), ErrorPolicy::Fail) =
             (refused.first(), &self.transaction, self.job.policy)
@@ -250,15 +251,33 @@ impl TaskHandle {
         }
     }
 
-    /// Writes one output. Returns the inputs whose results the log refused.
-    async fn write(&self, input: &Columns, output: &Output) -> Result<Vec<Failure>, Halt> {
+    /// Counts a record at which a stateful task stops, and returns the task's error.
+    pub fn fail(&self, input: &Columns, at: usize, message: &str) -> Error {
+        self.job.instruments.records_failed.inc();
+        self.progress.update(|task| task.counts.records_failed += 1);
+        let message = format!(
+            "{} can't be processed: {message}; no later record is processed. Correct {:?}, or set its error policy (on_error) to skip or dead-letter",
+            self.input.describe(input, at),
+            self.job.key.name
+        );
+        Error::new(ErrorKind::Guest, message)
+    }
+
+    /// Writes one output. `partition` returns that of an input. Returns the inputs whose results the
+    /// log refused.
+    pub async fn write(
+        &self,
+        input: &Columns,
+        output: &Output,
+        partition: &(dyn Fn(u32) -> i32 + Sync),
+    ) -> Result<Vec<Failure>, Halt> {
         let topic = &self.job.outputs[output.topic];
         let timestamp = |at: usize| input.timestamps[output.inputs[at] as usize];
-        let keyless_partition = self.input.partition.partition.0;
+        let keyless_partition = |at: usize| partition(output.inputs[at]);
         let write = Write {
             topic,
             records: &output.records,
-            keyless_partition,
+            keyless_partition: &keyless_partition,
             timestamp: &timestamp,
         };
         let refused = self.writer().write(&write).await?;

@@ -40,8 +40,8 @@ pub fn partition_for_key(key: &[u8], partitions: i32) -> i32 {
 pub(crate) struct Placement<'a> {
     /// Partition count of the output.
     pub partitions: i32,
-    /// Partition for records without a key.
-    pub keyless_partition: i32,
+    /// Returns the partition of a record without a key by its index.
+    pub keyless_partition: &'a (dyn Fn(usize) -> i32 + Sync),
     /// Maximum size of keys, values and headers in one piece, in bytes.
     pub bytes_max: usize,
     /// Returns the default timestamp of a record by its index.
@@ -66,8 +66,8 @@ pub(crate) fn split_by_partition(records: &Columns, placement: &Placement<'_>) -
         vec![None; usize::try_from(placement.partitions.max(1)).unwrap_or(1)];
     for at in 0..records.len() {
         let key = records.keys.get(at);
-        let partition = key.map_or(
-            placement.keyless_partition % placement.partitions.max(1),
+        let partition = key.map_or_else(
+            || (placement.keyless_partition)(at) % placement.partitions.max(1),
             |key| partition_for_key(key, placement.partitions),
         );
         let slot = &mut open[usize::try_from(partition).unwrap_or(0)];
@@ -149,7 +149,7 @@ mod tests {
                 records.push(-1, key.as_ref().map(std::slice::from_ref), Some(&value), []);
             }
             let timestamp = |at: usize| i64::try_from(at).unwrap();
-            let chunks = split_by_partition(&records, &Placement { partitions, keyless_partition: 7, bytes_max, timestamp: &timestamp });
+            let chunks = split_by_partition(&records, &Placement { partitions, keyless_partition: &|_| 7, bytes_max, timestamp: &timestamp });
             let mut seen = vec![0; keys.len()];
             let mut last = vec![None; usize::try_from(partitions).unwrap()];
             for chunk in &chunks {
@@ -175,7 +175,7 @@ mod tests {
             &records,
             &Placement {
                 partitions: 3,
-                keyless_partition: 4,
+                keyless_partition: &|_| 4,
                 bytes_max: 100,
                 timestamp: &|_| 0,
             },

@@ -26,8 +26,8 @@ pub(crate) struct Writer<'a> {
 pub(crate) struct Write<'a> {
     pub topic: &'a str,
     pub records: &'a Columns,
-    /// Partition for records without a key.
-    pub keyless_partition: i32,
+    /// Returns the partition of a record without a key by its index.
+    pub keyless_partition: &'a (dyn Fn(usize) -> i32 + Sync),
     /// Returns the default timestamp of a record by its index.
     pub timestamp: &'a (dyn Fn(usize) -> i64 + Sync),
 }

@@ -406,12 +406,13 @@ impl SourceTask {
         let now = self.job.context.runtime.clock.now().0;
         let topic = self.job.output(topic)?;
         let mut all = Vec::new();
+        let partition = self.batches;
         for output in outputs {
             let records = &batch.outputs[output].records;
             let write = Write {
                 topic: &topic,
                 records,
-                keyless_partition: self.batches,
+                keyless_partition: &|_| partition,
                 timestamp: &|_| now,
             };
             let refused = self.writer().write(&write).await?;

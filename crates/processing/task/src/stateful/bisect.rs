@@ -37,10 +37,10 @@ impl BatchResult {
     }
 }
 
-/// Passes parts of `records` to the operator, in order. Without a partition they are timers.
+/// Passes parts of `records` to the operator, in order.
 pub(super) async fn apply(
     operator: &mut dyn StatefulOperator,
-    from: Option<InputPartition>,
+    from: InputPartition,
     records: &Columns,
     policy: ErrorPolicy,
     now: TimestampMs,
@@ -51,10 +51,7 @@ pub(super) async fn apply(
     while let Some(mut part) = parts.pop() {
         let Some(&first) = part.first() else { continue };
         let selected = select(records, &part);
-        let processed = match from {
-            Some(from) => operator.process(from, &selected, now).await,
-            None => operator.fire(&selected, now).await,
-        };
+        let processed = operator.process(from, &selected, now).await;
         let mut failures = match processed {
             Ok(outcome) => {
                 applied.add(outcome, &part);

@@ -6,7 +6,7 @@
 //! | `h` | [`Header`] as JSON | once, before all entries |
 //! | `e`, then the key of an entry | the entry, or null | when the entry changes |
 //! | `r`, then the key of a result | the result, or null | while a view is computed again |
-//! | `c` | [`Checkpoint`] as JSON | last in every transaction |
+//! | `c` | [`Checkpoint`] as JSON | last in every transaction, and when records are skipped |
 //! | `b` | empty | outside of transactions, before the changelog is read |
 
 use crate::context::Context;
@@ -123,6 +123,20 @@ pub(crate) async fn missing_rows(
             _ => MissingRows::default(),
         },
     )
+}
+
+/// Returns the changelog of a stopped deployment whose transaction has ended, and its checkpoint.
+pub(super) async fn last_checkpoint(
+    context: &Context,
+    key: &DeploymentKey,
+) -> Result<(TopicPartition, Option<Checkpoint>), Error> {
+    let mut reader = open(context, key).await?;
+    reader.range.start = reader.range.end + -1;
+    reader.read(context).await?;
+    let topics = context.topics.as_ref();
+    let value = search(topics, key, CHECKPOINT, CHECKPOINT_SEARCH_OFFSETS).await?;
+    let checkpoint = value.as_deref().map(parse).transpose()?;
+    Ok((reader.input.partition, checkpoint))
 }
 
 /// Searches backwards for the value of a key, first in the last `offsets` offsets.

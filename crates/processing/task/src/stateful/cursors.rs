@@ -1,14 +1,14 @@
 //! Positions of a stateful task in its input partitions, and the order in which it processes their
 //! records.
 
-use super::InputPartition;
+use super::{InputPartition, MergedBatch};
 use crate::Error;
 use crate::commit::pending::InputPosition;
 use crate::input::Batch;
 use crate::input::tombstones::TombstoneGuard;
 use crate::output::handle::TaskHandle;
 use millstream_record::Columns;
-use millstream_types::{ErrorKind, LeaderEpoch, Offset};
+use millstream_types::{ErrorKind, LeaderEpoch, Offset, TimestampMs};
 use std::time::Duration;
 
 /// Reader of one partition, with the records that are read but not processed.
@@ -40,6 +40,10 @@ pub(super) struct Cursor {
     active_at: Duration,
     /// Time of the last read.
     read_at: Duration,
+    /// Time of the node's clock before the last read.
+    pub read_started_at: TimestampMs,
+    /// Highest timestamp of the last read with records.
+    highest: i64,
 }
 
 impl Cursor {
@@ -66,6 +70,8 @@ impl Cursor {
             backlog_end: None,
             active_at,
             read_at: active_at,
+            read_started_at: TimestampMs(i64::MIN),
+            highest: i64::MIN,
         }
     }
 
@@ -75,6 +81,7 @@ impl Cursor {
             return Ok(());
         }
         let from = self.position.offset;
+        self.read_started_at = self.handle.job.context.runtime.clock.now();
         let batch = match self.tombstones.read(&self.handle, from..from).await {
             Err(error) if error.kind == ErrorKind::Invalid => {
                 self.require_processed_records().await?;
@@ -94,7 +101,8 @@ impl Cursor {
             .progress
             .update(|task| task.observe_end(self.end));
         self.read_at = context.runtime.clock.elapsed();
-        if !batch.records.is_empty() {
+        if let Some(highest) = batch.records.timestamps.iter().max() {
+            self.highest = *highest;
             self.active_at = self.read_at;
         }
         (self.buffer, self.taken) = ((batch.next > self.position.offset).then_some(batch), 0);
@@ -131,6 +139,20 @@ impl Cursor {
         streams.any(|stream| stream.active_at > self.read_at)
     }
 
+    pub fn needs_read(&self) -> bool {
+        self.head().is_none() && self.is_behind()
+    }
+
+    pub fn has_stream_records(&self) -> bool {
+        !self.is_table && !self.timestamps().is_empty()
+    }
+
+    /// Returns the timestamps of the buffered records.
+    fn timestamps(&self) -> &[i64] {
+        let buffer = self.buffer.as_ref();
+        buffer.map_or(&[], |batch| &batch.records.timestamps[self.taken..])
+    }
+
     /// Returns whether the results contain all records that existed at the first read. Final
     /// results also wait for the watermark, which a quiet partition holds back until it is idle.
     pub fn has_caught_up(&self, emits_final: bool) -> bool {
@@ -158,6 +180,19 @@ impl Cursor {
                 .copied()
                 .unwrap_or(i64::MIN),
         )
+    }
+
+    /// Removes buffered records, and returns the position after them.
+    fn discard(&mut self, count: usize) -> Offset {
+        self.taken += count;
+        let buffer = self.buffer.as_ref();
+        match buffer.and_then(|batch| batch.records.offsets.get(self.taken)) {
+            Some(next) => Offset(*next),
+            None => self
+                .buffer
+                .take()
+                .map_or(self.position.offset, |all| all.next),
+        }
     }
 
     /// Takes the next buffered record, and those that follow it with a timestamp up to `time_max`.
@@ -203,15 +238,11 @@ pub(super) fn reset_idle_timers(cursors: &mut [Cursor], timeout: Duration) {
     }
 }
 
-/// Takes the oldest buffered records and returns them with the index of their cursor. With equal
-/// timestamps a table is first. If `is_exact`, changes of tables and other records never overtake
-/// each other; otherwise tables are always first, so that a window does not close before its rows
-/// have found their partners. `records_max` does not apply to tables.
-pub(super) fn take_oldest(
-    cursors: &mut [Cursor],
-    is_exact: bool,
-    records_max: Option<usize>,
-) -> Option<(usize, Batch)> {
+/// Returns the index of the cursor with the oldest buffered record. With equal timestamps a table is
+/// first. If `is_exact`, changes of tables and other records never overtake each other; otherwise
+/// tables are always first, so that a window does not close before its rows have found their
+/// partners.
+pub(super) fn oldest(cursors: &[Cursor], is_exact: bool) -> Option<usize> {
     let heads = cursors.iter().enumerate().filter_map(|(at, cursor)| {
         Some((
             is_exact || !cursor.is_table,
@@ -221,7 +252,17 @@ pub(super) fn take_oldest(
             at,
         ))
     });
-    let (.., is_stream, at) = heads.min()?;
+    heads.min().map(|(.., at)| at)
+}
+
+/// Takes records of the cursor that [`oldest`] has returned. `records_max` does not apply to tables.
+pub(super) fn take_oldest(
+    cursors: &mut [Cursor],
+    at: usize,
+    is_exact: bool,
+    records_max: Option<usize>,
+) -> Option<Batch> {
+    let is_stream = !cursors[at].is_table;
     let opposite = cursors
         .iter()
         .filter(|cursor| is_exact && cursor.is_table == is_stream);
@@ -232,5 +273,89 @@ pub(super) fn take_oldest(
     let records_max = records_max.filter(|_| is_stream).unwrap_or(usize::MAX);
     let batch = cursors[at].take(time_max.unwrap_or(i64::MAX), records_max)?;
     cursors[at].taken_bytes += batch.records.payload_bytes();
-    Some((at, batch))
+    Some(batch)
+}
+
+/// Limits of a [`MergedBatch`].
+pub(super) struct Merge {
+    /// Result of [`oldest`], a cursor with records of a stream.
+    pub oldest: usize,
+    /// Set if the batch also gets the records of the other cursors.
+    pub has_all_partitions: bool,
+    pub records_max: usize,
+    pub caught_up_at: TimestampMs,
+}
+
+/// Takes the oldest records of streams. Returns them with the index of each partition's cursor, and
+/// its position after them.
+pub(super) fn take_merged(
+    cursors: &mut [Cursor],
+    merge: &Merge,
+) -> (MergedBatch, Vec<(usize, Offset)>) {
+    let mut batch = MergedBatch::empty(merge.caught_up_at);
+    let mut parts = Vec::new();
+    let mut merged = (0..cursors.len()).filter(|at| cursors[*at].has_stream_records());
+    if merge.has_all_partitions && merged.nth(1).is_some() {
+        let order = merge_order(cursors, merge);
+        let mut counts = vec![0; cursors.len()];
+        let mut origins = vec![None; cursors.len()];
+        for at in order {
+            let cursor = &cursors[at];
+            let origin = origins[at].get_or_insert_with(|| {
+                parts.push((at, Offset::ZERO));
+                parts.len() as u32 - 1
+            });
+            batch.origins.push(*origin);
+            if let Some(buffer) = &cursor.buffer {
+                let index = cursor.taken + counts[at];
+                batch.records.push_from(&buffer.records, index);
+            }
+            counts[at] += 1;
+        }
+        for (at, position) in &mut parts {
+            *position = cursors[*at].discard(counts[*at]);
+        }
+    } else if let Some(taken) = take_oldest(cursors, merge.oldest, true, Some(merge.records_max)) {
+        batch.origins = vec![0; taken.records.len()];
+        batch.records = taken.records;
+        parts.push((merge.oldest, taken.next));
+    }
+    let mut others: Vec<_> = cursors.iter().map(Some).collect();
+    for (at, _) in &parts {
+        batch.partitions.push(cursors[*at].id);
+        others[*at] = None;
+    }
+    let behind = others
+        .into_iter()
+        .flatten()
+        .filter(|cursor| !cursor.is_table && cursor.is_behind());
+    let next = |cursor: &Cursor| *cursor.timestamps().first().unwrap_or(&cursor.highest);
+    batch.backlog_from = behind.map(next).min().unwrap_or(i64::MAX);
+    (batch, parts)
+}
+
+/// Returns the cursor of each of the next records. They end where a change of a table or an unread
+/// record could be older. With equal timestamps the first cursor is first, so that the order does
+/// not depend on the size of the reads.
+fn merge_order(cursors: &[Cursor], merge: &Merge) -> Vec<usize> {
+    let limits = cursors.iter().enumerate().filter_map(|(at, cursor)| {
+        if cursor.is_table {
+            return Some((cursor.head()?.saturating_sub(1), usize::MAX));
+        }
+        let has_unread = cursor.buffer.as_ref()?.next < cursor.end;
+        has_unread.then_some((cursor.highest, at))
+    });
+    let first = (cursors[merge.oldest].timestamps()[0], merge.oldest);
+    let last = limits.min().unwrap_or((i64::MAX, usize::MAX)).max(first);
+    let mut order = Vec::new();
+    for (at, cursor) in cursors.iter().enumerate().filter(|(_, one)| !one.is_table) {
+        let times = cursor.timestamps().iter().scan(i64::MIN, |highest, time| {
+            *highest = (*highest).max(*time);
+            Some((*highest, at))
+        });
+        order.extend(times.take_while(|one| *one <= last).take(merge.records_max));
+    }
+    order.sort();
+    order.truncate(merge.records_max);
+    order.into_iter().map(|(_, at)| at).collect()
 }

@@ -15,7 +15,7 @@ use crate::output::handle::Job;
 use crate::runner::Runner;
 use crate::status::instruments::TaskMetrics;
 use crate::{Error, StartAt, State, TopicView};
-use millstream_types::ErrorKind;
+use millstream_types::{ErrorKind, TimestampMs};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -189,6 +189,7 @@ impl Runner {
             output,
             cursors: Vec::new(),
             timers: None,
+            caught_up_at: TimestampMs(i64::MIN),
             is_dirty: false,
             results,
         }

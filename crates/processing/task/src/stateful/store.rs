@@ -3,7 +3,9 @@
 
 use super::bisect::{BatchResult, apply};
 use super::changelog::{self, CHECKPOINT, Changes, Checkpoint, ENTRY, HEADER, Header, RangeReader};
-use super::{InputPartition, QueryStatus, StatefulOperator, StatefulPlan, halt};
+use super::{
+    InputPartition, MergedBatch, MergedResult, QueryStatus, StatefulOperator, StatefulPlan, halt,
+};
 use crate::commit::transaction::Transaction;
 use crate::context::{Context, Halt};
 use crate::output::handle::Job;
@@ -69,10 +71,10 @@ impl Store {
             .await
     }
 
-    /// Passes records, or timers without a partition, to the operator on a compute thread.
+    /// Passes records to the operator on a compute thread.
     pub async fn apply(
         &self,
-        from: Option<InputPartition>,
+        from: InputPartition,
         records: Columns,
         policy: ErrorPolicy,
         now: TimestampMs,
@@ -82,6 +84,20 @@ impl Store {
             let mut operator = operator.lock().await;
             let result = apply(operator.as_mut(), from, &records, policy, now).await;
             (result, records)
+        })
+        .await
+    }
+
+    /// Like [`Self::apply`] for the records and timers of a function.
+    pub async fn process_merged(
+        &self,
+        batch: MergedBatch,
+        now: TimestampMs,
+    ) -> Result<(MergedResult, MergedBatch), Error> {
+        let operator = self.operator.clone();
+        self.compute(async move {
+            let result = operator.lock().await.process_merged(&batch, now).await;
+            (result, batch)
         })
         .await
     }
@@ -112,6 +128,10 @@ impl Store {
 
     pub async fn take_misses(&self) -> Vec<(usize, u64)> {
         self.operator.lock().await.take_misses()
+    }
+
+    pub async fn merges_partitions(&self) -> bool {
+        self.operator.lock().await.merges_partitions()
     }
 
     pub async fn next_timer(&self) -> Option<TimestampMs> {

@@ -3,7 +3,7 @@
 
 use super::bisect::BatchResult;
 use super::changelog::{Changes, Checkpoint};
-use super::cursors::{Cursor, reset_idle_timers, take_oldest};
+use super::cursors::{Cursor, oldest, reset_idle_timers, take_oldest};
 use super::outputs::{Results, check_results};
 use super::store::Store;
 use super::{InputPartition, StatefulMode, StatefulPlan, halt, staging};
@@ -13,7 +13,6 @@ use crate::input::start;
 use crate::input::tombstones::TombstoneWatch;
 use crate::input::{Batch, Input};
 use crate::output::handle::{Job, TaskHandle};
-use crate::output::policy;
 use crate::output::writer::Write;
 use crate::runner::Runner;
 use crate::{CommittedOffset, Error, StartAt, State, TopicView};
@@ -21,7 +20,7 @@ use futures::StreamExt;
 use futures::future::try_join_all;
 use futures::stream::FuturesUnordered;
 use millstream_record::Columns;
-use millstream_types::{ErrorKind, LeaderEpoch, Offset, TopicId};
+use millstream_types::{ErrorKind, LeaderEpoch, Offset, TimestampMs, TopicId};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,6 +48,8 @@ pub(super) struct StatefulTask<'a> {
     pub cursors: Vec<Cursor>,
     /// Handle for the results of timers, if the operator has any.
     pub timers: Option<TaskHandle>,
+    /// All records of streams that were readable before this time are processed.
+    pub caught_up_at: TimestampMs,
     /// Set if records or timers were processed since the last commit.
     pub is_dirty: bool,
     pub results: Results,
@@ -56,7 +57,6 @@ pub(super) struct StatefulTask<'a> {
 
 /// Record of a batch at which an attempt ends.
 struct Stop {
-    index: u32,
     offset: Offset,
     halt: Halt,
 }
@@ -95,7 +95,9 @@ impl StatefulTask<'_> {
                 self.commit().await?;
                 committed_at = clock.elapsed();
             } else if !has_moved {
+                let started = clock.elapsed();
                 self.wait(left).await?;
+                self.note_wait(clock.elapsed().saturating_sub(started).min(left));
             }
             if is_stopping {
                 return Err(Halt::Stopped);
@@ -252,43 +254,22 @@ impl StatefulTask<'_> {
         let clock = self.job.context.runtime.clock.clone();
         let deadline = clock.elapsed() + TICK;
         let mut has_moved = false;
-        while let Some((at, batch)) =
-            take_oldest(&mut self.cursors, is_exact, self.store.records_max().await)
-        {
+        while let Some(at) = oldest(&self.cursors, is_exact) {
             has_moved = true;
-            let stop = self.process(at, batch).await?;
-            self.end_call(stop).await?;
-            let cursor = &self.cursors[at];
-            let may_lack_rows = cursor.is_table
-                && (is_exact || self.plan.is_function() && cursor.is_older_than(&self.cursors));
-            let needs_read = cursor.head().is_none() && (cursor.is_behind() || may_lack_rows);
+            let needs_read = if self.plan.is_function() && self.cursors[at].has_stream_records() {
+                self.process_records(at).await?
+            } else {
+                let records_max = self.store.records_max().await;
+                if let Some(batch) = take_oldest(&mut self.cursors, at, is_exact, records_max) {
+                    let stop = self.process(at, batch).await?;
+                    self.end_call(stop).await?;
+                }
+                let cursor = &self.cursors[at];
+                let may_lack_rows = cursor.is_table
+                    && (is_exact || self.plan.is_function() && cursor.is_older_than(&self.cursors));
+                cursor.needs_read() || (may_lack_rows && cursor.head().is_none())
+            };
             if needs_read || clock.elapsed() >= deadline {
-                break;
-            }
-        }
-        Ok(has_moved)
-    }
-
-    /// Fires due timers for up to one commit interval. Returns whether there were any.
-    async fn fire_timers(&mut self) -> Result<bool, Halt> {
-        let clock = self.job.context.runtime.clock.clone();
-        let deadline = clock.elapsed() + self.job.commit_interval.min(TICK);
-        let mut has_moved = false;
-        while let Some(handle) = &self.timers {
-            let now = clock.now();
-            let timers = self
-                .store
-                .call(move |operator| operator.due_timers(now))
-                .await?;
-            if timers.is_empty() {
-                handle.progress.update(|task| task.caught_up = true);
-                break;
-            }
-            has_moved = true;
-            let stop = self.apply(handle, None, timers).await?;
-            self.is_dirty |= stop.as_ref().is_none_or(|stop| stop.index > 0);
-            self.end_call(stop.map(|stop| stop.halt)).await?;
-            if clock.elapsed() >= deadline {
                 break;
             }
         }
@@ -297,7 +278,7 @@ impl StatefulTask<'_> {
 
     /// Commits if the transaction must not stay open after a call of the operator, and then halts
     /// with `stop`.
-    async fn end_call(&mut self, stop: Option<Halt>) -> Result<(), Halt> {
+    pub(super) async fn end_call(&mut self, stop: Option<Halt>) -> Result<(), Halt> {
         // The search for a record on which a guest loops can outlast a transaction. With a commit
         // after its first call, every attempt makes progress all the same.
         let is_first = self.plan.is_function() && self.transaction.commits() == 0;
@@ -327,7 +308,7 @@ impl StatefulTask<'_> {
             }
             None if batch.records.is_empty() => None,
             None => {
-                let stop = self.apply(handle, Some(id), batch.records).await?;
+                let stop = self.apply(handle, id, batch.records).await?;
                 stop.map(|stop| (stop.offset, stop.halt))
             }
         };
@@ -339,11 +320,11 @@ impl StatefulTask<'_> {
         Ok(stop.map(|(_, halt)| halt))
     }
 
-    /// Passes records, or timers without a partition, to the operator and writes the results.
+    /// Passes records to the operator and writes the results.
     async fn apply(
         &self,
         handle: &TaskHandle,
-        from: Option<InputPartition>,
+        from: InputPartition,
         records: Columns,
     ) -> Result<Option<Stop>, Halt> {
         let clock = &self.job.context.runtime.clock;
@@ -353,18 +334,10 @@ impl StatefulTask<'_> {
             .store
             .apply(from, records, self.job.policy, clock.now());
         let (BatchResult { outcome, stop }, records) = applying.await?;
-        self.report_misses(handle).await;
         instruments
             .batch_time
             .observe(clock.elapsed().saturating_sub(started));
         let count = stop.as_ref().map_or(records.len(), |(at, _)| *at as usize);
-        let is_stream = from.is_some_and(|from| !self.plan.inputs[from.input].is_table);
-        if is_stream && self.plan.is_function() && !self.job.outputs.is_empty() {
-            let dropped = policy::dropped(count, &outcome);
-            handle
-                .progress
-                .update(|task| task.counts.records_dropped += dropped);
-        }
         if let Some((_, error)) = handle.write_results(&records, outcome).await? {
             // The state already contains the record whose output was refused, so it must not be
             // committed.
@@ -374,31 +347,22 @@ impl StatefulTask<'_> {
         handle
             .progress
             .update(|task| task.counts.records_in += count as u64);
-        let Some((index, mut halt)) = stop else {
+        let Some((_, mut halt)) = stop else {
             return Ok(None);
         };
         if let Halt::Failed(error) = &mut halt
             && error.kind == ErrorKind::Guest
         {
-            instruments.records_failed.inc();
-            handle
-                .progress
-                .update(|task| task.counts.records_failed += 1);
-            error.message = format!(
-                "{} can't be processed: {error}; no later record is processed. Correct {:?}, or set its error policy (on_error) to skip or dead-letter",
-                handle.input.describe(&records, count),
-                self.job.key.name
-            );
+            *error = handle.fail(&records, count, &error.to_string());
         }
         Ok(Some(Stop {
-            index,
             offset: Offset(records.offsets[count]),
             halt,
         }))
     }
 
     /// Flushes the operator, and commits if there is anything to commit.
-    async fn commit(&mut self) -> Result<(), Halt> {
+    pub(super) async fn commit(&mut self) -> Result<(), Halt> {
         let runtime = &self.job.context.runtime;
         let (output, changes, query) = loop {
             let (output, mut changes) = self.store.flush(runtime.clock.now()).await?;
@@ -539,7 +503,7 @@ impl StatefulTask<'_> {
             .write(&Write {
                 topic,
                 records,
-                keyless_partition: 0,
+                keyless_partition: &|_| 0,
                 timestamp: &|_| now,
             })
             .await?;
@@ -559,7 +523,10 @@ impl StatefulTask<'_> {
     /// Waits at most `limit` for input, a timer or the stop of the task.
     pub(super) async fn wait(&self, mut limit: Duration) -> Result<(), Halt> {
         let context = &self.job.context;
-        if let Some(due) = self.store.next_timer().await {
+        // With a backlog, the records decide when a timer is due.
+        if !self.has_backlog()
+            && let Some(due) = self.store.next_timer().await
+        {
             let left_ms = due.0.saturating_sub(context.runtime.clock.now().0).max(1);
             limit = limit.min(Duration::from_millis(left_ms.unsigned_abs()));
         }

@@ -1,8 +1,8 @@
 //! Converts records to a packed input batch.
 
 use super::{
-    DIGITS_ROUNDED, EVENT_TIME, INPUT_HEADER, INPUT_MAGIC, INPUT_SECTIONS, KEYS_ASCII, LONG_DIGITS,
-    NO_TIME, STATE_FRACTIONS, STATES_ASCII, VALUES_ASCII, VERSION,
+    DEADLINES, DIGITS_ROUNDED, EVENT_TIME, INPUT_HEADER, INPUT_MAGIC, INPUT_SECTIONS, KEYS_ASCII,
+    LONG_DIGITS, NO_TIME, STATE_FRACTIONS, STATES_ASCII, VALUES_ASCII, VERSION,
 };
 use crate::Call;
 use millstream_record::{BinaryColumn, Columns};
@@ -25,7 +25,9 @@ pub fn pack_call(records: &Columns, call: &Call<'_>, now: i64, to: &mut Vec<u8>)
         timers.push(state.timer.unwrap_or(NO_TIME));
         expiries.push(state.expiry.unwrap_or(NO_TIME));
     }
+    let has_deadlines = timers.iter().chain(&expiries).any(|time| *time >= 0);
     let flags = flag(EVENT_TIME, call.is_event_time)
+        | flag(DEADLINES, has_deadlines)
         | flag(
             STATES_ASCII,
             keys.data().is_ascii() && values.data().is_ascii(),
@@ -43,9 +45,13 @@ pub fn pack_call(records: &Columns, call: &Call<'_>, now: i64, to: &mut Vec<u8>)
     packer.column(&values);
     packer.i64s(&timers);
     packer.i64s(&expiries);
+    packer.i64s(call.times);
+    packer.i64s(call.watermarks);
+    let partitions = call.partitions.iter().map(|index| index.cast_unsigned());
+    packer.u32s(&Vec::from_iter(partitions));
     to[20..24].copy_from_slice(&word(count));
     to[24..28].copy_from_slice(&call.partition.to_le_bytes());
-    to[32..40].copy_from_slice(&call.watermark.unwrap_or(NO_TIME).max(NO_TIME).to_le_bytes());
+    to[32..40].copy_from_slice(&NO_TIME.to_le_bytes());
     to[40..48].copy_from_slice(&call.time.unwrap_or(now).to_le_bytes());
     u32::try_from(to.len()).is_ok()
 }

@@ -157,8 +157,9 @@ pub(super) struct States<'a> {
 
 impl States<'_> {
     pub(super) fn changes(&self) -> impl Iterator<Item = StateChange> {
-        (0..self.indexes.len() / 4).map(move |at| StateChange {
-            index: u32_at(self.indexes, at),
+        (0..self.indexes.len() / 8).map(move |at| StateChange {
+            index: u32_at(self.indexes, 2 * at),
+            input: u32_at(self.indexes, 2 * at + 1),
             value: self.values.written(at).map(Cow::into_owned),
             timer: i64_at(self.timers, at).filter(|time| *time >= 0),
             expiry: i64_at(self.expiries, at).filter(|time| *time >= 0),
@@ -343,7 +344,7 @@ impl<'a> Sections<'a> {
     }
 
     fn states(&mut self, count: usize, latin1: bool) -> Result<States<'a>, Malformed> {
-        let indexes = self.exact(count.saturating_mul(4), false)?;
+        let indexes = self.exact(count.saturating_mul(8), false)?;
         let mut values = self.column(count, false)?;
         values.latin1 = latin1 && !values.data.is_ascii();
         Ok(States {

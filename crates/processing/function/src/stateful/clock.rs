@@ -1,0 +1,229 @@
+//! The time of a function, and that of each of its records.
+//!
+//! Event time follows the slowest partition that is not idle. While all partitions are idle, it
+//! continues from the highest timestamp at the speed of the node's clock, so that the last timers
+//! fire. The wall clock follows the timestamps of a backlog, and otherwise the node's clock.
+//!
+//! The time of a record's own key depends only on its partition, so that it is the same whatever
+//! the size of the batches and the progress of the other partitions.
+
+use crate::{StateSpec, Time};
+use millstream_task::{InputPartition, MergedBatch};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// Distance by which a record can move the event time of its key beyond the node's clock. It bounds
+/// the calls of a periodic timer before a record with a wrong timestamp.
+const AHEAD_MS_MAX: i64 = 86_400_000;
+
+/// Stored progress of a function's time.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Clock {
+    /// The watermark or the wall clock. Timers and expiries are due up to here.
+    pub time: Option<i64>,
+    /// Highest timestamp by topic and partition. A producer whose clock is fast cannot move it
+    /// beyond the node's clock.
+    highest: BTreeMap<String, BTreeMap<i32, i64>>,
+    /// Time of the node's clock at the last record.
+    last_record_at: i64,
+}
+
+/// Inputs of a [`Clock`] that are not stored.
+pub(super) struct Reading<'a> {
+    pub options: &'a StateSpec,
+    /// Names of the input topics.
+    pub topics: &'a [String],
+    /// Partitions that are not idle.
+    pub active: &'a [InputPartition],
+    /// Time of the node's clock.
+    pub now: i64,
+}
+
+/// Times up to which timers and expiries are due before each record of a batch.
+#[derive(Debug, Default, PartialEq)]
+pub(super) struct Times {
+    /// For the record's own key. It is at least the time for all keys.
+    pub own: Vec<i64>,
+    /// For all keys, in ascending order. A batch without records has one.
+    pub all: Vec<i64>,
+    /// Earliest time of a timer's call, so that the wall clock never goes back.
+    pub timers_from: i64,
+}
+
+impl Clock {
+    /// Advances to the time before a batch.
+    pub fn begin(&mut self, reading: &Reading<'_>, batch: &MergedBatch) {
+        let reached = match reading.options.time {
+            Time::WallClock => Some(batch.caught_up_at.0.min(reading.now)).filter(|at| *at >= 0),
+            Time::Event if batch.records.is_empty() => {
+                let idle_ms = reading.now.saturating_sub(self.last_record_at);
+                let highest = self.highest.values().flat_map(BTreeMap::values).max();
+                self.slowest(reading)
+                    .unwrap_or(highest.map(|highest| highest.saturating_add(idle_ms)))
+                    .map(|time| time.saturating_sub_unsigned(reading.options.watermark_delay_ms))
+            }
+            Time::Event => None,
+        };
+        self.time = self.time.max(reached);
+        if !batch.records.is_empty() {
+            self.last_record_at = reading.now;
+        }
+    }
+
+    /// Advances over the records of a batch.
+    pub fn pass(&mut self, reading: &Reading<'_>, batch: &MergedBatch) -> Times {
+        let is_event_time = reading.options.time == Time::Event;
+        let start = self.time.unwrap_or(i64::MIN);
+        let mut own = self.observe(reading, batch);
+        let (mut lowest, delay_ms) = if is_event_time {
+            let slowest = self.slowest(reading);
+            let slowest = slowest.map_or(i64::MAX, |time| time.unwrap_or(i64::MIN));
+            (slowest, reading.options.watermark_delay_ms)
+        } else {
+            (batch.backlog_from, 0)
+        };
+        let ahead_max = reading.now.saturating_add(AHEAD_MS_MAX);
+        let mut all = vec![start; own.len().max(1)];
+        for (at, own) in own.iter_mut().enumerate().rev() {
+            lowest = lowest.min(*own);
+            all[at] = lowest.saturating_sub_unsigned(delay_ms).max(start);
+            *own = own.saturating_sub_unsigned(delay_ms).max(start);
+            if is_event_time {
+                *own = batch.records.timestamps[at].min(ahead_max).max(*own);
+            }
+        }
+        self.time = all.last().copied().filter(|time| *time > i64::MIN);
+        let timers_from = if is_event_time { i64::MIN } else { start };
+        Times {
+            own,
+            all,
+            timers_from,
+        }
+    }
+
+    /// Returns for each record the highest timestamp of its partition up to it.
+    fn observe(&mut self, reading: &Reading<'_>, batch: &MergedBatch) -> Vec<i64> {
+        let of = |id: &InputPartition| self.highest_of(reading, *id);
+        let mut highest: Vec<Option<i64>> = batch.partitions.iter().map(of).collect();
+        let records = batch.origins.iter().zip(&batch.records.timestamps);
+        let each = records.map(|(origin, time)| {
+            let highest = &mut highest[*origin as usize];
+            let time = reading.now.min(*time).max(highest.unwrap_or(i64::MIN));
+            *highest.insert(time)
+        });
+        let each: Vec<i64> = each.collect();
+        for (id, highest) in batch.partitions.iter().zip(highest) {
+            let topic = self.highest.entry(reading.topics[id.input].clone());
+            topic
+                .or_default()
+                .extend(highest.map(|time| (id.partition, time)));
+        }
+        each
+    }
+
+    /// Returns the highest timestamp of the slowest active partition, if one is active.
+    fn slowest(&self, reading: &Reading<'_>) -> Option<Option<i64>> {
+        let active = reading.active.iter();
+        active.map(|id| self.highest_of(reading, *id)).min()
+    }
+
+    fn highest_of(&self, reading: &Reading<'_>, id: InputPartition) -> Option<i64> {
+        let topic = self.highest.get(&reading.topics[id.input])?;
+        topic.get(&id.partition).copied()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use millstream_types::TimestampMs;
+
+    const NEVER: i64 = i64::MIN;
+
+    fn id(partition: i32) -> InputPartition {
+        InputPartition {
+            input: 0,
+            partition,
+        }
+    }
+
+    /// Returns a batch of records with these partitions and timestamps.
+    fn batch(caught_up_at: i64, records: &[(u32, i64)]) -> MergedBatch {
+        let mut batch = MergedBatch::empty(TimestampMs(caught_up_at));
+        batch.partitions = vec![id(0), id(1)];
+        for (origin, timestamp) in records {
+            batch.origins.push(*origin);
+            batch.records.push(*timestamp, None, None, []);
+        }
+        batch
+    }
+
+    fn pass(
+        clock: &mut Clock,
+        (time, now): (Time, i64),
+        active: &[InputPartition],
+        batch: &MergedBatch,
+    ) -> Times {
+        let options = StateSpec {
+            time,
+            watermark_delay_ms: 10,
+            ..StateSpec::default()
+        };
+        let reading = Reading {
+            options: &options,
+            topics: &["in".to_owned()],
+            active,
+            now,
+        };
+        clock.begin(&reading, batch);
+        clock.pass(&reading, batch)
+    }
+
+    #[test]
+    fn the_watermark_follows_the_slowest_active_partition_and_then_the_clock() {
+        let mut clock = Clock::default();
+        for (active, record, now, expected) in [
+            (vec![id(0), id(1)], Some((0, 300)), 1000, None),
+            (vec![id(0), id(1)], Some((1, 100)), 1000, Some(90)),
+            (vec![id(0)], None, 1050, Some(290)),
+            (vec![], None, 1060, Some(350)),
+            (vec![id(1)], Some((1, 200)), 1070, Some(350)),
+            (vec![id(1)], Some((1, 9999)), 1080, Some(1070)),
+        ] {
+            let batch = batch(NEVER, record.as_slice());
+            pass(&mut clock, (Time::Event, now), &active, &batch);
+            assert_eq!(clock.time, expected, "at {now}");
+        }
+    }
+
+    #[test]
+    fn the_event_time_of_a_key_ignores_other_partitions() {
+        let records = batch(NEVER, &[(1, 50), (0, 100), (0, 95), (0, 20), (0, 2000)]);
+        let active = [id(0), id(1)];
+        let times = pass(
+            &mut Clock::default(),
+            (Time::Event, 1000),
+            &active,
+            &records,
+        );
+        assert_eq!(times.own, [50, 100, 95, 90, 2000]);
+        assert_eq!(times.all, [40; 5]);
+    }
+
+    #[test]
+    fn the_wall_clock_follows_a_backlog_up_to_the_nodes_clock_and_never_goes_back() {
+        let mut clock = Clock::default();
+        for (caught_up_at, backlog_from, timestamp, own, all) in [
+            (NEVER, i64::MAX, 100, 100, 100),
+            (NEVER, i64::MAX, 50, 100, 100),
+            (NEVER, 150, 200, 200, 150),
+            (500, i64::MAX, 300, 500, 500),
+            (500, i64::MAX, 9999, 1000, 1000),
+        ] {
+            let mut batch = batch(caught_up_at, &[(0, timestamp)]);
+            batch.backlog_from = backlog_from;
+            let times = pass(&mut clock, (Time::WallClock, 1000), &[], &batch);
+            assert_eq!((times.own[0], times.all[0]), (own, all), "at {timestamp}");
+        }
+    }
+}

@@ -1,0 +1,504 @@
+//! Makes the calls that the schedule of a batch asks for, and changes the state only if all succeed.
+
+use super::{StatefulFunction, batch_name, rejection};
+use crate::stateful::clock::Times;
+use crate::stateful::results::Results;
+use crate::stateful::schedule::{Change, EXCLUDED, Outline, STATELESS, Schedule, Step, Timer};
+use crate::stateful::{KeyState, state_key};
+use crate::{Input, caller};
+use millstream_record::{Columns, Failure, Outcome};
+use millstream_task::{ErrorPolicy, MergedBatch, MergedResult, MergedStop, Rejection};
+use millstream_types::{PartitionIndex, TimestampMs, TopicPartition};
+use millstream_wasm::{Call, NO_STATE, Processed, State, StateChange};
+use std::borrow::Cow;
+use std::collections::{BTreeSet, HashMap};
+
+/// Pause of a polling source after a failure that its error policy skips.
+const SOURCE_RETRY_MS: i64 = 10_000;
+/// Number of timers in a batch, in addition to two for each record.
+const TIMERS_MAX: usize = 4096;
+
+static NO_VALUE: KeyState = KeyState {
+    value: None,
+    timer: None,
+    expiry: None,
+    changed_at: 0,
+};
+
+/// Reason why a batch has changed nothing.
+pub(super) enum Setback {
+    /// It must start again with this number of records.
+    Shorten(usize),
+    /// The task stops after this number of records.
+    Stop(usize, MergedStop),
+}
+
+/// The keys of a batch, and those whose timers are due within it.
+struct Keys<'a> {
+    distinct: Vec<Cow<'a, [u8]>>,
+    /// Index into `distinct` for each record.
+    of_records: Vec<u32>,
+    /// Records without a key.
+    failures: Vec<Failure>,
+}
+
+/// The records of one topic in a batch.
+struct Part<'a> {
+    topic: usize,
+    records: Cow<'a, Columns>,
+    /// Index of each in the batch.
+    indexes: Vec<u32>,
+}
+
+/// Everything that the calls for one batch share.
+struct Context<'a> {
+    batch: &'a MergedBatch,
+    /// Decoded records of each part.
+    inputs: &'a [Input<'a>],
+    keys: &'a Keys<'a>,
+    times: &'a Times,
+    now: TimestampMs,
+}
+
+/// Finds by bisection the record or timer that makes a whole call fail.
+struct Bisection {
+    len_max: usize,
+    /// Number of next records or timers that contain it.
+    suspects: usize,
+}
+
+impl StatefulFunction {
+    /// Processes all records of a batch with the timers between them, or only some timers.
+    pub(super) async fn attempt(
+        &mut self,
+        batch: &MergedBatch,
+        now: TimestampMs,
+    ) -> Result<MergedResult, Setback> {
+        let mut clock = self.summary.clock.clone();
+        let times = clock.pass(&self.reading(now), batch);
+        self.store.expire(times.all[0]);
+        let parts = parts(batch);
+        let mut inputs = Vec::new();
+        for part in &parts {
+            let topic = &self.spec.inputs[part.topic];
+            let decoded = self.caller.decode(topic, &part.records).await;
+            inputs.push(decoded.map_err(|error| stop(rejection(error)))?);
+        }
+        let keys = self.keys(batch, (&parts, &inputs), &times);
+        if let Some(first) = keys.failures.first().filter(|_| self.stops_at_failures()) {
+            let failed = MergedStop::Record(first.message.clone());
+            return Err(Setback::Stop(first.input as usize, failed));
+        }
+        let context = Context {
+            batch,
+            inputs: &inputs,
+            keys: &keys,
+            times: &times,
+            now,
+        };
+        let (result, changes) = self.run(&context).await?;
+        let changes = changes.into_iter();
+        let changes = Vec::from_iter(changes.map(|(key, state)| (&*keys.distinct[key], state)));
+        let bytes = self.store.bytes_after(&changes) + self.tables.bytes();
+        let len = batch.records.len();
+        match self.check_size(bytes, || self.cause(batch)) {
+            Err(_) if len > 1 => return Err(Setback::Shorten(len / 2)),
+            checked => checked.map_err(stop)?,
+        }
+        for (key, state) in changes {
+            self.summary.has_deadlines |= state.timer.is_some() || state.expiry.is_some();
+            self.store.set(key, state);
+        }
+        if result.taken == len && self.spec.has_state() {
+            self.store.expire(times.all[times.all.len() - 1]);
+            self.summary.clock = clock;
+        }
+        self.summary.has_deadlines |= result.with_timers.is_some();
+        Ok(result)
+    }
+
+    fn stops_at_failures(&self) -> bool {
+        self.spec.on_error == ErrorPolicy::Fail
+    }
+
+    fn cause(&self, batch: &MergedBatch) -> String {
+        if batch.records.is_empty() {
+            return "the timers that are due".to_owned();
+        }
+        let from = batch.partition(0);
+        let topic = &self.spec.inputs[from.input];
+        batch_name(topic, from.partition, &batch.records)
+    }
+
+    fn timers_max(&self, batch: &MergedBatch) -> usize {
+        let timers = TIMERS_MAX + 2 * batch.records.len();
+        timers.min(self.caller.records_max())
+    }
+
+    fn keys<'a>(
+        &self,
+        batch: &MergedBatch,
+        (parts, inputs): (&[Part<'_>], &'a [Input<'_>]),
+        times: &Times,
+    ) -> Keys<'a> {
+        let mut keys = Keys {
+            distinct: vec![Cow::default()],
+            of_records: vec![STATELESS; batch.records.len()],
+            failures: Vec::new(),
+        };
+        if !self.spec.has_state() {
+            return keys;
+        }
+        let key_by = self.options.key_by.as_deref();
+        let mut known = HashMap::with_capacity(batch.records.len());
+        let mut index_of = |key: Cow<'a, [u8]>| {
+            *known.entry(key).or_insert_with_key(|key| {
+                keys.distinct.push(key.clone());
+                keys.distinct.len() as u32 - 1
+            })
+        };
+        for (part, decoded) in parts.iter().zip(inputs) {
+            let records = decoded.records();
+            for at in 0..records.len() {
+                let input = part.indexes[decoded.place(at as u32) as usize];
+                let value = records.values.get(at);
+                keys.of_records[input as usize] =
+                    match state_key(key_by, records.keys.get(at), value) {
+                        Ok(key) => index_of(key),
+                        // A tombstone has no fields, and its record key may name something else.
+                        Err(_) if key_by.is_some() && value.is_none() => STATELESS,
+                        Err(message) => {
+                            keys.failures.push(Failure { input, message });
+                            EXCLUDED
+                        }
+                    };
+            }
+        }
+        let end = times.all[times.all.len() - 1];
+        let due = self.store.timers().take_while(|(at, _)| *at <= end);
+        for (_, key) in due.take(self.timers_max(batch)) {
+            index_of(key.to_vec().into());
+        }
+        keys.failures.sort_by_key(|failure| failure.input);
+        keys
+    }
+
+    fn schedule<'a>(&'a self, context: &Context<'a>, topics: &'a [usize]) -> Schedule<'a> {
+        let Context { batch, keys, .. } = *context;
+        let is_stepwise = !self.spec.http.is_empty();
+        let outline = Outline {
+            times: context.times,
+            keys: &keys.of_records,
+            topics,
+            ttl_ms: self.options.ttl_ms,
+            run_max: match is_stepwise && self.summary.has_deadlines {
+                true => 1,
+                false => usize::MAX,
+            },
+            // Without records, the task commits before a timer that has set itself fires again.
+            timers_max: match batch.records.is_empty() {
+                true => keys.distinct.len() - 1,
+                false => self.timers_max(batch),
+            },
+            overload: 3 * (TIMERS_MAX + 2 * batch.records.len()),
+            is_stepwise,
+        };
+        let stored = keys.distinct[1..].iter().map(|key| self.store.get(key));
+        let states = std::iter::once(None).chain(stored);
+        Schedule::new(outline, states.map(|state| state.unwrap_or(&NO_VALUE)))
+    }
+
+    /// Returns the result with the new state of each changed key.
+    async fn run(
+        &self,
+        context: &Context<'_>,
+    ) -> Result<(MergedResult, Vec<(usize, KeyState)>), Setback> {
+        let Context { batch, keys, .. } = *context;
+        let mut topics = Vec::new();
+        if context.inputs.len() > 1 {
+            topics.extend((0..batch.records.len()).map(|at| batch.partition(at).input));
+        }
+        let mut schedule = self.schedule(context, &topics);
+        let mut results = Results::new(&batch.records, &keys.failures);
+        let mut bisection = Bisection {
+            len_max: usize::MAX,
+            suspects: 0,
+        };
+        let taken = loop {
+            match schedule.next(bisection.len_max) {
+                Step::Records(records) => {
+                    let mut changes = Vec::new();
+                    let called = self.call_records(context, &schedule, &records, &mut changes);
+                    let Some(called) = bisection.settle(called.await, records.len())? else {
+                        continue;
+                    };
+                    if let Some(first) = self.stopping(&called) {
+                        let at = records[first.input as usize] as usize;
+                        return Err(Setback::Stop(at, MergedStop::Record(first.message.clone())));
+                    }
+                    let processed = schedule.processed(&records, changes);
+                    results.add_records(called.outcome, &records, &processed);
+                }
+                Step::Timers(timers) => {
+                    let called = self.call_timers(context, &schedule, &timers).await;
+                    let Some(called) = bisection.settle(called, timers.len())? else {
+                        continue;
+                    };
+                    if let Some(first) = self.stopping(&called) {
+                        let timer = timers[first.input as usize];
+                        let record = Box::new(timer_records(keys, &[timer]));
+                        let failed = MergedStop::Timer(record, first.message.clone());
+                        return Err(Setback::Stop(timer.position, failed));
+                    }
+                    let outcome = self.settle_timers(&mut schedule, &timers, called);
+                    results.add_timers(outcome, &timers);
+                }
+                Step::Shorten(len) => return Err(Setback::Shorten(len)),
+                Step::Pause => break 0,
+                Step::Done => break batch.records.len(),
+            }
+        };
+        let changes = schedule.into_changes().collect();
+        Ok((results.finish(&keys.distinct, taken), changes))
+    }
+
+    /// Returns the failure of a call at which the task stops.
+    fn stopping<'a>(&self, called: &'a Processed) -> Option<&'a Failure> {
+        let failures = called.outcome.failures.iter();
+        let first = failures.min_by_key(|failure| failure.input);
+        first.filter(|_| self.stops_at_failures())
+    }
+
+    /// Calls the guest with records of one topic, and adds their changes to `changes`.
+    async fn call_records(
+        &self,
+        context: &Context<'_>,
+        schedule: &Schedule<'_>,
+        records: &[u32],
+        changes: &mut Vec<Change>,
+    ) -> Result<Processed, Rejection> {
+        let Context { batch, times, .. } = *context;
+        let from = batch.partition(records[0] as usize);
+        let topic = &self.spec.inputs[from.input];
+        let selected;
+        let decoded;
+        let input = if records.len() == batch.records.len() {
+            &context.inputs[0]
+        } else {
+            selected = select(&batch.records, records);
+            decoded = self
+                .caller
+                .decode(topic, &selected)
+                .await
+                .map_err(rejection)?;
+            &decoded
+        };
+        let passed = (0..input.records().len() as u32).map(|at| records[input.place(at) as usize]);
+        let passed: Vec<usize> = passed.map(|record| record as usize).collect();
+        let has_state = self.spec.has_state();
+        let (keys, state_indexes) = context.keys.of(if has_state { &passed[..] } else { &[] });
+        let states = Vec::from_iter(keys.iter().map(|key| context.state(schedule, *key)));
+        let column = |all: &[i64], is_wanted: bool| match is_wanted {
+            true => Vec::from_iter(passed.iter().map(|at| all[*at])),
+            false => Vec::new(),
+        };
+        let own = column(&times.own, has_state);
+        let watermarks = column(&times.all, self.is_event_time());
+        let id = self.input_ids[from.input];
+        let mut source = caller::source(TopicPartition::new(id, PartitionIndex(from.partition)));
+        let mut partitions = Vec::new();
+        if passed.iter().any(|at| batch.partition(*at) != from) {
+            source = id.to_string();
+            partitions.extend(passed.iter().map(|at| batch.partition(*at).partition));
+        }
+        let call = Call {
+            topic,
+            partition: from.partition,
+            partitions: &partitions,
+            source: &source,
+            time: Some(context.now.0),
+            times: &own,
+            watermarks: &watermarks,
+            state_indexes: &state_indexes,
+            states: &states,
+            ..Call::default()
+        };
+        let mut processed = self.call(input, call).await?;
+        changes.extend(processed.states.drain(..).map(|change| Change {
+            key: keys[change.index as usize],
+            record: passed.get(change.input as usize).map_or(0, |at| *at as u32),
+            state: key_state(change),
+        }));
+        Ok(processed)
+    }
+
+    async fn call_timers(
+        &self,
+        context: &Context<'_>,
+        schedule: &Schedule<'_>,
+        timers: &[Timer],
+    ) -> Result<Processed, Rejection> {
+        let records = timer_records(context.keys, timers);
+        let cleared = |timer: &Timer| State {
+            timer: None,
+            ..context.state(schedule, timer.key)
+        };
+        let states = Vec::from_iter(timers.iter().map(cleared));
+        let times = Vec::from_iter(timers.iter().map(|timer| timer.time));
+        let kinds = vec![true; timers.len()];
+        let state_indexes = Vec::from_iter(0..timers.len() as u32);
+        let call = Call {
+            time: Some(context.now.0),
+            times: &times,
+            watermarks: match self.is_event_time() {
+                true => &records.timestamps,
+                false => &[],
+            },
+            timers: &kinds,
+            state_indexes: &state_indexes,
+            states: &states,
+            ..Call::default()
+        };
+        let input = Input::raw(&records);
+        self.call(&input, call).await
+    }
+
+    fn settle_timers(
+        &self,
+        schedule: &mut Schedule<'_>,
+        timers: &[Timer],
+        called: Processed,
+    ) -> Outcome {
+        let mut changes = vec![None; timers.len()];
+        for change in called.states {
+            let index = change.index as usize;
+            changes[index] = Some(key_state(change));
+        }
+        // Without a timer, a source would end at its first failure.
+        let retries = self.spec.is_source() && !called.outcome.failures.is_empty();
+        for (timer, change) in timers.iter().zip(changes) {
+            let retry = retries.then(|| timer.time + SOURCE_RETRY_MS);
+            schedule.fired(*timer, change, retry);
+        }
+        called.outcome
+    }
+}
+
+impl Keys<'_> {
+    /// Returns the distinct keys of records, and the index among them for each record.
+    fn of(&self, records: &[usize]) -> (Vec<u32>, Vec<u32>) {
+        let mut keys = Vec::new();
+        let mut indexes = vec![NO_STATE; self.distinct.len()];
+        let index_of = |record: &usize| {
+            let key = self.of_records[*record];
+            let index = &mut indexes[key as usize];
+            if *index == NO_STATE && key != STATELESS {
+                *index = keys.len() as u32;
+                keys.push(key);
+            }
+            *index
+        };
+        let of_records = records.iter().map(index_of).collect();
+        (keys, of_records)
+    }
+}
+
+impl Context<'_> {
+    fn state<'a>(&'a self, schedule: &'a Schedule<'_>, key: u32) -> State<'a> {
+        let state = schedule.state(key);
+        State {
+            key: &self.keys.distinct[key as usize],
+            value: state.value.as_deref(),
+            timer: state.timer,
+            expiry: state.expiry,
+        }
+    }
+}
+
+impl Bisection {
+    /// Returns the result of a call with `len` records or timers, or `None` if the next call must
+    /// have fewer.
+    fn settle(
+        &mut self,
+        called: Result<Processed, Rejection>,
+        len: usize,
+    ) -> Result<Option<Processed>, Setback> {
+        let mut processed = Processed::default();
+        match called {
+            Ok(called) => processed = called,
+            Err(Rejection::Batch(_)) if len > 1 => {
+                self.len_max = len / 2;
+                self.suspects = len;
+                return Ok(None);
+            }
+            Err(Rejection::Batch(message)) => {
+                self.suspects = 0;
+                let failure = Failure { input: 0, message };
+                processed.outcome.failures.push(failure);
+            }
+            Err(other) => return Err(stop(other)),
+        }
+        self.suspects = self.suspects.saturating_sub(len);
+        self.len_max = match self.suspects {
+            0 => self.len_max.saturating_mul(2),
+            suspects => self.len_max.min(suspects),
+        };
+        Ok(Some(processed))
+    }
+}
+
+/// Stops before the first record of the batch.
+fn stop(rejection: Rejection) -> Setback {
+    let stop = match rejection {
+        Rejection::Retry(error) => MergedStop::Retry(error),
+        Rejection::Fatal(error) => MergedStop::Fatal(error),
+        Rejection::Batch(message) => MergedStop::Record(message),
+        Rejection::Records(mut failures) => MergedStop::Record(failures.swap_remove(0).message),
+    };
+    Setback::Stop(0, stop)
+}
+
+fn parts(batch: &MergedBatch) -> Vec<Part<'_>> {
+    let all = 0..batch.records.len() as u32;
+    let topics = BTreeSet::from_iter(batch.partitions.iter().map(|id| id.input));
+    let part = |topic: usize| {
+        let is_wanted = |at: &u32| batch.partition(*at as usize).input == topic;
+        let indexes: Vec<u32> = all.clone().filter(is_wanted).collect();
+        let records = match indexes.len() == all.len() {
+            true => Cow::Borrowed(&batch.records),
+            false => Cow::Owned(select(&batch.records, &indexes)),
+        };
+        (!indexes.is_empty()).then_some(Part {
+            topic,
+            records,
+            indexes,
+        })
+    };
+    topics.into_iter().filter_map(part).collect()
+}
+
+fn select(records: &Columns, indexes: &[u32]) -> Columns {
+    let mut selected = Columns::default();
+    for at in indexes {
+        selected.push_from(records, *at as usize);
+    }
+    selected
+}
+
+fn timer_records(keys: &Keys<'_>, timers: &[Timer]) -> Columns {
+    let mut records = Columns::default();
+    for timer in timers {
+        let key: &[u8] = &keys.distinct[timer.key as usize];
+        records.push(timer.at, Some(key), None, []);
+    }
+    records
+}
+
+fn key_state(change: StateChange) -> KeyState {
+    KeyState {
+        value: change.value,
+        timer: change.timer,
+        expiry: change.expiry,
+        changed_at: 0,
+    }
+}

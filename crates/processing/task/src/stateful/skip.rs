@@ -1,0 +1,55 @@
+//! Moves a stopped function forward in one partition, and keeps its state.
+
+use super::changelog::{self, CHECKPOINT, Changes};
+use crate::context::Context;
+use crate::input::start::{self, ResetTo};
+use crate::{DeploymentKey, Error};
+use millstream_types::{ErrorKind, TopicPartition};
+
+/// Moves the position in the checkpoint to `to`, or without one past the next record.
+pub(crate) async fn skip_records(
+    context: &Context,
+    key: &DeploymentKey,
+    (topic, partition): (&str, TopicPartition),
+    to: Option<ResetTo>,
+) -> Result<(), Error> {
+    let topics = context.topics.as_ref();
+    let group = key.group();
+    topics.abort(&group).await?;
+    let (changelog, mut checkpoint) = changelog::last_checkpoint(context, key).await?;
+    let index = usize::try_from(partition.partition.0).unwrap_or(usize::MAX);
+    let stored = checkpoint.as_mut().and_then(|checkpoint| {
+        let input = (0..checkpoint.inputs.len()).find(|at| {
+            checkpoint.inputs[*at].0 == partition.topic && !checkpoint.tables.contains(at)
+        })?;
+        let offset = checkpoint.inputs[input].1.get_mut(index)?;
+        Some((offset, checkpoint.epochs.get_mut(input)?.get_mut(index)?))
+    });
+    let name = &key.name;
+    let place = format!("{topic}-{}", partition.partition);
+    let Some((position, epoch)) = stored else {
+        let message = format!(
+            "function {name:?} has not read {place} yet, so its state has no position there: resume it first"
+        );
+        return Err(Error::new(ErrorKind::Conflict, message));
+    };
+    let offset = match to {
+        Some(to) => start::resolve(topics, (topic, partition), to).await?,
+        None => start::after_next_record(topics, (topic, partition), Some(*position)).await?,
+    };
+    if offset < *position {
+        let message = format!(
+            "the state of function {name:?} contains the records of {place} before offset {position}, so it can't go back to {offset}: name a later position, or reset all of it, which deletes the state"
+        );
+        return Err(Error::new(ErrorKind::Invalid, message));
+    }
+    *position = offset;
+    *epoch = topics.bounds(partition).await?.leader_epoch;
+    let progress = [start::progress(partition, offset, *epoch)];
+    let mut changes = Changes::new(context.runtime.clock.now());
+    changes.push_json(CHECKPOINT, &checkpoint)?;
+    for batch in &changes.batches {
+        topics.append(changelog, batch).await?;
+    }
+    topics.commit(&group, &progress).await
+}
