@@ -5,6 +5,7 @@ import json
 import logging
 import os
 import random
+import statistics
 from collections import Counter
 from datetime import date, timedelta
 from http import HTTPStatus
@@ -146,8 +147,9 @@ def move(record, out):
     event = record.json()
     previous = record.state.get()
     record.state.set({"last": event["from"]})
+    twice = statistics.mean([event["price"], event["price"] * 3])
     found = Table("rates").get("r")["rate"]
-    out.json({"to": [event["from"]], "twice": event["price"] * 2, "count": 1, "previous": previous, "found": found})
+    out.json({"to": [event["from"]], "twice": twice, "count": 1, "previous": previous, "found": found})
 
 
 def store_sample(record, out):

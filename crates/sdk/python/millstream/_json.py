@@ -19,7 +19,12 @@ class _Literal:
     #: Number of instances. While there is none, the native encoder can write everything.
     count = 0
 
-    def __new__(cls, text):
+    def __new__(cls, value):
+        # `statistics` converts its results to the type of its data.
+        return cls.__bases__[1](value)
+
+    @classmethod
+    def of(cls, text):
         number = super().__new__(cls, text)
         number.text = text
         _Literal.count += 1
@@ -29,7 +34,7 @@ class _Literal:
         _Literal.count -= 1
 
     def __reduce__(self):
-        return type(self), (self.text,)
+        return type(self).of, (self.text,)
 
 
 class _Float(_Literal, float):
@@ -42,11 +47,11 @@ class _Int(_Literal, int):
 
 def _float(text):
     number = float(text)
-    return number if repr(number) == text else _Float(text)
+    return number if repr(number) == text else _Float.of(text)
 
 
 def _int(text):
-    return _Int(text) if text == "-0" else int(text)
+    return _Int.of(text) if text == "-0" else int(text)
 
 
 _decoder = json.JSONDecoder(parse_float=_float)
