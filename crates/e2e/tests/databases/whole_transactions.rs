@@ -122,8 +122,10 @@ impl Bank {
             });
             // This also ends the transfers after a panic.
             let _stop = SetOnDrop(&is_done);
-            for kill in 0..usize::try_from(3 * scale()).unwrap() {
-                if kill == 1 {
+            let kills = usize::try_from(3 * scale()).unwrap();
+            for kill in 0..kills {
+                // It comes late, because every later query reads its rows.
+                if kill == kills - 2 {
                     database.sql("bank", &large_transaction());
                 }
                 let victim = kill % cluster.nodes.len();

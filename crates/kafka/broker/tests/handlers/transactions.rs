@@ -449,14 +449,15 @@ async fn write_abort_markers(
 #[tokio::test(start_paused = true)]
 async fn a_lost_verification_is_repeated() {
     let node = Node::ready(&Arc::new(SimDisk::new())).await;
-    node.topic("t", 2, &[]).await;
+    node.topic("t", 1, &[]).await;
+    let old = node.init(None).await.unwrap();
     let producer = node.init(None).await.unwrap();
-    add_partitions_explicitly(&node, producer).await;
-    assert_eq!(write_abort_markers(&node, producer, &[0]).await, [0]);
-    let write = || node.write(producer, PRODUCE_CLASSIC, (0, 1), "y");
-    // The marker arrives while the leader waits for the coordinator.
-    let (code, _) = tokio::join!(write(), write_abort_markers(&node, producer, &[0]));
-    assert_eq!(code, E::NotEnoughReplicas.code());
+    let write = || node.write(producer, PRODUCE_BUMPING, (0, 0), "x");
+    // A late marker arrives while the leader waits for the coordinator.
+    let mut first = std::pin::pin!(write());
+    assert!(futures::poll!(first.as_mut()).is_pending());
+    assert_eq!(write_abort_markers(&node, old, &[0]).await, [0]);
+    assert_eq!(first.await, E::NotEnoughReplicas.code());
     assert_eq!(write().await, 0);
 }
 
