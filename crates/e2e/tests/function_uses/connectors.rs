@@ -5,8 +5,9 @@ use super::{
     run, with_faults,
 };
 use crate::bad_input::harness::{assert_contains, fails_with};
-use crate::views::shop::{Shop, TIMEOUT};
+use crate::views::shop::{Shop, TIMEOUT, produce};
 use millstream_e2e::{Node, eventually};
+use serde_json::Value;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
 
@@ -42,6 +43,7 @@ fn transforms_follow_the_error_policy_and_the_deployed_version() {
     lake(&node, "split", "--topic arrays --transform split");
     expect_objects(&node, "split", &[&["1", "2", "3"], &["4"]]);
     http_sink_retries_all_results_of_a_record(&node);
+    a_sink_gets_the_nodes_headers(&node);
     file_source(
         &node,
         "elements",
@@ -108,6 +110,33 @@ fn http_sink_retries_all_results_of_a_record(node: &Node) {
         receiver.is_finished().then_some(())
     });
     assert_eq!(receiver.join().unwrap(), b"1234");
+}
+
+/// The function `row` replaces the headers.
+fn a_sink_gets_the_nodes_headers(node: &Node) {
+    deploy(node, "row", &[]);
+    run(node, "topic create changes");
+    let options = ["changes", "-H", "millstream.op=d"];
+    assert!(produce(&node.http, &options, "k|1\n"));
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    let receiver = std::thread::spawn(move || {
+        let mut stream = BufReader::new(listener.accept().unwrap().0);
+        while stream.read_line(&mut String::new()).unwrap() > 2 {}
+        let mut values = serde_json::Deserializer::from_reader(stream).into_iter::<Value>();
+        values.next().unwrap().unwrap().to_string()
+    });
+    run(
+        node,
+        &format!(
+            "connector create changes --type http-sink --topic changes --transform row --set url=http://{address} --set envelope=true --no-wait"
+        ),
+    );
+    eventually("the record arrives", TIMEOUT, || {
+        receiver.is_finished().then_some(())
+    });
+    let body = receiver.join().unwrap();
+    assert_contains(&body, &[r#""h":"#, r#""millstream.op":"d""#]);
 }
 
 /// Creates a sink that writes one object for each record.

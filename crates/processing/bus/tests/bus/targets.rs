@@ -274,6 +274,13 @@ async fn a_dead_letter_is_traced_and_goes_again_to_its_own_target() {
         );
         repeat(&harness, &key, Repeat::DeadLetters).await;
     }
+    // The dead letter of a redelivery still names the time of the event.
+    let all = |topic: &str| [0, 1].map(|index| harness.topics.records(topic, index));
+    let put_at = all("bus.shop").map(|events| events.timestamps).concat()[0].to_string();
+    let time = ("millstream.timestamp", Some(put_at.as_bytes()));
+    for letters in all(DEAD_LETTER_TOPIC) {
+        assert!((0..letters.len()).all(|at| letters.headers.get(at).any(|one| one == time)));
+    }
     // A dead letter with other content than its origin is not sent.
     let mut forged = Columns::default();
     for letters in [0, 1].map(|index| harness.topics.records(DEAD_LETTER_TOPIC, index)) {
