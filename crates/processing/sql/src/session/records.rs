@@ -353,7 +353,11 @@ impl RecordWriter {
                 "a number is not a time; convert it with to_timestamp(seconds) or extract(epoch FROM time)".to_owned()
             );
         }
-        let column = cast(column, target.data_type())?;
+        self.scalar_texts(&cast(column, target.data_type())?, target)
+    }
+
+    /// Returns the JSON form of values that have the type of `target`.
+    fn scalar_texts(&self, column: &ArrayRef, target: &FieldRef) -> Result<StringArray, String> {
         match column.data_type() {
             bytes if bytes.is_binary() => {
                 let schema_type = self.form.as_ref().map(|form| form.schema().schema_type());
@@ -365,7 +369,7 @@ impl RecordWriter {
                     };
                     Value::from(text).to_string()
                 };
-                Ok(cast(&column, &DataType::Binary)?
+                Ok(cast(column, &DataType::Binary)?
                     .as_binary::<i32>()
                     .iter()
                     .map(|bytes| bytes.map(text))
@@ -373,9 +377,9 @@ impl RecordWriter {
             }
             // A JSON number would be read as a float.
             DataType::Decimal128(..) if self.binary_id.is_some() => {
-                json(target, &cast(&column, &DataType::Utf8)?)
+                json(target, &cast(column, &DataType::Utf8)?)
             }
-            _ => json(target, &column),
+            _ => json(target, column),
         }
     }
 
