@@ -165,7 +165,7 @@ async fn requests_of_all_records_and_partitions_are_in_flight_together() {
     });
     node.topic("events", 4).await;
     for partition in 0..4 {
-        node.produce("events", partition, &["a"; 16]).await;
+        produce_keyless(&node, partition, &["a"; 16]).await;
     }
     deploy(&node, server.spec()).await;
     until("all are out", || node.values("out").len() == 64).await;
@@ -211,13 +211,13 @@ async fn requests_stay_within_the_grant_and_the_limits() {
 }
 
 /// Appends records without keys to "events", whose requests are sent together.
-async fn produce_keyless(node: &Node, values: &[&str]) {
+async fn produce_keyless(node: &Node, index: usize, values: &[&str]) {
     let mut records = Columns::default();
     for value in values {
         records.push(1, None, Some(value.as_bytes()), []);
     }
     let topic = node.topics.topic("events").unwrap();
-    let partition = topic.topic_partitions().next().unwrap();
+    let partition = topic.topic_partitions().nth(index).unwrap();
     node.topics.append(partition, &records).await.unwrap();
 }
 
@@ -239,7 +239,7 @@ async fn a_record_that_always_gets_500_is_a_dead_letter() {
         node.topic("events", 1).await;
         let mut values = ["good"; 100];
         values[bad] = "bad";
-        produce_keyless(&node, &values).await;
+        produce_keyless(&node, 0, &values).await;
         deploy(&node, server.spec()).await;
         until("all are settled", || {
             node.values("out").len() == 99 && node.values("dead") == ["bad"]
@@ -258,14 +258,14 @@ async fn a_single_bad_record_waits_until_a_later_one_succeeds() {
     let server = Server::start(1, |_| 200).await;
     let node = Node::start();
     node.topic("events", 1).await;
-    produce_keyless(&node, &["bad"]).await;
+    produce_keyless(&node, 0, &["bad"]).await;
     deploy(&node, server.spec()).await;
     until_error(
         &node,
         "answered 500 Internal Server Error for offset 0 of events-0",
     )
     .await;
-    produce_keyless(&node, &["good"]).await;
+    produce_keyless(&node, 0, &["good"]).await;
     until("both are settled", || {
         node.values("out") == ["good"] && node.values("dead") == ["bad"]
     })
@@ -290,7 +290,7 @@ async fn an_outage_that_begins_within_a_batch_fails_no_record() {
     .await;
     let node = Node::start();
     node.topic("events", 1).await;
-    produce_keyless(&node, &["good"; 60]).await;
+    produce_keyless(&node, 0, &["good"; 60]).await;
     deploy(&node, server.spec()).await;
     let counts = || node.host.deployment_status(&key("f")).unwrap().counts;
     until("the outage outlasts the limit of a bad record", || {
