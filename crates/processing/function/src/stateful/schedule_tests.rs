@@ -1,5 +1,8 @@
 use super::*;
 
+/// Key and time of each record.
+type Records = &'static [(u32, i64)];
+
 /// Behavior of the guest and limits of a case.
 #[derive(Clone, Copy, Default)]
 struct Case {
@@ -91,7 +94,7 @@ fn timers_and_expiries_take_effect_between_the_records_of_their_key() {
     let gap = Case { gap: Some(30), ..plain };
     let stored = Case { stored: Some(5), ..plain };
     let periodic = Case { period: Some(1), ..stored };
-    let cases: [(Case, &[(u32, i64)], &str); 13] = [
+    let cases: [(Case, Records, &str); 13] = [
         (plain, &[(1, 0), (2, 1), (1, 900)], "0* 1* 2"),
         (gap, &[(1, 0), (1, 29), (1, 58)], "0* 1 2"),
         (gap, &[(1, 0), (1, 30)], "0* (1) | 30<1 | 1*"),
