@@ -43,10 +43,7 @@ impl MergedBatch {
     /// Copies a part of the batch.
     #[must_use]
     pub fn slice(&self, range: Range<usize>) -> Self {
-        let mut records = Columns::default();
-        for at in range.clone() {
-            records.push_from(&self.records, at);
-        }
+        let records = crate::task::slice(&self.records, &range);
         Self {
             records,
             origins: self.origins[range].to_vec(),
