@@ -17,9 +17,9 @@ use std::time::Duration;
 const DESCRIPTION_AGE_MAX: Duration = Duration::from_secs(5);
 /// Time in which a task on another node stores the identity of a table that it has altered.
 const IDENTITY_DELAY: Duration = Duration::from_millis(500);
-/// Name of the stored names of the fields that have had a column.
+/// Name of the fact that lists the fields that have had a column.
 const FIELDS: &str = "fields";
-/// Name of the stored names of the fields that the source excludes.
+/// Name of the fact that lists the fields that the source excludes.
 const EXCLUDED: &str = "excluded";
 /// Name of the stored [`Identity`] of the table.
 const IDENTITY: &str = "identity";

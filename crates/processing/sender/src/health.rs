@@ -1,7 +1,8 @@
-//! Tells a request that its server cannot process from an outage of that server, without I/O.
+//! Distinguishes a bad request from an outage of its server, without I/O.
 //!
-//! A server counts as healthy if a request has succeeded at its first attempt that was sent after
-//! the last request began to fail. Only failures at a healthy server count against a request.
+//! A request that fails for the first time makes its server unhealthy. The server is healthy again
+//! once a later request succeeds at its first attempt. Only failures at a healthy server count
+//! against a request.
 
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -14,7 +15,7 @@ const STRIKES_TIME_MIN: Duration = Duration::from_secs(5);
 const STRIKES_MAX: i32 = 40;
 /// Accepted probability that a request fails that often by chance.
 const CHANCE_MAX: f64 = 1e-9;
-/// Number of servers at which all are forgotten.
+/// Maximum number of tracked servers. At this limit the map is cleared.
 const SERVERS_MAX: usize = 4096;
 
 /// Results of the requests to the servers that have had failures, by a name of the caller's choice.
@@ -57,7 +58,7 @@ pub enum Verdict {
 }
 
 impl Health {
-    /// Call it before each attempt.
+    /// Returns the ticket for [`Self::succeeded`]. The caller takes it before each attempt.
     #[must_use]
     pub fn ticket(&self, server: &str) -> Ticket {
         Ticket(self.0.lock().get(server).map_or(0, |known| known.failed))

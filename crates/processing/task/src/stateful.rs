@@ -121,7 +121,7 @@ pub trait StatefulOperator: Send {
     /// Advances the operator's time, and processes the first records with the timers that are due
     /// between them. In [`StatefulMode::Function`], [`Self::process`] only gets the tables.
     async fn process_merged(&mut self, _batch: &MergedBatch, _now: TimestampMs) -> MergedResult {
-        let message = "the operator is not that of a function";
+        let message = "only the operator of a function processes merged batches";
         let error = Error::new(millstream_types::ErrorKind::Internal, message);
         MergedResult {
             stop: Some(MergedStop::Fatal(error)),
@@ -285,7 +285,7 @@ impl StatefulPlan {
         }
     }
 
-    /// Returns those topics of the inputs that are not tables.
+    /// Returns the input topics that are not tables. `topics` has one entry for each input.
     fn streams(&self, topics: &[TopicView]) -> Vec<TopicView> {
         let all = topics.iter().zip(&self.inputs);
         let streams = all.filter(|(_, input)| !input.is_table);

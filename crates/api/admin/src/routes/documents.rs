@@ -19,7 +19,7 @@ use utoipa::ToSchema;
 
 /// Limit of EventBridge's names.
 const NAME_BYTES_MAX: usize = 64;
-/// Number of users that a refusal names.
+/// Maximum number of a document's users that a refused deletion names.
 const USERS_SHOWN_MAX: usize = 10;
 
 /// A kind of documents that users manage.

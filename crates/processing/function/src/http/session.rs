@@ -1,5 +1,5 @@
-//! The HTTP requests of one call of a guest: their retries, and what the next attempt of the same
-//! records must know if the call is given up.
+//! The HTTP requests of one call of a guest: their retries, and the history that the next attempt
+//! of the same records gets if the call is given up.
 
 use super::{HttpClient, IN_FLIGHT_MAX, Retriable, size};
 use async_trait::async_trait;
@@ -26,7 +26,7 @@ const SUSPECT_PATIENCE: Duration = Duration::from_secs(10);
 const KEPT_BYTES_MAX: usize = 4 << 20;
 const KEPT_TIME_MAX: Duration = Duration::from_secs(300);
 
-/// Port of one call to the function's client.
+/// The [`Http`] port of one call of a guest.
 pub struct Session {
     client: Arc<HttpClient>,
     /// Topic and partition.
@@ -399,7 +399,7 @@ impl State {
 }
 
 impl Success {
-    /// Returns whether this shows that a failing request of a list could have succeeded.
+    /// Returns whether this success shows that the server of a failing request in `list` works.
     fn speaks_for(&self, list: usize, failing: &Endpoint) -> bool {
         self.endpoint == *failing || (self.list == list && self.endpoint.server == failing.server)
     }

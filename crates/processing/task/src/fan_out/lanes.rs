@@ -186,7 +186,7 @@ impl Lanes {
         let Some(position) = stored else {
             return Ok(None);
         };
-        // A lane with an end repeats old records, so new ones are not for it.
+        // A lane with an end only replays old records, so it does not go back for new ones.
         if position.epoch >= epoch || lane.end(input.partition) != NO_END {
             return Ok(Some(position.offset));
         }

@@ -263,8 +263,8 @@ impl TaskHandle {
         Error::new(ErrorKind::Guest, message)
     }
 
-    /// Writes one output. `partition` returns that of an input. Returns the inputs whose results the
-    /// log refused.
+    /// Writes one output, and returns the inputs whose results the log refused. `partition` maps
+    /// the index of an input to its partition, which outputs without a key keep.
     pub async fn write(
         &self,
         input: &Columns,

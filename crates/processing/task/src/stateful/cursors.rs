@@ -133,7 +133,7 @@ impl Cursor {
         self.position.offset < self.end
     }
 
-    /// Returns whether a stream has read records since the last read of this partition.
+    /// Returns whether a stream's cursor has read records since the last read of this cursor.
     pub fn is_older_than(&self, others: &[Self]) -> bool {
         let mut streams = others.iter().filter(|other| !other.is_table);
         streams.any(|stream| stream.active_at > self.read_at)

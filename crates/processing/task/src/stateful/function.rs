@@ -19,7 +19,7 @@ impl StatefulTask<'_> {
         self.streams().any(Cursor::is_behind)
     }
 
-    /// Counts a wait for records. Any record would have ended it.
+    /// Advances `caught_up_at` by an idle wait, because a new record would have ended that wait.
     pub(super) fn note_wait(&mut self, waited: Duration) {
         if !self.has_backlog() {
             self.caught_up_at.0 += i64::try_from(waited.as_millis()).unwrap_or(0);
@@ -211,6 +211,6 @@ impl StatefulTask<'_> {
 /// Effect of one call of the operator.
 struct Called {
     has_fired: bool,
-    /// Records that it has not taken.
+    /// Records that the operator has not taken.
     rest: Option<MergedBatch>,
 }

@@ -4,13 +4,13 @@
 use millstream_types::{Offset, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Number of commits from which further ones are merged with the last.
+/// Maximum number of entries. Further commits are merged into the last one.
 const COMMITS_MAX: usize = 64;
 
 /// An offset for each of some partitions.
 pub(crate) type Ends = BTreeMap<TopicPartition, Offset>;
 
-/// Commits of a task that were not seen readable, each with its number of records.
+/// Commits of a task that are not yet known to be readable, each with its number of records.
 #[derive(Default)]
 pub(crate) struct HiddenOutputs(Vec<(Ends, u64)>);
 
