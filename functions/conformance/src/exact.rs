@@ -3,7 +3,7 @@
 use crate::{Done, Guest};
 use millstream::{Output, Record, Table};
 use serde::{Deserialize, Serialize};
-use serde_json::{json, Map, Value};
+use serde_json::{json, Value};
 use std::collections::BTreeMap;
 
 /// Serde buffers the fields of such a type, which must not keep it from reading an `f64`.
@@ -11,8 +11,7 @@ use std::collections::BTreeMap;
 struct Moved {
     #[serde(flatten)]
     price: Price,
-    #[serde(flatten)]
-    rest: Map<String, Value>,
+    from: Value,
 }
 
 #[derive(Deserialize)]
@@ -28,13 +27,13 @@ enum Stored {
 
 impl Guest {
     pub fn moves(&mut self, record: &Record, out: &mut Output) -> Done {
-        let Moved { price, rest } = record.json()?;
+        let Moved { price, from } = record.json()?;
         let state = record.state()?;
         let previous: Option<Value> = state.get()?;
-        state.set(&json!({"last": rest["from"]}))?;
+        state.set(&json!({"last": from}))?;
         let row: Value = Table::open("rates")?.get("r")?.unwrap_or_default();
         out.json(&json!({
-            "to": [rest["from"]],
+            "to": [from],
             "twice": price.price * 2.0,
             "count": 1,
             "previous": previous,
