@@ -1,3 +1,5 @@
+//! The calls that a schedule plans, as a table.
+
 use super::*;
 
 /// Key and time of each record.
