@@ -266,7 +266,7 @@ impl SinkOperator {
                 let verdict = health.failed(
                     &self.origin.connector,
                     &mut self.attempt.failures,
-                    response.may_be_caused_by_request(),
+                    response.blame(),
                     self.clock.elapsed(),
                 );
                 if verdict == Verdict::BadRequest {

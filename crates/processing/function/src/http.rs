@@ -6,7 +6,7 @@ pub use session::Session;
 
 use crate::Error;
 use millstream_runtime::{Clock, Runtime};
-use millstream_sender::{Error as SendError, Grant, Method, Request, Response, Sender, Url};
+use millstream_sender::{Blame, Error as SendError, Grant, Method, Request, Response, Sender, Url};
 use millstream_wasm::{HttpRequest, HttpResponse};
 use parking_lot::Mutex;
 use session::History;
@@ -52,9 +52,7 @@ pub struct HttpClient {
 /// Failure of a request that another attempt may not have.
 struct Retriable {
     reason: String,
-    status: Option<u16>,
-    /// Set if the content of the request may be the cause.
-    may_be_cause: bool,
+    blame: Blame,
     /// Time without progress after which the batch is given up.
     patience: Duration,
 }
@@ -113,8 +111,7 @@ impl HttpClient {
             }
             return Err(Retriable {
                 reason: format!("{origin} answered {status}"),
-                status: Some(status.as_u16()),
-                may_be_cause: response.may_be_caused_by_request(),
+                blame: response.blame(),
                 patience: if status.as_u16() == 429 {
                     THROTTLED_PATIENCE
                 } else {
@@ -187,8 +184,10 @@ fn explain(origin: &str, error: SendError) -> Result<HttpResponse, Retriable> {
     }
     Err(Retriable {
         reason: format!("{origin} did not answer: {error}"),
-        status: None,
-        may_be_cause: matches!(error, SendError::Timeout | SendError::Interrupted(_)),
+        blame: match error {
+            SendError::Timeout | SendError::Interrupted(_) => Blame::Possible,
+            _ => Blame::None,
+        },
         patience: PATIENCE,
     })
 }

@@ -44,6 +44,20 @@ pub struct Failures {
     /// Number of failures at a healthy server.
     strikes: i32,
     first_strike: Duration,
+    /// Set once only another success of the server is missing to give the request up.
+    is_at_limit: bool,
+}
+
+/// Likelihood that the content of a request has caused its failure.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Blame {
+    /// As for a refused connection or a rate limit.
+    None,
+    /// As for a timeout or a status 503, with which an outage may have begun since the last success.
+    /// So the server must succeed again after the request has reached its limit.
+    Possible,
+    /// The status 500.
+    Likely,
 }
 
 /// Cause of a failed attempt.
@@ -81,13 +95,12 @@ impl Health {
         }
     }
 
-    /// Records a failed attempt. `may_be_cause` is unset if the content of a request cannot cause
-    /// the failure, as for a refused connection or a rate limit.
+    /// Records a failed attempt.
     pub fn failed(
         &self,
         server: &str,
         failures: &mut Failures,
-        may_be_cause: bool,
+        blame: Blame,
         now: Duration,
     ) -> Verdict {
         let mut all = self.0.lock();
@@ -100,7 +113,7 @@ impl Health {
             known.is_healthy = false;
         }
         let first = *failures.first.get_or_insert(*known);
-        if !may_be_cause || !known.is_healthy {
+        if blame == Blame::None || !known.is_healthy {
             return Verdict::Outage;
         }
         if failures.strikes == 0 {
@@ -111,11 +124,16 @@ impl Health {
         let is_bad = failures.strikes >= STRIKES_MIN
             && now >= failures.first_strike + STRIKES_TIME_MIN
             && (chance < CHANCE_MAX || failures.strikes >= STRIKES_MAX);
-        if is_bad {
-            Verdict::BadRequest
-        } else {
-            Verdict::Suspect
+        if !is_bad {
+            return Verdict::Suspect;
         }
+        if blame == Blame::Likely || failures.is_at_limit {
+            return Verdict::BadRequest;
+        }
+        failures.is_at_limit = true;
+        known.failed += 1;
+        known.is_healthy = false;
+        Verdict::Outage
     }
 }
 
@@ -142,15 +160,15 @@ mod tests {
     /// Returns the number of attempts, `pause_ms` apart, after which a request is given up. The
     /// events follow its first failure: a new request succeeds (s), fails (f), or fails and then
     /// succeeds (r); an older one succeeds (o); a request to another server succeeds (x).
-    fn attempts(events: &str, may_be_cause: bool, pause_ms: u64) -> Option<u64> {
+    fn attempts(events: &str, blame: Blame, pause_ms: u64) -> Option<u64> {
         let health = Health::default();
         let old = health.ticket("a");
         let mut failures = Failures::default();
-        health.failed("a", &mut failures, may_be_cause, Duration::ZERO);
+        health.failed("a", &mut failures, blame, Duration::ZERO);
         for event in events.chars() {
             let mut other = Failures::default();
             if matches!(event, 'f' | 'r') {
-                health.failed("a", &mut other, true, Duration::ZERO);
+                health.failed("a", &mut other, Blame::Likely, Duration::ZERO);
             }
             match event {
                 's' | 'r' => health.succeeded("a", health.ticket("a"), &other),
@@ -161,27 +179,48 @@ mod tests {
         }
         (1..1000).find(|attempt| {
             let now = Duration::from_millis(attempt * pause_ms);
-            health.failed("a", &mut failures, may_be_cause, now) == Verdict::BadRequest
+            health.failed("a", &mut failures, blame, now) == Verdict::BadRequest
         })
     }
 
     #[test]
     fn a_request_is_given_up_only_while_later_ones_succeed() {
-        for (events, may_be_cause, pause_ms, expected) in [
-            ("s", true, 1000, Some(8)),
-            ("fffs", true, 1000, Some(8)),
-            ("s", true, 100, Some(51)),
-            ("rs", true, 1000, Some(30)),
-            ("rrrrrrrrrs", true, 1000, Some(40)),
-            ("", true, 1000, None),
-            ("ooo", true, 1000, None),
-            ("sssf", true, 1000, None),
-            ("rrr", true, 1000, None),
-            ("x", true, 1000, None),
-            ("s", false, 1000, None),
+        for (events, blame, pause_ms, expected) in [
+            ("s", Blame::Likely, 1000, Some(8)),
+            ("fffs", Blame::Likely, 1000, Some(8)),
+            ("s", Blame::Likely, 100, Some(51)),
+            ("rs", Blame::Likely, 1000, Some(30)),
+            ("rrrrrrrrrs", Blame::Likely, 1000, Some(40)),
+            ("", Blame::Likely, 1000, None),
+            ("ooo", Blame::Likely, 1000, None),
+            ("sssf", Blame::Likely, 1000, None),
+            ("rrr", Blame::Likely, 1000, None),
+            ("x", Blame::Likely, 1000, None),
+            ("s", Blame::None, 1000, None),
+            ("s", Blame::Possible, 1000, None),
         ] {
-            let found = attempts(events, may_be_cause, pause_ms);
-            assert_eq!(found, expected, "{events:?} {may_be_cause} {pause_ms}");
+            let found = attempts(events, blame, pause_ms);
+            assert_eq!(found, expected, "{events:?} {blame:?} {pause_ms}");
         }
+    }
+
+    #[test]
+    fn a_status_503_needs_another_success_after_its_limit() {
+        let health = Health::default();
+        let mut failures = Failures::default();
+        let mut fail = |seconds| {
+            health.failed(
+                "a",
+                &mut failures,
+                Blame::Possible,
+                Duration::from_secs(seconds),
+            )
+        };
+        let succeed = || health.succeeded("a", health.ticket("a"), &Failures::default());
+        fail(0);
+        succeed();
+        assert!((1..100).all(|seconds| fail(seconds) != Verdict::BadRequest));
+        succeed();
+        assert_eq!(fail(100), Verdict::BadRequest);
     }
 }

@@ -1,6 +1,6 @@
 //! A response, whose body is read only up to a limit.
 
-use crate::Error;
+use crate::{Blame, Error};
 use bytes::{Bytes, BytesMut};
 use chrono::DateTime;
 use millstream_secret::drop_partial_word;
@@ -42,11 +42,15 @@ impl Response {
         self.status().is_server_error() || matches!(self.status().as_u16(), 408 | 429)
     }
 
-    /// Returns whether this may be a server's failure on the content of the request: a status 5xx
-    /// without `Retry-After`.
+    /// Returns the likelihood that the content of the request has caused a temporary failure.
     #[must_use]
-    pub fn may_be_caused_by_request(&self) -> bool {
-        self.status().is_server_error() && !self.headers().contains_key(RETRY_AFTER)
+    pub fn blame(&self) -> Blame {
+        match self.status().as_u16() {
+            _ if self.headers().contains_key(RETRY_AFTER) => Blame::None,
+            500 => Blame::Likely,
+            501..=599 => Blame::Possible,
+            _ => Blame::None,
+        }
     }
 
     /// Returns whether the server refused an OAuth token. The next request gets a new one.

@@ -7,7 +7,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use millstream_record::Columns;
 use millstream_runtime::Backoff;
-use millstream_sender::{Failures, Ticket, Url, Verdict};
+use millstream_sender::{Blame, Failures, Ticket, Url, Verdict};
 use millstream_wasm::{Call, Http, HttpRequest, HttpResponse};
 use parking_lot::Mutex;
 use std::collections::{HashMap, VecDeque};
@@ -233,7 +233,7 @@ impl Session {
             state.has_retried = true;
             let failures = state.history.failures.entry((list, index)).or_default();
             let now = self.client.clock.elapsed();
-            let verdict = health.failed(&endpoint.server, failures, error.may_be_cause, now);
+            let verdict = health.failed(&endpoint.server, failures, error.blame, now);
             if verdict == Verdict::BadRequest {
                 state.history.failures.remove(&(list, index));
                 let message = format!(
@@ -273,7 +273,7 @@ impl Session {
         // Nothing else may ever show whether the server works. The last success is sent again,
         // because it is the only request that cannot overwrite the effect of a later one.
         if blocker.verdict == Verdict::Outage
-            && blocker.error.may_be_cause
+            && blocker.error.blame != Blame::None
             && let Some(latest) = &state.latest
             && latest.speaks_for(exchange.list, &blocker.endpoint)
             && let Some(responses) = history.responses.get_mut(latest.list)
@@ -441,7 +441,7 @@ fn working_server(attempts: &[&Attempt]) -> Option<String> {
     let own = || attempts.iter().filter(|one| one.endpoint.server == *server);
     let is_answered = |one: &Attempt| one.result.as_ref().is_ok_and(|found| found.status != 0);
     let mut errors = own().filter_map(|one| one.result.as_ref().err());
-    let works = errors.all(|error| error.status == Some(500))
+    let works = errors.all(|error| error.blame == Blame::Likely)
         && is_answered(own().max_by_key(|one| one.index)?)
         && is_answered(own().next_back()?);
     works.then(|| server.clone())
