@@ -198,18 +198,20 @@ async fn delete(
             "user {name:?} is in sasl.users or sasl.users.file: remove it there and restart the node first"
         )));
     }
-    // The ACLs go first: after a failure between the two steps the user is still listed.
-    let had_acls = name != WILDCARD && delete_allow_acls(&node.access, &caller, &name).await?;
-    let existed = node.access.ask(DeleteUser { user: name.clone() }).await?;
-    if existed || had_acls {
+    if delete_with_acls(&node.access, &caller, &name).await? {
         Ok(StatusCode::NO_CONTENT)
     } else {
         Err(no_such_user(&name))
     }
 }
 
-/// Deletes the rights that a later user with this name would inherit. Returns whether there were any.
-async fn delete_allow_acls(access: &Access, caller: &Caller, name: &str) -> ApiResult<bool> {
+/// Deletes a user and the rights that a later user with this name would inherit. Returns whether
+/// there was anything to delete.
+async fn delete_with_acls(access: &Access, caller: &Caller, name: &str) -> ApiResult<bool> {
+    let user = name.to_owned();
+    if name == WILDCARD {
+        return Ok(access.ask(DeleteUser { user }).await?);
+    }
     let filter = AclFilter {
         principal: Some(format!("User:{name}")),
         permission: Some(access::Permission::Allow),
@@ -220,11 +222,14 @@ async fn delete_allow_acls(access: &Access, caller: &Caller, name: &str) -> ApiR
             "user {name:?} has the last ACL of a resource ({acl}), and without it allow.everyone.if.no.acl.found would open the resource to all users: create another ACL for the resource, or delete this one first"
         )));
     }
+    // The user goes first, so that its deployments name the deletion as the cause of their pause.
+    // After an error between the two commands, the same request deletes the ACLs.
+    let existed = access.ask(DeleteUser { user }).await?;
     let deleted = access.ask(DeleteAcls(vec![filter])).await?.concat();
     for acl in &deleted {
         caller.audit_change("delete ACL", &acl.to_string());
     }
-    Ok(!deleted.is_empty())
+    Ok(existed || !deleted.is_empty())
 }
 
 /// Stores the role before the password, so that a new user never logs in with other rights.
