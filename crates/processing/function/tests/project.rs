@@ -448,6 +448,19 @@ async fn javascript_features_work_or_fail_with_a_reason() {
     assert_eq!(lines, ["ada has {amount: [1, 2n]}"]);
 }
 
+/// The build loads the included packages, so it fails if one needs a global that is left out.
+#[test]
+fn each_group_of_web_globals_builds_alone() {
+    let folder = tempfile::tempdir().unwrap();
+    let project = folder.path().join("alone");
+    scaffold(&project, Language::JavaScript, Template::Transform, "alone").unwrap();
+    for global in ["URL", "URLPattern", "AbortController", "Blob"] {
+        let source = format!("export const process = (_, out) => out.value({global}.name);");
+        std::fs::write(project.join("src/index.js"), source).unwrap();
+        build(&project, &cache()).unwrap_or_else(|error| panic!("{global}: {error}"));
+    }
+}
+
 #[test]
 fn a_missing_package_is_reported_with_a_hint() {
     let folder = tempfile::tempdir().unwrap();

@@ -1,7 +1,7 @@
 /**
  * The web globals that come from npm packages. A group is part of a component only if the function or one of its packages names one
  * of `globals` or `usedBy`, or if another such group `needs` it. All packages have the MIT license, except for webidl-conversions
- * (BSD-2-Clause). Indirect dependencies are listed too, which fixes their versions.
+ * (BSD-2-Clause). `needs` and `packages` list indirect dependencies too, which for packages fixes their versions.
  */
 export const GROUPS = [
   {
@@ -15,14 +15,14 @@ export const GROUPS = [
     file: "url.js",
     globals: ["URL", "URLSearchParams"],
     usedBy: ["formData"],
-    needs: [],
+    needs: ["decoder.js"],
     packages: { "@exodus/bytes": "1.16.0", punycode: "2.3.1", tr46: "6.0.0", "webidl-conversions": "8.0.1", "whatwg-url": "16.0.1" },
   },
   {
     file: "pattern.js",
     globals: ["URLPattern"],
     usedBy: [],
-    needs: ["url.js"],
+    needs: ["decoder.js", "url.js"],
     packages: { "urlpattern-polyfill": "10.1.0" },
   },
   {
