@@ -284,7 +284,7 @@ impl Session {
         let given_up = &self.client.given_up;
         given_up.lock().insert(self.origin.clone(), history);
         format!(
-            "{}{}. The records wait until the server answers",
+            "{}{}. The records wait until a request succeeds",
             blocker.error.reason,
             self.name_record(&exchange.requests[blocker.index])
         )
