@@ -5,11 +5,11 @@ use crate::stateful::{self, StatefulFunction};
 use crate::values::latest_ids;
 use crate::{Caller, Error, FunctionSpec, KeyState, LogLine, Ports, Values};
 use async_trait::async_trait;
-use millstream_record::{Columns, Failure, Outcome};
+use millstream_record::{Columns, Failure, Outcome, Output};
 use millstream_secret as secret;
 use millstream_task::{
-    Deployment, DeploymentKey, DeploymentKind, InputPartition, Kind, Operator, Plan, Rejection,
-    StatefulOperator, Work,
+    Deployment, DeploymentKey, DeploymentKind, ErrorPolicy, InputPartition, Kind, MergedBatch,
+    MergedResult, MergedStop, Operator, Plan, StatefulOperator, Work,
 };
 use millstream_telemetry::Metrics;
 use std::sync::Arc;
@@ -44,7 +44,7 @@ impl Functions {
 
     /// Runs a function that is not deployed over records of `topic`, and writes nothing. Each
     /// record is a batch of its own. Returns the log and one outcome per record, in order, until a
-    /// limit of the dry run is reached. State and tables start empty, and no timer fires.
+    /// limit of the dry run is reached. State and tables start empty, and timers have no outcome.
     ///
     /// # Errors
     /// As for a deployment: the spec, the component or the settings are refused.
@@ -59,6 +59,7 @@ impl Functions {
         spec.limits.cpu_ms = spec.limits.cpu_ms.min(DRY_RUN_CPU_MAX.as_secs() * 1000);
         // A dry run has no effects.
         spec.http.clear();
+        spec.on_error = ErrorPolicy::Skip;
         let logs = self.0.logs.separate();
         let ports = Ports {
             logs: logs.clone(),
@@ -89,13 +90,20 @@ impl Functions {
             && caller.cpu() < DRY_RUN_CPU_MAX
             && bytes < DRY_RUN_BYTES_MAX
         {
-            let mut input = Columns::default();
-            input.push_from(records, outcomes.len());
-            let outcome = match operator.process(from, &input, now).await {
-                Ok(outcome) => outcome,
-                Err(Rejection::Records(mut failures)) => failed(failures.remove(0).message),
-                Err(Rejection::Batch(message)) => failed(message),
-                Err(Rejection::Retry(error) | Rejection::Fatal(error)) => return Err(error.into()),
+            let mut batch = MergedBatch::empty(now);
+            batch.records.push_from(records, outcomes.len());
+            batch.origins.push(0);
+            batch.partitions.push(from);
+            let result = operator.process_merged(&batch, now).await;
+            let outcome = match result.stop {
+                Some(MergedStop::Record(message) | MergedStop::Timer(_, message)) => {
+                    failed(message)
+                }
+                Some(MergedStop::Retry(error) | MergedStop::Fatal(error)) => {
+                    return Err(error.into());
+                }
+                None if result.taken == 0 => continue,
+                None => without_timers(result),
             };
             bytes += outcome
                 .outputs
@@ -147,6 +155,31 @@ impl Functions {
         }
         Ok(())
     }
+}
+
+/// Returns the outcome of the only record of a batch.
+fn without_timers(result: MergedResult) -> Outcome {
+    let mut outcome = result.outcome;
+    let Some(all) = result.with_timers else {
+        return outcome;
+    };
+    let is_record = |input: u32| all.indexes[input as usize].is_some();
+    outcome.failures.retain(|failure| is_record(failure.input));
+    for failure in &mut outcome.failures {
+        failure.input = 0;
+    }
+    for output in &mut outcome.outputs {
+        let mut own = Output {
+            topic: output.topic,
+            ..Output::default()
+        };
+        for row in (0..output.inputs.len()).filter(|row| is_record(output.inputs[*row])) {
+            own.records.push_from(&output.records, row);
+            own.inputs.push(0);
+        }
+        *output = own;
+    }
+    outcome
 }
 
 #[async_trait]
