@@ -1,6 +1,6 @@
 //! Errors of guests and of the engine.
 
-use crate::packed::InvalidOutput;
+use crate::packed::{InvalidOutput, Malformed};
 use millstream_types::ErrorKind;
 use std::time::Duration;
 
@@ -168,7 +168,11 @@ impl Error {
             | Self::Import { .. }
             | Self::Export { .. }
             | Self::MemoryLimitTooHigh { .. }
-            | Self::Settings { .. } => ErrorKind::Invalid,
+            | Self::Settings { .. }
+            | Self::InvalidOutput {
+                reason: InvalidOutput::Malformed(Malformed::OldStates),
+                ..
+            } => ErrorKind::Invalid,
             // No record is to blame, so the error policy must not skip any.
             Self::Trap { call, .. }
             | Self::Cpu { call, .. }

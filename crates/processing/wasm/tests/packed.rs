@@ -3,7 +3,7 @@
 
 use millstream::{Batch, Output as Guest};
 use millstream_record::Columns;
-use millstream_wasm::packed::{Assembler, InvalidOutput, pack_call};
+use millstream_wasm::packed::{Assembler, InvalidOutput, Malformed, pack_call};
 use millstream_wasm::{Call, Failure, NO_STATE, Output, State, StateChange};
 use proptest::collection::vec;
 use proptest::option;
@@ -556,6 +556,10 @@ fn hostile_changes_of_state_are_refused() {
             states: 2
         })
     );
+    // The length of section 21 with only an index for each state.
+    let mut old = packed.clone();
+    old[32 + 21 * 8 + 4] /= 2;
+    assert_eq!(assemble(old, 4), Err(Malformed::OldStates.into()));
     for (at, bits) in (0..packed.len()).flat_map(|at| [(at, 1), (at, 4), (at, 0x80)]) {
         let mut mutated = packed.clone();
         mutated[at] ^= bits;
