@@ -1,6 +1,7 @@
 //! `millstream function`: Wasm functions, from an empty folder to a running deployment.
 
 mod project;
+mod settings;
 
 use crate::args::Node;
 use crate::commands::backlog::{Deployed, Wait};
@@ -173,8 +174,7 @@ pub async fn run(command: Function) -> Result<(), Error> {
 
 async fn deploy(node: &Node, deploy: Deploy) -> Result<(), Error> {
     let client = Client::new(&node.http);
-    let settings: Value = serde_json::from_str(&deploy.settings)
-        .map_err(|error| Error::Usage(format!("--settings is not JSON: {error}")))?;
+    let settings: Value = settings::parse(&deploy.settings)?;
     let component = read(&deploy.component)?;
     announce_upload(&deploy.name);
     let request = client

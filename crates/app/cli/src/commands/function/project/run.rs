@@ -2,6 +2,7 @@
 
 use super::{Language, New, Template, Test, Verb};
 use crate::args::Node;
+use crate::commands::function::settings;
 use crate::commands::schema::latest_of_topic;
 use crate::commands::topic::record::NewRecord;
 use crate::error::Error;
@@ -110,8 +111,7 @@ async fn test(command: Test) -> Result<(), Error> {
     };
     let trial = project::Trial {
         component: read(&command.component)?.into(),
-        settings: serde_json::from_str(&command.settings)
-            .map_err(|error| Error::Usage(format!("--settings is not a JSON object: {error}")))?,
+        settings: settings::parse(&command.settings)?,
         tables: command.table.iter().map(table).collect::<Result<_, _>>()?,
         records: (!command.source)
             .then(|| read_records(command.input.as_deref(), command.json, now))
