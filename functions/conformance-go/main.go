@@ -363,6 +363,8 @@ func storeSample(record *ms.Record, out ms.Output) error {
 	switch command := string(record.Value()); command {
 	case "set":
 		return record.State().Set(&storable)
+	case "out":
+		return out.JSON([]any{nil, []float64{math.NaN()}})
 	case "get":
 		var back sample
 		_, err := record.State().Get(&back)

@@ -158,6 +158,8 @@ def store_sample(record, out):
     command = record.text()
     if command == "get":
         out.json(repr(record.state.get()) == repr(storable))
+    elif command == "out":
+        out.json([None, [float("nan")]])
     else:
         record.state.set(storable if command == "set" else unstorable[int(command)])
 

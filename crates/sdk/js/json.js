@@ -27,22 +27,49 @@ export function parse(text, name, hasLongDigits = true, record = running.record)
   return value;
 }
 
-function bigintReplacer(_, item) {
+function bigintReplacer(key, item) {
+  if (typeof item === "number") {
+    checkFinite(item, key);
+  }
   return typeof item === "bigint" ? JSON.rawJSON(`${item}`) : item;
 }
 
-/** Like `JSON.stringify`, but a bigint becomes a JSON number, and a number from the sources of `record` has its digits. */
+/** Throws for NaN and Infinity, which `JSON.stringify` writes as null. */
+function checkFinite(value, key) {
+  if (typeof value === "number" && !Number.isFinite(value)) {
+    throw new RangeError(`${value}${key ? ` in "${key}"` : ""} has no JSON form; expected a finite number or null: look for a missing field in the calculation`);
+  }
+  if (typeof value === "object" && value !== null) {
+    const plain = typeof value.toJSON === "function" ? value.toJSON(key) : value;
+    if (typeof plain !== "object" || plain === null) {
+      return checkFinite(plain, key);
+    }
+    for (const name of Object.keys(plain)) {
+      const item = plain[name];
+      if (typeof item !== "string") {
+        checkFinite(item, name);
+      }
+    }
+  }
+}
+
+/** Like `JSON.stringify`, but a bigint becomes a JSON number, and a number from the sources of `record` has its digits. NaN throws. */
 export function stringify(value, record = running.record) {
   const digits = record.sources && digitsOf(record);
   if (digits !== undefined) {
     return digits.stringify(value, bigintReplacer);
   }
+  let text;
   try {
-    return JSON.stringify(value);
+    text = JSON.stringify(value);
   } catch (error) {
     if (!(error instanceof TypeError)) {
       throw error;
     }
     return JSON.stringify(value, bigintReplacer);
   }
+  if (text?.includes("null")) {
+    checkFinite(value, "");
+  }
+  return text;
 }

@@ -116,6 +116,7 @@ const MODES = {
     const unstorable = [NaN, { a: [1 / 0] }, { a: undefined }, [new Date()], { a: { b: new Map() } }, { a: 1n }, new (class Cart {})(), new Array(2)];
     const command = record.text();
     if (command === "get") out.json(record.state.get().list.every((item, at) => Object.is(item, list[at])));
+    else if (command === "out") out.json([null, [NaN]]);
     else record.state.set(command === "set" ? { list } : unstorable[command]);
   },
 

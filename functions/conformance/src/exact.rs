@@ -54,6 +54,7 @@ impl Guest {
         match record.text()? {
             "set" => state.set(&storable),
             "get" => out.json(&(state.get()? == Some(storable))),
+            "out" => out.json(&(Some(None::<i64>), [f64::NAN])),
             "0" => state.set(&f64::NAN),
             "1" => state.set(&BTreeMap::from([("a", [Some(f32::INFINITY)])])),
             "2" => state.set(&[Some(None::<i64>)]),

@@ -94,4 +94,7 @@ fn stored(guest: &Path) {
     input.push(record("k", 1, "get"));
     let expected = [&["dropped"][..], &["failed: state"; 8], &["true"; 2]].concat();
     test(guest, &mode("store"), "--json --state", &lines(&input)).are(&expected);
+    // An output with NaN fails too, with a message of its language.
+    let input = [record("k", 0, "out")];
+    test(guest, &mode("store"), "--json --state", &lines(&input)).are(&["failed: "]);
 }

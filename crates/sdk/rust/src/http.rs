@@ -60,6 +60,7 @@ impl Request {
     /// Returns an error if the value has no JSON form.
     pub fn json<T: Serialize + ?Sized>(self, value: &T) -> Result<Self, String> {
         let body = serde_json::to_vec(value)
+            .and_then(|body| crate::storable::check_finite(value, &body).map(|()| body))
             .map_err(|error| format!("the request can't be written as JSON: {error}"))?;
         Ok(self.header("content-type", "application/json").body(body))
     }

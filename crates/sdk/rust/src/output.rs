@@ -1,6 +1,7 @@
 //! Output of a function: the result of each record in a batch.
 
 use crate::layout::{self, inherits};
+use crate::storable::check_finite;
 use crate::Batch;
 use serde::Serialize;
 use std::borrow::Cow;
@@ -191,6 +192,7 @@ impl Output {
         let mut json = std::mem::take(&mut self.scratch);
         json.clear();
         serde_json::to_writer(&mut json, value).map_err(not_json)?;
+        check_finite(value, &json).map_err(not_json)?;
         self.value(&json);
         self.scratch = json;
         Ok(())
@@ -453,7 +455,9 @@ impl<'a> Row<'a> {
     /// Returns an error if the value has no JSON form.
     pub fn json<T: Serialize + ?Sized>(mut self, value: &T) -> Result<Self, String> {
         self.inherits &= !inherits::VALUE;
-        self.value = Some(Cow::Owned(serde_json::to_vec(value).map_err(not_json)?));
+        let json = serde_json::to_vec(value).map_err(not_json)?;
+        check_finite(value, &json).map_err(not_json)?;
+        self.value = Some(Cow::Owned(json));
         Ok(self)
     }
 

@@ -1,21 +1,31 @@
-//! Finds the parts of a state that serde_json writes as `null` although they are not `None`.
+//! Finds the parts of a value that serde_json writes as `null` although they are not `None`.
 
 use serde::ser::{self, Error as _, Serialize, Serializer};
 use serde_json::Error;
 
 /// Returns an error if a part of the value would not come back from its JSON.
 pub(crate) fn check<T: Serialize + ?Sized>(value: &T) -> Result<(), String> {
-    let checked = value.serialize(Check { is_in_some: false });
+    let checked = value.serialize(Check::<true>::MEMBER);
     checked.map_err(|error| format!("the state would not come back as it is: {error}"))
 }
 
+/// Returns an error if the value has NaN or an infinity, which its `json` has as `null`.
+pub(crate) fn check_finite<T: Serialize + ?Sized>(value: &T, json: &[u8]) -> Result<(), Error> {
+    if json.windows(4).any(|word| word == b"null") {
+        value.serialize(Check::<false>::MEMBER)?;
+    }
+    Ok(())
+}
+
 #[derive(Clone, Copy)]
-struct Check {
+struct Check<const IS_STATE: bool> {
     /// Set if `null` in this place would be read as the `None` of an enclosing option.
     is_in_some: bool,
 }
 
-const MEMBER: Check = Check { is_in_some: false };
+impl<const IS_STATE: bool> Check<IS_STATE> {
+    const MEMBER: Self = Self { is_in_some: false };
+}
 
 macro_rules! accept {
     ($ok:ty = $value:expr; $($method:ident($($kind:ty),*))*) => {$(
@@ -25,7 +35,7 @@ macro_rules! accept {
     )*};
 }
 
-impl Serializer for Check {
+impl<const IS_STATE: bool> Serializer for Check<IS_STATE> {
     type Ok = ();
     type Error = Error;
     type SerializeSeq = Self;
@@ -43,7 +53,7 @@ impl Serializer for Check {
         serialize_unit_variant(&'static str, u32, &'static str)
     }
 
-    accept! { Self = MEMBER;
+    accept! { Self = Self::MEMBER;
         serialize_seq(Option<usize>) serialize_map(Option<usize>) serialize_tuple(usize)
         serialize_struct(&'static str, usize) serialize_tuple_struct(&'static str, usize)
         serialize_tuple_variant(&'static str, u32, &'static str, usize)
@@ -64,7 +74,7 @@ impl Serializer for Check {
     }
 
     fn serialize_unit(self) -> Result<(), Error> {
-        if self.is_in_some {
+        if IS_STATE && self.is_in_some {
             return Err(Error::custom(
                 "it has a null in Some, which would become None; use an enum",
             ));
@@ -99,18 +109,18 @@ impl Serializer for Check {
         _: &'static str,
         value: &T,
     ) -> Result<(), Error> {
-        value.serialize(MEMBER)
+        value.serialize(Self::MEMBER)
     }
 }
 
 macro_rules! members {
     ($($collection:ident { $($method:ident($($name:ty)?))* })*) => {$(
-        impl ser::$collection for Check {
+        impl<const IS_STATE: bool> ser::$collection for Check<IS_STATE> {
             type Ok = ();
             type Error = Error;
 
             $(fn $method<T: Serialize + ?Sized>(&mut self, $(_: $name,)? value: &T) -> Result<(), Error> {
-                value.serialize(MEMBER)
+                value.serialize(Self::MEMBER)
             })*
 
             fn end(self) -> Result<(), Error> {
