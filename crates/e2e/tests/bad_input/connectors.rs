@@ -358,18 +358,14 @@ fn already_expired_records_cause_a_warning() {
     };
     node.ok(&["topic", "create", "kept", "--config", "retention.ms=-1"]);
     assert_eq!((import("kept"), import("lost")), (0, 1));
-    let rule = [
-        "rule",
-        "create",
-        "copy",
-        "--topic",
-        "kept",
-        "--pattern",
-        r#"{"n":[1]}"#,
-        "--to-topic",
-        "copied",
-    ];
-    assert_eq!(warned(&rule), 1);
+    let copy = |to: &str| {
+        let line =
+            format!(r#"rule create {to} --topic kept --pattern {{"n":[1]}} --to-topic {to}"#);
+        warned(&line.split(' ').collect::<Vec<_>>())
+    };
+    // A new output gets the retention of its input.
+    node.ok(&["topic", "create", "existing"]);
+    assert_eq!((copy("new"), copy("existing")), (0, 1));
     let produce = |age: &str| warned(&["topic", "produce", "lost", &csv, "--timestamp", age]);
     assert_eq!((produce("6d"), produce("8d")), (0, 1));
 }
