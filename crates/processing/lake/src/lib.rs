@@ -1,0 +1,1 @@
+//! Topics as Iceberg tables: the writer, its merges and expiry, and catalogs.

@@ -1,0 +1,1 @@
+//! Local copies of compacted partitions on disk, for state that is larger than memory.

@@ -1,0 +1,3 @@
+//! Re-exports `arrow-select` 59 for `iceberg`, which asks for 58. Delete it when their versions match.
+
+pub use current::*;
