@@ -13,4 +13,6 @@ pub use definition::{ConfigDef, ConfigError, ConfigType};
 pub use group::GROUP_CONFIGS;
 pub use listener::{LISTENER_PREFIX, ListenerOption, TLS_CONFIGS};
 pub use offset_reset::{InvalidOffsetReset, OffsetReset};
-pub use topic::{PRODUCE_FUNCTION, SQL_TABLE, TOPIC_CONFIGS, TopicConfig};
+pub use topic::{
+    LAKE_ENABLE, LAKE_GLUE_DATABASE, PRODUCE_FUNCTION, SQL_TABLE, TOPIC_CONFIGS, TopicConfig,
+};

@@ -66,12 +66,17 @@ pub(crate) fn check_generation(image: &Image, record: &DeploymentRecord) -> Resu
     })
 }
 
-/// Checks the options by which a topic checks its records.
+/// Checks the options by which a topic checks or copies its records.
 pub(crate) fn check_topic(image: &Image, name: &str, config: &TopicConfig) -> Result<(), Error> {
     let refused = |reason| Error::ConfigRefused { reason };
     if config.checks_records() && is_hidden(name) {
         return Err(refused(format!(
             "topic {name:?} is internal, so it can't have {PRODUCE_FUNCTION} or produce.schema.validation"
+        )));
+    }
+    if config.lake_enable && is_hidden(name) {
+        return Err(refused(format!(
+            "topic {name:?} is internal, so it can't have lake.enable"
         )));
     }
     let Some(function) = &config.produce_function else {

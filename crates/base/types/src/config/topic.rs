@@ -12,6 +12,12 @@ pub const PRODUCE_FUNCTION: &str = "produce.function";
 /// Topic option that marks the topics of `CREATE TABLE`.
 pub const SQL_TABLE: &str = "sql.table";
 
+/// Topic option that keeps a copy of the topic as an Iceberg table.
+pub const LAKE_ENABLE: &str = "lake.enable";
+
+/// Topic option that names the Glue database of the topic's Iceberg table.
+pub const LAKE_GLUE_DATABASE: &str = "lake.glue.database";
+
 /// Topic options, sorted by name.
 pub const TOPIC_CONFIGS: &[ConfigDef] = &[
     ConfigDef::new(
@@ -107,6 +113,39 @@ pub const TOPIC_CONFIGS: &[ConfigDef] = &[
     )
     .min(0)
     .synonym("log.index.interval.bytes"),
+    ConfigDef::new(
+        "lake.commit.interval.ms",
+        Long,
+        "300000",
+        "Interval in milliseconds at which new records are committed to the topic's Iceberg table. A higher value needs fewer requests, and outside readers see records later.",
+    )
+    .min(1),
+    ConfigDef::new(
+        LAKE_ENABLE,
+        Boolean,
+        "false",
+        "Keeps a copy of the topic as an Iceberg table in the object store, which SQL and outside programs read. Only an administrator can change the option.",
+    ),
+    ConfigDef::new(
+        LAKE_GLUE_DATABASE,
+        Text,
+        "",
+        "Database of AWS Glue in which the topic's Iceberg table is published. Only an administrator can change the option.",
+    ),
+    ConfigDef::new(
+        "lake.retention.ms",
+        Long,
+        "-1",
+        "Time in milliseconds that the Iceberg table keeps rows which the log has deleted, by their timestamps; -1 keeps them forever. It has no effect on a compacted topic.",
+    )
+    .min(-1),
+    ConfigDef::new(
+        "lake.snapshot.retention.ms",
+        Long,
+        "3600000",
+        "Time in milliseconds that a replaced snapshot of the Iceberg table stays readable. It must cover the longest query. A higher value keeps more files.",
+    )
+    .min(0),
     ConfigDef::new(
         "leader.replication.throttled.replicas",
         List,
@@ -291,6 +330,11 @@ pub struct TopicConfig {
     pub flush_messages: i64,
     pub flush_ms: i64,
     pub index_interval_bytes: i32,
+    pub lake_commit_interval_ms: i64,
+    pub lake_enable: bool,
+    pub lake_glue_database: Option<String>,
+    pub lake_retention_ms: i64,
+    pub lake_snapshot_retention_ms: i64,
     pub local_retention_bytes: i64,
     pub local_retention_ms: i64,
     pub max_compaction_lag_ms: i64,
@@ -386,6 +430,12 @@ impl TopicConfig {
             flush_messages: values.parsed("flush.messages")?,
             flush_ms: values.parsed("flush.ms")?,
             index_interval_bytes: values.parsed("index.interval.bytes")?,
+            lake_commit_interval_ms: values.parsed("lake.commit.interval.ms")?,
+            lake_enable: values.parsed(LAKE_ENABLE)?,
+            lake_glue_database: Some(values.text(LAKE_GLUE_DATABASE)?.to_owned())
+                .filter(|name| !name.is_empty()),
+            lake_retention_ms: values.parsed("lake.retention.ms")?,
+            lake_snapshot_retention_ms: values.parsed("lake.snapshot.retention.ms")?,
             local_retention_bytes: values.parsed("local.retention.bytes")?,
             local_retention_ms: values.parsed("local.retention.ms")?,
             max_compaction_lag_ms: values.parsed("max.compaction.lag.ms")?,

@@ -16,6 +16,7 @@ pub struct Difference {
 }
 
 pub const PRODUCE_CHECKS: &str = "schemas and functions can check records before they are stored";
+pub const LAKE: &str = "a topic can be an Iceberg table";
 pub const SQL_TABLES: &str = "it marks the topics that SQL has created";
 pub const DEAD_LETTER_QUEUES: &str =
     "dead-letter queues of share groups (KIP-1191), which a later Kafka version has";
@@ -294,6 +295,13 @@ pub const DIFFERENCES: &[Difference] = &[
         field: "Topics[].Configs[errors.deadletterqueue.group.enable]",
         behavior: "an additional option",
         reason: DEAD_LETTER_QUEUES,
+    },
+    Difference {
+        api: "CreateTopics",
+        versions: "5-7",
+        field: "Topics[].Configs[lake.*]",
+        behavior: "an additional option",
+        reason: LAKE,
     },
     Difference {
         api: "CreateTopics",

@@ -1,6 +1,6 @@
 //! Differences from Apache Kafka 4.3 in configuration options that a broker returns and accepts.
 
-use super::differences::{DEAD_LETTER_QUEUES, Difference, ELR, PRODUCE_CHECKS, SQL_TABLES};
+use super::differences::{DEAD_LETTER_QUEUES, Difference, ELR, LAKE, PRODUCE_CHECKS, SQL_TABLES};
 use super::served::STREAMS;
 
 const INTERVALS: &str = "a new member gets its partitions immediately instead of with its next heartbeat; set the option if many members join at the same time";
@@ -141,6 +141,13 @@ pub const OPTIONS: &[Difference] = &[
         field: "Results[2].Configs[errors.deadletterqueue.group.enable]",
         behavior: "an additional option",
         reason: DEAD_LETTER_QUEUES,
+    },
+    Difference {
+        api: "DescribeConfigs",
+        versions: "all",
+        field: "Results[2].Configs[lake.*]",
+        behavior: "an additional option",
+        reason: LAKE,
     },
     Difference {
         api: "DescribeConfigs",
