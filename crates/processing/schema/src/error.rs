@@ -82,6 +82,9 @@ pub enum Error {
         level: Level,
         conflicts: String,
     },
+    /// The latest schema of a topic gives no columns.
+    #[error("the schema registered for the topic {topic:?} can't be used: {reason}")]
+    TopicSchema { topic: String, reason: String },
     /// The registry refused a change, or is not available.
     #[error("{message}")]
     Registry { kind: ErrorKind, message: String },
@@ -109,6 +112,7 @@ impl Error {
             | Self::UnresolvedReference { .. }
             | Self::ReferencesTooDeep { .. }
             | Self::TooLarge { .. }
+            | Self::TopicSchema { .. }
             | Self::Mismatch { .. } => ErrorKind::Invalid,
             Self::Registry { kind, .. } => *kind,
             Self::Columns { .. } => ErrorKind::Internal,

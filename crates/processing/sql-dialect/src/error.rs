@@ -148,6 +148,20 @@ impl From<millstream_task::Error> for Error {
     }
 }
 
+impl From<millstream_schema::Error> for Error {
+    fn from(error: millstream_schema::Error) -> Self {
+        match error {
+            millstream_schema::Error::TopicSchema { topic, reason } => {
+                Self::Schema { topic, reason }
+            }
+            other => Self::Service {
+                kind: other.kind(),
+                message: other.to_string(),
+            },
+        }
+    }
+}
+
 impl From<Error> for millstream_task::Error {
     fn from(error: Error) -> Self {
         Self::new(error.kind(), error.to_string())

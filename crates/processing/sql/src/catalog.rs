@@ -70,7 +70,8 @@ impl SchemaProvider for PublicSchema {
         if let Some(spec) = self.0.materialized.spec(name) {
             return Ok(Some(Arc::new(ViewTable::new(self.0.clone(), view, spec)?)));
         }
-        let mut layout = Layout::of(topic, rows, self.0.schemas.as_ref())?;
+        let mut layout =
+            Layout::of(topic, rows, self.0.schemas.as_ref()).map_err(crate::Error::from)?;
         if name.ends_with(LATEST_SUFFIX) {
             // A source copies its table again after a change of a type, which replaces these values.
             layout = layout.with_present_columns(FormerValues::Null);

@@ -3,7 +3,6 @@
 
 use crate::query::Context;
 use crate::topic::layout::{Layout, Rows};
-use crate::topic::prune::Scope;
 use crate::topic::rows::RowBuilder;
 use crate::worker::statement::Call;
 use crate::worker::{Workers, encode_columns};
@@ -255,7 +254,7 @@ fn add_field_hint(error: Error, layout: &Layout) -> Error {
 impl Program {
     fn run(&self, partition: i32, records: &Columns) -> Result<Matches, Error> {
         let converted = RowBuilder::new(&self.layout, &self.projection, self.schemas.clone())
-            .build(records, partition, &Scope::ALL)?;
+            .build(records, partition)?;
         let failed = |error: DataFusionError| Error::Invalid {
             reason: error.strip_backtrace(),
         };

@@ -2,17 +2,15 @@
 
 mod dynamic_filter;
 pub(crate) mod exec;
-pub(crate) mod key_identity;
 pub(crate) mod latest;
-pub(crate) mod layout;
 pub(crate) mod optimizer_rules;
 mod preimage;
 pub(crate) mod primary_key;
 pub(crate) mod prune;
-pub(crate) mod rows;
 pub(crate) mod saved_scan;
 mod scan;
 pub(crate) mod source_columns;
 pub(crate) mod table;
 pub(crate) mod two_ended;
-mod typed_key;
+
+pub(crate) use millstream_schema::{key_identity, layout, rows};

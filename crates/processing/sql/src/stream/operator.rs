@@ -4,7 +4,6 @@
 
 use super::compile::{Program, Step};
 use super::rekey;
-use crate::topic::prune::Scope;
 use crate::topic::rows::RowBuilder;
 use crate::topic::source_columns::SourceColumns;
 use crate::user_function::service_error;
@@ -69,7 +68,7 @@ impl Program {
         partition: i32,
     ) -> Result<Outcome, OperatorError> {
         let converted = row_builder
-            .build(input, partition, &Scope::ALL)
+            .build(input, partition)
             .map_err(|error| OperatorError::new(error.kind(), error.to_string()))?;
         let all = || (0..u32::try_from(input.len()).unwrap_or(u32::MAX)).collect();
         let sources = UInt32Array::from(converted.records.unwrap_or_else(all));

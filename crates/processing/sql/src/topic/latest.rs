@@ -5,12 +5,12 @@
 //! timestamps of its last records there decide, and then the higher partition.
 
 use super::key_identity::KeyIdentity;
-use super::layout::{Layout, Part};
+use super::layout::Part;
 use super::table::TopicTable;
 use crate::limits::BATCH_ROWS_MAX;
 use arrow::array::{AsArray, RecordBatch};
 use arrow::compute::interleave_record_batch;
-use arrow::datatypes::{DataType, Field, Schema, SchemaRef, TimestampMillisecondType};
+use arrow::datatypes::{SchemaRef, TimestampMillisecondType};
 use async_trait::async_trait;
 use datafusion::catalog::{Session, TableProvider};
 use datafusion::error::DataFusionError;
@@ -59,7 +59,7 @@ impl TableProvider for LatestTable {
         let wanted = projection
             .cloned()
             .unwrap_or_else(|| (0..self.table.layout.parts.len()).collect());
-        let layout = Arc::new(with_tombstones(&self.table.layout));
+        let layout = Arc::new(self.table.layout.with_tombstones());
         let leading = LEADING_COLUMNS
             .iter()
             .filter_map(|part| layout.parts.iter().position(|other| other == part));
@@ -73,7 +73,7 @@ impl TableProvider for LatestTable {
         let scan = LatestScan {
             records: table.scan(state, Some(&read), &[], None).await?,
             schema: schema.clone(),
-            identity: Arc::new(KeyIdentity::of(&self.table)),
+            identity: Arc::new(self.table.key_identity()),
         };
         Ok(Arc::new(StreamingTableExec::try_new(
             schema,
@@ -83,22 +83,6 @@ impl TableProvider for LatestTable {
             false,
             limit,
         )?))
-    }
-}
-
-fn with_tombstones(layout: &Layout) -> Layout {
-    let mut fields = layout.schema.fields().to_vec();
-    fields.push(Arc::new(Field::new("_tombstone", DataType::Boolean, false)));
-    let parts = layout
-        .parts
-        .iter()
-        .copied()
-        .chain([Part::Tombstone])
-        .collect();
-    Layout {
-        schema: Arc::new(Schema::new(fields)),
-        parts,
-        ..layout.clone()
     }
 }
 

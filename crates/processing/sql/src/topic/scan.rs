@@ -198,14 +198,10 @@ impl ScanState {
 
     fn build(&mut self, records: &Columns) -> Result<RecordBatch, Error> {
         // The last batch can contain records beyond the end of the range.
-        let within = Scope {
-            offsets: (i64::MIN, self.chunk.end.0 - 1),
-            ..Scope::ALL
-        };
-        let converted = self.row_builder.build(
+        let converted = self.row_builder.build_where(
             records,
             self.scan.partition.partition.0,
-            &self.scan.scope.and(&within),
+            |offset, time| offset < self.chunk.end.0 && self.scan.scope.has(offset, time),
         )?;
         // In a quarantine table the records that do not match the schema are the rows.
         let left_out = if self.scan.layout.rows == Rows::Valid {

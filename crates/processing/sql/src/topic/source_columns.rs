@@ -2,6 +2,7 @@
 //! dropped, renamed or given another kind of type, because its plan has the column's old meaning.
 
 use super::layout::Layout;
+use super::layout::source::{is_envelope, properties, source_schema};
 use crate::Error;
 use arrow::datatypes::{DataType, Schema};
 use millstream_schema::{SchemaLookup, value_subject};
@@ -83,34 +84,6 @@ pub(crate) fn read_columns(
     let mut columns = kinds(&root);
     columns.retain(|name, _| read.contains(&name.to_lowercase()));
     columns
-}
-
-/// Returns the columns that a source table no longer has, and whether they are inside of Debezium's
-/// envelope.
-pub(super) fn dropped(layout: &Layout) -> (Vec<String>, bool) {
-    let root = source_schema(layout);
-    let dropped = properties(&root).filter(|(_, column)| column["deprecated"] == true);
-    let names = dropped.map(|(name, _)| name.clone()).collect();
-    (names, is_envelope(&root))
-}
-
-fn source_schema(layout: &Layout) -> Value {
-    let text = layout.values.as_ref().and_then(|table| table.source_text());
-    text.and_then(|text| serde_json::from_str(text).ok())
-        .unwrap_or_default()
-}
-
-fn is_envelope(root: &Value) -> bool {
-    root["millstream.format"] == "debezium"
-}
-
-/// Returns the schemas of the table's columns by name.
-fn properties(root: &Value) -> impl Iterator<Item = (&String, &Value)> {
-    let row = match is_envelope(root) {
-        true => &root["properties"]["after"],
-        false => root,
-    };
-    row["properties"].as_object().into_iter().flatten()
 }
 
 fn kinds(root: &Value) -> ColumnKinds {

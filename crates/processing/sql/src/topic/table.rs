@@ -1,6 +1,7 @@
 //! A topic as a DataFusion table provider: filter pushdown and the plan of the scan.
 
 use super::exec::TopicExec;
+use super::key_identity::KeyIdentity;
 use super::layout::Layout;
 use super::prune::{Scope, narrows};
 use super::scan::Scan;
@@ -27,6 +28,12 @@ pub(crate) struct TopicTable {
     pub(crate) context: Arc<Context>,
     pub(crate) topic: TopicView,
     pub(crate) layout: Arc<Layout>,
+}
+
+impl TopicTable {
+    pub(crate) fn key_identity(&self) -> KeyIdentity {
+        KeyIdentity::new(&self.layout, &self.context.schemas)
+    }
 }
 
 #[async_trait]

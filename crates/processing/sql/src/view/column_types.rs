@@ -1,10 +1,7 @@
 //! SQL types of a view's columns that its record format lacks. The value schema names them under a
 //! keyword of its own, and readers convert the decoded values back.
 
-use arrow::array::{Array, ArrayRef, AsArray, BinaryArray, Int64Array, ListArray};
-use arrow::compute::cast;
-use arrow::datatypes::{DataType, Field, FieldRef, Schema, SchemaRef, TimeUnit};
-use arrow::error::ArrowError;
+use arrow::datatypes::{DataType, Field, FieldRef, Schema, SchemaRef};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -61,38 +58,6 @@ pub(super) fn by_name(text: &str) -> BTreeMap<String, [Value; 2]> {
         .collect()
 }
 
-/// Converts a decoded column to its declared type.
-pub(crate) fn restore(column: &ArrayRef, declared: &DataType) -> Result<ArrayRef, ArrowError> {
-    match (column.data_type(), declared) {
-        (decoded, _) if decoded == declared => Ok(column.clone()),
-        (DataType::List(_), DataType::List(item)) => {
-            let (_, offsets, values, nulls) = column.as_list::<i32>().clone().into_parts();
-            let values = restore(&values, item.data_type())?;
-            Ok(Arc::new(ListArray::try_new(
-                item.clone(),
-                offsets,
-                values,
-                nulls,
-            )?))
-        }
-        (DataType::Utf8, DataType::Binary) => {
-            let bytes = column
-                .as_string::<i32>()
-                .iter()
-                .map(|text| hex::decode(text?).ok());
-            Ok(Arc::new(bytes.collect::<BinaryArray>()))
-        }
-        (DataType::Utf8, DataType::Duration(unit)) => {
-            let ticks = column
-                .as_string::<i32>()
-                .iter()
-                .map(|text| duration(text?, *unit));
-            cast(&ticks.collect::<Int64Array>(), declared)
-        }
-        _ => cast(column, declared),
-    }
-}
-
 fn lost_type(data_type: &DataType) -> Option<&DataType> {
     use DataType as T;
     match data_type {
@@ -116,15 +81,4 @@ fn with_element(field: &Field, element: DataType) -> Field {
         DataType::List(item) => DataType::List(Arc::new(with_element(item, element))),
         _ => element,
     })
-}
-
-/// Parses a duration as Arrow writes it: `P0D`, or seconds such as `-PT1.5S`.
-fn duration(text: &str, unit: TimeUnit) -> Option<i64> {
-    if text == "P0D" {
-        return Some(0);
-    }
-    let (sign, seconds) = text.strip_suffix('S')?.split_once("PT")?;
-    let (whole, fraction) = seconds.split_once('.').unwrap_or((seconds, ""));
-    let digits = crate::windows::ticks_per_second(unit).ilog10() as usize;
-    format!("{sign}{whole}{fraction:0<digits$}").parse().ok()
 }

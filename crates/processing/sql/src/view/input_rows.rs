@@ -4,7 +4,6 @@
 use crate::Error;
 use crate::dataflow::Source;
 use crate::topic::layout::{Layout, Rows};
-use crate::topic::prune::Scope;
 use crate::topic::rows::{ConvertedRows, RowBuilder};
 use arrow::array::{Array, RecordBatch, RecordBatchOptions, new_null_array};
 use arrow::compute::{cast, interleave};
@@ -43,7 +42,7 @@ impl InputRows {
     }
 
     pub(super) fn build(&mut self, records: &Columns, partition: i32) -> Result<Built, Error> {
-        let planned = self.planned.build(records, partition, &Scope::ALL)?;
+        let planned = self.planned.build(records, partition)?;
         if planned.bad.is_empty() {
             return Ok(Ok(planned.batch));
         }
@@ -52,7 +51,7 @@ impl InputRows {
             .bad
             .iter()
             .for_each(|bad| rest.push_from(records, bad.index as usize));
-        let newest = self.newest().build(&rest, partition, &Scope::ALL)?;
+        let newest = self.newest().build(&rest, partition)?;
         if !newest.bad.is_empty() {
             let failures = newest.bad.into_iter().map(|bad| Failure {
                 input: planned.bad[bad.index as usize].index,

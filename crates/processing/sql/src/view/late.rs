@@ -5,7 +5,6 @@ use super::encoding::RowEncoder;
 use crate::Error;
 use crate::dataflow::LateRow;
 use crate::topic::layout::Layout;
-use crate::topic::prune::Scope;
 use crate::topic::rows::RowBuilder;
 use arrow::datatypes::{DataType, Field, Schema};
 use millstream_record::Columns;
@@ -53,8 +52,8 @@ pub(super) fn output(
             &Vec::from_iter(0..table.fields().len()),
             schemas.clone(),
         );
-        originals.values = RowEncoder::Json
-            .encode(&row_builder.build(&originals, partition, &Scope::ALL)?.batch)?;
+        originals.values =
+            RowEncoder::Json.encode(&row_builder.build(&originals, partition)?.batch)?;
     }
     let mut records = Columns::default();
     for (at, late) in late.iter().enumerate() {

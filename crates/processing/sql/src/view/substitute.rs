@@ -6,7 +6,6 @@ use super::spec::PinnedSchemas;
 use crate::engine::execute_plan;
 use crate::query::Context;
 use crate::stream::compile::logical;
-use crate::topic::prune::Scope;
 use crate::topic::rows::RowBuilder;
 use crate::topic::table::TopicTable;
 use crate::{Error, StreamSpec};
@@ -93,7 +92,7 @@ fn through_records(
     for value in encoder.encode(rows)?.iter() {
         records.push(0, None, value, []);
     }
-    let converted = row_builder.build(&records, 0, &Scope::ALL)?;
+    let converted = row_builder.build(&records, 0).map_err(crate::Error::from)?;
     match converted.bad.into_iter().next() {
         Some(bad) => Err(DataFusionError::Execution(bad.reason)),
         None => Ok(converted.batch),

@@ -9,7 +9,6 @@ use super::spec::PinnedSchemas;
 use super::substitute::Substitute;
 use crate::query::Context;
 use crate::topic::layout::{Layout, Rows};
-use crate::topic::prune::Scope;
 use crate::topic::rows::RowBuilder;
 use crate::topic::table::TopicTable;
 use crate::{Error, StreamSpec};
@@ -280,7 +279,7 @@ impl PartitionStream for ViewScan {
             let batches =
                 std::iter::from_fn(move || next_records(&mut entries)).map(move |records| {
                     reservation.try_resize(bytes + records.payload_bytes())?;
-                    let converted = row_builder.build(&records, 0, &Scope::ALL)?;
+                    let converted = row_builder.build(&records, 0).map_err(Error::from)?;
                     left_out += converted.bad.len() as u64;
                     context
                         .counters

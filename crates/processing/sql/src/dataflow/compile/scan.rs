@@ -6,7 +6,6 @@ use crate::dataflow::codec::Codec;
 use crate::dataflow::operator::Operator;
 use crate::dataflow::operator::latest::Latest;
 use crate::dataflow::operator::scan::Scan;
-use crate::topic::key_identity::KeyIdentity;
 use crate::topic::latest::LatestTable;
 use crate::topic::layout::{Layout, Part, Rows};
 use crate::topic::primary_key::primary_key;
@@ -50,7 +49,7 @@ impl Compiler<'_> {
             latest = Some(Latest {
                 table: self.new_table(),
                 key_column: key.name().clone(),
-                identity: KeyIdentity::of(table),
+                identity: table.key_identity(),
                 keys,
                 rows,
             });

@@ -1,7 +1,6 @@
 //! A batch engine over in-memory topics, and a view with its result and changelog.
 
 use crate::dataflow::{Dataflow, Emit, Input, Key, Options, Program, PushOutput, compile};
-use crate::topic::prune::Scope;
 use crate::topic::rows::RowBuilder;
 use crate::{Engine, EngineConfig, Error, Limits, NoSystem};
 use arrow::array::RecordBatch;
@@ -156,9 +155,7 @@ impl View {
         for source in (0..self.row_builders.len())
             .filter(|source| self.program.sources[*source].topic == records[0].topic)
         {
-            let rows = self.row_builders[source]
-                .build(&columns, partition, &Scope::ALL)?
-                .batch;
+            let rows = self.row_builders[source].build(&columns, partition)?.batch;
             assert_eq!(rows.num_rows(), records.len());
             pushed = self.flow.push(Input {
                 source,

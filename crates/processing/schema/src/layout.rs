@@ -5,38 +5,41 @@
 //! are shown as `\x` and hexadecimal digits, like PostgreSQL does. No record is lost or skipped
 //! this way, `_value->>'a'` works, and the keys of two topics can be joined.
 
-use super::{source_columns, typed_key};
+mod declared;
+pub mod source;
+pub(crate) mod typed_key;
+
+pub(crate) use declared::restore;
+
 use crate::Error;
+use crate::{FieldShape, FormerValues, SchemaLookup, TableSchema, UTC, key_subject, value_subject};
 use arrow::datatypes::{DataType, Field, FieldRef, Fields, Schema, SchemaRef, TimeUnit};
-use millstream_schema::{
-    FieldShape, FormerValues, SchemaLookup, TableSchema, UTC, key_subject, value_subject,
-};
 use std::sync::Arc;
 
 /// Partition of the record.
-pub(crate) const PARTITION: &str = "_partition";
+pub const PARTITION: &str = "_partition";
 /// Offset of the record.
-pub(crate) const OFFSET: &str = "_offset";
+pub const OFFSET: &str = "_offset";
 /// Timestamp of the record.
-pub(crate) const TIMESTAMP: &str = "_timestamp";
+pub const TIMESTAMP: &str = "_timestamp";
 /// Key of the record.
-pub(crate) const KEY: &str = "_key";
+pub const KEY: &str = "_key";
 /// Decoded key of the record, in topics with a key schema.
-pub(crate) const TYPED_KEY: &str = "_typed_key";
+pub const TYPED_KEY: &str = "_typed_key";
 /// Headers of the record.
-pub(crate) const HEADERS: &str = "_headers";
+pub const HEADERS: &str = "_headers";
 /// Columns that every topic has.
-pub(crate) const METADATA: [&str; 5] = [PARTITION, OFFSET, TIMESTAMP, KEY, HEADERS];
+pub const METADATA: [&str; 5] = [PARTITION, OFFSET, TIMESTAMP, KEY, HEADERS];
 /// Value of the record, in topics without a schema and in quarantine tables.
-pub(crate) const VALUE: &str = "_value";
+pub const VALUE: &str = "_value";
 /// Reason why a record is in the quarantine table.
-pub(crate) const REASON: &str = "_reason";
+pub const REASON: &str = "_reason";
 /// Suffix of the name of a quarantine table.
-pub(crate) const QUARANTINE_SUFFIX: &str = "$quarantine";
+pub const QUARANTINE_SUFFIX: &str = "$quarantine";
 
 /// Source of a column.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Part {
+pub enum Part {
     /// Index of a field of the schema.
     Field(usize),
     Partition,
@@ -54,7 +57,7 @@ pub(crate) enum Part {
 
 /// Selection of the records of a topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub(crate) enum Rows {
+pub enum Rows {
     /// Records that match the schema.
     Valid,
     /// Records that do not match the schema.
@@ -63,27 +66,33 @@ pub(crate) enum Rows {
 
 /// Columns of a topic.
 #[derive(Debug, Clone)]
-pub(crate) struct Layout {
-    pub(crate) topic: String,
-    pub(crate) rows: Rows,
-    pub(crate) schema: SchemaRef,
-    pub(crate) parts: Vec<Part>,
+pub struct Layout {
+    pub topic: String,
+    pub rows: Rows,
+    pub schema: SchemaRef,
+    pub parts: Vec<Part>,
     /// Registered schema, if the topic has one.
-    pub(crate) values: Option<Arc<TableSchema>>,
+    pub values: Option<Arc<TableSchema>>,
     /// Registered schema of the keys, if the topic has a usable one.
-    pub(crate) keys: Option<Arc<TableSchema>>,
+    pub keys: Option<Arc<TableSchema>>,
     /// Set for the topic of a database source, whose columns can have had other types.
-    pub(crate) former_values: Option<FormerValues>,
+    pub former_values: Option<FormerValues>,
 }
 
 impl Layout {
     /// Creates the columns for the rows of a topic.
-    pub(crate) fn of(topic: &str, rows: Rows, schemas: &dyn SchemaLookup) -> Result<Self, Error> {
+    ///
+    /// # Errors
+    /// [`Error::TopicSchema`].
+    pub fn of(topic: &str, rows: Rows, schemas: &dyn SchemaLookup) -> Result<Self, Error> {
         Self::new(topic, rows, schemas, TableSchema::with_every_message)
     }
 
     /// Creates the columns for new records. Those of Protobuf have the first message.
-    pub(crate) fn for_writing(topic: &str, schemas: &dyn SchemaLookup) -> Result<Self, Error> {
+    ///
+    /// # Errors
+    /// [`Error::TopicSchema`].
+    pub fn for_writing(topic: &str, schemas: &dyn SchemaLookup) -> Result<Self, Error> {
         Self::new(topic, Rows::Valid, schemas, |table| table)
     }
 
@@ -97,7 +106,7 @@ impl Layout {
             None => None,
             Some(registered) => {
                 let table = TableSchema::of(&registered, schemas).map(extend);
-                Some(Arc::new(table.map_err(|error| Error::Schema {
+                Some(Arc::new(table.map_err(|error| Error::TopicSchema {
                     topic: topic.to_owned(),
                     reason: error.to_string(),
                 })?))
@@ -108,7 +117,8 @@ impl Layout {
     }
 
     /// Creates the columns for given schemas of the values and keys.
-    pub(crate) fn with_schemas(
+    #[must_use]
+    pub fn with_schemas(
         topic: &str,
         rows: Rows,
         values: Option<Arc<TableSchema>>,
@@ -152,9 +162,10 @@ impl Layout {
 
     /// Gives a database source's topic the present columns of its table, without the dropped ones
     /// that only old records have, and sets the handling of values of former types.
-    pub(crate) fn with_present_columns(mut self, handling: FormerValues) -> Self {
+    #[must_use]
+    pub fn with_present_columns(mut self, handling: FormerValues) -> Self {
         self.former_values = self.former_values.and(Some(handling));
-        let (dropped, is_nested) = source_columns::dropped(&self);
+        let (dropped, is_nested) = source::dropped(&self);
         if is_nested {
             let values = self.values.as_deref().cloned();
             let values = values.map(|table| Arc::new(table.without_members(&dropped)));
@@ -173,9 +184,22 @@ impl Layout {
         self.parts = parts;
         self
     }
+
+    /// Appends the column of [`Part::Tombstone`].
+    #[must_use]
+    pub fn with_tombstones(&self) -> Self {
+        let mut fields = self.schema.fields().to_vec();
+        fields.push(new_field("_tombstone", DataType::Boolean, false));
+        Self {
+            schema: Arc::new(Schema::new(fields)),
+            parts: [self.parts.as_slice(), &[Part::Tombstone]].concat(),
+            ..self.clone()
+        }
+    }
 }
 
-pub(crate) fn key_schema(topic: &str, schemas: &dyn SchemaLookup) -> Option<TableSchema> {
+/// Returns the schema of a topic's keys, if it has a usable one.
+pub fn key_schema(topic: &str, schemas: &dyn SchemaLookup) -> Option<TableSchema> {
     let table = TableSchema::of(&schemas.latest(&key_subject(topic))?, schemas);
     table.ok().map(TableSchema::with_every_message)
 }
@@ -242,7 +266,7 @@ fn field_of(field: &FieldShape, all: &[FieldShape]) -> FieldRef {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use millstream_schema::{MemorySchemas, SchemaType};
+    use crate::{MemorySchemas, SchemaType};
 
     fn names(layout: &Layout) -> Vec<String> {
         layout

@@ -3,14 +3,14 @@
 //! has its bytes.
 
 use crate::Error;
+use crate::{Decoder, SchemaLookup, TableSchema};
 use arrow::array::{ArrayRef, StructArray, UInt32Array};
 use arrow::compute::take;
 use arrow::datatypes::DataType;
 use millstream_record::BinaryColumn;
-use millstream_schema::{Decoder, SchemaLookup, TableSchema};
 use std::sync::Arc;
 
-pub(super) fn data_type(table: &TableSchema) -> DataType {
+pub(crate) fn data_type(table: &TableSchema) -> DataType {
     let fields = table.arrow().fields().clone();
     if table.is_record() {
         DataType::Struct(fields)
@@ -19,24 +19,21 @@ pub(super) fn data_type(table: &TableSchema) -> DataType {
     }
 }
 
-pub(super) struct KeyDecoder {
-    pub(super) table: Arc<TableSchema>,
-    pub(super) schemas: Arc<dyn SchemaLookup>,
+pub(crate) struct KeyDecoder {
+    pub(crate) table: Arc<TableSchema>,
+    pub(crate) schemas: Arc<dyn SchemaLookup>,
 }
 
 impl KeyDecoder {
     /// Returns the keys with these indexes.
-    pub(super) fn decode(
+    pub(crate) fn decode(
         &self,
         keys: &BinaryColumn,
         indexes: impl Iterator<Item = usize>,
     ) -> Result<ArrayRef, Error> {
         let fields = Vec::from_iter(0..self.table.fields().len());
         let mut decoder = Decoder::new(self.table.clone(), &fields, self.schemas.clone());
-        let decoded = decoder.decode_where(keys, |index| keys.get(index).is_some());
-        let decoded = decoded.map_err(|error| Error::Internal {
-            reason: error.to_string(),
-        })?;
+        let decoded = decoder.decode_where(keys, |index| keys.get(index).is_some())?;
         let row = |index: usize| match &decoded.rows {
             Some(rows) => rows.binary_search_by_key(&index, |row| *row as usize).ok(),
             None => Some(index),
@@ -48,7 +45,7 @@ impl KeyDecoder {
             true => Arc::new(StructArray::from(decoded.batch)),
             false => decoded.batch.column(0).clone(),
         };
-        take(&all, &rows, None).map_err(|error| Error::Internal {
+        take(&all, &rows, None).map_err(|error| Error::Columns {
             reason: error.to_string(),
         })
     }

@@ -1,10 +1,9 @@
-//! Converts records to rows with the columns that a query needs.
+//! Converts records to rows, for queries and for Iceberg tables alike.
 
-use super::layout::{Layout, Part, Rows, header_fields, header_item};
-use super::prune::Scope;
-use super::typed_key::KeyDecoder;
 use crate::Error;
-use crate::view::column_types;
+use crate::layout::typed_key::KeyDecoder;
+use crate::layout::{Layout, Part, Rows, header_fields, header_item, restore};
+use crate::{BadRow, Decoder, SchemaLookup, UTC};
 use arrow::array::{
     ArrayRef, BooleanArray, Int32Array, Int64Array, ListArray, RecordBatch, RecordBatchOptions,
     StringArray, StringBuilder, StructArray, TimestampMillisecondArray,
@@ -12,12 +11,11 @@ use arrow::array::{
 use arrow::buffer::OffsetBuffer;
 use arrow::datatypes::{Field, Schema, SchemaRef};
 use millstream_record::Columns;
-use millstream_schema::{BadRow, Decoder, SchemaLookup, UTC};
 use std::fmt::Write as _;
 use std::sync::Arc;
 
 /// Converter for the records of one topic.
-pub(crate) struct RowBuilder {
+pub struct RowBuilder {
     rows: Rows,
     parts: Vec<Part>,
     schema: SchemaRef,
@@ -27,12 +25,12 @@ pub(crate) struct RowBuilder {
 }
 
 /// Result of a conversion.
-pub(crate) struct ConvertedRows {
-    pub(crate) batch: RecordBatch,
+pub struct ConvertedRows {
+    pub batch: RecordBatch,
     /// Index of the record for each row; `None` if every record is a row.
-    pub(crate) records: Option<Vec<u32>>,
+    pub records: Option<Vec<u32>>,
     /// Records in scope that do not match the schema.
-    pub(crate) bad: Vec<BadRow>,
+    pub bad: Vec<BadRow>,
 }
 
 /// Records that become rows.
@@ -47,11 +45,7 @@ struct Selection<'a> {
 
 impl RowBuilder {
     /// Creates a converter for the columns `projection` of `layout`.
-    pub(crate) fn new(
-        layout: &Layout,
-        projection: &[usize],
-        schemas: Arc<dyn SchemaLookup>,
-    ) -> Self {
+    pub fn new(layout: &Layout, projection: &[usize], schemas: Arc<dyn SchemaLookup>) -> Self {
         let parts: Vec<Part> = projection
             .iter()
             .filter_map(|index| layout.parts.get(*index).copied())
@@ -93,29 +87,38 @@ impl RowBuilder {
     }
 
     /// Returns whether every record is a row without columns, which is sufficient for `count(*)`.
-    pub(crate) fn only_counts(&self) -> bool {
+    #[must_use]
+    pub fn only_counts(&self) -> bool {
         self.rows == Rows::Valid && self.parts.is_empty() && self.decoder.is_none()
     }
 
-    pub(crate) fn schema(&self) -> SchemaRef {
+    #[must_use]
+    pub fn schema(&self) -> SchemaRef {
         self.schema.clone()
     }
 
-    /// Converts those `records` of `partition` that are in `scope`.
-    pub(crate) fn build(
+    /// Converts `records` of `partition`.
+    ///
+    /// # Errors
+    /// [`Error::Columns`].
+    pub fn build(&mut self, records: &Columns, partition: i32) -> Result<ConvertedRows, Error> {
+        self.build_where(records, partition, |_, _| true)
+    }
+
+    /// Converts those `records` of `partition` whose offset and timestamp are in scope.
+    ///
+    /// # Errors
+    /// [`Error::Columns`].
+    pub fn build_where(
         &mut self,
         records: &Columns,
         partition: i32,
-        scope: &Scope,
+        is_in_scope: impl Fn(i64, i64) -> bool,
     ) -> Result<ConvertedRows, Error> {
-        let within = |index: usize| scope.has(records.offsets[index], records.timestamps[index]);
+        let within = |index: usize| is_in_scope(records.offsets[index], records.timestamps[index]);
         let (values, selection, bad) = match &mut self.decoder {
             Some(decoder) => {
-                let decoded = decoder
-                    .decode_where(&records.values, within)
-                    .map_err(|error| Error::Internal {
-                        reason: error.to_string(),
-                    })?;
+                let decoded = decoder.decode_where(&records.values, within)?;
                 (Some(decoded.batch), decoded.rows, decoded.bad)
             }
             None => {
@@ -200,7 +203,7 @@ impl RowBuilder {
                         decoder.decode(&records.keys, selected_indexes(selection, count))?
                     }
                     None => {
-                        return Err(Error::Internal {
+                        return Err(Error::Columns {
                             reason: "a typed key has no schema".to_owned(),
                         });
                     }
@@ -218,7 +221,7 @@ impl RowBuilder {
         }
         let options = RecordBatchOptions::new().with_row_count(Some(count));
         RecordBatch::try_new_with_options(self.schema(), arrays, &options).map_err(|error| {
-            Error::Internal {
+            Error::Columns {
                 reason: error.to_string(),
             }
         })
@@ -227,9 +230,9 @@ impl RowBuilder {
 
 /// Returns a decoded column with the type of `field`, which differs only in a view.
 fn field_column(decoded: Option<&ArrayRef>, field: &Field) -> Result<ArrayRef, Error> {
-    let internal = |reason: String| Error::Internal { reason };
+    let internal = |reason: String| Error::Columns { reason };
     let decoded = decoded.ok_or_else(|| internal("a decoded column is missing".to_owned()))?;
-    column_types::restore(decoded, field.data_type()).map_err(|error| internal(error.to_string()))
+    restore(decoded, field.data_type()).map_err(|error| internal(error.to_string()))
 }
 
 fn to_u32(index: usize) -> u32 {
@@ -279,7 +282,7 @@ fn headers(records: &Columns, rows: impl Iterator<Item = usize>) -> Result<ListA
         }
         lengths.push(count);
     }
-    let internal = |error: arrow::error::ArrowError| Error::Internal {
+    let internal = |error: arrow::error::ArrowError| Error::Columns {
         reason: error.to_string(),
     };
     let pairs: Vec<ArrayRef> = vec![Arc::new(names.finish()), Arc::new(values.finish())];

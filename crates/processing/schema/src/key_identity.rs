@@ -1,9 +1,9 @@
 //! Identity of record keys for `latest()`. A serializer writes the id of its schema into each key,
 //! so a new version of the schema gives the same key other bytes.
 
-use super::table::TopicTable;
+use crate::layout::Layout;
+use crate::{JsonForm, Schema, SchemaLookup, SchemaType, key_subject, wire};
 use arrow::array::{ArrayRef, AsArray, StringArray};
-use millstream_schema::{JsonForm, Schema, SchemaLookup, SchemaType, key_subject, wire};
 use parking_lot::Mutex;
 use serde_json::value::RawValue;
 use std::borrow::Cow;
@@ -14,7 +14,7 @@ use std::sync::Arc;
 const WRITERS_MAX: usize = 128;
 
 /// Converts values of `_key` to texts that are equal for equal keys.
-pub(crate) struct KeyIdentity {
+pub struct KeyIdentity {
     /// `None` for a topic without a schema for its keys.
     schemas: Option<Arc<dyn SchemaLookup>>,
     subject: String,
@@ -35,16 +35,16 @@ impl std::fmt::Debug for KeyIdentity {
 }
 
 impl KeyIdentity {
-    pub(crate) fn of(table: &TopicTable) -> Self {
-        let has_schema = table.layout.keys.is_some();
+    #[must_use]
+    pub fn new(layout: &Layout, schemas: &Arc<dyn SchemaLookup>) -> Self {
         Self {
-            schemas: has_schema.then(|| table.context.schemas.clone()),
-            subject: key_subject(&table.layout.topic),
+            schemas: layout.keys.as_ref().map(|_| schemas.clone()),
+            subject: key_subject(&layout.topic),
             writers: Mutex::default(),
         }
     }
 
-    pub(crate) fn identities(&self, keys: &ArrayRef) -> ArrayRef {
+    pub fn identities(&self, keys: &ArrayRef) -> ArrayRef {
         let (Some(schemas), Some(texts)) = (&self.schemas, keys.as_string_opt::<i32>()) else {
             return keys.clone();
         };
