@@ -26,6 +26,7 @@ mod function_uses;
 mod kafka_cli;
 mod kafka_format;
 mod kcat;
+mod lake;
 mod listeners;
 mod migration;
 mod numbers;

@@ -281,6 +281,13 @@ pub fn install_debezium(root: &Path) -> Result<PathBuf, String> {
     Ok(cache.join("java/debezium"))
 }
 
+/// Installs Spark with Iceberg's jars and REST catalog, and returns Spark's Python environment.
+pub fn install_spark(root: &Path) -> Result<PathBuf, String> {
+    let sources = root.join("crates/e2e/clients");
+    install_java_program(&folder()?, &sources, "iceberg", "Catalog")?;
+    install_python(root, "spark", "python/spark")
+}
+
 /// Fetches the libraries of the folder `java/<name>`, and compiles its program with them.
 fn install_java_program(
     clients: &Path,

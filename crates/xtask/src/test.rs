@@ -103,6 +103,11 @@ const LONG: &[Check] = &[
         "MILLSTREAM_TEST_SQL_TOOLS={sql-tools} cargo test --workspace --test e2e pandas_polars_and_dbt -- --ignored",
     ),
     Check(
+        "all-lake-spark",
+        "MILLSTREAM_TEST_SPARK={spark} \
+         cargo test --workspace --test e2e lake:: -- --include-ignored",
+    ),
+    Check(
         "all-sql-answers",
         "MILLSTREAM_SEEDS=20000 cargo test --workspace --test e2e generated_queries_equal_postgres -- --nocapture",
     ),
@@ -336,6 +341,10 @@ impl Check {
         for word in words.iter_mut().filter(|word| word.contains("{sql-tools}")) {
             let folder = clients::install_python(root, "sql-tools", "python/postgres")?;
             *word = word.replace("{sql-tools}", &folder.to_string_lossy());
+        }
+        for word in words.iter_mut().filter(|word| word.contains("{spark}")) {
+            let folder = clients::install_spark(root)?;
+            *word = word.replace("{spark}", &folder.to_string_lossy());
         }
         let mut command = plain("env");
         command

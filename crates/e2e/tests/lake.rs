@@ -1,0 +1,3 @@
+//! Topics as Iceberg tables, read by DuckDB, pyiceberg and Spark.
+
+mod harness;
