@@ -4,6 +4,7 @@ mod append;
 mod codec;
 mod content;
 mod dead_letter;
+mod infer;
 mod reader;
 mod resend;
 mod resume;

@@ -2,6 +2,7 @@
 
 pub(crate) mod date;
 pub(crate) mod decode;
+pub(crate) mod infer;
 pub(crate) mod metered;
 mod recursion;
 pub(crate) mod scan;

@@ -42,6 +42,7 @@ pub use decoder::{BATCH_BYTES_MAX, BadRow, Decoded, Decoder, FormerValues};
 pub use derive::{BASE64, json_schema, json_schema_with_required};
 pub use encoder::Encoder;
 pub use error::Error;
+pub use json::infer::{Inference, Inferred};
 pub use json_form::JsonForm;
 pub use memory::MemorySchemas;
 pub use registered::{Reference, Registered, SchemaLookup, SchemaType, key_subject, value_subject};

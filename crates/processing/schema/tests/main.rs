@@ -4,5 +4,6 @@
 
 mod avro_columns;
 mod decoded;
+mod inference;
 mod json_columns;
 mod protobuf;

@@ -16,14 +16,18 @@ use bytes::Bytes;
 use futures::StreamExt;
 use millstream_access::{Caller, Right, Transfer};
 use millstream_operations::{Appended, Consume, Produce, Reader};
+use millstream_schema::Inferred;
 use millstream_types::Offset;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Maximum wait for deployments that write to the topic, before the topic is read to its end.
 const SETTLE_MAX: Duration = Duration::from_secs(1);
+/// Number of records from which a schema is inferred.
+const SAMPLE_DEFAULT: u32 = 50_000;
 
 pub fn routes() -> Api {
     let records = json!({"records": [{"key": "ada", "value": {"user": "ada", "amount": 120.5}, "headers": {"source": "web"},
@@ -42,7 +46,14 @@ pub fn routes() -> Api {
         "Empty only these partitions, separated by commas.",
     )
     .response_like(json!({"partitions": [{"partition": 0, "log_start": 400}]}));
+    let infer_doc = RouteDoc::new(
+        "Infer a JSON Schema from a sample of the records, without registering it. It extends a registered schema that was inferred too. `skipped` counts the values that are no JSON objects.",
+    )
+    .needs(Permission::OnResource(|name| Right::Read(name)))
+    .query("sample", "Number of records to read, spread over the whole topic; 50000 by default.")
+    .response_like(json!({"schema": "{\"type\": \"object\"}", "records": 400, "skipped": 0, "notes": []}));
     Api::default()
+        .get("/v1/topics/{name}/inferred-schema", infer_schema, infer_doc)
         .get(
             "/v1/topics/{name}/records",
             consume,
@@ -116,6 +127,21 @@ async fn empty(
     Ok(Json(
         json!({"partitions": Vec::from_iter(starts.into_iter().map(row))}),
     ))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Sample {
+    sample: Option<NonZeroU32>,
+}
+
+async fn infer_schema(
+    State(node): State<Arc<Node>>,
+    Path(name): Path<String>,
+    Query(query): Query<Sample>,
+) -> ApiResult<Json<Inferred>> {
+    let count = query.sample.map_or(SAMPLE_DEFAULT, NonZeroU32::get);
+    Ok(Json(node.records().infer_schema(&name, count).await?))
 }
 
 async fn consume(

@@ -2,6 +2,7 @@
 
 mod functions;
 mod import;
+mod infer;
 
 pub use functions::ValueArgs;
 #[cfg(feature = "functions")]
@@ -19,7 +20,7 @@ use std::path::{Path, PathBuf};
 const REGISTER_EXAMPLES: &str = r"Example:
   millstream schema register orders-value orders.avsc";
 
-/// Schemas: register, list, show, check, delete, import.
+/// Schemas: register, infer, list, show, check, delete, import.
 ///
 /// The schema of a topic's values has the subject `<topic>-value`.
 #[derive(Args)]
@@ -50,6 +51,12 @@ enum Verb {
     /// Register a schema as the next version of a subject.
     #[command(after_help = REGISTER_EXAMPLES)]
     Register(SchemaFile),
+    /// Infer a JSON Schema from a topic's plain JSON, and print or register it.
+    ///
+    /// With the schema, the fields are columns in SQL and in the topic's Iceberg table, and `_value`
+    /// is gone. Run it again when the records get new fields.
+    #[command(after_help = infer::EXAMPLES)]
+    Infer(infer::Infer),
     /// List subjects and their versions.
     List,
     /// Print one schema.
@@ -137,6 +144,7 @@ pub async fn run(command: Schema) -> Result<(), Error> {
                 &answer,
             )
         }
+        Verb::Infer(infer) => infer::run(infer, &client, node.output).await,
         Verb::Import(import) => import::run(import, &client, node.output).await,
         Verb::Mode { mode, subject } => show_or_set_mode(node, &client, mode, subject).await,
         Verb::List => list(node, &client).await,

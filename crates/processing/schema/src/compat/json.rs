@@ -2,10 +2,10 @@
 //! writer's schema accepts. Keywords that cannot be compared must be equal in both, so that the
 //! result "compatible" is always proven. As in the Confluent registry, an object without
 //! `additionalProperties` is open. A new property in it is a conflict, because existing data may
-//! have any value under that name.
+//! have any value under that name. An inferred schema claims that there is no such data.
 
 use super::CONFLICTS_MAX;
-use crate::json::Parsed;
+use crate::json::{Parsed, infer};
 use crate::text::Json;
 use std::collections::HashSet;
 
@@ -279,6 +279,7 @@ impl<'a> Check<'a> {
             }
             self.path.pop();
         }
+        let is_inferred = self.writer.root.get(infer::KEYWORD).is_some();
         for (name, tree) in read
             .iter()
             .filter(|(name, _)| !written.iter().any(|(other, _)| other == name))
@@ -286,7 +287,7 @@ impl<'a> Check<'a> {
             self.path.push(name.clone());
             let property = Side { tree, ..r };
             match additional(w) {
-                Additional::Open if !accepts_all(tree) => self
+                Additional::Open if !accepts_all(tree) && !is_inferred => self
                     .add_conflict("the property is added and the writer allowed any value there"),
                 Additional::Of(rest) => self.pair(rest, property),
                 _ => {}
