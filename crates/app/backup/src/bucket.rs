@@ -6,7 +6,7 @@ use millstream_metadata::bucket::{Change, Finding, Standing};
 use millstream_quorum::{Error as QuorumError, Handle as Quorum};
 use millstream_runtime::{Backoff, Runtime};
 use millstream_task::Error;
-use millstream_tier::{Error as TierError, Tier};
+use millstream_tier::{Error as TierError, StoreError, Tier};
 use millstream_types::BucketOwner;
 use std::time::Duration;
 use uuid::Uuid;
@@ -163,7 +163,9 @@ async fn inspect(runtime: &Runtime, tier: &Tier, limit: Duration) -> (Finding, O
         Ok(None) => (Finding::Nothing, None),
         Ok(Some(true)) => (Finding::Own, None),
         Ok(Some(false)) => (Finding::Foreign, None),
-        Err(error @ TierError::Store { .. }) => (Finding::Unreachable, Some(error.to_string())),
+        Err(error @ TierError::Store(StoreError::Request { .. })) => {
+            (Finding::Unreachable, Some(error.to_string()))
+        }
         Err(error) => (Finding::Damaged, Some(error.to_string())),
     }
 }

@@ -8,6 +8,7 @@ mod range;
 pub use garbage::Garbage;
 pub(crate) use garbage::is_copy;
 
+use crate::StoreError;
 use crate::checkpoint::SavedPartition;
 use crate::error::Error;
 use crate::layout::{self, Kind};
@@ -110,13 +111,13 @@ impl Tier {
         let partition = Partition::new(&saved.topic, saved.cut.partition);
         let object = self.0.object_path(&partition, &saved.manifest.name);
         match self.0.store.size(&object).await {
-            Err(Error::Missing { object, store }) => Err(Error::Settings {
+            Err(StoreError::Missing { object, store }) => Err(Error::Settings {
                 name: "tier.url".to_owned(),
                 problem: format!(
                     "another node has written {object}, but {store} does not have it; give all nodes one store that they all reach"
                 ),
             }),
-            found => found.map(drop),
+            found => Ok(found.map(drop)?),
         }
     }
 
@@ -180,7 +181,7 @@ impl Shared {
         object: &Object,
     ) -> Result<Option<Manifest>, Error> {
         match self.copy(partition, object).await {
-            Err(Error::Missing { .. } | Error::Corrupt { .. }) => Ok(None),
+            Err(Error::Store(StoreError::Missing { .. }) | Error::Corrupt { .. }) => Ok(None),
             copy => copy.map(Some),
         }
     }

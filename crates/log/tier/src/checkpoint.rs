@@ -6,9 +6,9 @@ use crate::error::Error;
 use crate::layout;
 use crate::manifest::{self, Object};
 use crate::ownership::taking_over;
-use crate::store::Created;
 use crate::tier::Tier;
 use bytes::Bytes;
+use millstream_store::Created;
 use millstream_types::{BucketOwner, TimestampMs, TopicId};
 use object_store::path::Path;
 use serde::{Deserialize, Serialize};
@@ -132,7 +132,7 @@ impl Tier {
     /// Errors of the store.
     pub async fn delete_checkpoint(&self, number: u64) -> Result<(), Error> {
         let object = layout::numbered(&self.checkpoints(), number);
-        self.0.store.delete(&object).await
+        Ok(self.0.store.delete(&object).await?)
     }
 
     /// Marks a topic as deleted. Only a checkpoint that has the topic can then bring it back.
@@ -142,7 +142,7 @@ impl Tier {
     pub async fn mark_deleted(&self, name: &str, topic: TopicId) -> Result<(), Error> {
         let object = self.deletions().join(topic.to_string());
         let content = Bytes::from(name.to_owned());
-        self.0.store.put(&object, content).await
+        Ok(self.0.store.put(&object, content).await?)
     }
 
     /// Deletes the objects of a topic that is marked as deleted.
@@ -175,7 +175,7 @@ impl Tier {
     /// Errors of the store.
     pub async fn unmark_deleted(&self, topic: TopicId) -> Result<(), Error> {
         let object = self.deletions().join(topic.to_string());
-        self.0.store.delete(&object).await
+        Ok(self.0.store.delete(&object).await?)
     }
 
     fn checkpoints(&self) -> Path {

@@ -1,13 +1,14 @@
 //! Manifests in the object store. The highest number is current, and a create-if-absent write
 //! decides between concurrent writers.
 
+use crate::StoreError;
 use crate::config::COMMIT_ATTEMPTS;
 use crate::error::Error;
 use crate::layout;
 use crate::manifest::{FORMAT, Manifest};
 use crate::state::Partition;
-use crate::store::Created;
 use crate::tier::Shared;
+use millstream_store::Created;
 use millstream_types::LeaderEpoch;
 use object_store::path::Path;
 use std::sync::Arc;
@@ -76,7 +77,7 @@ impl Shared {
         };
         // Another writer may delete a listed manifest after it has written many newer ones.
         let manifest = match read.await {
-            Err(Error::Missing { .. }) => {
+            Err(Error::Store(StoreError::Missing { .. })) => {
                 let number = self.highest(&folder).await?.unwrap_or(0);
                 let object = layout::numbered(&folder, number);
                 Manifest::decode(object.as_ref(), &self.store.get(&object).await?)?
@@ -157,7 +158,7 @@ impl Shared {
             Ok(Created::Yes) => {}
             // The manifest exists but may not survive a power failure, so nothing may be deleted
             // because of it.
-            Err(error @ Error::Disk { .. }) => return Err(error),
+            Err(error @ StoreError::Sync { .. }) => return Err(error.into()),
             // After a lost response, only a read from the store shows whether the manifest was
             // written.
             outcome => {
@@ -165,11 +166,12 @@ impl Shared {
                     .store
                     .get(&object)
                     .await
+                    .map_err(Error::from)
                     .and_then(|bytes| Manifest::decode(object.as_ref(), &bytes));
                 match (outcome, found) {
                     (_, Ok(found)) if found.write_id == next.write_id => {}
                     (Ok(_), _) | (Err(_), Ok(_)) => return Ok(None),
-                    (Err(error), Err(_)) => return Err(error),
+                    (Err(error), Err(_)) => return Err(error.into()),
                 }
             }
         }

@@ -10,12 +10,6 @@ pub(crate) const SEGMENTS_PER_COMMIT: usize = 8;
 pub(crate) const COMMIT_ATTEMPTS: usize = 8;
 /// Attempts to upload one segment per round.
 pub(crate) const UPLOAD_ATTEMPTS: u32 = 3;
-/// Part size of multipart uploads. S3 requires at least 5 MiB.
-pub(crate) const PART_BYTES: usize = 8 << 20;
-/// Concurrent parts of one upload.
-pub(crate) const PARTS_IN_FLIGHT: usize = 2;
-/// Largest manifest that is read.
-pub(crate) const MANIFEST_BYTES_MAX: u64 = 256 << 20;
 
 /// Settings of [`crate::Tier`].
 #[derive(Debug, Clone)]

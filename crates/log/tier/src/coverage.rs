@@ -2,6 +2,7 @@
 //! empty, older or newer than the log: `tier.url` has changed, a bucket or a data folder was
 //! restored, or each node has a folder of its own.
 
+use crate::StoreError;
 use crate::error::Error;
 use crate::layout::Kind;
 use crate::manifest::{Manifest, Object};
@@ -147,7 +148,7 @@ impl Tier {
         };
         match self.read(source.partition(), offset, 1).await {
             Ok(theirs) => Ok(theirs.is_some_and(|theirs| theirs != ours)),
-            Err(Error::Missing { .. } | Error::Corrupt { .. }) => Ok(false),
+            Err(Error::Store(StoreError::Missing { .. }) | Error::Corrupt { .. }) => Ok(false),
             Err(error) => Err(error),
         }
     }

@@ -1,29 +1,13 @@
 //! Errors of cold storage.
 
-use millstream_types::{
-    ErrorKind, LeaderEpoch, Offset, PartitionIndex, TopicPartition, with_causes,
-};
+use millstream_store::Error as StoreError;
+use millstream_types::{ErrorKind, LeaderEpoch, Offset, PartitionIndex, TopicPartition};
 use std::path::PathBuf;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A request to the object store failed.
-    #[error(
-        "{action} {object} in {store}: {}; the node retries: check that the object store is reachable and permits this",
-        millstream_aws::without_credentials(&with_causes(source))
-    )]
-    Store {
-        action: &'static str,
-        /// Object name or prefix.
-        object: String,
-        store: String,
-        source: Box<object_store::Error>,
-    },
-    /// A manifest names an object that does not exist.
-    #[error(
-        "object {object} is missing in {store}, but a manifest refers to it; restore it from a copy of the bucket"
-    )]
-    Missing { object: String, store: String },
+    #[error(transparent)]
+    Store(#[from] StoreError),
     /// Records that are not on the local disk are not in the store either.
     #[error(
         "{topic}-{partition}: records {first} to {last} are neither on this node's disk nor in {store}: set tier.url to the store that has them, or restore its objects; to go on without them, run `millstream tier offload {topic} --accept-loss`"
@@ -47,11 +31,6 @@ pub enum Error {
     /// Another controller or cluster has used the number of a checkpoint.
     #[error("another node or cluster has written {object} first; try again")]
     CheckpointExists { object: String },
-    /// A rehearsal tried to change the store.
-    #[error(
-        "{object} is not changed: this cluster is a rehearsal, which only reads the bucket; to use the bucket, restore it on empty nodes without --rehearsal"
-    )]
-    Rehearsal { object: String },
     /// Another cluster has written the newest checkpoint.
     #[error(
         "{object} is not changed: the checkpoints in {store} belong to another cluster; give each cluster its own prefix in tier.url, or take this one over with `millstream tier restore`"
@@ -90,17 +69,6 @@ pub enum Error {
         object: String,
         found: u32,
         known: u32,
-    },
-    /// The uploaded object has the wrong length.
-    #[error(
-        "object {object} has {found} bytes after its upload; expected {expected}; it is uploaded again"
-    )]
-    Torn {
-        object: String,
-        /// Bytes sent.
-        expected: u64,
-        /// Bytes in the store.
-        found: u64,
     },
     /// A newer leader has written manifests.
     #[error(
@@ -141,7 +109,7 @@ pub enum Error {
         path: PathBuf,
         source: std::io::Error,
     },
-    /// The store's URL or options are invalid.
+    /// The nodes' settings do not match.
     #[error("{name}: {problem}")]
     Settings {
         /// Name of the option.
@@ -160,26 +128,21 @@ pub enum Error {
 }
 
 impl Error {
-    /// Kind of the error. Every error of the store itself counts as temporary, including refused
-    /// credentials.
     #[must_use]
     pub const fn kind(&self) -> ErrorKind {
         match self {
-            Self::Store { .. }
-            | Self::Torn { .. }
-            | Self::Contended { .. }
+            Self::Store(error) => error.kind(),
+            Self::Contended { .. }
             | Self::CheckpointExists { .. }
             | Self::Disk { .. }
             | Self::Unregistered { .. } => ErrorKind::Unavailable,
-            Self::Missing { .. }
-            | Self::Lost { .. }
+            Self::Lost { .. }
             | Self::Incomplete { .. }
             | Self::Corrupt { .. }
             | Self::Diverged { .. } => ErrorKind::Corrupt,
             Self::NewerFormat { .. }
             | Self::OlderFormat { .. }
             | Self::NotShared { .. }
-            | Self::Rehearsal { .. }
             | Self::Settings { .. } => ErrorKind::Invalid,
             Self::Foreign { .. } => ErrorKind::Conflict,
             Self::Fenced { .. } => ErrorKind::Fenced,

@@ -1,7 +1,6 @@
 //! Reads of cold segments: from the cache, or with one ranged request for several chunks. Checksums
 //! are verified before use.
 
-use crate::cache::Key;
 use crate::chunks::{Chunk, ChunkIndex};
 use crate::error::Error;
 use crate::layout::Kind;
@@ -10,6 +9,7 @@ use crate::state::Partition;
 use crate::tier::Shared;
 use bytes::Bytes;
 use millstream_record::{crc32c, split};
+use millstream_store::Key;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -101,7 +101,7 @@ impl Shared {
         }
         let missing = |ordinal: &usize| {
             !self.cache.contains(&Key {
-                segment: segment.id,
+                object: segment.id,
                 ordinal: *ordinal,
             })
         };
@@ -129,7 +129,7 @@ impl Shared {
             self.cache
                 .put(
                     Key {
-                        segment: segment.id,
+                        object: segment.id,
                         ordinal: ordinal + next,
                     },
                     bytes,
@@ -150,10 +150,10 @@ impl Shared {
             .cache
             .get(
                 Key {
-                    segment: segment.id,
+                    object: segment.id,
                     ordinal,
                 },
-                wanted,
+                |content| wanted.problem(content),
             )
             .await;
         if found.is_some() {

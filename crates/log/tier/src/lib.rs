@@ -10,14 +10,13 @@
 //! <prefix>/<topic>/<topic id>/<partition>/backup/<offset>-<unique>.json .log    copies for checkpoints
 //! <prefix>/millstream=cluster/checkpoints/00000000000000000007.json            metadata, and the copy of each partition
 //! <prefix>/millstream=cluster/deleted/<topic id>                               marks a deleted topic
+//! <prefix>/millstream=tables/                                                  belongs to the crate `lake`
 //! ```
 //!
 //! The crate depends on closed segments of `storage`, not on replicas, clients or the quorum.
 //! [`SegmentSource`] connects it to the leader.
 
 mod backup;
-mod bucket;
-mod cache;
 mod checkpoint;
 mod chunks;
 mod commit;
@@ -26,9 +25,7 @@ mod coverage;
 mod error;
 mod fetch;
 mod layout;
-mod lru;
 mod manifest;
-mod multipart;
 mod offload;
 mod ownership;
 mod plan;
@@ -38,8 +35,6 @@ mod restore;
 mod retain;
 mod source;
 mod state;
-mod stats;
-mod store;
 mod tier;
 mod times;
 mod topic;
@@ -51,13 +46,12 @@ pub use checkpoint::{Checkpoint, Newest, SavedPartition, UnsavedTopic};
 pub use config::Config;
 pub use error::Error;
 pub use manifest::{FORMAT, Manifest, Object, Segment, TopicDescription};
+pub use millstream_store::{Error as StoreError, Stats, TierStore};
 pub use offload::Offloaded;
 pub use read::TimestampMatch;
 pub use recover::RecoveredPartition;
 pub use retain::MaintenanceOutcome;
 pub use source::{LogSource, SegmentSource};
 pub use state::PartitionStatus;
-pub use stats::Stats;
-pub use store::TierStore;
 pub use tier::Tier;
 pub use transactions::OpenTransaction;

@@ -2,10 +2,11 @@
 //! refuses the writes and deletions of all other clusters.
 
 use crate::error::Error;
-use crate::store::CountingStore;
 use crate::tier::Tier;
-use crate::{Checkpoint, layout, manifest};
+use crate::{Checkpoint, StoreError, layout, manifest};
+use async_trait::async_trait;
 use millstream_runtime::Clock;
+use millstream_store::{CountingStore, Guard};
 use millstream_types::BucketOwner;
 use object_store::ObjectMeta;
 use object_store::path::Path;
@@ -50,13 +51,13 @@ pub(crate) async fn taking_over<T>(writes: impl Future<Output = T>) -> T {
 impl Tier {
     /// Sets the id of this cluster, once. A node calls it before its first write.
     pub fn set_owner(&self, owner: BucketOwner) {
-        self.0.store.ownership.owner.get_or_init(|| owner);
+        self.0.ownership.owner.get_or_init(|| owner);
     }
 
     /// Id of this cluster in its checkpoints.
     #[must_use]
     pub fn owner(&self) -> BucketOwner {
-        let owner = self.0.store.ownership.owner.get();
+        let owner = self.0.ownership.owner.get();
         owner.copied().unwrap_or(BucketOwner::ZERO)
     }
 
@@ -71,43 +72,55 @@ impl Tier {
     /// # Errors
     /// Those of [`Tier::newest_checkpoint`].
     pub async fn is_owner(&self) -> Result<Option<bool>, Error> {
-        self.0.store.is_owner().await
+        self.0.ownership.is_owner(&self.0.store).await
     }
 }
 
-impl CountingStore {
+#[async_trait]
+impl Guard for Ownership {
     /// Refuses to change `object` if another cluster owns the prefix.
-    pub(crate) async fn require_owner(&self, object: &Path) -> Result<(), Error> {
-        let ownership = &self.ownership;
-        let is_permitted = ownership.owner.get().is_none()
+    async fn permit(&self, store: &CountingStore, object: &Path) -> Result<(), StoreError> {
+        let is_permitted = self.owner.get().is_none()
             || TAKEOVER.try_with(|_| ()).is_ok()
-            || ownership.clock.elapsed() < *ownership.permitted_until.lock();
-        if !is_permitted && self.is_owner().await? == Some(false) {
-            return Err(Error::Foreign {
-                object: object.to_string(),
-                store: self.store.name().to_owned(),
-            });
+            || self.clock.elapsed() < *self.permitted_until.lock();
+        if is_permitted {
+            return Ok(());
         }
-        Ok(())
+        let refusal = match self.is_owner(store).await {
+            Ok(None | Some(true)) => return Ok(()),
+            Ok(Some(false)) => Error::Foreign {
+                object: object.to_string(),
+                store: store.store.name().to_owned(),
+            },
+            Err(Error::Store(error)) => return Err(error),
+            Err(error) => error,
+        };
+        Err(StoreError::Refused {
+            kind: refusal.kind(),
+            message: refusal.to_string(),
+        })
     }
+}
 
-    async fn is_owner(&self) -> Result<Option<bool>, Error> {
-        let ownership = &self.ownership;
-        let begun = ownership.clock.elapsed();
-        let mut objects = self.list(&layout::checkpoints(self.store.prefix())).await?;
+impl Ownership {
+    async fn is_owner(&self, store: &CountingStore) -> Result<Option<bool>, Error> {
+        let begun = self.clock.elapsed();
+        let mut objects = store
+            .list(&layout::checkpoints(store.store.prefix()))
+            .await?;
         objects.retain(|object| layout::number_of(&object.location).is_some());
         objects.sort_by_key(|object| layout::number_of(&object.location));
         let newest = objects.last().cloned();
-        let is_known = *ownership.own.lock() == newest;
+        let is_known = *self.own.lock() == newest;
         let is_own = match newest {
             None => None,
             Some(_) if is_known => Some(true),
-            Some(_) => Some(self.author(&objects).await?.as_ref() == ownership.owner.get()),
+            Some(_) => Some(Self::author(store, &objects).await?.as_ref() == self.owner.get()),
         };
         let is_foreign = is_own == Some(false);
-        *ownership.own.lock() = newest.filter(|_| !is_foreign);
+        *self.own.lock() = newest.filter(|_| !is_foreign);
         // Before the owner is set, a check only describes the bucket.
-        *ownership.permitted_until.lock() = match is_foreign || ownership.owner.get().is_none() {
+        *self.permitted_until.lock() = match is_foreign || self.owner.get().is_none() {
             true => Duration::ZERO,
             false => begun + LEASE,
         };
@@ -115,14 +128,17 @@ impl CountingStore {
     }
 
     /// Returns the author of the last of these checkpoints that is not damaged.
-    async fn author(&self, checkpoints: &[ObjectMeta]) -> Result<Option<BucketOwner>, Error> {
+    async fn author(
+        store: &CountingStore,
+        checkpoints: &[ObjectMeta],
+    ) -> Result<Option<BucketOwner>, Error> {
         #[derive(Deserialize)]
         struct Header {
             owner: BucketOwner,
         }
         let mut outcome = Ok(None);
         for object in checkpoints.iter().rev() {
-            let content = self.get(&object.location).await?;
+            let content = store.get(&object.location).await?;
             match manifest::decode::<Header>(object.location.as_ref(), &content) {
                 Err(error @ Error::Corrupt { .. }) => outcome = Err(error),
                 header => return header.map(|header| Some(header.owner)),

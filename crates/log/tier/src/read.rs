@@ -1,5 +1,6 @@
 //! Reads below the local log start: batches from an offset, and the first record for a timestamp.
 
+use crate::StoreError;
 use crate::chunks::ChunkIndex;
 use crate::error::Error;
 use crate::layout::Kind;
@@ -31,7 +32,7 @@ impl Tier {
     /// transfers at most `Config::read_bytes_max` bytes plus the chunk index.
     ///
     /// # Errors
-    /// `Unavailable` if the store does not respond; [`Error::Corrupt`] and [`Error::Missing`] name
+    /// `Unavailable` if the store does not respond; [`Error::Corrupt`] and [`crate::StoreError::Missing`] name
     /// the object.
     pub async fn read(
         &self,
@@ -48,7 +49,7 @@ impl Tier {
             .read_with_manifest((&partition, &manifest), from, max_bytes)
             .await
         {
-            Err(missing @ Error::Missing { .. }) => {
+            Err(missing @ Error::Store(StoreError::Missing { .. })) => {
                 let newer = self
                     .reload_after_missing((&partition, &manifest), missing)
                     .await?;
@@ -224,8 +225,8 @@ impl Tier {
     }
 
     fn is_cached(&self, segment: &Segment, ordinal: usize) -> bool {
-        self.0.cache.contains(&crate::cache::Key {
-            segment: segment.id,
+        self.0.cache.contains(&millstream_store::Key {
+            object: segment.id,
             ordinal,
         })
     }
@@ -245,7 +246,7 @@ impl Tier {
             .ok_or(Error::Unregistered { partition })?;
         let manifest = self.0.manifest(&partition).await?;
         match self.find_with_manifest((&partition, &manifest), time).await {
-            Err(missing @ Error::Missing { .. }) => {
+            Err(missing @ Error::Store(StoreError::Missing { .. })) => {
                 let newer = self
                     .reload_after_missing((&partition, &manifest), missing)
                     .await?;

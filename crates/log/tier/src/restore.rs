@@ -1,6 +1,7 @@
 //! Manifests for the partitions of a restore. In such a manifest, `vacant_to` is the end of the
 //! restored log.
 
+use crate::StoreError;
 use crate::checkpoint::Checkpoint;
 use crate::error::Error;
 use crate::layout::{self, Kind};
@@ -49,7 +50,7 @@ impl Tier {
     /// Describes a partition at a checkpoint, or without one at the end of its remote storage.
     ///
     /// # Errors
-    /// Errors of the store; [`Error::Missing`], [`Error::Corrupt`] and [`Error::Incomplete`].
+    /// Errors of the store; [`crate::StoreError::Missing`], [`Error::Corrupt`] and [`Error::Incomplete`].
     pub async fn restorable(
         &self,
         topic: &str,
@@ -83,7 +84,7 @@ impl Tier {
     /// Checks that the store has all objects of a manifest, without reading them.
     ///
     /// # Errors
-    /// Errors of the store; [`Error::Missing`] and [`Error::Corrupt`] for the first bad object.
+    /// Errors of the store; [`crate::StoreError::Missing`] and [`Error::Corrupt`] for the first bad object.
     pub async fn check_objects(&self, manifest: &Manifest) -> Result<(), Error> {
         if manifest.segments.is_empty() {
             return Ok(());
@@ -140,7 +141,7 @@ impl Tier {
     /// Downloads and verifies one segment of a copy.
     ///
     /// # Errors
-    /// Errors of the store; [`Error::Missing`] and [`Error::Corrupt`].
+    /// Errors of the store; [`crate::StoreError::Missing`] and [`Error::Corrupt`].
     pub async fn download(
         &self,
         manifest: &Manifest,
@@ -207,7 +208,7 @@ impl Shared {
         let mut first_failure = None;
         loop {
             let error = match attempt().await {
-                Err(error @ Error::Store { .. }) => error,
+                Err(error @ Error::Store(StoreError::Request { .. })) => error,
                 outcome => return outcome,
             };
             let now = clock.elapsed();

@@ -73,7 +73,7 @@ impl Tier {
     /// number of freed bytes.
     ///
     /// # Errors
-    /// Errors of the disk and the store; [`Error::Missing`] if a copy is not in the store any more.
+    /// Errors of the disk and the store; [`crate::StoreError::Missing`] if a copy is not in the store any more.
     pub async fn drop_local(&self, source: &dyn SegmentSource) -> Result<u64, Error> {
         let partition = self.0.register(&source.topic().name, source.partition());
         let _writer = partition.writer.lock().await;

@@ -1,17 +1,14 @@
 //! Handle of cold storage and its shared state.
 
-use crate::cache::Cache;
 use crate::chunks::ChunkIndex;
 use crate::config::Config;
 use crate::error::Error;
 use crate::layout::Kind;
-use crate::lru::Lru;
 use crate::manifest::{Manifest, Segment, TopicDescription};
 use crate::ownership::Ownership;
 use crate::state::{Partition, PartitionStatus};
-use crate::stats::{Counters, Stats};
-use crate::store::{CountingStore, TierStore};
 use millstream_runtime::Runtime;
+use millstream_store::{Cache, Counters, CountingStore, Guard, Lru, Stats, TierStore};
 use millstream_telemetry::catalogue::{
     TIER_CACHE, TIER_FETCH_ERRORS, TIER_FETCHED, TIER_LAG, TIER_UPLOAD_ERRORS, TIER_UPLOADED,
 };
@@ -34,8 +31,9 @@ pub struct Tier(pub(crate) Arc<Shared>);
 pub(crate) struct Shared {
     pub runtime: Runtime,
     pub config: Config,
-    pub store: CountingStore,
-    pub cache: Cache,
+    pub store: Arc<CountingStore>,
+    pub ownership: Arc<Ownership>,
+    pub cache: Arc<Cache>,
     pub indexes: Mutex<Lru<Uuid, Arc<ChunkIndex>>>,
     pub partitions: Mutex<BTreeMap<TopicPartition, Arc<Partition>>>,
     /// Topics as in their last written manifest.
@@ -51,12 +49,14 @@ impl Tier {
     #[must_use]
     pub fn new(runtime: Runtime, metrics: &Metrics, store: TierStore, config: Config) -> Self {
         let disk = runtime.disk.clone();
+        let ownership = Arc::new(Ownership::new(runtime.clock.clone()));
+        let guard: Arc<dyn Guard> = ownership.clone();
         Self(Arc::new(Shared {
-            cache: Cache::new(
+            cache: Arc::new(Cache::new(
                 disk.clone(),
                 config.cache_dir.clone(),
                 config.cache_bytes_max,
-            ),
+            )),
             indexes: Mutex::new(Lru::new(config.index_bytes_max)),
             partitions: Mutex::default(),
             topics: Mutex::default(),
@@ -69,13 +69,13 @@ impl Tier {
                 metrics: metrics.clone(),
                 cache: metrics.gauge(&TIER_CACHE, &[]),
             },
-            store: CountingStore {
+            store: Arc::new(CountingStore::new(
                 store,
-                counters: Counters::new(metrics),
-                is_read_only: false.into(),
-                ownership: Ownership::new(runtime.clock.clone()),
+                Counters::new(metrics),
                 disk,
-            },
+                Some(guard),
+            )),
+            ownership,
             config,
             runtime,
         }))
@@ -165,6 +165,17 @@ impl Tier {
     #[must_use]
     pub fn stats(&self) -> Stats {
         self.0.store.counters.stats()
+    }
+
+    /// Returns the object store. It refuses changes in a rehearsal, and if another cluster owns it.
+    #[must_use]
+    pub fn store(&self) -> Arc<CountingStore> {
+        self.0.store.clone()
+    }
+
+    #[must_use]
+    pub fn cache(&self) -> Arc<Cache> {
+        self.0.cache.clone()
     }
 
     /// Name of the store in messages.

@@ -5,8 +5,8 @@ use crate::config::COMMIT_ATTEMPTS;
 use crate::error::Error;
 use crate::layout;
 use crate::manifest::{FORMAT, TopicDescription, TopicManifest};
-use crate::store::Created;
 use crate::tier::Shared;
+use millstream_store::Created;
 use object_store::path::Path;
 
 impl Shared {

@@ -1,13 +1,13 @@
 //! Upload of one closed segment. Every batch is verified on the way, and object names are unique.
 
+use crate::StoreError;
 use crate::chunks::{Chunk, ChunkIndex};
-use crate::config::{PART_BYTES, UPLOAD_ATTEMPTS};
+use crate::config::UPLOAD_ATTEMPTS;
 use crate::error::Error;
 use crate::layout::{Kind, segment_object};
 use crate::manifest::{Object, Segment};
 use crate::source::SegmentSource;
 use crate::state::Partition;
-use crate::store::Upload;
 use crate::tier::Shared;
 use crate::times;
 use crate::transactions::TransactionChanges;
@@ -15,6 +15,7 @@ use bytes::{Bytes, BytesMut};
 use millstream_record::{BATCH_HEADER_BYTES, Batch, Crc32c, crc32c, split};
 use millstream_runtime::{Backoff, DiskFile, OpenMode};
 use millstream_storage::ClosedSegment;
+use millstream_store::{PART_BYTES, Upload};
 use millstream_types::{Offset, TimestampMs};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -59,7 +60,7 @@ impl Shared {
         let mut failures = 0;
         loop {
             match attempt().await {
-                Err(error @ (Error::Store { .. } | Error::Torn { .. })) => {
+                Err(error @ Error::Store(StoreError::Request { .. } | StoreError::Torn { .. })) => {
                     self.instruments.upload_failed(&partition.topic);
                     failures += 1;
                     if failures == UPLOAD_ATTEMPTS {

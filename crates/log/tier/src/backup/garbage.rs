@@ -1,5 +1,6 @@
 //! Compares the objects of a partition with the manifests that refer to them.
 
+use crate::StoreError;
 use crate::error::Error;
 use crate::layout;
 use crate::manifest::{Manifest, Object};
@@ -17,7 +18,7 @@ impl Tier {
     /// Finds the objects that the copies in `kept`, oldest first, do not need.
     ///
     /// # Errors
-    /// Errors of the store; [`Error::Missing`] and [`Error::Corrupt`] if the last copy is damaged.
+    /// Errors of the store; [`crate::StoreError::Missing`] and [`Error::Corrupt`] if the last copy is damaged.
     pub async fn garbage(
         &self,
         topic: &str,
@@ -90,9 +91,9 @@ impl Shared {
             if !is_copy(object) {
                 continue;
             }
-            let content = self.store.get(object).await;
+            let content = self.store.get(object).await.map_err(Error::from);
             match content.and_then(|content| Manifest::decode(object.as_ref(), &content)) {
-                Err(Error::Missing { .. } | Error::Corrupt { .. }) => {}
+                Err(Error::Store(StoreError::Missing { .. }) | Error::Corrupt { .. }) => {}
                 copy => named.extend(self.paths(partition, &copy?)),
             }
         }
@@ -122,7 +123,7 @@ impl Shared {
             .flat_map(|one| one.objects.values())
         {
             let path = self.object_path(partition, &object.name);
-            let found = *sizes.get(&path).ok_or_else(|| Error::Missing {
+            let found = *sizes.get(&path).ok_or_else(|| StoreError::Missing {
                 object: path.to_string(),
                 store: self.store.store.name().to_owned(),
             })?;

@@ -136,8 +136,8 @@ impl Shared {
         content: Bytes,
     ) -> Result<Object, Error> {
         let path = self.object_path(partition, &name);
-        self.with_retries(partition, || self.store.put(&path, content.clone()))
-            .await?;
+        let put = || async { Ok(self.store.put(&path, content.clone()).await?) };
+        self.with_retries(partition, put).await?;
         Ok(Object {
             name,
             bytes: content.len() as u64,

@@ -2,7 +2,7 @@
 
 use crate::faulty::Fault;
 use crate::harness::{Harness, TOPIC, id, read_all};
-use millstream_tier::{Checkpoint, Cut, Error, FORMAT, SavedPartition};
+use millstream_tier::{Checkpoint, Cut, Error, FORMAT, SavedPartition, StoreError};
 use millstream_types::{BucketOwner, LeaderEpoch, Offset, TimestampMs};
 use std::time::Duration;
 
@@ -103,7 +103,10 @@ async fn the_search_for_garbage_finds_a_missing_object() {
         .await
         .unwrap();
     let found = harness.tier.garbage(TOPIC, id(), &[saved.manifest]).await;
-    assert!(matches!(found, Err(Error::Missing { .. })));
+    assert!(matches!(
+        found,
+        Err(Error::Store(StoreError::Missing { .. }))
+    ));
 }
 
 #[tokio::test]

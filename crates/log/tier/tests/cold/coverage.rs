@@ -3,7 +3,7 @@
 
 use crate::harness::{Harness, TOPIC, first_offset, id, open, read_all};
 use millstream_storage::Recovery;
-use millstream_tier::Error;
+use millstream_tier::{Error, StoreError};
 use millstream_types::{Offset, TimestampMs};
 use object_store::ObjectStoreExt;
 
@@ -86,7 +86,7 @@ async fn a_local_segment_stays_if_its_copy_has_gone() {
     harness.delete(".log").await;
     assert!(matches!(
         harness.tier.drop_local(&harness.source).await,
-        Err(Error::Missing { .. })
+        Err(Error::Store(StoreError::Missing { .. }))
     ));
     assert_eq!(harness.source.log.local_start(), Offset(0));
 }

@@ -4,7 +4,7 @@
 use crate::faulty::Fault;
 use crate::harness::{Harness, TOPIC, id, read_all};
 use millstream_runtime::Backoff;
-use millstream_tier::Error;
+use millstream_tier::{Error, StoreError};
 use millstream_types::{ErrorKind, Offset};
 use std::time::Duration;
 
@@ -181,7 +181,7 @@ async fn a_missing_object_is_refused_by_name() {
     harness.store.delete(&name).await.unwrap();
     let error = harness.tier.read(id(), Offset(0), 1).await.unwrap_err();
     assert!(
-        matches!(&error, Error::Missing { object, .. } if *object == name.to_string()),
+        matches!(&error, Error::Store(StoreError::Missing { object, .. }) if *object == name.to_string()),
         "{error}"
     );
 }

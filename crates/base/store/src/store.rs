@@ -1,11 +1,10 @@
 //! The object store, a folder or a bucket, with counters and with errors that name the object but never a
 //! secret.
 
-use crate::config::{MANIFEST_BYTES_MAX, PART_BYTES, PARTS_IN_FLIGHT};
 use crate::error::Error;
 use crate::multipart::{NotedUpload, note_of, noted_by};
-use crate::ownership::Ownership;
 use crate::stats::Counters;
+use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 use millstream_aws::without_credentials;
@@ -25,6 +24,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::OnceCell;
 
+/// Part size of multipart uploads. S3 requires at least 5 MiB.
+pub const PART_BYTES: usize = 8 << 20;
+/// Concurrent parts of one upload.
+const PARTS_IN_FLIGHT: usize = 2;
+/// Largest object that is read as a whole.
+const OBJECT_BYTES_MAX: u64 = 256 << 20;
 /// Attempts to see a conditional write refused. Another node may delete the object in between.
 const CHECK_ATTEMPTS: usize = 4;
 /// Object that [`TierStore::check`] writes and deletes. No topic can have this name.
@@ -191,11 +196,30 @@ impl TierStore {
         &self.prefix
     }
 
+    /// URL of the prefix for other programs, without a slash at the end.
+    #[must_use]
+    pub fn url(&self) -> String {
+        let scheme = if self.is_folder() { "file://" } else { "" };
+        let url = format!("{scheme}{}/{}", self.name, self.prefix);
+        url.trim_end_matches('/').to_owned()
+    }
+
+    #[must_use]
+    pub const fn is_folder(&self) -> bool {
+        self.folder.is_some()
+    }
+
     /// Name in messages.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
+}
+
+fn local_path(root: &std::path::Path, object: &Path) -> PathBuf {
+    let mut path = root.to_owned();
+    path.extend(object.parts().map(|part| part.as_ref().to_owned()));
+    path
 }
 
 fn settings(name: &str, problem: &str) -> Error {
@@ -212,7 +236,14 @@ pub struct CountingStore {
     pub disk: Arc<dyn Disk>,
     /// Set in a rehearsal.
     pub is_read_only: AtomicBool,
-    pub(crate) ownership: Ownership,
+    guard: Option<Arc<dyn Guard>>,
+}
+
+/// Check before each write and deletion.
+#[async_trait]
+pub trait Guard: Send + Sync {
+    /// Returns an error if this cluster may not change `object`.
+    async fn permit(&self, store: &CountingStore, object: &Path) -> Result<(), Error>;
 }
 
 /// Result of a create-if-absent write.
@@ -224,11 +255,27 @@ pub enum Created {
 }
 
 impl CountingStore {
+    #[must_use]
+    pub fn new(
+        store: TierStore,
+        counters: Counters,
+        disk: Arc<dyn Disk>,
+        guard: Option<Arc<dyn Guard>>,
+    ) -> Self {
+        Self {
+            store,
+            counters,
+            disk,
+            is_read_only: false.into(),
+            guard,
+        }
+    }
+
     fn failed(&self, action: &'static str, object: &Path, source: object_store::Error) -> Error {
         self.counters.failed();
         let object = object.to_string();
         let store = self.store.name.to_string();
-        Error::Store {
+        Error::Request {
             action,
             object,
             store,
@@ -257,7 +304,10 @@ impl CountingStore {
                 object: object.to_string(),
             });
         }
-        self.require_owner(object).await
+        match &self.guard {
+            Some(guard) => guard.permit(self, object).await,
+            None => Ok(()),
+        }
     }
 
     /// Refuses to write `object` to a store without conditional writes.
@@ -285,14 +335,12 @@ impl CountingStore {
             .get(object)
             .await
             .map_err(|error| self.read_error(object, error))?;
-        if found.meta.size > MANIFEST_BYTES_MAX {
-            return Err(Error::corrupt(
-                object,
-                format!(
-                    "{} bytes; expected {MANIFEST_BYTES_MAX} at most",
-                    found.meta.size
-                ),
-            ));
+        if found.meta.size > OBJECT_BYTES_MAX {
+            return Err(Error::TooLarge {
+                object: object.to_string(),
+                bytes: found.meta.size,
+                limit: OBJECT_BYTES_MAX,
+            });
         }
         let bytes = found
             .bytes()
@@ -443,10 +491,8 @@ impl CountingStore {
         let Some(root) = &self.store.folder else {
             return Ok(());
         };
-        let mut path = root.as_path().to_owned();
-        path.extend(object.parts().map(|part| part.as_ref().to_owned()));
-        let failed = |source| Error::Disk {
-            action: "sync",
+        let path = local_path(root, object);
+        let failed = |source| Error::Sync {
             path: path.clone(),
             source,
         };
@@ -488,6 +534,24 @@ impl CountingStore {
             Err(object_store::Error::NotFound { .. }) => Ok(Vec::new()),
             Err(error) => Err(self.failed("list", prefix, error)),
         }
+    }
+
+    /// Removes the files `NAME#NUMBER` that interrupted writes have left directly in `prefix` of a
+    /// local folder. No listing shows them. A write that is still in progress fails.
+    pub async fn remove_unfinished(&self, prefix: &Path) -> Result<(), Error> {
+        let Some(root) = &self.store.folder else {
+            return Ok(());
+        };
+        let folder = local_path(root, prefix);
+        for (name, _) in self.disk.read_dir(&folder).await.unwrap_or_default() {
+            let number = name.rsplit_once('#').map(|(_, number)| number);
+            if number.is_some_and(|number| number.parse::<u64>().is_ok()) {
+                self.require_writable(prefix).await?;
+                // The next call tries again.
+                let _ = self.disk.remove_file(&folder.join(name)).await;
+            }
+        }
+        Ok(())
     }
 
     /// Deletes an object. A missing object is not an error.
@@ -604,6 +668,7 @@ mod tests {
             (format!("{store:?}").as_str(), store.prefix().as_ref()),
             ("TierStore(s3://bucket)", "a/b")
         );
+        assert_eq!(store.url(), "s3://bucket/a/b");
     }
 
     #[test]

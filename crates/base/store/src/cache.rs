@@ -1,13 +1,12 @@
-//! Local cache of cold data: chunks of segments as files, limited in bytes. Every read verifies the
-//! chunk's checksum.
+//! Local cache of cold data: chunks of immutable objects as files, limited in bytes. Every read
+//! verifies the chunk's checksum.
 //!
 //! ```text
-//! <cache dir>/<segment, 32 hex digits>-<chunk>-<bytes>.chunk
+//! <cache dir>/<object, 32 hex digits>-<chunk>-<bytes>.chunk
 //! ```
 //! Files are neither synced nor written atomically. After a crash, a torn file fails its checksum
 //! and is fetched again.
 
-use crate::chunks::Chunk;
 use crate::lru::Lru;
 use bytes::Bytes;
 use millstream_runtime::{Disk, EntryKind, OpenMode};
@@ -17,10 +16,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use uuid::Uuid;
 
-/// Identifies a chunk by its segment and its position in the chunk index.
+/// Identifies a chunk by the unique id of its object and its position in it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Key {
-    pub segment: Uuid,
+    pub object: Uuid,
     pub ordinal: usize,
 }
 
@@ -78,8 +77,12 @@ impl Cache {
         Ok(())
     }
 
-    /// Returns the chunk if it is cached and undamaged.
-    pub async fn get(&self, key: Key, chunk: &Chunk) -> Option<Bytes> {
+    /// Returns the chunk if it is cached and `damage_of` finds nothing.
+    pub async fn get(
+        &self,
+        key: Key,
+        damage_of: impl FnOnce(&[u8]) -> Option<String>,
+    ) -> Option<Bytes> {
         if !self.ready().await {
             return None;
         }
@@ -87,7 +90,7 @@ impl Cache {
         let path = self.path(key, bytes);
         let found = self.disk.read(&path).await;
         let problem = match &found {
-            Ok(content) => chunk.problem(content),
+            Ok(content) => damage_of(content),
             Err(error) => Some(error.to_string()),
         };
         match (found, problem) {
@@ -132,12 +135,12 @@ impl Cache {
         self.remove(gone).await;
     }
 
-    /// Removes the chunks of deleted segments.
-    pub async fn forget(&self, segments: &[Uuid]) {
+    /// Removes the chunks of deleted objects.
+    pub async fn forget(&self, objects: &[Uuid]) {
         let gone = self
             .files
             .lock()
-            .remove_where(|key| segments.contains(&key.segment));
+            .remove_where(|key| objects.contains(&key.object));
         self.remove(gone).await;
     }
 
@@ -156,7 +159,7 @@ impl Cache {
     fn path(&self, key: Key, bytes: u64) -> PathBuf {
         self.dir.join(format!(
             "{}-{}-{bytes}.chunk",
-            key.segment.simple(),
+            key.object.simple(),
             key.ordinal
         ))
     }
@@ -164,32 +167,23 @@ impl Cache {
 
 fn parse(name: &str) -> Option<(Key, u64)> {
     let mut parts = name.strip_suffix(".chunk")?.splitn(3, '-');
-    let segment = Uuid::try_parse(parts.next()?).ok()?;
+    let object = Uuid::try_parse(parts.next()?).ok()?;
     let ordinal = parts.next()?.parse().ok()?;
-    Some((Key { segment, ordinal }, parts.next()?.parse().ok()?))
+    Some((Key { object, ordinal }, parts.next()?.parse().ok()?))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use millstream_record::crc32c;
     use millstream_runtime::RealDisk;
-    use millstream_types::{Offset, TimestampMs};
 
-    fn chunk(content: &[u8]) -> Chunk {
-        let len = u32::try_from(content.len()).unwrap();
-        Chunk {
-            first: Offset(0),
-            position: 0,
-            len,
-            max_timestamp: TimestampMs(0),
-            crc32c: crc32c(&[content]),
-        }
+    fn chunk(content: &'static [u8]) -> impl FnOnce(&[u8]) -> Option<String> {
+        move |found| (found != content).then(|| "it differs".to_owned())
     }
 
     fn key(ordinal: usize) -> Key {
         Key {
-            segment: Uuid::from_u128(7),
+            object: Uuid::from_u128(7),
             ordinal,
         }
     }
@@ -207,8 +201,8 @@ mod tests {
         }
         assert_eq!((first.used(), first.contains(&key(0))), (8, false));
         let second = cache(dir.path(), 10);
-        assert_eq!(second.get(key(0), &chunk(b"abcd")).await, None);
-        assert_eq!(second.get(key(2), &chunk(b"abcd")).await.unwrap(), "abcd");
+        assert_eq!(second.get(key(0), chunk(b"abcd")).await, None);
+        assert_eq!(second.get(key(2), chunk(b"abcd")).await.unwrap(), "abcd");
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 2);
         second.forget(&[Uuid::from_u128(7)]).await;
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
@@ -220,7 +214,7 @@ mod tests {
         let cache = cache(dir.path(), 10);
         cache.put(key(0), &Bytes::from_static(b"abcd")).await;
         std::fs::write(cache.path(key(0), 4), b"abXd").unwrap();
-        assert_eq!(cache.get(key(0), &chunk(b"abcd")).await, None);
+        assert_eq!(cache.get(key(0), chunk(b"abcd")).await, None);
         assert_eq!(
             (cache.used(), std::fs::read_dir(dir.path()).unwrap().count()),
             (0, 0)
@@ -232,7 +226,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let none = cache(dir.path(), 0);
         none.put(key(0), &Bytes::from_static(b"a")).await;
-        assert_eq!(none.get(key(0), &chunk(b"a")).await, None);
+        assert_eq!(none.get(key(0), chunk(b"a")).await, None);
         let small = cache(dir.path(), 3);
         small.put(key(0), &Bytes::from_static(b"abcd")).await;
         assert!(!small.contains(&key(0)));

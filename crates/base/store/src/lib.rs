@@ -1,0 +1,16 @@
+//! The object store of a cluster, a folder or a bucket, and the local cache of its immutable objects.
+//! Cold storage, the backup and the Iceberg tables share both.
+
+mod bucket;
+mod cache;
+mod error;
+mod lru;
+mod multipart;
+mod stats;
+mod store;
+
+pub use cache::{Cache, Key};
+pub use error::Error;
+pub use lru::Lru;
+pub use stats::{Counters, Stats};
+pub use store::{CountingStore, Created, Guard, PART_BYTES, TierStore, Upload};
