@@ -198,6 +198,12 @@ impl Layout {
     }
 }
 
+/// Returns a text that changes whenever [`Layout::of`] would convert a topic's records differently.
+pub fn decoder_id(topic: &str, schemas: &dyn SchemaLookup) -> String {
+    let id = |subject: String| schemas.latest(&subject).map_or(0, |latest| latest.id);
+    format!("{}/{}", id(value_subject(topic)), id(key_subject(topic)))
+}
+
 /// Returns the schema of a topic's keys, if it has a usable one.
 pub fn key_schema(topic: &str, schemas: &dyn SchemaLookup) -> Option<TableSchema> {
     let table = TableSchema::of(&schemas.latest(&key_subject(topic))?, schemas);
