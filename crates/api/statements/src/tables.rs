@@ -82,11 +82,8 @@ impl Statements {
         let name = &table.name;
         check_new_name(client, name)?;
         client.caller.require(Right::Write(name))?;
-        if table.configs.contains_key("remote.storage.enable")
-            || table
-                .configs
-                .contains_key(millstream_types::PRODUCE_FUNCTION)
-        {
+        let is_set = |option: &&str| table.configs.contains_key(*option);
+        if millstream_types::ADMIN_OPTIONS.iter().any(is_set) {
             client.caller.require(Right::Admin)?;
         }
         if self.streams.topics.topic(name).is_some() {

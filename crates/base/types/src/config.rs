@@ -14,5 +14,6 @@ pub use group::GROUP_CONFIGS;
 pub use listener::{LISTENER_PREFIX, ListenerOption, TLS_CONFIGS};
 pub use offset_reset::{InvalidOffsetReset, OffsetReset};
 pub use topic::{
-    LAKE_ENABLE, LAKE_GLUE_DATABASE, PRODUCE_FUNCTION, SQL_TABLE, TOPIC_CONFIGS, TopicConfig,
+    ADMIN_OPTIONS, LAKE_ENABLE, LAKE_GLUE_DATABASE, PRODUCE_FUNCTION, SQL_TABLE, TOPIC_CONFIGS,
+    TopicConfig,
 };

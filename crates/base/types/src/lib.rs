@@ -15,9 +15,10 @@ mod offset;
 
 pub use causes::with_causes;
 pub use config::{
-    BROKER_CONFIGS, BROKER_THROTTLES, ConfigDef, ConfigError, ConfigType, GROUP_CONFIGS,
-    InvalidOffsetReset, LAKE_ENABLE, LAKE_GLUE_DATABASE, LISTENER_PREFIX, ListenerOption,
-    OffsetReset, PRODUCE_FUNCTION, SQL_TABLE, TLS_CONFIGS, TOPIC_CONFIGS, TopicConfig,
+    ADMIN_OPTIONS, BROKER_CONFIGS, BROKER_THROTTLES, ConfigDef, ConfigError, ConfigType,
+    GROUP_CONFIGS, InvalidOffsetReset, LAKE_ENABLE, LAKE_GLUE_DATABASE, LISTENER_PREFIX,
+    ListenerOption, OffsetReset, PRODUCE_FUNCTION, SQL_TABLE, TLS_CONFIGS, TOPIC_CONFIGS,
+    TopicConfig,
 };
 pub use decision::{Now, Ticket, Waiter};
 pub use epoch::{BrokerEpoch, ControllerEpoch, LeaderEpoch, ProducerEpoch};

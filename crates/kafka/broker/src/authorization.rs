@@ -18,12 +18,9 @@ use millstream_metadata::access::{
 use millstream_metadata::{CLUSTER_LISTENER, Image, Topic};
 use millstream_net::ConnectionContext;
 use millstream_protocol::{ApiKey, ResponseError};
-use millstream_types::{PRODUCE_FUNCTION, TopicId};
+use millstream_types::{ADMIN_OPTIONS, TopicConfig, TopicId};
 use std::fmt::Display;
 use std::sync::Arc;
-
-/// Topic option that turns cold storage on.
-pub(crate) const COLD_STORAGE: &str = "remote.storage.enable";
 
 /// Permissions of one request.
 pub(crate) struct Access {
@@ -129,32 +126,23 @@ impl Access {
         self.cluster_or(Operation::Create, Operation::Create, Resource::topic(name))
     }
 
-    /// Checks that only an administrator turns a topic's cold storage on or off. Kafka has no such
-    /// rule. `value` is the option's new value, or `None` for the default.
-    pub(crate) fn check_cold_storage(
+    /// Checks that only an administrator changes one of [`ADMIN_OPTIONS`]. Kafka has no such rule.
+    /// `None` stands for the default value.
+    pub(crate) fn check_option_change(
         &self,
-        is_on: bool,
-        value: Option<&str>,
-    ) -> Result<(), Failure> {
-        if is_on == value.is_some_and(|value| !value.trim().eq_ignore_ascii_case("false")) {
-            return Ok(());
-        }
-        self.check_admin_option(COLD_STORAGE)
-    }
-
-    /// Checks that only an administrator changes a topic's function, which can hold secrets.
-    pub(crate) fn check_produce_function(
-        &self,
+        option: &str,
         current: Option<&str>,
         value: Option<&str>,
     ) -> Result<(), Failure> {
-        if current.unwrap_or_default() == value.unwrap_or_default().trim() {
+        let normal = |value: Option<&str>| {
+            let definition = TopicConfig::definition(option).ok()?;
+            definition
+                .normalize(value.unwrap_or(definition.default))
+                .ok()
+        };
+        if !ADMIN_OPTIONS.contains(&option) || normal(current) == normal(value) {
             return Ok(());
         }
-        self.check_admin_option(PRODUCE_FUNCTION)
-    }
-
-    fn check_admin_option(&self, option: &str) -> Result<(), Failure> {
         self.cluster(Operation::Alter).map_err(|failure| {
             Failure::new(
                 failure.code,

@@ -11,12 +11,9 @@ use axum::{Extension, Json};
 use millstream_access::{Caller, Right};
 use millstream_operations::{AlterTopic, EffectiveOption, NewTopic, TopicDetail, TopicRow};
 use millstream_task::check_not_internal;
-use millstream_types::{PRODUCE_FUNCTION, TOPIC_CONFIGS};
+use millstream_types::{ADMIN_OPTIONS, TOPIC_CONFIGS};
 use serde_json::{Value, json};
 use std::sync::Arc;
-
-/// Topic option that needs an administrator, because it makes the node write to its object store.
-const REMOTE_STORAGE_OPTION: &str = "remote.storage.enable";
 
 pub fn routes() -> Api {
     let row = json!({"name": "orders", "id": "mfWb0DppRw6rwYHTn7Ez2g", "internal": false, "partitions": 3, "records": 1200,
@@ -115,10 +112,7 @@ async fn create(
 ) -> ApiResult<(StatusCode, Json<TopicDetail>)> {
     caller.require(Right::Create(&topic.name))?;
     check_not_internal(&topic.name)?;
-    check_cold_storage(&caller, topic.configs.contains_key(REMOTE_STORAGE_OPTION))?;
-    if topic.configs.contains_key(PRODUCE_FUNCTION) {
-        caller.require(Right::Admin)?;
-    }
+    check_admin_options(&caller, topic.configs.keys())?;
     let created = node.cluster.create_topic(topic).await?;
     caller.audit_change("create", &format!("topic:{}", created.row.name));
     Ok((StatusCode::CREATED, Json(created)))
@@ -167,10 +161,7 @@ async fn alter(
     }
     if !change.configs.is_empty() {
         caller.require(Right::AlterConfigs(&name))?;
-        check_cold_storage(&caller, change.configs.contains_key(REMOTE_STORAGE_OPTION))?;
-        if change.configs.contains_key(PRODUCE_FUNCTION) {
-            caller.require(Right::Admin)?;
-        }
+        check_admin_options(&caller, change.configs.keys())?;
     }
     let action = format!(
         "alter {}",
@@ -187,8 +178,11 @@ async fn delete(State(node): State<Arc<Node>>, Path(name): Path<String>) -> ApiR
     Ok(StatusCode::NO_CONTENT)
 }
 
-fn check_cold_storage(caller: &Caller, is_changed: bool) -> ApiResult<()> {
-    if is_changed {
+fn check_admin_options<'a>(
+    caller: &Caller,
+    mut options: impl Iterator<Item = &'a String>,
+) -> ApiResult<()> {
+    if options.any(|option| ADMIN_OPTIONS.contains(&option.as_str())) {
         caller.require(Right::Admin)?;
     }
     Ok(())

@@ -18,6 +18,14 @@ pub const LAKE_ENABLE: &str = "lake.enable";
 /// Topic option that names the Glue database of the topic's Iceberg table.
 pub const LAKE_GLUE_DATABASE: &str = "lake.glue.database";
 
+/// Topic options that only an administrator can change: they use the node's credentials or secrets.
+pub const ADMIN_OPTIONS: [&str; 4] = [
+    LAKE_ENABLE,
+    LAKE_GLUE_DATABASE,
+    PRODUCE_FUNCTION,
+    "remote.storage.enable",
+];
+
 /// Topic options, sorted by name.
 pub const TOPIC_CONFIGS: &[ConfigDef] = &[
     ConfigDef::new(

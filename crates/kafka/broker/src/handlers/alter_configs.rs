@@ -1,7 +1,6 @@
 //! IncrementalAlterConfigs, and its predecessor AlterConfigs, which replaces all options of a
 //! resource.
 
-use crate::authorization::COLD_STORAGE;
 use crate::client_metrics::subscription::check_patterns;
 use crate::codes::Failure;
 use crate::handlers::describe_configs::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
@@ -23,7 +22,7 @@ use millstream_metadata::configs::{
 };
 use millstream_metadata::topics::{TopicRef, check_name};
 use millstream_protocol::{ResponseError, StrBytes};
-use millstream_types::PRODUCE_FUNCTION;
+use millstream_types::ADMIN_OPTIONS;
 use std::collections::{BTreeMap, BTreeSet};
 
 impl Broker {
@@ -160,16 +159,13 @@ impl Broker {
         (option, value): (&str, Option<&str>),
     ) -> Result<(), Failure> {
         let image = self.image();
-        let config = image.topic_named(name).map(|topic| &topic.config);
-        match (kind, option) {
-            (TOPIC, COLD_STORAGE) => {
-                let is_on = config.is_some_and(|config| config.remote_storage_enable);
-                call.access.check_cold_storage(is_on, value)
-            }
-            (TOPIC, PRODUCE_FUNCTION) => {
-                let current = config.and_then(|config| config.produce_function.as_deref());
-                call.access.check_produce_function(current, value)
-            }
+        let current = image
+            .topic_named(name)
+            .and_then(|topic| topic.overrides.get(option));
+        match kind {
+            TOPIC => call
+                .access
+                .check_option_change(option, current.map(String::as_str), value),
             _ => Ok(()),
         }
     }
@@ -222,9 +218,7 @@ impl Broker {
                 let value = last.and_then(|config| config.value.as_deref());
                 self.check_admin_option(call, kind, &name, (option, value))
             };
-            let allowed = done
-                .and_then(|()| check(COLD_STORAGE))
-                .and_then(|()| check(PRODUCE_FUNCTION));
+            let allowed = done.and_then(|()| ADMIN_OPTIONS.into_iter().try_for_each(check));
             let done = match allowed {
                 Ok(()) => {
                     self.replace(kind, &name, options.collect(), request.validate_only)

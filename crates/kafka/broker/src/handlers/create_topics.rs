@@ -1,6 +1,5 @@
 //! CreateTopics. Each topic of a request is a separate decision.
 
-use crate::authorization::COLD_STORAGE;
 use crate::codes::Failure;
 use crate::config_views::{self, View};
 use crate::service::{Broker, Call};
@@ -13,7 +12,7 @@ use millstream_metadata::access::{Operation, Resource};
 use millstream_metadata::topics::{Create, Created, Layout, check_new};
 use millstream_protocol::{ResponseError, StrBytes};
 use millstream_types::internal_topics::METADATA_TOPIC;
-use millstream_types::{BrokerId, PRODUCE_FUNCTION};
+use millstream_types::{ADMIN_OPTIONS, BrokerId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// First version in which requests above the quota are refused (KIP-599).
@@ -64,10 +63,10 @@ impl Broker {
         }
         crate::topics::check_not_reserved(&topic.name)?;
         let configs = options(&topic);
-        call.access
-            .check_cold_storage(false, configs.get(COLD_STORAGE).and_then(Option::as_deref))?;
-        let function = configs.get(PRODUCE_FUNCTION).and_then(Option::as_deref);
-        call.access.check_produce_function(None, function)?;
+        for option in ADMIN_OPTIONS {
+            let value = configs.get(option).and_then(Option::as_deref);
+            call.access.check_option_change(option, None, value)?;
+        }
         let layout = match self.layout(&topic) {
             Ok(layout) => layout,
             // An invalid name or option takes precedence over an invalid layout.
