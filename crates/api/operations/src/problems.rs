@@ -88,6 +88,7 @@ kinds! {
     BackupBehind "backup_behind" Warning "see `millstream tier status`; `millstream tier backup` tries now",
     DeploymentBlocked "deployment_blocked" Warning "remove the cause and resume it, or pause it if it is not needed",
     TopicDiffers "topic_differs" Warning "`millstream connector describe` shows all warnings, each with its remedy",
+    LakeTable "lake_table" Warning "`millstream lake status` shows the error and all warnings, each with its remedy",
 }
 
 impl ProblemKind {

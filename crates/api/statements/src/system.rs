@@ -166,7 +166,7 @@ impl System {
         let lag = status.lag.map(|lag| lag.amount);
         let last_error = status.last_error.map(|error| error.message);
         Some(match status.key.kind {
-            DeploymentKind::Schedule => return None,
+            DeploymentKind::Schedule | DeploymentKind::Lake => return None,
             DeploymentKind::Function => FunctionRow {
                 name,
                 generation,

@@ -36,7 +36,9 @@ struct Origin {
 }
 
 impl History {
-    pub(crate) fn new(topics: Arc<dyn Topics>, partition: TopicPartition) -> Self {
+    /// Reads the restores that the partition has had.
+    #[must_use]
+    pub fn new(topics: Arc<dyn Topics>, partition: TopicPartition) -> Self {
         Self {
             forks: topics.forks(partition),
             topics,

@@ -159,7 +159,7 @@ impl Kind for ConnectorHost {
     async fn plan(&self, deployment: &Deployment) -> Result<Plan, millstream_task::Error> {
         match self.work(deployment).await? {
             Work::Operator(plan) => Ok(plan),
-            Work::Source(_) | Work::Stateful(_) | Work::OnDemand | Work::FanOut(_) => {
+            _ => {
                 let message = format!(
                     "connector {:?} is a source, which reads no topic",
                     deployment.key.name

@@ -24,6 +24,8 @@ pub enum DeploymentKind {
     Rule,
     /// Source of events at fixed times.
     Schedule,
+    /// Writer of a topic's Iceberg table, which exists while the topic has `lake.enable`.
+    Lake,
 }
 
 impl DeploymentKind {
@@ -36,6 +38,7 @@ impl DeploymentKind {
             Self::Connector => "connector",
             Self::Rule => "rule",
             Self::Schedule => "schedule",
+            Self::Lake => "lake",
         }
     }
 }

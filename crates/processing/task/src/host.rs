@@ -5,6 +5,7 @@ mod authors;
 mod cluster;
 mod entry;
 mod lag;
+mod lake;
 mod lifecycle;
 mod settle;
 mod sinks;

@@ -14,6 +14,7 @@ mod error;
 mod fan_out;
 mod host;
 mod input;
+mod lake;
 mod notes;
 mod output;
 mod own_headers;
@@ -34,6 +35,9 @@ pub use fan_out::{FanOutPlan, Filter, Lane, ORIGIN_HEADERS, Selector, Span, TARG
 pub use host::{AuthorRights, Host, Ports};
 pub use input::pattern::{is_pattern, matches_pattern};
 pub use input::start::{ResetTo, after_next_record};
+pub use input::tombstones::TombstoneWatch;
+pub use lake::status::{LakeContent, LakeStatus, LakeTable};
+pub use lake::{LakeRead, LakeSpec, LakeTask, LakeWriter};
 pub use millstream_record::{Failure, Outcome, Output};
 pub use output::partitioner::partition_for_key as partition_of;
 pub use own_headers::keep_own_headers;

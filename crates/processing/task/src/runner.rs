@@ -125,6 +125,7 @@ impl Runner {
                 Box::pin(self.run_operator(plan)).await
             }
             Work::Stateful(plan) => Box::pin(self.run_stateful(plan)).await,
+            Work::Lake(writer) => Box::pin(self.run_lake(writer)).await,
             Work::OnDemand => {
                 self.board.state(State::Running);
                 self.shutdown.requested().await;

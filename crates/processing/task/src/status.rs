@@ -260,6 +260,9 @@ pub struct DeploymentStatus {
     /// Progress that a source has reported.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub progress: Option<SourceProgress>,
+    /// Status of the table that the deployment writes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lake: Option<Box<crate::LakeStatus>>,
     /// Status of each task.
     pub tasks: Vec<TaskStatus>,
 }
@@ -466,6 +469,8 @@ pub(crate) struct StatusBoard {
     errors: Arc<ErrorLog>,
     /// Asks the run to restart its failed tasks.
     pub restart_failed: Notify,
+    /// Wakes the writer of a table.
+    pub commit_requested: Notify,
     /// [`crate::Kind::secrets_version`] at the start of the run.
     pub secrets_version: Mutex<Option<u64>>,
     /// Unset while a rule has had neither a record nor an error. It has no metrics until then.
@@ -494,6 +499,7 @@ impl StatusBoard {
             recomputing: false,
             partial: false,
             progress: None,
+            lake: None,
             tasks: Vec::new(),
         };
         Self {
@@ -501,6 +507,7 @@ impl StatusBoard {
             tasks: Mutex::default(),
             errors,
             restart_failed: Notify::new(),
+            commit_requested: Notify::new(),
             secrets_version: Mutex::default(),
             is_active: AtomicBool::new(deployment.key.kind != DeploymentKind::Rule),
         }

@@ -76,6 +76,8 @@ fn used_among(deployment: &DeploymentRecord, spec: &Value, topics: &[&str]) -> O
     let own: &[&str] = match key.kind {
         DeploymentKind::Function => &[COMPONENTS_TOPIC],
         DeploymentKind::Stream => &[],
+        // The writer compares its table with the log.
+        DeploymentKind::Lake => return None,
         DeploymentKind::Connector | DeploymentKind::Schedule => &[SOURCE_POSITIONS_TOPIC],
         DeploymentKind::Rule => &[RULE_OFFSETS_TOPIC, RULE_RETRIES_TOPIC],
     };

@@ -57,6 +57,10 @@ impl Source {
 
     /// Keeps the deployments paused whose topics are old or left out.
     fn hold_deployments(&mut self, without: &[String]) {
+        // Topics get new writers for their tables. One without its topic would delete the table.
+        let lake = millstream_task::DeploymentKind::Lake.as_str();
+        self.records
+            .retain(|record| !matches!(record, Record::Deployment(one) if one.kind == lake));
         let old = self.checkpoint.iter().flat_map(|one| &one.old);
         let old = old.map(|topic| &topic.name).chain(without);
         let old: Vec<&str> = old.map(String::as_str).collect();

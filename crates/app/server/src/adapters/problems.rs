@@ -14,7 +14,7 @@ use millstream_operations::{
 };
 use millstream_peer::{Api, Call, Service};
 use millstream_router::{Failure, partitions_of};
-use millstream_task::{DeploymentStatus, Host, State};
+use millstream_task::{DeploymentKind, DeploymentStatus, Host, State};
 use millstream_types::BrokerId;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -51,7 +51,10 @@ impl NodeProblems {
         }
         problems.extend(self.of_replicas(&image));
         for status in self.host.shard_status() {
-            problems.extend(of_deployment(&status).or_else(|| of_copy(&status)));
+            problems.extend(match status.key.kind {
+                DeploymentKind::Lake => of_table(&status),
+                _ => of_deployment(&status).or_else(|| of_copy(&status)),
+            });
         }
         if quorum.reaches_majority() {
             problems.extend(of_metadata(&image));
@@ -276,6 +279,14 @@ fn of_copy(status: &DeploymentStatus) -> Option<Problem> {
         let message = format!("{subject}: {warning}");
         Problem::new(Kind::TopicDiffers, subject, message)
     })
+}
+
+fn of_table(status: &DeploymentStatus) -> Option<Problem> {
+    let error = status.error.as_ref().map(|error| &error.message);
+    let cause = error.or_else(|| status.lake.as_ref()?.warnings.first())?;
+    let subject = format!("table {}", status.key.name);
+    let message = format!("{subject}: {cause}");
+    Some(Problem::new(Kind::LakeTable, subject, message))
 }
 
 impl Service for NodeProblems {

@@ -74,6 +74,8 @@ impl Parts {
             calls: calls.clone(),
         };
         owners.start(&host);
+        let quorum = self.core.quorum.clone();
+        crate::cluster::follow_lake_options(quorum, calls.deployments.clone(), &runtime.tasks);
         runtime.tasks.spawn_until_stopped(
             "authors of deployments",
             self.access.watch_authors(host.clone()),

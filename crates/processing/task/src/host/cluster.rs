@@ -83,6 +83,9 @@ impl Host {
                 }
                 Ok(all)
             }
+            OwnerRequest::CommitTable { key, id } => {
+                Ok(Vec::from_iter(self.answer_commit(&key, id)))
+            }
             OwnerRequest::Delete { key, is_forced } => {
                 self.remove(&key, is_forced).await.map(|()| Vec::new())
             }

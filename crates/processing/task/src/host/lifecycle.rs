@@ -355,7 +355,7 @@ impl Host {
                 };
                 return self.restart_after(&current, reset).await;
             }
-            Work::OnDemand => Some(Vec::new()),
+            Work::OnDemand | Work::Lake(_) => Some(Vec::new()),
             Work::Source(_) | Work::Stateful(_) => {
                 let message = format!(
                     "{:?} is a source: it can only be reset to earliest, which reads everything again",

@@ -115,7 +115,7 @@ pub(crate) fn missed(
 
 /// Tracks for how long compaction can have worked on the unread records of one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct TombstoneWatch {
+pub struct TombstoneWatch {
     /// The log was compacted up to here before the first read, so the reader saw no row that these
     /// tombstones delete.
     compacted_at_start: Offset,
@@ -127,6 +127,7 @@ pub(crate) struct TombstoneWatch {
 }
 
 impl TombstoneWatch {
+    /// Creates the watch of a reader that has read nothing yet.
     pub const fn new(now: TimestampMs, compacted_at_start: Offset) -> Self {
         Self {
             compacted_at_start,

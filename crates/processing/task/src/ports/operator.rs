@@ -359,4 +359,6 @@ pub enum Work {
     OnDemand,
     /// The tasks share the reading of their input with other deployments.
     FanOut(FanOutPlan),
+    /// One task copies all partitions of a topic to a table.
+    Lake(Box<dyn crate::LakeWriter>),
 }

@@ -25,6 +25,13 @@ pub enum OwnerRequest {
         /// Set if the lags are counted now, for display.
         counts_lag: bool,
     },
+    /// Asks the writer of a table to commit now, and for its status.
+    CommitTable {
+        /// The deployment.
+        key: DeploymentKey,
+        /// A request with the same id has no further effect.
+        id: u64,
+    },
     /// Deletes a deployment.
     Delete {
         /// The deployment.

@@ -118,6 +118,10 @@ impl Sampler {
     async fn sample_deployments(&mut self, samples: &mut BTreeMap<Subject, Sample>, seconds: f32) {
         let before = std::mem::take(&mut self.counts);
         for status in self.sources.host.counted_status().await {
+            // The lag of a table grows until its next commit.
+            if status.key.kind == millstream_task::DeploymentKind::Lake {
+                continue;
+            }
             let before = before.get(&status.key).copied().unwrap_or_default();
             // The counters begin at zero with each run.
             let rate =

@@ -1,0 +1,187 @@
+//! Operations on the Iceberg tables of the cluster. Any node can run them.
+
+use super::Host;
+use crate::lake::REQUESTS_MAX;
+use crate::{
+    Deployment, DeploymentKey, DeploymentStatus, Error, LakeSpec, LakeTable, OwnerRequest, State,
+    TopicView,
+};
+use millstream_types::{BrokerId, ErrorKind, LAKE_ENABLE};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Longest wait of an operation. It is below the usual timeouts of HTTP proxies.
+const WAIT_MAX: Duration = Duration::from_secs(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+impl Host {
+    /// Returns the tables of all topics with `lake.enable`, by name.
+    pub async fn lake_tables(&self) -> Vec<LakeTable> {
+        let mut topics = self.inner.context.topics.topics();
+        topics.retain(has_table);
+        self.describe_tables(&topics).await
+    }
+
+    /// Returns the table of a topic.
+    ///
+    /// # Errors
+    /// `NotFound` if the topic does not exist or has no table.
+    pub async fn lake_table(&self, topic: &str) -> Result<LakeTable, Error> {
+        let topic = self.topic_with_table(topic)?;
+        Ok(self.describe_tables(&[topic]).await.remove(0))
+    }
+
+    /// Returns when the table has all records that the log has now.
+    ///
+    /// # Errors
+    /// `NotFound`, the error of the table's writer, or `Timeout` if it needs longer.
+    pub async fn commit_lake_table(&self, topic: &str) -> Result<LakeTable, Error> {
+        let runtime = &self.inner.context.runtime;
+        let id = runtime.random.next_u64();
+        let committed = async {
+            let mut failed_before = None;
+            loop {
+                let stored = self.writer_of(topic).await?;
+                let status = self.request_commit(&stored, id).await;
+                if let Some((lake, error)) = status.and_then(|one| Some((one.lake?, one.error))) {
+                    if lake.served_requests.contains(&id) {
+                        return self.lake_table(topic).await;
+                    }
+                    // An error from before the request may be over, and so may a short outage.
+                    let failed = lake.failed_attempts;
+                    let since = failed.saturating_sub(*failed_before.get_or_insert(failed));
+                    let lasts = |kind: ErrorKind| since > if kind.is_retriable() { 3 } else { 0 };
+                    if let Some(error) = error.filter(|error| lasts(error.kind)) {
+                        let message = format!("table {topic:?}: {}", error.message);
+                        return Err(Error::new(error.kind, message));
+                    }
+                }
+                runtime.clock.sleep(POLL_INTERVAL).await;
+            }
+        };
+        self.in_time(topic, committed).await
+    }
+
+    /// Has the table of a topic written again from the log.
+    ///
+    /// # Errors
+    /// `NotFound`, or an error of the store of deployments.
+    pub async fn rebuild_lake_table(&self, topic: &str) -> Result<(), Error> {
+        let requested = async {
+            loop {
+                let stored = self.writer_of(topic).await?;
+                let spec = LakeSpec {
+                    topic_id: self.topic_with_table(topic)?.id,
+                    rebuilds: true,
+                };
+                match self.inner.store.put(spec.after(&stored)).await {
+                    // The writer has completed an earlier request meanwhile.
+                    Err(error) if error.kind == ErrorKind::Conflict => {}
+                    stored => return stored,
+                }
+                self.inner.context.runtime.clock.sleep(POLL_INTERVAL).await;
+            }
+        };
+        self.in_time(topic, requested).await
+    }
+
+    /// Passes a request to the writer on this node, unless it has it, and returns its status.
+    pub(super) fn answer_commit(&self, key: &DeploymentKey, id: u64) -> Option<DeploymentStatus> {
+        let board = self.inner.entries.lock().get(key)?.board();
+        board.update(|head| {
+            let lake = head.lake.get_or_insert_default();
+            let is_known =
+                lake.waiting_requests.contains(&id) || lake.served_requests.contains(&id);
+            if !is_known {
+                // A caller that still waits repeats a request that was dropped.
+                let surplus = lake.waiting_requests.len().saturating_sub(REQUESTS_MAX);
+                lake.waiting_requests.drain(..surplus);
+                lake.waiting_requests.push(id);
+                board.commit_requested.notify_one();
+            }
+        });
+        self.deployment_status(key)
+    }
+
+    /// Returns the status of the stored generation, if its owner answers.
+    async fn request_commit(&self, stored: &Deployment, id: u64) -> Option<DeploymentStatus> {
+        let key = stored.key.clone();
+        let node = self.inner.node_of(&key);
+        let answer = self.ask(node, OwnerRequest::CommitTable { key, id }).await;
+        let status = answer.ok()?.pop();
+        status.filter(|status| status.generation >= stored.generation)
+    }
+
+    /// Waits for the deployment of a topic, which follows its option with a delay.
+    async fn writer_of(&self, topic: &str) -> Result<Deployment, Error> {
+        loop {
+            if let Some(stored) = self.stored_writer(&self.topic_with_table(topic)?) {
+                return Ok(stored);
+            }
+            self.inner.context.runtime.clock.sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    fn stored_writer(&self, topic: &TopicView) -> Option<Deployment> {
+        let stored = self.deployment(&LakeSpec::key(&topic.name))?;
+        (LakeSpec::of(&stored)?.topic_id == topic.id).then_some(stored)
+    }
+
+    async fn in_time<T>(
+        &self,
+        topic: &str,
+        operation: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        tokio::select! {
+            biased;
+            done = operation => done,
+            () = self.inner.context.runtime.clock.sleep(WAIT_MAX) => {
+                let message = format!(
+                    "the writer of table {topic:?} has not finished within {WAIT_MAX:?}, and goes on: `millstream lake status {topic}` shows its lag and errors"
+                );
+                Err(Error::new(ErrorKind::Timeout, message))
+            }
+        }
+    }
+
+    fn topic_with_table(&self, name: &str) -> Result<TopicView, Error> {
+        let message = match self.inner.context.topics.topic(name) {
+            Some(topic) if has_table(&topic) => return Ok(topic),
+            Some(_) => format!(
+                "topic {name:?} has no table: `millstream topic alter {name} --config {LAKE_ENABLE}=true` creates one"
+            ),
+            None => format!("topic {name:?} does not exist: `millstream topic list` shows all"),
+        };
+        Err(Error::new(ErrorKind::NotFound, message))
+    }
+
+    async fn describe_tables(&self, topics: &[TopicView]) -> Vec<LakeTable> {
+        let writers = topics.iter().filter_map(|topic| self.stored_writer(topic));
+        let keys = writers.map(|stored| stored.key).collect();
+        let statuses = self.counted_status_of(keys).await.into_iter();
+        let mut statuses: BTreeMap<_, _> =
+            statuses.map(|one| (one.key.name.clone(), one)).collect();
+        let describe = |topic: &TopicView| table(&topic.name, statuses.remove(&topic.name));
+        topics.iter().map(describe).collect()
+    }
+}
+
+fn has_table(topic: &TopicView) -> bool {
+    let option = topic.configs.get(LAKE_ENABLE);
+    option.is_some_and(|value| value.eq_ignore_ascii_case("true"))
+}
+
+fn table(topic: &str, status: Option<DeploymentStatus>) -> LakeTable {
+    let status = status.as_ref();
+    let lake = status.and_then(|one| one.lake.clone()).unwrap_or_default();
+    LakeTable {
+        topic: topic.to_owned(),
+        node: status.map_or(BrokerId::NONE, |one| one.node),
+        state: status.map_or(State::Starting, |one| one.state),
+        error: status.and_then(|one| Some(one.error.as_ref()?.message.clone())),
+        lag: status.and_then(|one| Some(one.lag.as_ref()?.amount)),
+        warnings: lake.warnings,
+        notices: lake.notices,
+        content: lake.content,
+    }
+}
