@@ -5,12 +5,16 @@
 //!
 //! Rules with the same input get the same node, which reads that input once for all of them. They
 //! count as one deployment, and do not move for balance.
+//!
+//! A deployment with state gets an in-sync replica of its changelog, which has a standby copy of
+//! state on disk.
 
 pub mod shards;
 
 use crate::deployments::{Content, has_tasks};
 use crate::{Decision, DeploymentKey, Image, Record, balancer};
-use millstream_types::BrokerId;
+use millstream_types::internal_topics::changelog_topic;
+use millstream_types::{BrokerId, PartitionIndex};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -56,7 +60,7 @@ pub fn replace_fenced(image: &Image) -> Vec<Record> {
     };
     with_tasks(image)
         .filter(|(key, _)| is_orphan(*key))
-        .filter_map(|(key, value)| placement.assign(key, value))
+        .filter_map(|(key, value)| placement.assign(image, key, value))
         .collect()
 }
 
@@ -129,7 +133,7 @@ pub(crate) fn assign(image: &Image, key: &DeploymentKey, value: &Content) -> Opt
             owner: Owner { node, epoch },
         });
     }
-    Placement::of(image).assign(key, value)
+    Placement::of(image).assign(image, key, value)
 }
 
 /// Returns records that keep all deployments on their node when a second one joins.
@@ -197,8 +201,17 @@ impl Placement {
         self.counts.contains_key(&node).then_some(node)
     }
 
-    fn assign(&mut self, key: &DeploymentKey, deployment: &Content) -> Option<Record> {
-        let (least_loaded, _) = self.counts.iter().min_by_key(|(_, count)| **count)?;
+    fn assign(
+        &mut self,
+        image: &Image,
+        key: &DeploymentKey,
+        deployment: &Content,
+    ) -> Option<Record> {
+        let changelog = image.topic_named(&changelog_topic(&key.kind, &key.name));
+        let changelog = changelog.and_then(|topic| topic.partition(PartitionIndex(0)));
+        let lacks_state = |node: &BrokerId| changelog.is_none_or(|one| !one.isr.contains(node));
+        let nodes = self.counts.iter();
+        let (least_loaded, _) = nodes.min_by_key(|(node, count)| (lacks_state(node), **count))?;
         let input = shared_input(key, deployment);
         let reader = input.and_then(|input| self.readers.get(input).copied());
         let node = reader

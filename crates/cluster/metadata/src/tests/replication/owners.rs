@@ -73,6 +73,24 @@ fn deployments_leave_a_fenced_node_and_return() {
 }
 
 #[test]
+fn state_moves_to_an_in_sync_replica_of_its_changelog() {
+    let mut image = cluster(3);
+    let key = deploy(&mut image, "stream", "v", json!({}));
+    deploy(&mut image, "connector", "csv", json!({"preferred_node": 3}));
+    let changelog = Create {
+        layout: assigned(&[&[1, 3]]),
+        ..create("__millstream_state_stream_v", 1)
+    };
+    let created = topics::create(&image, &changelog);
+    commit(&mut image, created);
+    assert_eq!(counts(&image), [1, 0, 1]);
+    fail(&mut image, 1);
+    assert_eq!(image.owner(&key).unwrap().node, BrokerId(3));
+    fail(&mut image, 3);
+    assert_eq!(image.owner(&key).unwrap().node, BrokerId(2));
+}
+
+#[test]
 fn a_growing_node_keeps_its_deployments_until_it_releases_them() {
     let mut image = cluster(1);
     deploy_six(&mut image);
