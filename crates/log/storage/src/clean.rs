@@ -7,7 +7,8 @@
 //! |---------------------------|----------------------|-------------------------
 //! log start             first dirty                until
 //!   1. map the keys of the dirty part to their last offsets, as many as fit in memory
-//!   2. rewrite each segment from the log start, without records that have a later offset for their key
+//!   2. rewrite each segment from the log start, without records that have a later offset for their key;
+//!      a segment that would stay the same is only read
 //! ```
 
 mod dirty;

@@ -4,8 +4,14 @@ mod model;
 mod simulation;
 mod stopping_disk;
 
+use crate::fixtures::id;
+use millstream_record::{BatchBuilder, Codec};
+use millstream_runtime::{Runtime, SimDisk};
+use millstream_storage::{CleaningBudget, Log, Pace, Recovery};
+use millstream_types::{LeaderEpoch, Offset, TimestampMs, TopicConfig};
 use simulation::Simulation;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 const SEEDS: u64 = 120;
 const STEPS: usize = 60;
@@ -54,4 +60,37 @@ async fn a_compacted_log_matches_the_model() {
             "{name}: {count} of at least {floor}; all: {done:?}"
         );
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_segments_that_lose_records_are_written_again() {
+    let runtime = Runtime::simulated(1, Arc::new(SimDisk::new()));
+    let folder = id().folder();
+    runtime.disk.create_dir_durable(&folder).await.unwrap();
+    let config = TopicConfig {
+        compact: true,
+        segment_bytes: 2_500,
+        ..TopicConfig::default()
+    };
+    let log = Log::open(runtime.clone(), id(), Arc::new(config), Recovery::CLEAN);
+    let log = log.await.unwrap();
+    // Each segment has two records, and the key 7 is written twice.
+    for key in (0..20).chain([7, 20, 21]) {
+        let mut builder = BatchBuilder::new(Codec::None);
+        builder.push(TimestampMs(0), Some(&[key]), Some(&[0; 1_000]), []);
+        let batch = builder.build(Offset(0), LeaderEpoch(0)).unwrap();
+        log.append(&[batch], LeaderEpoch(0)).await.unwrap();
+    }
+    let budget = CleaningBudget {
+        memory_bytes: 1 << 16,
+        load: 0.9,
+        io_bytes: 1 << 16,
+    };
+    let pace = Pace::new(&runtime, runtime.tasks.shutdown(), 1e9);
+    let dirty = log.dirty(log.log_end()).await.unwrap().unwrap();
+    let producers = BTreeMap::new();
+    let cleaned = log.clean(&dirty, &producers, budget, &pace).await;
+    let cleaned = cleaned.unwrap().unwrap();
+    assert_eq!((cleaned.records_read, cleaned.records_kept), (22, 21));
+    assert_eq!(cleaned.bytes_written, cleaned.bytes_read / 22);
 }

@@ -30,7 +30,7 @@ pub struct CleaningBudget {
 pub struct Cleaned {
     /// Below this offset every key has only its last record.
     pub to: Offset,
-    /// Size of the segments that were replaced.
+    /// Size of the segments that were replaced or kept.
     pub bytes_read: u64,
     /// Size of the new segments.
     pub bytes_written: u64,
@@ -144,6 +144,32 @@ impl<'a> Cleaner<'a> {
         }
         // The last offsets may belong to records that no longer exist.
         keys.map_to(next);
+        Ok(Ok(true))
+    }
+
+    /// Returns whether a rewrite would produce the same segment. It reads up to the first change.
+    pub async fn is_unchanged(
+        &mut self,
+        round: &Round<'_>,
+        passed: &mut Transactions,
+        segment: &Segment,
+    ) -> Step<bool> {
+        let before = self.cleaned.clone();
+        let mut scan = segment
+            .batches_from(segment.base, self.budget.io_bytes)
+            .await?;
+        while let Some(place) = scan.next().await? {
+            let Some(batch) = self.read(&mut scan, &place).await? else {
+                return Ok(Err(Stopped));
+            };
+            self.cleaned.bytes_read += place.size;
+            // The rewrite reports a malformed batch.
+            let kept = self.keep(round, passed, &batch, &mut Vec::new());
+            if !matches!(kept, Ok(Some(kept)) if kept.bytes() == batch.bytes()) {
+                self.cleaned = before;
+                return Ok(Ok(false));
+            }
+        }
         Ok(Ok(true))
     }
 

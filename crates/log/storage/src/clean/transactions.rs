@@ -25,6 +25,7 @@ pub(crate) struct MarkerDecision {
     pub aborted: Option<AbortedTxn>,
 }
 
+#[derive(Clone)]
 struct Ongoing {
     txn: AbortedTxn,
     has_data: bool,
@@ -33,7 +34,7 @@ struct Ongoing {
 /// Transaction state at the current position of the compaction. Batches must be passed in order
 /// from the log start. Compaction stays below the last stable offset, so every transaction it sees
 /// is complete.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Transactions {
     /// Producers with committed data since their last marker.
     committed: BTreeSet<ProducerId>,

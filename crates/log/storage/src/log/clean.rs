@@ -213,6 +213,18 @@ impl Log {
             let Some(first) = begun.segments.get(range.start) else {
                 continue;
             };
+            if range.len() == 1 {
+                let mut after = passed.clone();
+                after.expect(self.aborted(first.base, until).await?);
+                match cleaner.is_unchanged(round, &mut after, first).await? {
+                    Ok(true) => {
+                        passed = after;
+                        continue;
+                    }
+                    Ok(false) => {}
+                    Err(stopped) => return Ok(Err(stopped)),
+                }
+            }
             let written = match self
                 .rewrite_group(cleaner, (begun, range.clone()), round, &mut passed)
                 .await
