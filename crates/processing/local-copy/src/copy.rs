@@ -1,0 +1,212 @@
+//! A copy: a sorted buffer of recent changes above the files.
+
+use crate::cursor::{Buffer, Cursor, KeyRange};
+use crate::files::{Files, MemoryFiles};
+use crate::folder::{self, Folder};
+use crate::tree::TreeFiles;
+use crate::{Bytes, Error, keys};
+use serde::{Deserialize, Serialize};
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// Estimated size of a record in the log, without its key and value.
+const RECORD_BYTES: usize = 16;
+/// Estimated memory of an entry of the buffer, without its key and value.
+const BUFFERED_ENTRY_BYTES: usize = 112;
+
+/// Limits on the memory of a copy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Limits {
+    /// Size of the cache of data, index and filter blocks.
+    pub cache_bytes: usize,
+    /// Size of the records after which the buffer is written. A restart reads them from the log.
+    pub buffer_bytes: usize,
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Self {
+            cache_bytes: 32 << 20,
+            buffer_bytes: 16 << 20,
+        }
+    }
+}
+
+/// The place in the log up to which a copy has all committed records.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Position {
+    /// Only the reader of the log interprets it.
+    pub text: String,
+    /// Set if it must be written now, although the buffer is not full.
+    pub is_urgent: bool,
+}
+
+/// The committed entries of a compacted partition, sorted by key. Keys and values have any length.
+/// A drop loses the buffer, and the next [`Self::open`] has the position of the last write.
+pub struct LocalCopy {
+    files: Box<dyn Files>,
+    buffer: Arc<Buffer>,
+    limits: Limits,
+    position: Option<String>,
+    /// Set if the buffer has entries beyond `position`.
+    is_ahead: bool,
+    /// Size of the records that are not in the files, including superseded ones.
+    unwritten_bytes: usize,
+    reads: AtomicU64,
+}
+
+impl LocalCopy {
+    /// Opens an existing copy, and locks it until it and its cursors are dropped.
+    ///
+    /// # Errors
+    /// The copy is missing, damaged or open elsewhere, or the disk has failed.
+    pub fn open(folder: &Path, limits: Limits) -> Result<Self, Error> {
+        if !folder::exists(folder) {
+            return Err(Error::damage(folder, "it has no known format"));
+        }
+        let files = TreeFiles::open(Folder::lock(folder)?, limits)?;
+        let position = files.get(keys::POSITION)?;
+        Ok(Self {
+            position: position.map(|text| String::from_utf8_lossy(&text).into_owned()),
+            ..Self::new(Box::new(files), limits)
+        })
+    }
+
+    /// Like [`Self::open`] for an empty copy, which replaces any other in the folder.
+    ///
+    /// # Errors
+    /// The folder is open elsewhere, or the disk has failed.
+    pub fn create(folder: &Path, limits: Limits) -> Result<Self, Error> {
+        let files = TreeFiles::create(Folder::lock(folder)?, limits)?;
+        Ok(Self::new(Box::new(files), limits))
+    }
+
+    /// Creates a copy without files or threads, for tests and simulations.
+    #[must_use]
+    pub fn in_memory(limits: Limits) -> Self {
+        Self::new(Box::new(MemoryFiles::default()), limits)
+    }
+
+    fn new(files: Box<dyn Files>, limits: Limits) -> Self {
+        Self {
+            files,
+            buffer: Arc::default(),
+            limits,
+            position: None,
+            is_ahead: false,
+            unwritten_bytes: 0,
+            reads: AtomicU64::new(0),
+        }
+    }
+
+    /// Returns the value of a key. Unlike a range, it skips most runs by their Bloom filters.
+    ///
+    /// # Errors
+    /// The files are damaged, or the disk has failed.
+    pub fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
+        self.reads.fetch_add(1, Ordering::Relaxed);
+        if let Some(value) = self.buffer.get(key) {
+            return Ok(value.clone());
+        }
+        let stored = self.files.get(&keys::stored_key(key))?;
+        Ok(stored.map(|stored| keys::value(key, stored)))
+    }
+
+    /// Returns the entries from `from` to before `to`. A read crosses all recently deleted entries
+    /// in its range, so both bounds should be close.
+    #[must_use]
+    pub fn range(&self, from: &[u8], to: Option<&[u8]>) -> Cursor {
+        self.cursor(KeyRange::new(from, to, false))
+    }
+
+    /// Like [`Self::range`], in descending order.
+    #[must_use]
+    pub fn range_back(&self, from: &[u8], to: Option<&[u8]>) -> Cursor {
+        self.cursor(KeyRange::new(from, to, true))
+    }
+
+    /// Returns the entries whose keys start with `prefix`.
+    #[must_use]
+    pub fn prefix(&self, prefix: &[u8]) -> Cursor {
+        self.range(prefix, keys::prefix_end(prefix).as_deref())
+    }
+
+    fn cursor(&self, range: KeyRange) -> Cursor {
+        self.reads.fetch_add(1, Ordering::Relaxed);
+        Cursor::new(self.buffer.clone(), self.files.snapshot(), range)
+    }
+
+    /// Applies a committed record. If a cursor is alive, this copies the buffer once.
+    pub fn put(&mut self, key: &[u8], value: Option<&[u8]>) {
+        self.is_ahead = true;
+        self.unwritten_bytes += RECORD_BYTES + key.len() + value.map_or(0, <[u8]>::len);
+        Arc::make_mut(&mut self.buffer).insert(key.into(), value.map(Bytes::from));
+    }
+
+    /// Sets the position after the applied records, and writes the buffer if it is full. That can
+    /// wait for a compaction.
+    ///
+    /// # Errors
+    /// Those of [`Self::sync`].
+    pub fn advance(&mut self, position: Position) -> Result<(), Error> {
+        self.is_ahead = false;
+        self.unwritten_bytes += RECORD_BYTES + position.text.len();
+        self.position = Some(position.text);
+        if position.is_urgent || self.unwritten_bytes >= self.limits.buffer_bytes {
+            return self.sync();
+        }
+        Ok(())
+    }
+
+    /// Writes the buffer and its position as one run. Between a [`Self::put`] and the next
+    /// [`Self::advance`] it does nothing, because the position of the buffer is unknown.
+    ///
+    /// # Errors
+    /// The files are damaged, or the disk is full or has failed. The buffer is kept.
+    pub fn sync(&mut self) -> Result<(), Error> {
+        if self.is_ahead || self.unwritten_bytes == 0 {
+            return Ok(());
+        }
+        let mut run: Vec<(Bytes, Option<Bytes>)> = Vec::with_capacity(self.buffer.len() + 1);
+        run.push((
+            keys::POSITION.into(),
+            self.position.as_deref().map(Bytes::from),
+        ));
+        run.extend(self.buffer.iter().map(|(key, value)| {
+            let value = value.as_ref().map(|value| keys::stored_value(key, value));
+            (keys::stored_key(key).into(), value)
+        }));
+        // Only long keys are out of order.
+        run.sort_by(|one, other| one.0.cmp(&other.0));
+        self.files.ingest(run)?;
+        self.buffer = Arc::default();
+        self.unwritten_bytes = 0;
+        Ok(())
+    }
+
+    /// Returns the text of the last position.
+    #[must_use]
+    pub fn position(&self) -> Option<&str> {
+        self.position.as_deref()
+    }
+
+    /// Returns the size of the current files.
+    #[must_use]
+    pub fn disk_bytes(&self) -> u64 {
+        self.files.disk_bytes()
+    }
+
+    /// Returns an upper estimate of the memory of the buffer and the cache.
+    #[must_use]
+    pub fn memory_bytes(&self) -> usize {
+        let buffer = self.unwritten_bytes + self.buffer.len() * BUFFERED_ENTRY_BYTES;
+        buffer + self.files.cache_bytes() as usize
+    }
+
+    /// Returns the number of keys and ranges that were read.
+    #[must_use]
+    pub fn reads(&self) -> u64 {
+        self.reads.load(Ordering::Relaxed)
+    }
+}

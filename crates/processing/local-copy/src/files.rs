@@ -1,0 +1,64 @@
+//! Port to the sorted files of a copy, and its fake. `lsm-tree` has no pluggable file system.
+
+use crate::{Bytes, Error};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+pub(crate) type Entry = (Bytes, Bytes);
+pub(crate) type Entries = Box<dyn DoubleEndedIterator<Item = Result<Entry, Error>> + Send>;
+/// Returns the entries that a half-open range had when the snapshot was taken.
+pub(crate) type Snapshot = Box<dyn Fn(&[u8], &[u8]) -> Entries + Send>;
+
+/// Sorted entries with short keys that are not empty. The implementation compacts by itself.
+pub(crate) trait Files: Send + Sync {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error>;
+
+    fn snapshot(&self) -> Snapshot;
+
+    /// Applies changes in ascending order of their keys, atomically and durably.
+    fn ingest(&mut self, run: Vec<(Bytes, Option<Bytes>)>) -> Result<(), Error>;
+
+    fn disk_bytes(&self) -> u64;
+
+    fn cache_bytes(&self) -> u64;
+}
+
+#[derive(Default)]
+pub(crate) struct MemoryFiles(Arc<BTreeMap<Bytes, Bytes>>);
+
+impl Files for MemoryFiles {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
+        Ok(self.0.get(key).cloned())
+    }
+
+    fn snapshot(&self) -> Snapshot {
+        let entries = self.0.clone();
+        Box::new(move |from, to| {
+            let range = entries.range(Bytes::from(from)..Bytes::from(to));
+            let all: Vec<_> = range
+                .map(|(key, value)| Ok((key.clone(), value.clone())))
+                .collect();
+            Box::new(all.into_iter())
+        })
+    }
+
+    fn ingest(&mut self, run: Vec<(Bytes, Option<Bytes>)>) -> Result<(), Error> {
+        let entries = Arc::make_mut(&mut self.0);
+        for (key, value) in run {
+            match value {
+                Some(value) => entries.insert(key, value),
+                None => entries.remove(&key),
+            };
+        }
+        Ok(())
+    }
+
+    fn disk_bytes(&self) -> u64 {
+        let sizes = self.0.iter().map(|(key, value)| key.len() + value.len());
+        sizes.sum::<usize>() as u64
+    }
+
+    fn cache_bytes(&self) -> u64 {
+        0
+    }
+}
