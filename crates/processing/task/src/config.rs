@@ -1,6 +1,7 @@
 //! Limits and intervals of the task runtime.
 
 use millstream_record::Limits;
+use std::path::PathBuf;
 use std::time::Duration;
 
 /// Configuration of the task runtime.
@@ -28,6 +29,8 @@ pub struct Config {
     pub topology_interval: Duration,
     /// Limits on a decompressed batch.
     pub batch: Limits,
+    /// Folder of the local copies, which is created on demand. Without one, state stays in memory.
+    pub copies: Option<PathBuf>,
 }
 
 impl Default for Config {
@@ -42,6 +45,7 @@ impl Default for Config {
             append_bytes_max: 512 << 10,
             topology_interval: Duration::from_secs(1),
             batch: Limits::default(),
+            copies: None,
         }
     }
 }

@@ -43,3 +43,10 @@ impl From<millstream_secret::Error> for Error {
         Self::new(error.kind, error.message)
     }
 }
+
+/// Always temporary, so that no error policy drops a record for it.
+impl From<millstream_local_copy::Error> for Error {
+    fn from(error: millstream_local_copy::Error) -> Self {
+        Self::new(ErrorKind::Unavailable, error.message)
+    }
+}

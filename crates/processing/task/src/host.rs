@@ -9,6 +9,7 @@ mod lake;
 mod lifecycle;
 mod settle;
 mod sinks;
+mod standbys;
 mod stopped;
 
 pub use authors::AuthorRights;
@@ -19,7 +20,7 @@ use crate::source::positions::Positions;
 use crate::status::StatusBoard;
 use crate::status::instruments;
 use crate::{
-    Config, Deployment, DeploymentKey, DeploymentKind, DeploymentStatus, DeploymentStore,
+    Config, Copies, Deployment, DeploymentKey, DeploymentKind, DeploymentStatus, DeploymentStore,
     FunctionReference, Kind, LoggedError, Owners, State, Topics, fan_out,
 };
 use entry::Entry;
@@ -118,6 +119,12 @@ impl Host {
         &self.inner.context
     }
 
+    /// Returns the local copies of this node.
+    #[must_use]
+    pub fn copies(&self) -> Copies {
+        Copies::new(&self.inner.context)
+    }
+
     /// Registers a kind. Deployments of unregistered kinds are stored but do not run.
     pub fn register(&self, kind: Arc<dyn Kind>) {
         self.inner.kinds.lock().insert(kind.kind(), kind);
@@ -137,6 +144,10 @@ impl Host {
                 never = host.follow_secrets() => match never {},
             }
         });
+        if self.copies().is_available() {
+            let standbys = self.clone().keep_standbys();
+            self.inner.tasks.spawn("standbys", standbys);
+        }
     }
 
     /// Stops all tasks gracefully: each finishes its batch and commits. Returns whether all of them

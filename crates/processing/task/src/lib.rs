@@ -9,6 +9,7 @@
 mod commit;
 mod config;
 mod context;
+mod copies;
 mod deployment;
 mod error;
 mod fan_out;
@@ -26,6 +27,7 @@ mod status;
 mod task;
 
 pub use config::Config;
+pub use copies::{Copies, CopySource, PartitionCopy};
 pub use deployment::shards::{SHARDS_MAX, ShardCounts};
 pub use deployment::{
     Author, Deployment, DeploymentKey, DeploymentKind, DeploymentState, DeploymentStore,
@@ -58,9 +60,9 @@ pub use source::{
     SourceReader,
 };
 pub use stateful::{
-    InputPartition, MergedBatch, MergedResult, MergedStop, MissingRows, QueryStatus, Rejection,
-    StateSink, StatefulInput, StatefulMode, StatefulOperator, StatefulOutput, StatefulPlan,
-    WithTimers, committed_state,
+    DiskUsage, InputPartition, MergedBatch, MergedResult, MergedStop, MissingRows, QueryStatus,
+    Rejection, StateSink, StatefulInput, StatefulMode, StatefulOperator, StatefulOutput,
+    StatefulPlan, WithTimers, committed_state,
 };
 pub use status::error_log::LoggedError;
 pub use status::report::Report;

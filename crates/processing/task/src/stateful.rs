@@ -1,8 +1,11 @@
-//! Stateful tasks: one operator reads all partitions of several topics and keeps state in memory.
+//! Stateful tasks: one operator reads all partitions of several topics and keeps state.
 //!
 //! Changed state entries go to a compacted changelog topic, in one transaction with the outputs and
 //! the input offsets. After an aborted transaction the operator returns to its last commit. Only a
 //! new run reads the whole changelog.
+//!
+//! State that outgrows the memory moves to a local copy of the changelog. A new run then reads only
+//! the records that the copy lacks.
 
 mod bisect;
 pub(crate) mod changelog;
@@ -10,6 +13,7 @@ mod cursors;
 mod function;
 mod merged;
 mod misses;
+mod on_disk;
 mod outputs;
 mod run;
 mod skip;
@@ -26,10 +30,12 @@ use crate::commit::pending::{ErrorScope, error_scope};
 use crate::context::Halt;
 use crate::{Error, ErrorPolicy, Failure, Outcome, StartAt, TopicView};
 use async_trait::async_trait;
+use millstream_local_copy::Position;
 use millstream_record::Columns;
 use millstream_types::TimestampMs;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::time::Duration;
 
 /// A partition of one of the inputs of a plan.
@@ -76,7 +82,35 @@ pub trait StatefulOperator: Send {
         false
     }
 
-    /// Called with the committed state at the start of each attempt. An error stops the task.
+    /// Returns whether the state has outgrown the memory. The task then replaces the operator by
+    /// one that gets [`Self::open_copy`], also if this one did. It asks after each commit, and after
+    /// each error of the kind `Unavailable`; uncommitted work is then repeated. If the disk can't
+    /// help, the operator must fail instead.
+    fn needs_disk(&self) -> bool {
+        false
+    }
+
+    /// Called instead of [`Self::restore`] if the state is on disk. The folder has a closed copy with
+    /// exactly the committed entries. Errors of the copy must have the kind `Unavailable`.
+    async fn open_copy(&mut self, _folder: &Path) -> Result<(), Error> {
+        let message = "the operator can't keep its state on disk";
+        Err(Error::new(millstream_types::ErrorKind::Internal, message))
+    }
+
+    /// Called after each [`Self::commit`] if the state is on disk. The operator passes the committed
+    /// entries and then `position` to its copy. A later call returns any error.
+    fn advance_copy(&mut self, _position: Position) {}
+
+    /// Called before the operator is dropped, so that it can sync its copy and release it.
+    async fn close(&mut self) {}
+
+    /// Describes the copy, if the state is on disk.
+    fn disk_usage(&self) -> DiskUsage {
+        DiskUsage::default()
+    }
+
+    /// Called with the committed state at the start of each attempt. Errors are handled as those of
+    /// [`Self::flush`].
     fn start(&mut self, _now: TimestampMs) -> Result<(), Error> {
         Ok(())
     }
@@ -168,6 +202,15 @@ pub trait StatefulOperator: Send {
     fn query_status(&self) -> Option<QueryStatus> {
         None
     }
+}
+
+/// Size and use of an operator's local copy.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DiskUsage {
+    /// Size of its files.
+    pub bytes: u64,
+    /// Number of keys and ranges that were read since it was opened.
+    pub reads: u64,
 }
 
 /// Status of a continuous query with state.

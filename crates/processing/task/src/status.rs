@@ -248,6 +248,15 @@ pub struct DeploymentStatus {
     /// Memory of the state at the last commit; `None` without state.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state_bytes: Option<u64>,
+    /// Size of the local copy at the last commit; `None` while the state fits in memory.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub disk_bytes: Option<u64>,
+    /// Number of keys and ranges that were read from the local copy since it was opened.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub disk_reads: Option<u64>,
+    /// Share of the changelog's offsets that a restore has passed; `None` after the restore.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restore_percent: Option<u8>,
     /// Status of a view, or of a stream with a join.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub query: Option<crate::QueryStatus>,
@@ -495,6 +504,9 @@ impl StatusBoard {
             lag_estimated: false,
             caught_up: false,
             state_bytes: None,
+            disk_bytes: None,
+            disk_reads: None,
+            restore_percent: None,
             query: None,
             recomputing: false,
             partial: false,

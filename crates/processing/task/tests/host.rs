@@ -18,6 +18,7 @@ mod harness;
 #[path = "host/lifecycle.rs"]
 mod lifecycle;
 #[path = "host/sources.rs"]
+mod on_disk;
 mod sources;
 #[path = "host/stateful.rs"]
 mod stateful;

@@ -152,6 +152,12 @@ impl Owners for NodeOwners {
         Some(Owner { node, epoch })
     }
 
+    fn is_replica(&self, partition: millstream_types::TopicPartition) -> bool {
+        let image = self.router.quorum.image();
+        let state = image.partition(partition);
+        state.is_some_and(|state| state.replicas.contains(&self.node()))
+    }
+
     fn shards(&self, key: &DeploymentKey) -> Option<ShardCounts> {
         let image = self.router.quorum.image();
         let key = stored_key(key);

@@ -58,6 +58,7 @@ impl Parts {
     ) -> (Host, Arc<ConnectorHost>) {
         let config = TaskConfig {
             commit_interval: self.settings.task_commit_interval,
+            copies: Some(self.settings.data_dir.join("local-copies")),
             ..TaskConfig::default()
         };
         let ports = Ports {

@@ -2,7 +2,7 @@
 
 use crate::{Deployment, DeploymentKey, DeploymentStatus, Error, ShardCounts, Topics};
 use async_trait::async_trait;
-use millstream_types::BrokerId;
+use millstream_types::{BrokerId, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -49,6 +49,9 @@ pub trait Owners: Send + Sync + 'static {
 
     /// Returns the owner of a deployment as this node knows it.
     fn owner(&self, key: &DeploymentKey) -> Option<Owner>;
+
+    /// Returns whether this node has a replica of a partition.
+    fn is_replica(&self, partition: TopicPartition) -> bool;
 
     /// Returns the numbers of a deployment's shards, or `None` on a single node.
     fn shards(&self, key: &DeploymentKey) -> Option<ShardCounts>;

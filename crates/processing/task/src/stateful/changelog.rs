@@ -10,9 +10,9 @@
 //! | `b` | empty | outside of transactions, before the changelog is read |
 
 use crate::context::Context;
-use crate::input::Input;
 use crate::input::tombstones::TombstoneWatch;
-use crate::{DeploymentKey, Error, Topics};
+use crate::input::{Batch, Input};
+use crate::{CopySource, DeploymentKey, Error, Topics};
 use millstream_record::{Columns, Limits, split};
 use millstream_types::internal_topics::changelog_topic;
 use millstream_types::{
@@ -30,8 +30,9 @@ const BARRIER: &[u8] = b"b";
 
 /// Only sealed segments are compacted, so the segment size limits the superseded entries that a
 /// restore reads.
-const CONFIGS: [(&str, &str); 3] = [
+const CONFIGS: [(&str, &str); 4] = [
     ("cleanup.policy", "compact"),
+    ("compression.type", "lz4"),
     ("segment.bytes", "67108864"),
     ("max.message.bytes", "33554432"),
 ];
@@ -72,6 +73,9 @@ pub(super) struct Checkpoint {
     pub is_partial: bool,
     /// Number of rows on which the query of a view fails.
     pub failed_rows: u64,
+    /// Set if the owner and the standbys keep the state in local copies.
+    #[serde(default)]
+    pub is_on_disk: bool,
 }
 
 /// Rows that the topic of a view lacks.
@@ -83,7 +87,7 @@ pub struct MissingRows {
     pub failed: u64,
 }
 
-fn topic_name(key: &DeploymentKey) -> String {
+pub(crate) fn topic_name(key: &DeploymentKey) -> String {
     changelog_topic(key.kind.as_str(), &key.name)
 }
 
@@ -113,16 +117,34 @@ pub(crate) async fn missing_rows(
     topics: &dyn Topics,
     view: &DeploymentKey,
 ) -> Result<MissingRows, Error> {
-    let value = search(topics, view, CHECKPOINT, CHECKPOINT_SEARCH_OFFSETS).await?;
-    Ok(
-        match value.as_deref().map(parse::<Checkpoint>).transpose()? {
-            Some(last) if !last.is_staging => MissingRows {
-                is_partial: last.is_partial,
-                failed: last.failed_rows,
-            },
-            _ => MissingRows::default(),
+    Ok(match search_checkpoint(topics, view).await? {
+        Some(last) if !last.is_staging => MissingRows {
+            is_partial: last.is_partial,
+            failed: last.failed_rows,
         },
-    )
+        _ => MissingRows::default(),
+    })
+}
+
+/// Returns whether the state of a deployment was on disk at its last commit.
+pub(crate) async fn is_on_disk(topics: &dyn Topics, key: &DeploymentKey) -> Result<bool, Error> {
+    let last = search_checkpoint(topics, key).await?;
+    Ok(last.is_some_and(|last| last.is_on_disk))
+}
+
+/// Describes the copy of a changelog, which has the entries of the operator.
+pub(crate) fn copy_source(key: &DeploymentKey, partition: TopicPartition) -> CopySource {
+    CopySource {
+        topic: topic_name(key),
+        partition,
+        prefix: ENTRY,
+        purpose: "state",
+        // The node only writes to it.
+        limits: millstream_local_copy::Limits {
+            cache_bytes: 1 << 20,
+            ..Default::default()
+        },
+    }
 }
 
 /// Returns the changelog of a stopped deployment whose transaction has ended, and its checkpoint.
@@ -130,13 +152,33 @@ pub(super) async fn last_checkpoint(
     context: &Context,
     key: &DeploymentKey,
 ) -> Result<(TopicPartition, Option<Checkpoint>), Error> {
-    let mut reader = open(context, key).await?;
-    reader.range.start = reader.range.end + -1;
-    reader.read(context).await?;
-    let topics = context.topics.as_ref();
-    let value = search(topics, key, CHECKPOINT, CHECKPOINT_SEARCH_OFFSETS).await?;
-    let checkpoint = value.as_deref().map(parse).transpose()?;
+    let reader = open(context, key).await?;
+    let checkpoint = checkpoint_before_barrier(context, key, &reader).await?;
     Ok((reader.input.partition, checkpoint))
+}
+
+/// Returns the last checkpoint that a reader from [`open`] would find.
+pub(super) async fn checkpoint_before_barrier(
+    context: &Context,
+    key: &DeploymentKey,
+    reader: &RangeReader,
+) -> Result<Option<Checkpoint>, Error> {
+    let topics = context.topics.as_ref();
+    let barrier = reader.range.end + -1;
+    topics.readable(reader.input.partition, barrier).await?;
+    let last = search_checkpoint(topics, key).await;
+    last.map_err(|error| match error.damaged {
+        Some(_) => damaged(&reader.input, &error.message),
+        None => error,
+    })
+}
+
+async fn search_checkpoint(
+    topics: &dyn Topics,
+    key: &DeploymentKey,
+) -> Result<Option<Checkpoint>, Error> {
+    let value = search(topics, key, CHECKPOINT, CHECKPOINT_SEARCH_OFFSETS).await?;
+    value.as_deref().map(parse).transpose()
 }
 
 /// Searches backwards for the value of a key, first in the last `offsets` offsets.
@@ -222,7 +264,7 @@ pub(super) async fn open(context: &Context, key: &DeploymentKey) -> Result<Range
 }
 
 /// Reader of all committed records in a range of offsets.
-pub(super) struct RangeReader {
+pub(crate) struct RangeReader {
     pub input: Input,
     pub range: Range<Offset>,
 }
@@ -244,18 +286,20 @@ impl RangeReader {
         if self.range.is_empty() {
             return Ok(None);
         }
+        let batch = self.next_batch(context).await?;
+        self.range.start = batch.next;
+        Ok(Some(batch.records))
+    }
+
+    /// Reads at the start of the range. The batch can end after the range.
+    pub async fn next_batch(&self, context: &Context) -> Result<Batch, Error> {
         context
             .topics
             .readable(self.input.partition, self.range.start)
             .await?;
         let batch = self.input.read(context, self.range.start).await?;
-        if let Some(damage) = batch.damage {
-            let message = format!(
-                "{} is damaged: {}; reset to earliest",
-                self.input.name(),
-                damage.message
-            );
-            return Err(Error::new(ErrorKind::Corrupt, message));
+        if let Some(damage) = &batch.damage {
+            return Err(damaged(&self.input, &damage.message));
         }
         if batch.next == self.range.start {
             let message = format!(
@@ -265,9 +309,13 @@ impl RangeReader {
             );
             return Err(Error::new(ErrorKind::Unavailable, message));
         }
-        self.range.start = batch.next;
-        Ok(Some(batch.records))
+        Ok(batch)
     }
+}
+
+fn damaged(input: &Input, cause: &str) -> Error {
+    let message = format!("{} is damaged: {cause}; reset to earliest", input.name());
+    Error::new(ErrorKind::Corrupt, message)
 }
 
 /// Returns the value of the last record with this key.

@@ -3,7 +3,7 @@
 
 use super::changelog::Checkpoint;
 use super::outputs::Results;
-use super::store::Store;
+use super::store::{Restore, Store, operator_halt};
 use super::task::StatefulTask;
 use super::{StatefulMode, StatefulPlan, halt, outputs};
 use crate::commit::transaction::Transaction;
@@ -15,7 +15,7 @@ use crate::output::handle::Job;
 use crate::runner::Runner;
 use crate::status::instruments::TaskMetrics;
 use crate::{Error, StartAt, State, TopicView};
-use millstream_types::{ErrorKind, TimestampMs};
+use millstream_types::{ErrorKind, TimestampMs, TopicId};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -115,7 +115,15 @@ impl Runner {
             let Halt::Aborted(error) = ended else {
                 return Err(ended);
             };
-            if transaction.commits() > 0 {
+            if let Some(store) = store.as_ref()
+                && store.needs_disk().await
+            {
+                if !store.can_move() {
+                    return Err(Halt::Failed(error));
+                } else if store.gains_by_restart() {
+                    continue;
+                }
+            } else if transaction.commits() > 0 {
                 backoff.reset();
             }
             self.board.error(State::Retrying, &error, clock.now());
@@ -148,13 +156,10 @@ impl Runner {
         }
         let inputs = start::inputs(topics, &names).map_err(halt)?;
         let ids: Vec<_> = inputs.iter().map(|topic| topic.id).collect();
-        let store = tokio::select! {
-            biased;
-            () = self.shutdown.requested() => return Err(Halt::Stopped),
-            store = Store::recover(store, job, plan, &ids) => store?,
-        };
+        let store = self.recover(store, job, plan, &ids).await?;
         let now = self.context.runtime.clock.now();
-        store.call(move |operator| operator.start(now)).await??;
+        let started = store.call(move |operator| operator.start(now)).await?;
+        started.map_err(operator_halt)?;
         let results = self.report_results(plan, store).await.map_err(halt)?;
         let streams = plan.streams(&inputs);
         let output = if plan.is_function() {
@@ -195,6 +200,29 @@ impl Runner {
         }
         .run()
         .await
+    }
+
+    /// Runs [`Store::recover`] with its progress in the status, unless the task is stopped.
+    async fn recover<'a>(
+        &self,
+        slot: &'a mut Option<Store>,
+        job: &Job,
+        plan: &StatefulPlan,
+        inputs: &[TopicId],
+    ) -> Result<&'a mut Store, Halt> {
+        let restore = Restore {
+            job,
+            plan,
+            inputs,
+            board: &self.board,
+        };
+        let store = tokio::select! {
+            biased;
+            () = self.shutdown.requested() => Err(Halt::Stopped),
+            store = Store::recover(slot, &restore) => store,
+        };
+        self.board.update(|head| head.restore_percent = None);
+        store
     }
 
     /// Must precede [`outputs::prepare`], so that queries fail before they can see an empty topic.

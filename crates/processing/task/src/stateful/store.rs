@@ -3,23 +3,29 @@
 
 use super::bisect::{BatchResult, apply};
 use super::changelog::{self, CHECKPOINT, Changes, Checkpoint, ENTRY, HEADER, Header, RangeReader};
+use super::on_disk::OnDisk;
 use super::{
-    InputPartition, MergedBatch, MergedResult, QueryStatus, StatefulOperator, StatefulPlan, halt,
+    DiskUsage, InputPartition, MergedBatch, MergedResult, QueryStatus, StatefulOperator,
+    StatefulPlan, halt,
 };
 use crate::commit::transaction::Transaction;
 use crate::context::{Context, Halt};
 use crate::output::handle::Job;
-use crate::{CommittedOffset, Error, ErrorPolicy};
+use crate::status::StatusBoard;
+use crate::{CommittedOffset, Copies, Error, ErrorPolicy};
 use millstream_record::Columns;
-use millstream_runtime::Compute;
 use millstream_types::{ErrorKind, Offset, TimestampMs, TopicId, TopicPartition};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::Mutex;
+
+/// Time that an operator has to sync its copy. Without that, the next start reads more.
+const CLOSE_MAX: Duration = Duration::from_secs(3);
 
 /// State of a run. It outlives the run's attempts.
 pub(super) struct Store {
     operator: Arc<Mutex<Box<dyn StatefulOperator>>>,
-    compute: Compute,
+    context: Arc<Context>,
     header: Header,
     changelog: TopicPartition,
     /// Topic of each input when the operator was created.
@@ -30,35 +36,88 @@ pub(super) struct Store {
     in_doubt: Option<Checkpoint>,
     /// Checkpoints that are newer than `committed` have at least this offset.
     checkpoint_search_from: Offset,
+    disk: Option<OnDisk>,
+    /// Set once this operator has committed input.
+    has_advanced: bool,
+}
+
+/// The run whose state is restored.
+pub(super) struct Restore<'a> {
+    pub job: &'a Job,
+    pub plan: &'a StatefulPlan,
+    /// Topic of each input.
+    pub inputs: &'a [TopicId],
+    pub board: &'a StatusBoard,
+}
+
+impl Restore<'_> {
+    /// Shows that the changelog is read up to `next`.
+    pub fn report(&self, next: Offset, end: Offset) {
+        let percent = u8::try_from(next.0.min(end.0) * 100 / end.0.max(1)).ok();
+        self.board.update(|head| head.restore_percent = percent);
+    }
 }
 
 impl Store {
     /// Sets `slot` to the last committed state. The caller must have fenced earlier producers.
     pub async fn recover<'a>(
         slot: &'a mut Option<Self>,
-        job: &Job,
-        plan: &StatefulPlan,
-        inputs: &[TopicId],
+        restore: &Restore<'_>,
     ) -> Result<&'a mut Self, Halt> {
-        let is_current = match slot.as_mut() {
-            Some(store) => {
-                let is_lost = store.operator.lock().await.is_lost();
-                !is_lost && store.inputs == inputs && store.resolve(job).await?
-            }
-            None => false,
-        };
-        let mut store = slot.take().filter(|_| is_current);
+        let job = restore.job;
+        let mut needs_disk = false;
+        let mut is_current = false;
+        if let Some(store) = slot.as_mut() {
+            needs_disk = store.needs_disk().await;
+            let is_lost = store.operator.lock().await.is_lost()
+                || store.disk.as_ref().is_some_and(OnDisk::is_lost);
+            is_current = !needs_disk
+                && !is_lost
+                && store.inputs == restore.inputs
+                && store.resolve(job).await?;
+        }
+        match slot.take() {
+            Some(store) if is_current => return Ok(slot.insert(store)),
+            Some(store) => store.close().await,
+            None => {}
+        }
         loop {
-            if let Some(store) = store {
+            let reader = changelog::open(&job.context, &job.key).await;
+            let reader = reader.map_err(halt)?;
+            let mut store = Self::new(restore, &reader)?;
+            let restored = store.restore(restore, reader, needs_disk).await;
+            let Some(failure) = restored.transpose() else {
                 return Ok(slot.insert(store));
-            }
-            store = Self::restore(job, plan, inputs).await?;
-            if store.is_none() {
-                changelog::delete(job.context.topics.as_ref(), &job.key)
-                    .await
-                    .map_err(halt)?;
+            };
+            let moves = store.disk.is_none() && store.needs_disk().await;
+            let can_move = store.can_move();
+            store.close().await;
+            match failure {
+                Ok(other) => discard(restore, &other).await?,
+                Err(Halt::Aborted(_)) if moves && can_move => needs_disk = true,
+                Err(Halt::Aborted(error)) if moves => return Err(Halt::Failed(error)),
+                Err(ended) => return Err(ended),
             }
         }
+    }
+
+    fn new(restore: &Restore<'_>, reader: &RangeReader) -> Result<Self, Error> {
+        let Restore { job, plan, .. } = restore;
+        Ok(Self {
+            operator: Arc::new(Mutex::new((plan.operator)()?)),
+            context: job.context.clone(),
+            header: Header {
+                fingerprint: plan.fingerprint.clone(),
+                definition: plan.definition.clone(),
+            },
+            changelog: reader.input.partition,
+            inputs: restore.inputs.to_vec(),
+            committed: None,
+            in_doubt: None,
+            checkpoint_search_from: reader.range.end,
+            disk: None,
+            has_advanced: false,
+        })
     }
 
     /// Calls the operator on a compute thread.
@@ -106,12 +165,17 @@ impl Store {
         &self,
         work: impl Future<Output = T> + Send + 'static,
     ) -> Result<T, Error> {
-        self.compute.run(work).await.map_err(|lost| {
-            Error::new(
-                ErrorKind::Internal,
-                format!("the operator was lost: {lost}; resume to restore its state"),
-            )
-        })
+        self.context
+            .runtime
+            .compute
+            .run(work)
+            .await
+            .map_err(|lost| {
+                Error::new(
+                    ErrorKind::Internal,
+                    format!("the operator was lost: {lost}; resume to restore its state"),
+                )
+            })
     }
 
     pub async fn event_time(&self, partition: InputPartition) -> Option<i64> {
@@ -177,42 +241,114 @@ impl Store {
         Ok(last)
     }
 
-    /// Writes the flushed changes and commits the transaction. Returns the size of the state.
+    /// Writes the flushed changes and commits the transaction. Returns the memory of the state, and
+    /// the use of its copy.
     pub async fn commit(
         &mut self,
         transaction: &Transaction,
         mut changes: Changes,
         checkpoint: Checkpoint,
         offsets: &[CommittedOffset],
-    ) -> Result<usize, Halt> {
+    ) -> Result<(usize, Option<DiskUsage>), Halt> {
+        let started = self.context.runtime.clock.now();
         changes.push_json(CHECKPOINT, &checkpoint)?;
+        let last_records = changes.batches.last().map_or(0, Columns::len);
         let last = self.append(transaction, changes).await?;
+        if !self.follow(last + last_records as i64, started).await? {
+            let message = "the changelog has lost records, so the state is restored from it";
+            return Err(Halt::Aborted(Error::new(ErrorKind::Unavailable, message)));
+        }
+        let inputs = self.committed.as_ref().map(|last| &last.inputs);
+        let has_advanced = inputs != Some(&checkpoint.inputs);
         self.in_doubt = Some(checkpoint);
         transaction.commit_offsets(offsets).await.map_err(halt)?;
         (self.committed, self.checkpoint_search_from) = (self.in_doubt.take(), last);
-        let committed = self.call(|operator| {
+        self.has_advanced |= has_advanced;
+        Ok(self.commit_operator().await?)
+    }
+
+    /// Commits the operator, whose flushed changes the changelog has. Returns as [`Self::commit`].
+    pub async fn commit_operator(&mut self) -> Result<(usize, Option<DiskUsage>), Error> {
+        let position = self.disk.as_mut().map(OnDisk::position);
+        self.call(|operator| {
             operator.commit();
-            operator.state_bytes()
-        });
-        Ok(committed.await?)
+            let disk = position.map(|position| {
+                operator.advance_copy(position);
+                operator.disk_usage()
+            });
+            (operator.state_bytes(), disk)
+        })
+        .await
+    }
+
+    /// Moves the position of a copy to `end`. Returns false if the changelog has lost records of it.
+    async fn follow(&mut self, end: Offset, started: TimestampMs) -> Result<bool, Halt> {
+        match &mut self.disk {
+            Some(disk) => disk.follow(&self.context, end, started).await.map_err(halt),
+            None => Ok(true),
+        }
+    }
+
+    pub const fn is_on_disk(&self) -> bool {
+        self.disk.is_some()
+    }
+
+    /// Returns whether a commit is due without changes, to record that the copy is still complete.
+    pub fn has_outdated_copy(&self, now: TimestampMs) -> bool {
+        self.disk.as_ref().is_some_and(|disk| disk.is_outdated(now))
+    }
+
+    pub async fn needs_disk(&self) -> bool {
+        self.operator.lock().await.needs_disk()
+    }
+
+    pub fn can_move(&self) -> bool {
+        self.context.config.copies.is_some()
+    }
+
+    /// Returns false if a new operator on disk would only repeat what this one did.
+    pub const fn gains_by_restart(&self) -> bool {
+        self.disk.is_none() || self.has_advanced
+    }
+
+    /// Ends the attempt if the state has outgrown the memory or the disk.
+    pub async fn check_limits(&self) -> Result<(), Halt> {
+        if self.disk.is_some() {
+            Copies::new(&self.context).check_space().await?;
+        }
+        if self.can_move() && self.needs_disk().await {
+            let message = "the state has outgrown its memory, so the task starts again on disk";
+            return Err(Halt::Aborted(Error::new(ErrorKind::Unavailable, message)));
+        }
+        Ok(())
     }
 
     /// Frees the state on a compute thread, because that can take seconds.
     pub async fn close(self) {
         let Self {
-            operator, compute, ..
+            operator, context, ..
         } = self;
+        let runtime = &context.runtime;
         // A lost future drops the operator too.
-        let _ = compute.run(async move { drop(operator) }).await;
+        let closing = runtime
+            .compute
+            .run(async move { operator.lock().await.close().await });
+        tokio::select! {
+            biased;
+            _ = closing => {}
+            () = runtime.clock.sleep(CLOSE_MAX) => {}
+        }
     }
 
     /// Commits or aborts the operator's changes, as the changelog says. Returns false if another
-    /// run has written to it.
+    /// run has written to it, or if it has lost records.
     async fn resolve(&mut self, job: &Job) -> Result<bool, Halt> {
+        let started = self.context.runtime.clock.now();
         let mut reader = changelog::open(&job.context, &job.key)
             .await
             .map_err(halt)?;
-        if reader.input.partition != self.changelog {
+        let end = reader.range.end;
+        if reader.input.partition != self.changelog || end <= self.checkpoint_search_from {
             return Ok(false);
         }
         reader.range.start = self.checkpoint_search_from;
@@ -220,60 +356,63 @@ impl Store {
         while let Some(records) = reader.read(&job.context).await.map_err(halt)? {
             last = changelog::find(&records, CHECKPOINT)?.or(last);
         }
-        if last == self.committed {
-            self.call(|operator| operator.abort()).await?;
-        } else if last == self.in_doubt {
-            self.call(|operator| operator.commit()).await?;
-        } else {
+        let is_known = last == self.committed || last == self.in_doubt;
+        if !is_known || !self.follow(end, started).await? {
             return Ok(false);
         }
-        (self.committed, self.in_doubt, self.checkpoint_search_from) =
-            (last, None, reader.range.end);
+        if last == self.committed {
+            self.call(|operator| operator.abort()).await?;
+        } else {
+            self.commit_operator().await?;
+        }
+        (self.committed, self.in_doubt, self.checkpoint_search_from) = (last, None, end);
         Ok(true)
     }
 
-    /// Reads the whole changelog. Returns `None` if it has the state of an earlier definition.
+    /// Gives a new operator the committed state, in memory or on disk. If the changelog starts with
+    /// the header of another plan, returns that header instead.
     async fn restore(
-        job: &Job,
-        plan: &StatefulPlan,
-        inputs: &[TopicId],
-    ) -> Result<Option<Self>, Halt> {
-        let reader = changelog::open(&job.context, &job.key)
-            .await
-            .map_err(halt)?;
-        let mut store = Self {
-            operator: Arc::new(Mutex::new((plan.operator)()?)),
-            compute: job.context.runtime.compute.clone(),
-            header: Header {
-                fingerprint: plan.fingerprint.clone(),
-                definition: plan.definition.clone(),
-            },
-            changelog: reader.input.partition,
-            inputs: inputs.to_vec(),
-            committed: None,
-            in_doubt: None,
-            checkpoint_search_from: reader.range.end,
-        };
-        match store.replay(&job.context, reader).await? {
-            None => Ok(Some(store)),
-            Some(other) if other.definition != plan.definition => Ok(None),
-            Some(_) => {
-                let message = format!(
-                    "the state of {:?} belongs to another plan, because a schema or the version of Millstream has changed: reset it to earliest to compute it again",
-                    job.key.name
-                );
-                Err(Error::new(ErrorKind::Invalid, message).into())
-            }
+        &mut self,
+        restore: &Restore<'_>,
+        mut reader: RangeReader,
+        needs_disk: bool,
+    ) -> Result<Option<Header>, Halt> {
+        let Job { context, key, .. } = restore.job;
+        if !self.can_move() {
+            return self.replay(restore, reader).await;
         }
+        let last = changelog::checkpoint_before_barrier(context, key, &reader).await;
+        let last = last.map_err(halt)?;
+        if !needs_disk && !last.as_ref().is_some_and(|last| last.is_on_disk) {
+            return self.replay(restore, reader).await;
+        }
+        let end = reader.range.end;
+        let mut header = None;
+        while header.is_none()
+            && let Some(records) = reader.read(context).await.map_err(halt)?
+        {
+            header = changelog::find::<Header>(&records, HEADER)?;
+        }
+        if let Some(other) = header.filter(|header| header.fingerprint != self.header.fingerprint) {
+            return Ok(Some(other));
+        }
+        let disk = OnDisk::restore(restore, self.changelog, end).await;
+        let folder = self.disk.insert(disk.map_err(halt)?).folder.clone();
+        self.committed = last;
+        let operator = self.operator.clone();
+        self.compute(async move { operator.lock().await.open_copy(&folder).await })
+            .await?
+            .map_err(operator_halt)?;
+        Ok(None)
     }
 
-    /// Restores the entries. If the changelog starts with the header of another plan, returns that
-    /// header instead.
+    /// Like [`Self::restore`], from the whole changelog into the memory.
     async fn replay(
         &mut self,
-        context: &Context,
+        restore: &Restore<'_>,
         mut reader: RangeReader,
     ) -> Result<Option<Header>, Halt> {
+        let context = &restore.job.context;
         let mut next = reader.read(context).await;
         while let Some(records) = next.map_err(halt)? {
             let header = changelog::find::<Header>(&records, HEADER)?;
@@ -282,6 +421,7 @@ impl Store {
             {
                 return Ok(Some(other));
             }
+            restore.report(reader.range.start, reader.range.end);
             self.committed = changelog::find(&records, CHECKPOINT)?.or(self.committed.take());
             let operator = self.operator.clone();
             let restoring = self.compute(async move {
@@ -297,7 +437,21 @@ impl Store {
     }
 }
 
-fn operator_halt(error: Error) -> Halt {
+/// Deletes the state of another plan, if it belongs to an earlier definition.
+async fn discard(restore: &Restore<'_>, other: &Header) -> Result<(), Halt> {
+    let Job { context, key, .. } = restore.job;
+    if other.definition == restore.plan.definition {
+        let message = format!(
+            "the state of {:?} belongs to another plan, because a schema or the version of Millstream has changed: reset it to earliest to compute it again",
+            key.name
+        );
+        return Err(Error::new(ErrorKind::Invalid, message).into());
+    }
+    let deleted = changelog::delete(context.topics.as_ref(), key).await;
+    deleted.map_err(halt)
+}
+
+pub(super) fn operator_halt(error: Error) -> Halt {
     if error.kind == ErrorKind::Unavailable {
         Halt::Aborted(error)
     } else {

@@ -389,12 +389,13 @@ impl StatefulTask<'_> {
             self.is_dirty = true;
         }
         let is_dirty = self.needs_commit()
+            || self.store.has_outdated_copy(runtime.clock.now())
             || self
                 .cursors
                 .iter()
                 .any(|cursor| self.has_outdated_watch(cursor));
         if !is_dirty && output.is_empty() && changes.batches.is_empty() {
-            self.store.call(|operator| operator.commit()).await?;
+            self.store.commit_operator().await?;
         } else {
             self.commit_changes(changes).await?;
         }
@@ -405,7 +406,10 @@ impl StatefulTask<'_> {
             self.commit_changes(changes).await?;
         }
         self.runner.board.update(|head| head.query = query);
-        Ok(())
+        if self.runner.shutdown.is_requested() {
+            return Ok(());
+        }
+        self.store.check_limits().await
     }
 
     pub(super) fn has_caught_up(&self, emits_final: bool) -> bool {
@@ -436,7 +440,7 @@ impl StatefulTask<'_> {
             .filter(|one| !(one.is_table && self.plan.is_function()))
             .map(|one| one.position.of(one.handle.input.partition))
             .collect();
-        let state_bytes = self
+        let (state_bytes, disk) = self
             .store
             .commit(&self.transaction, changes, checkpoint, &offsets)
             .await?;
@@ -447,6 +451,8 @@ impl StatefulTask<'_> {
         });
         self.runner.board.update(|head| {
             head.state_bytes = Some(state_bytes as u64);
+            head.disk_bytes = disk.map(|disk| disk.bytes);
+            head.disk_reads = disk.map(|disk| disk.reads);
             self.results.report(head);
         });
         self.is_dirty = false;
@@ -480,6 +486,7 @@ impl StatefulTask<'_> {
             is_staging: self.results == Results::Old,
             is_partial: self.results == Results::Partial,
             failed_rows,
+            is_on_disk: self.store.is_on_disk(),
         }
     }
 

@@ -24,16 +24,21 @@ pub struct Node {
     pub store: Arc<MemoryDeployments>,
     pub kind: Arc<TestKind>,
     pub runtime: Runtime,
+    pub disk: Arc<SimDisk>,
+    pub config: Config,
 }
 
 impl Node {
     pub fn new() -> Self {
-        let runtime = Runtime::simulated(7, Arc::new(SimDisk::new()));
+        let disk = Arc::new(SimDisk::new());
+        let runtime = Runtime::simulated(7, disk.clone());
         Self {
             topics: Arc::new(MemoryTopics::new()),
             store: Arc::new(MemoryDeployments::new()),
             kind: Arc::default(),
             runtime,
+            disk,
+            config: Config::default(),
         }
     }
 
@@ -45,7 +50,7 @@ impl Node {
             store: self.store.clone(),
             metrics: Metrics::new(),
         };
-        let host = Host::new(ports, Config::default());
+        let host = Host::new(ports, self.config.clone());
         host.register(self.kind.clone());
         host.start();
         host

@@ -2,6 +2,7 @@
 
 use crate::harness::{Node, state, until};
 use async_trait::async_trait;
+use millstream_local_copy::{Limits, LocalCopy, Position};
 use millstream_record::Columns;
 use millstream_task::{
     Deployment, DeploymentKey, DeploymentKind, Error, Failure, Host, InputPartition, Kind, Outcome,
@@ -12,6 +13,7 @@ use millstream_task_memory::Operation;
 use millstream_types::{ErrorKind, Offset, TimestampMs};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -22,13 +24,14 @@ fn text(bytes: Option<&[u8]>) -> String {
     String::from_utf8(bytes.unwrap().to_vec()).unwrap()
 }
 
-/// Rejects "bad" by its index and "poison" without one.
+/// Rejects "bad" by its index and "poison" without one. The value "large" needs the disk.
 #[derive(Default)]
 struct Counter {
     step: u32,
     counts: Counts,
     committed: Counts,
     idle: Arc<AtomicU32>,
+    copy: Option<LocalCopy>,
 }
 
 #[async_trait]
@@ -38,6 +41,33 @@ impl StatefulOperator for Counter {
             .insert(text(Some(key)), text(value).parse().unwrap());
         self.commit();
         Ok(())
+    }
+
+    fn needs_disk(&self) -> bool {
+        self.copy.is_none() && self.counts.contains_key("large")
+    }
+
+    async fn open_copy(&mut self, folder: &Path) -> Result<(), Error> {
+        let copy = LocalCopy::open(folder, Limits::default())?;
+        for entry in copy.prefix(&[]) {
+            let (key, value) = entry?;
+            self.restore(&key, Some(&value[..]))?;
+        }
+        self.copy = Some(copy);
+        Ok(())
+    }
+
+    fn advance_copy(&mut self, position: Position) {
+        let copy = self.copy.as_mut().unwrap();
+        for (key, count) in &self.committed {
+            copy.put(key.as_bytes(), Some(count.to_string().as_bytes()));
+        }
+        // The files of a deleted copy can't be written.
+        let _ = copy.advance(position);
+    }
+
+    async fn close(&mut self) {
+        let _ = self.copy.take().map(|mut copy| copy.sync());
     }
 
     fn set_idle(&mut self, from: InputPartition, is_idle: bool) {
@@ -108,7 +138,7 @@ impl StatefulOperator for Counter {
 
 #[derive(Default)]
 pub struct Counters {
-    operators: Arc<AtomicU32>,
+    pub operators: Arc<AtomicU32>,
     /// One bit for each idle partition.
     idle: Arc<AtomicU32>,
     /// Part of the fingerprint that is not part of the definition.
@@ -173,7 +203,10 @@ pub fn key() -> DeploymentKey {
 }
 
 pub async fn start() -> (Node, Host, Arc<Counters>) {
-    let node = Node::new();
+    start_on(Node::new()).await
+}
+
+pub async fn start_on(node: Node) -> (Node, Host, Arc<Counters>) {
     let kind = Arc::new(Counters::default());
     node.topic("in", 2).await;
     node.topic("more", 1).await;
@@ -202,7 +235,7 @@ pub async fn expect(node: &Node, expected: Value) {
     panic!("the counts are not {expected} after 200 s");
 }
 
-async fn fails_with(host: &Host, words: &str) {
+pub async fn fails_with(host: &Host, words: &str) {
     let error = || {
         host.deployment_status(&key())
             .filter(|status| status.state == State::Failed)?

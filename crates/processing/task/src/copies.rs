@@ -1,0 +1,164 @@
+//! The local copies of a node: one folder for each copied partition and purpose. The log has
+//! priority on the disk, and a folder that no one holds may be deleted at any time.
+
+mod partition;
+pub(crate) mod place;
+
+pub use partition::PartitionCopy;
+
+use crate::Error;
+use crate::context::Context;
+use millstream_local_copy::Limits;
+use millstream_types::{ErrorKind, TopicPartition};
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+/// Copies leave a tenth of the disk to the log, but not more than this.
+const RESERVED_BYTES_MAX: u64 = 10 << 30;
+
+/// The records that a copy has.
+#[derive(Debug, Clone)]
+pub struct CopySource {
+    /// Topic name, for messages.
+    pub topic: String,
+    /// A partition of a compacted topic.
+    pub partition: TopicPartition,
+    /// The copy has the records whose keys start with it, and their keys without it. A null key
+    /// counts as empty.
+    pub prefix: &'static [u8],
+    /// A word that separates the copies of one partition.
+    pub purpose: &'static str,
+    /// Limits on the memory of the copy.
+    pub limits: Limits,
+}
+
+impl CopySource {
+    pub(crate) fn folder_name(&self) -> String {
+        let TopicPartition { topic, partition } = self.partition;
+        format!("{}-{partition}-{}", topic.0.simple(), self.purpose)
+    }
+}
+
+/// Access to the local copies of a node.
+#[derive(Clone)]
+pub struct Copies {
+    context: Arc<Context>,
+}
+
+impl Copies {
+    pub(crate) fn new(context: &Arc<Context>) -> Self {
+        Self {
+            context: context.clone(),
+        }
+    }
+
+    /// Returns whether the host has a folder for copies.
+    #[must_use]
+    pub fn is_available(&self) -> bool {
+        self.context.config.copies.is_some()
+    }
+
+    /// Returns whether the host has a folder for copies, and the log does not need its disk.
+    pub async fn has_room(&self) -> bool {
+        self.check_space().await.is_ok()
+    }
+
+    /// Returns whether a copy exists, however old it is.
+    #[must_use]
+    pub fn exists(&self, source: &CopySource) -> bool {
+        let folder = self.root().map(|root| root.join(source.folder_name()));
+        folder.is_ok_and(|folder| millstream_local_copy::exists(&folder))
+    }
+
+    /// Opens a copy, or an empty one in place of a missing or damaged one. It waits some seconds for
+    /// another holder.
+    ///
+    /// # Errors
+    /// The copy is still held, the disk is short of space or has failed, or errors of the log.
+    pub async fn open(&self, source: CopySource) -> Result<PartitionCopy, Error> {
+        let folder = self.root()?.join(source.folder_name());
+        self.check_space().await?;
+        PartitionCopy::open(self.clone(), source, folder).await
+    }
+
+    /// Fails, with a kind that is not retriable, if the log needs the rest of the disk.
+    pub(crate) async fn check_space(&self) -> Result<(), Error> {
+        let root = self.root()?;
+        // The folder itself may not exist yet, and a failed disk fails the next write.
+        let space = self
+            .context
+            .runtime
+            .disk
+            .space(root.parent().unwrap_or(root));
+        let Ok((free, total)) = space.await else {
+            return Ok(());
+        };
+        let reserved = (total / 10).min(RESERVED_BYTES_MAX);
+        if free >= reserved {
+            return Ok(());
+        }
+        let message = format!(
+            "the disk of {} has {} MiB free, and state on disk leaves {} MiB to the log: delete topics or enlarge the disk, then resume or try again",
+            root.display(),
+            free >> 20,
+            reserved >> 20
+        );
+        Err(Error::new(ErrorKind::Invalid, message))
+    }
+
+    /// Deletes the copies of deleted topics and those with the folder names `unneeded`, and all
+    /// copies if the disk is short of space. Copies that are open stay.
+    pub(crate) async fn sweep(&self, unneeded: BTreeSet<String>) {
+        let Some(root) = self.root().ok().filter(|root| root.exists()).cloned() else {
+            return;
+        };
+        // The listing precedes that of the topics, so that it has no copy of a newer topic.
+        let listing = self.blocking(move || {
+            let entries = root.read_dir().into_iter().flatten().flatten();
+            entries.map(|entry| entry.path()).collect::<Vec<_>>()
+        });
+        let mut folders = listing.await.unwrap_or_default();
+        if !folders.is_empty() && self.has_room().await {
+            let topics = self.context.topics.topics().into_iter();
+            let ids: BTreeSet<_> = topics.map(|one| one.id.0.simple().to_string()).collect();
+            folders.retain(|folder| {
+                let name = folder.file_name().unwrap_or_default().to_string_lossy();
+                let topic = name.split('-').next().unwrap_or_default();
+                unneeded.contains(&*name) || !ids.contains(topic)
+            });
+        }
+        for folder in folders {
+            self.remove(folder).await;
+        }
+    }
+
+    /// Deletes a copy unless it is open. The next sweep tries again after an error.
+    async fn remove(&self, folder: PathBuf) {
+        let removal = self.blocking(move || match millstream_local_copy::remove(&folder) {
+            Ok(()) => tracing::info!(folder = %folder.display(), "deleted a local copy"),
+            Err(error) => tracing::debug!(%error, "a local copy was not deleted"),
+        });
+        let _ = removal.await;
+    }
+
+    fn root(&self) -> Result<&PathBuf, Error> {
+        let missing = || Error::new(ErrorKind::Internal, "the host has no folder for copies");
+        self.context.config.copies.as_ref().ok_or_else(missing)
+    }
+
+    /// Runs `work` on a thread that may block. Work that has begun is completed in any case.
+    async fn blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Error> {
+        let (sender, receiver) = tokio::sync::oneshot::channel();
+        let work = Box::pin(async move { drop(sender.send(work())) });
+        // After a panic the receiver has the error.
+        let _ = self.context.runtime.disk.run(work).await;
+        receiver.await.map_err(|_| {
+            let message = "the work on a local copy has ended without a result";
+            Error::new(ErrorKind::Internal, message)
+        })
+    }
+}
