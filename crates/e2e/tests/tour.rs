@@ -3,6 +3,7 @@
 //! blocks run in order, and their output must match the `text` block that follows. `cluster.rs`
 //! runs the block with three nodes.
 
+mod flink;
 pub mod markdown;
 pub mod network;
 mod terminal;
@@ -223,8 +224,12 @@ fn guides() -> Vec<String> {
     pages
 }
 
-/// Runs all commands of a page. A page that starts no node itself gets one with default options.
 fn run_page(page: &str) {
+    paste_page(page).stop_node();
+}
+
+/// Runs all commands of a page. A page that starts no node itself gets one with default options.
+fn paste_page(page: &str) -> Terminal {
     let blocks = blocks(&markdown::read(page));
     let mut terminal = Terminal::open();
     if !blocks.iter().any(|block| block.text.contains(SERVE)) {
@@ -239,7 +244,7 @@ fn run_page(page: &str) {
             output.map(|output| output.text.as_str()),
         );
     }
-    terminal.stop_node();
+    terminal
 }
 
 /// Returns the commands of an `sh` block, except those in [`NOT_RUN`].

@@ -269,16 +269,11 @@ fn install_kafka_tests(clients: &Path, sources: &Path) -> Result<(), String> {
     )
 }
 
-/// Installs Debezium's embedded engine, and returns its folder.
-pub fn install_debezium(root: &Path) -> Result<PathBuf, String> {
+/// Installs a program that only long checks need, and returns its folder.
+pub fn install_java(root: &Path, name: &str, class: &str) -> Result<PathBuf, String> {
     let cache = folder()?;
-    install_java_program(
-        &cache,
-        &root.join("crates/e2e/clients"),
-        "debezium",
-        "Embedded",
-    )?;
-    Ok(cache.join("java/debezium"))
+    install_java_program(&cache, &root.join("crates/e2e/clients"), name, class)?;
+    Ok(cache.join("java").join(name))
 }
 
 /// Installs Spark with Iceberg's jars and REST catalog, and returns Spark's Python environment.

@@ -6,8 +6,8 @@ use crate::{clients, guests, times};
 use std::path::Path;
 
 /// A check: its name, and its command line as a shell would get it, with environment variables in
-/// front. Words are separated by spaces; there are no quotes. The names in [`SERVERS`] stand for
-/// the folders of these servers, and `{debezium}` for that of Debezium's engine.
+/// front. Words are separated by spaces; there are no quotes. The names in [`SERVERS`] and
+/// [`JAVA_PROGRAMS`] stand for their folders.
 struct Check(&'static str, &'static str);
 
 /// Servers and tools from conda-forge, which are installed for the checks that name them, as in
@@ -20,6 +20,9 @@ const SERVERS: [(&str, &[&str]); 6] = [
     ("postgres", &["postgresql=18"]),
     ("prometheus", &["prometheus"]),
 ];
+
+/// Programs in `crates/e2e/clients/java` that are installed in the same way, with their classes.
+const JAVA_PROGRAMS: [(&str, &str); 2] = [("debezium", "Embedded"), ("flink", "Job")];
 
 /// The checks of `cargo xtask lint`, with the fastest first.
 const LINTS: &[Check] = &[
@@ -97,6 +100,10 @@ const LONG: &[Check] = &[
     Check(
         "all-opentofu",
         "MILLSTREAM_TEST_OPENTOFU={opentofu} cargo test --workspace --test e2e opentofu -- --ignored",
+    ),
+    Check(
+        "all-flink",
+        "MILLSTREAM_TEST_FLINK={flink} cargo test --workspace --test e2e tour::flink:: -- --ignored",
     ),
     Check(
         "all-sql-tools",
@@ -248,7 +255,7 @@ const LONG: &[Check] = &[
     ),
     Check(
         "all-sdks",
-        "cargo test --workspace --test e2e --test function -- --ignored sdks:: tour:: project::",
+        "cargo test --workspace --test e2e --test function -- --ignored sdks:: tour:: project:: --skip flink",
     ),
     Check("all-fuzz", "cargo xtask fuzz --seconds 600"),
     Check("all-mutants", "cargo xtask mutants"),
@@ -334,9 +341,12 @@ impl Check {
                 *word = word.replace(&placeholder, &folder.to_string_lossy());
             }
         }
-        for word in words.iter_mut().filter(|word| word.contains("{debezium}")) {
-            let folder = clients::install_debezium(root)?;
-            *word = word.replace("{debezium}", &folder.to_string_lossy());
+        for (program, class) in JAVA_PROGRAMS {
+            let placeholder = format!("{{{program}}}");
+            for word in words.iter_mut().filter(|word| word.contains(&placeholder)) {
+                let folder = clients::install_java(root, program, class)?;
+                *word = word.replace(&placeholder, &folder.to_string_lossy());
+            }
         }
         for word in words.iter_mut().filter(|word| word.contains("{sql-tools}")) {
             let folder = clients::install_python(root, "sql-tools", "python/postgres")?;

@@ -138,11 +138,7 @@ impl Terminal {
     pub fn paste(&mut self, place: &str, commands: &[String], expected: Option<&str>) {
         match commands {
             [command] if command.contains(SERVE) => return self.start_node(command, expected),
-            [command] if command.starts_with(MOTO) => {
-                let mut process = self.spawn(command);
-                drop(process.stdout.take());
-                return self.others.push(process);
-            }
+            [command] if command.starts_with(MOTO) => return self.start(command),
             [command] if command == DATABASE || command.starts_with(FILE_SERVER) => {
                 let mut process = self.spawn(command);
                 let ready = BufReader::new(process.stdout.take().unwrap())
@@ -152,10 +148,7 @@ impl Terminal {
                 return self.others.push(process);
             }
             [command] if command.starts_with(TARGET_QUERY) => {
-                return eventually(&format!("{place}: {command}"), TARGET_TIMEOUT, || {
-                    let printed = String::from_utf8(self.run(command).stdout).unwrap();
-                    is_expected(command, expected.unwrap(), &printed).then_some(())
-                });
+                return self.until_prints(command, expected.unwrap(), TARGET_TIMEOUT);
             }
             _ => {}
         }
@@ -163,6 +156,29 @@ impl Terminal {
         for (index, command) in commands.iter().enumerate() {
             remaining = self.check(place, command, remaining, index + 1 == commands.len());
         }
+    }
+
+    /// Runs a command again and again until it has this output.
+    pub fn until_prints(&self, command: &str, expected: &str, limit: Duration) {
+        eventually(&format!("{command} prints {expected}"), limit, || {
+            let printed = String::from_utf8(self.run(command).stdout).unwrap();
+            is_expected(command, expected, &printed).then_some(())
+        });
+    }
+
+    /// Starts a server, and does not wait for it.
+    pub fn start(&mut self, command: &str) {
+        let mut process = self.spawn(command);
+        drop(process.stdout.take());
+        self.others.push(process);
+    }
+
+    /// Kills the server that was started last, which must still run.
+    pub fn kill_last(&mut self) {
+        let mut process = self.others.pop().unwrap();
+        assert!(process.try_wait().unwrap().is_none(), "{}", self.log());
+        process.kill().unwrap();
+        process.wait().unwrap();
     }
 
     /// Starts a node, which must print the expected output. A node that is already running is
@@ -258,6 +274,9 @@ impl Terminal {
 
 impl Drop for Terminal {
     fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("the log of the servers:\n{}", self.log());
+        }
         for mut process in self.others.drain(..).chain(self.node.take()) {
             let _ = process.kill();
             let _ = process.wait();
