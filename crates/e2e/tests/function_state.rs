@@ -1,5 +1,6 @@
 //! Functions with state and timers under kills. The long form has a guest in each language.
 
+mod on_disk;
 mod requests;
 
 use millstream_e2e::{Cluster, Node, binary, eventually, run_program};

@@ -151,7 +151,7 @@ pub struct LimitsSpec {
     pub cpu_ms: u64,
     /// Maximum number of log bytes per batch.
     pub batch_bytes: u64,
-    /// Maximum memory of state and tables together, in bytes.
+    /// Maximum memory of state and tables together, in bytes. Beyond it they move to disk.
     pub state_bytes: u64,
 }
 

@@ -4,9 +4,11 @@
 //! |---|---|
 //! | `m` | [`Summary`] as JSON |
 //! | `s`, then a key | its [`KeyState`] |
-//! | `t`, then the id of a topic and a key | a row of a table, as a [`KeyState`] |
+//! | `t`, then a [`TableId`] and a key | a row of a table, as a [`KeyState`] |
+//! | `d`, then a kind of deadline, its time and a key | empty; only for a function on disk |
 
 mod clock;
+mod disk;
 mod keys;
 mod operator;
 mod results;
@@ -29,12 +31,14 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use tables::TableId;
 
 const SUMMARY: &[u8] = b"m";
 const STATE: &[u8] = b"s";
 const TABLE: &[u8] = b"t";
+const DEADLINE: &[u8] = b"d";
 /// Version of the entries. Neither the component nor the spec is part of it.
-const FINGERPRINT: &str = "function 2";
+const FINGERPRINT: &str = "function 3";
 /// Time without records after which a partition no longer holds the watermark back.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -50,6 +54,19 @@ struct Summary {
     /// Set once the function has had a timer or an expiry.
     has_deadlines: bool,
     clock: Clock,
+    /// Set once the function has outgrown its memory.
+    layout: Option<Layout>,
+}
+
+/// Describes the entries of a function on disk, which are too many to change in one transaction.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+struct Layout {
+    /// The current tables. The rows of all others are deleted bit by bit.
+    tables: Vec<TableId>,
+    /// TTL of the deadlines' entries.
+    ttl_ms: Option<u64>,
+    /// First key whose state may still lack the entry for that TTL.
+    unindexed_from: Option<Vec<u8>>,
 }
 
 impl Summary {

@@ -41,6 +41,7 @@ struct Node {
     logs: Logs,
     metrics: Metrics,
     host: Host,
+    copies: tempfile::TempDir,
 }
 
 impl Node {
@@ -78,7 +79,12 @@ impl Node {
             store: Arc::new(MemoryDeployments::new()),
             metrics: metrics.clone(),
         };
-        let host = Host::new(tasks, Config::default());
+        let copies = tempfile::tempdir().unwrap();
+        let config = Config {
+            copies: Some(copies.path().to_owned()),
+            ..Config::default()
+        };
+        let host = Host::new(tasks, config);
         host.register(functions.clone());
         host.start();
         Self {
@@ -89,6 +95,7 @@ impl Node {
             logs,
             metrics,
             host,
+            copies,
         }
     }
 

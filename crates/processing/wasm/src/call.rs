@@ -101,6 +101,6 @@ pub struct Processed {
 /// Port to the tables of a function. It is called on the guest's thread.
 pub trait Tables: Send + Sync + 'static {
     /// Appends the value of a key to `to`, and returns whether the key exists. `table` is an index
-    /// into [`Context::tables`].
-    fn get(&self, table: usize, key: &[u8], to: &mut Vec<u8>) -> bool;
+    /// into [`Context::tables`]. `None` traps the guest, because the table cannot be read.
+    fn get(&self, table: usize, key: &[u8], to: &mut Vec<u8>) -> Option<bool>;
 }

@@ -66,7 +66,7 @@ pub enum LimitExceeded {
     /// The HTTP responses do not fit into the host's buffer.
     #[error("the responses to its HTTP requests are too large together; send fewer at a time")]
     Responses,
-    /// The guest looked into a table that it does not have.
+    /// The guest looked into a table that it does not have, or that cannot be read.
     #[error("it read table {0} (counted from 0), which is not available in this call")]
     Table(u32),
 }
@@ -147,9 +147,12 @@ impl Host {
         let mut values = Vec::with_capacity(256);
         while !keys.is_empty() {
             let key = fields::take(&mut keys)?;
+            let mut found = None;
             fields::push_with(&mut values, |to| {
-                key.is_some_and(|key| tables.get(index, key, to))
+                found = key.map_or(Some(false), |key| tables.get(index, key, to));
+                found == Some(true)
             });
+            found.ok_or(LimitExceeded::Table(table))?;
             if values.len() > self.memory.limit {
                 return Err(LimitExceeded::Memory(values.len()).into());
             }

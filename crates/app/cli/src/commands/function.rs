@@ -113,7 +113,8 @@ struct Deploy {
     /// Memory limit in bytes [default: 64 MiB].
     #[arg(long, value_name = "BYTES")]
     memory_bytes: Option<u64>,
-    /// Limit of state and tables together, in bytes [default: 256 MiB].
+    /// Memory for state and tables together, in bytes. Beyond it they move to disk [default: 256
+    /// MiB].
     #[arg(long, value_name = "BYTES")]
     state_bytes: Option<u64>,
     /// Start with the latest records instead of the earliest, if the function has no committed

@@ -4,26 +4,33 @@
 mod calls;
 
 use super::clock::Reading;
-use super::store::Store;
+use super::disk::{Disk, Entry};
+use super::store::{Index, Store};
 use super::tables::Tables;
-use super::{KeyState, STATE, SUMMARY, Summary};
+use super::{DEADLINE, KeyState, Layout, STATE, SUMMARY, Summary};
 use crate::{Caller, FunctionSpec, Input, Ports, StateSpec, Time};
 use async_trait::async_trait;
 use calls::Setback;
+use millstream_local_copy::Position;
 use millstream_record::{Columns, Outcome};
 use millstream_task::{
-    Deployment, Error, InputPartition, MergedBatch, MergedResult, OperatorError, Rejection,
-    StateSink, StatefulOperator,
+    Deployment, DiskUsage, Error, InputPartition, MergedBatch, MergedResult, OperatorError,
+    Rejection, StateSink, StatefulOperator,
 };
 use millstream_types::{ErrorKind, TimestampMs, TopicId};
 use millstream_wasm::{Call, Processed};
 use std::borrow::Cow;
+use std::path::Path;
 use std::sync::Arc;
 
 /// Key of the state of a polling source.
 const SOURCE_KEY: &[u8] = b"source";
 /// A call is split if its states need more than the guest's memory divided by this.
 const MEMORY_SHARES: u64 = 16;
+/// Number of entries on disk that one flush reads for each kind of upkeep.
+const UPKEEP_ENTRIES: usize = 16_384;
+/// Number of records for a call while the memory is full.
+const FULL_RECORDS_MAX: usize = 4096;
 
 pub(crate) struct StatefulFunction {
     name: String,
@@ -35,6 +42,9 @@ pub(crate) struct StatefulFunction {
     input_ids: Vec<TopicId>,
     store: Store,
     tables: Arc<Tables>,
+    disk: Option<Disk>,
+    /// Entries of the open transaction, which the disk gets after the commit.
+    flushed: Vec<Entry>,
     /// Input partitions that are not idle.
     active: Vec<InputPartition>,
     /// Number of records for the next attempt. It shrinks after a batch with too many timers.
@@ -64,13 +74,15 @@ impl StatefulFunction {
         Self {
             name: deployment.key.name.clone(),
             generation: deployment.generation,
-            store: Store::new(options.ttl_ms),
+            store: Store::new(STATE.to_vec(), options.ttl_ms),
             spec,
             options,
             ports: ports.clone(),
             caller,
             input_ids,
             tables,
+            disk: None,
+            flushed: Vec::new(),
             active: Vec::new(),
             prefix_max: usize::MAX,
             summary: Summary::default(),
@@ -106,7 +118,12 @@ impl StatefulFunction {
             tables: Some(tables),
             ..call
         };
-        let processed = self.caller.call(input, &call).await.map_err(rejection)?;
+        let called = self.caller.call(input, &call).await;
+        // The guest has trapped at this error, which no record has caused.
+        if let Some(error) = self.tables.take_error() {
+            return Err(rejection(error.into()));
+        }
+        let processed = called.map_err(rejection)?;
         self.check_outputs(&processed.outcome).await?;
         Ok(processed)
     }
@@ -131,34 +148,70 @@ impl StatefulFunction {
         Ok(())
     }
 
-    /// Stops the task before the state grows beyond its limit. No record is at fault, so the error
-    /// policy does not apply.
-    fn check_size(&self, bytes: usize, cause: impl Fn() -> String) -> Result<(), Rejection> {
-        let limit = self.spec.limits.state_bytes;
-        if bytes as u64 <= limit || bytes <= self.state_bytes() {
-            return Ok(());
-        }
-        let message = format!(
-            "function {}: with {}, its state and tables would need {bytes} bytes, and the limit is {limit}. Nothing is lost: deploy it with a higher --state-bytes, or let old keys expire with --state-ttl-ms",
-            self.name,
-            cause()
-        );
-        Err(Rejection::Fatal(Error::new(ErrorKind::Invalid, message)))
+    fn limit(&self) -> usize {
+        usize::try_from(self.spec.limits.state_bytes).unwrap_or(usize::MAX)
     }
 
-    async fn update_table(
-        &self,
-        table: usize,
-        partition: i32,
-        records: &Columns,
-    ) -> Result<(), Rejection> {
-        let topic = &self.spec.tables[table];
-        let registry = self.ports.schemas.as_ref();
-        let rows = self.tables.rows(registry, topic, records).await?;
-        let bytes = self.store.bytes() + self.tables.bytes_after(table, &rows);
-        self.check_size(bytes, || batch_name(topic, partition, records))?;
-        self.tables.update(table, rows);
+    fn held_bytes(&self) -> usize {
+        self.store.held_bytes() + self.tables.held_bytes()
+    }
+
+    /// Returns whether a commit must free the memory. On disk, the copy has half of it.
+    fn is_full(&self) -> bool {
+        self.held_bytes() > self.limit() / if self.disk.is_some() { 2 } else { 1 }
+    }
+
+    /// Decides the move to disk. There it does a part of the work that no record waits for: a state
+    /// that has expired is also deleted by the next record of its key.
+    async fn upkeep(&mut self) -> Result<(), Error> {
+        let ttl_ms = self.options.ttl_ms;
+        if self.summary.layout.is_none() && self.is_full() {
+            self.summary.layout = Some(Layout {
+                ttl_ms,
+                ..Layout::default()
+            });
+        }
+        let Some(layout) = &mut self.summary.layout else {
+            return Ok(());
+        };
+        layout.tables = self.tables.ids();
+        if layout.ttl_ms != ttl_ms {
+            layout.ttl_ms = ttl_ms;
+            layout.unindexed_from = ttl_ms.map(|_| Vec::new());
+        }
+        let Some(disk) = &self.disk else {
+            return Ok(());
+        };
+        disk.write(false).await?;
+        self.tables.sweep(disk, UPKEEP_ENTRIES).await?;
+        if let Some(from) = &layout.unindexed_from {
+            layout.unindexed_from = self.store.index_ttl(from, UPKEEP_ENTRIES).await?;
+        }
+        if let Some(time) = self.summary.clock.time {
+            let loading = self.store.load_due(Index::Expiries, time, UPKEEP_ENTRIES);
+            loading.await?;
+            self.store.expire(time);
+        }
         Ok(())
+    }
+
+    fn flush_entries(&self, sink: &mut StateSink<'_>) {
+        self.store.flush(sink);
+        match (&self.committed.layout, &self.summary.layout) {
+            (Some(_), _) => self.store.flush_deadlines(sink),
+            (None, Some(_)) => self.store.flush_all_deadlines(sink),
+            (None, None) => {}
+        }
+        self.tables.flush(sink);
+        // The time moves with the node's clock while the inputs are idle, which needs no commit.
+        let mut unchanged = self.committed.clone();
+        unchanged.clock.time = unchanged.clock.time.and(self.summary.clock.time);
+        if self.store.has_changes() || self.summary != unchanged {
+            sink(
+                SUMMARY,
+                Some(serde_json::json!(self.summary).to_string().as_bytes()),
+            );
+        }
     }
 }
 
@@ -171,7 +224,41 @@ impl StatefulOperator for StatefulFunction {
                 self.committed = Summary::decode(value.unwrap_or_default())?;
                 Ok(())
             }
+            None if key.starts_with(DEADLINE) => Ok(()),
             None => self.tables.restore(key, value),
+        }
+    }
+
+    /// The disk needs the entries of the deadlines, which were committed with the layout.
+    fn needs_disk(&self) -> bool {
+        self.disk.is_none() && self.committed.layout.is_some()
+    }
+
+    async fn open_copy(&mut self, folder: &Path) -> Result<(), Error> {
+        let disk = Disk::open(folder.to_owned(), self.limit()).await?;
+        let summary = disk.get(SUMMARY)?;
+        self.committed = Summary::decode(summary.as_deref().unwrap_or_default())?;
+        let layout = self
+            .committed
+            .layout
+            .as_ref()
+            .ok_or_else(super::unreadable)?;
+        self.tables.open(&disk, &layout.tables, self.generation);
+        self.store.open(disk.clone(), self.committed.keys);
+        self.disk = Some(disk);
+        Ok(())
+    }
+
+    fn advance_copy(&mut self, position: Position) {
+        if let Some(disk) = &self.disk {
+            disk.apply(&std::mem::take(&mut self.flushed), position);
+        }
+    }
+
+    async fn close(&mut self) {
+        if let Some(disk) = &self.disk {
+            // After an error, the next run replays more of the changelog.
+            let _ = disk.write(true).await;
         }
     }
 
@@ -186,11 +273,13 @@ impl StatefulOperator for StatefulFunction {
             self.summary = Summary {
                 key_by,
                 time,
+                layout: self.summary.layout.take(),
                 ..Summary::default()
             };
         }
         if self.spec.is_source() && self.summary.started_generation != Some(self.generation) {
             self.summary.started_generation = Some(self.generation);
+            self.store.load_now(SOURCE_KEY)?;
             let state = self.store.get(SOURCE_KEY).cloned().unwrap_or_default();
             let timer = Some(now.0);
             self.store.set(SOURCE_KEY, KeyState { timer, ..state });
@@ -206,7 +295,8 @@ impl StatefulOperator for StatefulFunction {
     }
 
     fn records_max(&self) -> Option<usize> {
-        (!self.spec.http.is_empty()).then(|| self.caller.records_max())
+        let with_http = (!self.spec.http.is_empty()).then(|| self.caller.records_max());
+        with_http.or(self.is_full().then_some(FULL_RECORDS_MAX))
     }
 
     async fn process(
@@ -216,7 +306,10 @@ impl StatefulOperator for StatefulFunction {
         _: TimestampMs,
     ) -> Result<Outcome, Rejection> {
         let table = from.input - self.input_ids.len();
-        self.update_table(table, from.partition, records).await?;
+        let topic = &self.spec.tables[table];
+        let registry = self.ports.schemas.as_ref();
+        let rows = self.tables.rows(registry, topic, records).await?;
+        self.tables.update(table, rows);
         Ok(Outcome::default())
     }
 
@@ -267,24 +360,22 @@ impl StatefulOperator for StatefulFunction {
     }
 
     fn next_timer(&self) -> Option<TimestampMs> {
-        let (at, _) = self.store.timers().next()?;
-        (!self.is_event_time()).then_some(TimestampMs(at))
+        let at = self.store.next_timer()?;
+        (self.spec.has_state() && !self.is_event_time()).then_some(TimestampMs(at))
     }
 
     async fn flush(&mut self, _: TimestampMs, sink: &mut StateSink<'_>) -> Result<Columns, Error> {
         self.caller.tick();
-        self.store.flush(STATE, sink);
-        self.tables.flush(sink);
+        self.upkeep().await?;
         self.summary.keys = self.store.keys();
-        // The time moves with the node's clock while the inputs are idle, which needs no commit.
-        let mut unchanged = self.committed.clone();
-        unchanged.clock.time = unchanged.clock.time.and(self.summary.clock.time);
-        if self.store.has_changes() || self.summary != unchanged {
-            sink(
-                SUMMARY,
-                Some(serde_json::json!(self.summary).to_string().as_bytes()),
-            );
-        }
+        let mut flushed = Vec::new();
+        self.flush_entries(&mut |key, value| {
+            if self.disk.is_some() {
+                flushed.push((key.to_vec(), value.map(<[u8]>::to_vec)));
+            }
+            sink(key, value);
+        });
+        self.flushed = flushed;
         Ok(Columns::default())
     }
 
@@ -297,6 +388,7 @@ impl StatefulOperator for StatefulFunction {
     fn abort(&mut self) {
         self.store.abort();
         self.tables.abort();
+        self.flushed.clear();
         self.summary = self.committed.clone();
     }
 
@@ -309,15 +401,12 @@ impl StatefulOperator for StatefulFunction {
     }
 
     fn state_bytes(&self) -> usize {
-        self.store.bytes() + self.tables.bytes()
+        self.held_bytes() + self.disk.as_ref().map_or(0, Disk::memory_bytes)
     }
-}
 
-fn batch_name(topic: &str, partition: i32, records: &Columns) -> String {
-    format!(
-        "the records from offset {} of {topic}-{partition}",
-        records.offsets[0]
-    )
+    fn disk_usage(&self) -> DiskUsage {
+        self.disk.as_ref().map(Disk::usage).unwrap_or_default()
+    }
 }
 
 fn rejection(error: OperatorError) -> Rejection {

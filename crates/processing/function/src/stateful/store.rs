@@ -1,7 +1,10 @@
 //! States by key in memory, with their deadlines and the undo log of the open transaction.
 
+mod on_disk;
+
 use super::unreadable;
 use millstream_task::{Error, StateSink};
+use on_disk::OnDisk;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
@@ -74,21 +77,35 @@ impl KeyState {
     }
 }
 
+/// The kinds of deadlines.
+#[derive(Clone, Copy)]
+pub(super) enum Index {
+    Timers,
+    Expiries,
+}
+
+impl Index {
+    const ALL: [Self; 2] = [Self::Timers, Self::Expiries];
+}
+
 #[derive(Default)]
 pub(super) struct Store {
+    /// Start of the keys of its entries.
+    pub prefix: Vec<u8>,
     ttl_ms: Option<u64>,
     states: HashMap<Key, KeyState>,
     /// A key is only in the index of its earlier deadline, so a timer fires before a later expiry.
-    timers: BTreeSet<(i64, Key)>,
-    expiries: BTreeSet<(i64, Key)>,
+    deadlines: [BTreeSet<(i64, Key)>; 2],
     /// Committed states of the keys that have changed.
     undo: HashMap<Key, KeyState>,
     bytes: usize,
+    on_disk: Option<OnDisk>,
 }
 
 impl Store {
-    pub fn new(ttl_ms: Option<u64>) -> Self {
+    pub fn new(prefix: Vec<u8>, ttl_ms: Option<u64>) -> Self {
         Self {
+            prefix,
             ttl_ms,
             ..Self::default()
         }
@@ -99,23 +116,11 @@ impl Store {
     }
 
     pub fn keys(&self) -> usize {
-        self.states.len()
-    }
-
-    pub const fn bytes(&self) -> usize {
-        self.bytes
+        self.states.len() + self.on_disk.as_ref().map_or(0, |own| own.unloaded)
     }
 
     pub fn has_changes(&self) -> bool {
         !self.undo.is_empty()
-    }
-
-    /// Returns the size after these changes, whose keys must be distinct.
-    pub fn bytes_after(&self, changes: &[(impl AsRef<[u8]>, KeyState)]) -> usize {
-        changes.iter().fold(self.bytes, |bytes, (key, new)| {
-            let key = key.as_ref();
-            bytes + new.bytes(key) - self.get(key).map_or(0, |old| old.bytes(key))
-        })
     }
 
     /// Replaces a state. One without value, timer and expiry is deleted.
@@ -132,19 +137,23 @@ impl Store {
 
     /// Returns the timers with their keys, earliest first.
     pub fn timers(&self) -> impl Iterator<Item = (i64, &[u8])> {
-        self.timers.iter().map(|(time, key)| (*time, &**key))
+        let timers = &self.deadlines[Index::Timers as usize];
+        timers.iter().map(|(time, key)| (*time, &**key))
     }
 
     /// Deletes the states that have expired at `time`.
     pub fn expire(&mut self, time: i64) {
-        while let Some((_, key)) = self.expiries.first().filter(|(at, _)| *at <= time).cloned() {
+        let is_due = |(at, _): &&(i64, Key)| *at <= time;
+        let index = Index::Expiries as usize;
+        while let Some((_, key)) = self.deadlines[index].first().filter(is_due).cloned() {
             self.set(&key, KeyState::default());
         }
     }
 
-    /// Passes the states that differ from the last commit to `sink`, with `prefix` before each key.
-    pub fn flush(&self, prefix: &[u8], sink: &mut StateSink<'_>) {
-        let mut entry = prefix.to_vec();
+    /// Passes the states that differ from the last commit to `sink`.
+    pub fn flush(&self, sink: &mut StateSink<'_>) {
+        let prefix = &self.prefix;
+        let mut entry = prefix.clone();
         for (key, old) in &self.undo {
             entry.truncate(prefix.len());
             entry.extend_from_slice(key);
@@ -154,7 +163,8 @@ impl Store {
                     let (key, value) = entry.split_at(prefix.len() + key.len());
                     sink(key, Some(value));
                 }
-                None if old.exists() => sink(&entry, None),
+                // A row of a table on disk is changed without being loaded.
+                None if old.exists() || self.on_disk.is_some() => sink(&entry, None),
                 None => {}
             }
         }
@@ -162,12 +172,14 @@ impl Store {
 
     pub fn commit(&mut self) {
         self.undo = HashMap::with_capacity(self.undo.len());
+        self.unload(true);
     }
 
     pub fn abort(&mut self) {
         for (key, old) in std::mem::take(&mut self.undo) {
             self.replace(&key, old);
         }
+        self.unload(false);
     }
 
     /// Returns the shared key and the old state.
@@ -178,10 +190,10 @@ impl Store {
             .unwrap_or_else(|| (key.into(), KeyState::default()));
         self.bytes = self.bytes + new.bytes(&key) - old.bytes(&key);
         if let Some((index, time)) = self.deadline(&old) {
-            index.remove(&(time, key.clone()));
+            self.deadlines[index as usize].remove(&(time, key.clone()));
         }
         if let Some((index, time)) = self.deadline(&new) {
-            index.insert((time, key.clone()));
+            self.deadlines[index as usize].insert((time, key.clone()));
         }
         if new.exists() {
             self.states.insert(key.clone(), new);
@@ -190,10 +202,10 @@ impl Store {
     }
 
     /// Returns the index and the time of a state's earlier deadline.
-    fn deadline(&mut self, state: &KeyState) -> Option<(&mut BTreeSet<(i64, Key)>, i64)> {
+    fn deadline(&self, state: &KeyState) -> Option<(Index, i64)> {
         Some(match state.deadline(self.ttl_ms)? {
-            (time, true) => (&mut self.timers, time),
-            (time, false) => (&mut self.expiries, time),
+            (time, true) => (Index::Timers, time),
+            (time, false) => (Index::Expiries, time),
         })
     }
 }
@@ -213,7 +225,7 @@ mod tests {
 
     #[test]
     fn the_earlier_of_timer_and_expiry_applies() {
-        let mut store = Store::new(Some(10));
+        let mut store = Store::new(Vec::new(), Some(10));
         store.set(b"ttl", state(None, None));
         store.set(b"timer after ttl", state(Some(500), None));
         store.set(b"timer first", state(Some(120), Some(130)));
@@ -227,7 +239,7 @@ mod tests {
 
     #[test]
     fn an_abort_returns_to_the_flushed_state() {
-        let mut store = Store::new(None);
+        let mut store = Store::new(b"s".to_vec(), None);
         store.set(b"a", state(None, Some(7)));
         store.set(
             b"b",
@@ -236,10 +248,8 @@ mod tests {
                 ..state(Some(0), None)
             },
         );
-        let mut restored = Store::new(None);
-        store.flush(b"s", &mut |key, value| {
-            restored.restore(&key[1..], value).unwrap()
-        });
+        let mut restored = Store::default();
+        store.flush(&mut |key, value| restored.restore(&key[1..], value).unwrap());
         store.commit();
         store.expire(7);
         for key in [b"b", b"b", b"c"] {
@@ -248,13 +258,8 @@ mod tests {
         store.abort();
         assert_eq!(store.keys(), 2);
         assert_eq!(
-            (store.states, store.timers, store.expiries, store.bytes),
-            (
-                restored.states,
-                restored.timers,
-                restored.expiries,
-                restored.bytes
-            )
+            (store.states, store.deadlines, store.bytes),
+            (restored.states, restored.deadlines, restored.bytes)
         );
     }
 }

@@ -1,31 +1,54 @@
 //! The tables of a function: the latest value of each key of some topics.
 
+use super::disk::Disk;
 use super::keys::table_key;
 use super::store::Store;
 use super::{KeyState, TABLE};
 use crate::Ports;
+use millstream_local_copy::prefix_end;
 use millstream_record::{BinaryColumn, Columns, Failure};
 use millstream_schema::{JsonForm, Registry, SchemaCache, key_subject, value_subject, wire};
 use millstream_task::{Error, Rejection, StateSink};
 use millstream_telemetry::{Counter, catalogue};
 use millstream_types::TopicId;
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap, HashSet};
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// A key with its new value, or without one if it is deleted.
 type Row = (Vec<u8>, KeyState);
 
+/// Identifies the rows of a table.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub(super) struct TableId {
+    topic: TopicId,
+    /// Generation that has added the table to a function on disk, or 0. Rows from an earlier use of
+    /// the topic may still wait for their deletion.
+    generation: u32,
+}
+
+impl TableId {
+    fn prefix(self) -> Vec<u8> {
+        let topic = self.topic.0.as_bytes().as_slice();
+        [TABLE, topic, &self.generation.to_be_bytes()].concat()
+    }
+}
+
 /// Tables in the order of the spec. The guest reads them during a call, and the operator changes
 /// them between calls.
 pub(super) struct Tables {
-    /// The rows of each table, with the prefix of their state entries.
-    stores: Vec<(Vec<u8>, Mutex<Store>)>,
+    stores: Vec<Mutex<(TableId, Store)>>,
     /// Entries of the tables of earlier generations, which the next commit deletes.
     obsolete: Mutex<HashSet<Vec<u8>>>,
+    /// Ranges of the disk that may have more such entries.
+    unswept: Mutex<Vec<Range<Vec<u8>>>>,
+    /// Error of a lookup on disk, which has ended the call.
+    error: Mutex<Option<Error>>,
     lookups: Vec<Lookups>,
     schemas: SchemaCache,
 }
@@ -51,18 +74,63 @@ impl Tables {
                 unreported: AtomicU64::new(0),
             }
         };
-        let table = |id: TopicId| {
-            (
-                [TABLE, id.0.as_bytes().as_slice()].concat(),
-                Mutex::default(),
-            )
+        let table = |topic: TopicId| {
+            let id = TableId {
+                topic,
+                generation: 0,
+            };
+            Mutex::new((id, Store::new(id.prefix(), None)))
         };
         Self {
             stores: topics.iter().map(|(_, id)| table(*id)).collect(),
             obsolete: Mutex::default(),
+            unswept: Mutex::default(),
+            error: Mutex::default(),
             lookups: topics.iter().map(|(name, _)| lookups(name)).collect(),
             schemas: SchemaCache::new(ports.schemas.clone()),
         }
+    }
+
+    /// Makes the empty tables read from `disk`, which has the rows of those in `stored`.
+    pub fn open(&self, disk: &Disk, stored: &[TableId], generation: u32) {
+        let mut prefixes = BTreeSet::new();
+        for table in &self.stores {
+            let (id, store) = &mut *table.lock();
+            let kept = stored.iter().find(|kept| kept.topic == id.topic);
+            id.generation = kept.map_or(generation, |kept| kept.generation);
+            store.prefix = id.prefix();
+            store.open(disk.clone(), 0);
+            prefixes.insert(id.prefix());
+        }
+        let after = prefixes.iter().filter_map(|prefix| prefix_end(prefix));
+        let starts = std::iter::once(TABLE.to_vec()).chain(after);
+        let ends = prefixes.iter().cloned().chain(prefix_end(TABLE));
+        let gaps = starts.zip(ends).filter(|(start, end)| start < end);
+        *self.unswept.lock() = gaps.map(|(start, end)| start..end).collect();
+    }
+
+    pub fn ids(&self) -> Vec<TableId> {
+        self.stores.iter().map(|table| table.lock().0).collect()
+    }
+
+    /// Finds up to `count` entries of earlier tables for the next commit to delete.
+    pub async fn sweep(&self, disk: &Disk, count: usize) -> Result<(), Error> {
+        let Some(range) = self.unswept.lock().last().cloned() else {
+            return Ok(());
+        };
+        let left = count.saturating_sub(self.obsolete.lock().len());
+        let page = disk.page(range.clone(), left).await?;
+        let found = page.entries.iter().map(|(key, _)| key.to_vec());
+        self.obsolete.lock().extend(found);
+        let mut unswept = self.unswept.lock();
+        unswept.pop();
+        unswept.extend(page.next.map(|next| next..range.end));
+        Ok(())
+    }
+
+    /// Returns the error of the disk that has ended the last call.
+    pub fn take_error(&self) -> Option<Error> {
+        self.error.lock().take()
     }
 
     /// Returns the last change of each key. Keys and values with a schema become JSON, and records
@@ -98,28 +166,21 @@ impl Tables {
         all.filter(|(_, misses)| *misses > 0)
     }
 
-    pub fn bytes(&self) -> usize {
-        self.stores
-            .iter()
-            .map(|(_, store)| store.lock().bytes())
-            .sum()
-    }
-
-    pub fn bytes_after(&self, table: usize, rows: &[Row]) -> usize {
-        let total = self.bytes();
-        let store = self.stores[table].1.lock();
-        total - store.bytes() + store.bytes_after(rows)
+    pub fn held_bytes(&self) -> usize {
+        let all = self.stores.iter();
+        all.map(|table| table.lock().1.held_bytes()).sum()
     }
 
     pub fn update(&self, table: usize, rows: Vec<Row>) {
-        let mut store = self.stores[table].1.lock();
+        let (_, store) = &mut *self.stores[table].lock();
         rows.into_iter().for_each(|(key, row)| store.set(&key, row));
     }
 
     pub fn restore(&self, entry: &[u8], value: Option<&[u8]>) -> Result<(), Error> {
-        for (prefix, store) in &self.stores {
-            if let Some(key) = entry.strip_prefix(prefix.as_slice()) {
-                return store.lock().restore(key, value);
+        for table in &self.stores {
+            let (_, store) = &mut *table.lock();
+            if let Some(key) = entry.strip_prefix(store.prefix.as_slice()) {
+                return store.restore(key, value);
             }
         }
         match value {
@@ -134,36 +195,45 @@ impl Tables {
             .lock()
             .iter()
             .for_each(|entry| sink(entry, None));
-        for (prefix, store) in &self.stores {
-            store.lock().flush(prefix, sink);
+        for table in &self.stores {
+            table.lock().1.flush(sink);
         }
     }
 
     pub fn commit(&self) {
         *self.obsolete.lock() = HashSet::new();
-        self.stores
-            .iter()
-            .for_each(|(_, store)| store.lock().commit());
+        self.stores.iter().for_each(|table| table.lock().1.commit());
     }
 
     pub fn abort(&self) {
-        self.stores
-            .iter()
-            .for_each(|(_, store)| store.lock().abort());
+        self.stores.iter().for_each(|table| table.lock().1.abort());
+    }
+
+    /// A function can pass the key of its record, which the node has not decoded. The bytes come
+    /// first, because a binary key can look like a prefix.
+    fn find<'a>(&self, store: &'a Store, key: &[u8]) -> Result<Option<Cow<'a, [u8]>>, Error> {
+        if let Some(value) = store.find(&table_key(key))? {
+            return Ok(Some(value));
+        }
+        let framed = wire::split(key);
+        let form = framed.id.and_then(|id| self.schemas.by_id(id).ok());
+        let decoded = form
+            .as_ref()
+            .and_then(|form| form.decode(framed.payload).ok());
+        match decoded {
+            Some(decoded) => store.find(&table_key(&decoded)),
+            None => Ok(None),
+        }
     }
 }
 
 impl millstream_wasm::Tables for Tables {
-    fn get(&self, table: usize, key: &[u8], to: &mut Vec<u8>) -> bool {
-        let store = self.stores[table].1.lock();
-        let find = |key: &[u8]| store.get(&table_key(key))?.value.as_deref();
-        // A function can pass the key of its record, which the node has not decoded. The bytes come
-        // first, because a binary key can look like a prefix.
-        let value = find(key).or_else(|| {
-            let framed = wire::split(key);
-            let form = self.schemas.by_id(framed.id?).ok()?;
-            find(&form.decode(framed.payload).ok()?)
-        });
+    fn get(&self, table: usize, key: &[u8], to: &mut Vec<u8>) -> Option<bool> {
+        let (_, store) = &*self.stores[table].lock();
+        let found = self.find(store, key);
+        let value = found
+            .map_err(|error| *self.error.lock() = Some(error))
+            .ok()?;
         let lookups = &self.lookups[table];
         if value.is_some() {
             lookups.found.inc();
@@ -171,8 +241,8 @@ impl millstream_wasm::Tables for Tables {
             lookups.missed.inc();
             lookups.unreported.fetch_add(1, Ordering::Relaxed);
         }
-        to.extend_from_slice(value.unwrap_or_default());
-        value.is_some()
+        to.extend_from_slice(value.as_deref().unwrap_or_default());
+        Some(value.is_some())
     }
 }
 

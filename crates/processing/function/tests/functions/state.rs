@@ -1,5 +1,6 @@
 //! State, timers and tables, with the conformance guest.
 
+mod on_disk;
 mod order;
 
 use super::{Node, key, until};
@@ -188,18 +189,12 @@ async fn a_generation_that_cannot_use_the_state_stops_and_keeps_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_limit_stops_a_function_until_its_state_expires() {
-    let mut function = Function::new("count").await;
-    function.spec["limits"] = json!({"state_bytes": 1024});
-    function.deploy(json!({"on_error": "skip"})).await;
-    function.send("in", &[(1, &"a".repeat(500), "x")]).await;
-    function.expect("count", json!([1])).await;
-    function.send("in", &[(1, &"b".repeat(500), "x")]).await;
-    function
-        .fails_with(&["function f", "offset 1 of in-0", "1024", "--state-bytes"])
-        .await;
-    function.deploy(json!({"state": {"ttl_ms": 1}})).await;
+async fn a_new_ttl_applies_to_the_existing_states() {
+    let function = Function::new("count").await;
+    function.deploy(json!({})).await;
+    function.send("in", &[(1, "a", "x"), (1, "b", "x")]).await;
     function.expect("count", json!([1, 1])).await;
+    function.deploy(json!({"state": {"ttl_ms": 1}})).await;
     function.until_state_is_empty().await;
 }
 

@@ -1,13 +1,14 @@
 //! Makes the calls that the schedule of a batch asks for, and changes the state only if all succeed.
 
-use super::{StatefulFunction, batch_name, rejection};
+use super::{StatefulFunction, rejection};
 use crate::stateful::clock::Times;
 use crate::stateful::results::Results;
 use crate::stateful::schedule::{Change, EXCLUDED, Outline, STATELESS, Schedule, Step, Timer};
+use crate::stateful::store::Index;
 use crate::stateful::{KeyState, state_key};
 use crate::{Input, caller};
 use millstream_record::{Columns, Failure, Outcome};
-use millstream_task::{ErrorPolicy, MergedBatch, MergedResult, MergedStop, Rejection};
+use millstream_task::{Error, ErrorPolicy, MergedBatch, MergedResult, MergedStop, Rejection};
 use millstream_types::{PartitionIndex, TimestampMs, TopicPartition};
 use millstream_wasm::{Call, NO_STATE, Processed, State, StateChange};
 use std::borrow::Cow;
@@ -17,6 +18,9 @@ use std::collections::{BTreeSet, HashMap};
 const SOURCE_RETRY_MS: i64 = 10_000;
 /// Number of timers in a batch, in addition to two for each record.
 const TIMERS_MAX: usize = 4096;
+/// A batch is cut if its states on disk need more than `state_bytes` divided by this.
+const LOAD_SHARES: usize = 16;
+const LOAD_BYTES_MIN: usize = 4096;
 
 static NO_VALUE: KeyState = KeyState {
     value: None,
@@ -76,7 +80,8 @@ impl StatefulFunction {
     ) -> Result<MergedResult, Setback> {
         let mut clock = self.summary.clock.clone();
         let times = clock.pass(&self.reading(now), batch);
-        self.store.expire(times.all[0]);
+        let end = times.all[times.all.len() - 1];
+        self.load_due(batch, end).await.map_err(unread)?;
         let parts = parts(batch);
         let mut inputs = Vec::new();
         for part in &parts {
@@ -89,6 +94,15 @@ impl StatefulFunction {
             let failed = MergedStop::Record(first.message.clone());
             return Err(Setback::Stop(first.input as usize, failed));
         }
+        let bytes_max = (self.limit() / LOAD_SHARES).max(LOAD_BYTES_MIN);
+        let loading = self.store.load(&keys.distinct[1..], bytes_max);
+        let loaded = loading.await.map_err(unread)?;
+        if loaded + 1 < keys.distinct.len() {
+            let is_loaded = |key: &&u32| **key == EXCLUDED || **key as usize <= loaded;
+            let len = keys.of_records.iter().take_while(is_loaded).count();
+            return Err(Setback::Shorten(len.max(1)));
+        }
+        self.store.expire(times.all[0]);
         let context = Context {
             batch,
             inputs: &inputs,
@@ -97,20 +111,12 @@ impl StatefulFunction {
             now,
         };
         let (result, changes) = self.run(&context).await?;
-        let changes = changes.into_iter();
-        let changes = Vec::from_iter(changes.map(|(key, state)| (&*keys.distinct[key], state)));
-        let bytes = self.store.bytes_after(&changes) + self.tables.bytes();
-        let len = batch.records.len();
-        match self.check_size(bytes, || self.cause(batch)) {
-            Err(_) if len > 1 => return Err(Setback::Shorten(len / 2)),
-            checked => checked.map_err(stop)?,
-        }
         for (key, state) in changes {
             self.summary.has_deadlines |= state.timer.is_some() || state.expiry.is_some();
-            self.store.set(key, state);
+            self.store.set(&keys.distinct[key], state);
         }
-        if result.taken == len && self.spec.has_state() {
-            self.store.expire(times.all[times.all.len() - 1]);
+        if result.taken == batch.records.len() && self.spec.has_state() {
+            self.store.expire(end);
             self.summary.clock = clock;
         }
         self.summary.has_deadlines |= result.with_timers.is_some();
@@ -121,13 +127,12 @@ impl StatefulFunction {
         self.spec.on_error == ErrorPolicy::Fail
     }
 
-    fn cause(&self, batch: &MergedBatch) -> String {
-        if batch.records.is_empty() {
-            return "the timers that are due".to_owned();
-        }
-        let from = batch.partition(0);
-        let topic = &self.spec.inputs[from.input];
-        batch_name(topic, from.partition, &batch.records)
+    /// Loads the states whose timers can fire in a batch, and more that expire than it can create.
+    async fn load_due(&mut self, batch: &MergedBatch, end: i64) -> Result<(), Error> {
+        let timers = self.timers_max(batch);
+        self.store.load_due(Index::Timers, end, timers).await?;
+        let expiries = 2 * batch.records.len();
+        self.store.load_due(Index::Expiries, end, expiries).await
     }
 
     fn timers_max(&self, batch: &MergedBatch) -> usize {
@@ -456,6 +461,11 @@ fn stop(rejection: Rejection) -> Setback {
         Rejection::Records(mut failures) => MergedStop::Record(failures.swap_remove(0).message),
     };
     Setback::Stop(0, stop)
+}
+
+/// Stops before the first record of the batch, after an error of the disk.
+fn unread(error: Error) -> Setback {
+    stop(rejection(error.into()))
 }
 
 fn parts(batch: &MergedBatch) -> Vec<Part<'_>> {

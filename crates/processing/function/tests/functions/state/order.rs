@@ -34,7 +34,7 @@ impl Function {
         topics.append(partition, &records).await.unwrap();
     }
 
-    async fn pause(&self) {
+    pub(super) async fn pause(&self) {
         let host = &self.node.host;
         host.pause(&key("f")).await.unwrap();
         until("the function is paused", || {
@@ -125,7 +125,7 @@ fn model(records: &[Record], has_ttl: bool) -> Vec<Value> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn event_time_gives_the_same_outputs_for_every_batch_size_pause_and_restart() {
-    for seed in millstream_testing::seeds(4).iter() {
+    for seed in millstream_testing::seeds(6).iter() {
         let mut rng = Rng(seed);
         let has_ttl = seed % 2 == 1;
         let partitions = if seed % 4 < 2 { 1 } else { 3 };
@@ -147,9 +147,10 @@ async fn event_time_gives_the_same_outputs_for_every_batch_size_pause_and_restar
             }
             sent = end;
             let batch_bytes = [1 << 10, 1 << 12, 1 << 20][rng.index(3)];
-            function
-                .deploy(json!({"limits": {"batch_bytes": batch_bytes}}))
-                .await;
+            // With the low limit, the function moves to disk.
+            let state_bytes = if seed % 3 == 0 { 1 << 20 } else { 1 << 10 };
+            let limits = json!({"batch_bytes": batch_bytes, "state_bytes": state_bytes});
+            function.deploy(json!({"limits": limits})).await;
             let topics = &function.node.topics;
             topics.fail_next(Operation::End, rng.index(2), ErrorKind::Timeout);
             function.node.host.resume(&key("f")).await.unwrap();
