@@ -155,6 +155,15 @@ impl Log {
             .await??)
     }
 
+    /// Returns the offset below which compaction has left only the last record of each key.
+    pub(crate) async fn cleaned_to(&self, partition: TopicPartition) -> Result<Offset, Error> {
+        let topics = self.topics.clone();
+        let compaction = self.run(async move { topics.compaction(partition).await });
+        Ok(compaction
+            .await??
+            .map_or(Offset::ZERO, |one| one.cleaned_to))
+    }
+
     /// Returns the first offset whose record has a timestamp of `time` or later.
     pub(crate) async fn offset_for_time(
         &self,

@@ -3,34 +3,40 @@
 //!
 //! Within a partition the higher offset is newer. If a key occurs in several partitions, the
 //! timestamps of its last records there decide, and then the higher partition.
+//!
+//! Keys that do not fit in memory together are split by their hashes into several passes over the
+//! same offsets.
+
+mod newest;
+mod wanted;
 
 use super::key_identity::KeyIdentity;
 use super::layout::Part;
 use super::table::TopicTable;
-use crate::limits::BATCH_ROWS_MAX;
-use arrow::array::{AsArray, RecordBatch};
-use arrow::compute::interleave_record_batch;
-use arrow::datatypes::{SchemaRef, TimestampMillisecondType};
+use crate::Error;
+use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
 use datafusion::catalog::{Session, TableProvider};
 use datafusion::error::DataFusionError;
-use datafusion::execution::memory_pool::{MemoryConsumer, MemoryReservation};
+use datafusion::execution::memory_pool::MemoryConsumer;
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
-use datafusion::logical_expr::{Expr, TableType};
+use datafusion::logical_expr::{Expr, TableProviderFilterPushDown, TableType};
+use datafusion::physical_expr::PhysicalExpr;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
 use datafusion::physical_plan::{ExecutionPlan, ExecutionPlanProperties};
 use futures::{TryFutureExt, TryStreamExt, stream};
-use millstream_sql_dialect::array_bytes;
-use std::collections::HashMap;
+use millstream_types::ErrorKind;
+use newest::{HASHES, NewestRows};
+use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use wanted::Identities;
 
 /// Columns that the scan reads before those of the query.
 const LEADING_COLUMNS: [Part; 3] = [Part::Key, Part::Timestamp, Part::Tombstone];
-/// Estimated memory of an entry of the key index, without the key.
-const ENTRY_BYTES: usize = 80;
-/// Superseded rows stay in memory until the rows have at least this size.
-const COMPACT_BYTES_MIN: usize = 4 << 20;
+/// A topic is large if its offsets times this size exceed the memory of a query.
+const LARGE_ROW_BYTES: usize = 1 << 10;
 
 /// The newest records of a topic as a table with the topic's columns.
 #[derive(Debug)]
@@ -48,32 +54,59 @@ impl TableProvider for LatestTable {
         TableType::View
     }
 
+    fn supports_filters_pushdown(
+        &self,
+        filters: &[&Expr],
+    ) -> Result<Vec<TableProviderFilterPushDown>, DataFusionError> {
+        // A view would keep separate state for scans that differ only in their filters.
+        let bindings = &self.table.context.bindings;
+        let is_query = !bindings.is_continuous.load(Ordering::Relaxed);
+        let columns = wanted::key_columns(&self.table);
+        let answer = |filter: &&Expr| match is_query && wanted::selects_keys(filter, &columns) {
+            true => TableProviderFilterPushDown::Inexact,
+            false => TableProviderFilterPushDown::Unsupported,
+        };
+        Ok(filters.iter().map(answer).collect())
+    }
+
     async fn scan(
         &self,
         state: &dyn Session,
         projection: Option<&Vec<usize>>,
-        _filters: &[Expr],
+        filters: &[Expr],
         limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>, DataFusionError> {
         self.table.context.check_if_view(&self.table.topic).await?;
-        let wanted = projection
+        let columns = projection
             .cloned()
             .unwrap_or_else(|| (0..self.table.layout.parts.len()).collect());
         let layout = Arc::new(self.table.layout.with_tombstones());
         let leading = LEADING_COLUMNS
             .iter()
             .filter_map(|part| layout.parts.iter().position(|other| other == part));
-        let read: Vec<usize> = leading.chain(wanted.iter().copied()).collect();
+        let read: Vec<usize> = leading.chain(columns.iter().copied()).collect();
         let table = TopicTable {
             context: self.table.context.clone(),
             topic: self.table.topic.clone(),
             layout,
         };
-        let schema = Arc::new(self.schema().project(&wanted)?);
+        let schema = Arc::new(self.schema().project(&columns)?);
+        let records = table.scan(state, Some(&read), &[], None).await?;
+        let identity = self.table.key_identity();
+        let is_large = is_large(&table).await?;
+        let named = wanted::named(filters, &identity);
+        let condition = match named.is_none() && is_large {
+            true => wanted::condition(filters, state, &schema),
+            false => None,
+        };
         let scan = LatestScan {
-            records: table.scan(state, Some(&read), &[], None).await?,
+            table: Arc::new(table),
+            records,
             schema: schema.clone(),
-            identity: Arc::new(self.table.key_identity()),
+            identity: Arc::new(identity),
+            wanted: named.map(Arc::new),
+            condition,
+            is_large,
         };
         Ok(Arc::new(StreamingTableExec::try_new(
             schema,
@@ -81,16 +114,31 @@ impl TableProvider for LatestTable {
             None,
             [],
             false,
-            limit,
+            limit.filter(|_| filters.is_empty()),
         )?))
     }
 }
 
-#[derive(Debug)]
+async fn is_large(table: &TopicTable) -> Result<bool, Error> {
+    let mut offsets = 0;
+    for partition in table.topic.topic_partitions() {
+        let bounds = table.context.log.bounds(partition).await?;
+        offsets += bounds.high_watermark.0.abs_diff(bounds.log_start.0);
+    }
+    Ok(offsets > (table.context.limits.memory_bytes_max / LARGE_ROW_BYTES) as u64)
+}
+
+#[derive(Debug, Clone)]
 struct LatestScan {
+    table: Arc<TopicTable>,
     records: Arc<dyn ExecutionPlan>,
     schema: SchemaRef,
     identity: Arc<KeyIdentity>,
+    /// Keys that the query can select; `None` for all.
+    wanted: Option<Arc<Identities>>,
+    /// Condition for which a first pass finds the wanted keys.
+    condition: Option<Arc<dyn PhysicalExpr>>,
+    is_large: bool,
 }
 
 impl PartitionStream for LatestScan {
@@ -99,157 +147,89 @@ impl PartitionStream for LatestScan {
     }
 
     fn execute(&self, context: Arc<TaskContext>) -> SendableRecordBatchStream {
-        let records = self.records.clone();
-        let identity = self.identity.clone();
-        let rows = async move {
-            let mut newest =
-                NewestRows::new(MemoryConsumer::new("latest").register(context.memory_pool()));
-            for partition in 0..records.output_partitioning().partition_count() {
-                let mut batches = records.execute(partition, context.clone())?;
-                while let Some(batch) = batches.try_next().await? {
-                    newest.push(batch, &identity)?;
-                }
-                newest.end_partition();
-            }
-            Ok::<_, DataFusionError>(stream::iter(newest.finish()?))
-        };
-        Box::pin(RecordBatchStreamAdapter::new(
-            self.schema.clone(),
-            rows.try_flatten_stream(),
-        ))
+        let passes = self
+            .clone()
+            .with_wanted_keys(context.clone())
+            .map_ok(|scan| {
+                let start = (scan, context, 0..HASHES);
+                stream::try_unfold(start, |(scan, context, hashes)| async move {
+                    if hashes.is_empty() {
+                        return Ok(None);
+                    }
+                    let newest = scan.pass(&context, hashes).await?;
+                    let next = (scan, context, newest.next_hashes());
+                    Ok::<_, DataFusionError>(Some((stream::iter(newest.finish()?), next)))
+                })
+            });
+        let rows = passes.try_flatten_stream().try_flatten();
+        Box::pin(RecordBatchStreamAdapter::new(self.schema.clone(), rows))
     }
 }
 
-/// The newest record of one key.
-struct Newest {
-    timestamp: i64,
-    /// Indexes of the batch and the row; `None` for a tombstone.
-    row: Option<(usize, usize)>,
-}
-
-struct NewestRows {
-    /// Keys of the partition that is being read.
-    keys: HashMap<String, Newest>,
-    /// Keys of the partitions before it.
-    earlier: HashMap<String, Newest>,
-    key_bytes: usize,
-    batches: Vec<RecordBatch>,
-    batch_bytes: usize,
-    /// Size of the batches at which superseded rows are removed.
-    compact_bytes: usize,
-    reservation: MemoryReservation,
-}
-
-impl NewestRows {
-    fn new(reservation: MemoryReservation) -> Self {
-        let keys = HashMap::new();
-        let batches = Vec::new();
-        Self {
-            keys,
-            earlier: HashMap::new(),
-            key_bytes: 0,
-            batches,
-            batch_bytes: 0,
-            compact_bytes: COMPACT_BYTES_MIN,
-            reservation,
-        }
-    }
-
-    fn push(&mut self, batch: RecordBatch, identity: &KeyIdentity) -> Result<(), DataFusionError> {
-        let timestamps = batch.column(1).as_primitive::<TimestampMillisecondType>();
-        let tombstones = batch.column(2).as_boolean();
-        let keys = identity.identities(batch.column(0));
-        for (index, key) in keys.as_string::<i32>().iter().enumerate() {
-            let Some(key) = key else { continue };
-            let row = (!tombstones.value(index)).then_some((self.batches.len(), index));
-            let record = Newest {
-                timestamp: timestamps.value(index),
-                row,
-            };
-            match self.keys.get_mut(key) {
-                Some(known) => *known = record,
-                None => {
-                    self.key_bytes += key.len() + ENTRY_BYTES;
-                    self.keys.insert(key.to_owned(), record);
-                }
-            }
-        }
-        self.keep(batch);
-        if self.batch_bytes >= self.compact_bytes {
-            self.compact()?;
-        }
-        self.reservation
-            .try_resize(self.key_bytes + self.batch_bytes)
-    }
-
-    fn end_partition(&mut self) {
-        if self.earlier.is_empty() {
-            std::mem::swap(&mut self.earlier, &mut self.keys);
-        }
-        for (key, record) in self.keys.drain() {
-            let Some(known) = self.earlier.get_mut(&key) else {
-                self.earlier.insert(key, record);
-                continue;
-            };
-            self.key_bytes -= key.len() + ENTRY_BYTES;
-            if known.timestamp <= record.timestamp {
-                *known = record;
-            }
-        }
-    }
-
-    fn keep(&mut self, batch: RecordBatch) {
-        self.batch_bytes += batch
-            .columns()
-            .iter()
-            .map(|column| array_bytes(column))
-            .sum::<usize>();
-        self.batches.push(batch);
-    }
-
-    /// Removes superseded rows. The others keep their order.
-    fn compact(&mut self) -> Result<(), DataFusionError> {
-        let mut rows: Vec<_> = self
-            .keys
-            .values_mut()
-            .chain(self.earlier.values_mut())
-            .filter_map(|newest| newest.row.as_mut())
-            .collect();
-        rows.sort_unstable();
-        let mut kept = Vec::new();
-        for chunk in rows.chunks_mut(BATCH_ROWS_MAX) {
-            let first = chunk[0].0;
-            let last = chunk[chunk.len() - 1].0;
-            let sources: Vec<&RecordBatch> = self.batches[first..=last].iter().collect();
-            let indexes: Vec<(usize, usize)> =
-                chunk.iter().map(|row| (row.0 - first, row.1)).collect();
-            chunk
-                .iter_mut()
-                .enumerate()
-                .for_each(|(index, row)| **row = (kept.len(), index));
-            kept.push(interleave_record_batch(&sources, &indexes)?);
-        }
-        (self.batches, self.batch_bytes) = (Vec::new(), 0);
-        kept.into_iter().for_each(|batch| self.keep(batch));
-        self.compact_bytes = COMPACT_BYTES_MIN.max(self.batch_bytes * 2);
-        Ok(())
-    }
-
-    fn finish(
+impl LatestScan {
+    /// Finds the keys of which any record matches the condition, unless there are too many. A key
+    /// need not follow from the columns, so only the next pass shows which rows are current.
+    async fn with_wanted_keys(
         mut self,
-    ) -> Result<impl Iterator<Item = Result<RecordBatch, DataFusionError>>, DataFusionError> {
-        self.compact()?;
-        let reservation = self.reservation;
-        reservation.try_resize(self.batch_bytes)?;
-        Ok(self.batches.into_iter().map(move |batch| {
-            reservation.shrink(
-                batch
-                    .columns()
-                    .iter()
-                    .map(|column| array_bytes(column))
-                    .sum(),
-            );
-            Ok(batch.project(&(LEADING_COLUMNS.len()..batch.num_columns()).collect::<Vec<_>>())?)
-        }))
+        context: Arc<TaskContext>,
+    ) -> Result<Self, DataFusionError> {
+        let Some(condition) = self.condition.take() else {
+            return Ok(self);
+        };
+        let mut found = Identities::default();
+        let columns = Vec::from_iter(LEADING_COLUMNS.len()..self.records.schema().fields().len());
+        for partition in 0..self.records.output_partitioning().partition_count() {
+            let mut batches = self.records.execute(partition, context.clone())?;
+            while let Some(batch) = batches.try_next().await? {
+                let keys =
+                    wanted::matching(&condition, &batch.project(&columns)?, batch.column(0))?;
+                found.extend(&self.identity.identities(&keys));
+                if found.is_too_large() {
+                    return Ok(self);
+                }
+            }
+        }
+        self.wanted = Some(Arc::new(found));
+        Ok(self)
+    }
+
+    async fn pass(
+        &self,
+        context: &Arc<TaskContext>,
+        hashes: Range<u64>,
+    ) -> Result<NewestRows, DataFusionError> {
+        let is_first = hashes.start == 0;
+        let reservation = MemoryConsumer::new("latest").register(context.memory_pool());
+        let memory_bytes_max = self.table.context.limits.memory_bytes_max;
+        let mut newest = NewestRows::new(hashes, memory_bytes_max, reservation);
+        for partition in 0..self.records.output_partitioning().partition_count() {
+            let mut batches = self.records.execute(partition, context.clone())?;
+            while let Some(batch) = batches.try_next().await? {
+                let keys = self.identity.identities(batch.column(0));
+                newest.push(batch, keys, self.wanted.as_deref())?;
+            }
+            newest.end_partition();
+        }
+        if self.is_large || !is_first {
+            self.check_compaction().await?;
+        }
+        Ok(newest)
+    }
+
+    /// Fails if compaction can have removed records for newer ones, which the query does not read.
+    async fn check_compaction(&self) -> Result<(), Error> {
+        let TopicTable { context, topic, .. } = self.table.as_ref();
+        for partition in topic.topic_partitions() {
+            let end = context.log.bounds(partition).await?.high_watermark;
+            if context.log.cleaned_to(partition).await? > end {
+                let message = format!(
+                    "partition {} of {:?} was compacted beyond offset {end} while the query read up to there, so rows can be missing; run it again, or raise the topic's min.compaction.lag.ms",
+                    partition.partition, topic.name
+                );
+                let kind = ErrorKind::Unavailable;
+                return Err(Error::Service { kind, message });
+            }
+        }
+        Ok(())
     }
 }
