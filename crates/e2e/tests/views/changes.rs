@@ -57,19 +57,22 @@ fn the_same_plan_keeps_history_and_another_asks_first() {
 }
 
 #[test]
-fn the_comparison_of_old_and_new_rows_has_a_limit() {
-    let node = Node::start(&["sql.memory.bytes=16000000"]);
+fn a_large_difference_gets_the_longest_timeout_that_is_allowed() {
+    let node = Node::start(&[
+        "sql.memory.bytes=16000000",
+        "transaction.max.timeout.ms=70000",
+    ]);
     let shop = Shop(&node);
-    let view = |state_bytes: u32, length: u32| {
+    let view = |length: u32| {
         format!(
-            "{REPLACE} v WITH (state_bytes = {state_bytes}) AS SELECT n, repeat('x', count(*) * {length}) AS x FROM t GROUP BY n"
+            "{REPLACE} v WITH (state_bytes = 16000000) AS SELECT n, repeat('x', count(*) * {length}) AS x FROM t GROUP BY n"
         )
     };
     shop.sql("CREATE TABLE t AS SELECT value AS n FROM generate_series(1, 170)");
-    shop.sql(&view(16_000_000, 1));
-    shop.refuses(&view(16_000_000, 100_000), "for their comparison");
-    shop.sql(&view(32_000_000, 100_000));
-    assert_eq!(shop.rows("SELECT length(x) FROM v WHERE n = 1"), ["100000"]);
+    shop.sql(&view(1));
+    shop.sql(&view(100_000));
+    assert_eq!(shop.rows("SELECT sum(length(x)) FROM v"), ["17000000"]);
+    assert!(node.log().contains("69s"), "{}", node.log());
 }
 
 #[test]

@@ -25,6 +25,7 @@ mod source;
 mod stateful;
 mod status;
 mod task;
+mod topic_copy;
 
 pub use config::Config;
 pub use copies::{Copies, CopySource, PartitionCopy};
@@ -67,3 +68,4 @@ pub use stateful::{
 pub use status::error_log::LoggedError;
 pub use status::report::Report;
 pub use status::{Counts, DeploymentStatus, LastError, Notice, State, TaskStatus};
+pub use topic_copy::{SortedRows, TopicCopy, TopicSource};

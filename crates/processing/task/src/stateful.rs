@@ -193,7 +193,7 @@ pub trait StatefulOperator: Send {
     fn state_bytes(&self) -> usize;
 
     /// Limits the old results, and the new ones, that the task compares in memory after a view was
-    /// computed again.
+    /// computed again. While the disk has room, they move there much earlier.
     fn results_bytes_max(&self) -> usize {
         usize::MAX
     }

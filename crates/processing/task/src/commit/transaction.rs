@@ -34,7 +34,8 @@ const TIMEOUT_INTERVALS: u32 = 4;
 /// Transaction shared by the tasks of a deployment.
 pub(crate) struct Transaction {
     context: Arc<Context>,
-    producer: Arc<dyn Producer>,
+    producer: Mutex<Arc<dyn Producer>>,
+    timeout: Duration,
     id: String,
     group: String,
     pending_commit: Mutex<PendingCommit>,
@@ -87,7 +88,8 @@ impl Transaction {
         let producer = context.topics.producer(&group, timeout).await?;
         Ok(Self {
             context,
-            producer,
+            producer: Mutex::new(producer),
+            timeout,
             id: group.clone(),
             group,
             pending_commit: Mutex::default(),
@@ -98,6 +100,27 @@ impl Transaction {
             commits: AtomicU64::new(0),
             ends: Mutex::default(),
         })
+    }
+
+    /// Adds `time` to the timeout of further transactions, or less if the coordinator refuses that
+    /// much. It takes over the transactional id again, so no transaction may be open. Returns the
+    /// new timeout.
+    pub async fn extend_timeout(&self, mut time: Duration) -> Result<Duration, Error> {
+        let topics = &self.context.topics;
+        let producer = loop {
+            match topics.producer(&self.id, self.timeout + time).await {
+                Err(error) if error.kind == ErrorKind::Invalid && !time.is_zero() => {
+                    time = Duration::from_secs(time.as_secs() * 3 / 4);
+                }
+                taken => break taken?,
+            }
+        };
+        *self.producer.lock() = producer;
+        Ok(self.timeout + time)
+    }
+
+    fn producer(&self) -> Arc<dyn Producer> {
+        self.producer.lock().clone()
     }
 
     /// Registers the status that shows the commits of a task's progress.
@@ -123,7 +146,7 @@ impl Transaction {
         partition: TopicPartition,
         records: &Columns,
     ) -> Result<Offset, Error> {
-        let first = self.producer.append(partition, records).await?;
+        let first = self.producer().append(partition, records).await?;
         let count = i64::try_from(records.len()).unwrap_or_default();
         self.ends.lock().insert(partition, first + count);
         Ok(first)
@@ -198,12 +221,12 @@ impl Transaction {
 
     /// Commits the appended records with these offsets. No write may be in progress.
     pub async fn commit_offsets(&self, offsets: &[CommittedOffset]) -> Result<(), Error> {
-        self.count_commit(self.producer.commit(&self.group, offsets).await)
+        self.count_commit(self.producer().commit(&self.group, offsets).await)
     }
 
     /// Commits the appended records so that they survive a power failure.
     pub async fn commit_durably(&self) -> Result<(), Error> {
-        self.count_commit(self.producer.commit_durably().await)
+        self.count_commit(self.producer().commit_durably().await)
     }
 
     fn count_commit(&self, committed: Result<(), Error>) -> Result<(), Error> {

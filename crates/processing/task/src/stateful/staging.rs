@@ -1,109 +1,284 @@
 //! Replaces the results of a view that is computed again. The new results are staged in the
 //! changelog until they have caught up. One transaction then writes their difference from the old
 //! results, so that readers never see a partial result.
+//!
+//! The difference is a merge of both sets in the order of their keys. A large set is a local copy.
 
 use super::changelog::{self, Changes, RangeReader, STAGED};
 use super::halt;
 use super::task::StatefulTask;
-use crate::Error;
 use crate::context::Halt;
+use crate::{Copies, Error, TopicCopy, TopicSource, TopicView};
+use millstream_local_copy::Bytes;
 use millstream_record::Columns;
-use millstream_types::ErrorKind;
+use millstream_types::{ErrorKind, Offset};
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
+use std::iter::Peekable;
+use std::sync::Arc;
+use std::time::Duration;
 
-/// Size at which a part of the difference is written.
-const WRITE_BYTES: usize = 4 << 20;
-/// Estimated memory of a row without its key and value.
+/// Size of the rows that one step of the merge compares and writes.
+const STEP_BYTES: usize = 4 << 20;
+/// Estimated memory of a row without its key and value. It is also the cost of writing a record.
 const ROW_BYTES: usize = 96;
+/// Maximum memory of one set of rows, unless the disk has no room for it.
+const SMALL_BYTES_MAX: usize = 32 << 20;
+/// Rate that the timeout of the transaction allows for.
+const WRITE_BYTES_PER_SECOND: usize = 1 << 20;
+/// The ordinary timeout covers a difference that takes less time than this.
+const WRITE_TIME_MIN: Duration = Duration::from_secs(10);
 
-/// Results in the memory of the node.
+type Row = Result<(Bytes, Bytes), Error>;
+type Sorted = Peekable<Box<dyn Iterator<Item = Row> + Send>>;
+
+/// The old or the new results.
+enum Rows {
+    Memory(Arc<[(Bytes, Bytes)]>),
+    Disk(TopicCopy),
+}
+
+/// A merge of the old and the new rows.
+struct Merge {
+    old: Sorted,
+    new: Sorted,
+}
+
+/// The difference in one range of keys.
 #[derive(Default)]
-struct Rows {
-    by_key: BTreeMap<Vec<u8>, Vec<u8>>,
-    bytes: usize,
+struct Step {
+    deleted: Columns,
+    changed: Columns,
+    new_keys: Vec<Vec<u8>>,
 }
 
 impl StatefulTask<'_> {
-    /// Writes the difference between the committed staged results and the output topic. Returns the
-    /// changes that delete the staged results.
-    pub(super) async fn write_difference(&self) -> Result<Changes, Halt> {
-        let now = self.job.context.runtime.clock.now();
-        let [old, new] = self
-            .old_and_new_rows()
-            .await
-            .map_err(halt)?
-            .map(|rows| rows.by_key);
-        let deleted = old.keys().filter(|key| !new.contains_key(*key));
-        let changed = new.keys().filter(|key| old.get(*key) != new.get(*key));
-        let keys: Vec<&Vec<u8>> = deleted.chain(changed).collect();
-        let mut records = Columns::default();
-        for key in keys {
-            records.push(
-                now.0,
-                Some(key.as_slice()),
-                new.get(key).map(Vec::as_slice),
-                [],
-            );
-            if records.payload_bytes() >= WRITE_BYTES {
-                self.write(&std::mem::take(&mut records)).await?;
+    /// Writes the difference between the committed staged results and the output topic, and deletes
+    /// the staged results. The transaction must be empty before.
+    pub(super) async fn write_difference(&self) -> Result<(), Halt> {
+        let (old, new) = tokio::select! {
+            biased;
+            () = self.runner.shutdown.requested() => return Err(Halt::Stopped),
+            rows = self.old_and_new_rows() => rows.map_err(halt)?,
+        };
+        let written = self.write_rows(&old, &new).await;
+        // The next attempt continues with the copies.
+        if !matches!(written, Err(Halt::Aborted(_))) {
+            for rows in [old, new] {
+                if let Rows::Disk(copy) = rows {
+                    copy.remove().await;
+                }
             }
         }
-        self.write(&records).await?;
-        let mut changes = Changes::new(now);
-        new.keys().for_each(|key| changes.push(STAGED, key, None));
-        Ok(changes)
+        written
     }
 
-    async fn old_and_new_rows(&self) -> Result<[Rows; 2], Error> {
-        let context = &self.job.context;
-        let mut new = Rows::default();
-        let reader = changelog::open(context, &self.job.key).await?;
-        self.read_rows(reader, STAGED, &mut new).await?;
-        let mut old = Rows::default();
-        if let Some(topic) = context.topics.topic(&self.plan.outputs[0].topic) {
-            for partition in topic.topic_partitions() {
-                let bounds = context.topics.bounds(partition).await?;
-                let range = bounds.log_start..bounds.high_watermark;
-                let reader = RangeReader::new(topic.name.clone(), partition, range);
-                self.read_rows(reader, &[], &mut old).await?;
-            }
+    async fn write_rows(&self, old: &Rows, new: &Rows) -> Result<(), Halt> {
+        let mut bytes = 0;
+        let mut has_deletions = false;
+        let mut merge = Merge::of(old, new).await?;
+        while let Some(step) = self.step(&mut merge).await? {
+            bytes += step.bytes();
+            has_deletions |= !step.deleted.is_empty();
         }
-        Ok([old, new])
-    }
-
-    /// Applies the records whose key starts with `prefix` to `rows`.
-    async fn read_rows(
-        &self,
-        mut reader: RangeReader,
-        prefix: &[u8],
-        rows: &mut Rows,
-    ) -> Result<(), Error> {
-        let limit = self
-            .store
-            .call(|operator| operator.results_bytes_max())
-            .await?;
-        while let Some(records) = reader.read(&self.job.context).await? {
-            for (key, value) in records.keys.iter().zip(records.values.iter()) {
-                let Some(key) = key.and_then(|key| key.strip_prefix(prefix)) else {
-                    continue;
-                };
-                let old = match value {
-                    Some(value) => rows.by_key.insert(key.to_vec(), value.to_vec()),
-                    None => rows.by_key.remove(key),
-                };
-                let size = |value: &[u8]| key.len() + value.len() + ROW_BYTES;
-                rows.bytes = rows.bytes + value.map_or(0, size) - old.as_deref().map_or(0, size);
+        self.allow_time_for(bytes).await.map_err(halt)?;
+        // Deletions come first, because a reader can have a unique index on other columns.
+        merge = Merge::of(old, new).await?;
+        while has_deletions && let Some(step) = self.step(&mut merge).await? {
+            self.write(&step.deleted).await?;
+        }
+        merge = Merge::of(old, new).await?;
+        while let Some(step) = self.step(&mut merge).await? {
+            self.write(&step.changed).await?;
+            let mut changes = Changes::new(self.job.context.runtime.clock.now());
+            for key in &step.new_keys {
+                changes.push(STAGED, key, None);
             }
-            if rows.bytes > limit {
-                let message = format!(
-                    "the old or the new rows of {:?} need more than {limit} bytes of memory for their comparison; raise its option state_bytes, or drop it and create it again",
-                    self.job.key.name
-                );
-                return Err(Error::new(ErrorKind::Invalid, message));
-            }
-            tokio::task::yield_now().await;
+            self.store.append(&self.transaction, changes).await?;
         }
         Ok(())
+    }
+
+    /// Runs a step of the merge on a compute thread. `slot` is empty after the last one.
+    async fn step(&self, slot: &mut Option<Merge>) -> Result<Option<Step>, Halt> {
+        let Some(mut merge) = slot.take() else {
+            return Ok(None);
+        };
+        let compute = &self.job.context.runtime.compute;
+        let stepped = compute.run(async move {
+            let step = merge.step();
+            let has_more = merge.old.peek().is_some() || merge.new.peek().is_some();
+            (step, has_more.then_some(merge))
+        });
+        let (step, rest) = stepped
+            .await
+            .map_err(|lost| Error::new(ErrorKind::Internal, lost.to_string()))?;
+        *slot = rest;
+        step.map(Some).map_err(halt)
+    }
+
+    /// Extends the timeout of the transaction for a large difference.
+    async fn allow_time_for(&self, bytes: usize) -> Result<(), Error> {
+        let time = Duration::from_secs((bytes / WRITE_BYTES_PER_SECOND) as u64);
+        if time < WRITE_TIME_MIN {
+            return Ok(());
+        }
+        let timeout = self.transaction.extend_timeout(time).await?;
+        let view = &self.job.key.name;
+        tracing::info!(view, bytes, ?timeout, "replacing the rows of a view");
+        // The new producer would hide that another run has fenced this one and committed.
+        let (_, last) = changelog::last_checkpoint(&self.job.context, &self.job.key).await?;
+        if last == self.store.committed {
+            return Ok(());
+        }
+        let message = format!("another run of {view:?} has committed");
+        Err(Error::new(ErrorKind::Unavailable, message))
+    }
+
+    async fn old_and_new_rows(&self) -> Result<(Rows, Rows), Error> {
+        let context = &self.job.context;
+        let RangeReader { input, range } = changelog::open(context, &self.job.key).await?;
+        let topic = TopicView {
+            id: input.partition.topic,
+            name: input.topic,
+            partitions: 1,
+            configs: BTreeMap::new(),
+        };
+        let new = self.read_rows(topic, STAGED, &[range.end]).await?;
+        let Some(topic) = context.topics.topic(&self.plan.outputs[0].topic) else {
+            return Ok((Rows::Memory(Arc::default()), new));
+        };
+        let mut ends = Vec::new();
+        for partition in topic.topic_partitions() {
+            ends.push(context.topics.bounds(partition).await?.high_watermark);
+        }
+        Ok((self.read_rows(topic, &[], &ends).await?, new))
+    }
+
+    /// Returns the current rows below `ends` whose key starts with `prefix`.
+    async fn read_rows(
+        &self,
+        topic: TopicView,
+        prefix: &'static [u8],
+        ends: &[Offset],
+    ) -> Result<Rows, Error> {
+        let limit = self.store.call(|operator| operator.results_bytes_max());
+        let limit = limit.await?;
+        let source = TopicSource {
+            topic,
+            prefix,
+            purpose: "replacement",
+            memory_bytes: (limit / 32).min(SMALL_BYTES_MAX),
+        };
+        let copies = Copies::new(&self.job.context);
+        if !copies.has_room().await {
+            return self.read_small(&source, ends, limit).await?.ok_or_else(|| {
+                let message = format!(
+                    "the old or the new rows of {:?} need more than {limit} bytes of memory for their comparison, and the disk has no room for them; free disk space or raise its option state_bytes, and resume",
+                    self.job.key.name
+                );
+                Error::new(ErrorKind::Invalid, message)
+            });
+        }
+        if !source.has_copy(&copies)
+            && let Some(rows) = self.read_small(&source, ends, source.memory_bytes).await?
+        {
+            return Ok(rows);
+        }
+        let mut copy = TopicCopy::open(&copies, &source).await?;
+        copy.catch_up(ends, |_| {}).await?;
+        Ok(Rows::Disk(copy))
+    }
+
+    /// Reads the rows into memory. Returns `None` if they need more than `bytes_max`.
+    async fn read_small(
+        &self,
+        source: &TopicSource,
+        ends: &[Offset],
+        bytes_max: usize,
+    ) -> Result<Option<Rows>, Error> {
+        let mut rows: BTreeMap<Bytes, Bytes> = BTreeMap::new();
+        let mut bytes = 0;
+        for (partition, end) in source.topic.topic_partitions().zip(ends) {
+            let name = source.topic.name.clone();
+            let mut reader = RangeReader::new(name, partition, Offset::ZERO..*end);
+            while let Some(records) = reader.read(&self.job.context).await? {
+                for (key, value) in records.keys.iter().zip(records.values.iter()) {
+                    let Some(key) = key.and_then(|key| key.strip_prefix(source.prefix)) else {
+                        continue;
+                    };
+                    let old = match value {
+                        Some(value) => rows.insert(key.into(), value.into()),
+                        None => rows.remove(key),
+                    };
+                    let size = |value: &[u8]| key.len() + value.len() + ROW_BYTES;
+                    bytes = bytes + value.map_or(0, size) - old.as_deref().map_or(0, size);
+                }
+                if bytes > bytes_max {
+                    return Ok(None);
+                }
+                tokio::task::yield_now().await;
+            }
+        }
+        Ok(Some(Rows::Memory(rows.into_iter().collect())))
+    }
+}
+
+impl Rows {
+    async fn sorted(&self) -> Result<Sorted, Halt> {
+        let rows: Box<dyn Iterator<Item = Row> + Send> = match self {
+            Self::Memory(rows) => {
+                let rows = rows.clone();
+                Box::new((0..rows.len()).map(move |at| Ok(rows[at].clone())))
+            }
+            Self::Disk(copy) => Box::new(copy.rows(&[]).await.map_err(halt)?),
+        };
+        Ok(rows.peekable())
+    }
+}
+
+impl Merge {
+    async fn of(old: &Rows, new: &Rows) -> Result<Option<Self>, Halt> {
+        let old = old.sorted().await?;
+        let new = new.sorted().await?;
+        Ok(Some(Self { old, new }))
+    }
+
+    /// Compares the next rows.
+    fn step(&mut self) -> Result<Step, Error> {
+        let mut step = Step::default();
+        let mut bytes = 0;
+        while bytes < STEP_BYTES {
+            let order = match (self.old.peek(), self.new.peek()) {
+                (None, None) => break,
+                (Some(Ok((old, _))), Some(Ok((new, _)))) => old.cmp(new),
+                // An error is taken at once.
+                _ => Ordering::Equal,
+            };
+            let old = self.old.next_if(|_| order.is_le()).transpose()?;
+            let new = self.new.next_if(|_| order.is_ge()).transpose()?;
+            for (key, value) in old.iter().chain(&new) {
+                bytes += key.len() + value.len() + ROW_BYTES;
+            }
+            if let Some((key, value)) = &new {
+                if old != new {
+                    step.changed.push(0, Some(&key[..]), Some(&value[..]), []);
+                }
+                step.new_keys.push(key.to_vec());
+            } else if let Some((key, _)) = &old {
+                step.deleted.push(0, Some(&key[..]), None, []);
+            }
+        }
+        Ok(step)
+    }
+}
+
+impl Step {
+    /// Returns the cost of writing it.
+    fn bytes(&self) -> usize {
+        let records = self.deleted.len() + self.changed.len() + self.new_keys.len();
+        let keys: usize = self.new_keys.iter().map(Vec::len).sum();
+        records * ROW_BYTES + keys + self.deleted.payload_bytes() + self.changed.payload_bytes()
     }
 }
 

@@ -401,9 +401,10 @@ impl StatefulTask<'_> {
         }
         let emits_final = query.as_ref().is_some_and(|query| query.emits_final);
         if self.results == Results::Old && self.has_caught_up(emits_final) {
-            let changes = self.write_difference().await?;
+            self.write_difference().await?;
             self.results = Results::Current;
-            self.commit_changes(changes).await?;
+            self.commit_changes(Changes::new(runtime.clock.now()))
+                .await?;
         }
         self.runner.board.update(|head| head.query = query);
         if self.runner.shutdown.is_requested() {
