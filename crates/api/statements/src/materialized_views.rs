@@ -242,6 +242,8 @@ pub(crate) fn system_row(
         inputs: spec.inputs,
         late_topic: spec.late_topic,
         state_bytes: status.state_bytes,
+        disk_bytes: status.disk_bytes,
+        restore_percent: status.restore_percent.map(u64::from),
         watermark: query.watermark,
         late_rows: query.late_rows,
         failed_rows: query.failed_rows,

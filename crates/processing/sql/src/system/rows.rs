@@ -362,8 +362,12 @@ system_tables! {
         failed_rows: u64,
         /// Error of one of the failed rows.
         row_error: Option<String>,
-        /// Size of the view's state in bytes.
+        /// Size of the view's state in memory, in bytes.
         state_bytes: Option<u64>,
+        /// Size of the view's state on disk, in bytes.
+        disk_bytes: Option<u64>,
+        /// Progress of a restore of the state, from 0 to 100. NULL at other times.
+        restore_percent: Option<u64>,
         /// Input records that are not processed yet.
         lag: Option<u64>,
         /// True if `lag` is an estimate.
