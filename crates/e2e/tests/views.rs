@@ -4,6 +4,7 @@ mod bad_input;
 mod changes;
 mod hostile;
 mod kills;
+mod large_reads;
 mod reads;
 mod results;
 pub mod shop;

@@ -68,6 +68,10 @@ const LONG: &[Check] = &[
          --config=profile.dev.package.millstream-replica.opt-level=2",
     ),
     Check(
+        "all-large-reads",
+        "cargo test --workspace --test e2e views::large_reads:: -- --ignored",
+    ),
+    Check(
         "all-moves",
         "cargo test --workspace --test e2e cluster::moves:: -- --ignored",
     ),

@@ -100,7 +100,7 @@ impl Statements {
         engine.watch_outages(move |topic| cluster.outage(topic));
         engine.use_workers(runtime.clone());
         engine.watch_views(host.watch());
-        engine.watch_failures(host.clone());
+        engine.use_host(host.clone());
         host.register(Arc::new(StreamKind::new(engine.clone())));
         let query_metrics = QueryMetrics::new(runtime, &ports.metrics);
         Ok(Arc::new(Self {

@@ -83,7 +83,7 @@ impl Engine {
         let [admission, listings] = [config.limits.queries_max, LISTINGS_MAX].map(|count| {
             Admission::new(config.runtime.clock.clone(), count, config.limits.idle_max)
         });
-        let materialized = Arc::new(MaterializedViews::new(config.runtime.clock.clone()));
+        let materialized = Arc::new(MaterializedViews::new(&config));
         Ok(Self {
             config,
             materialized,
@@ -260,8 +260,10 @@ impl Engine {
         self.materialized.deployments.get_or_init(|| deployments);
     }
 
-    /// Makes queries refuse the views that have failed on `host`.
-    pub fn watch_failures(&self, host: millstream_task::Host) {
+    /// Makes queries refuse the views that have failed on `host`, and puts large indexes in its
+    /// folder.
+    pub fn use_host(&self, host: millstream_task::Host) {
+        self.materialized.indexes.use_copies(host.copies());
         self.materialized.host.get_or_init(|| host);
     }
 
@@ -346,8 +348,6 @@ impl Engine {
     }
 
     pub(crate) fn unshared_context(&self) -> Context {
-        self.materialized
-            .evict(|name| self.config.topics.topic(name).map(|topic| topic.id));
         let compute = &self.config.runtime.compute;
         Context {
             log: Log::new(self.config.topics.clone(), compute.clone()),

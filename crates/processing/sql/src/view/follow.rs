@@ -10,7 +10,7 @@
 
 use super::encoding::{RowEncoder, encoding_error};
 use super::health::OnPartial;
-use super::index::{Entry, Snapshot, decode, next_records};
+use super::index::{Snapshot, decode};
 use crate::query::Context;
 use crate::stream::compile::Program;
 use crate::topic::rows::RowBuilder;
@@ -32,6 +32,8 @@ use std::time::Duration;
 
 /// Interval at which a waiting follower looks for new partitions.
 const TOPOLOGY_INTERVAL: Duration = Duration::from_secs(1);
+/// Estimated memory of a delivered key, besides its bytes.
+const KEY_BYTES: usize = 80;
 
 /// A compiled query to follow. It reads only as fast as its client.
 pub struct Follower {
@@ -48,11 +50,10 @@ struct Reader {
     runtime: Runtime,
     program: Program,
     row_builder: RowBuilder,
-    /// Keys of the rows that the client currently has, bounded by the size of the view; `None` if
-    /// rows have no key.
-    delivered: Option<HashSet<Vec<u8>>>,
-    /// Rows of the first snapshot that are not delivered yet.
-    current: std::vec::IntoIter<Entry>,
+    /// `None` if rows have no key.
+    delivered: Option<Delivered>,
+    /// Rows of the first snapshot, until all are delivered.
+    current: Option<BoxStream<'static, Result<Columns, Error>>>,
     /// Next offset of each partition. The partition that was read last is at the back.
     positions: VecDeque<(TopicPartition, Offset)>,
     /// Set if a line with the position follows the changes.
@@ -60,6 +61,41 @@ struct Reader {
     /// Warnings of the last check of the view.
     warnings: Vec<String>,
     _slot: Slot,
+}
+
+/// Keys of the rows that the client currently has.
+struct Delivered {
+    /// `None` after they have outgrown their memory.
+    keys: Option<HashSet<Vec<u8>>>,
+    /// Memory left for further keys.
+    free_bytes: usize,
+}
+
+impl Delivered {
+    fn insert(&mut self, key: &[u8]) {
+        if self
+            .keys
+            .as_mut()
+            .is_some_and(|keys| keys.insert(key.to_vec()))
+        {
+            match self.free_bytes.checked_sub(key.len() + KEY_BYTES) {
+                Some(free_bytes) => self.free_bytes = free_bytes,
+                None => self.keys = None,
+            }
+        }
+    }
+
+    /// Returns whether the client may have had the row.
+    fn remove(&mut self, key: &[u8]) -> bool {
+        let Some(keys) = &mut self.keys else {
+            return true;
+        };
+        let is_known = keys.remove(key);
+        if is_known {
+            self.free_bytes += key.len() + KEY_BYTES;
+        }
+        is_known
+    }
 }
 
 impl Context {
@@ -103,8 +139,11 @@ impl Engine {
             row_builder: RowBuilder::new(&program.layout, &program.projection, self.schemas()),
             topics: self.topics(),
             runtime: self.runtime().clone(),
-            delivered: key.map(|_| HashSet::new()),
-            current: Vec::new().into_iter(),
+            delivered: key.map(|_| Delivered {
+                keys: Some(HashSet::new()),
+                free_bytes: context.limits.memory_bytes_max / 16,
+            }),
+            current: None,
             positions: VecDeque::new(),
             context,
             program,
@@ -185,14 +224,17 @@ impl Reader {
 
     async fn next_lines(&mut self) -> Result<Bytes, Error> {
         self.add_partitions().await?;
-        let (partition, records) = match next_records(&mut self.current) {
-            Some(records) => (0, records),
+        let (partition, records) = match &mut self.current {
+            Some(current) => (0, current.try_next().await?.unwrap_or_default()),
             // The partitions of a deleted topic report only that they are closed.
             None => self
                 .read()
                 .await
                 .map_err(|error| self.current_topic().err().unwrap_or(error))?,
         };
+        if records.is_empty() {
+            self.current = None;
+        }
         let warnings = match records.is_empty() {
             true => self.warning_lines().await?,
             false => String::new(),
@@ -203,7 +245,7 @@ impl Reader {
         })?;
         let mut lines = self.render(&records, &outcome.outputs.pop().unwrap_or_default())?;
         lines.extend(warnings.bytes());
-        if self.reports_position && self.current.as_slice().is_empty() {
+        if self.reports_position && self.current.is_none() {
             lines.extend(self.position_line().bytes());
         }
         Ok(lines.into())
@@ -244,15 +286,13 @@ impl Reader {
     async fn add_partitions(&mut self) -> Result<(), Error> {
         let topic = self.current_topic()?;
         if self.positions.is_empty() && self.delivered.is_some() {
-            let Snapshot { entries, next } = self
+            let Snapshot { batches, next } = self
                 .context
                 .materialized
                 .read(&self.context, &topic, &[], usize::MAX)
                 .await?;
-            (self.current, self.positions) = (
-                entries.into_iter(),
-                topic.topic_partitions().zip(next).collect(),
-            );
+            self.current = Some(batches);
+            self.positions = topic.topic_partitions().zip(next).collect();
         }
         self.positions.extend(
             topic
@@ -323,9 +363,9 @@ impl Reader {
             };
             let Some(key) = keys.get(at) else { continue };
             if let Some(row) = row {
-                delivered.insert(key.to_vec());
+                delivered.insert(key);
                 line(&[br#"{"op":"upsert","key":"#, key, br#","row":"#, row, b"}\n"]);
-            } else if delivered.remove(key) {
+            } else if self.current.is_none() && delivered.remove(key) {
                 line(&[br#"{"op":"delete","key":"#, key, b"}\n"]);
             }
         }

@@ -4,7 +4,6 @@
 use super::column_types;
 use super::encoding::RowEncoder;
 use super::health::OnPartial;
-use super::index::next_records;
 use super::spec::PinnedSchemas;
 use super::substitute::Substitute;
 use crate::query::Context;
@@ -25,7 +24,7 @@ use datafusion::logical_expr::{
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
-use futures::{TryFutureExt, stream};
+use futures::{StreamExt, TryFutureExt};
 use millstream_schema::{JSON_TEXT, SchemaLookup, key_subject};
 use millstream_task::TopicView;
 use std::sync::Arc;
@@ -264,21 +263,18 @@ impl PartitionStream for ViewScan {
         } = self.clone();
         let rows = async move {
             let context = table.context.clone();
-            let mut entries = context
-                .materialized
-                .read(&context, &table.topic, &prefix, limit)
-                .await?
-                .entries
-                .into_iter();
+            let views = &context.materialized;
+            let snapshot = views.read(&context, &table.topic, &prefix, limit).await?;
             let reservation = MemoryConsumer::new(format!("reading {}", table.topic.name))
                 .register(task.memory_pool());
             let mut row_builder =
                 RowBuilder::new(&table.layout, &projection, context.schemas.clone());
             let mut left_out = 0;
-            let bytes = size_of_val(entries.as_slice());
-            let batches =
-                std::iter::from_fn(move || next_records(&mut entries)).map(move |records| {
-                    reservation.try_resize(bytes + records.payload_bytes())?;
+            let batches = snapshot
+                .batches
+                .map(move |records| -> Result<_, DataFusionError> {
+                    let records = records?;
+                    reservation.try_resize(records.payload_bytes())?;
                     let converted = row_builder.build(&records, 0).map_err(Error::from)?;
                     left_out += converted.bad.len() as u64;
                     context
@@ -289,7 +285,7 @@ impl PartitionStream for ViewScan {
                         .set_left_out(&table.topic.name, 0, left_out);
                     Ok(converted.batch)
                 });
-            Ok::<_, DataFusionError>(stream::iter(batches))
+            Ok::<_, DataFusionError>(batches)
         };
         Box::pin(RecordBatchStreamAdapter::new(
             schema,

@@ -11,6 +11,7 @@ use crate::{
 };
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures::{StreamExt, stream};
 use millstream_record::Columns;
 use millstream_runtime::Claimant;
 use millstream_schema::{Registered, SchemaLookup};
@@ -101,20 +102,17 @@ impl Proxy {
     ) -> Result<Snapshot, Error> {
         let request = Message::new(&(topic, limit)).with([Bytes::copy_from_slice(prefix)]);
         let channel = self.link.open("view rows", request);
-        let (count, next, bytes_read): (usize, Vec<Offset>, usize) =
-            channel.next().await?.head()?;
+        let (next, bytes_read): (Vec<Offset>, usize) = channel.next().await?.head()?;
         context.counters.add_read(bytes_read);
-        let mut entries = Vec::with_capacity(count);
-        while entries.len() < count {
-            let records = decode_columns(channel.next().await?.into_part()?)?;
-            for (key, value) in records.keys.iter().zip(records.values.iter()) {
-                entries.push((
-                    key.unwrap_or_default().into(),
-                    value.unwrap_or_default().into(),
-                ));
-            }
-        }
-        Ok(Snapshot { entries, next })
+        let batches = stream::try_unfold(channel, |channel| async move {
+            let part = channel.next().await?.parts.pop();
+            let records = part.map(decode_columns).transpose()?;
+            Ok::<_, Error>(records.map(|records| (records, channel)))
+        });
+        Ok(Snapshot {
+            batches: batches.boxed(),
+            next,
+        })
     }
 
     pub(crate) async fn whole_bounds(

@@ -3,8 +3,8 @@
 use super::message::malformed;
 use super::{Channel, Message, encode_columns, guest};
 use crate::query::Context;
-use crate::view::index::next_records;
 use crate::{Engine, Error, Right, Session, SystemTable};
+use futures::TryStreamExt;
 use millstream_runtime::Tasks;
 use millstream_task::{Error as TaskError, TopicView};
 use millstream_types::{Offset, TimestampMs, TopicId, TopicPartition};
@@ -164,40 +164,23 @@ impl Services {
             .await
     }
 
-    /// Sends the size of a snapshot of a view's index, and then its rows in batches.
+    /// Sends the position of a snapshot of a view's index, its rows in batches, and a last message
+    /// without rows.
     async fn view_rows(&self, request: Message, channel: &Channel) -> Result<(), Error> {
         let (topic, limit): (TopicView, usize) = request.head()?;
         let prefix = request.part(0)?;
         let context = self.engine.context();
-        let counters = context.counters.clone();
-        let read = async move {
-            context
-                .materialized
-                .read(&context, &topic, &prefix, limit)
-                .await
-        };
-        let snapshot = self
-            .engine
-            .runtime()
-            .compute
-            .run(read)
-            .await
-            .map_err(|error| Error::Aborted {
-                reason: error.to_string(),
-            })??;
-        let head = (
-            snapshot.entries.len(),
-            snapshot.next,
-            counters.stats().bytes_read,
-        );
-        channel.send(Message::new(&head)).await?;
-        let mut entries = snapshot.entries.into_iter();
-        while let Some(records) = next_records(&mut entries) {
+        let views = &context.materialized;
+        let mut snapshot = views.read(&context, &topic, &prefix, limit).await?;
+        let head = (&snapshot.next, context.counters.stats().bytes_read);
+        let head = Message::new(&head);
+        channel.send(head).await?;
+        while let Some(records) = snapshot.batches.try_next().await? {
             channel
                 .send(Message::default().with([encode_columns(&records)]))
                 .await?;
         }
-        Ok(())
+        channel.send(Message::default()).await
     }
 }
 

@@ -7,10 +7,10 @@ use millstream_runtime::Runtime;
 use millstream_schema::{Encoder, MemorySchemas, SchemaType, value_subject};
 use millstream_sql::{Engine, EngineConfig, Error, Limits, NoSystem, Stats, SystemTables};
 use millstream_task::{
-    Bounds, CommittedOffset, Error as TaskError, Fetched, Producer, TopicView, Topics,
+    Bounds, CommittedOffset, Compaction, Error as TaskError, Fetched, Producer, TopicView, Topics,
 };
 use millstream_task_memory::MemoryTopics;
-use millstream_types::{Offset, TimestampMs, TopicPartition};
+use millstream_types::{LeaderEpoch, Offset, TimestampMs, TopicPartition};
 use parking_lot::Mutex;
 use serde_json::Value;
 use std::collections::{BTreeMap, HashSet};
@@ -26,6 +26,7 @@ pub struct RecordingTopics {
     pub compacted: Mutex<HashSet<(i32, i64)>>,
     /// Appends a record after every call of `bounds`, like a busy producer.
     pub grows: AtomicBool,
+    pub read_delay: Mutex<Duration>,
 }
 
 #[async_trait]
@@ -57,6 +58,18 @@ impl Topics for RecordingTopics {
         Ok(bounds)
     }
 
+    async fn compaction(&self, partition: TopicPartition) -> Result<Option<Compaction>, TaskError> {
+        self.inner.compaction(partition).await
+    }
+
+    async fn epoch_end(
+        &self,
+        partition: TopicPartition,
+        epoch: LeaderEpoch,
+    ) -> Result<Option<Offset>, TaskError> {
+        self.inner.epoch_end(partition, epoch).await
+    }
+
     async fn read(
         &self,
         partition: TopicPartition,
@@ -64,6 +77,10 @@ impl Topics for RecordingTopics {
         max_bytes: usize,
     ) -> Result<Fetched, TaskError> {
         self.reads.lock().push((partition.partition.0, from.0));
+        let delay = *self.read_delay.lock();
+        if !delay.is_zero() {
+            tokio::time::sleep(delay).await;
+        }
         let mut from = from;
         loop {
             let mut fetched = self.inner.read(partition, from, max_bytes).await?;
@@ -153,18 +170,23 @@ impl Harness {
     }
 
     pub fn with(limits: Limits, system: Arc<dyn SystemTables>) -> Self {
+        Self::on(Runtime::real(), limits, system)
+    }
+
+    pub fn on(runtime: Runtime, limits: Limits, system: Arc<dyn SystemTables>) -> Self {
         let topics = Arc::new(RecordingTopics {
             inner: MemoryTopics::new(),
             reads: Mutex::default(),
             compacted: Mutex::default(),
             grows: AtomicBool::default(),
+            read_delay: Mutex::default(),
         });
         let schemas = Arc::new(MemorySchemas::new());
         let config = EngineConfig {
             topics: topics.clone(),
             schemas: schemas.clone(),
             system,
-            runtime: Runtime::real(),
+            runtime,
             limits,
         };
         Self {

@@ -4,6 +4,7 @@
 #![expect(
     clippy::panic,
     clippy::type_complexity,
+    clippy::unwrap_used,
     reason = "a test that fails panics, and a table is as wide as what it shows"
 )]
 
@@ -14,6 +15,8 @@ mod ends;
 mod functions;
 mod harness;
 mod json;
+mod large_index;
+mod large_latest;
 mod limits;
 mod literals;
 mod materialized;
