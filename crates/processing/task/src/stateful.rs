@@ -130,6 +130,14 @@ pub trait StatefulOperator: Send {
         None
     }
 
+    /// Returns whether the work since the last flush takes so much memory that a commit is due.
+    fn is_full(&self) -> bool {
+        false
+    }
+
+    /// Lowers the size of the state in memory at which it moves to disk. It precedes the restore.
+    fn limit_memory(&mut self, _bytes_max: usize) {}
+
     /// Processes records atomically: after an error the state is unchanged. Under
     /// [`ErrorPolicy::Fail`] the outcome must have no failures, because the state must not contain
     /// the records after one.

@@ -14,8 +14,9 @@ pub(super) struct BatchResult {
     /// Outputs, and the failures after which the task continues.
     pub outcome: Outcome,
     /// Index of the record at which the task stops, with an error of kind `Guest` if that record is
-    /// the cause. The state contains exactly the records before it.
-    pub stop: Option<(u32, Halt)>,
+    /// the cause. The state contains exactly the records before it. Without a halt, the operator is
+    /// full, and gets the other records later.
+    pub stop: Option<(u32, Option<Halt>)>,
 }
 
 impl BatchResult {
@@ -30,7 +31,7 @@ impl BatchResult {
         self.outcome.failures.append(&mut outcome.failures);
     }
 
-    fn stopped_at(mut self, at: u32, halt: Halt) -> Self {
+    fn stopped_at(mut self, at: u32, halt: Option<Halt>) -> Self {
         self.outcome.failures.retain(|failure| failure.input < at);
         self.stop = Some((at, halt));
         self
@@ -55,6 +56,10 @@ pub(super) async fn apply(
         let mut failures = match processed {
             Ok(outcome) => {
                 applied.add(outcome, &part);
+                let next = parts.iter().rev().find_map(|part| part.first());
+                if let Some(next) = next.filter(|_| operator.is_full()) {
+                    return applied.stopped_at(*next, None);
+                }
                 continue;
             }
             Err(Rejection::Batch(_)) if part.len() > 1 => {
@@ -64,8 +69,12 @@ pub(super) async fn apply(
             }
             Err(Rejection::Batch(message)) => vec![Failure { input: 0, message }],
             Err(Rejection::Records(failures)) => failures,
-            Err(Rejection::Retry(error)) => return applied.stopped_at(first, Halt::Aborted(error)),
-            Err(Rejection::Fatal(error)) => return applied.stopped_at(first, Halt::Failed(error)),
+            Err(Rejection::Retry(error)) => {
+                return applied.stopped_at(first, Some(Halt::Aborted(error)));
+            }
+            Err(Rejection::Fatal(error)) => {
+                return applied.stopped_at(first, Some(Halt::Failed(error)));
+            }
         };
         failures
             .iter_mut()
@@ -73,7 +82,7 @@ pub(super) async fn apply(
         failures.sort_by_key(|failure| failure.input);
         if policy == ErrorPolicy::Fail {
             let Failure { input, message } = failures.swap_remove(0);
-            applied.stop = Some((input, Error::new(ErrorKind::Guest, message).into()));
+            applied.stop = Some((input, Some(Error::new(ErrorKind::Guest, message).into())));
             part.retain(|at| *at < input);
             parts.clear();
         } else {

@@ -32,6 +32,8 @@ pub(super) struct Cursor {
     buffer: Option<Batch>,
     /// Number of records of `buffer` that were taken.
     taken: usize,
+    /// Size limit of the next batch, after one has filled the operator. It doubles with each batch.
+    records_max: usize,
     /// End of the partition at the last read.
     pub end: Offset,
     /// End of the partition at the first read.
@@ -66,6 +68,7 @@ impl Cursor {
             taken_bytes: 0,
             buffer: None,
             taken: 0,
+            records_max: usize::MAX,
             end: offset,
             backlog_end: None,
             active_at,
@@ -182,6 +185,21 @@ impl Cursor {
         )
     }
 
+    /// Takes the last batch back, except for its first `processed` records.
+    pub fn put_back(&mut self, mut batch: Batch, processed: usize) {
+        if let Some(buffer) = self.buffer.take() {
+            let later = self.taken..buffer.records.len();
+            later.for_each(|at| batch.records.push_from(&buffer.records, at));
+            batch.next = buffer.next;
+        }
+        let again = processed..batch.records.len();
+        let again = again.filter_map(|at| batch.records.values.get(at).map(<[u8]>::len));
+        self.taken_bytes = self.taken_bytes.saturating_sub(again.sum());
+        self.buffer = Some(batch);
+        self.taken = processed;
+        self.records_max = processed.max(1);
+    }
+
     /// Removes buffered records, and returns the position after them.
     fn discard(&mut self, count: usize) -> Offset {
         self.taken += count;
@@ -271,6 +289,8 @@ pub(super) fn take_oldest(
         .min()
         .map(|head| head.saturating_sub(i64::from(is_stream)));
     let records_max = records_max.filter(|_| is_stream).unwrap_or(usize::MAX);
+    let records_max = records_max.min(cursors[at].records_max);
+    cursors[at].records_max = cursors[at].records_max.saturating_mul(2);
     let batch = cursors[at].take(time_max.unwrap_or(i64::MAX), records_max)?;
     cursors[at].taken_bytes += batch.records.payload_bytes();
     Some(batch)

@@ -190,6 +190,10 @@ impl Store {
         self.operator.lock().await.records_max()
     }
 
+    pub async fn is_full(&self) -> bool {
+        self.operator.lock().await.is_full()
+    }
+
     pub async fn take_misses(&self) -> Vec<(usize, u64)> {
         self.operator.lock().await.take_misses()
     }

@@ -55,10 +55,11 @@ pub(super) struct StatefulTask<'a> {
     pub results: Results,
 }
 
-/// Record of a batch at which an attempt ends.
+/// Record of a batch before which the operator has stopped.
 struct Stop {
-    offset: Offset,
-    halt: Halt,
+    index: usize,
+    /// End of the attempt, or `None` if the operator is only full.
+    halt: Option<Halt>,
 }
 
 impl StatefulTask<'_> {
@@ -86,7 +87,7 @@ impl StatefulTask<'_> {
                 TICK
             });
             let left = (committed_at + interval).saturating_sub(clock.elapsed());
-            if left.is_zero() || is_stopping {
+            if left.is_zero() || is_stopping || self.store.is_full().await {
                 self.add_partitions().await.map_err(halt)?;
                 if self.commits_whole() && (is_dirty || self.results != Results::Current) {
                     self.complete_transactions().await?;
@@ -269,7 +270,7 @@ impl StatefulTask<'_> {
                     && (is_exact || self.plan.is_function() && cursor.is_older_than(&self.cursors));
                 cursor.needs_read() || (may_lack_rows && cursor.head().is_none())
             };
-            if needs_read || clock.elapsed() >= deadline {
+            if needs_read || clock.elapsed() >= deadline || self.store.is_full().await {
                 break;
             }
         }
@@ -298,18 +299,24 @@ impl StatefulTask<'_> {
 
     /// Processes a batch and moves its cursor. A halt inside `Ok` ends the attempt, but the work so
     /// far can still be committed.
-    async fn process(&mut self, at: usize, batch: Batch) -> Result<Option<Halt>, Halt> {
+    async fn process(&mut self, at: usize, mut batch: Batch) -> Result<Option<Halt>, Halt> {
         let Cursor { id, handle, .. } = &self.cursors[at];
         let id = *id;
+        let mut processed = None;
         let stop = match &batch.damage {
             Some(damage) => {
                 let stop = handle.handle_damage(damage).await?;
-                stop.map(|(offset, error)| (offset, Halt::Failed(error)))
+                stop.map(|(offset, error)| (offset, Some(Halt::Failed(error))))
             }
             None if batch.records.is_empty() => None,
             None => {
-                let stop = self.apply(handle, id, batch.records).await?;
-                stop.map(|stop| (stop.offset, stop.halt))
+                let (stop, records) = self.apply(handle, id, batch.records).await?;
+                batch.records = records;
+                processed = stop
+                    .as_ref()
+                    .filter(|stop| stop.halt.is_none())
+                    .map(|stop| stop.index);
+                stop.map(|stop| (Offset(batch.records.offsets[stop.index]), stop.halt))
             }
         };
         let offset = stop.as_ref().map_or(batch.next, |(offset, _)| *offset);
@@ -317,16 +324,19 @@ impl StatefulTask<'_> {
         self.is_dirty |= offset != cursor.position.offset;
         cursor.event_time = self.store.event_time(id).await;
         cursor.position.offset = offset;
-        Ok(stop.map(|(_, halt)| halt))
+        if let Some(processed) = processed {
+            cursor.put_back(batch, processed);
+        }
+        Ok(stop.and_then(|(_, halt)| halt))
     }
 
-    /// Passes records to the operator and writes the results.
+    /// Passes records to the operator and writes the results. Also returns the records.
     async fn apply(
         &self,
         handle: &TaskHandle,
         from: InputPartition,
         records: Columns,
-    ) -> Result<Option<Stop>, Halt> {
+    ) -> Result<(Option<Stop>, Columns), Halt> {
         let clock = &self.job.context.runtime.clock;
         let instruments = &self.job.instruments;
         let started = clock.elapsed();
@@ -348,17 +358,14 @@ impl StatefulTask<'_> {
             .progress
             .update(|task| task.counts.records_in += count as u64);
         let Some((_, mut halt)) = stop else {
-            return Ok(None);
+            return Ok((None, records));
         };
-        if let Halt::Failed(error) = &mut halt
+        if let Some(Halt::Failed(error)) = &mut halt
             && error.kind == ErrorKind::Guest
         {
             *error = handle.fail(&records, count, &error.to_string());
         }
-        Ok(Some(Stop {
-            offset: Offset(records.offsets[count]),
-            halt,
-        }))
+        Ok((Some(Stop { index: count, halt }), records))
     }
 
     /// Flushes the operator, and commits if there is anything to commit.

@@ -25,6 +25,7 @@ fn text(bytes: Option<&[u8]>) -> String {
 }
 
 /// Rejects "bad" by its index and "poison" without one. The value "large" needs the disk.
+/// It takes at most two "wide" in a call, and is then full until the commit.
 #[derive(Default)]
 struct Counter {
     step: u32,
@@ -79,6 +80,10 @@ impl StatefulOperator for Counter {
         );
     }
 
+    fn is_full(&self) -> bool {
+        self.counts.get("wide") > self.committed.get("wide")
+    }
+
     async fn process(
         &mut self,
         _: InputPartition,
@@ -95,6 +100,11 @@ impl StatefulOperator for Counter {
         if values.iter().any(|value| value == "poison") {
             return Err(Rejection::Batch("trapped".into()));
         }
+        let wide = values.iter().filter(|value| *value == "wide").count();
+        if wide > 2 {
+            return Err(Rejection::Batch("too wide".into()));
+        }
+        assert!(!self.is_full());
         values
             .into_iter()
             .for_each(|value| *self.counts.entry(value).or_default() += self.step);
@@ -243,6 +253,21 @@ pub async fn fails_with(host: &Host, words: &str) {
     };
     until(words, || {
         error().is_some_and(|error| error.message.contains(words))
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_operator_gets_the_rest_of_a_batch_after_a_commit() {
+    let (node, host, _) = start().await;
+    host.deploy(key(), json!([1, "skip"])).await.unwrap();
+    let values = ["wide", "a", "bad", "wide", "poison", "wide"].repeat(5);
+    node.produce("in", 0, &values).await;
+    node.produce("more", 0, &values).await;
+    expect(&node, json!({"a": 10, "wide": 30})).await;
+    let counts = || host.deployment_status(&key()).unwrap().counts;
+    until("each bad record is skipped once", || {
+        counts().records_dropped == 20
     })
     .await;
 }
