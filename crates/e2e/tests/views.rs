@@ -5,6 +5,7 @@ mod changes;
 mod hostile;
 mod kills;
 mod large_reads;
+mod on_disk;
 mod reads;
 mod results;
 pub mod shop;

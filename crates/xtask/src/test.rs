@@ -131,6 +131,10 @@ const LONG: &[Check] = &[
         "MILLSTREAM_SEEDS=2000 cargo test --workspace --lib view_equals_query",
     ),
     Check(
+        "all-million-partners",
+        "cargo test --workspace --lib dataflow::tests::on_disk -- --ignored",
+    ),
+    Check(
         "all-tpch",
         "cargo test --workspace --lib dataflow::tests::tpch -- --ignored",
     ),

@@ -137,9 +137,9 @@ fn a_view_continues_after_poison_rows_and_its_state_limit() {
     );
 
     let groups = |limit: u32| {
-        let query = "SELECT customer_id, count(*) AS n FROM orders GROUP BY 1";
+        let query = "SELECT customer_id, count(*) AS n FROM orders GROUP BY 1, date_trunc('day', created_at)";
         format!(
-            "CREATE OR REPLACE MATERIALIZED VIEW big WITH (on_error = 'skip', state_bytes = {limit}) AS {query}"
+            "CREATE OR REPLACE MATERIALIZED VIEW big WITH (on_error = 'skip', lateness = '1 day', state_bytes = {limit}) AS {query}"
         )
     };
     shop.sql(&groups(20_000));
@@ -147,7 +147,7 @@ fn a_view_continues_after_poison_rows_and_its_state_limit() {
         "orders",
         &(0..2000).map(|id| order(id, 0, 1.0)).collect::<String>(),
     );
-    shop.expect_failure("big", "big%20000%state_bytes");
+    shop.expect_failure("big", "open windows%big%20000%state_bytes");
     shop.sql(&groups(20_000_000));
     assert_eq!(shop.rows("SELECT count(*), sum(n) FROM big"), ["2000,2003"]);
 }

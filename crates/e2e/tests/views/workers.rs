@@ -29,6 +29,12 @@ fn workers(node: &Node) -> Vec<String> {
         .collect()
 }
 
+/// Kills the workers of streams and views.
+pub fn kill_workers(node: &Node) {
+    let mut kill = Command::new("kill");
+    kill.arg("-KILL").args(workers(node)).status().unwrap();
+}
+
 #[test]
 fn each_record_counts_once_although_workers_are_killed() {
     let node = Node::start(&[]);
@@ -43,11 +49,7 @@ fn each_record_counts_once_although_workers_are_killed() {
         let ids = workers(&node);
         assert!(ids.len() >= 3, "{ids:?}");
         shop.sql(&format!("INSERT INTO t (s, n) {ROWS}"));
-        Command::new("kill")
-            .arg("-KILL")
-            .args(ids)
-            .status()
-            .unwrap();
+        kill_workers(&node);
         shop.sql(&format!("INSERT INTO t (s, n) {ROWS}"));
         shop.expect(counts, &[format!("{rows},{rows},{rows}")]);
     }

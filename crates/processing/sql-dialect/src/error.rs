@@ -82,9 +82,9 @@ pub enum Error {
         "the running queries together need more than {limit} bytes of memory; run this one later, or raise sql.memory.total.bytes"
     )]
     TotalMemoryLimit { limit: usize },
-    /// The state of a continuous query exceeded its limit.
+    /// The state that a continuous query must keep in memory exceeded its limit.
     #[error(
-        "{view:?} needs more than its limit of {limit} bytes of state; use fewer groups or keys, let windows close with the option lateness, or raise the limit: WITH (state_bytes = ...)"
+        "the open windows and failed rows of {view:?} need more than its limit of {limit} bytes, and they can't move to disk; use shorter windows or a shorter lateness or retention, or raise the limit: WITH (state_bytes = ...)"
     )]
     StateLimit { view: String, limit: usize },
     /// A query exceeded its time limit.

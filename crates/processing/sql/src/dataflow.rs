@@ -1,4 +1,5 @@
-//! Incremental evaluation of queries: the engine of materialized views. It has no I/O and no clock.
+//! Incremental evaluation of queries: the engine of materialized views. It has no clock, and its
+//! only I/O is the local copy of a state that is larger than memory.
 //!
 //! [`compile`] converts a logical plan to a graph of operators. Operators exchange rows with
 //! weights: +1 inserts a row, -1 retracts it. They keep all state in one [`Store`], whose undo log
@@ -21,6 +22,7 @@ pub(crate) use changes::Changes;
 pub(crate) use compile::compile;
 pub(crate) use operator::unnest::Unnest;
 pub(crate) use program::{Emit, Key, Options, Program, Source};
+pub(crate) use store::unavailable;
 pub(crate) use watermark::LateRow;
 
 use crate::Error;
@@ -28,6 +30,7 @@ use crate::user_function::service_error;
 use arrow::array::RecordBatch;
 use datafusion::error::DataFusionError;
 use delta::Delta;
+use millstream_local_copy::{LocalCopy, Position};
 use millstream_task::QueryStatus;
 use operator::latest::ReadTimes;
 use operator::{Event, Operator};
@@ -65,6 +68,9 @@ pub(crate) struct Dataflow {
     read_times: ReadTimes,
     /// Changes of the result since the last [`Self::take_changes`].
     pending: Vec<Delta>,
+    pending_bytes: usize,
+    /// Rest of the changes that [`Self::take_changes`] returns in parts, last part first.
+    parts: Vec<Vec<Delta>>,
 }
 
 impl Dataflow {
@@ -76,12 +82,35 @@ impl Dataflow {
             partitions: Partitions::default(),
             read_times: ReadTimes::default(),
             pending: Vec::new(),
+            pending_bytes: 0,
+            parts: Vec::new(),
         })
     }
 
     /// Applies an entry of the changelog.
     pub(crate) fn restore(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), Error> {
         self.store.restore(key, value)
+    }
+
+    /// Takes the state from a local copy instead of the changelog, and loads up to `bytes_max` of it.
+    pub(crate) fn open(&mut self, copy: LocalCopy, bytes_max: usize) -> Result<(), Error> {
+        self.store.open(copy, bytes_max)
+    }
+
+    pub(crate) fn copy(&self) -> Option<&LocalCopy> {
+        self.store.copy()
+    }
+
+    /// Sets the position of the copy after a commit.
+    pub(crate) fn advance_copy(&mut self, position: Position) -> Result<(), Error> {
+        let advanced = self.store.copy_mut().map(|copy| copy.advance(position));
+        advanced.unwrap_or(Ok(())).map_err(unavailable)
+    }
+
+    /// Writes the committed entries of the copy to its files.
+    pub(crate) fn sync_copy(&mut self) -> Result<(), Error> {
+        let synced = self.store.copy_mut().map(LocalCopy::sync);
+        synced.unwrap_or(Ok(())).map_err(unavailable)
     }
 
     /// Declares a partition. An idle partition does not hold the watermark back.
@@ -100,8 +129,8 @@ impl Dataflow {
     /// Processes rows. A call that fails changes nothing.
     ///
     /// # Errors
-    /// [`Error::Invalid`] if the query fails on a row for good, [`Error::StateLimit`] if the state
-    /// exceeds its limit.
+    /// [`Error::Invalid`] if the query fails on a row for good, [`Error::StateLimit`] if open
+    /// windows exceed the limit, and a temporary error if the copy cannot be read.
     pub(crate) fn push(&mut self, input: Input<'_>) -> Result<PushOutput, Error> {
         let (late, delta) = self.atomically(|program, store| {
             let (rows, late) = watermark::admit(program, store, input)?;
@@ -122,7 +151,7 @@ impl Dataflow {
                 appended: Some((delta.rows, delta.origins)),
             });
         }
-        self.pending.extend((!delta.is_empty()).then_some(delta));
+        self.add_pending(delta);
         Ok(PushOutput {
             late,
             appended: None,
@@ -137,7 +166,7 @@ impl Dataflow {
             .zip(self.program.options.lateness_ms)
             .map(|(time, lateness)| time.saturating_sub(lateness));
         let next = next.filter(|next| Some(*next) > self.watermark_ms());
-        self.forget_tombstones();
+        self.forget_tombstones()?;
         let advanced = self.atomically(|program, store| {
             if let Some(next) = next {
                 watermark::set(store, next);
@@ -146,7 +175,7 @@ impl Dataflow {
             program.run(store, Event::Watermark(next.unwrap_or(i64::MIN)))
         });
         match advanced {
-            Ok(delta) => self.pending.extend((!delta.is_empty()).then_some(delta)),
+            Ok(delta) => self.add_pending(delta),
             // In a stream, `count(a) / count(*)` of a table has no result before its first row.
             Err(Error::Invalid { .. }) if next.is_none() => {}
             Err(error) => return Err(error),
@@ -160,18 +189,32 @@ impl Dataflow {
         if self.program.reads_clock() {
             let delta =
                 self.atomically(|program, store| program.run(store, Event::Clock(now_ms)))?;
-            self.pending.extend((!delta.is_empty()).then_some(delta));
+            self.add_pending(delta);
         }
         Ok(())
     }
 
-    /// Returns the changes of the result since the last call, at most one per key. Abort after an
-    /// error.
+    /// Returns the changes of the result since the last call, at most one per key. Large changes
+    /// come in parts: call again while [`Self::has_parts`]. Abort after an error.
     pub(crate) fn take_changes(&mut self) -> Result<Changes, Error> {
-        let pending = std::mem::take(&mut self.pending);
+        if !self.has_parts() {
+            let pending = std::mem::take(&mut self.pending);
+            let count = std::mem::take(&mut self.pending_bytes) / self.program.options.part_bytes;
+            self.parts = if count < 3 {
+                vec![pending]
+            } else {
+                self.atomically(|program, _| changes::split(program, pending, count))?
+            };
+            self.parts.reverse();
+        }
+        let part = self.parts.pop().unwrap_or_default();
         self.atomically(|program, store| {
-            Changes::of(program, store, Delta::concat(&program.schema, pending)?)
+            Changes::of(program, store, Delta::concat(&program.schema, part)?)
         })
+    }
+
+    pub(crate) const fn has_parts(&self) -> bool {
+        !self.parts.is_empty()
     }
 
     /// Visits the state entries that changed since the last call. Call this after
@@ -180,25 +223,32 @@ impl Dataflow {
         self.store.take_changed(entry);
     }
 
-    /// Visits all state entries.
-    #[cfg(test)]
-    pub(crate) fn snapshot(&self, entry: &mut dyn FnMut(&[u8], &[u8])) {
-        self.store.snapshot(entry);
-    }
-
     pub(crate) fn commit(&mut self) {
         self.store.commit();
     }
 
     /// Returns to the state of the last commit.
     pub(crate) fn abort(&mut self) {
-        self.store.roll_back(0);
+        self.store.abort();
         self.pending.clear();
+        self.pending_bytes = 0;
+        self.parts.clear();
     }
 
-    /// Estimated memory of the state.
-    pub(crate) const fn state_bytes(&self) -> usize {
+    /// Memory of the state that is not on disk.
+    pub(crate) fn state_bytes(&self) -> usize {
         self.store.bytes()
+    }
+
+    /// Returns whether the state has more than `bytes_max` in memory, and a part of it can move to
+    /// disk.
+    pub(crate) fn needs_disk(&self, bytes_max: usize) -> bool {
+        self.store.bytes() > bytes_max.max(self.store.pinned_bytes())
+    }
+
+    /// Memory that the next commit frees.
+    pub(crate) fn uncommitted_bytes(&self) -> usize {
+        self.store.uncommitted_bytes() + self.pending_bytes
     }
 
     pub(crate) fn watermark_ms(&self) -> Option<i64> {
@@ -224,14 +274,26 @@ impl Dataflow {
         }
     }
 
-    fn forget_tombstones(&mut self) {
-        for node in &self.program.nodes {
-            if let Operator::Scan(scan) = &node.operator
-                && let Some(latest) = &scan.latest
-            {
-                latest.forget_tombstones(&mut self.store, self.read_times.slowest(scan.source));
-            }
+    fn add_pending(&mut self, delta: Delta) {
+        if !delta.is_empty() {
+            self.pending_bytes += delta.len() * delta.row_bytes();
+            self.pending.push(delta);
         }
+    }
+
+    fn forget_tombstones(&mut self) -> Result<(), Error> {
+        let sources = 0..self.program.sources.len();
+        let times = Vec::from_iter(sources.map(|source| self.read_times.slowest(source)));
+        self.atomically(|program, store| {
+            for node in &program.nodes {
+                if let Operator::Scan(scan) = &node.operator
+                    && let Some(latest) = &scan.latest
+                {
+                    latest.forget_tombstones(store, times[scan.source])?;
+                }
+            }
+            Ok(())
+        })
     }
 
     fn atomically<T>(
@@ -239,10 +301,10 @@ impl Dataflow {
         work: impl FnOnce(&Program, &mut Store) -> Result<T, DataFusionError>,
     ) -> Result<T, Error> {
         let savepoint = self.store.savepoint();
-        let bytes_before = self.store.bytes();
+        let bytes_before = self.store.pinned_bytes();
         let options = &self.program.options;
         let error = match work(&self.program, &mut self.store) {
-            Ok(done) if self.store.bytes() <= options.state_bytes_max.max(bytes_before) => {
+            Ok(done) if self.store.pinned_bytes() <= options.state_bytes_max.max(bytes_before) => {
                 return Ok(done);
             }
             Ok(_) => Error::StateLimit {

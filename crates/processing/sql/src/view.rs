@@ -14,7 +14,7 @@ pub(crate) mod health;
 pub(crate) mod index;
 mod input_rows;
 mod late;
-mod operator;
+pub(crate) mod operator;
 pub(crate) mod options;
 mod ownership;
 mod replace;

@@ -6,6 +6,11 @@ use super::store::{COPIES, Slot, Store};
 use super::{Key, Program};
 use arrow::array::RecordBatch;
 use datafusion::common::{Result, internal_err};
+use hashbrown::DefaultHashBuilder;
+use std::hash::BuildHasher;
+
+/// Number of rows that [`split`] distributes at once.
+const SLICE_ROWS: usize = 1 << 15;
 
 /// Changes of a result, at most one per key.
 pub(crate) struct Changes {
@@ -18,14 +23,16 @@ pub(crate) struct Changes {
 
 impl Changes {
     pub(super) fn of(program: &Program, store: &mut Store, delta: Delta) -> Result<Self> {
+        let delta = match &program.codec {
+            Some(codec) if delta.weights.iter().any(|weight| *weight < 0) => {
+                delta.consolidated(codec)?
+            }
+            _ => delta,
+        };
         let (delta, copies) = match (&program.codec, &program.key) {
             (None, _) => (delta.expanded()?, Vec::new()),
-            (Some(codec), Key::Columns(key)) => {
-                (by_key(&delta.consolidated(codec)?, key)?, Vec::new())
-            }
-            (Some(codec), Key::Row | Key::Append) => {
-                by_copy(&delta.consolidated(codec)?, codec, store)?
-            }
+            (Some(_), Key::Columns(key)) => (by_key(&delta, key)?, Vec::new()),
+            (Some(codec), Key::Row | Key::Append) => by_copy(&delta, codec, store)?,
         };
         Ok(Self {
             deleted: delta.weights.iter().map(|weight| *weight < 0).collect(),
@@ -33,6 +40,49 @@ impl Changes {
             copies,
         })
     }
+}
+
+/// Splits deltas into parts that can be converted one after the other. All changes of a key are in
+/// one part, and rows without a key keep their order.
+pub(super) fn split(
+    program: &Program,
+    deltas: Vec<Delta>,
+    count: usize,
+) -> Result<Vec<Vec<Delta>>> {
+    let key = match &program.key {
+        Key::Columns(key) => key.clone(),
+        Key::Row | Key::Append => Vec::from_iter(0..program.schema.fields().len()),
+    };
+    let codec = program
+        .codec
+        .as_ref()
+        .map(|_| Codec::of(&program.schema.project(&key)?));
+    let codec = codec.transpose()?;
+    let hasher = DefaultHashBuilder::default();
+    let total: usize = deltas.iter().map(Delta::len).sum();
+    let mut position = 0;
+    let mut parts = vec![Vec::new(); count];
+    for delta in deltas {
+        let slice_rows = SLICE_ROWS.min(delta.len().div_ceil(count)).max(1);
+        for start in (0..delta.len()).step_by(slice_rows) {
+            let slice = delta.take(&Vec::from_iter(start..delta.len().min(start + slice_rows)))?;
+            let Some(codec) = &codec else {
+                let part = position * count / total;
+                position += slice.len();
+                parts[part].push(slice);
+                continue;
+            };
+            let keys = codec.encode(slice.rows.project(&key)?.columns())?;
+            let mut members = vec![Vec::new(); count];
+            for row in 0..slice.len() {
+                members[hasher.hash_one(keys.get(row)) as usize % count].push(row);
+            }
+            for (part, rows) in parts.iter_mut().zip(members) {
+                part.push(slice.take(&rows)?);
+            }
+        }
+    }
+    Ok(parts)
 }
 
 /// Removes the retractions of keys that also have a new row.
@@ -60,9 +110,15 @@ fn by_key(delta: &Delta, key: &[usize]) -> Result<Delta> {
 fn by_copy(delta: &Delta, codec: &Codec, store: &mut Store) -> Result<(Delta, Vec<u32>)> {
     let expanded = delta.expanded()?;
     let rows = codec.encode(delta.columns())?;
+    let mut order = Vec::from_iter(0..delta.len());
+    store.sort_for_reading(&mut order, |row| rows.get(row));
+    let mut olds = vec![0; delta.len()];
+    for row in order {
+        let slot = Slot::permanent(COPIES, rows.get(row));
+        olds[row] = store.add(slot, &[], delta.weights[row])?;
+    }
     let mut copies = Vec::new();
-    for (row, weight) in delta.weights.iter().enumerate() {
-        let old = store.add(Slot::permanent(COPIES, rows.get(row)), &[], *weight);
+    for (old, weight) in olds.into_iter().zip(&delta.weights) {
         let (Ok(old), Ok(new)) = (u32::try_from(old), u32::try_from(old + weight)) else {
             return internal_err!("a view has {} copies of a row", old + weight);
         };

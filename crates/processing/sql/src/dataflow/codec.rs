@@ -1,6 +1,7 @@
 //! Rows as bytes that can be hashed, compared and stored, in Arrow's row format.
 
 use super::delta::conform;
+use super::store::Store;
 use arrow::array::ArrayRef;
 use arrow::compute::SortOptions;
 use arrow::datatypes::{DataType, Schema};
@@ -110,6 +111,21 @@ impl Groups {
             group_of_row: (0..rows).map(number).collect(),
             firsts,
         }
+    }
+
+    /// Like [`Self::of`], but numbers the groups in the order in which a store reads their keys best.
+    pub(super) fn for_reading(keys: &EncodedRows, rows: usize, store: &Store) -> Self {
+        let mut groups = Self::of(keys, rows);
+        if store.copy().is_some() {
+            store.sort_for_reading(&mut groups.firsts, |row| keys.get(row));
+            let mut numbers = vec![0; groups.len()];
+            for (number, first) in groups.firsts.iter().enumerate() {
+                numbers[groups.group_of_row[*first]] = number;
+            }
+            let of_rows = groups.group_of_row.iter_mut();
+            of_rows.for_each(|group| *group = numbers[*group]);
+        }
+        groups
     }
 
     pub(super) const fn len(&self) -> usize {

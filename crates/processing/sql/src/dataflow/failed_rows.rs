@@ -10,7 +10,7 @@ use super::delta::{Delta, Expression};
 use super::expiry::Expiry;
 use super::operator::{Event, Operator, Step};
 use super::program::Node;
-use super::store::{Bucket, NEVER, Slot, Store, TIMES, after_number, number};
+use super::store::{Bucket, Slot, Store, TIMES, after_number, number};
 use crate::user_function::service_error;
 use datafusion::common::{DataFusionError, Result};
 
@@ -97,7 +97,11 @@ impl<'a> FailedRows<'a> {
         let mut rows = Vec::new();
         let mut weights = Vec::new();
         for (expiry, row) in &candidates {
-            if let Some(weight) = step.store.get(self.slot(*expiry), row).map(number) {
+            if let Some(weight) = step
+                .store
+                .get_in_memory(self.slot(*expiry), row)
+                .map(number)
+            {
                 step.store.set(self.slot(*expiry), row, None);
                 rows.push(row.as_slice());
                 weights.push(weight);
@@ -173,8 +177,8 @@ impl<'a> FailedRows<'a> {
 
     fn buckets<'s>(&self, store: &'s Store) -> Vec<(i64, &'s Bucket)> {
         store
-            .panes(TIMES, i64::MIN..=NEVER)
-            .filter_map(|(expiry, pane)| Some((*expiry, pane.buckets.get(&self.key[..])?)))
+            .panes_of_times()
+            .filter_map(|(expiry, pane)| Some((expiry, pane.bucket(&self.key)?)))
             .collect()
     }
 
@@ -189,9 +193,7 @@ impl<'a> FailedRows<'a> {
 
 /// Returns the number of failed rows of all operators, and the error of one of them.
 pub(super) fn summary(store: &Store) -> (u64, Option<String>) {
-    let entries = store
-        .panes(TIMES, i64::MIN..=NEVER)
-        .flat_map(|(_, pane)| pane.entries());
+    let entries = store.panes_of_times().flat_map(|(_, pane)| pane.entries());
     let mut rows = 0;
     let mut error = None;
     for (_, _, value) in entries.filter(|(key, _, _)| key.first() == Some(&PREFIX)) {

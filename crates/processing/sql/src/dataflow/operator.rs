@@ -95,9 +95,9 @@ pub(crate) struct Grouping {
 }
 
 impl Grouping {
-    fn split(&self, input: &Delta) -> Result<BatchGroups> {
+    fn split(&self, input: &Delta, store: &Store) -> Result<BatchGroups> {
         let keys = self.codec.encode_keys(&input.evaluate_all(&self.keys)?)?;
-        let groups = Groups::of(&keys, input.len());
+        let groups = Groups::for_reading(&keys, input.len(), store);
         Ok(BatchGroups {
             expiries: self.expiry.of(&input.take(&groups.firsts)?)?,
             keys,
@@ -154,9 +154,9 @@ impl Operator {
             (Self::Scan(scan), Event::Rows(input)) => scan.read(input, step)?,
             (Self::Temporal(temporal), Event::Clock(now_ms)) => temporal.tick(now_ms, step)?,
             (Self::Values(rows, table), _)
-                if step.store.bucket(Slot::permanent(*table, &[])).is_none() =>
+                if step.store.count(Slot::permanent(*table, &[]), &[])? == 0 =>
             {
-                step.store.add(Slot::permanent(*table, &[]), &[], 1);
+                step.store.set_count(Slot::permanent(*table, &[]), &[], 1);
                 step.output.push(rows.clone());
             }
             // Pairs of a new left row and an old right row cancel. Later expressions must not see

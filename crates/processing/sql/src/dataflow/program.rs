@@ -11,8 +11,10 @@ use datafusion::common::{Result, internal_datafusion_err};
 use datafusion::logical_expr::LogicalPlan;
 use std::sync::Arc;
 
-/// Memory that the output of one operator may take in one step, even if the state limit is lower.
-const OUTPUT_BYTES_MIN: usize = 64 << 20;
+/// Memory that the output of one operator may take for one record, even if the state limit is lower.
+const OUTPUT_BYTES_MIN: usize = 256 << 20;
+/// Version of the entries that operators store.
+const STATE_FORMAT: u32 = 2;
 
 /// Determines when results are emitted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -39,7 +41,11 @@ pub(crate) struct Options {
     pub(crate) retention_ms: Option<i64>,
     /// Rows that are further ahead of the clock are treated like late rows.
     pub(crate) future_ms_max: i64,
+    /// Memory limit of the state.
     pub(crate) state_bytes_max: usize,
+    /// Size of the parts in which large changes of the result are taken. The output of an operator
+    /// for several records may be four times as large.
+    pub(crate) part_bytes: usize,
     /// Names of the columns of a declared key.
     pub(crate) key: Vec<String>,
 }
@@ -53,6 +59,7 @@ impl Default for Options {
             retention_ms: None,
             future_ms_max: 3_600_000,
             state_bytes_max: 1 << 30,
+            part_bytes: 16 << 20,
             key: Vec::new(),
         }
     }
@@ -117,7 +124,7 @@ impl Program {
             ..
         } = &self.options;
         let mut parts = vec![format!(
-            "{emit:?} {} {retention_ms:?} {}",
+            "{STATE_FORMAT} {emit:?} {} {retention_ms:?} {}",
             lateness_ms.is_some(),
             self.tables
         )];
@@ -144,6 +151,10 @@ impl Program {
         parts.join("\n").bytes().fold(0xcbf2_9ce4_8422_2325, step)
     }
 
+    pub(crate) const fn state_bytes_max(&self) -> usize {
+        self.options.state_bytes_max
+    }
+
     /// Returns whether a join keeps every record of both sides.
     pub(crate) fn has_unbounded_join(&self) -> bool {
         self.nodes
@@ -159,7 +170,11 @@ impl Program {
 
     /// Passes an event through all operators and returns the change of the result.
     pub(super) fn run(&self, store: &mut Store, event: Event<'_>) -> Result<Delta> {
-        let bytes_max = self.options.state_bytes_max.max(OUTPUT_BYTES_MIN);
+        let bytes_max = match event {
+            // The task passes the records again in smaller batches.
+            Event::Rows(input) if input.rows.num_rows() > 1 => 4 * self.options.part_bytes,
+            _ => self.options.state_bytes_max.max(OUTPUT_BYTES_MIN),
+        };
         let is_stream = self.options.emit == Emit::Stream;
         let mut deltas: Vec<Delta> = Vec::with_capacity(self.nodes.len());
         for (index, node) in self.nodes.iter().enumerate() {

@@ -4,25 +4,46 @@
 //! and the items of a key are ordered. Entries with the same expiry time form a pane, which is
 //! dropped as a whole. In the changelog an address is the table (2 bytes), the expiry (8), the
 //! length of the key (4), the key and the item.
+//!
+//! Permanent panes can be on disk. All others, and the table [`TIMES`], are always in memory.
 
+mod cursor;
+mod disk;
+mod load;
 mod pane;
+#[cfg(test)]
+mod tests;
+mod undo;
 
+pub(super) use cursor::{Cursor, Direction, Pair, Stored};
+pub(crate) use disk::unavailable;
 pub(super) use pane::{Blob, Bucket, Pane};
 
 use crate::Error;
-use datafusion::common::HashSet;
+use cursor::ItemRange;
+use datafusion::common::Result;
+use disk::{DELETED, Disk, SET, changed_value};
+use millstream_local_copy::LocalCopy;
+use pane::{Entry, Items};
 use std::collections::BTreeMap;
-use std::ops::{Range, RangeInclusive};
+use std::ops::Bound::Unbounded;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
+use undo::{Undo, UndoLog};
 
 /// Expiry of entries that never expire.
 pub(super) const NEVER: i64 = i64::MAX;
-/// Table of the watermark, the event times of partitions, the count of late rows, and failed rows.
+/// Table of the watermark, the event times of partitions, the count of late rows, failed rows, and
+/// the sizes of panes.
 pub(super) const TIMES: usize = 0;
 /// Table that counts the copies of the rows of a result without a key.
 pub(super) const COPIES: usize = 1;
 /// Number of tables that belong to no operator.
 pub(super) const RESERVED_TABLES: usize = 2;
+/// Average share of an expiring pane in the B-tree of its table.
+const PANE_BYTES: usize = 112;
+/// Size of an address without its key and item.
+const ADDRESS_BYTES: usize = 14;
 
 /// Receiver of changelog entries. An entry without a value is a deletion.
 pub(crate) type Visitor<'a> = dyn FnMut(&[u8], Option<&[u8]>) + 'a;
@@ -43,6 +64,12 @@ impl<'a> Slot<'a> {
             expiry: NEVER,
             key,
         }
+    }
+
+    fn address(self, item: &[u8]) -> Vec<u8> {
+        let mut address = Vec::with_capacity(ADDRESS_BYTES + self.key.len() + item.len());
+        self.write(item, &mut address);
+        address
     }
 
     fn write(self, item: &[u8], address: &mut Vec<u8>) {
@@ -72,22 +99,27 @@ impl<'a> Slot<'a> {
 /// Table and expiry.
 type PaneId = (usize, i64);
 
-enum Undo {
-    /// An entry changed. The fields are its address, as a range of `Store::addresses`, and its old
-    /// value.
-    Set(Range<usize>, Option<Blob>),
-    Created(PaneId),
-    Expired(PaneId, Arc<Pane>),
+#[derive(Clone, Default)]
+struct Table {
+    expiring: BTreeMap<i64, Pane>,
+    /// On disk, it has only the uncommitted changes.
+    permanent: Pane,
+    /// Set if the permanent pane is on disk: the memory that it needed when it was last loaded.
+    size_on_disk: Option<usize>,
+}
+
+impl Table {
+    const fn is_on_disk(&self) -> bool {
+        self.size_on_disk.is_some()
+    }
 }
 
 pub(super) struct Store {
-    tables: Vec<BTreeMap<i64, Pane>>,
-    bytes: usize,
-    /// Changes since the last commit.
-    undo: Vec<Undo>,
-    addresses: Vec<u8>,
-    /// Length of the part of `undo` that `take_changed` has reported.
-    reported: usize,
+    tables: Vec<Table>,
+    expiring_bytes: usize,
+    undo: UndoLog,
+    /// Set if the state has a local copy. It also has the panes that are in memory.
+    disk: Option<Disk>,
 }
 
 impl Store {
@@ -101,179 +133,201 @@ impl Store {
             });
         }
         Ok(Self {
-            tables: vec![BTreeMap::new(); tables],
-            bytes: 0,
-            undo: Vec::new(),
-            addresses: Vec::new(),
-            reported: 0,
+            tables: vec![Table::default(); tables],
+            expiring_bytes: 0,
+            undo: UndoLog::default(),
+            disk: None,
         })
     }
 
-    pub(super) const fn bytes(&self) -> usize {
-        self.bytes
+    /// Memory of the panes that are not on disk.
+    pub(super) fn bytes(&self) -> usize {
+        let loaded = self.tables.iter().filter(|table| !table.is_on_disk());
+        self.expiring_bytes + loaded.map(|table| table.permanent.bytes()).sum::<usize>()
     }
 
-    pub(super) fn bucket(&self, slot: Slot<'_>) -> Option<&Bucket> {
-        self.tables[slot.table]
-            .get(&slot.expiry)?
-            .buckets
-            .get(slot.key)
+    /// Memory of the panes that cannot move to disk.
+    pub(super) fn pinned_bytes(&self) -> usize {
+        self.expiring_bytes + self.tables[TIMES].permanent.bytes()
     }
 
-    pub(super) fn panes(
+    /// Memory that the next commit frees.
+    pub(super) fn uncommitted_bytes(&self) -> usize {
+        let on_disk = self.tables.iter().filter(|table| table.is_on_disk());
+        self.undo.memory_bytes() + on_disk.map(|table| table.permanent.bytes()).sum::<usize>()
+    }
+
+    pub(super) fn copy(&self) -> Option<&LocalCopy> {
+        self.disk.as_ref().map(|disk| &disk.copy)
+    }
+
+    pub(super) fn copy_mut(&mut self) -> Option<&mut LocalCopy> {
+        self.disk.as_mut().map(|disk| &mut disk.copy)
+    }
+
+    /// Sorts rows by the addresses of their keys if the state is on disk, so that reads of one
+    /// block follow each other.
+    pub(super) fn sort_for_reading<'k>(&self, rows: &mut [usize], key: impl Fn(usize) -> &'k [u8]) {
+        if self.disk.is_some() {
+            rows.sort_by_key(|row| (key(*row).len(), key(*row)));
+        }
+    }
+
+    /// Returns the panes of a table in a range of expiries, without the permanent one.
+    pub(super) fn expiring_panes(
         &self,
         table: usize,
         expiries: RangeInclusive<i64>,
-    ) -> impl Iterator<Item = (&i64, &Pane)> {
-        self.tables[table]
-            .range(*expiries.start()..)
-            .take_while(move |(expiry, _)| *expiry <= expiries.end())
+    ) -> impl Iterator<Item = (i64, &Pane)> {
+        let panes = self.tables[table].expiring.range(*expiries.start()..);
+        panes
+            .map(|(expiry, pane)| (*expiry, pane))
+            .take_while(move |(expiry, _)| expiry <= expiries.end())
     }
 
-    pub(super) fn get(&self, slot: Slot<'_>, item: &[u8]) -> Option<&[u8]> {
-        self.bucket(slot)?.get(item)
+    /// Returns all panes of [`TIMES`].
+    pub(super) fn panes_of_times(&self) -> impl Iterator<Item = (i64, &Pane)> {
+        self.expiring_panes(TIMES, i64::MIN..=NEVER)
+            .chain([(NEVER, &self.tables[TIMES].permanent)])
+    }
+
+    #[inline]
+    pub(super) fn get(&self, slot: Slot<'_>, item: &[u8]) -> Result<Option<Stored<'_>>> {
+        match (self.get_in_memory(slot, item), self.disk_of(slot)) {
+            (value, None) => Ok(value.map(Stored::Memory)),
+            (Some(change), Some(_)) => Ok(changed_value(change).map(Stored::Memory)),
+            (None, Some(disk)) => disk.get(slot, item),
+        }
+    }
+
+    /// Like [`Self::get`] for a pane that is never on disk.
+    #[inline]
+    pub(super) fn get_in_memory(&self, slot: Slot<'_>, item: &[u8]) -> Option<&[u8]> {
+        self.pane(slot)?.bucket(slot.key)?.get(item)
+    }
+
+    /// Returns the number at the start of a value, or zero without a value.
+    pub(super) fn count(&self, slot: Slot<'_>, item: &[u8]) -> Result<i64> {
+        Ok(self.get(slot, item)?.as_deref().map_or(0, number))
+    }
+
+    /// Returns all items of a bucket in ascending order.
+    pub(super) fn items(&self, slot: Slot<'_>) -> Result<Cursor<'_>> {
+        self.range(slot, (Unbounded, Unbounded), Direction::Forward)
+    }
+
+    pub(super) fn range(
+        &self,
+        slot: Slot<'_>,
+        range: ItemRange<'_>,
+        direction: Direction,
+    ) -> Result<Cursor<'_>> {
+        let bucket = self.pane(slot).and_then(|pane| pane.bucket(slot.key));
+        let items = bucket.map_or_else(Items::default, |bucket| bucket.range(range, direction));
+        Ok(match self.disk_of(slot) {
+            Some(disk) => Cursor::Disk(Box::new(disk.range(slot, range, direction, items)?)),
+            None => Cursor::Memory(items),
+        })
     }
 
     pub(super) fn set(&mut self, slot: Slot<'_>, item: &[u8], value: Option<&[u8]>) {
-        if !self.tables[slot.table].contains_key(&slot.expiry) {
-            self.undo.push(Undo::Created((slot.table, slot.expiry)));
+        let change;
+        let value = if self.is_on_disk(slot) {
+            change = value.map_or_else(|| vec![DELETED], |value| [&[SET][..], value].concat());
+            Some(change.as_slice())
+        } else {
+            value
+        };
+        if self.pane(slot).is_none() {
+            let id = (slot.table, slot.expiry);
+            self.undo.changes.push(Undo::Created(id));
         }
         let old = self.replace(slot, item, value);
-        let start = self.addresses.len();
-        slot.write(item, &mut self.addresses);
-        self.undo.push(Undo::Set(start..self.addresses.len(), old));
+        let undo = &mut self.undo;
+        let start = undo.bytes.len();
+        slot.write(item, &mut undo.bytes);
+        let address = start..undo.bytes.len();
+        undo.old_bytes += old.as_ref().map_or(0, Entry::bytes);
+        undo.changes.push(match (old, value) {
+            (None, Some(value)) if slot.expiry == NEVER => {
+                undo.bytes.extend_from_slice(value);
+                Undo::Inserted(address, undo.bytes.len())
+            }
+            (old, _) => Undo::Set(address, old),
+        });
     }
 
     /// Adds to the count of an item, removes the item at zero, and returns the old count.
-    pub(super) fn add(&mut self, slot: Slot<'_>, item: &[u8], weight: i64) -> i64 {
-        let old = self.get(slot, item).map_or(0, number);
-        let new = old + weight;
-        self.set(slot, item, (new != 0).then_some(&new.to_le_bytes()));
-        old
+    pub(super) fn add(&mut self, slot: Slot<'_>, item: &[u8], weight: i64) -> Result<i64> {
+        let old = self.count(slot, item)?;
+        self.set_count(slot, item, old + weight);
+        Ok(old)
+    }
+
+    pub(super) fn set_count(&mut self, slot: Slot<'_>, item: &[u8], count: i64) {
+        self.set(slot, item, (count != 0).then_some(&count.to_le_bytes()));
     }
 
     /// Removes and returns the panes of a table that expire at or before the watermark, oldest
     /// first.
     pub(super) fn expire(&mut self, table: usize, watermark_ms: i64) -> Vec<Arc<Pane>> {
         let mut expired = Vec::new();
-        while let Some(first) = self.tables[table].first_entry()
-            && *first.key() <= watermark_ms.min(NEVER - 1)
+        while let Some(expiry) = self.tables[table].expiring.keys().next().copied()
+            && expiry <= watermark_ms
+            && let Some(pane) = self.remove_pane((table, expiry))
         {
-            let (expiry, pane) = first.remove_entry();
-            self.bytes -= pane.bytes;
             let pane = Arc::new(pane);
-            self.undo.push(Undo::Expired((table, expiry), pane.clone()));
+            let change = Undo::Expired((table, expiry), pane.clone());
+            self.undo.changes.push(change);
             expired.push(pane);
         }
         expired
     }
 
-    pub(super) const fn savepoint(&self) -> usize {
-        self.undo.len()
+    #[inline]
+    fn is_on_disk(&self, slot: Slot<'_>) -> bool {
+        slot.expiry == NEVER && self.tables[slot.table].is_on_disk()
     }
 
-    pub(super) fn roll_back(&mut self, savepoint: usize) {
-        let mut addresses = std::mem::take(&mut self.addresses);
-        for undo in self.undo.split_off(savepoint).into_iter().rev() {
-            match undo {
-                Undo::Set(address, old) => {
-                    if let Some((slot, item)) = Slot::parse(&addresses[address.clone()]) {
-                        self.replace(slot, item, old.as_deref());
-                    }
-                    addresses.truncate(address.start);
-                }
-                Undo::Created((table, expiry)) => drop(self.tables[table].remove(&expiry)),
-                Undo::Expired((table, expiry), pane) => {
-                    self.bytes += pane.bytes;
-                    self.tables[table].insert(expiry, Arc::unwrap_or_clone(pane));
-                }
-            }
-        }
-        self.addresses = addresses;
-        self.reported = self.reported.min(savepoint);
+    #[inline]
+    fn disk_of(&self, slot: Slot<'_>) -> Option<&Disk> {
+        self.disk.as_ref().filter(|_| self.is_on_disk(slot))
     }
 
-    pub(super) fn commit(&mut self) {
-        // The buffers keep room for a transaction like this one, so that a burst does not hold
-        // memory for ever.
-        self.undo.shrink_to(2 * self.undo.len());
-        self.addresses.shrink_to(2 * self.addresses.len());
-        self.undo.clear();
-        self.addresses.clear();
-        self.reported = 0;
-    }
-
-    /// Visits the entries that changed since the last call. A pane that was created and expired in
-    /// between costs nothing.
-    pub(super) fn take_changed(&mut self, visit: &mut Visitor<'_>) {
-        let from = std::mem::replace(&mut self.reported, self.undo.len());
-        let mut created = HashSet::<PaneId>::new();
-        let mut seen = HashSet::<&[u8]>::new();
-        for undo in &self.undo[from..] {
-            match undo {
-                Undo::Created(id) => drop(created.insert(*id)),
-                Undo::Set(address, old) => {
-                    let address = &self.addresses[address.clone()];
-                    if let Some((slot, item)) = Slot::parse(address)
-                        && !created.contains(&(slot.table, slot.expiry))
-                        && seen.insert(address)
-                        && let value = self.get(slot, item)
-                        && value != old.as_deref()
-                    {
-                        visit(address, value);
-                    }
-                }
-                Undo::Expired(id, _) if created.contains(id) => {}
-                Undo::Expired(id, pane) => visit_pane(*id, pane, &mut |address, _| {
-                    if !seen.contains(address) {
-                        visit(address, None);
-                    }
-                }),
-            }
-        }
-        for (id, pane) in created
-            .into_iter()
-            .filter_map(|id| Some((id, self.tables[id.0].get(&id.1)?)))
-        {
-            visit_pane(id, pane, &mut |address, value| visit(address, Some(value)));
+    #[inline]
+    fn pane(&self, slot: Slot<'_>) -> Option<&Pane> {
+        let table = &self.tables[slot.table];
+        if slot.expiry == NEVER {
+            Some(&table.permanent)
+        } else {
+            table.expiring.get(&slot.expiry)
         }
     }
 
-    #[cfg(test)]
-    pub(super) fn snapshot(&self, visit: &mut dyn FnMut(&[u8], &[u8])) {
-        for (table, panes) in self.tables.iter().enumerate() {
-            panes
-                .iter()
-                .for_each(|(expiry, pane)| visit_pane((table, *expiry), pane, visit));
-        }
+    fn insert_pane(&mut self, (table, expiry): PaneId, pane: Pane) {
+        self.expiring_bytes += PANE_BYTES + pane.bytes();
+        self.tables[table].expiring.insert(expiry, pane);
     }
 
-    pub(super) fn restore(&mut self, address: &[u8], value: Option<&[u8]>) -> Result<(), Error> {
-        let Some((slot, item)) =
-            Slot::parse(address).filter(|(slot, _)| slot.table < self.tables.len())
-        else {
-            let reason = "the changelog has an entry that does not belong to this view; drop the view and create it again";
-            return Err(Error::Invalid {
-                reason: reason.to_owned(),
-            });
-        };
-        self.replace(slot, item, value);
-        let panes = &mut self.tables[slot.table];
-        if value.is_none()
-            && panes
-                .get(&slot.expiry)
-                .is_some_and(|pane| pane.buckets.is_empty())
-        {
-            panes.remove(&slot.expiry);
-        }
-        Ok(())
+    /// Removes a pane unless it is permanent.
+    fn remove_pane(&mut self, (table, expiry): PaneId) -> Option<Pane> {
+        let pane = self.tables[table].expiring.remove(&expiry)?;
+        self.expiring_bytes -= PANE_BYTES + pane.bytes();
+        Some(pane)
     }
 
-    fn replace(&mut self, slot: Slot<'_>, item: &[u8], value: Option<&[u8]>) -> Option<Blob> {
-        let pane = self.tables[slot.table].entry(slot.expiry).or_default();
-        self.bytes -= pane.bytes;
+    fn replace(&mut self, slot: Slot<'_>, item: &[u8], value: Option<&[u8]>) -> Option<Entry> {
+        let table = &mut self.tables[slot.table];
+        if slot.expiry == NEVER {
+            return table.permanent.replace(slot.key, item, value);
+        }
+        let pane = table.expiring.entry(slot.expiry).or_insert_with(|| {
+            self.expiring_bytes += PANE_BYTES;
+            Pane::default()
+        });
+        self.expiring_bytes -= pane.bytes();
         let old = pane.replace(slot.key, item, value);
-        self.bytes += pane.bytes;
+        self.expiring_bytes += pane.bytes();
         old
     }
 }
@@ -290,11 +344,13 @@ pub(super) fn after_number(value: &[u8]) -> &[u8] {
     value.get(size_of::<i64>()..).unwrap_or_default()
 }
 
-fn visit_pane((table, expiry): PaneId, pane: &Pane, visit: &mut dyn FnMut(&[u8], &[u8])) {
-    let mut address = Vec::new();
-    for (key, item, value) in pane.entries() {
-        address.clear();
-        Slot { table, expiry, key }.write(item, &mut address);
-        visit(&address, value);
-    }
+/// Encodes a time so that the bytes have its order.
+pub(super) const fn sortable(time: i64) -> [u8; 8] {
+    (time ^ i64::MIN).to_be_bytes()
+}
+
+/// Reads the result of [`sortable`] at the start of an item.
+pub(super) fn time_of(item: &[u8]) -> i64 {
+    item.first_chunk()
+        .map_or(0, |bytes| i64::from_be_bytes(*bytes) ^ i64::MIN)
 }

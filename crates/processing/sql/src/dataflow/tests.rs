@@ -1,10 +1,14 @@
 //! Tests of the incremental engine. The oracle is the batch engine.
 
+#[cfg(target_os = "linux")]
+mod allocator;
 mod behavior;
 mod changes;
 mod clock;
 mod harness;
 mod nexmark;
+#[cfg(target_os = "linux")]
+mod on_disk;
 mod random;
 mod suite;
 mod tpch;

@@ -50,7 +50,7 @@ impl Partitions {
 }
 
 pub(super) fn get(store: &Store) -> Option<i64> {
-    store.get(WATERMARK, &[]).map(number)
+    store.get_in_memory(WATERMARK, &[]).map(number)
 }
 
 pub(super) fn set(store: &mut Store, watermark_ms: i64) {
@@ -58,11 +58,16 @@ pub(super) fn set(store: &mut Store, watermark_ms: i64) {
 }
 
 pub(super) fn late_rows(store: &Store) -> u64 {
-    store.get(LATE_ROWS, &[]).map_or(0, number).unsigned_abs()
+    store
+        .get_in_memory(LATE_ROWS, &[])
+        .map_or(0, number)
+        .unsigned_abs()
 }
 
 pub(super) fn of_partition(store: &Store, source: usize, partition: i32) -> Option<i64> {
-    store.get(PARTITIONS, &item(source, partition)).map(number)
+    store
+        .get_in_memory(PARTITIONS, &item(source, partition))
+        .map(number)
 }
 
 /// Separates the rows that are on time from the others, and moves the event time of their
@@ -121,7 +126,7 @@ pub(super) fn admit(
     if late.is_empty() {
         return Ok((input.rows.clone(), late));
     }
-    store.add(LATE_ROWS, &[], late.len() as i64);
+    store.add(LATE_ROWS, &[], late.len() as i64)?;
     let mut on_time = vec![true; input.rows.num_rows()];
     late.iter()
         .for_each(|late| on_time[late.row as usize] = false);

@@ -3,20 +3,30 @@
 use super::encoding::{RowEncoder, key_rows};
 use super::input_rows::InputRows;
 use super::late;
-use crate::dataflow::{Changes, Dataflow, Input, Program, Source};
+use crate::dataflow::{Changes, Dataflow, Input, Program, Source, unavailable};
 use crate::stream::rekey;
 use crate::topic::source_columns::{SourceColumns, read_columns};
 use crate::{Error, StreamSpec};
 use arrow::array::RecordBatch;
 use async_trait::async_trait;
+use millstream_local_copy::{Limits, LocalCopy, Position};
 use millstream_record::Columns;
 use millstream_schema::{SchemaLookup, key_subject};
 use millstream_task::{
-    Error as TaskError, InputPartition, Outcome, Output, QueryStatus, Rejection, StateSink,
-    StatefulOperator,
+    DiskUsage, Error as TaskError, InputPartition, Outcome, Output, QueryStatus, Rejection,
+    StateSink, StatefulOperator,
 };
-use millstream_types::TimestampMs;
+use millstream_types::{ErrorKind, TimestampMs};
+use std::path::Path;
 use std::sync::Arc;
+
+/// Limits of the uncommitted changes at which a commit is due.
+const COMMIT_BYTES_MIN: usize = 4 << 20;
+const COMMIT_BYTES_MAX: usize = 32 << 20;
+const CACHE_BYTES_MIN: usize = 1 << 20;
+/// Limits of the committed entries that a copy collects before it writes a file.
+const BUFFER_BYTES_MIN: usize = 256 << 10;
+const BUFFER_BYTES_MAX: usize = 16 << 20;
 
 pub(super) struct DataflowOperator {
     spec: StreamSpec,
@@ -29,6 +39,10 @@ pub(super) struct DataflowOperator {
     /// Error after a successful push. The state contains records without their output, so it must
     /// not be committed.
     fatal_error: Option<Error>,
+    /// Size of the state in memory above which it moves to disk.
+    memory_bytes_max: usize,
+    /// Error of a write to the copy, which the next flush returns.
+    copy_error: Option<Error>,
 }
 
 impl DataflowOperator {
@@ -53,6 +67,8 @@ impl DataflowOperator {
         let source_columns = program.sources.iter().map(watch).collect();
         Ok(Self {
             source_columns,
+            memory_bytes_max: program.state_bytes_max(),
+            copy_error: None,
             dataflow: Dataflow::new(program.clone())?,
             spec,
             program,
@@ -99,6 +115,52 @@ impl DataflowOperator {
 impl StatefulOperator for DataflowOperator {
     fn restore(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), TaskError> {
         Ok(self.dataflow.restore(key, value)?)
+    }
+
+    async fn restored(&mut self) -> Result<(), TaskError> {
+        if self.needs_disk() {
+            return Err(outgrown(self.memory_bytes_max));
+        }
+        Ok(())
+    }
+
+    fn limit_memory(&mut self, bytes_max: usize) {
+        self.memory_bytes_max = self.memory_bytes_max.min(bytes_max);
+    }
+
+    fn needs_disk(&self) -> bool {
+        self.dataflow.needs_disk(self.memory_bytes_max)
+    }
+
+    async fn open_copy(&mut self, folder: &Path) -> Result<(), TaskError> {
+        let limits = Limits {
+            cache_bytes: (self.memory_bytes_max / 8).max(CACHE_BYTES_MIN),
+            buffer_bytes: (self.memory_bytes_max / 16).clamp(BUFFER_BYTES_MIN, BUFFER_BYTES_MAX),
+        };
+        let copy = LocalCopy::open(folder, limits).map_err(unavailable)?;
+        Ok(self.dataflow.open(copy, self.memory_bytes_max / 2)?)
+    }
+
+    fn advance_copy(&mut self, position: Position) {
+        self.copy_error = self.dataflow.advance_copy(position).err();
+    }
+
+    async fn close(&mut self) {
+        // After an error, the next start reads more of the changelog.
+        let _ = self.dataflow.sync_copy();
+    }
+
+    fn disk_usage(&self) -> DiskUsage {
+        let usage = |copy: &LocalCopy| DiskUsage {
+            bytes: copy.disk_bytes(),
+            reads: copy.reads(),
+        };
+        self.dataflow.copy().map(usage).unwrap_or_default()
+    }
+
+    fn is_full(&self) -> bool {
+        let bytes_max = (self.memory_bytes_max / 8).clamp(COMMIT_BYTES_MIN, COMMIT_BYTES_MAX);
+        self.dataflow.uncommitted_bytes() >= bytes_max || self.needs_disk()
     }
 
     fn set_idle(&mut self, partition: InputPartition, is_idle: bool) {
@@ -166,16 +228,23 @@ impl StatefulOperator for DataflowOperator {
         state: &mut StateSink<'_>,
     ) -> Result<Columns, TaskError> {
         self.fatal_error.clone().map_or(Ok(()), Err)?;
+        self.copy_error.take().map_or(Ok(()), Err)?;
         let follows_clock = self
             .spec
             .state
             .as_ref()
             .is_some_and(|state| state.options.follows_clock);
-        self.dataflow.advance(follows_clock.then_some(now.0))?;
-        self.dataflow.tick(now.0)?;
+        if !self.is_flushing() {
+            self.dataflow.advance(follows_clock.then_some(now.0))?;
+            self.dataflow.tick(now.0)?;
+        }
         let changes = self.dataflow.take_changes()?;
         self.dataflow.take_state(state);
         Ok(self.change_records(&changes, now)?)
+    }
+
+    fn is_flushing(&self) -> bool {
+        self.dataflow.has_parts()
     }
 
     fn commit(&mut self) {
@@ -193,6 +262,14 @@ impl StatefulOperator for DataflowOperator {
     fn state_bytes(&self) -> usize {
         self.dataflow.state_bytes()
     }
+}
+
+/// Returns the error that ends a restore into the memory, so that the task restores on disk.
+pub(crate) fn outgrown(bytes_max: usize) -> TaskError {
+    let message = format!(
+        "the state needs more than {bytes_max} bytes of memory, and must move to disk; to keep it in memory, raise state_bytes"
+    );
+    TaskError::new(ErrorKind::Unavailable, message)
 }
 
 fn rejection(error: Error) -> Rejection {

@@ -19,6 +19,8 @@ use tokio::sync::{Mutex as AsyncMutex, Semaphore};
 
 /// An operator without input has recovered from a death after this time.
 const RECOVERY_TIME: Duration = Duration::from_secs(600);
+/// A smaller state does not explain the size of its worker, so the disk would not help.
+const MOVED_BYTES_MIN: usize = 8 << 20;
 
 /// In a worker, the plan of its only deployment.
 static PLANNED: OnceLock<Planned> = OnceLock::new();
@@ -36,12 +38,36 @@ struct Supervisor {
     workers: Arc<Workers>,
     deployment: Deployment,
     state_bytes: usize,
+    memory: Mutex<StateMemory>,
     /// The current worker, and its answer with the plan.
     current: AsyncMutex<Option<(Arc<Worker>, Message)>>,
     /// Time of the death from which an operator has not recovered, by [`Connection::partition`].
     deaths: Mutex<BTreeMap<Option<i32>, Duration>>,
     /// Limits the batches in the worker to its number of threads.
     calls: Semaphore,
+}
+
+/// Memory for the state of a run, which the node's common limit can reduce.
+struct StateMemory {
+    bytes_max: usize,
+    /// Size of the state in the current worker.
+    bytes: usize,
+    /// Set if the limit was reduced since the current operator was created.
+    is_reduced: bool,
+}
+
+impl StateMemory {
+    /// Halves the memory after a worker was killed at the common limit. Returns false if the state
+    /// is too small for that.
+    fn halve(&mut self) -> bool {
+        let bytes = std::mem::take(&mut self.bytes).min(self.bytes_max);
+        if bytes < MOVED_BYTES_MIN {
+            return false;
+        }
+        self.bytes_max = bytes / 2;
+        self.is_reduced = true;
+        true
+    }
 }
 
 /// The channel to one operator in the worker.
@@ -62,6 +88,7 @@ pub(crate) async fn work(
     deployment: &Deployment,
 ) -> Result<Work, TaskError> {
     let state = StreamSpec::from_value(&deployment.spec)?.state;
+    let state_bytes = state.map_or(0, |state| state.options.state_bytes);
     let supervisor = Arc::new(Supervisor {
         engine: engine.clone(),
         workers: workers.clone(),
@@ -69,7 +96,12 @@ pub(crate) async fn work(
             history: Vec::new(),
             ..deployment.clone()
         },
-        state_bytes: state.map_or(0, |state| state.options.state_bytes),
+        state_bytes,
+        memory: Mutex::new(StateMemory {
+            bytes_max: state_bytes,
+            bytes: 0,
+            is_reduced: false,
+        }),
         current: AsyncMutex::default(),
         deaths: Mutex::default(),
         calls: Semaphore::new(crate::engine::threads_max()),
@@ -117,6 +149,7 @@ impl Supervisor {
         }
         let worker = Arc::new(self.workers.continuous(&self.engine, self.state_bytes)?);
         let planning = worker.link().call("plan", Message::new(&self.deployment));
+        let planning = self.workers.within_cpu_time(&worker, planning);
         let plan = self.watch(&worker, partition, planning).await?;
         Ok(current.insert((worker, plan)).clone())
     }
@@ -129,13 +162,18 @@ impl Supervisor {
         partition: Option<i32>,
         call: impl Future<Output = Result<Message, Error>>,
     ) -> Result<Message, TaskError> {
-        let answer = self.workers.within_cpu_time(worker, call).await;
+        let answer = call.await;
         let Some(death) = worker
             .death()
             .filter(|death| answer.is_err() && *death != Error::Stopping)
         else {
             return Ok(answer?);
         };
+        if self.workers.is_common_limit(&death) && self.memory.lock().halve() {
+            let name = &self.deployment.key.name;
+            tracing::warn!(name, %death, "a worker starts again with half of its state in memory");
+            return Err(TaskError::new(ErrorKind::Unavailable, death.to_string()));
+        }
         let now = self.engine.runtime().clock.elapsed();
         let is_repeated = self.deaths.lock().insert(partition, now).is_some();
         if is_repeated && let Some(host) = self.engine.host() {
@@ -154,6 +192,11 @@ impl Supervisor {
 impl Connection {
     /// Calls the operator. After an error, the next call gets a new operator.
     async fn ask(&mut self, request: Message) -> Result<Message, TaskError> {
+        self.call(request, true).await
+    }
+
+    /// Like [`Self::ask`], with or without the time limit of a batch.
+    async fn call(&mut self, request: Message, is_timed: bool) -> Result<Message, TaskError> {
         let (worker, channel) = match self.open.take() {
             Some(open) => open,
             None => {
@@ -162,10 +205,16 @@ impl Connection {
                 (worker, channel)
             }
         };
-        let answer = self
-            .supervisor
-            .watch(&worker, self.partition, channel.ask(request))
-            .await?;
+        let supervisor = &self.supervisor;
+        let asking = async {
+            let asking = channel.ask(request);
+            if is_timed {
+                supervisor.workers.within_cpu_time(&worker, asking).await
+            } else {
+                asking.await
+            }
+        };
+        let answer = supervisor.watch(&worker, self.partition, asking).await?;
         self.open = Some((worker, channel));
         Ok(answer)
     }

@@ -177,6 +177,18 @@ impl Workers {
             .max(self.limits.memory_bytes_max)
     }
 
+    /// Returns whether a worker was killed because all workers of streams and views were too large.
+    pub(super) fn is_common_limit(&self, death: &Error) -> bool {
+        matches!(death, Error::Service { message, .. } if *message == self.common_limit_message())
+    }
+
+    fn common_limit_message(&self) -> String {
+        let limit = self.total_bytes_max();
+        format!(
+            "the streams and views of the node together need more than {limit} bytes of memory, and this one is the largest; raise sql.memory.total.bytes"
+        )
+    }
+
     /// Kills the largest workers of streams and views while all of them together exceed their limit.
     async fn limit_continuous(self: Arc<Self>) {
         let limit = self.total_bytes_max();
@@ -199,12 +211,7 @@ impl Workers {
             for (bytes, process) in sizes {
                 total += bytes;
                 if total > limit {
-                    kill(
-                        &process,
-                        format!(
-                            "the streams and views of the node together need more than {limit} bytes of memory, and this one is the largest; raise sql.memory.total.bytes"
-                        ),
-                    );
+                    kill(&process, self.common_limit_message());
                 }
             }
         }

@@ -62,12 +62,8 @@ impl Accumulator {
     ) -> Result<()> {
         let (arguments, mut contributions) = self.contributions(input, grouped)?;
         if let Some(codec) = &self.distinct {
-            self.keep_distinct(
-                &codec.encode_keys(&arguments)?,
-                &mut contributions,
-                grouped,
-                store,
-            );
+            let values = codec.encode_keys(&arguments)?;
+            self.keep_distinct(&values, &mut contributions, grouped, store)?;
         }
         match &self.function {
             Function::Count => add_counts(&contributions, cells),
@@ -75,26 +71,21 @@ impl Accumulator {
             Function::FloatSum { .. } => add_floats(&arguments[0], &contributions, cells)?,
             Function::Resumed(aggregate) => resume(aggregate, &arguments, &contributions, cells)?,
             Function::Recomputed(function) => {
-                self.store_values(
-                    &function.codec.encode(&arguments)?,
-                    &contributions,
-                    grouped,
-                    store,
-                );
-                for (group, cell) in cells.iter_mut().enumerate() {
-                    *cell = function.cell(store.bucket(grouped.slot(self.table, group)))?;
+                let values = function.codec.encode(&arguments)?;
+                let changed = self.store_values(&values, &contributions, grouped, store)?;
+                for group in changed {
+                    cells[group] = function.cell(store, grouped.slot(self.table, group))?;
                 }
             }
             Function::First(codec) if self.is_append_only => {
                 keep_first(&codec.encode(&arguments)?, &contributions, cells)
             }
             Function::First(codec) => {
-                self.store_values(&codec.encode(&arguments)?, &contributions, grouped, store);
-                for (group, cell) in cells.iter_mut().enumerate() {
-                    let first = store
-                        .bucket(grouped.slot(self.table, group))
-                        .and_then(|bucket| bucket.iter().next());
-                    *cell = Blob::from_slice(first.unwrap_or_default().0);
+                let values = codec.encode(&arguments)?;
+                let changed = self.store_values(&values, &contributions, grouped, store)?;
+                for group in changed {
+                    let first = store.items(grouped.slot(self.table, group))?.first_item()?;
+                    cells[group] = Blob::from_slice(&first.unwrap_or_default());
                 }
             }
         }
@@ -138,17 +129,21 @@ impl Accumulator {
         }
     }
 
+    /// Changes the multisets of values, and returns the groups that have contributions.
     fn store_values(
         &self,
         values: &EncodedRows,
         contributions: &[Contribution],
         grouped: &BatchGroups,
         store: &mut Store,
-    ) {
+    ) -> Result<Vec<usize>> {
+        let mut is_changed = vec![false; grouped.groups.len()];
         for contribution in contributions {
             let slot = grouped.slot(self.table, contribution.group);
-            store.add(slot, values.get(contribution.row), contribution.weight);
+            store.add(slot, values.get(contribution.row), contribution.weight)?;
+            is_changed[contribution.group] = true;
         }
+        Ok((0..is_changed.len()).filter(|at| is_changed[*at]).collect())
     }
 
     /// Evaluates the arguments for the rows that pass the filter.
@@ -193,21 +188,23 @@ impl Accumulator {
         contributions: &mut Vec<Contribution>,
         grouped: &BatchGroups,
         store: &mut Store,
-    ) {
+    ) -> Result<()> {
         let mut key = Vec::new();
-        contributions.retain_mut(|contribution| {
+        for contribution in contributions.iter_mut() {
             let group = grouped.slot(self.table, contribution.group);
             key.clear();
             key.extend_from_slice(group.key);
             key.extend_from_slice(values.get(contribution.row));
             let slot = Slot { key: &key, ..group };
-            if self.is_append_only && store.bucket(slot).is_some() {
-                return false;
+            let old = store.count(slot, &[])?;
+            let new = old + contribution.weight;
+            if old == 0 || !self.is_append_only {
+                store.set_count(slot, &[], new);
             }
-            let old = store.add(slot, &[], contribution.weight);
-            contribution.weight = i64::from(old + contribution.weight > 0) - i64::from(old > 0);
-            contribution.weight != 0
-        });
+            contribution.weight = i64::from(new > 0) - i64::from(old > 0);
+        }
+        contributions.retain(|contribution| contribution.weight != 0);
+        Ok(())
     }
 }
 

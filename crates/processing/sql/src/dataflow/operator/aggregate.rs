@@ -24,18 +24,20 @@ struct Change<'a> {
 
 impl Aggregate {
     pub(super) fn apply(&self, input: &Delta, step: &mut Step<'_>) -> Result<()> {
-        let grouped = self.grouping.split(input)?;
+        let grouped = self.grouping.split(input, step.store)?;
         let mut counts = grouped.groups.sums(&input.weights);
         let mut cells: Vec<Vec<Blob>> = self
             .accumulators
             .iter()
             .map(|_| Vec::with_capacity(counts.len()))
             .collect();
+        // The old cells of each group, if it has a row in the output.
+        let mut olds: Vec<Option<Blob>> = Vec::with_capacity(counts.len());
         for (group, count) in counts.iter_mut().enumerate() {
-            let value = step
-                .store
-                .get(grouped.slot(self.table, group), &[])
-                .unwrap_or_default();
+            let old = step.store.get(grouped.slot(self.table, group), &[])?;
+            let emitted = old.as_deref().filter(|_| !self.grouping.is_final);
+            olds.push(emitted.map(|value| Blob::from_slice(after_number(value))));
+            let value = old.as_deref().unwrap_or_default();
             *count += number(value);
             let mut rest = after_number(value);
             cells
@@ -47,7 +49,7 @@ impl Aggregate {
         }
         let mut value = Vec::new();
         let mut changes = Vec::new();
-        for (group, count) in counts.into_iter().enumerate() {
+        for (group, (count, old)) in counts.into_iter().zip(olds).enumerate() {
             write_group(
                 count,
                 cells.iter().map(|cells| cells[group].as_slice()),
@@ -55,18 +57,14 @@ impl Aggregate {
             );
             let slot = grouped.slot(self.table, group);
             let new = (count != 0 || self.grouping.keys.is_empty()).then_some(value.as_slice());
-            if !self.grouping.is_final {
-                let old = step.store.get(slot, &[]).map(after_number);
-                let new = new.map(after_number);
-                let change = |(cells, weight): (Option<&[u8]>, i64)| {
-                    Some(Change::new(slot.key, cells?, weight))
-                };
-                changes.extend(
-                    [(old, -1), (new, 1)]
-                        .into_iter()
-                        .filter(|_| old != new)
-                        .filter_map(change),
-                );
+            let new_cells = new.map(after_number);
+            if !self.grouping.is_final && old.as_deref() != new_cells {
+                changes.extend(old.map(|cells| Change {
+                    key: slot.key,
+                    cells,
+                    weight: -1,
+                }));
+                changes.extend(new_cells.map(|cells| Change::new(slot.key, cells, 1)));
             }
             step.store.set(slot, &[], new);
         }
@@ -76,7 +74,7 @@ impl Aggregate {
     /// Emits the row that an aggregate without GROUP BY has before its first input.
     pub(super) fn start(&self, step: &mut Step<'_>) -> Result<()> {
         let slot = Slot::permanent(self.table, &[]);
-        if !self.grouping.keys.is_empty() || step.store.bucket(slot).is_some() {
+        if !self.grouping.keys.is_empty() || step.store.get(slot, &[])?.is_some() {
             return Ok(());
         }
         step.store.set(slot, &[], Some(&0_i64.to_le_bytes()));

@@ -3,7 +3,7 @@
 
 use crate::dataflow::codec::Codec;
 use crate::dataflow::delta::take;
-use crate::dataflow::store::{Blob, Bucket, number};
+use crate::dataflow::store::{Blob, Pair, Slot, Store, number};
 use arrow::array::{Array, ArrayRef, Float64Array};
 use datafusion::common::cast::as_float64_array;
 use datafusion::common::{Result, ScalarValue};
@@ -94,18 +94,21 @@ pub(crate) enum Percentile {
 }
 
 impl Recomputed {
-    pub(super) fn cell(&self, values: Option<&Bucket>) -> Result<Blob> {
-        let arguments = match (values, self.percentile) {
-            (None, _) => return Ok(Blob::new()),
-            (Some(values), Some(percentile)) => self.values_at(percentile, values)?,
-            (Some(values), None) => self.all_values(values)?,
+    /// Returns the cell for the multiset in a bucket.
+    pub(super) fn cell(&self, store: &Store, slot: Slot<'_>) -> Result<Blob> {
+        let arguments = match self.percentile {
+            Some(percentile) => self.values_at(percentile, store, slot)?,
+            None => self.all_values(&store.items(slot)?.collect::<Result<Vec<_>>>()?)?,
         };
+        if arguments.iter().all(|values| values.is_empty()) {
+            return Ok(Blob::new());
+        }
         self.aggregate.add(&[], &arguments)
     }
 
-    fn all_values(&self, values: &Bucket) -> Result<Vec<ArrayRef>> {
+    fn all_values(&self, values: &[Pair<'_>]) -> Result<Vec<ArrayRef>> {
         let function = &self.aggregate.function;
-        let mut keys = self.codec.decode(values.iter().map(|(row, _)| row))?;
+        let mut keys = self.codec.decode(values.iter().map(|(row, _)| &**row))?;
         let mut columns = keys.split_off(self.sort_keys);
         columns.extend(keys.into_iter().take(function.order_bys().len()));
         if function.is_distinct() {
@@ -117,8 +120,16 @@ impl Recomputed {
     }
 
     /// Returns one or two values that have the same percentile as all values.
-    fn values_at(&self, percentile: Percentile, values: &Bucket) -> Result<Vec<ArrayRef>> {
-        let count = values.iter().map(|(_, copies)| number(copies)).sum::<i64>() as f64;
+    fn values_at(
+        &self,
+        percentile: Percentile,
+        store: &Store,
+        slot: Slot<'_>,
+    ) -> Result<Vec<ArrayRef>> {
+        let copies = store
+            .items(slot)?
+            .map(|entry| entry.map(|(_, copies)| number(&copies)));
+        let count = copies.sum::<Result<i64>>()? as f64;
         let position = match percentile {
             Percentile::Median => (count - 1.0) / 2.0,
             Percentile::Discrete(fraction) => ((fraction * count).ceil() - 1.0).max(0.0),
@@ -126,14 +137,15 @@ impl Recomputed {
         };
         let mut nearest = Vec::new();
         let mut seen = 0;
-        for (value, copies) in values.iter() {
-            seen += number(copies);
+        for entry in store.items(slot)? {
+            let (value, copies) = entry?;
+            seen += number(&copies);
             nearest.extend((seen > position.floor() as i64).then_some(value));
             if seen > position.ceil() as i64 {
                 break;
             }
         }
-        let mut columns = self.codec.decode(nearest)?;
+        let mut columns = self.codec.decode(nearest.iter().map(|value| &**value))?;
         if matches!(percentile, Percentile::Continuous(_)) && columns[0].len() == 2 {
             let ends = as_float64_array(&columns[0])?;
             let value = position

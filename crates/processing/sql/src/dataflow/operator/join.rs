@@ -5,7 +5,7 @@
 //! type needs it.
 
 use super::Step;
-use super::probe::{KeyedRows, Partner, Probe};
+use super::probe::{KeyedRows, Partner, PartnerCounts, Probe};
 use crate::dataflow::codec::Codec;
 use crate::dataflow::delta::{Delta, Expression};
 use crate::dataflow::expiry::Expiry;
@@ -61,7 +61,7 @@ pub(crate) struct Join {
 impl Join {
     pub(super) fn apply(&self, index: usize, input: &Delta, step: &mut Step<'_>) -> Result<()> {
         let side = &self.sides[index];
-        let keyed = self.keyed(side, input)?;
+        let keyed = self.keyed(side, input, step.store)?;
         let found = Probe::run(self, index, &keyed, step)?;
         for pairs in &found.pairs {
             step.emit_for(pairs, pairs.columns().to_vec())?;
@@ -69,14 +69,13 @@ impl Join {
         self.update_partners(1 - index, found.partners.into_iter(), step)?;
         if let Some(codec) = &side.codec {
             let rows = codec.encode(keyed.delta.columns())?;
-            for row in (0..keyed.delta.len()).filter(|row| keyed.can_match(*row)) {
+            for row in keyed.matchable.iter().copied() {
                 let slot = Slot {
                     table: side.table,
                     expiry: self.pane(keyed.expiries[row]),
                     key: keyed.keys.get(row),
                 };
-                let copies = step.store.get(slot, rows.get(row)).map_or(0, number)
-                    + keyed.delta.weights[row];
+                let copies = step.store.count(slot, rows.get(row))? + keyed.delta.weights[row];
                 side.store(
                     step.store,
                     slot,
@@ -120,7 +119,7 @@ impl Join {
         expiry.saturating_add(expiry.saturating_neg().rem_euclid(self.pane_ms))
     }
 
-    fn keyed(&self, side: &Side, input: &Delta) -> Result<KeyedRows> {
+    fn keyed(&self, side: &Side, input: &Delta, store: &Store) -> Result<KeyedRows> {
         let delta = match &side.codec {
             // An update of columns that the join does not read must not visit all partners.
             Some(codec) if input.weights.iter().any(|weight| *weight < 0) => {
@@ -136,12 +135,17 @@ impl Join {
         let nulls = nulls.fold(None, |all, one| {
             NullBuffer::union(all.as_ref(), one.as_ref())
         });
-        Ok(KeyedRows {
+        let mut keyed = KeyedRows {
             keys: self.keys.encode_keys(&keys)?,
             nulls,
+            matchable: Vec::new(),
             expiries: side.expiry.of(&delta)?,
             delta,
-        })
+        };
+        let mut rows = Vec::from_iter((0..keyed.delta.len()).filter(|row| keyed.can_match(*row)));
+        store.sort_for_reading(&mut rows, |row| keyed.keys.get(row));
+        keyed.matchable = rows;
+        Ok(keyed)
     }
 
     /// Changes the number of matches of stored rows, and corrects those that gain their first match
@@ -149,22 +153,24 @@ impl Join {
     fn update_partners<'a>(
         &self,
         index: usize,
-        partners: impl Iterator<Item = (Partner<'a>, i64)>,
+        partners: impl Iterator<Item = (Partner<'a>, PartnerCounts)>,
         step: &mut Step<'_>,
     ) -> Result<()> {
         let side = &self.sides[index];
         let mut rows = Vec::new();
         let mut weights = Vec::new();
         let mut matches = Vec::new();
-        for (Partner { expiry, key, row }, change) in partners.filter(|(_, change)| *change != 0) {
+        for (Partner { expiry, key, row }, counts) in partners.filter(|(_, one)| one.change != 0) {
             let slot = Slot {
                 table: side.table,
                 expiry,
                 key,
             };
-            let value = step.store.get(slot, &row).unwrap_or_default();
-            let copies = number(value);
-            let old = number(after_number(value));
+            let PartnerCounts {
+                copies,
+                matches: old,
+                change,
+            } = counts;
             side.store(step.store, slot, &row, [copies, old + change]);
             if side.unpaired != Unpaired::Expired && (old == 0 || old + change == 0) {
                 rows.push(row);

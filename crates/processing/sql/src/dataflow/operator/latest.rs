@@ -1,22 +1,23 @@
 //! The newest row of each key, by the rule of [`crate::topic::latest`].
 //!
-//! A key has one item for each partition in which it occurs. The value is the timestamp of the last
-//! record there, a flag that is 0 for a tombstone, and the row. A tombstone stays while an older
-//! record of its key can be unread; panes of the same table index the tombstones by time. Earlier
-//! versions stored only the row, under an empty item, and their queries still do.
+//! The value of a key has one cell for each partition in which it occurs: the timestamp of the last
+//! record there, the partition, a flag that is 0 for a tombstone, and the row. A tombstone stays
+//! while an older record of its key can be unread. The bucket with the empty key indexes the
+//! tombstones: its items are a timestamp and a key.
 
 use super::Step;
+use super::aggregate::{next_cell, write_cells};
 use super::scan::column;
 use crate::dataflow::Input;
 use crate::dataflow::codec::Codec;
 use crate::dataflow::delta::Delta;
-use crate::dataflow::store::{Blob, NEVER, Slot, Store, after_number, number};
+use crate::dataflow::store::{Blob, NEVER, Slot, Store, after_number, number, sortable, time_of};
 use crate::topic::key_identity::KeyIdentity;
 use datafusion::common::{HashSet, Result};
 use std::collections::BTreeMap;
 
-/// Rounds the time of a tombstone up, so that those of about one second share a pane.
-const PANE_MASK_MS: i64 = 1023;
+/// Number of tombstones that one call forgets, which limits the size of a transaction.
+const FORGOTTEN_MAX: usize = 1 << 17;
 
 pub(crate) struct Latest {
     pub(crate) table: usize,
@@ -40,24 +41,35 @@ impl Latest {
         let mut retracted = Vec::new();
         let mut uncovered = Vec::new();
         let mut inserted = Vec::new();
-        for at in (0..delta.len())
-            .rev()
-            .filter(|at| key.is_valid(*at) && seen.insert(keys.get(*at)))
-        {
+        let last = (0..delta.len()).rev();
+        let mut last =
+            Vec::from_iter(last.filter(|at| key.is_valid(*at) && seen.insert(keys.get(*at))));
+        step.store.sort_for_reading(&mut last, |at| keys.get(at));
+        let mut cell = Vec::new();
+        let mut value = Vec::new();
+        for at in last {
             let slot = Slot::permanent(self.table, keys.get(at));
             let row = (!input.tombstones[at]).then(|| rows.get(at));
-            let old = newest(step.store, slot).map(Blob::from_slice);
-            let origin = (input.partition, input.timestamps[at]);
-            put(step.store, slot, origin, row);
-            let new = newest(step.store, slot);
-            if old.as_deref() == new {
-                continue;
+            let time_ms = input.timestamps[at];
+            write_cell((time_ms, input.partition), row, &mut cell);
+            let stored = step.store.get(slot, &[])?.unwrap_or_default();
+            let others = cells(&stored).filter(|other| partition_of(other) != input.partition);
+            value.clear();
+            write_cells(others.chain([cell.as_slice()]), &mut value);
+            let old = newest(&stored);
+            let new = newest(&value);
+            if old != new {
+                retracted.extend(old.map(Blob::from_slice));
+                if new == row {
+                    inserted.extend(new.map(|_| at));
+                } else {
+                    uncovered.extend(new.map(Blob::from_slice));
+                }
             }
-            retracted.extend(old);
-            if new == row {
-                inserted.extend(new.map(|_| at));
-            } else {
-                uncovered.extend(new.map(Blob::from_slice));
+            step.store.set(slot, &[], Some(&value));
+            if row.is_none() {
+                let item = [&sortable(time_ms)[..], slot.key].concat();
+                step.store.set(self.tombstones(), &item, Some(&[]));
             }
         }
         for (rows, weight) in [(retracted, -1), (uncovered, 1)] {
@@ -66,30 +78,41 @@ impl Latest {
                 vec![weight; rows.len()],
             )?;
         }
-        inserted.reverse();
+        inserted.sort_unstable();
         step.output.push(delta.take(&inserted)?);
         Ok(())
     }
 
     /// Deletes the keys that have only tombstones before `time_ms`.
-    pub(in crate::dataflow) fn forget_tombstones(&self, store: &mut Store, time_ms: i64) {
-        let panes = store.expire(self.table, time_ms.saturating_sub(1));
-        for (key, _, _) in panes.iter().flat_map(|pane| pane.entries()) {
-            let slot = Slot::permanent(self.table, key);
-            let items = store
-                .bucket(slot)
-                .into_iter()
-                .flat_map(|bucket| bucket.iter());
-            let old: Option<Vec<Blob>> = items
-                .map(|(item, value)| {
-                    (row_of(value).is_none() && number(value) < time_ms)
-                        .then(|| Blob::from_slice(item))
-                })
-                .collect();
-            for item in old.unwrap_or_default() {
-                store.set(slot, &item, None);
+    pub(in crate::dataflow) fn forget_tombstones(
+        &self,
+        store: &mut Store,
+        time_ms: i64,
+    ) -> Result<()> {
+        let mut due = Vec::new();
+        for entry in store.items(self.tombstones())?.take(FORGOTTEN_MAX) {
+            let (item, _) = entry?;
+            if time_of(&item) >= time_ms {
+                break;
             }
+            due.push(Blob::from_slice(&item));
         }
+        for item in due {
+            let slot = Slot::permanent(self.table, after_number(&item));
+            let is_old = |cell: &[u8]| row_of(cell).is_none() && number(cell) < time_ms;
+            if store
+                .get(slot, &[])?
+                .is_some_and(|value| cells(&value).all(is_old))
+            {
+                store.set(slot, &[], None);
+            }
+            store.set(self.tombstones(), &item, None);
+        }
+        Ok(())
+    }
+
+    const fn tombstones(&self) -> Slot<'static> {
+        Slot::permanent(self.table, &[])
     }
 }
 
@@ -124,31 +147,29 @@ impl ReadTimes {
     }
 }
 
-/// Stores the last record of a key in a partition.
-fn put(store: &mut Store, slot: Slot<'_>, (partition, time_ms): (i32, i64), row: Option<&[u8]>) {
-    let flag = [u8::from(row.is_some())];
-    let value = [
-        &time_ms.to_le_bytes()[..],
-        &flag[..],
-        row.unwrap_or_default(),
-    ]
-    .concat();
-    store.set(slot, &partition.to_be_bytes(), Some(&value));
-    if row.is_none() {
-        let expiry = (time_ms | PANE_MASK_MS).min(NEVER - 1);
-        store.set(Slot { expiry, ..slot }, &[], Some(&[]));
-    }
+fn write_cell((time_ms, partition): (i64, i32), row: Option<&[u8]>, cell: &mut Vec<u8>) {
+    cell.clear();
+    cell.extend_from_slice(&time_ms.to_le_bytes());
+    cell.extend_from_slice(&partition.to_le_bytes());
+    cell.push(u8::from(row.is_some()));
+    cell.extend_from_slice(row.unwrap_or_default());
 }
 
-fn newest<'a>(store: &'a Store, slot: Slot<'_>) -> Option<&'a [u8]> {
-    // Of equal timestamps, the last item wins, which is that of the highest partition.
-    let (_, value) = store
-        .bucket(slot)?
-        .iter()
-        .max_by_key(|(_, value)| number(value))?;
-    row_of(value)
+fn cells(mut value: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || (!value.is_empty()).then(|| next_cell(&mut value)))
 }
 
-fn row_of(value: &[u8]) -> Option<&[u8]> {
-    after_number(value).strip_prefix(&[1_u8])
+/// Of equal timestamps, that of the highest partition wins.
+fn newest(value: &[u8]) -> Option<&[u8]> {
+    row_of(cells(value).max_by_key(|cell| (number(cell), partition_of(cell)))?)
+}
+
+fn partition_of(cell: &[u8]) -> i32 {
+    let bytes = after_number(cell).first_chunk();
+    bytes.map_or(0, |bytes| i32::from_le_bytes(*bytes))
+}
+
+fn row_of(cell: &[u8]) -> Option<&[u8]> {
+    let flagged = after_number(cell).get(size_of::<i32>()..)?;
+    flagged.strip_prefix(&[1_u8])
 }

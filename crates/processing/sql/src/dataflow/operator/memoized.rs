@@ -54,25 +54,29 @@ impl Memoized {
             expiry: expiries[row],
             key: rows.get(row),
         };
-        let groups = Groups::of(&rows, input.len());
-        let mut new = groups.firsts.clone();
-        new.retain(|row| store.get(slot(*row), &[]).is_none());
+        let groups = Groups::for_reading(&rows, input.len(), store);
+        let mut entries = Vec::with_capacity(groups.len());
+        let mut new = Vec::new();
+        for row in &groups.firsts {
+            let entry = store.get(slot(*row), &[])?;
+            new.extend(entry.is_none().then_some(*row));
+            entries.push(entry.unwrap_or_default().to_vec());
+        }
         let computed = self
             .results
             .encode(&input.take(&new)?.evaluate_all(&self.calls)?)?;
         let mut next_new = 0;
-        let mut entries = Vec::with_capacity(groups.len());
-        for (row, weight) in groups.firsts.iter().zip(groups.sums(&input.weights)) {
-            let (copies, results) = match store.get(slot(*row), &[]) {
-                Some(entry) => (number(entry) + weight, after_number(entry)),
-                None => {
-                    next_new += 1;
-                    (weight, computed.get(next_new - 1))
-                }
+        let changes = groups.firsts.iter().zip(groups.sums(&input.weights));
+        for ((row, weight), entry) in changes.zip(&mut entries) {
+            let results = if entry.is_empty() {
+                next_new += 1;
+                computed.get(next_new - 1)
+            } else {
+                after_number(entry)
             };
-            let entry = [&copies.to_le_bytes()[..], results].concat();
+            let copies = number(entry) + weight;
+            *entry = [&copies.to_le_bytes()[..], results].concat();
             store.set(slot(*row), &[], (copies != 0).then_some(entry.as_slice()));
-            entries.push(entry);
         }
         let results = self
             .results

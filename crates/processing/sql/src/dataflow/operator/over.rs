@@ -9,7 +9,7 @@ use super::window_function::{Slice, WindowFunction};
 use super::{Grouping, Step, sorted};
 use crate::dataflow::codec::Codec;
 use crate::dataflow::delta::{Delta, Expression};
-use crate::dataflow::store::{Blob, Bucket, Slot, Store};
+use crate::dataflow::store::{Blob, Direction, Slot, Store, Stored};
 use arrow::datatypes::SchemaRef;
 use datafusion::common::{Result, ScalarValue, internal_err};
 use std::ops::Bound::{Excluded, Included, Unbounded};
@@ -40,10 +40,11 @@ pub(crate) enum Reach {
     All,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Direction {
-    Back,
-    Forward,
+/// The stored rows of one partition.
+#[derive(Clone, Copy)]
+struct Partition<'a> {
+    store: &'a Store,
+    slot: Slot<'a>,
 }
 
 struct Change {
@@ -58,7 +59,7 @@ impl Over {
         if input.is_empty() {
             return Ok(());
         }
-        let grouped = self.grouping.split(&input)?;
+        let grouped = self.grouping.split(&input, step.store)?;
         let keys = self
             .sort_keys
             .encode_keys(&input.evaluate_all(&self.order)?)?;
@@ -78,14 +79,14 @@ impl Over {
                 touched.push(change.item.clone());
                 changes.extend((change.weight < 0).then_some(change));
             }
-            let (Some(bucket), Some(low), Some(high)) = (
-                step.store.bucket(slot),
-                touched.iter().min(),
-                touched.iter().max(),
-            ) else {
+            let (Some(low), Some(high)) = (touched.iter().min(), touched.iter().max()) else {
                 continue;
             };
-            let corrections = self.evaluate(bucket, [low.as_slice(), high.as_slice()])?;
+            let partition = Partition {
+                store: step.store,
+                slot,
+            };
+            let corrections = self.evaluate(partition, [low.as_slice(), high.as_slice()])?;
             for change in corrections.iter().filter(|change| change.weight > 0) {
                 step.store
                     .set(slot, &change.item, Some(change.cells.as_slice()));
@@ -110,14 +111,21 @@ impl Over {
     }
 
     /// Returns the changes of results after rows between two items were inserted or deleted.
-    fn evaluate(&self, bucket: &Bucket, touched: [&[u8]; 2]) -> Result<Vec<Change>> {
-        let [first, last] = self.affected(bucket, touched);
-        let start = self.farthest(bucket, first, &self.preceding, Direction::Back);
-        let end = self.farthest(bucket, last, &self.following, Direction::Forward);
-        let (items, values): (Vec<&[u8]>, Vec<&[u8]>) =
-            bucket.range((Included(start), Included(end))).unzip();
-        let affected = items.partition_point(|item| *item < first)
-            ..items.partition_point(|item| *item <= last);
+    fn evaluate(&self, partition: Partition<'_>, touched: [&[u8]; 2]) -> Result<Vec<Change>> {
+        let [first, last] = self.affected(partition, touched)?;
+        let start = self.farthest(partition, &first, &self.preceding, Direction::Back)?;
+        let end = self.farthest(partition, &last, &self.following, Direction::Forward)?;
+        let range = (Included(start.as_slice()), Included(end.as_slice()));
+        let entries = partition
+            .store
+            .range(partition.slot, range, Direction::Forward)?;
+        let entries = entries.collect::<Result<Vec<_>>>()?;
+        let (items, values): (Vec<&[u8]>, Vec<&[u8]>) = entries
+            .iter()
+            .map(|(item, value)| (&**item, &**value))
+            .unzip();
+        let affected = items.partition_point(|item| *item < first.as_slice())
+            ..items.partition_point(|item| *item <= last.as_slice());
         if affected.is_empty() {
             return Ok(Vec::new());
         }
@@ -150,29 +158,38 @@ impl Over {
     }
 
     /// Returns the first and the last item whose result can depend on the touched items.
-    fn affected<'a>(&self, bucket: &'a Bucket, [low, high]: [&'a [u8]; 2]) -> [&'a [u8]; 2] {
-        let mut first = self.farthest(bucket, low, &self.following, Direction::Back);
-        let mut last = self.farthest(bucket, high, &self.preceding, Direction::Forward);
+    fn affected(&self, partition: Partition<'_>, [low, high]: [&[u8]; 2]) -> Result<[Blob; 2]> {
+        let mut first = self.farthest(partition, low, &self.following, Direction::Back)?;
+        let mut last = self.farthest(partition, high, &self.preceding, Direction::Forward)?;
         for function in &self.functions {
             if !matches!(function, WindowFunction::Framed(..)) {
-                last = self.farthest(bucket, last, &[Reach::All], Direction::Forward);
+                last = self.farthest(partition, &last, &[Reach::All], Direction::Forward)?;
             }
             if matches!(function, WindowFunction::Running(running) if running.includes_peers) {
-                first = self.farthest(bucket, first, &[Reach::Peers], Direction::Back);
+                first = self.farthest(partition, &first, &[Reach::Peers], Direction::Back)?;
             }
         }
-        [first, last]
+        Ok([first, last])
     }
 
     /// Returns the farthest item within any of the reaches, or `from`, which need not exist.
-    fn farthest<'a>(
+    fn farthest(
         &self,
-        bucket: &'a Bucket,
-        from: &'a [u8],
+        partition: Partition<'_>,
+        from: &[u8],
         reaches: &[Reach],
         direction: Direction,
-    ) -> &'a [u8] {
-        let ends = reaches.iter().filter_map(|reach| {
+    ) -> Result<Blob> {
+        let range = match direction {
+            Direction::Back => (Unbounded, Excluded(from)),
+            Direction::Forward => (Excluded(from), Unbounded),
+        };
+        let is_beyond = |one: &[u8], other: &[u8]| match direction {
+            Direction::Back => one < other,
+            Direction::Forward => one > other,
+        };
+        let mut farthest = Stored::Memory(from);
+        for reach in reaches {
             let count = if let Reach::Rows(count) = reach {
                 *count
             } else {
@@ -186,31 +203,21 @@ impl Over {
                 }
                 Reach::Rows(_) | Reach::All => None,
             };
-            let is_within = |entry: &(&[u8], &[u8])| {
-                limit.as_deref().is_none_or(|limit| match direction {
-                    Direction::Back => sorted::key(entry.0) >= limit,
-                    Direction::Forward => sorted::key(entry.0) <= limit,
-                })
-            };
-            let end = match direction {
-                Direction::Back => bucket
-                    .range((Unbounded, Excluded(from)))
-                    .rev()
-                    .take(count)
-                    .take_while(is_within)
-                    .last(),
-                Direction::Forward => bucket
-                    .range((Excluded(from), Unbounded))
-                    .take(count)
-                    .take_while(is_within)
-                    .last(),
-            };
-            end.map(|(item, _)| item)
-        });
-        match direction {
-            Direction::Back => ends.min().unwrap_or(from),
-            Direction::Forward => ends.max().unwrap_or(from),
+            let entries = partition.store.range(partition.slot, range, direction)?;
+            for entry in entries.take(count) {
+                let (item, _) = entry?;
+                if limit
+                    .as_deref()
+                    .is_some_and(|limit| is_beyond(sorted::key(&item), limit))
+                {
+                    break;
+                }
+                if is_beyond(&item, &farthest) {
+                    farthest = item;
+                }
+            }
         }
+        Ok(Blob::from_slice(&farthest))
     }
 
     /// Moves a sort key by twice the distance, because months and local days differ in length.
@@ -268,12 +275,13 @@ fn change_copies(
     let ends = [item(0), item(u32::MAX)];
     let copies = (Included(ends[0].as_slice()), Included(ends[1].as_slice()));
     let last = store
-        .bucket(slot)
-        .and_then(|bucket| bucket.range(copies).next_back());
+        .range(slot, copies, Direction::Back)?
+        .next()
+        .transpose()?;
     let change = match last {
-        Some((last, cells)) if weight < 0 => Change::new(last, cells, -1),
+        Some((last, cells)) if weight < 0 => Change::new(&last, &cells, -1),
         None if weight < 0 => return internal_err!("a window function retracts an unknown row"),
-        Some((last, _)) => Change::new(&item(split(last).1 + 1), &[], 1),
+        Some((last, _)) => Change::new(&item(split(&last).1 + 1), &[], 1),
         None => Change::new(&ends[0], &[], 1),
     };
     store.set(

@@ -4,13 +4,15 @@ use super::Step;
 use super::join::{Join, Unpaired};
 use crate::dataflow::codec::EncodedRows;
 use crate::dataflow::delta::Delta;
-use crate::dataflow::store::{Blob, NEVER, number};
+use crate::dataflow::store::{Blob, Cursor, NEVER, Slot, Stored, after_number, number};
 use arrow::buffer::NullBuffer;
 use datafusion::common::{HashMap, Result, exec_err};
 use std::ops::RangeInclusive;
 
 /// Number of pairs for which the join condition is evaluated at once.
 const CANDIDATES_MAX: usize = 4096;
+/// The same limit for the size of their rows.
+const CANDIDATE_BYTES_MAX: usize = 4 << 20;
 /// Maximum weight of a pair, which leaves room for sums of weights.
 const WEIGHT_MAX: u64 = 1 << 40;
 
@@ -19,6 +21,8 @@ pub(super) struct KeyedRows {
     pub(super) delta: Delta,
     pub(super) keys: EncodedRows,
     pub(super) nulls: Option<NullBuffer>,
+    /// Rows that can match, in the order in which the store reads their keys best.
+    pub(super) matchable: Vec<usize>,
     pub(super) expiries: Vec<i64>,
 }
 
@@ -36,12 +40,27 @@ pub(super) struct Partner<'a> {
     pub(super) row: Blob,
 }
 
+pub(super) struct PartnerCounts {
+    pub(super) copies: i64,
+    pub(super) matches: i64,
+    /// Change of `matches`.
+    pub(super) change: i64,
+}
+
 /// An arriving row and a stored row with the same key.
 struct Candidate<'a> {
     row: usize,
     expiry: i64,
-    stored: &'a [u8],
+    stored: Stored<'a>,
     copies: i64,
+    matches: i64,
+}
+
+/// Candidates for which the join condition is not evaluated yet.
+#[derive(Default)]
+struct Candidates<'a> {
+    list: Vec<Candidate<'a>>,
+    bytes: usize,
 }
 
 pub(super) struct Probe<'a> {
@@ -49,12 +68,15 @@ pub(super) struct Probe<'a> {
     /// Side of the arriving rows.
     index: usize,
     keyed: &'a KeyedRows,
-    pair_bytes: usize,
+    /// Average size of an arriving row.
+    row_bytes: usize,
+    /// Memory of `pairs` and `partners`.
+    bytes: usize,
     pub(super) pairs: Vec<Delta>,
     /// Number of matches of each arriving row.
     pub(super) matches: Vec<i64>,
-    /// Change of the number of matches of stored rows, if their side counts them.
-    pub(super) partners: HashMap<Partner<'a>, i64>,
+    /// The matching stored rows, if their side counts matches.
+    pub(super) partners: HashMap<Partner<'a>, PartnerCounts>,
 }
 
 impl<'a> Probe<'a> {
@@ -69,36 +91,71 @@ impl<'a> Probe<'a> {
             join,
             index,
             keyed,
-            pair_bytes: 0,
+            row_bytes: keyed.delta.row_bytes(),
+            bytes: 0,
             pairs: Vec::new(),
             matches,
             partners: HashMap::new(),
         };
-        let mut candidates = Vec::new();
-        for row in (0..keyed.delta.len()).filter(|row| keyed.can_match(*row)) {
-            for (expiry, pane) in step
-                .store
-                .panes(join.sides[1 - index].table, probe.partner_panes(row))
-            {
-                let Some(bucket) = pane.buckets.get(keyed.keys.get(row)) else {
-                    continue;
-                };
-                for (stored, value) in bucket.iter() {
-                    candidates.push(Candidate {
-                        row,
-                        expiry: *expiry,
-                        stored,
-                        copies: number(value),
-                    });
-                    if candidates.len() == CANDIDATES_MAX {
-                        probe.match_candidates(&std::mem::take(&mut candidates))?;
-                        step.check_size(probe.pair_bytes)?;
+        let table = join.sides[1 - index].table;
+        let mut candidates = Candidates::default();
+        if join.sides[1 - index].codec.is_none() {
+            return Ok(probe);
+        }
+        // Rows with one key share a read from the disk.
+        let has_disk = step.store.copy().is_some();
+        let is_same = |a: &usize, b: &usize| has_disk && keyed.keys.get(*a) == keyed.keys.get(*b);
+        let mut unbounded = Vec::new();
+        for rows in keyed.matchable.chunk_by(is_same) {
+            let key = keyed.keys.get(rows[0]);
+            unbounded.clear();
+            for row in rows {
+                let expiries = probe.partner_panes(*row);
+                unbounded.extend(expiries.contains(&NEVER).then_some(*row));
+                for (expiry, pane) in step.store.expiring_panes(table, expiries) {
+                    if let Some(bucket) = pane.bucket(key) {
+                        probe.pair(&[*row], (expiry, Cursor::of(bucket)), &mut candidates, step)?;
                     }
                 }
             }
+            if !unbounded.is_empty() {
+                let stored = step.store.items(Slot::permanent(table, key))?;
+                probe.pair(&unbounded, (NEVER, stored), &mut candidates, step)?;
+            }
         }
-        probe.match_candidates(&candidates)?;
+        probe.match_candidates(&candidates.list)?;
         Ok(probe)
+    }
+
+    /// Pairs arriving rows with the stored rows of a bucket, which has the given expiry.
+    fn pair<'s>(
+        &mut self,
+        rows: &[usize],
+        (expiry, bucket): (i64, Cursor<'s>),
+        candidates: &mut Candidates<'s>,
+        step: &Step<'_>,
+    ) -> Result<()> {
+        for entry in bucket {
+            let (stored, value) = entry?;
+            for row in rows {
+                candidates.bytes += stored.len() + self.row_bytes;
+                candidates.list.push(Candidate {
+                    row: *row,
+                    expiry,
+                    stored: stored.clone(),
+                    copies: number(&value),
+                    matches: number(after_number(&value)),
+                });
+                if candidates.list.len() == CANDIDATES_MAX || candidates.bytes > CANDIDATE_BYTES_MAX
+                {
+                    self.match_candidates(&candidates.list)?;
+                    candidates.list.clear();
+                    candidates.bytes = 0;
+                    step.check_size(self.bytes)?;
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Returns the panes that can have partners of a row.
@@ -125,7 +182,7 @@ impl<'a> Probe<'a> {
             .take(&candidates.iter().map(|one| one.row).collect::<Vec<_>>())?;
         let mut columns = [
             arriving.columns().to_vec(),
-            codec.decode(candidates.iter().map(|one| one.stored))?,
+            codec.decode(candidates.iter().map(|one| &*one.stored))?,
         ];
         columns.rotate_left(self.index);
         let mut pairs = arriving.with_columns(&join.pair_schema, columns.concat())?;
@@ -137,8 +194,9 @@ impl<'a> Probe<'a> {
             let Candidate {
                 row,
                 expiry,
-                stored,
+                ref stored,
                 copies,
+                matches,
             } = candidates[*pair];
             self.matches[row] += copies;
             if other.unpaired != Unpaired::Never {
@@ -147,7 +205,15 @@ impl<'a> Probe<'a> {
                     key: keyed.keys.get(row),
                     row: Blob::from_slice(stored),
                 };
-                *self.partners.entry(partner).or_default() += pairs.weights[*pair];
+                let counts = self.partners.entry(partner).or_insert_with(|| {
+                    self.bytes += size_of::<(Partner<'_>, PartnerCounts)>() + stored.len();
+                    PartnerCounts {
+                        copies,
+                        matches,
+                        change: 0,
+                    }
+                });
+                counts.change += pairs.weights[*pair];
             }
             pairs.weights[*pair] = pairs.weights[*pair].saturating_mul(copies);
             if pairs.weights[*pair].unsigned_abs() > WEIGHT_MAX {
@@ -158,7 +224,7 @@ impl<'a> Probe<'a> {
         }
         if join.emits_pairs && !passed.is_empty() {
             let pairs = pairs.take(&passed)?;
-            self.pair_bytes +=
+            self.bytes +=
                 pairs.rows.get_array_memory_size() + size_of_val(pairs.weights.as_slice());
             self.pairs.push(pairs);
         }

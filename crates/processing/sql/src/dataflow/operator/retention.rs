@@ -26,7 +26,7 @@ impl Retention {
                 },
                 &[],
                 input.weights[row],
-            );
+            )?;
         }
         step.emit_for(input, input.columns().to_vec())
     }

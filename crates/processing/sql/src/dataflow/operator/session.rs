@@ -7,7 +7,9 @@ use super::{Grouping, Step};
 use crate::dataflow::codec::Codec;
 use crate::dataflow::delta::{Delta, Expression};
 use crate::dataflow::expiry::to_milliseconds;
-use crate::dataflow::store::{Blob, Bucket, Slot, Store, after_number, number};
+use crate::dataflow::store::{
+    Blob, Cursor, Direction, Slot, Store, after_number, number, sortable, time_of,
+};
 use crate::windows::{Edge, ticks};
 use arrow::array::Int64Array;
 use arrow::datatypes::TimeUnit;
@@ -41,30 +43,35 @@ struct Member {
 
 impl Session {
     pub(super) fn apply(&self, input: &Delta, step: &mut Step<'_>) -> Result<()> {
-        let grouped = self.grouping.split(input)?;
+        let grouped = self.grouping.split(input, step.store)?;
         let times = ticks(&input.evaluate(&self.time)?)?;
         let rows = self.codec.encode(input.columns())?;
         let mut members = Vec::new();
         for (group, arriving) in grouped.groups.members().into_iter().enumerate() {
             let slot = grouped.slot(self.rows, group);
-            let first = first_time(step.store, slot);
+            let first = first_time(step.store, slot)?;
             let span = arriving.iter().map(|row| times.value(*row));
             let span = span.fold((i64::MAX, i64::MIN), |(from, to), time| {
                 (from.min(time), to.max(time))
             });
-            let span = (!self.grouping.is_final).then(|| self.widen(step.store.bucket(slot), span));
-            self.assign_sessions(step.store.bucket(slot).zip(span), -1, &mut members);
+            let span = (!self.grouping.is_final).then(|| self.widen(step.store, slot, span));
+            let span = span.transpose()?;
+            if let Some(span) = span {
+                members.extend(self.members(step.store, slot, span, -1)?);
+            }
             for row in &arriving {
                 let mut item = Blob::from_slice(&sortable(times.value(*row)));
                 item.extend_from_slice(rows.get(*row));
-                step.store.add(slot, &item, input.weights[*row]);
+                step.store.add(slot, &item, input.weights[*row])?;
             }
-            self.assign_sessions(step.store.bucket(slot).zip(span), 1, &mut members);
+            if let Some(span) = span {
+                members.extend(self.members(step.store, slot, span, 1)?);
+            }
             let retracts = arriving.iter().any(|row| input.weights[*row] < 0);
             if let Some(time) =
-                first_time(step.store, slot).filter(|time| retracts || Some(*time) != first)
+                first_time(step.store, slot)?.filter(|time| retracts || Some(*time) != first)
             {
-                self.set_timer(step.store, slot.key, time);
+                self.set_timer(step.store, slot.key, time)?;
             }
         }
         self.emit(&members, step)?;
@@ -74,19 +81,23 @@ impl Session {
     pub(super) fn close(&self, watermark_ms: i64, step: &mut Step<'_>) -> Result<()> {
         let timers = step.store.expire(self.timers, watermark_ms);
         let mut members = Vec::new();
-        for key in timers.iter().flat_map(|pane| pane.buckets.keys()) {
+        for key in timers
+            .iter()
+            .flat_map(|pane| pane.buckets())
+            .map(|bucket| bucket.key())
+        {
             let slot = Slot::permanent(self.rows, key);
-            while let Some(first) = first_time(step.store, slot) {
-                let span = self.widen(step.store.bucket(slot), (first, first));
+            while let Some(first) = first_time(step.store, slot)? {
+                let span = self.widen(step.store, slot, (first, first))?;
                 if self
                     .expiry(span.1)
                     .is_none_or(|expiry| expiry > watermark_ms)
                 {
-                    self.set_timer(step.store, key, span.1);
+                    self.set_timer(step.store, key, span.1)?;
                     break;
                 }
                 let from = members.len();
-                self.assign_sessions(step.store.bucket(slot).zip(Some(span)), 1, &mut members);
+                members.extend(self.members(step.store, slot, span, 1)?);
                 members[from..]
                     .iter()
                     .for_each(|member| step.store.set(slot, &member.item, None));
@@ -104,7 +115,7 @@ impl Session {
         Some(to_milliseconds(last.saturating_add(self.gap), self.unit).saturating_add(self.lag_ms?))
     }
 
-    fn set_timer(&self, store: &mut Store, key: &[u8], last: i64) {
+    fn set_timer(&self, store: &mut Store, key: &[u8], last: i64) -> Result<()> {
         if let Some(expiry) = self.expiry(last) {
             store.add(
                 Slot {
@@ -114,42 +125,57 @@ impl Session {
                 },
                 &[],
                 1,
-            );
+            )?;
         }
+        Ok(())
     }
 
     /// Extends an inclusive span of time over all sessions that a row in it can belong to.
-    fn widen(&self, bucket: Option<&Bucket>, (from, to): (i64, i64)) -> (i64, i64) {
-        let Some(bucket) = bucket else {
-            return (from, to);
-        };
-        let extend = |edge: i64, (item, _): (&[u8], &[u8])| match time_of(item) {
-            time if time.abs_diff(edge) < self.gap.unsigned_abs() => Ok(time),
-            _ => Err(edge),
-        };
-        let (Ok(from) | Err(from)) = bucket
-            .range((Unbounded, Excluded(&sortable(from))))
-            .try_rfold(from, extend);
-        let (Ok(to) | Err(to)) = bucket
-            .range((Included(&sortable(to)), Unbounded))
-            .try_fold(to, extend);
-        (from, to)
+    fn widen(&self, store: &Store, slot: Slot<'_>, (from, to): (i64, i64)) -> Result<(i64, i64)> {
+        let earlier = store.range(
+            slot,
+            (Unbounded, Excluded(&sortable(from))),
+            Direction::Back,
+        )?;
+        let later = store.range(
+            slot,
+            (Included(&sortable(to)), Unbounded),
+            Direction::Forward,
+        )?;
+        Ok((self.extend(from, earlier)?, self.extend(to, later)?))
     }
 
-    /// Appends the rows of a span that consists of whole sessions.
-    fn assign_sessions(
+    /// Moves the edge of a span over the rows that follow it without a gap.
+    fn extend(&self, mut edge: i64, rows: Cursor<'_>) -> Result<i64> {
+        for entry in rows {
+            let time = time_of(&entry?.0);
+            if time.abs_diff(edge) >= self.gap.unsigned_abs() {
+                break;
+            }
+            edge = time;
+        }
+        Ok(edge)
+    }
+
+    /// Returns the rows of a span that consists of whole sessions.
+    fn members(
         &self,
-        span: Option<(&Bucket, (i64, i64))>,
+        store: &Store,
+        slot: Slot<'_>,
+        (from, to): (i64, i64),
         sign: i64,
-        members: &mut Vec<Member>,
-    ) {
-        let Some((bucket, (from, to))) = span else {
-            return;
-        };
-        let rows = bucket
-            .range((Included(&sortable(from)), Unbounded))
-            .map(|(item, copies)| (time_of(item), item, copies));
-        let rows: Vec<_> = rows.take_while(|row| row.0 <= to).collect();
+    ) -> Result<Vec<Member>> {
+        let rows = store.range(
+            slot,
+            (Included(&sortable(from)), Unbounded),
+            Direction::Forward,
+        )?;
+        let rows = rows.collect_while(|item| time_of(item) <= to)?;
+        let rows = Vec::from_iter(
+            rows.iter()
+                .map(|(item, copies)| (time_of(item), item, copies)),
+        );
+        let mut members = Vec::with_capacity(rows.len());
         for session in rows.chunk_by(|earlier, later| later.0.saturating_sub(earlier.0) < self.gap)
         {
             let start = session[0].0;
@@ -163,6 +189,7 @@ impl Session {
                 });
             }
         }
+        Ok(members)
     }
 
     fn emit(&self, members: &[Member], step: &mut Step<'_>) -> Result<()> {
@@ -186,15 +213,6 @@ impl Session {
     }
 }
 
-fn first_time(store: &Store, slot: Slot<'_>) -> Option<i64> {
-    Some(time_of(store.bucket(slot)?.iter().next()?.0))
-}
-
-const fn sortable(time: i64) -> [u8; 8] {
-    (time ^ i64::MIN).to_be_bytes()
-}
-
-fn time_of(item: &[u8]) -> i64 {
-    item.first_chunk()
-        .map_or(0, |bytes| i64::from_be_bytes(*bytes) ^ i64::MIN)
+fn first_time(store: &Store, slot: Slot<'_>) -> Result<Option<i64>> {
+    Ok(store.items(slot)?.first_item()?.as_deref().map(time_of))
 }

@@ -8,7 +8,7 @@
 use super::{Event, Step, sorted};
 use crate::dataflow::codec::Codec;
 use crate::dataflow::delta::{Delta, Expression, take};
-use crate::dataflow::store::{Blob, Slot, Store, number};
+use crate::dataflow::store::{Blob, Direction, Pair, Slot, Store, number};
 use arrow::array::{Array, ArrayRef, TimestampNanosecondArray};
 use arrow::datatypes::SchemaRef;
 use datafusion::common::{HashMap, Result};
@@ -58,7 +58,7 @@ pub(crate) struct Floor {
 impl Temporal {
     /// Evaluates rows for the stored time. The tick before the next commit brings them up to date.
     pub(super) fn apply(&self, input: &Delta, step: &mut Step<'_>) -> Result<()> {
-        let time_ms = self.time_ms(step);
+        let time_ms = self.time_ms(step)?;
         let mut rows: Vec<usize> = (0..input.len()).collect();
         if let Some((index, floor)) = self.floor_at(time_ms)? {
             let values = index.codec.encode_keys(&[input.evaluate(&index.value)?])?;
@@ -71,7 +71,7 @@ impl Temporal {
 
     /// Moves the output to a later time. It writes nothing if no row is affected.
     pub(super) fn tick(&self, now_ms: i64, step: &mut Step<'_>) -> Result<()> {
-        let time_ms = self.time_ms(step);
+        let time_ms = self.time_ms(step)?;
         if now_ms <= time_ms {
             return Ok(());
         }
@@ -90,9 +90,9 @@ impl Temporal {
     }
 
     /// Returns the stored time, which the first event sets.
-    fn time_ms(&self, step: &mut Step<'_>) -> i64 {
-        if let Some(time) = step.store.get(Slot::permanent(self.table, &[]), &[]) {
-            return number(time);
+    fn time_ms(&self, step: &mut Step<'_>) -> Result<i64> {
+        if let Some(time) = step.store.get(Slot::permanent(self.table, &[]), &[])? {
+            return Ok(number(&time));
         }
         let time_ms = match step.event {
             Event::Rows(input) => input.now_ms,
@@ -100,7 +100,7 @@ impl Temporal {
             Event::Watermark(_) => 0,
         };
         self.set_time(time_ms, step.store);
-        time_ms
+        Ok(time_ms)
     }
 
     fn set_time(&self, time_ms: i64, store: &mut Store) {
@@ -138,28 +138,31 @@ impl Temporal {
                 .index
                 .filter(|_| old.is_valid(0) && new.is_valid(0))
             else {
-                return self.decode(self.indexes[0].items_from(&[], store));
+                let all = store.items(self.indexes[0].slot())?;
+                return self.decode(&all.collect::<Result<Vec<_>>>()?);
             };
             let index = &self.indexes[index];
             let mut ends = [index.key(old)?, index.key(new)?];
             ends.sort();
-            let from = index.items_from(&ends[0], store);
-            items.extend(from.take_while(|(item, _)| sorted::key(item) <= ends[1].as_slice()));
+            let range = (Bound::Included(ends[0].as_slice()), Bound::Unbounded);
+            let from = store.range(index.slot(), range, Direction::Forward)?;
+            items.extend(from.collect_while(|item| sorted::key(item) <= ends[1].as_slice())?);
         }
-        self.decode(items.into_iter())
+        self.decode(&items)
     }
 
     fn below_floor(&self, time_ms: i64, store: &Store) -> Result<Delta> {
         let Some((index, floor)) = self.floor_at(time_ms)? else {
-            return self.decode(std::iter::empty());
+            return self.decode(&[]);
         };
-        let items = index.items_from(&[], store);
-        self.decode(items.take_while(|(item, _)| sorted::key(item) < floor.as_slice()))
+        let items = store.items(index.slot())?;
+        self.decode(&items.collect_while(|item| sorted::key(item) < floor.as_slice())?)
     }
 
     /// Converts entries of indexes to rows. A row that was found several times counts once.
-    fn decode<'a>(&self, items: impl Iterator<Item = (&'a [u8], &'a [u8])>) -> Result<Delta> {
+    fn decode(&self, items: &[Pair<'_>]) -> Result<Delta> {
         let rows: HashMap<&[u8], i64> = items
+            .iter()
             .map(|(item, copies)| (sorted::rest(item), number(copies)))
             .collect();
         let (rows, weights): (Vec<&[u8]>, Vec<i64>) = rows.into_iter().unzip();
@@ -175,7 +178,7 @@ impl Temporal {
             let values = index.codec.encode_keys(&[delta.evaluate(&index.value)?])?;
             for (row, weight) in delta.weights.iter().enumerate() {
                 let item = sorted::item(values.get(row), rows.get(row));
-                store.add(Slot::permanent(index.table, &[]), &item, *weight);
+                store.add(index.slot(), &item, *weight)?;
             }
         }
         Ok(())
@@ -202,14 +205,8 @@ impl Index {
         Ok(Blob::from_slice(keys.get(0)))
     }
 
-    fn items_from<'a>(
-        &self,
-        key: &[u8],
-        store: &'a Store,
-    ) -> impl Iterator<Item = (&'a [u8], &'a [u8])> + use<'a> {
-        let bucket = store.bucket(Slot::permanent(self.table, &[]));
-        let items = bucket.map(|bucket| bucket.range((Bound::Included(key), Bound::Unbounded)));
-        items.into_iter().flatten()
+    const fn slot(&self) -> Slot<'static> {
+        Slot::permanent(self.table, &[])
     }
 }
 

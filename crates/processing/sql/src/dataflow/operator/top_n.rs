@@ -4,10 +4,9 @@ use super::window_function::Ranking;
 use super::{Grouping, Step, sorted};
 use crate::dataflow::codec::Codec;
 use crate::dataflow::delta::{Delta, Expression};
-use crate::dataflow::store::{Blob, Bucket, Slot, Store, number};
+use crate::dataflow::store::{Blob, Cursor, number};
 use arrow::array::UInt64Array;
 use datafusion::common::Result;
-use std::ops::Bound;
 use std::sync::Arc;
 
 pub(crate) struct TopN {
@@ -38,7 +37,7 @@ struct Change {
 
 impl TopN {
     pub(super) fn apply(&self, input: &Delta, step: &mut Step<'_>) -> Result<()> {
-        let grouped = self.grouping.split(input)?;
+        let grouped = self.grouping.split(input, step.store)?;
         let keys = input.evaluate_all(&self.order)?;
         let rows = self
             .codec
@@ -51,7 +50,8 @@ impl TopN {
         let mut changes = Vec::new();
         for (group, members) in grouped.groups.members().into_iter().enumerate() {
             let slot = grouped.slot(self.table, group);
-            let old = self.first_rows(step.store.bucket(slot));
+            let old = self.first_rows(step.store.items(slot)?)?;
+            let mut added = Vec::new();
             let cutoff = old
                 .last()
                 .filter(|_| self.is_append_only && ties.is_none() && Some(old.len()) == self.limit);
@@ -59,22 +59,23 @@ impl TopN {
                 .into_iter()
                 .filter(|row| cutoff.is_none_or(|last| rows.get(*row) < last.0.as_slice()))
             {
-                let tied = ties
-                    .as_ref()
-                    .map(|keys| sorted::item(keys.get(row), rows.get(row)));
-                step.store.add(
-                    slot,
-                    tied.as_deref().unwrap_or(rows.get(row)),
-                    input.weights[row],
-                );
+                let item = match &ties {
+                    Some(keys) => sorted::item(keys.get(row), rows.get(row)),
+                    None => Blob::from_slice(rows.get(row)),
+                };
+                step.store.add(slot, &item, input.weights[row])?;
+                added.push(item);
             }
-            let new = self.first_rows(step.store.bucket(slot));
+            if added.is_empty() {
+                continue;
+            }
+            let new = self.first_rows(step.store.items(slot)?)?;
             if self.is_append_only {
-                remove_after(
-                    step.store,
-                    slot,
-                    new.last().map(|last| last.0.as_slice()).unwrap_or_default(),
-                );
+                // A scan for these rows would cross the tombstones of all earlier ones.
+                let stored = old.iter().map(|(item, _)| item).chain(&added);
+                for item in stored.filter(|item| new.last().is_none_or(|last| **item > last.0)) {
+                    step.store.set(slot, item, None);
+                }
             }
             if !self.grouping.is_final {
                 changes.extend(difference(&old, &new, -1).chain(difference(&new, &old, 1)));
@@ -89,32 +90,35 @@ impl TopN {
         for bucket in panes
             .iter()
             .filter(|_| self.grouping.is_final)
-            .flat_map(|pane| pane.buckets.values())
+            .flat_map(|pane| pane.buckets())
         {
-            changes.extend(difference(&self.first_rows(Some(bucket)), &[], 1));
+            changes.extend(difference(&self.first_rows(Cursor::of(bucket))?, &[], 1));
         }
         self.emit(&changes, step)
     }
 
-    fn first_rows(&self, bucket: Option<&Bucket>) -> Vec<Ranked> {
-        let rows = bucket
-            .into_iter()
-            .flat_map(Bucket::iter)
-            .flat_map(|(row, copies)| (0..number(copies)).map(move |_| row));
+    fn first_rows(&self, rows: Cursor<'_>) -> Result<Vec<Ranked>> {
+        let limit = self.limit.unwrap_or_default();
         let mut first: Vec<Ranked> = Vec::new();
         let mut rank = 0;
-        for (row, position) in rows.zip(1..) {
-            let is_peer = self.ties.is_some()
-                && first
-                    .last()
-                    .is_some_and(|last| sorted::key(&last.0) == sorted::key(row));
-            rank = self.ranking.next(rank, position, is_peer);
-            if rank as usize > self.limit.unwrap_or_default() {
+        for entry in rows {
+            let (row, copies) = entry?;
+            for _ in 0..number(&copies) {
+                let is_peer = self.ties.is_some()
+                    && first
+                        .last()
+                        .is_some_and(|last| sorted::key(&last.0) == sorted::key(&row));
+                rank = self.ranking.next(rank, first.len() as i64 + 1, is_peer);
+                if rank as usize > limit {
+                    return Ok(first);
+                }
+                first.push((Blob::from_slice(&row), rank as u64));
+            }
+            if self.ties.is_none() && first.len() == limit {
                 break;
             }
-            first.push((Blob::from_slice(row), rank as u64));
         }
-        first
+        Ok(first)
     }
 
     fn emit(&self, changes: &[Change], step: &mut Step<'_>) -> Result<()> {
@@ -148,15 +152,4 @@ fn difference(rows: &[Ranked], others: &[Ranked], weight: i64) -> impl Iterator<
         number: *rank,
         weight,
     })
-}
-
-fn remove_after(store: &mut Store, slot: Slot<'_>, last: &[u8]) {
-    let Some(bucket) = store.bucket(slot) else {
-        return;
-    };
-    let rows: Vec<Blob> = bucket
-        .range((Bound::Excluded(last), Bound::Unbounded))
-        .map(|(row, _)| row.into())
-        .collect();
-    rows.iter().for_each(|row| store.set(slot, row, None));
 }

@@ -18,10 +18,10 @@ impl Unique {
     pub(super) fn apply(&self, input: &Delta, step: &mut Step<'_>) -> Result<()> {
         let columns = input.rows.project(&self.columns)?;
         let keys = self.codec.encode(columns.columns())?;
-        let groups = Groups::of(&keys, input.len());
+        let groups = Groups::for_reading(&keys, input.len(), step.store);
         for (row, weight) in groups.firsts.iter().zip(groups.sums(&input.weights)) {
             let slot = Slot::permanent(self.table, keys.get(*row));
-            if step.store.add(slot, &[], weight) + weight > 1 {
+            if weight != 0 && step.store.add(slot, &[], weight)? + weight > 1 {
                 let values = columns
                     .columns()
                     .iter()

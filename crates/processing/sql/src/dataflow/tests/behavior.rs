@@ -1,6 +1,6 @@
 //! Behavior that a comparison with the batch engine cannot show.
 
-use super::harness::{Database, NOW_MS, Record, View, lines, options, read_lines};
+use super::harness::{Database, NOW_MS, Record, Storage, View, lines, options, read_lines};
 use crate::Error;
 use crate::dataflow::{Key, Options};
 use serde_json::{Value, json};
@@ -140,27 +140,28 @@ async fn missing_json_fields_are_null_and_invalid_times_are_left_out() {
 }
 
 #[tokio::test]
-async fn state_limit_names_the_view_and_changes_nothing() {
-    let options = Options {
+async fn only_open_windows_fail_at_the_state_limit() {
+    let database = database().await;
+    let limited = |words| Options {
         state_bytes_max: 2000,
-        ..options("")
+        ..options(words)
     };
-    let mut view = database()
-        .await
-        .view("SELECT k, count(*) FROM a GROUP BY k", options)
-        .await
-        .unwrap();
-    let error = view
-        .push(&(0..100).map(|k| row("a", k, 0)).collect::<Vec<_>>())
-        .err();
+    let rows = Vec::from_iter((0..100).map(|k| row("a", k, 0)));
+    let sql = "SELECT k, count(*) FROM a GROUP BY k, date_trunc('second', _timestamp)";
+    let mut view = database.view(sql, limited("lateness=0")).await.unwrap();
     assert_eq!(
-        error,
+        view.push(&rows).err(),
         Some(Error::StateLimit {
             view: "v".to_owned(),
             limit: 2000
         })
     );
     assert_eq!(after(&mut view, &[row("a", 1, 0)]), ["1 1"]);
+    let mut view = database.view(sql, limited("")).await.unwrap();
+    assert_eq!(after(&mut view, &rows).len(), 100);
+    assert!(view.flow.needs_disk(2000));
+    view.move_to(Storage::Fake, 1000);
+    assert!(!view.flow.needs_disk(2000));
 }
 
 #[tokio::test]

@@ -1,7 +1,7 @@
 //! Errors that go away with their rows, and keys that occur in several partitions.
 
 use super::behavior::{after, database, row, view};
-use super::harness::{Record, by_partition, options};
+use super::harness::{Record, Storage, by_partition, options};
 use millstream_runtime::{Random, SeededRandom};
 use serde_json::Value;
 
@@ -25,7 +25,10 @@ async fn a_view_has_an_error_exactly_while_its_query_fails() {
         let database = database().await;
         let mut view = database.view(sql, options("")).await.unwrap();
         let mut fails = Vec::new();
-        for topic in ["a", "b", "a"].repeat(10) {
+        for (round, topic) in ["a", "b", "a"].repeat(15).into_iter().enumerate() {
+            if round == 30 {
+                view.move_to(Storage::Fake, 0);
+            }
             let records = [(); 3].map(|()| random_row(topic, &random));
             database.append(&records).await;
             let rows = after(&mut view, &records);
@@ -61,6 +64,9 @@ async fn latest_does_not_depend_on_the_order_in_which_partitions_are_read() {
         let database = database().await;
         database.append(&records).await;
         let mut view = database.view(sql, options("")).await.unwrap();
+        if seed % 4 < 2 {
+            view.move_to(Storage::Fake, 0);
+        }
         let mut partitions = Vec::from_iter(by_partition(&records).into_values());
         partitions.rotate_left(seed as usize % 2);
         for batch in partitions.iter().flat_map(|records| records.chunks(2)) {

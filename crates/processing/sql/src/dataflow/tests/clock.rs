@@ -1,6 +1,6 @@
 //! Views that depend on the clock or on a time zone.
 
-use super::harness::{Database, Record, View, options};
+use super::harness::{Database, Record, Storage, View, options};
 use chrono::DateTime;
 use serde_json::json;
 
@@ -68,6 +68,9 @@ async fn rows_leave_without_input_and_free_their_state() {
         assert_eq!(insert(&mut view, time_ms("01-10T12:00")), ["1"], "{sql}");
         assert_eq!(rows_at(&mut view, time_ms(end) - 1), ["1"], "{sql}");
         view.restart();
+        if end.starts_with("01-11") {
+            view.move_to(Storage::Fake, 0);
+        }
         assert!(rows_at(&mut view, time_ms(end)).is_empty(), "{sql}");
         assert!(
             rows_at(&mut view, time_ms("01-10T12:30")).is_empty(),

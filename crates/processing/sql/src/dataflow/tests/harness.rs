@@ -5,6 +5,7 @@ use crate::topic::rows::RowBuilder;
 use crate::{Engine, EngineConfig, Error, Limits, NoSystem};
 use arrow::array::RecordBatch;
 use arrow::util::display::{ArrayFormatter, FormatOptions};
+use millstream_local_copy::{Limits as CopyLimits, LocalCopy, Position};
 use millstream_record::Columns;
 use millstream_runtime::Runtime;
 use millstream_schema::{MemorySchemas, SchemaType, value_subject};
@@ -14,10 +15,23 @@ use millstream_task_memory::MemoryTopics;
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
+use tempfile::TempDir;
 
 /// Time of the clock, later than all ordinary records.
 pub(super) const NOW_MS: i64 = 1_000_000_000;
 pub(super) const PARTITIONS: i32 = 2;
+/// Most commits fill the buffer, and the others leave their entries in it.
+const COPY_LIMITS: CopyLimits = CopyLimits {
+    cache_bytes: 1 << 20,
+    buffer_bytes: 8 << 10,
+};
+
+/// Kind of a local copy.
+#[derive(Clone, Copy)]
+pub(super) enum Storage {
+    Fake,
+    Files,
+}
 
 #[derive(Clone)]
 pub(super) struct Record {
@@ -106,7 +120,10 @@ impl Database {
             plan.and_then(|plan| compile(&state, &plan, options))
                 .map_err(|error| context.explain(error))
         });
-        let program: Arc<Program> = Arc::new(compiled.await.unwrap()?);
+        self.start(Arc::new(compiled.await.unwrap()?))
+    }
+
+    pub(super) fn start(&self, program: Arc<Program>) -> Result<View, Error> {
         let row_builders = program.sources.iter().map(|source| {
             RowBuilder::new(&source.layout, &source.projection, self.schemas.clone())
         });
@@ -120,6 +137,8 @@ impl Database {
             now_ms: NOW_MS,
             result: BTreeMap::new(),
             changelog: BTreeMap::new(),
+            loaded_bytes_max: 0,
+            folder: None,
         };
         view.set_idle(false);
         Ok(view)
@@ -135,6 +154,10 @@ pub(super) struct View {
     /// Committed rows by key.
     result: BTreeMap<String, String>,
     changelog: BTreeMap<Vec<u8>, Vec<u8>>,
+    /// Limit of the permanent panes that a start from a copy loads.
+    loaded_bytes_max: usize,
+    /// Folder of a copy in files.
+    pub(super) folder: Option<TempDir>,
 }
 
 impl View {
@@ -172,30 +195,61 @@ impl View {
     pub(super) fn commit(&mut self) {
         self.flow.advance(None).unwrap();
         self.flow.tick(self.now_ms).unwrap();
-        self.apply_changes();
-        self.flow.take_state(&mut |key, value| match value {
-            Some(value) => drop(self.changelog.insert(key.to_vec(), value.to_vec())),
-            None => drop(self.changelog.remove(key)),
-        });
+        loop {
+            self.apply_changes();
+            self.flow.take_state(&mut |key, value| match value {
+                Some(value) => drop(self.changelog.insert(key.to_vec(), value.to_vec())),
+                None => drop(self.changelog.remove(key)),
+            });
+            if !self.flow.has_parts() {
+                break;
+            }
+        }
         self.flow.commit();
+        self.flow.advance_copy(position()).unwrap();
     }
 
-    /// Replaces the state by what the changelog restores, as after a crash.
+    /// Replaces the state by what the changelog or the copy restores, as after a crash.
     pub(super) fn restart(&mut self) {
         self.flow.abort();
-        let bytes = self.flow.state_bytes();
-        let mut snapshot = BTreeMap::new();
-        self.flow
-            .snapshot(&mut |key, value| drop(snapshot.insert(key.to_vec(), value.to_vec())));
-        assert!(
-            snapshot == self.changelog,
-            "the changelog differs from the committed state"
-        );
+        self.flow.store.assert_equals(&self.changelog);
+        if let Some(copy) = self.flow.store.take_copy() {
+            return self.open(copy);
+        }
+        let bytes = self.flow.store.entry_bytes();
         self.flow = Dataflow::new(self.program.clone()).unwrap();
         self.changelog
             .iter()
             .for_each(|(key, value)| self.flow.restore(key, Some(value)).unwrap());
-        assert_eq!(self.flow.state_bytes(), bytes);
+        assert_eq!(self.flow.store.entry_bytes(), bytes);
+        self.set_idle(false);
+    }
+
+    /// Builds a copy from the changelog, and starts again with it.
+    pub(super) fn move_to(&mut self, storage: Storage, loaded_bytes_max: usize) {
+        self.loaded_bytes_max = loaded_bytes_max;
+        let mut copy = match storage {
+            Storage::Fake => LocalCopy::in_memory(COPY_LIMITS),
+            Storage::Files => {
+                let folder = self.folder.insert(TempDir::new().unwrap());
+                LocalCopy::create(&folder.path().join("copy"), COPY_LIMITS).unwrap()
+            }
+        };
+        for (key, value) in &self.changelog {
+            copy.put(key, Some(value));
+        }
+        copy.advance(position()).unwrap();
+        self.open(copy);
+    }
+
+    fn open(&mut self, mut copy: LocalCopy) {
+        if let Some(folder) = &self.folder {
+            copy.sync().unwrap();
+            drop(copy);
+            copy = LocalCopy::open(&folder.path().join("copy"), COPY_LIMITS).unwrap();
+        }
+        self.flow = Dataflow::new(self.program.clone()).unwrap();
+        self.flow.open(copy, self.loaded_bytes_max).unwrap();
         self.set_idle(false);
     }
 
@@ -326,6 +380,13 @@ fn property(kind: &str) -> Value {
         "date" => json!({"type": ["string", "null"], "format": "date"}),
         "money" => json!({"type": ["number", "null"], "millstream.decimal": [15, 2]}),
         _ => json!({"type": [kind, "null"]}),
+    }
+}
+
+fn position() -> Position {
+    Position {
+        text: String::new(),
+        is_urgent: false,
     }
 }
 

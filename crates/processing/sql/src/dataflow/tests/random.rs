@@ -1,9 +1,10 @@
 //! A view equals its query, for random statements and inputs with shuffled time, late rows,
-//! updates, deletes, poison rows, aborts and restores.
+//! updates, deletes, poison rows, aborts and restores. Each statement runs with its state in memory,
+//! and with its permanent panes on disk.
 
-use super::harness::{Database, Record, View, by_partition, options, read_lines};
+use super::harness::{Database, Record, Storage, View, by_partition, options, read_lines};
 use crate::Error;
-use crate::dataflow::Emit;
+use crate::dataflow::{Emit, Options};
 use futures::FutureExt;
 use millstream_runtime::{Random, SeededRandom};
 use serde_json::{Value, json};
@@ -26,7 +27,7 @@ async fn view_equals_query() {
     for seed in seeds.iter() {
         let random = SeededRandom::new(seed);
         let statement = expand("{statement}", &grammar, &random);
-        match AssertUnwindSafe(check(&statement, &random))
+        match AssertUnwindSafe(check(&statement, seed, &random))
             .catch_unwind()
             .await
         {
@@ -65,11 +66,36 @@ fn expand(text: &str, grammar: &[String], random: &SeededRandom) -> String {
 }
 
 /// Returns the number of rows of the result.
-async fn check(statement: &str, random: &SeededRandom) -> usize {
+async fn check(statement: &str, seed: u64, random: &SeededRandom) -> usize {
     let (words, sql) = statement.split_once(';').unwrap();
     let topics = TOPICS.map(|topic| format!("{topic} {FIELDS}"));
-    let database = Database::new(&topics.each_ref().map(String::as_str)).await;
-    let mut view = database.view(sql, options(words)).await.unwrap();
+    let topics = topics.each_ref().map(String::as_str);
+    let database = Database::new(&topics).await;
+    let in_memory = database.view(sql, options(words)).await.unwrap();
+    let rows = compare(&database, in_memory, statement, random).await;
+    let database = Database::new(&topics).await;
+    // Large changes come in parts, and batches with large outputs are bisected.
+    let small_parts = Options {
+        part_bytes: 300,
+        ..options(words)
+    };
+    let mut on_disk = database.view(sql, small_parts).await.unwrap();
+    match seed % 20 {
+        0 => on_disk.move_to(Storage::Files, 0),
+        1..4 => on_disk.move_to(Storage::Fake, 4_000),
+        _ => on_disk.move_to(Storage::Fake, 0),
+    }
+    compare(&database, on_disk, statement, random).await;
+    rows
+}
+
+async fn compare(
+    database: &Database,
+    mut view: View,
+    statement: &str,
+    random: &SeededRandom,
+) -> usize {
+    let (words, sql) = statement.split_once(';').unwrap();
     let mut batches = batches(random);
     if options(words).emit == Emit::Final {
         // Feed the tables first, because later table changes do not correct final windows.

@@ -1,6 +1,6 @@
 //! Compares a list of queries with their views.
 
-use super::harness::{Database, Record, by_partition, options};
+use super::harness::{Database, Record, Storage, View, by_partition, options};
 use futures::FutureExt;
 use std::panic::AssertUnwindSafe;
 
@@ -33,18 +33,25 @@ async fn compare(database: &Database, records: &[Record], words: &str, sql: &str
     assert!(expected.iter().any(|row| row != "NULL"), "{words} is empty");
     let running = words.contains("final").then(|| words.replace("final", ""));
     for words in [words.to_owned()].into_iter().chain(running) {
-        let mut view = database.view(sql, options(&words)).await.expect(&words);
-        for (number, round) in records.chunks(250).enumerate() {
-            for batch in by_partition(round).values() {
-                assert!(view.push(batch).expect(&words).late.is_empty());
-            }
-            view.commit();
-            if number == 2 {
-                view.restart();
-            }
-        }
-        view.restart();
-        view.close();
-        assert_eq!(view.rows(), expected, "{words}");
+        let in_memory = database.view(sql, options(&words)).await.expect(&words);
+        let mut on_disk = database.start(in_memory.program.clone()).unwrap();
+        on_disk.move_to(Storage::Fake, 0);
+        assert_eq!(run(in_memory, records), expected, "{words}");
+        assert_eq!(run(on_disk, records), expected, "{words} on disk");
     }
+}
+
+fn run(mut view: View, records: &[Record]) -> Vec<String> {
+    for (number, round) in records.chunks(250).enumerate() {
+        for batch in by_partition(round).values() {
+            assert!(view.push(batch).unwrap().late.is_empty());
+        }
+        view.commit();
+        if number == 2 {
+            view.restart();
+        }
+    }
+    view.restart();
+    view.close();
+    view.rows()
 }

@@ -3,20 +3,23 @@
 
 use super::{Connection, PLANNED, Planned, Supervisor};
 use crate::Error;
+use crate::view::operator::outgrown;
 use crate::worker::columns::encode_range;
 use crate::worker::message::{malformed, put, take};
 use crate::worker::{Channel, Message, decode_columns, encode_columns, outcome};
 use async_trait::async_trait;
 use bytes::Bytes;
+use millstream_local_copy::Position;
 use millstream_record::Columns;
 use millstream_task::{
-    Error as TaskError, InputPartition, Outcome, QueryStatus, Rejection, StateSink,
+    DiskUsage, Error as TaskError, InputPartition, Outcome, QueryStatus, Rejection, StateSink,
     StatefulOperator, StatefulPlan,
 };
 use millstream_types::{ErrorKind, TimestampMs};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// Size at which a part of a flush is complete.
@@ -32,6 +35,9 @@ enum Call {
     Commit,
     Abort,
     Restore,
+    OpenCopy(PathBuf),
+    AdvanceCopy(Position),
+    Close,
     Process(InputPartition, TimestampMs),
     Flush(TimestampMs),
 }
@@ -39,8 +45,8 @@ enum Call {
 /// Answer to [`Call::Process`].
 #[derive(Serialize, Deserialize)]
 enum Processed {
-    /// The outcome, and the event time of the partition.
-    Done(outcome::Head, Option<i64>),
+    /// The outcome, the event time of the partition, and whether a commit is due.
+    Done(outcome::Head, Option<i64>, bool),
     /// The state contains the records, but their results are too large for the node.
     TooLarge,
     Records(Vec<(u32, String)>),
@@ -53,8 +59,26 @@ enum Processed {
 #[derive(Default, Serialize, Deserialize)]
 struct Flushed {
     has_more: bool,
-    state_bytes: usize,
+    usage: Usage,
     status: Option<QueryStatus>,
+}
+
+/// Size of the state. It is the answer to [`Call::Restore`] and [`Call::OpenCopy`].
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+struct Usage {
+    state_bytes: usize,
+    needs_disk: bool,
+    disk: DiskUsage,
+}
+
+impl Usage {
+    fn of(operator: &dyn StatefulOperator) -> Self {
+        Self {
+            state_bytes: operator.state_bytes(),
+            needs_disk: operator.needs_disk(),
+            disk: operator.disk_usage(),
+        }
+    }
 }
 
 struct RemoteOperator {
@@ -68,19 +92,25 @@ struct RemoteOperator {
     event_times: BTreeMap<(usize, i32), Option<i64>>,
     flushed: Flushed,
     has_processed: bool,
+    has_copy: bool,
+    is_full: bool,
     records_max: Option<usize>,
     /// Size of the results of the current batch. The task bisects a batch in calls with one time.
     batch_bytes: (TimestampMs, usize),
 }
 
 pub(super) fn connect(mut plan: StatefulPlan, supervisor: Arc<Supervisor>) -> StatefulPlan {
-    let fingerprint = Message::new(&plan.fingerprint);
+    let fingerprint = plan.fingerprint.clone();
     plan.operator = Box::new(move || {
+        let mut memory = supervisor.memory.lock();
+        memory.bytes = 0;
+        memory.is_reduced = false;
+        let opening = Message::new(&(&fingerprint, memory.bytes_max));
         Ok(Box::new(RemoteOperator {
             connection: Connection {
                 supervisor: supervisor.clone(),
                 partition: None,
-                opening: ("stateful operator", fingerprint.clone()),
+                opening: ("stateful operator", opening),
                 open: None,
             },
             was_opened: false,
@@ -90,6 +120,8 @@ pub(super) fn connect(mut plan: StatefulPlan, supervisor: Arc<Supervisor>) -> St
             event_times: BTreeMap::new(),
             flushed: Flushed::default(),
             has_processed: false,
+            has_copy: false,
+            is_full: false,
             records_max: None,
             batch_bytes: (TimestampMs(0), 0),
         }))
@@ -109,11 +141,18 @@ impl RemoteOperator {
             return Err(self.failure.clone().unwrap_or_else(lost));
         }
         self.was_opened = true;
+        // The size of the state determines the time for loading it.
+        let is_timed = !matches!(call, Call::OpenCopy(_));
         self.deferred.push(call);
         let request = Message::new(&mem::take(&mut self.deferred)).with([part]);
-        let answer = self.connection.ask(request).await;
+        let answer = self.connection.call(request, is_timed).await;
         self.failure = answer.as_ref().err().cloned();
         answer
+    }
+
+    fn set_usage(&mut self, usage: Usage) {
+        self.flushed.usage = usage;
+        self.connection.supervisor.memory.lock().bytes = usage.state_bytes;
     }
 
     /// Makes the task return to its last commit, and continue with smaller batches.
@@ -142,7 +181,57 @@ impl StatefulOperator for RemoteOperator {
 
     async fn restored(&mut self) -> Result<(), TaskError> {
         let entries = mem::take(&mut self.entries);
-        self.ask(Call::Restore, entries.into()).await.map(drop)
+        let answer = self.ask(Call::Restore, entries.into()).await?;
+        self.set_usage(answer.head()?);
+        if self.flushed.usage.needs_disk {
+            return Err(outgrown(self.connection.supervisor.memory.lock().bytes_max));
+        }
+        Ok(())
+    }
+
+    fn needs_disk(&self) -> bool {
+        self.flushed.usage.needs_disk || self.connection.supervisor.memory.lock().is_reduced
+    }
+
+    async fn open_copy(&mut self, folder: &Path) -> Result<(), TaskError> {
+        self.has_copy = true;
+        // The worker can reach the common limit while it loads this much.
+        let state_bytes = self.connection.supervisor.memory.lock().bytes_max / 2;
+        self.set_usage(Usage {
+            state_bytes,
+            ..Usage::default()
+        });
+        let answer = self
+            .ask(Call::OpenCopy(folder.to_owned()), Bytes::new())
+            .await?;
+        self.set_usage(answer.head()?);
+        Ok(())
+    }
+
+    fn advance_copy(&mut self, position: Position) {
+        self.deferred.push(Call::AdvanceCopy(position));
+    }
+
+    /// Ends the worker, so that the next operator has a fresh heap.
+    async fn close(&mut self) {
+        if !self.was_opened {
+            return;
+        }
+        self.connection.supervisor.current.lock().await.take();
+        if self.has_copy {
+            self.failure = None;
+            // After an error, the next start reads more of the changelog.
+            let _ = self.ask(Call::Close, Bytes::new()).await;
+        }
+        self.connection.open = None;
+    }
+
+    fn disk_usage(&self) -> DiskUsage {
+        self.flushed.usage.disk
+    }
+
+    fn is_full(&self) -> bool {
+        self.is_full
     }
 
     fn is_lost(&self) -> bool {
@@ -179,7 +268,8 @@ impl StatefulOperator for RemoteOperator {
         };
         self.batch_bytes = (now, earlier + answer.bytes());
         match answer.head().map_err(fatal)? {
-            Processed::Done(head, event_time) if earlier <= outcome::BYTES_MAX => {
+            Processed::Done(head, event_time, is_full) if earlier <= outcome::BYTES_MAX => {
+                self.is_full = is_full;
                 self.has_processed = true;
                 self.event_times
                     .insert((from.input, from.partition), event_time);
@@ -206,6 +296,8 @@ impl StatefulOperator for RemoteOperator {
     ) -> Result<Columns, TaskError> {
         let answer = self.ask(Call::Flush(now), Bytes::new()).await?;
         self.flushed = answer.head()?;
+        self.set_usage(self.flushed.usage);
+        self.is_full = false;
         let entries = answer.part(1)?;
         let mut rest = &entries[..];
         while !rest.is_empty() {
@@ -229,10 +321,11 @@ impl StatefulOperator for RemoteOperator {
         self.failure = None;
         self.flushed.has_more = false;
         self.has_processed = false;
+        self.is_full = false;
     }
 
     fn state_bytes(&self) -> usize {
-        self.flushed.state_bytes
+        self.flushed.usage.state_bytes
     }
 
     /// The index of the view's rows has the same limit.
@@ -260,11 +353,13 @@ pub(in crate::worker) async fn serve(request: Message, channel: &Channel) -> Res
     let Some(Planned::Stateful(plan)) = PLANNED.get() else {
         return Err(malformed("the worker has no plan"));
     };
-    if plan.fingerprint != request.head::<String>()? {
+    let (fingerprint, memory_bytes_max): (String, usize) = request.head()?;
+    if plan.fingerprint != fingerprint {
         let reason = "the plan of the query has changed since its start; resume it".to_owned();
         return Err(Error::Invalid { reason });
     }
     let mut operator = (plan.operator)()?;
+    operator.limit_memory(memory_bytes_max);
     let mut pending = PendingFlush::default();
     while let Some(request) = channel.recv().await? {
         let calls: Vec<Call> = request.head()?;
@@ -283,11 +378,18 @@ pub(in crate::worker) async fn serve(request: Message, channel: &Channel) -> Res
                     while !rest.is_empty() {
                         operator.restore(take(&mut rest)?.unwrap_or_default(), take(&mut rest)?)?;
                     }
+                    answer = Message::new(&Usage::of(operator.as_ref()));
                 }
+                Call::OpenCopy(folder) => {
+                    operator.open_copy(&folder).await?;
+                    answer = Message::new(&Usage::of(operator.as_ref()));
+                }
+                Call::AdvanceCopy(position) => operator.advance_copy(position),
+                Call::Close => operator.close().await,
                 Call::Process(from, now) => {
                     let records = decode_columns(mem::take(&mut part))?;
                     let result = operator.process(from, &records, now).await;
-                    answer = processed(result, operator.event_time(from));
+                    answer = processed(result, operator.event_time(from), operator.is_full());
                 }
                 Call::Flush(now) => answer = pending.next(operator.as_mut(), now).await?,
             }
@@ -297,11 +399,15 @@ pub(in crate::worker) async fn serve(request: Message, channel: &Channel) -> Res
     Ok(())
 }
 
-fn processed(result: Result<Outcome, Rejection>, event_time: Option<i64>) -> Message {
+fn processed(
+    result: Result<Outcome, Rejection>,
+    event_time: Option<i64>,
+    is_full: bool,
+) -> Message {
     let short = |error: TaskError| TaskError::new(error.kind, outcome::shorten(error.message));
     Message::new(&match result.map(outcome::encode) {
         Ok(Some((head, parts))) => {
-            return Message::new(&Processed::Done(head, event_time)).with(parts);
+            return Message::new(&Processed::Done(head, event_time, is_full)).with(parts);
         }
         Ok(None) => Processed::TooLarge,
         Err(Rejection::Records(failures)) => {
@@ -332,7 +438,7 @@ impl PendingFlush {
         self.sent < self.output.len() || !self.entries.is_empty()
     }
 
-    /// Returns the next part, after a new flush if the last one is complete.
+    /// Returns the next part, after a new flush if the node has all of the last one.
     async fn next(
         &mut self,
         operator: &mut dyn StatefulOperator,
@@ -375,8 +481,8 @@ impl PendingFlush {
             *self = Self::default();
         }
         let head = Flushed {
-            has_more: self.has_more(),
-            state_bytes: operator.state_bytes(),
+            has_more: self.has_more() || operator.is_flushing(),
+            usage: Usage::of(operator),
             status: operator.query_status(),
         };
         Ok(Message::new(&head).with(parts))

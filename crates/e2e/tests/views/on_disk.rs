@@ -1,0 +1,92 @@
+//! Views and streams whose state outgrows their memory.
+
+use crate::bad_input::harness::deployment;
+use crate::views::shop::{Shop, TIMEOUT, customer};
+use crate::views::workers::kill_workers;
+use millstream_e2e::{Node, eventually};
+use serde_json::Value;
+
+const JOINED: &str = "SELECT o._key AS id, o.amount, c.country FROM latest(orders) o JOIN latest(customers) c ON c._key = o.customer_id::text";
+const SUMMARY: &str = "SELECT country, count(*) AS n, sum(amount) AS amount FROM";
+
+fn until_on_disk(node: &Node, name: &str) {
+    eventually("the state is on disk", TIMEOUT, || {
+        let described = node.ok(&["stream", "describe", name]);
+        let status = &serde_json::from_str::<Value>(&described).unwrap()["status"];
+        assert_ne!(status["state"], "failed", "{status}");
+        status["disk_bytes"].as_u64()
+    });
+}
+
+/// Writes 600 customers and 1,500 orders, of which a third replace or delete earlier ones.
+fn write(shop: &Shop<'_>, round: u32) {
+    let customers = (round * 400..round * 400 + 600).map(|id| {
+        let country = ["DE", "FR", "NO"][((id + round) % 3) as usize];
+        customer(id, country)
+    });
+    shop.produce("customers", &customers.collect::<String>());
+    let orders = (round * 1000..round * 1000 + 1500).map(|id| match id % 10 == round {
+        true => format!("{id}|\n"),
+        false => format!("{id}|{{\"customer_id\":{},\"amount\":{round}}}\n", id / 3),
+    });
+    shop.produce("orders", &orders.collect::<String>());
+}
+
+#[test]
+fn views_and_streams_move_to_disk_and_stay_exact() {
+    let mut node = Node::start(&[]);
+    let shop = Shop::create(&node);
+    let view = |limit| {
+        format!("CREATE OR REPLACE MATERIALIZED VIEW v WITH (state_bytes = {limit}) AS {JOINED}")
+    };
+    write(&shop, 0);
+    shop.sql(&view(100_000_000));
+    // The restore into the memory exceeds this limit.
+    shop.sql(&view(100_000));
+    shop.sql("CREATE TABLE visits (customer bigint);
+        CREATE STREAM s WITH (state_bytes = 100000) AS SELECT country FROM visits JOIN latest(customers) c ON c._key = customer::text");
+    until_on_disk(&node, "v");
+    write(&shop, 1);
+    until_on_disk(&node, "s");
+    kill_workers(&node);
+    write(&shop, 2);
+    node.kill_and_restart();
+    let shop = Shop(&node);
+    write(&shop, 3);
+    shop.expect(
+        &format!("{SUMMARY} v GROUP BY 1"),
+        &shop.rows(&format!("{SUMMARY} ({JOINED}) GROUP BY 1")),
+    );
+    shop.sql("INSERT INTO visits SELECT value FROM generate_series(0, 2000)");
+    shop.expect(
+        "SELECT country, count(*) FROM s GROUP BY 1",
+        &shop.rows("SELECT country, count(*) FROM latest(customers) GROUP BY 1"),
+    );
+    let small = "SELECT state_bytes <= 100000 FROM system.materialized_views";
+    shop.expect(small, &["true"]);
+}
+
+#[test]
+fn the_common_limit_moves_the_largest_view_to_disk() {
+    let node = Node::start(&[
+        "sql.memory.bytes=32000000",
+        "sql.memory.total.bytes=100000000",
+    ]);
+    let shop = Shop(&node);
+    shop.sql("CREATE TABLE t (n bigint); CREATE MATERIALIZED VIEW v AS SELECT count(DISTINCT repeat('x', 1048576) || n) AS n FROM t");
+    // Each row has a mebibyte, and the last round repeats the first.
+    for round in 0..26 {
+        let last = (round % 25 + 1) * 4;
+        shop.sql(&format!(
+            "INSERT INTO t SELECT value FROM generate_series({}, {last})",
+            last - 3
+        ));
+        deployment(&node, "stream", "v", |row| {
+            assert_ne!(row["state"], "failed", "{row}");
+            row["lag"] == 0
+        });
+        shop.expect("SELECT n FROM v", &[((round + 1).min(25) * 4).to_string()]);
+    }
+    until_on_disk(&node, "v");
+    assert!(node.log().contains("half of its state"));
+}

@@ -1,0 +1,104 @@
+//! Fills a new store: from the changelog, or from a local copy with the panes that fit in memory.
+
+use super::disk::{Disk, unavailable};
+use super::pane::Pane;
+use super::{NEVER, Slot, Store, TIMES, number};
+use crate::Error;
+use millstream_local_copy::{LocalCopy, prefix_end};
+
+/// Size of each permanent pane when it was last in memory, by table.
+const SIZES: Slot<'static> = Slot::permanent(TIMES, b"s");
+/// Unit of the recorded sizes, so that a small state records none.
+const SIZE_UNIT_BYTES: usize = 64 << 10;
+
+impl Store {
+    /// Applies an entry of the changelog.
+    pub(crate) fn restore(&mut self, address: &[u8], value: Option<&[u8]>) -> Result<(), Error> {
+        let Some((slot, item)) =
+            Slot::parse(address).filter(|(slot, _)| slot.table < self.tables.len())
+        else {
+            let reason = "the changelog has an entry that does not belong to this view; drop the view and create it again";
+            return Err(Error::Invalid {
+                reason: reason.to_owned(),
+            });
+        };
+        self.replace(slot, item, value);
+        if value.is_none() && self.pane(slot).is_some_and(Pane::is_empty) {
+            self.remove_pane((slot.table, slot.expiry));
+        }
+        Ok(())
+    }
+
+    /// Loads the panes that expire, and then the permanent ones, smallest first, while the state
+    /// has less than `bytes_max`. The others stay on disk.
+    pub(crate) fn open(&mut self, copy: LocalCopy, bytes_max: usize) -> Result<(), Error> {
+        for table in 0..self.tables.len() {
+            let start = (table as u16).to_be_bytes();
+            let permanent = permanent_prefix(table);
+            let before = copy.range(&start, Some(permanent.as_slice()));
+            let negative = prefix_end(&permanent).unwrap_or_default();
+            let after = copy.range(&negative, prefix_end(&start).as_deref());
+            let times = (table == TIMES).then(|| copy.prefix(&permanent));
+            for entry in before.chain(after).chain(times.into_iter().flatten()) {
+                let (address, value) = entry.map_err(unavailable)?;
+                self.restore(&address, Some(&value))?;
+            }
+        }
+        let tables = TIMES + 1..self.tables.len();
+        let mut sizes = Vec::from_iter(tables.map(|table| (self.recorded_size(table), table)));
+        sizes.sort_unstable();
+        for (size, table) in sizes {
+            let room = bytes_max.saturating_sub(self.bytes());
+            self.tables[table].size_on_disk = if size < room {
+                self.load_permanent(&copy, table, room)?
+            } else {
+                Some(size)
+            };
+        }
+        self.disk = Some(Disk::new(copy));
+        Ok(())
+    }
+
+    pub(super) fn record_sizes(&mut self) {
+        for table in TIMES + 1..self.tables.len() {
+            let of_table = &self.tables[table];
+            let size = of_table.size_on_disk.unwrap_or(of_table.permanent.bytes());
+            let units = size / SIZE_UNIT_BYTES;
+            if units != self.recorded_size(table) / SIZE_UNIT_BYTES {
+                let value = (units as i64).to_le_bytes();
+                let value = (units > 0).then_some(value.as_slice());
+                self.set(SIZES, &(table as u16).to_be_bytes(), value);
+            }
+        }
+    }
+
+    fn recorded_size(&self, table: usize) -> usize {
+        let units = self.get_in_memory(SIZES, &(table as u16).to_be_bytes());
+        units.map_or(0, number) as usize * SIZE_UNIT_BYTES
+    }
+
+    /// Loads a permanent pane. If it has grown beyond `room` on disk, returns the size that was
+    /// read instead.
+    fn load_permanent(
+        &mut self,
+        copy: &LocalCopy,
+        table: usize,
+        room: usize,
+    ) -> Result<Option<usize>, Error> {
+        for entry in copy.prefix(&permanent_prefix(table)) {
+            let (address, value) = entry.map_err(unavailable)?;
+            self.restore(&address, Some(&value))?;
+            let pane = &mut self.tables[table].permanent;
+            if pane.bytes() > room {
+                let size = std::mem::take(pane).bytes();
+                return Ok(Some(size.next_multiple_of(SIZE_UNIT_BYTES)));
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// Returns the start of the addresses of a permanent pane.
+fn permanent_prefix(table: usize) -> Vec<u8> {
+    [&(table as u16).to_be_bytes()[..], &NEVER.to_be_bytes()].concat()
+}
