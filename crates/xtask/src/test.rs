@@ -93,6 +93,10 @@ const LONG: &[Check] = &[
          cargo test --workspace --test postgres source:: -- --include-ignored",
     ),
     Check(
+        "all-table-commits",
+        "MILLSTREAM_SCALE=250 MILLSTREAM_SEEDS=20 cargo test --workspace --test table",
+    ),
+    Check(
         "all-backup",
         "MILLSTREAM_SCALE=30 MILLSTREAM_TEST_MINIO={minio} \
          cargo test --workspace --test e2e backup:: -- --include-ignored --nocapture",

@@ -12,5 +12,6 @@ mod store;
 pub use cache::{Cache, Key};
 pub use error::Error;
 pub use lru::Lru;
+pub use multipart::noted_by;
 pub use stats::{Counters, Stats};
 pub use store::{CountingStore, Created, Guard, PART_BYTES, TierStore, Upload};

@@ -1,1 +1,42 @@
 //! Topics as Iceberg tables: the writer, its merges and expiry, and catalogs.
+//!
+//! ```text
+//! <prefix>/millstream=tables/<topic>/<topic id>/metadata/v7.metadata.json    the highest number is current
+//!                                               metadata/version-hint.text   that number, for outside readers
+//!                                               manifests/<name>.avro        manifests and their lists
+//!                                               data/<name>.parquet
+//!                                               deletes/<name>.parquet       deleted rows of one data file
+//! ```
+//!
+//! [`Table`] changes a table through a [`Catalog`], and [`Lake`] reads the tables of the cluster.
+
+mod catalog;
+mod checksums;
+mod convert;
+mod encode;
+mod error;
+mod evolve;
+mod folder;
+mod lake;
+mod maintain;
+mod manifests;
+mod name;
+mod plan;
+mod progress;
+mod publish;
+mod rewrite;
+mod scan;
+mod snapshot;
+mod table;
+
+pub use catalog::{Catalog, Loaded};
+pub use convert::{convert, convert_batch, field_id};
+pub use encode::{Encoded, Encoder};
+pub use error::Error;
+pub use iceberg;
+pub use lake::{Lake, TableId};
+pub use maintain::{Maintained, Retention};
+pub use progress::{Advance, BadRows, Owner, Position, Progress};
+pub use rewrite::Pick;
+pub use snapshot::{File, Snapshot};
+pub use table::{Claim, Columns, Table};

@@ -1,0 +1,76 @@
+//! Errors of tables.
+
+use arrow::error::ArrowError;
+use millstream_runtime::ComputeError;
+use millstream_types::ErrorKind;
+use parquet::errors::ParquetError;
+
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error(transparent)]
+    Store(#[from] millstream_store::Error),
+    /// An object of a table is missing, or differs from what was written.
+    #[error(
+        "table {table}: {object} {problem}; restore it from a copy of the bucket, or run `millstream lake rebuild {table}`"
+    )]
+    Damaged {
+        table: String,
+        object: String,
+        problem: String,
+    },
+    #[error("table {table}: another writer has committed first; this one reads the table again")]
+    Conflict { table: String },
+    #[error("table {table}: a newer writer has taken it over; this one stops")]
+    Fenced { table: String },
+    /// Iceberg's metadata has absolute URLs, so a copy of a table still refers to the original.
+    #[error(
+        "table {table} was written at {from}, but is now at {to}; give all nodes the former tier.url, or run `millstream lake rebuild {table}`"
+    )]
+    Moved {
+        table: String,
+        from: String,
+        to: String,
+    },
+    #[error("table {table}: {problem}")]
+    Unsupported { table: String, problem: String },
+    /// An outside catalog or its store has failed.
+    #[error("{message}")]
+    Catalog { kind: ErrorKind, message: String },
+    #[error(transparent)]
+    Compute(#[from] ComputeError),
+    #[error("Iceberg metadata: {0}")]
+    Iceberg(String),
+    #[error("conversion of a table's rows: {0}")]
+    Arrow(#[from] ArrowError),
+    #[error("file of a table: {0}")]
+    Parquet(#[from] ParquetError),
+}
+
+impl Error {
+    #[must_use]
+    pub const fn kind(&self) -> ErrorKind {
+        match self {
+            Self::Store(error) => error.kind(),
+            Self::Damaged { .. } => ErrorKind::Corrupt,
+            Self::Conflict { .. } => ErrorKind::Conflict,
+            Self::Fenced { .. } => ErrorKind::Fenced,
+            Self::Moved { .. } | Self::Unsupported { .. } => ErrorKind::Invalid,
+            Self::Catalog { kind, .. } => *kind,
+            Self::Compute(ComputeError::Stopping) => ErrorKind::Unavailable,
+            Self::Compute(ComputeError::Panicked)
+            | Self::Iceberg(_)
+            | Self::Arrow(_)
+            | Self::Parquet(_) => ErrorKind::Internal,
+        }
+    }
+
+    pub(crate) fn iceberg(error: impl ToString) -> Self {
+        Self::Iceberg(error.to_string())
+    }
+}
+
+impl From<iceberg::Error> for Error {
+    fn from(error: iceberg::Error) -> Self {
+        Self::iceberg(error)
+    }
+}

@@ -1,0 +1,361 @@
+//! The Iceberg schema for the columns of a topic. Columns match by name. A new column gets a new
+//! field id; so does a type change that Iceberg forbids, and the old column is renamed.
+
+use crate::Error;
+use arrow::datatypes::{DataType, Field, Fields, Schema as ArrowSchema, SchemaRef, TimeUnit};
+use iceberg::arrow::schema_to_arrow_schema;
+use iceberg::spec::{
+    ListType, MapType, NestedField, NestedFieldRef, PrimitiveType, Schema, StructType, Type,
+};
+use std::sync::Arc;
+
+/// Names of Iceberg's own metadata columns. Spark refuses to read a column with such a name.
+const RESERVED: [&str; 7] = [
+    "_partition",
+    "_file",
+    "_pos",
+    "_deleted",
+    "_spec_id",
+    "_row_id",
+    "_last_updated_sequence_number",
+];
+/// Prefix of reserved names in the Iceberg schema. Files have the topic's names.
+const ESCAPE: &str = "_kafka";
+
+/// Comments of columns whose stored type does not tell their meaning.
+const TIME_OF_DAY: &str = "microseconds since midnight";
+const NANOSECONDS: &str = "nanoseconds since 1970";
+const PRESENCE: &str = "true if the empty record is present";
+
+/// Returns the schema of the table's files.
+pub(crate) fn stored_schema(schema: &Schema) -> Result<SchemaRef, Error> {
+    let arrow = schema_to_arrow_schema(schema)?;
+    let fields = arrow.fields().iter().map(|field| {
+        let name = topic_name(field.name());
+        field.as_ref().clone().with_name(name)
+    });
+    Ok(Arc::new(ArrowSchema::new(fields.collect::<Vec<Field>>())))
+}
+
+/// Returns the topic's name of a column of the Iceberg schema.
+pub(crate) fn topic_name(name: &str) -> &str {
+    let unescaped = name.strip_prefix(ESCAPE).filter(|_| is_reserved(name));
+    unescaped.unwrap_or(name)
+}
+
+fn table_name(name: &str) -> String {
+    let escape = if is_reserved(name) { ESCAPE } else { "" };
+    format!("{escape}{name}")
+}
+
+fn is_reserved(name: &str) -> bool {
+    RESERVED.contains(&name.trim_start_matches(ESCAPE))
+}
+
+pub(crate) struct Evolution {
+    /// Highest field id that the table has ever used.
+    pub last_id: i32,
+    /// Set if the table keeps the columns that the topic no longer has.
+    pub keeps_old_columns: bool,
+}
+
+impl Evolution {
+    /// Returns the schema after `old` that holds the columns of `topic`, or the reason why none does.
+    pub fn schema(mut self, old: Option<&Schema>, topic: &ArrowSchema) -> Result<Schema, String> {
+        let named = topic.fields().iter().map(|field| {
+            let name = table_name(field.name());
+            field.as_ref().clone().with_name(name)
+        });
+        let old_fields = old.map_or(&[][..], |old| old.as_struct().fields());
+        let fields = self.members(old_fields, &named.collect::<Fields>())?;
+        let identifiers = old.into_iter().flat_map(|old| old.identifier_field_ids());
+        let builder = Schema::builder().with_identifier_field_ids(identifiers);
+        let schema = builder.with_fields(fields).build();
+        schema.map_err(|error| error.message().to_owned())
+    }
+
+    fn members(
+        &mut self,
+        old: &[NestedFieldRef],
+        new: &Fields,
+    ) -> Result<Vec<NestedFieldRef>, String> {
+        let mut fields = Vec::new();
+        for field in new {
+            let unit = unit_of(field.data_type());
+            let known = old.iter().find(|old| old.name == *field.name());
+            let evolved = match known.filter(|old| unit_in(old) == unit) {
+                Some(old) => self.evolved(old, field)?,
+                None => None,
+            };
+            fields.push(match evolved {
+                Some(evolved) => evolved,
+                None => {
+                    let mut fresh = self.fresh(field.name(), field)?;
+                    fresh.doc = unit.map(str::to_owned);
+                    Arc::new(fresh)
+                }
+            });
+        }
+        if !self.keeps_old_columns {
+            return Ok(fields);
+        }
+        for former in old {
+            if fields.iter().any(|field| field.id == former.id) {
+                continue;
+            }
+            let mut kept = former.as_ref().clone();
+            kept.required = false;
+            let is_other = |name: &str| {
+                old.iter()
+                    .any(|old| old.name == name && old.id != former.id)
+            };
+            while fields.iter().any(|field| field.name == kept.name) || is_other(&kept.name) {
+                kept.name = format!("{}_old_{}", kept.name, kept.id);
+            }
+            fields.push(Arc::new(kept));
+        }
+        Ok(fields)
+    }
+
+    /// Returns `old` with a type that also holds `new`, or `None` if Iceberg forbids that.
+    fn evolved(
+        &mut self,
+        old: &NestedField,
+        new: &Field,
+    ) -> Result<Option<NestedFieldRef>, String> {
+        let evolved = match (old.field_type.as_ref(), new.data_type()) {
+            (Type::Struct(old), DataType::Struct(new)) if !new.is_empty() => {
+                let members = self.members(old.fields(), new)?;
+                Some(Type::Struct(StructType::new(members)))
+            }
+            (Type::List(old), DataType::List(item)) => {
+                let element = self.evolved(&old.element_field, item)?;
+                element.map(|element| Type::List(ListType::new(element)))
+            }
+            (Type::Map(old), DataType::Map(entry, _)) => {
+                let (key, value) = key_and_value(entry)?;
+                let key = self.evolved(&old.key_field, key)?;
+                let pair = key.zip(self.evolved(&old.value_field, value)?);
+                pair.map(|(key, value)| Type::Map(MapType::new(key, value)))
+            }
+            (Type::Primitive(old), new) => {
+                let wider = primitive(new).and_then(|new| wider(old, &new));
+                wider.map(Type::Primitive)
+            }
+            _ => None,
+        };
+        Ok(evolved.map(|evolved| {
+            Arc::new(NestedField {
+                field_type: Box::new(evolved),
+                required: old.required && !new.is_nullable(),
+                ..old.clone()
+            })
+        }))
+    }
+
+    /// Returns a field with new ids. It is optional, because older files lack it, and because
+    /// Databricks refuses required fields in lists.
+    fn fresh(&mut self, name: &str, field: &Field) -> Result<NestedField, String> {
+        self.last_id += 1;
+        let id = self.last_id;
+        let stored = match field.data_type() {
+            DataType::Struct(members) if !members.is_empty() => {
+                Type::Struct(StructType::new(self.members(&[], members)?))
+            }
+            DataType::List(item) => {
+                Type::List(ListType::new(Arc::new(self.fresh("element", item)?)))
+            }
+            DataType::Map(entry, _) => {
+                let (key, value) = key_and_value(entry)?;
+                let mut key = self.fresh("key", key)?;
+                key.required = true;
+                let value = self.fresh("value", value)?;
+                Type::Map(MapType::new(Arc::new(key), Arc::new(value)))
+            }
+            other => Type::Primitive(primitive(other).ok_or_else(|| {
+                format!("column {name} has the type {other}, which Iceberg lacks")
+            })?),
+        };
+        Ok(NestedField::optional(id, name, stored))
+    }
+}
+
+fn key_and_value(entry: &Field) -> Result<(&Field, &Field), String> {
+    match entry.data_type() {
+        DataType::Struct(pair) if pair.len() == 2 => Ok((pair[0].as_ref(), pair[1].as_ref())),
+        other => Err(format!("a map has entries of the type {other}")),
+    }
+}
+
+fn primitive(data_type: &DataType) -> Option<PrimitiveType> {
+    use TimeUnit::{Microsecond, Millisecond, Nanosecond};
+    Some(match data_type {
+        DataType::Boolean => PrimitiveType::Boolean,
+        // Parquet has no group without members.
+        DataType::Struct(members) if members.is_empty() => PrimitiveType::Boolean,
+        DataType::Int32 => PrimitiveType::Int,
+        DataType::Int64 => PrimitiveType::Long,
+        DataType::Float32 => PrimitiveType::Float,
+        DataType::Float64 => PrimitiveType::Double,
+        DataType::Utf8 => PrimitiveType::String,
+        DataType::Binary => PrimitiveType::Binary,
+        DataType::Date32 => PrimitiveType::Date,
+        // Spark refuses Iceberg's `time`, and format 2 has no timestamps in nanoseconds.
+        DataType::Time32(_)
+        | DataType::Time64(Microsecond)
+        | DataType::Timestamp(Nanosecond, _) => PrimitiveType::Long,
+        DataType::Timestamp(Millisecond | Microsecond, None) => PrimitiveType::Timestamp,
+        DataType::Timestamp(Millisecond | Microsecond, Some(_)) => PrimitiveType::Timestamptz,
+        DataType::Decimal128(precision, scale) => PrimitiveType::Decimal {
+            precision: (*precision).into(),
+            scale: u32::try_from(*scale).ok()?,
+        },
+        _ => return None,
+    })
+}
+
+/// Returns the type that holds both, if Iceberg can promote `old` to it.
+fn wider(old: &PrimitiveType, new: &PrimitiveType) -> Option<PrimitiveType> {
+    use PrimitiveType::{Decimal, Double, Float, Int, Long};
+    match (old, new) {
+        (Int, Long) | (Long, Int) => Some(Long),
+        (Float, Double) | (Double, Float) => Some(Double),
+        (
+            Decimal { precision, scale },
+            Decimal {
+                precision: new_precision,
+                scale: new_scale,
+            },
+        ) if scale == new_scale => Some(Decimal {
+            precision: *precision.max(new_precision),
+            scale: *scale,
+        }),
+        _ => (old == new).then(|| old.clone()),
+    }
+}
+
+/// Returns the comment for a column. Elements have none, so their list or map gets it.
+fn unit_of(data_type: &DataType) -> Option<&'static str> {
+    match data_type {
+        DataType::Time32(_) | DataType::Time64(_) => Some(TIME_OF_DAY),
+        DataType::Timestamp(TimeUnit::Nanosecond, _) => Some(NANOSECONDS),
+        DataType::Struct(members) if members.is_empty() => Some(PRESENCE),
+        DataType::List(item) => unit_of(item.data_type()),
+        DataType::Map(entry, _) => unit_of(key_and_value(entry).ok()?.1.data_type()),
+        _ => None,
+    }
+}
+
+fn unit_in(field: &NestedField) -> Option<&str> {
+    let comment = field.doc.as_deref();
+    comment.filter(|comment| [TIME_OF_DAY, NANOSECONDS, PRESENCE].contains(comment))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use DataType::{Decimal128, Float32, Float64, Int32, Int64, Time32, Timestamp, Utf8};
+    use TimeUnit::{Microsecond, Millisecond, Nanosecond};
+
+    fn fields(columns: &[(&str, DataType)]) -> Fields {
+        let field = |(name, of): &(&str, DataType)| Field::new(*name, of.clone(), true);
+        columns.iter().map(field).collect()
+    }
+
+    /// Returns the primitive fields after all versions, by id.
+    fn after(versions: &[Fields]) -> String {
+        let mut schema: Option<Schema> = None;
+        for version in versions {
+            let evolution = Evolution {
+                last_id: schema.as_ref().map_or(0, Schema::highest_field_id),
+                keeps_old_columns: true,
+            };
+            let topic = ArrowSchema::new(version.clone());
+            schema = Some(evolution.schema(schema.as_ref(), &topic).unwrap());
+        }
+        let schema = schema.unwrap();
+        let describe = |id| {
+            let of = schema.field_by_id(id)?.field_type.as_primitive_type()?;
+            let of = of.to_string().replace(' ', "");
+            Some(format!("{id} {} {of}", schema.name_by_field_id(id)?))
+        };
+        let all: Vec<String> = (1..=schema.highest_field_id())
+            .filter_map(describe)
+            .collect();
+        all.join("; ")
+    }
+
+    #[test]
+    fn a_type_is_promoted_or_gets_a_new_column() {
+        let list = |item| DataType::new_list(item, true);
+        let record = |members: &[(&str, DataType)]| DataType::Struct(fields(members));
+        let cases = [
+            (Int32, Int64, "1 a long"),
+            (Int64, Int32, "1 a long"),
+            (Float32, Float64, "1 a double"),
+            (Decimal128(5, 2), Decimal128(9, 2), "1 a decimal(9,2)"),
+            (
+                Decimal128(5, 2),
+                Decimal128(9, 3),
+                "1 a_old_1 decimal(5,2); 2 a decimal(9,3)",
+            ),
+            (Int64, Utf8, "1 a_old_1 long; 2 a string"),
+            (Int64, Time32(Millisecond), "1 a_old_1 long; 2 a long"),
+            (
+                Timestamp(Millisecond, None),
+                Timestamp(Microsecond, None),
+                "1 a timestamp",
+            ),
+            (
+                Timestamp(Nanosecond, None),
+                Int64,
+                "1 a_old_1 long; 2 a long",
+            ),
+            (list(Int32), list(Int64), "2 a.element long"),
+            (
+                list(Int32),
+                list(Utf8),
+                "2 a_old_1.element int; 4 a.element string",
+            ),
+            (
+                record(&[("x", Int32), ("y", Int32), ("z", Utf8)]),
+                record(&[("w", Utf8), ("y", Utf8), ("x", Int64)]),
+                "2 a.x long; 3 a.y_old_3 int; 4 a.z string; 5 a.w string; 6 a.y string",
+            ),
+            (
+                record(&[]),
+                record(&[("x", Int32)]),
+                "1 a_old_1 boolean; 3 a.x int",
+            ),
+        ];
+        for (old, new, expected) in cases {
+            let old = fields(&[("a", old)]);
+            let new = fields(&[("a", new)]);
+            assert_eq!(after(&[old.clone(), new.clone()]), expected);
+            assert_eq!(after(&[old, new.clone(), new]), expected, "repeated");
+        }
+    }
+
+    #[test]
+    fn a_renamed_column_takes_no_other_name() {
+        let old = fields(&[("a", Int32), ("a_old_1", Utf8)]);
+        assert_eq!(
+            after(&[old, fields(&[("a", Utf8)])]),
+            "1 a_old_1_old_1 int; 2 a_old_1 string; 3 a string"
+        );
+    }
+
+    #[test]
+    fn reserved_names_are_escaped_reversibly() {
+        for (topic, table) in [
+            ("_partition", "_kafka_partition"),
+            ("_kafka_partition", "_kafka_kafka_partition"),
+            ("_kafka_offset", "_kafka_offset"),
+        ] {
+            assert_eq!(
+                (table_name(topic).as_str(), topic_name(table)),
+                (table, topic)
+            );
+        }
+    }
+}

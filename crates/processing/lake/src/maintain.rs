@@ -1,0 +1,370 @@
+//! Maintenance of a table by its writer: merges, retention of rows, expiry of snapshots, and the
+//! removal of objects that no snapshot needs.
+
+use crate::folder::{Folder, VERSIONS_KEPT, version_in};
+use crate::manifests::{Built, FileChange, Live};
+use crate::name::Name;
+use crate::plan::{self, FileSize, SnapshotAge, VERSIONS_MAX};
+use crate::rewrite::{Keep, OFFSET, Row, TIMESTAMP};
+use crate::{Error, Table};
+use millstream_types::{Offset, PartitionIndex};
+use object_store::path::Path;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Files that one call of [`Table::maintain`] writes for merges, and as many for retention.
+const REWRITES_PER_CALL: usize = 4;
+/// Time after which a damaged file is read again, because it may have been restored.
+const DAMAGE_RECHECK: Duration = Duration::from_secs(300);
+/// A file is rewritten when its oldest row has outlived the retention by one part in this many.
+const RETENTION_SLACK: u32 = 4;
+
+#[derive(Debug, Clone, Default)]
+pub struct Retention {
+    /// Time for which a snapshot stays readable after the next one has replaced it.
+    pub snapshots: Duration,
+    /// Age at which rows are removed, or `None` to keep them.
+    pub rows: Option<Duration>,
+    /// Rows that the log still has stay at any age, because queries read them from the files.
+    pub log_starts: BTreeMap<PartitionIndex, Offset>,
+    /// URL of a metadata file that another catalog refers to. It and its successors stay readable.
+    pub pinned: Option<String>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Maintained {
+    /// Set if the next call has work to do.
+    pub has_more: bool,
+    /// Messages about damaged files.
+    pub problems: Vec<String>,
+}
+
+/// State of maintenance, which saves requests.
+#[derive(Default)]
+pub(crate) struct Upkeep {
+    /// The objects that each known manifest and list of manifests names.
+    references: BTreeMap<Name, Vec<Name>>,
+    /// Time and message of the damage, by the order of the data file.
+    damaged: BTreeMap<u64, (Duration, String)>,
+    /// The current and the oldest kept version at the last removal of objects.
+    swept: Option<(u64, u64)>,
+    /// Time and log starts of the last search that left no old rows.
+    searched: Option<(Duration, BTreeMap<PartitionIndex, Offset>)>,
+    pin: Option<Pin>,
+}
+
+#[derive(Clone, Copy)]
+struct Pin {
+    version: u64,
+    sequence_number: i64,
+}
+
+impl Upkeep {
+    pub fn note_references(&mut self, built: &Built) {
+        let mut manifests = Vec::new();
+        for listed in &built.manifests {
+            if let Some(name) = Name::parse(&listed.manifest.manifest_path) {
+                let files = || listed.entries.iter().map(|entry| entry.name).collect();
+                self.references.entry(name).or_insert_with(files);
+                manifests.push(name);
+            }
+        }
+        if let Some(list) = Name::parse(&built.list) {
+            self.references.insert(list, manifests);
+        }
+    }
+}
+
+impl Table {
+    /// Does a bounded part of the maintenance. It has no effect on an outside table, or while files
+    /// are staged.
+    ///
+    /// # Errors
+    /// Those of a commit.
+    pub async fn maintain(&mut self, retention: &Retention) -> Result<Maintained, Error> {
+        let Some(folder) = self.folder.clone().filter(|_| self.staged.files.is_empty()) else {
+            return Ok(Maintained::default());
+        };
+        self.require_writable()?;
+        let now = self.runtime.clock.elapsed();
+        let damaged = &mut self.upkeep.damaged;
+        damaged.retain(|_, (found, _)| now < *found + DAMAGE_RECHECK);
+        let has_old_rows = self.remove_old_rows(&folder, retention).await?;
+        let has_small_files = self.merge(&folder).await?;
+        self.read_pin(&folder, retention.pinned.as_deref()).await?;
+        self.expire(retention.snapshots).await?;
+        let orders: BTreeSet<u64> = self.files().iter().map(|one| one.data.name.order).collect();
+        let damaged = &mut self.upkeep.damaged;
+        damaged.retain(|order, _| orders.contains(order));
+        let mut problems: Vec<String> = damaged.values().map(|(_, text)| text.clone()).collect();
+        match self.sweep(&folder).await {
+            Err(error @ Error::Damaged { .. }) => problems.push(error.to_string()),
+            outcome => outcome?,
+        }
+        Ok(Maintained {
+            has_more: has_old_rows || has_small_files,
+            problems,
+        })
+    }
+
+    /// Returns whether more merges are due.
+    async fn merge(&mut self, folder: &Folder) -> Result<bool, Error> {
+        let mut merges = 0;
+        loop {
+            let files = self.files();
+            let sizes: Vec<FileSize> = files.iter().map(|file| self.size_of(file)).collect();
+            let Some(range) = plan::merge(&sizes) else {
+                return Ok(false);
+            };
+            if merges == REWRITES_PER_CALL {
+                return Ok(true);
+            }
+            merges += 1;
+            let mut change = self.change();
+            change.is_merge = true;
+            match self
+                .rewrite(folder, &files[range], None, &mut change.files)
+                .await
+            {
+                Ok(()) => self.publish(change).await?,
+                Err(error) => self.note_damage(error)?,
+            }
+        }
+    }
+
+    fn size_of(&self, file: &Live) -> FileSize {
+        FileSize {
+            bytes: file.data.file.file_size_in_bytes(),
+            rows: file.data.file.record_count(),
+            deleted_rows: file.deleted_rows(),
+            is_damaged: self.upkeep.damaged.contains_key(&file.data.name.order),
+        }
+    }
+
+    /// Keeps a damaged file out of maintenance for a while. Returns all other errors.
+    fn note_damage(&mut self, error: Error) -> Result<(), Error> {
+        let name = match &error {
+            Error::Damaged { object, .. } => Name::parse(object),
+            _ => None,
+        };
+        let Some(name) = name else {
+            return Err(error);
+        };
+        let found = (self.runtime.clock.elapsed(), error.to_string());
+        self.upkeep.damaged.insert(name.order, found);
+        Ok(())
+    }
+
+    /// Returns whether more files have rows to remove.
+    async fn remove_old_rows(
+        &mut self,
+        folder: &Folder,
+        retention: &Retention,
+    ) -> Result<bool, Error> {
+        let Some(age) = retention.rows else {
+            return Ok(false);
+        };
+        let now = self.runtime.clock.elapsed();
+        let slack = age / RETENTION_SLACK;
+        let starts = &retention.log_starts;
+        let searched = self.upkeep.searched.as_ref();
+        if searched
+            .is_some_and(|(at, known)| known == starts && now - *at < slack.min(DAMAGE_RECHECK))
+        {
+            return Ok(false);
+        }
+        let micros = |age: Duration| i64::try_from(age.as_micros()).unwrap_or(i64::MAX);
+        let now_micros = self.runtime.clock.now().0.saturating_mul(1000);
+        let cutoff = now_micros.saturating_sub(micros(age));
+        let overdue = cutoff.saturating_sub(micros(slack));
+        let highest = starts.values().max().map_or(i64::MIN, |start| start.0);
+        let mut change = self.change();
+        let mut has_more = false;
+        for file in self.files() {
+            let (oldest, newest) = self.bounds(&file, TIMESTAMP);
+            let is_due = (newest < cutoff || oldest < overdue)
+                && self.bounds(&file, OFFSET).0 < highest
+                && !self.size_of(&file).is_damaged;
+            if !is_due {
+                continue;
+            }
+            has_more = change.files.added.len() == REWRITES_PER_CALL;
+            if has_more {
+                break;
+            }
+            match self
+                .remove_rows_of(folder, &file, (starts, cutoff), &mut change.files)
+                .await
+            {
+                Ok(true) => {}
+                Ok(false) => break,
+                Err(error) => self.note_damage(error)?,
+            }
+        }
+        if !change.files.is_empty() {
+            // A restore can move a log start back.
+            for (partition, position) in &mut change.progress.partitions {
+                let start = starts.get(partition).copied().unwrap_or_default();
+                position.exact_from = position.exact_from.max(start.min(position.next));
+            }
+            self.publish(change).await?;
+        }
+        self.upkeep.searched = (!has_more).then(|| (now, starts.clone()));
+        Ok(has_more)
+    }
+
+    /// Removes the rows of a file that are below the log starts and older than `cutoff`. Returns
+    /// false if the log has all of its rows, which ends the search.
+    async fn remove_rows_of(
+        &self,
+        folder: &Folder,
+        file: &Live,
+        (starts, cutoff): (&BTreeMap<PartitionIndex, Offset>, i64),
+        change: &mut FileChange,
+    ) -> Result<bool, Error> {
+        let unless_older = |cutoff: i64| -> Keep {
+            let starts = starts.clone();
+            Arc::new(move |row: &Row| row.timestamp_micros >= cutoff || !row.is_below(&starts))
+        };
+        let keep = unless_older(cutoff);
+        let dropped = self.count_dropped(folder, file, &keep).await?;
+        if dropped == 0 {
+            let in_log = unless_older(i64::MAX);
+            return Ok(self.count_dropped(folder, file, &in_log).await? > 0);
+        }
+        if dropped as u64 == file.data.file.record_count() {
+            change.remove_with_deletes(file);
+        } else {
+            let files = std::slice::from_ref(file);
+            self.rewrite(folder, files, Some(&keep), change).await?;
+        }
+        Ok(true)
+    }
+
+    async fn read_pin(&mut self, folder: &Folder, pinned: Option<&str>) -> Result<(), Error> {
+        let own = pinned.filter(|url| url.starts_with(&folder.url));
+        let Some(version) = own.and_then(version_in) else {
+            self.upkeep.pin = None;
+            return Ok(());
+        };
+        if self.upkeep.pin.is_some_and(|pin| pin.version == version) {
+            return Ok(());
+        }
+        self.upkeep.pin = match folder.read_version(version).await {
+            Ok(loaded) => Some(Pin {
+                version,
+                sequence_number: loaded.metadata.last_sequence_number(),
+            }),
+            // No reader can use that version.
+            Err(Error::Damaged { .. }) => None,
+            Err(error) => return Err(error),
+        };
+        Ok(())
+    }
+
+    async fn expire(&mut self, retention: Duration) -> Result<(), Error> {
+        let metadata = self.metadata();
+        let mut snapshots: Vec<_> = metadata.snapshots().collect();
+        snapshots.sort_by_key(|snapshot| snapshot.sequence_number());
+        let ages = snapshots.iter().map(|snapshot| SnapshotAge {
+            sequence_number: snapshot.sequence_number(),
+            timestamp_ms: snapshot.timestamp_ms(),
+        });
+        let now = self.runtime.clock.now().0.max(metadata.last_updated_ms());
+        let cutoff = now.saturating_sub(i64::try_from(retention.as_millis()).unwrap_or(i64::MAX));
+        let pinned = self.upkeep.pin.map_or(i64::MAX, |pin| pin.sequence_number);
+        let count = plan::expired(&ages.collect::<Vec<_>>(), cutoff, pinned);
+        if count == 0 {
+            return Ok(());
+        }
+        let mut change = self.change();
+        change.expired = snapshots[..count]
+            .iter()
+            .map(|one| one.snapshot_id())
+            .collect();
+        self.publish(change).await
+    }
+
+    /// Deletes old metadata files, and the objects that no snapshot refers to.
+    ///
+    /// A new writer commits before it uploads anything. So if this writer's version is still the
+    /// newest after the listing, every other writer of a listed object can no longer commit it.
+    async fn sweep(&mut self, folder: &Folder) -> Result<(), Error> {
+        let current = version_in(&self.loaded.location).unwrap_or_default();
+        let pinned = self.upkeep.pin.map_or(current, |pin| pin.version);
+        let oldest = pinned
+            .min((current + 1).saturating_sub(VERSIONS_KEPT))
+            .max(current.saturating_sub(VERSIONS_MAX as u64));
+        if self.upkeep.swept == Some((current, oldest)) {
+            return Ok(());
+        }
+        let referenced = self.referenced(folder).await;
+        let listed = folder.store().list(&folder.path).await?;
+        let newest = folder.newest().await?;
+        if newest.and_then(|newest| version_in(newest.location.as_ref())) != Some(current) {
+            return Err(self.conflict());
+        }
+        let referenced = referenced?;
+        for object in listed {
+            if is_garbage(&object.location, &referenced, oldest) {
+                folder.delete(&object.location).await?;
+            }
+        }
+        if self.upkeep.swept.is_none() {
+            folder.remove_unfinished().await?;
+        }
+        folder.repair_hint(current).await?;
+        self.upkeep.swept = Some((current, oldest));
+        Ok(())
+    }
+
+    /// Returns the objects of all snapshots.
+    async fn referenced(&mut self, folder: &Folder) -> Result<BTreeSet<Name>, Error> {
+        let references = &mut self.upkeep.references;
+        let mut all = BTreeSet::new();
+        for snapshot in self.loaded.metadata.snapshots() {
+            let list = folder.name_in(snapshot.manifest_list())?;
+            all.insert(list);
+            let manifests = match references.get(&list).cloned() {
+                Some(manifests) => manifests,
+                None => manifests_in(folder, list).await?,
+            };
+            for manifest in &manifests {
+                if !all.insert(*manifest) {
+                    continue;
+                }
+                let files = match references.remove(manifest) {
+                    Some(files) => files,
+                    None => files_in(folder, *manifest).await?,
+                };
+                all.extend(files.iter().copied());
+                references.insert(*manifest, files);
+            }
+            references.insert(list, manifests);
+        }
+        references.retain(|name, _| all.contains(name));
+        Ok(all)
+    }
+}
+
+async fn manifests_in(folder: &Folder, list: Name) -> Result<Vec<Name>, Error> {
+    let manifests = folder.list(list).await?;
+    let urls = manifests.iter().map(|manifest| &manifest.manifest_path);
+    urls.map(|url| folder.name_in(url)).collect()
+}
+
+async fn files_in(folder: &Folder, manifest: Name) -> Result<Vec<Name>, Error> {
+    let entries = folder.entries(manifest).await?;
+    Ok(entries.iter().map(|entry| entry.name).collect())
+}
+
+/// Returns whether an object of a table's folder can go. Objects with unknown names stay.
+fn is_garbage(object: &Path, referenced: &BTreeSet<Name>, oldest_version: u64) -> bool {
+    let path: &str = object.as_ref();
+    if let Some(version) = version_in(path) {
+        return version < oldest_version;
+    }
+    let is_orphan = Name::parse(path).is_some_and(|name| !referenced.contains(&name));
+    is_orphan || millstream_store::noted_by(object).is_some()
+}

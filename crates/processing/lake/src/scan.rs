@@ -1,0 +1,104 @@
+//! Scans of a table's files by its writer: one row group at a time, decoded on compute threads.
+
+use crate::checksums::{self, Verified};
+use crate::folder::Folder;
+use crate::manifests::{Entry, Live};
+use crate::{Error, convert_batch, evolve, field_id};
+use arrow::array::{AsArray, RecordBatch};
+use arrow::datatypes::{Int64Type, SchemaRef};
+use iceberg::metadata_columns::{delete_file_path_field, delete_file_pos_field};
+use iceberg::spec::Schema;
+use parquet::DecodeResult;
+use parquet::arrow::ProjectionMask;
+use parquet::arrow::push_decoder::{ParquetPushDecoder, ParquetPushDecoderBuilder};
+use parquet::file::metadata::ParquetMetaDataReader;
+use std::sync::Arc;
+
+pub(crate) const BATCH_ROWS: usize = 8192;
+
+/// Receives the rows of a scan.
+pub(crate) trait Visitor: Send + 'static {
+    /// Takes the rows that start at `position` of the file.
+    fn visit(&mut self, position: i64, batch: &RecordBatch) -> Result<(), Error>;
+}
+
+/// Returns the schema of delete files.
+pub(crate) fn deletes_schema() -> Result<Schema, Error> {
+    let fields = [delete_file_path_field(), delete_file_pos_field()];
+    Ok(Schema::builder()
+        .with_fields(fields.map(Arc::clone))
+        .build()?)
+}
+
+impl Folder {
+    /// Passes all rows of a file to `visitor`, with the columns and types of `columns`.
+    pub(crate) async fn scan<V: Visitor>(
+        &self,
+        entry: &Entry,
+        columns: &SchemaRef,
+        mut visitor: V,
+    ) -> Result<V, Error> {
+        let file = Verified::open(self, entry.name, entry.file.file_size_in_bytes()).await?;
+        let mut decoder = decoder(&file, columns)?;
+        let mut position = 0;
+        loop {
+            let next = decoder.try_next_reader()?;
+            let reader = match next {
+                DecodeResult::Finished => return Ok(visitor),
+                DecodeResult::Data(reader) => reader,
+                DecodeResult::NeedsData(ranges) => {
+                    for range in ranges {
+                        let content = file.read(range.clone()).await?;
+                        decoder.push_range(range, content)?;
+                    }
+                    continue;
+                }
+            };
+            let columns = columns.clone();
+            let decode = async move {
+                for batch in reader {
+                    let batch = convert_batch(&batch?, &columns)?;
+                    visitor.visit(position, &batch)?;
+                    position += batch.num_rows() as i64;
+                    tokio::task::yield_now().await;
+                }
+                Ok::<_, Error>((visitor, position))
+            };
+            (visitor, position) = self.lake.0.runtime.compute.run(decode).await??;
+        }
+    }
+
+    /// Returns the positions of a file's deleted rows, in ascending order.
+    pub(crate) async fn deleted(&self, file: &Live) -> Result<Vec<i64>, Error> {
+        let Some(deletes) = &file.deletes else {
+            return Ok(Vec::new());
+        };
+        let positions = Arc::new(evolve::stored_schema(&deletes_schema()?)?.project(&[1])?);
+        let found = self
+            .scan(deletes, &positions, Positions(Vec::new()))
+            .await?;
+        Ok(found.0)
+    }
+}
+
+struct Positions(Vec<i64>);
+
+impl Visitor for Positions {
+    fn visit(&mut self, _: i64, batch: &RecordBatch) -> Result<(), Error> {
+        let positions = batch.column(0).as_primitive::<Int64Type>();
+        self.0.extend_from_slice(positions.values());
+        Ok(())
+    }
+}
+
+fn decoder(file: &Verified, columns: &SchemaRef) -> Result<ParquetPushDecoder, Error> {
+    let footer = checksums::footer(&file.tail).unwrap_or_default();
+    let metadata = Arc::new(ParquetMetaDataReader::decode_metadata(footer)?);
+    let builder = ParquetPushDecoderBuilder::try_new_decoder(metadata)?;
+    let wanted: Vec<Option<i32>> = columns.fields().iter().map(|one| field_id(one)).collect();
+    let fields = builder.schema().fields().iter().enumerate();
+    let roots = fields.filter(|(_, field)| wanted.contains(&field_id(field)));
+    let mask = ProjectionMask::roots(builder.parquet_schema(), roots.map(|(index, _)| index));
+    let builder = builder.with_projection(mask).with_batch_size(BATCH_ROWS);
+    Ok(builder.build()?)
+}

@@ -1,0 +1,90 @@
+//! The current state of a table for queries and for its status.
+
+use crate::evolve::{stored_schema, topic_name};
+use crate::manifests::{Listed, Live};
+use crate::{Error, Loaded, Progress, TableId, folder};
+use arrow::datatypes::SchemaRef;
+use iceberg::spec::Schema;
+use millstream_types::TimestampMs;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Snapshot {
+    /// Number of the metadata file.
+    pub version: u64,
+    pub metadata_location: String,
+    pub updated: TimestampMs,
+    pub progress: Progress,
+    pub schema: Schema,
+    /// The offsets of a partition ascend within each file, and from file to file.
+    pub files: Vec<File>,
+}
+
+/// A data file.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct File {
+    /// Name within the table's folder.
+    pub name: String,
+    pub bytes: u64,
+    /// Rows in the file, including the deleted ones.
+    pub rows: u64,
+    /// Rows that an upsert has replaced.
+    pub deleted_rows: u64,
+    /// Least and greatest stored value of columns of integers, dates and timestamps.
+    pub bounds: BTreeMap<String, (i64, i64)>,
+}
+
+impl Snapshot {
+    pub(crate) fn new(
+        table: &TableId,
+        loaded: &Loaded,
+        manifests: &[Listed],
+    ) -> Result<Self, Error> {
+        let schema = loaded.metadata.current_schema();
+        let files = Live::all(manifests.iter().flat_map(|listed| listed.entries.iter()));
+        Ok(Self {
+            version: folder::version_in(&loaded.location).unwrap_or_default(),
+            metadata_location: loaded.location.clone(),
+            updated: TimestampMs(loaded.metadata.last_updated_ms()),
+            progress: Progress::of(&loaded.metadata, table)?,
+            schema: schema.as_ref().clone(),
+            files: files.iter().map(|file| File::new(file, schema)).collect(),
+        })
+    }
+
+    #[must_use]
+    pub fn rows(&self) -> u64 {
+        let files = self.files.iter();
+        files.map(|file| file.rows - file.deleted_rows).sum()
+    }
+
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
+        self.files.iter().map(|file| file.bytes).sum()
+    }
+
+    /// Returns the schema of new files: the topic's names, Iceberg's types, and field ids.
+    ///
+    /// # Errors
+    /// Arrow lacks one of the types.
+    pub fn stored_schema(&self) -> Result<SchemaRef, Error> {
+        stored_schema(&self.schema)
+    }
+}
+
+impl File {
+    fn new(live: &Live, schema: &Schema) -> Self {
+        let bounds = schema.as_struct().fields().iter().filter_map(|field| {
+            let bounds = live.data.bounds(field.id)?;
+            Some((topic_name(&field.name).to_owned(), bounds))
+        });
+        Self {
+            name: live.data.name.to_string(),
+            bytes: live.data.file.file_size_in_bytes(),
+            rows: live.data.file.record_count(),
+            deleted_rows: live.deleted_rows(),
+            bounds: bounds.collect(),
+        }
+    }
+}

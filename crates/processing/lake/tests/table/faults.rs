@@ -1,0 +1,198 @@
+//! Failed requests, competing writers, and damaged objects.
+
+use super::harness::{
+    Harness, P0, Pause, append, maintain, position, rows, sequence, stage, up_to,
+};
+use millstream_lake::{Error, Retention};
+use millstream_testing::Rng;
+use millstream_types::Offset;
+use object_store::ObjectStoreExt;
+use object_store::path::Path;
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+use tokio::sync::oneshot;
+
+/// A failed write of the version hint is a commit without a response.
+#[tokio::test(start_paused = true)]
+async fn each_offset_is_there_once_after_failed_requests() {
+    for seed in millstream_testing::seeds(1).iter() {
+        let harness = Harness::new(seed);
+        let mut rng = Rng(seed);
+        for round in 0..20 {
+            *harness.faults.failure.lock() = Some(round + rng.below(8));
+            let work = async {
+                let mut table = harness.open(1).await?;
+                for _ in 0..2 {
+                    append(&mut table, 3, 0).await?;
+                    maintain(&mut table).await?;
+                }
+                Ok::<_, Error>(())
+            };
+            if let Err(error) = work.await {
+                assert!(error.to_string().contains("was reset"), "{error}");
+            }
+        }
+        *harness.faults.failure.lock() = None;
+        let mut table = harness.open(1).await.unwrap();
+        maintain(&mut table).await.unwrap();
+        let next = position(&table).next.0;
+        assert!(next > 24, "{next}");
+        assert_eq!(harness.other_node().offsets().await, sequence(0..next));
+        harness.assert_no_orphans().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_commit_without_a_response_is_recognized() {
+    let harness = Harness::new(1);
+    let mut table = harness.open(1).await.unwrap();
+    // The data file, its manifest, the list and the metadata precede the hint.
+    *harness.faults.failure.lock() = Some(4);
+    append(&mut table, 3, 0).await.unwrap();
+    assert_eq!(*harness.faults.failure.lock(), None);
+    maintain(&mut table).await.unwrap();
+    assert_eq!(harness.offsets().await, sequence(0..3));
+    harness.assert_no_orphans().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_paused_writer_cannot_commit_a_deleted_version() {
+    let old = Harness::new(1);
+    let new = old.other_node();
+    let mut paused = old.open(1).await.unwrap();
+    let (reached, has_reached) = oneshot::channel();
+    let (go_on, resume) = oneshot::channel();
+    *old.faults.pause.lock() = Some(Pause {
+        suffix: "v3.metadata.json",
+        reached,
+        resume,
+    });
+    let successor = async {
+        has_reached.await.unwrap();
+        let mut table = new.open(2).await.unwrap();
+        for _ in 0..6 {
+            append(&mut table, 1, 0).await.unwrap();
+            maintain(&mut table).await.unwrap();
+        }
+        assert!(new.objects("v3.metadata.json").await.is_empty());
+        go_on.send(()).unwrap();
+        table
+    };
+    let (late, mut table) = tokio::join!(append(&mut paused, 100, 0), successor);
+    assert!(matches!(late, Err(Error::Fenced { .. })), "{late:?}");
+    assert!(matches!(old.open(1).await, Err(Error::Fenced { .. })));
+    append(&mut table, 1, 0).await.unwrap();
+    maintain(&mut table).await.unwrap();
+    assert_eq!(old.offsets().await, sequence(0..7));
+    new.assert_no_orphans().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_former_writer_deletes_nothing() {
+    let harness = Harness::new(1);
+    let mut former = harness.open(1).await.unwrap();
+    let mut table = harness.open(2).await.unwrap();
+    stage(&mut table, &rows(0..3, 0)).await.unwrap();
+    assert!(maintain(&mut former).await.is_err());
+    table.commit(&up_to(3)).await.unwrap();
+    assert_eq!(harness.offsets().await, sequence(0..3));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dropped_table_stays_dropped() {
+    let harness = Harness::new(1);
+    let mut table = harness.open(1).await.unwrap();
+    append(&mut table, 3, 0).await.unwrap();
+    harness.lake.drop_table(&harness.id).await.unwrap();
+    assert!(table.commit(&up_to(4)).await.is_err());
+    assert!(harness.objects("").await.is_empty());
+    assert!(harness.lake.snapshot(&harness.id).await.unwrap().is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rehearsal_only_reads() {
+    let harness = Harness::new(1);
+    append(&mut harness.open(1).await.unwrap(), 3, 0)
+        .await
+        .unwrap();
+    let before = harness.objects("").await;
+    harness.store.is_read_only.store(true, Ordering::Release);
+    let error = harness.open(2).await.err().unwrap().to_string();
+    assert!(error.contains("this cluster is a rehearsal"), "{error}");
+    assert!(harness.lake.drop_table(&harness.id).await.is_err());
+    assert_eq!(harness.objects("").await, before);
+    assert_eq!(harness.offsets().await, sequence(0..3));
+}
+
+async fn damage(harness: &Harness, path: &Path, change: fn(&mut Vec<u8>)) {
+    let mut content = harness.store.get(path).await.unwrap().to_vec();
+    change(&mut content);
+    harness.objects.put(path, content.into()).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_damaged_file_is_reported_and_a_rebuild_removes_it() {
+    let changes: [fn(&mut Vec<u8>); 3] = [
+        |file| file[10] ^= 1,
+        |file| *file.iter_mut().nth_back(20).unwrap() ^= 1,
+        |file| file.truncate(10),
+    ];
+    for change in changes {
+        let harness = Harness::new(1);
+        let mut table = harness.open(1).await.unwrap();
+        append(&mut table, 3, 0).await.unwrap();
+        let path = harness.objects("/data/").await.remove(0);
+        damage(&harness, &path, change).await;
+        let error = harness.read(&rows(0..0, 0).schema()).await.unwrap_err();
+        let text = error.to_string();
+        assert!(text.contains(&path.to_string()), "{text}");
+        assert!(text.contains("millstream lake rebuild orders"), "{text}");
+        for _ in 0..8 {
+            append(&mut table, 1, 0).await.unwrap();
+        }
+        let maintained = table.maintain(&Retention::default()).await.unwrap();
+        assert_eq!(maintained.problems, [text]);
+        assert_eq!(harness.snapshot().await.files.len(), 2);
+        table.rebuild("", &[(P0, Offset(5))].into()).await.unwrap();
+        assert_eq!(harness.offsets().await, sequence(3..5));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_table_with_damaged_metadata_can_be_dropped() {
+    for part in ["v3.metadata.json", "/manifests/"] {
+        let harness = Harness::new(1);
+        append(&mut harness.open(1).await.unwrap(), 3, 0)
+            .await
+            .unwrap();
+        assert!(!harness.lake.drop_if_unreadable(&harness.id).await.unwrap());
+        let path = harness.objects(part).await.remove(0);
+        damage(&harness, &path, |file| file[40] ^= 1).await;
+        assert!(matches!(harness.open(2).await, Err(Error::Damaged { .. })));
+        assert!(harness.lake.drop_if_unreadable(&harness.id).await.unwrap());
+        assert_eq!(position(&harness.open(2).await.unwrap()).next, Offset(0));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_table_in_a_copied_bucket_needs_a_rebuild() {
+    let original = Harness::new(1);
+    append(&mut original.open(1).await.unwrap(), 3, 0)
+        .await
+        .unwrap();
+    let copy = Harness::with(
+        original.runtime.clone(),
+        original.objects.clone(),
+        "s3://copy",
+    );
+    let mut table = copy.open(2).await.unwrap();
+    let refused = append(&mut table, 1, 0).await;
+    assert!(matches!(refused, Err(Error::Moved { .. })), "{refused:?}");
+    table.rebuild("", &BTreeMap::new()).await.unwrap();
+    append(&mut table, 2, 0).await.unwrap();
+    assert_eq!(copy.offsets().await, sequence(0..2));
+    assert_eq!(
+        table.loaded().metadata.location(),
+        copy.lake.location(&copy.id)
+    );
+}
