@@ -42,12 +42,12 @@ export function Differences({ before, after }: { before: string; after: string }
   )
 }
 
-/** With `latest`, the form makes the next version of its subject. */
-export function SchemaForm({ latest, close }: { latest?: Version; close: () => void }) {
+/** With `latest`, the form makes the next version of its subject. `draft` is a JSON Schema to start with. */
+export function SchemaForm({ latest, draft, close }: { latest?: Version; draft?: { subject: string; schema: string }; close: () => void }) {
   const topics = useApi<Topic[]>(latest ? null : '/v1/topics', 0).data ?? []
-  const [subject, setSubject] = useState(latest?.subject ?? '')
+  const [subject, setSubject] = useState(latest?.subject ?? draft?.subject ?? '')
   const [type, setType] = useState(latest ? latest.schemaType ?? 'AVRO' : 'JSON')
-  const [schema, setSchema] = useState(latest ? pretty(latest.schema) : '')
+  const [schema, setSchema] = useState(latest ? pretty(latest.schema) : draft?.schema ?? '')
   const [verdict, setVerdict] = useState<{ is_compatible: boolean; messages?: string[]; isFirst?: boolean }>()
   const [error, setError] = useState<unknown>()
   const path = `/subjects/${encodeURIComponent(subject.trim())}`

@@ -11,6 +11,7 @@ import { go, link, useQuery } from '../route'
 import { useRights } from '../session'
 import { GroupState } from './groups'
 import { LastHour } from './last-hour'
+import { InferSchema, Lake } from './topic-lake'
 import { Records } from './topic-records'
 
 function Readers({ topic }: { topic: string }) {
@@ -144,6 +145,7 @@ export default function Topic({ name }: { name: string }) {
     <>
       <Heading title={name} parent={['Topics', '#/topics']} about={data && `${many(data.records, 'record', data.records_estimated)}, ${bytes(data.bytes)} on disk, ${many(data.partitions, 'partition')}, cleanup policy: ${data.cleanup_policy}${data.cold ? ', cold storage' : ''}`}>
         <ViewLink topic={name} />
+        {data && !data.internal && data.records > 0 && <InferSchema topic={name} />}
         {!data?.internal && <Button size="xs" variant="default" component="a" leftSection={<IconBinaryTree2 size={14} />} href={link(['flow'], { focus: `topics/${name}` })}>Flow</Button>}
         <Button size="xs" variant="default" onClick={() => go(link(['sql'], { q: `SELECT * FROM ${identifier(name)} LIMIT 100` }))}>Query with SQL</Button>
         {may.delete && (
@@ -162,12 +164,14 @@ export default function Topic({ name }: { name: string }) {
           <Tabs.Tab value="readers">Readers</Tabs.Tab>
           <Tabs.Tab value="traffic">Traffic</Tabs.Tab>
           <Tabs.Tab value="partitions">Partitions</Tabs.Tab>
+          {!data?.internal && <Tabs.Tab value="lake">Lake</Tabs.Tab>}
           <Tabs.Tab value="options">Options</Tabs.Tab>
         </Tabs.List>
         <Tabs.Panel value="records"><Records key={emptiedAt} topic={name} partitions={data?.partitions ?? 1} /></Tabs.Panel>
         <Tabs.Panel value="readers"><Readers topic={name} /></Tabs.Panel>
         <Tabs.Panel value="traffic"><LastHour path={`/v1/topics/${encodeURIComponent(name)}`} labels={{ records_in: 'Written', lag: 'Slowest group', bytes_in: 'Written', bytes_out: 'Read by Kafka clients' }} /></Tabs.Panel>
         <Tabs.Panel value="partitions">{data && <Partitions topic={data} />}</Tabs.Panel>
+        <Tabs.Panel value="lake">{data && <Lake topic={data} changed={() => void topic.mutate()} />}</Tabs.Panel>
         <Tabs.Panel value="options">{data && <Options key={data.partitions} topic={data} changed={() => void topic.mutate()} />}</Tabs.Panel>
       </Tabs>
     </>

@@ -171,6 +171,7 @@ fn demo_results_match_duckdb() {
         "a newcomer waits for less than a minute (other programs took {lost} s):\n{text}"
     );
     assert_read_from_the_store(&text);
+    assert!(text.contains("328521 rows of flights in "), "{text}");
     assert!(text.contains("its temporary folder is removed"), "{text}");
     assert_eq!(
         std::fs::read_dir(temporary.path()).unwrap().count(),

@@ -10,7 +10,7 @@ mod terminal;
 
 use markdown::{Block, blocks, commands};
 use millstream_e2e::clients_folder;
-use terminal::{SERVE, Terminal};
+use terminal::{DEMO, SERVE, Terminal};
 
 const README: &str = "README.md";
 const TUTORIAL: &str = "docs/tutorial.md";
@@ -232,7 +232,8 @@ fn run_page(page: &str) {
 fn paste_page(page: &str) -> Terminal {
     let blocks = blocks(&markdown::read(page));
     let mut terminal = Terminal::open();
-    if !blocks.iter().any(|block| block.text.contains(SERVE)) {
+    let starts_node = |block: &Block| block.text.contains(SERVE) || block.text.trim() == DEMO;
+    if !blocks.iter().any(starts_node) {
         terminal.start_node(SERVE, None);
     }
     for (at, block) in blocks.iter().enumerate() {

@@ -71,7 +71,10 @@ fn every_command_and_option_is_run() {
         });
         scope.spawn(|| {
             repairs::all(&line);
-            with_node(&line, &of("schemas"), &[], schemas::all);
+            with_node(&line, &of("schemas"), &[], |shell| {
+                schemas::all(shell);
+                schemas::lake(shell);
+            });
             with_node(&line, &of("databases"), &[], databases::source);
             with_node(&line, &of("functions"), &[], |shell| {
                 function_state::state_and_tables(shell);

@@ -11,6 +11,7 @@ pub mod eventbridge;
 mod functions;
 mod groups;
 pub mod health;
+mod lake;
 pub mod oidc;
 mod permissions;
 mod records;
@@ -51,6 +52,7 @@ pub fn all() -> Api {
         .merge(schedules::routes())
         .merge(eventbridge::routes())
         .merge(tier::routes())
+        .merge(lake::routes())
         .merge(cluster::routes())
         .merge(traffic::routes())
         .merge(demo::routes())

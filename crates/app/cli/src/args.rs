@@ -46,6 +46,7 @@ pub enum Command {
     Schema(commands::schema::Schema),
     Cluster(commands::cluster::Cluster),
     Tier(commands::tier::Tier),
+    Lake(commands::lake::Lake),
     User(commands::user::User),
     Acl(commands::acl::Acl),
     Quota(commands::quota::Quota),

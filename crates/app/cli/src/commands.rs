@@ -15,6 +15,7 @@ pub mod doctor;
 mod documents;
 pub mod function;
 pub mod group;
+pub mod lake;
 pub mod log;
 pub mod profile;
 pub mod quota;

@@ -84,6 +84,7 @@ async fn dispatch(command: Command) -> Result<(), Error> {
         Command::Schema(command) => commands::schema::run(command).await,
         Command::Cluster(command) => commands::cluster::run(command).await,
         Command::Tier(command) => commands::tier::run(command).await,
+        Command::Lake(command) => commands::lake::run(command).await,
         Command::User(command) => commands::user::run(command).await,
         Command::Acl(command) => commands::acl::run(command).await,
         Command::Quota(command) => commands::quota::run(command).await,

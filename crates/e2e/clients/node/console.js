@@ -129,6 +129,18 @@ async function main() {
     await page.locator('.flow-node', { hasText: 'orders' }).first().click()
     await page.getByRole('tab', { name: 'Readers' }).waitFor()
   })
+  await job('infer a schema and add a table', async () => {
+    await api('POST', '/v1/topics', { name: 'taps', partitions: 1 })
+    await api('POST', '/v1/topics/taps/records', { records: [{ value: { finger: 2 } }] })
+    await open('topics/taps')
+    await page.getByRole('button', { name: 'Infer schema' }).click()
+    await page.getByRole('button', { name: 'Register' }).click()
+    await see('finger')
+    await open('topics/taps?tab=lake')
+    await page.getByRole('button', { name: 'Add the table' }).click()
+    await page.getByRole('button', { name: 'Commit now' }).click()
+    await see('1 file')
+  })
   await job('create a rule', async () => {
     await open('rules')
     await page.getByRole('button', { name: 'New rule' }).click()

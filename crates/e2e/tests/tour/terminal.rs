@@ -17,6 +17,10 @@ use std::time::Duration;
 /// Command that runs a node until it is stopped.
 pub const SERVE: &str = "millstream serve";
 
+/// Command that runs the demo and keeps its node. Its last line starts with `DEMO_END`.
+pub const DEMO: &str = "millstream demo --keep";
+const DEMO_END: &str = "    kafka-console-consumer";
+
 /// Command that runs an S3 server until it is stopped.
 const MOTO: &str = "moto_server";
 
@@ -69,18 +73,25 @@ impl Terminal {
              org.apache.kafka.tools.consumer.ConsoleConsumer \"$@\"\n",
             java.display()
         );
-        let script = tools.join("kafka-console-consumer");
-        std::fs::write(&script, consumer).unwrap();
-        std::fs::set_permissions(&script, std::fs::Permissions::from_mode(0o755)).unwrap();
+        write_script(&tools.join("kafka-console-consumer"), &consumer);
         // Through a link, Python would not find the packages of its environment.
         let python = clients_folder().join("python/bin/python");
-        let script = tools.join("python");
-        std::fs::write(
-            &script,
-            format!("#!/bin/sh\nexec '{}' \"$@\"\n", python.display()),
-        )
-        .unwrap();
-        std::fs::set_permissions(&script, std::fs::Permissions::from_mode(0o755)).unwrap();
+        let script = format!("#!/bin/sh\nexec '{}' \"$@\"\n", python.display());
+        write_script(&tools.join("python"), &script);
+        // DuckDB finds the extensions of pip's packages in its home, so that `INSTALL` needs no network.
+        let script = format!(
+            r#"#!/bin/sh
+export HOME='{home}'
+for file in '{python}'/lib/*/site-packages/duckdb_extension_*/extensions/*/*.duckdb_extension; do
+    folder="$HOME/.duckdb/extensions/$(basename "${{file%/*}}")/linux_$(uname -m | sed 's/x86_64/amd64/; s/aarch64/arm64/')"
+    mkdir -p "$folder" && ln -sf "$file" "$folder"
+done
+exec '{python}/bin/duckdb' "$@"
+"#,
+            home = folder.path().display(),
+            python = clients_folder().join("python").display()
+        );
+        write_script(&tools.join("duckdb"), &script);
         if std::env::var_os(crate::opentofu::VARIABLE).is_some() {
             crate::opentofu::write_command(&tools);
         }
@@ -139,6 +150,14 @@ impl Terminal {
         match commands {
             [command] if command.contains(SERVE) => return self.start_node(command, expected),
             [command] if command.starts_with(MOTO) => return self.start(command),
+            [command] if command == DEMO => {
+                let mut process = self.spawn(command);
+                let output = BufReader::new(process.stdout.as_mut().unwrap());
+                let has_ended =
+                    (output.lines().map_while(Result::ok)).any(|line| line.starts_with(DEMO_END));
+                assert!(has_ended, "{place}: {}", self.log());
+                return self.node = Some(process);
+            }
             [command] if command == DATABASE || command.starts_with(FILE_SERVER) => {
                 let mut process = self.spawn(command);
                 let ready = BufReader::new(process.stdout.take().unwrap())
@@ -282,6 +301,11 @@ impl Drop for Terminal {
             let _ = process.wait();
         }
     }
+}
+
+fn write_script(path: &std::path::Path, text: &str) {
+    std::fs::write(path, text).unwrap();
+    std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o755)).unwrap();
 }
 
 /// Splits off the first `count` lines, or returns `None` if there are fewer.

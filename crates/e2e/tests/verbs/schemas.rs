@@ -46,3 +46,37 @@ pub fn all(shell: &Shell<'_>) {
     assert!(run("schema show cities-value", &[]).contains("message City"));
     run("function delete trips", &[]);
 }
+
+/// Takes a topic of plain JSON to a table with columns.
+pub fn lake(shell: &Shell<'_>) {
+    shell.ok(&["topic", "create", "taps", "--partitions", "1"]);
+    assert!(
+        shell
+            .fails(&["schema", "infer", "taps"])
+            .contains("no JSON object")
+    );
+    shell.ok_with_input(
+        &["topic", "produce", "taps"],
+        "{\"n\":1}\nnot JSON\n{\"n\":2}\n",
+    );
+    let inferred = &shell.rows(&["schema", "infer", "taps", "--register", "--sample", "9"])[0];
+    assert_eq!([&inferred["records"], &inferred["skipped"]], [2, 1]);
+    assert!(
+        shell
+            .fails(&["lake", "commit", "taps"])
+            .contains("lake.enable")
+    );
+    shell.ok(&["topic", "alter", "taps", "--config", "lake.enable=true"]);
+    assert_eq!(
+        shell.ok(&["lake", "commit", "taps"]),
+        "taps: 2 rows in 1 file\n"
+    );
+    assert!(shell.fails(&["lake", "rebuild", "taps"]).contains("--yes"));
+    shell.ok(&["lake", "rebuild", "taps", "--yes"]);
+    shell.ok(&["lake", "commit", "taps"]);
+    let table = &shell.rows(&["lake", "status", "taps"])[0];
+    assert_eq!(
+        [&table["rows"], &table["bad_records"], &table["lag"]],
+        [2, 1, 0]
+    );
+}

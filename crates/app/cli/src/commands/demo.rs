@@ -2,6 +2,7 @@
 //! on real data.
 
 mod data;
+mod lake;
 mod nodes;
 mod questions;
 mod report;
@@ -20,7 +21,7 @@ use std::path::{Path, PathBuf};
 ///
 /// A connector reads all departures from New York in 2013, a Wasm function checks and routes them,
 /// a continuous query, a view and a rule process the result, closed segments move to an object
-/// store, and SQL queries all of it.
+/// store, SQL queries all of it, and the flights become an Iceberg table.
 #[derive(Args)]
 pub struct Demo {
     /// Keep the node running afterwards, on the default ports, so that other commands can use it.

@@ -53,6 +53,7 @@ impl Report {
             );
             println!("    millstream topic consume alerts -n 3");
             println!("    millstream function describe enrich");
+            println!("    millstream lake status");
             println!(
                 "    kafka-console-consumer --bootstrap-server {kafka} --topic flights --from-beginning --max-messages 3"
             );

@@ -64,11 +64,20 @@ impl DemoRun {
         self.deploy_processing(report).await?;
         self.load_and_process(report).await?;
         self.offload(report).await?;
-        self.run_queries(report).await
+        self.run_queries(report).await?;
+        super::lake::run(self, report).await
     }
 
     async fn post(&self, path: &str, body: Value) -> Result<Value, Error> {
         self.client.call(Method::POST, path, &body).await
+    }
+
+    /// Returns the result of a query as text in this format.
+    pub async fn query(&self, sql: &str, format: &str) -> Result<String, Error> {
+        let request = self.client.request(Method::POST, "/v1/sql");
+        let request = request.json(&json!({"query": sql, "format": format}));
+        let text = self.client.send(request).await?.text().await;
+        text.map_err(|error| Error::Node(error.to_string()))
     }
 
     /// Creates topics and registers their schemas.
@@ -269,17 +278,7 @@ impl DemoRun {
     /// Counts a topic's records with SQL, because offsets also count transaction markers.
     async fn count(&self, topic: &str) -> Result<i64, Error> {
         let query = format!("SELECT count(*) AS n FROM \"{topic}\"");
-        let request = self
-            .client
-            .request(Method::POST, "/v1/sql")
-            .json(&json!({"query": query, "format": "json"}));
-        let answer = self
-            .client
-            .send(request)
-            .await?
-            .text()
-            .await
-            .map_err(|error| Error::Node(error.to_string()))?;
+        let answer = self.query(&query, "json").await?;
         let row: Option<Value> = serde_json::from_str(answer.trim()).ok();
         let count = row.and_then(|row| row["n"].as_i64());
         count.ok_or_else(|| Error::Node(format!("{query}: unexpected response {answer:?}")))
@@ -380,17 +379,7 @@ impl DemoRun {
         );
         let before = self.object_store_reads().await?;
         for question in QUESTIONS {
-            let request = self
-                .client
-                .request(Method::POST, "/v1/sql")
-                .json(&json!({"query": question.sql, "format": "table"}));
-            let table = self
-                .client
-                .send(request)
-                .await?
-                .text()
-                .await
-                .map_err(|error| Error::Node(error.to_string()))?;
+            let table = self.query(question.sql, "table").await?;
             report.answer(question.text, question.sql, &table);
         }
         let reads = self.object_store_reads().await? - before;
@@ -459,6 +448,6 @@ fn log_bytes(folder: &std::path::Path) -> std::io::Result<u64> {
 }
 
 #[expect(clippy::cast_precision_loss, reason = "shown with one digit")]
-fn mebibytes(bytes: u64) -> f64 {
+pub fn mebibytes(bytes: u64) -> f64 {
     bytes as f64 / f64::from(1 << 20)
 }
