@@ -1,6 +1,6 @@
 // Functions, streams, connectors and rules: state, progress, errors and actions. They share one runtime and one page.
 
-import { Alert, Anchor, Box, Button, Group, Menu, Modal, SimpleGrid, Stack, Text } from '@mantine/core'
+import { Alert, Anchor, Box, Button, Group, Menu, Modal, Progress, SimpleGrid, Stack, Text } from '@mantine/core'
 import { useDisclosure } from '@mantine/hooks'
 import { IconBinaryTree2, IconChevronDown, IconPlus } from '@tabler/icons-react'
 import { useState } from 'react'
@@ -205,6 +205,7 @@ function Detail({ kind, name }: { kind: Kind; name: string }) {
       </Heading>
       <Errors data={data} skip={mayMove ? skip : undefined} />
       <Stack>
+        {data.status.restore_percent != null && <Alert color="blue" title={`The state is being restored: ${data.status.restore_percent} %`}><Progress value={data.status.restore_percent} aria-label="Restore" /></Alert>}
         {data.status.recomputing && <Alert color="blue">The view is being computed again. Readers get its old rows until it has caught up.</Alert>}
         {data.status.query?.row_error && <Alert color="red" title={`Failed rows: ${count(data.status.query.failed_rows)}`}>{data.status.query.row_error}</Alert>}
         {view && (
@@ -219,6 +220,7 @@ function Detail({ kind, name }: { kind: Kind; name: string }) {
           <Figure label="Records out" value={count(data.records_out)} note={data.outputs.length > 0 ? <>since the last start, to <Topics names={data.outputs} /></> : 'since the last start'} />
           <Figure label="Failed records" value={count(data.records_failed)} colour={data.records_failed > 0 ? 'red' : undefined} note={data.dead_letter_topic ? <>dead letters in <Topics names={[data.dead_letter_topic]} /></> : 'since the last start'} />
           <Figure label="Tasks" value={count(data.tasks)} note={failed.length > 0 ? `${failed.length} failed` : 'none has failed'} />
+          {data.status.state_bytes != null && <Figure label="State in memory" value={bytes(data.status.state_bytes)} note={data.status.disk_bytes == null ? 'none on disk' : `${bytes(data.status.disk_bytes)} on disk`} />}
           {Boolean(data.status.lookups_missed) && <Figure label="Missed lookups" value={count(data.status.lookups_missed ?? 0)} note="found no row, since the last start" />}
           {data.status.query?.late_rows != null && <Figure label="Late rows" value={count(data.status.query.late_rows)} note={data.status.query.watermark ? `the watermark is ${data.status.query.watermark}` : 'no watermark yet'} />}
         </SimpleGrid>

@@ -92,7 +92,7 @@ export function Lake({ topic, changed }: { topic: TopicDetail; changed: () => vo
   }
   const rebuild = () => confirm({
     title: `Rebuild the table of ${topic.name}?`, typed: topic.name, label: 'Rebuild the table', action: () => act('rebuild', 'The table is being built again.'),
-    children: 'All rows are deleted, and the log is copied again. Rows whose records have left the log are lost.',
+    children: 'The log is copied again, and other engines miss rows meanwhile. Rows whose records have left the log stay, unless their files are damaged.',
   })
   const quarantine = link(['sql'], { q: `SELECT * FROM "${topic.name}$quarantine" LIMIT 100` })
   return (

@@ -30,7 +30,7 @@ pub fn routes() -> Api {
     )
     .needs(Permission::OnResource(|name| Right::Write(name)))
     .response_like(table);
-    let rebuild_doc = RouteDoc::new("Delete all rows of the table, and copy the log again.")
+    let rebuild_doc = RouteDoc::new("Copy the log to the table again. Readable rows below the start of the log stay.")
         .needs(Permission::OnResource(|name| Right::Delete(name)))
         .response_like(json!({"topic": "orders"}));
     Api::default()

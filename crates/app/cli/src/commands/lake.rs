@@ -51,9 +51,10 @@ enum Verb {
         /// The topic.
         topic: String,
     },
-    /// Delete all rows of a table, and copy the log again with the latest schema.
+    /// Copy the log to a table again, with the latest schema.
     ///
-    /// Rows whose records are no longer in the log are lost.
+    /// Other engines miss rows until the copy is complete. Rows whose records have left the log stay,
+    /// unless their files are damaged.
     Rebuild {
         /// The topic.
         topic: String,
@@ -96,13 +97,8 @@ pub async fn run(command: Lake) -> Result<(), Error> {
         }
         Verb::Rebuild { topic, yes } => {
             if !yes {
-                let question = format!(
-                    "Rebuild the table of {topic}? Rows whose records have left the log are lost."
-                );
-                confirm(
-                    &question,
-                    "rebuild the table, which loses the rows whose records have left the log",
-                )?;
+                let question = format!("Rebuild the table of {topic}? Other engines miss rows meanwhile.");
+                confirm(&question, "rebuild the table, in which other engines miss rows meanwhile")?;
             }
             let answer = client
                 .call(
