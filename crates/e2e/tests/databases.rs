@@ -6,7 +6,7 @@
 mod readers;
 mod text_types;
 mod whole_transactions;
-mod workload;
+pub mod workload;
 
 use millstream_connector_database::testing::{Database, Engine};
 use millstream_e2e::{Cluster, Node, eventually};

@@ -1,3 +1,4 @@
 //! Topics as Iceberg tables, read by DuckDB, pyiceberg and Spark.
 
 mod harness;
+mod writer;

@@ -198,6 +198,11 @@ const LONG: &[Check] = &[
         "MILLSTREAM_SINK=mysql MILLSTREAM_TEST_MYSQL={mysql} cargo test --workspace --test sinks",
     ),
     Check(
+        "all-lake-writer",
+        "MILLSTREAM_SCALE=17 MILLSTREAM_SEEDS=200 \
+         cargo test --workspace --test e2e --test table -- lake::writer:: follows_a_model",
+    ),
+    Check(
         "all-databases",
         "MILLSTREAM_SCALE=8 \
          cargo test --workspace --test e2e databases:: -- --include-ignored",

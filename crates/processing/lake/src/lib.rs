@@ -28,6 +28,7 @@ mod rewrite;
 mod scan;
 mod snapshot;
 mod table;
+mod writer;
 
 pub use catalog::{Catalog, Loaded};
 pub use convert::{convert, convert_batch, field_id};
@@ -40,3 +41,4 @@ pub use progress::{Advance, BadRows, Owner, Position, Progress};
 pub use rewrite::Pick;
 pub use snapshot::{File, Snapshot};
 pub use table::{Claim, Columns, Table};
+pub use writer::{Cluster, WriterPorts, Writers, last_restore};

@@ -9,3 +9,5 @@ mod harness;
 mod maintenance;
 #[path = "table/types.rs"]
 mod types;
+#[path = "table/writer.rs"]
+mod writer;

@@ -122,6 +122,8 @@ impl Parts {
         other_nodes: Arc<ProcessingCalls>,
         functions: Arc<dyn FunctionRunner>,
     ) -> Result<(Api, Arc<millstream_postgres::Server>), Error> {
+        let deployments = other_nodes.deployments.clone();
+        kinds::lake::start(&self.core.router, &self.settings, &api.host, deployments);
         let ports = millstream_statements::Ports {
             runtime: api.runtime.clone(),
             query_tasks: queries.clone(),

@@ -1,0 +1,73 @@
+//! Iceberg tables on this node: their writers, and the writers' view of the cluster.
+
+use crate::Settings;
+use crate::adapters::schemas::QuorumSchemas;
+use async_trait::async_trait;
+use millstream_lake::{Cluster, Lake, WriterPorts, Writers};
+use millstream_quorum::Handle as Quorum;
+use millstream_router::Router;
+use millstream_task::{DeploymentStore, Error, Host};
+use millstream_types::{ErrorKind, TopicConfig, TopicId};
+use std::path::Path;
+use std::sync::Arc;
+
+/// Registers the writers of tables with the task host, and returns the tables of the store.
+pub fn start(
+    router: &Router,
+    settings: &Settings,
+    host: &Host,
+    deployments: Arc<dyn DeploymentStore>,
+) -> Lake {
+    let runtime = router.runtime.clone();
+    let lake = Lake::new(runtime.clone(), router.tier.store(), router.tier.cache());
+    let cluster = QuorumLake {
+        quorum: router.quorum.clone(),
+        is_store_private: Path::new(&settings.tier_url).starts_with(&settings.data_dir),
+    };
+    host.register(Arc::new(Writers::new(WriterPorts {
+        runtime,
+        lake: lake.clone(),
+        topics: Arc::new(router.clone()),
+        schemas: Arc::new(QuorumSchemas(router.quorum.clone())),
+        deployments,
+        cluster: Arc::new(cluster),
+    })));
+    lake
+}
+
+struct QuorumLake {
+    quorum: Quorum,
+    /// Set if the store is inside the node's data folder.
+    is_store_private: bool,
+}
+
+#[async_trait]
+impl Cluster for QuorumLake {
+    async fn catch_up(&self) -> Result<(), Error> {
+        if !self.quorum.image().is_spread() {
+            return Ok(());
+        }
+        self.quorum.catch_up().await.map_err(|reason| {
+            let message = format!(
+                "its writer can't reach the controller: {reason}; see `millstream cluster status`"
+            );
+            Error::new(ErrorKind::Unavailable, message)
+        })
+    }
+
+    fn config(&self, topic: TopicId) -> Option<Arc<TopicConfig>> {
+        Some(self.quorum.image().topic(topic)?.config.clone())
+    }
+
+    fn check_store(&self) -> Result<(), Error> {
+        let image = self.quorum.image();
+        let message = if image.is_rehearsal() {
+            "the rehearsal of a restore does not write to the bucket, and so writes no table"
+        } else if self.is_store_private && image.has_several_brokers() {
+            "the cluster has no store that all nodes share: set tier.url on every node to one bucket or shared folder, or switch lake.enable off"
+        } else {
+            return Ok(());
+        };
+        Err(Error::new(ErrorKind::Invalid, message))
+    }
+}

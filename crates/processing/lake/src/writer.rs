@@ -1,0 +1,178 @@
+//! The deployment that keeps the table of a topic with `lake.enable` current.
+//!
+//! The log is the buffer: a writer holds no rows while it waits. When a commit is due, it takes one
+//! of the node's slots, and reads, encodes and commits in one pass.
+
+mod cursor;
+mod decoding;
+mod follower;
+mod notes;
+mod pass;
+mod report;
+mod schedule;
+mod upsert;
+
+pub use notes::last_restore;
+
+use crate::{Lake, Owner, TableId};
+use async_trait::async_trait;
+use follower::Follower;
+use millstream_runtime::Runtime;
+use millstream_schema::SchemaLookup;
+use millstream_task::{
+    Deployment, DeploymentKind, DeploymentStore, Error, Kind, LakeSpec, LakeTask, LakeWriter, Plan,
+    Topics, Work,
+};
+use millstream_types::{ErrorKind, TopicConfig, TopicId};
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Semaphore;
+
+/// Number of passes that a node runs at a time. Each holds one file, its read buffers and, for an
+/// upsert table, its keys, so this limits the memory of all tables.
+const PASSES_MAX: usize = 2;
+/// Delay before the table of a deleted topic is deleted. If `lake.enable` was switched off just
+/// before, the controller stops the writer in this time, and the table stays.
+const DROP_DELAY: Duration = Duration::from_secs(1);
+
+/// Port to the metadata of the cluster.
+#[async_trait]
+pub trait Cluster: Send + Sync + 'static {
+    /// Waits until this node knows every change that was committed before the call.
+    async fn catch_up(&self) -> Result<(), Error>;
+
+    /// Returns the effective options of a topic, or `None` if it was deleted.
+    fn config(&self, topic: TopicId) -> Option<Arc<TopicConfig>>;
+
+    /// Checks that the cluster has a store in which it may write tables.
+    ///
+    /// # Errors
+    /// The reason, with its remedy.
+    fn check_store(&self) -> Result<(), Error>;
+}
+
+/// Services of the node that writers use.
+pub struct WriterPorts {
+    pub runtime: Runtime,
+    pub lake: Lake,
+    pub topics: Arc<dyn Topics>,
+    pub schemas: Arc<dyn SchemaLookup>,
+    pub deployments: Arc<dyn DeploymentStore>,
+    pub cluster: Arc<dyn Cluster>,
+}
+
+/// The kind of deployment that writes tables.
+pub struct Writers {
+    ports: Arc<WriterPorts>,
+    slots: Arc<Semaphore>,
+}
+
+impl Writers {
+    #[must_use]
+    pub fn new(ports: WriterPorts) -> Self {
+        Self {
+            ports: Arc::new(ports),
+            slots: Arc::new(Semaphore::new(PASSES_MAX)),
+        }
+    }
+}
+
+#[async_trait]
+impl Kind for Writers {
+    fn kind(&self) -> DeploymentKind {
+        DeploymentKind::Lake
+    }
+
+    async fn validate(&self, deployment: &Deployment) -> Result<(), Error> {
+        LakeSpec::of(deployment).map(drop).ok_or_else(not_deployed)
+    }
+
+    async fn plan(&self, _deployment: &Deployment) -> Result<Plan, Error> {
+        Err(not_deployed())
+    }
+
+    async fn work(&self, deployment: &Deployment) -> Result<Work, Error> {
+        let spec = LakeSpec::of(deployment).ok_or_else(not_deployed)?;
+        Ok(Work::Lake(Box::new(Writer {
+            ports: self.ports.clone(),
+            slots: self.slots.clone(),
+            table: TableId {
+                topic: deployment.key.name.clone(),
+                topic_id: spec.topic_id,
+            },
+            deployment: deployment.clone(),
+            spec,
+        })))
+    }
+}
+
+fn not_deployed() -> Error {
+    let message = "a table is not deployed: set the option lake.enable of its topic";
+    Error::new(ErrorKind::Invalid, message)
+}
+
+/// The writer of one table.
+struct Writer {
+    ports: Arc<WriterPorts>,
+    slots: Arc<Semaphore>,
+    table: TableId,
+    deployment: Deployment,
+    spec: LakeSpec,
+}
+
+#[async_trait]
+impl LakeWriter for Writer {
+    /// Each change of the deployment ends this call.
+    async fn run(&self, task: &LakeTask<'_>) -> Result<Infallible, Error> {
+        let ports = &self.ports;
+        // A node that was paused must not take the table from its successor.
+        ports.cluster.catch_up().await?;
+        let owner = task.owner()?;
+        if let Some(config) = ports.cluster.config(self.table.topic_id) {
+            ports.cluster.check_store()?;
+            if self.spec.rebuilds {
+                ports.lake.drop_if_unreadable(&self.table).await?;
+            }
+            // A restore resets the epochs, so only the metadata can tell which owner is newer.
+            let owner = Owner {
+                incarnation: format!("{}/{}", owner.node, owner.epoch),
+                epoch: 0,
+            };
+            let mut follower = Follower::open(self, task, owner, config).await?;
+            if self.spec.rebuilds {
+                follower.rebuild().await?;
+                let spec = LakeSpec {
+                    rebuilds: false,
+                    ..self.spec
+                };
+                ports.deployments.put(spec.after(&self.deployment)).await?;
+                return std::future::pending().await;
+            }
+            follower.follow().await?;
+        }
+        ports.runtime.clock.sleep(DROP_DELAY).await;
+        if ports.cluster.check_store().is_ok() {
+            ports.lake.drop_table(&self.table).await?;
+            tracing::info!(table = %self.table.topic, "the table of a deleted topic was deleted");
+        }
+        ports.deployments.delete(&self.deployment.key).await?;
+        std::future::pending().await
+    }
+}
+
+impl From<crate::Error> for Error {
+    fn from(error: crate::Error) -> Self {
+        let kind = match error {
+            // The next attempt reads the table again.
+            crate::Error::Conflict { .. } | crate::Error::Fenced { .. } => ErrorKind::Unavailable,
+            _ => error.kind(),
+        };
+        Self::new(kind, error.to_string())
+    }
+}
+
+fn internal(error: impl std::fmt::Display) -> Error {
+    let message = format!("records could not be converted: {error}; this is a bug in Millstream");
+    Error::new(ErrorKind::Internal, message)
+}

@@ -1,0 +1,507 @@
+//! An open table that follows its topic: commits, upkeep, and the repairs after the log or the schema
+//! has changed.
+
+use super::cursor::Cursor;
+use super::decoding::Decoding;
+use super::notes::{Change, Form, Notes, PartitionNotes};
+use super::pass::{Pass, Tally};
+use super::report::Report;
+use super::schedule::{Backlog, duration, poll_interval};
+use super::{Writer, internal};
+use crate::{Advance, Claim, Owner, Position, Retention, Table};
+use futures::future::try_join_all;
+use millstream_connect::History;
+use millstream_task::{Bounds, Error, LakeContent, LakeTask, TombstoneWatch};
+use millstream_types::{ErrorKind, Offset, PartitionIndex, TopicConfig, TopicPartition};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Assumed size of a record until a pass has measured it.
+const RECORD_BYTES: u64 = 1024;
+
+type Logs = BTreeMap<PartitionIndex, Bounds>;
+
+/// End of a pass.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Outcome {
+    /// The table has all that the log had at the start of the pass.
+    Complete,
+    /// The next pass can follow at once.
+    Full,
+    /// A partition could not be read to its end yet.
+    Blocked,
+}
+
+pub(super) struct Follower<'a> {
+    writer: &'a Writer,
+    task: &'a LakeTask<'a>,
+    table: Table,
+    config: Arc<TopicConfig>,
+    decoding: Decoding,
+    notes: Notes,
+    /// Readable offsets at the last look.
+    logs: Logs,
+    /// Set once the positions were compared with the history of the log.
+    is_compared: bool,
+    content: LakeContent,
+    /// Start of the last pass, on the process clock.
+    passed_at: Duration,
+    record_bytes: u64,
+    /// Damaged files that the upkeep has found.
+    problems: Vec<String>,
+}
+
+impl<'a> Follower<'a> {
+    pub async fn open(
+        writer: &'a Writer,
+        task: &'a LakeTask<'a>,
+        owner: Owner,
+        config: Arc<TopicConfig>,
+    ) -> Result<Self, Error> {
+        let ports = &writer.ports;
+        let decoding = Decoding::latest(&writer.table.topic, config.compact, &*ports.schemas)?;
+        let claim = Claim {
+            table: writer.table.clone(),
+            owner,
+            columns: decoding.columns(),
+        };
+        let table = Table::open(&ports.lake, claim).await?;
+        Ok(Self {
+            writer,
+            task,
+            notes: Notes::of(table.progress()),
+            table,
+            config,
+            decoding,
+            logs: Logs::new(),
+            is_compared: false,
+            content: LakeContent::default(),
+            passed_at: Duration::ZERO,
+            record_bytes: RECORD_BYTES,
+            problems: Vec::new(),
+        })
+    }
+
+    /// Removes the rows that the log can give again, and all warnings.
+    pub async fn rebuild(&mut self) -> Result<(), Error> {
+        self.look().await?;
+        let was_upsert = self.notes.form.as_ref().is_some_and(|form| form.is_upsert);
+        self.notes = Notes {
+            partitions: std::mem::take(&mut self.notes.partitions),
+            fork: self.notes.fork,
+            ..Notes::default()
+        };
+        self.start_again(!was_upsert && !self.decoding.is_upsert, None)
+            .await
+    }
+
+    /// Returns when the topic is deleted.
+    pub async fn follow(&mut self) -> Result<(), Error> {
+        let mut outcome = Outcome::Full;
+        while self.look().await? {
+            self.report()?;
+            let requests = self.task.requests();
+            if outcome != Outcome::Complete || !requests.is_empty() || self.is_due() {
+                outcome = self.pass().await?;
+                self.report()?;
+            }
+            let has_upkeep = self.maintain().await?;
+            self.report()?;
+            self.task.show_running();
+            if outcome == Outcome::Complete {
+                self.task.serve(&requests);
+            }
+            if outcome != Outcome::Full && !has_upkeep {
+                self.task.wait(poll_interval(&self.config)).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads the options and offsets of the topic. Returns false if it was deleted.
+    async fn look(&mut self) -> Result<bool, Error> {
+        let Writer { ports, table, .. } = self.writer;
+        let topic = ports.topics.topic(&table.topic);
+        let Some((topic, config)) = topic.zip(ports.cluster.config(table.topic_id)) else {
+            return Ok(false);
+        };
+        ports.cluster.check_store()?;
+        let indexes = (0..topic.partitions).map(PartitionIndex);
+        let mut reads = Vec::new();
+        for index in indexes.clone() {
+            reads.push(ports.topics.bounds(self.partition(index)));
+        }
+        self.logs = indexes.zip(try_join_all(reads).await?).collect();
+        self.config = config;
+        let now = ports.runtime.clock.now();
+        for (index, position) in &self.table.progress().partitions {
+            if let Some(log) = self.logs.get(index)
+                && let Some(notes) = self.notes.partitions.get_mut(&index.0)
+                && let Some(watch) = &mut notes.tombstones
+            {
+                watch.observe(now, position.next, log.high_watermark);
+            }
+        }
+        Ok(true)
+    }
+
+    fn is_due(&self) -> bool {
+        let mut offsets = 0_u64;
+        for (index, log) in &self.logs {
+            let Some((position, notes)) = self.position(*index) else {
+                return true;
+            };
+            let has_old_rows = self.decoding.is_upsert && notes.start < log.log_start;
+            if has_old_rows || position.leader_epoch < Some(log.leader_epoch) {
+                return true;
+            }
+            offsets += u64::try_from(log.high_watermark - position.next).unwrap_or(0);
+        }
+        let clock = &self.writer.ports.runtime.clock;
+        let backlog = Backlog {
+            bytes: offsets.saturating_mul(self.record_bytes),
+            age: clock.elapsed().saturating_sub(self.passed_at),
+            is_table_empty: self.content.files == 0 && self.content.bad_records == 0,
+        };
+        backlog.is_due(&self.config) || self.latest_id() != self.decoding.id
+    }
+
+    async fn pass(&mut self) -> Result<Outcome, Error> {
+        let Writer { ports, slots, .. } = self.writer;
+        let _slot = slots.acquire().await.map_err(internal)?;
+        self.passed_at = ports.runtime.clock.elapsed();
+        // The first call is for new partitions, the second for the schemas of all new records.
+        ports.cluster.catch_up().await?;
+        if !self.look().await? {
+            return Ok(Outcome::Full);
+        }
+        ports.cluster.catch_up().await?;
+        self.follow_schema().await?;
+        self.remove_lost_rows().await?;
+        let mut cursors = self.cursors().await?;
+        let pass = Pass::new(ports, &self.decoding, self.table.encoder()?);
+        let pass = pass.read(ports, self.task, &mut cursors).await?;
+        if self.may_have_missed_tombstones(&cursors) {
+            let cause = "compaction may have removed a tombstone before it was read; a higher delete.retention.ms avoids that";
+            self.start_again(false, Some(cause)).await?;
+            return Ok(Outcome::Full);
+        }
+        let starts = self.raise_starts(&mut cursors);
+        let tally = pass.stage(ports, &mut self.table, starts).await?;
+        self.commit(&cursors, tally).await?;
+        if let Some(damage) = cursors.iter().find_map(|cursor| cursor.damage.clone()) {
+            self.report()?;
+            return Err(damage);
+        }
+        Ok(if cursors.iter().any(Cursor::has_more) {
+            Outcome::Full
+        } else if cursors.iter().any(|cursor| cursor.next < cursor.end) {
+            Outcome::Blocked
+        } else {
+            Outcome::Complete
+        })
+    }
+
+    /// Gives the table the latest columns, and removes the rows that they make wrong.
+    async fn follow_schema(&mut self) -> Result<(), Error> {
+        let Writer { ports, table, .. } = self.writer;
+        if self.latest_id() != self.decoding.id {
+            let next = Decoding::latest(&table.topic, self.config.compact, &*ports.schemas)?;
+            self.table.set_columns(next.columns()).await?;
+            if let Some(form) = &mut self.notes.form
+                && self.decoding.keeps_rows_in(&next)
+            {
+                form.decoder.clone_from(&next.id);
+            }
+            self.decoding = next;
+        }
+        let has_history = self.logs.iter().any(|(index, log)| {
+            let found = self.position(*index);
+            found.is_some_and(|(position, notes)| notes.start < log.log_start.min(position.next))
+        });
+        let form = self.notes.form.as_ref();
+        match form.map_or(Change::Keep, |old| old.change_to(&self.form(), has_history)) {
+            Change::Keep => Ok(()),
+            Change::Convert(cause) => self.start_again(true, Some(cause)).await,
+            Change::Clear(cause) => self.start_again(false, Some(cause)).await,
+            Change::Refuse => {
+                let message = format!(
+                    "its topic is compacted now, and an upsert table would lack the rows that the log has deleted: set cleanup.policy back to delete, or give these rows up with `millstream lake rebuild {}`",
+                    table.topic
+                );
+                Err(Error::new(ErrorKind::Invalid, message))
+            }
+        }
+    }
+
+    /// Removes the rows whose records the log has lost by a restore or an unclean election.
+    async fn remove_lost_rows(&mut self) -> Result<(), Error> {
+        let mut ends = BTreeMap::new();
+        let mut lost = None;
+        for (index, position) in &self.table.progress().partitions {
+            let log = self.logs.get(index);
+            let is_known = log.is_some_and(|log| position.leader_epoch == Some(log.leader_epoch));
+            let end = match log {
+                _ if position.origin.is_empty() || (self.is_compared && is_known) => position.next,
+                Some(log) => {
+                    let history = self.history(*index);
+                    let end = history.resume_at(position.next, &position.origin, log.log_start);
+                    end.await?
+                }
+                // A restore has brought the topic back with fewer partitions.
+                None => Offset::ZERO,
+            };
+            if end < position.next {
+                ends.insert(*index, end);
+                lost = Some(format!(
+                    "offsets {end} to {} of partition {index}",
+                    position.next.0 - 1
+                ));
+            }
+        }
+        self.is_compared = true;
+        let Some(lost) = lost else {
+            return Ok(());
+        };
+        if self.decoding.is_upsert {
+            let cause = "its topic lost records by a restore or an unclean election";
+            return self.start_again(false, Some(cause)).await;
+        }
+        self.notes.last_rollback = Some(format!(
+            "the log has lost records by a restore or an unclean election, such as {lost}, and their rows were removed. {} has them until lake.snapshot.retention.ms has passed",
+            self.table.loaded().location
+        ));
+        for (index, end) in &ends {
+            if let Some(notes) = self.notes.partitions.get_mut(&index.0) {
+                notes.last = None;
+                notes.start = notes.start.min(*end);
+            }
+        }
+        self.store_notes(&BTreeMap::new()).await?;
+        Ok(self.table.rewind(&ends).await?)
+    }
+
+    /// Removes all rows, or with `keeps_history` those whose records the log still has.
+    async fn start_again(&mut self, keeps_history: bool, cause: Option<&str>) -> Result<(), Error> {
+        let mut starts = self.log_starts();
+        if !keeps_history {
+            starts.clear();
+            self.notes = Notes::default();
+        }
+        self.table.rebuild("", &starts).await?;
+        if let Some(cause) = cause {
+            tracing::info!(table = %self.writer.table.topic, cause, "a table is written again");
+        }
+        self.notes.rebuild_cause = cause.map(str::to_owned);
+        self.notes.last_bad_record = None;
+        self.notes.form = Some(self.form());
+        self.store_notes(&BTreeMap::new()).await
+    }
+
+    async fn cursors(&self) -> Result<Vec<Cursor>, Error> {
+        let ports = &self.writer.ports;
+        let is_new = self.table.progress().partitions.is_empty();
+        let mut cursors = Vec::new();
+        for (index, log) in &self.logs {
+            let partition = self.partition(*index);
+            let (next, mut notes) = match self.position(*index) {
+                Some((position, notes)) => (position.next, notes),
+                None => {
+                    // A partition that was added later has a gap if it no longer starts at 0.
+                    let start = if is_new { log.log_start } else { Offset::ZERO };
+                    let notes = PartitionNotes {
+                        start,
+                        ..PartitionNotes::default()
+                    };
+                    (start, notes)
+                }
+            };
+            if self.decoding.is_upsert && notes.tombstones.is_none() {
+                let now = ports.runtime.clock.now();
+                let compaction = ports.topics.compaction(partition).await?;
+                let cleaned_to = compaction.map_or(Offset::ZERO, |state| state.cleaned_to);
+                notes.tombstones = Some(TombstoneWatch::new(now, cleaned_to));
+            }
+            let offsets = next..log.high_watermark;
+            cursors.push(Cursor::new(partition, offsets, log.leader_epoch, notes));
+        }
+        Ok(cursors)
+    }
+
+    fn may_have_missed_tombstones(&self, cursors: &[Cursor]) -> bool {
+        let now = self.writer.ports.runtime.clock.now();
+        let retention = duration(self.config.delete_retention_ms).unwrap_or_default();
+        cursors.iter().any(|cursor| {
+            let both = cursor.notes.tombstones.zip(cursor.compacted_end);
+            both.is_some_and(|(watch, end)| watch.may_have_missed(now, end, retention))
+        })
+    }
+
+    /// An upsert table loses the rows that the log has deleted, as `latest(topic)` does. Returns the
+    /// log starts if there can be such rows.
+    fn raise_starts(&self, cursors: &mut [Cursor]) -> Vec<i64> {
+        if !self.decoding.is_upsert {
+            return Vec::new();
+        }
+        let mut has_moved = false;
+        for (cursor, log) in cursors.iter_mut().zip(self.logs.values()) {
+            let gap_ends = cursor.gaps.drain(..).map(|gap| gap.end);
+            let start = gap_ends.fold(log.log_start, Offset::max);
+            has_moved |= start > cursor.notes.start;
+            cursor.notes.start = start.max(cursor.notes.start);
+        }
+        let starts = cursors.iter().map(|cursor| cursor.notes.start.0);
+        starts.filter(|_| has_moved).collect()
+    }
+
+    async fn commit(&mut self, cursors: &[Cursor], mut tally: Tally) -> Result<(), Error> {
+        let ports = &self.writer.ports;
+        let clock = &ports.runtime.clock;
+        let mut advances = BTreeMap::new();
+        for cursor in cursors {
+            let index = cursor.partition.partition;
+            let advance = Advance {
+                next: cursor.next,
+                leader_epoch: Some(cursor.epoch),
+                origin: self.history(index).origin(cursor.notes.last, cursor.epoch),
+                skipped_to: cursor.gaps.last().map_or(cursor.notes.start, |gap| gap.end),
+                bad: tally.bad_offsets.remove(&index.0).unwrap_or_default(),
+                missed: cursor
+                    .gaps
+                    .iter()
+                    .map(|gap| (gap.end - gap.start).unsigned_abs())
+                    .sum(),
+            };
+            let is_stored = self.position(index).is_some_and(|(stored, notes)| {
+                stored.next == advance.next
+                    && stored.leader_epoch == advance.leader_epoch
+                    && stored.origin == advance.origin
+                    && notes.start == cursor.notes.start
+            });
+            if !is_stored {
+                advances.insert(index, advance);
+            }
+            if let Some(gap) = cursor.gaps.last() {
+                let last = format!("{} to {} of partition {index}", gap.start, gap.end.0 - 1);
+                self.notes.last_gap = Some(last);
+            }
+            self.notes.partitions.insert(index.0, cursor.notes);
+        }
+        if let Some(last) = tally.last_bad_record {
+            self.notes.last_bad_record = Some((clock.now(), last));
+        }
+        self.notes.has_spread_keys |= tally.has_spread_keys;
+        let forks = ports.topics.forks(self.partition(PartitionIndex(0)));
+        self.notes.fork = forks.last().map(|fork| fork.time);
+        self.notes.form = Some(self.form());
+        // The watches of tombstones change all the time, and an idle topic commits nothing.
+        if advances.is_empty() && Notes::of(self.table.progress()).form == self.notes.form {
+            return Ok(());
+        }
+        self.store_notes(&advances).await?;
+        if let Some(average) = tally.bytes.checked_div(tally.records) {
+            self.record_bytes = average.max(1);
+        }
+        let took = clock.elapsed().saturating_sub(self.passed_at);
+        self.task
+            .count([tally.records, tally.rows, tally.bad_records], took);
+        Ok(())
+    }
+
+    async fn store_notes(
+        &mut self,
+        advances: &BTreeMap<PartitionIndex, Advance>,
+    ) -> Result<(), Error> {
+        let notes = serde_json::to_string(&self.notes).map_err(internal)?;
+        self.table.set_notes(notes);
+        Ok(self.table.commit(advances).await?)
+    }
+
+    /// Merges files and expires rows and snapshots. Returns whether more of that is due.
+    async fn maintain(&mut self) -> Result<bool, Error> {
+        let retention = Retention {
+            snapshots: duration(self.config.lake_snapshot_retention_ms).unwrap_or_default(),
+            rows: duration(self.config.lake_retention_ms).filter(|_| !self.decoding.is_upsert),
+            log_starts: self.log_starts(),
+            pinned: None,
+        };
+        let maintained = self.table.maintain(&retention).await?;
+        self.problems = maintained.problems;
+        Ok(maintained.has_more)
+    }
+
+    fn report(&mut self) -> Result<(), Error> {
+        let Writer { ports, table, .. } = self.writer;
+        let progress = self.table.progress();
+        if self.content.metadata_location != self.table.loaded().location {
+            let snapshot = self.table.snapshot()?;
+            let form = self.notes.form.clone().unwrap_or_else(|| self.form());
+            self.content = LakeContent {
+                location: ports.lake.location(table),
+                metadata_location: snapshot.metadata_location.clone(),
+                is_upsert: form.is_upsert,
+                has_schema: form.has_schema,
+                committed_at: Some(snapshot.updated),
+                files: snapshot.files.len() as u64,
+                bytes: snapshot.bytes(),
+                rows: snapshot.rows(),
+                bad_records: progress.partitions.values().map(|one| one.bad_rows).sum(),
+            };
+        }
+        let mut has_former_rows = false;
+        for (index, log) in &self.logs {
+            let position = progress.partitions.get(index);
+            let committed = position.map_or(log.log_start, |position| position.next);
+            self.task
+                .show_position(*index, committed, log.high_watermark);
+            has_former_rows |= position.is_some_and(|one| one.exact_from > log.log_start);
+        }
+        let report = Report {
+            topic: &table.topic,
+            notes: &self.notes,
+            progress,
+            metadata: &self.table.loaded().metadata,
+            has_former_rows: has_former_rows && !self.decoding.is_upsert,
+            now: ports.runtime.clock.now(),
+        };
+        self.task.update(|status| {
+            status.content.clone_from(&self.content);
+            (status.warnings, status.notices) = report.messages();
+            status.warnings.extend(self.problems.iter().cloned());
+        });
+        Ok(())
+    }
+
+    fn form(&self) -> Form {
+        Form {
+            is_upsert: self.decoding.is_upsert,
+            has_schema: self.decoding.layout.values.is_some(),
+            decoder: self.decoding.id.clone(),
+        }
+    }
+
+    fn latest_id(&self) -> String {
+        let Writer { ports, table, .. } = self.writer;
+        Decoding::id(&table.topic, self.config.compact, &*ports.schemas)
+    }
+
+    fn position(&self, index: PartitionIndex) -> Option<(&Position, PartitionNotes)> {
+        let position = self.table.progress().partitions.get(&index)?;
+        let notes = self.notes.partitions.get(&index.0).copied();
+        Some((position, notes.unwrap_or_default()))
+    }
+
+    fn log_starts(&self) -> BTreeMap<PartitionIndex, Offset> {
+        let logs = self.logs.iter();
+        logs.map(|(index, log)| (*index, log.log_start)).collect()
+    }
+
+    fn history(&self, index: PartitionIndex) -> History {
+        History::new(self.writer.ports.topics.clone(), self.partition(index))
+    }
+
+    fn partition(&self, index: PartitionIndex) -> TopicPartition {
+        TopicPartition::new(self.writer.table.topic_id, index)
+    }
+}

@@ -1,0 +1,114 @@
+//! The facts that a writer stores in its table beside the offsets, and the decision whether the rows
+//! must be written again.
+
+use crate::Progress;
+use millstream_task::TombstoneWatch;
+use millstream_types::{Offset, TimestampMs};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The field names are stored: never rename.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Notes {
+    /// Form of the rows at the last commit; `None` before the first one.
+    pub form: Option<Form>,
+    /// Time of the last restore of the topic that the rows agree with.
+    pub fork: Option<TimestampMs>,
+    pub partitions: BTreeMap<i32, PartitionNotes>,
+    /// Description of the last offsets that the log deleted before they were read.
+    pub last_gap: Option<String>,
+    /// Description of the last rows that were removed because the log had lost their records.
+    pub last_rollback: Option<String>,
+    /// Time and description of the last record that did not fit the schema.
+    pub last_bad_record: Option<(TimestampMs, String)>,
+    /// Cause of the last rebuild that no user has asked for.
+    pub rebuild_cause: Option<String>,
+    /// Set once a key of an upsert table was found in several partitions.
+    pub has_spread_keys: bool,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct PartitionNotes {
+    /// The table has no row below this offset.
+    pub start: Offset,
+    /// Offset and timestamp of the last record that was read.
+    pub last: Option<(i64, i64)>,
+    /// Set in an upsert table.
+    pub tombstones: Option<TombstoneWatch>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Form {
+    pub is_upsert: bool,
+    pub has_schema: bool,
+    pub decoder: String,
+}
+
+/// Effect of a new [`Form`] on the rows of a table.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Change {
+    Keep,
+    /// The rows that the log still has are written again, for this cause.
+    Convert(&'static str),
+    /// All rows are removed, for this cause.
+    Clear(&'static str),
+    /// The change would remove rows that only the table has.
+    Refuse,
+}
+
+impl Notes {
+    pub fn of(progress: &Progress) -> Self {
+        serde_json::from_str(&progress.notes).unwrap_or_default()
+    }
+}
+
+impl Form {
+    pub fn change_to(&self, next: &Self, has_history: bool) -> Change {
+        match (self.is_upsert, next.is_upsert) {
+            (false, true) if has_history => Change::Refuse,
+            (false, true) | (true, false) => Change::Clear("its cleanup.policy changed"),
+            (true, true) if self.decoder != next.decoder => Change::Clear("its schema changed"),
+            (false, false) if next.has_schema && !self.has_schema => {
+                Change::Convert("it got a schema")
+            }
+            _ => Change::Keep,
+        }
+    }
+}
+
+/// Returns the time of the last restore of its topic that a table agrees with. After a later one,
+/// the table can have rows that the log has lost.
+#[must_use]
+pub fn last_restore(progress: &Progress) -> Option<TimestampMs> {
+    Notes::of(progress).fork
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rows_are_written_again_only_if_they_would_be_wrong_or_useless() {
+        let form = |is_upsert, schema: i32| Form {
+            is_upsert,
+            has_schema: schema > 0,
+            decoder: schema.to_string(),
+        };
+        let policy = Change::Clear("its cleanup.policy changed");
+        let schema = Change::Clear("its schema changed");
+        let first = Change::Convert("it got a schema");
+        for (old, new, has_history, expected) in [
+            (form(false, 1), form(false, 2), false, Change::Keep),
+            (form(false, 0), form(false, 1), true, first),
+            (form(false, 1), form(true, 1), false, policy),
+            (form(false, 1), form(true, 1), true, Change::Refuse),
+            (form(true, 1), form(false, 1), true, policy),
+            (form(true, 1), form(true, 1), true, Change::Keep),
+            (form(true, 1), form(true, 2), false, schema),
+        ] {
+            let change = old.change_to(&new, has_history);
+            assert_eq!(change, expected, "{old:?} to {new:?}");
+        }
+    }
+}

@@ -1,0 +1,152 @@
+//! One pass: reads the records of a commit, and encodes them on the compute threads.
+
+use super::cursor::{Cursor, take_oldest};
+use super::decoding::Decoding;
+use super::schedule::PASS_BYTES;
+use super::upsert::{Keys, SCANNED};
+use super::{WriterPorts, internal};
+use crate::{BadRows, Encoder, Pick, Table};
+use arrow::array::RecordBatch;
+use futures::future::try_join_all;
+use millstream_record::Columns;
+use millstream_schema::key_identity::KeyIdentity;
+use millstream_schema::rows::RowBuilder;
+use millstream_task::{Error, LakeTask};
+use millstream_types::Offset;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Total size of the reads of all partitions. The next two constants bound the size for one.
+const BUFFERS_BYTES: usize = 8 << 20;
+const READ_BYTES_MIN: usize = 16 << 10;
+const READ_BYTES_MAX: usize = 1 << 20;
+
+/// Counts of the records of a pass.
+#[derive(Default)]
+pub(super) struct Tally {
+    pub records: u64,
+    pub bytes: u64,
+    pub rows: u64,
+    pub bad_records: u64,
+    pub bad_offsets: BTreeMap<i32, BadRows>,
+    pub last_bad_record: Option<String>,
+    pub has_spread_keys: bool,
+}
+
+pub(super) struct Pass {
+    builder: RowBuilder,
+    encoder: Encoder,
+    /// Set for an upsert table.
+    keys: Option<Keys>,
+    tally: Tally,
+}
+
+impl Pass {
+    pub fn new(ports: &WriterPorts, decoding: &Decoding, encoder: Encoder) -> Self {
+        let layout = match decoding.is_upsert {
+            true => decoding.layout.with_tombstones(),
+            false => decoding.layout.clone(),
+        };
+        let columns = Vec::from_iter(0..layout.parts.len());
+        let keys = || Keys::new(KeyIdentity::new(&layout, &ports.schemas));
+        Self {
+            builder: RowBuilder::new(&layout, &columns, ports.schemas.clone()),
+            encoder,
+            keys: decoding.is_upsert.then(keys),
+            tally: Tally::default(),
+        }
+    }
+
+    /// Encodes records until the cursors are at their ends or the pass is full.
+    pub async fn read(
+        mut self,
+        ports: &WriterPorts,
+        task: &LakeTask<'_>,
+        cursors: &mut [Cursor],
+    ) -> Result<Self, Error> {
+        let share = (BUFFERS_BYTES / cursors.len().max(1)).clamp(READ_BYTES_MIN, READ_BYTES_MAX);
+        while cursors.iter().any(Cursor::has_more) && !self.is_full() {
+            let mut reads = Vec::new();
+            for cursor in cursors.iter_mut() {
+                reads.push(cursor.fill(task, ports.topics.as_ref(), share));
+            }
+            try_join_all(reads).await?;
+            let parts = take_oldest(cursors, self.keys.is_some());
+            let encoded = ports.runtime.compute.run(async move {
+                for (partition, records) in &parts {
+                    self.encode(*partition, records)?;
+                }
+                Ok::<_, Error>(self)
+            });
+            self = encoded.await.map_err(internal)??;
+        }
+        Ok(self)
+    }
+
+    /// Stages the file in `table`. In an upsert table it also stages the deletion of the rows that
+    /// are replaced, or below `starts`: the log starts by partition if one of them has moved.
+    pub async fn stage(
+        self,
+        ports: &WriterPorts,
+        table: &mut Table,
+        starts: Vec<i64>,
+    ) -> Result<Tally, Error> {
+        let Self {
+            encoder,
+            keys,
+            mut tally,
+            ..
+        } = self;
+        tally.rows = encoder.rows();
+        let file = ports.runtime.compute.run(async move { encoder.finish() });
+        table.add(file.await.map_err(internal)??).await?;
+        let Some(mut keys) = keys.filter(|keys| !keys.is_empty() || !starts.is_empty()) else {
+            return Ok(tally);
+        };
+        keys.starts = starts;
+        let scan = Arc::new(Mutex::new((keys, Ok(()))));
+        let shared = scan.clone();
+        let pick: Pick = Arc::new(move |rows: &RecordBatch| {
+            let mut scan = shared.lock();
+            let verdicts = scan.0.superseded(rows);
+            verdicts.unwrap_or_else(|error| {
+                scan.1 = Err(internal(error));
+                vec![false; rows.num_rows()]
+            })
+        });
+        table.delete_rows(&SCANNED, pick).await?;
+        let scan = scan.lock();
+        tally.has_spread_keys = scan.0.is_spread;
+        scan.1.clone().map(|()| tally)
+    }
+
+    fn is_full(&self) -> bool {
+        self.tally.bytes >= PASS_BYTES
+            || self.encoder.is_full()
+            || self.keys.as_ref().is_some_and(Keys::is_full)
+    }
+
+    fn encode(&mut self, partition: i32, records: &Columns) -> Result<(), Error> {
+        let converted = self.builder.build(records, partition).map_err(internal)?;
+        let tally = &mut self.tally;
+        tally.records += records.len() as u64;
+        tally.bytes += records.payload_bytes() as u64;
+        tally.bad_records += converted.bad.len() as u64;
+        for bad in &converted.bad {
+            let offset = Offset(records.offsets[bad.index as usize]);
+            tally.bad_offsets.entry(partition).or_default().add(offset);
+        }
+        if let Some(bad) = converted.bad.last() {
+            let offset = records.offsets[bad.index as usize];
+            let reason = &bad.reason;
+            let last = format!("offset {offset} of partition {partition}: {reason:.300}");
+            tally.last_bad_record = Some(last);
+        }
+        let rows = match &mut self.keys {
+            Some(keys) => keys.note(&converted.batch, partition).map_err(internal)?,
+            None => converted.batch,
+        };
+        Ok(self.encoder.write(&rows)?)
+    }
+}

@@ -1,0 +1,82 @@
+//! The warnings and notices in the status of a table.
+
+use super::notes::Notes;
+use crate::Progress;
+use iceberg::spec::TableMetadata;
+use millstream_types::TimestampMs;
+use std::collections::BTreeSet;
+
+/// Time for which a bad record is a warning. Afterwards it is a notice.
+const BAD_RECORD_WARNING_MS: i64 = 3_600_000;
+
+pub(super) struct Report<'a> {
+    pub topic: &'a str,
+    pub notes: &'a Notes,
+    pub progress: &'a Progress,
+    pub metadata: &'a TableMetadata,
+    /// Set if the log still has records whose rows were converted with a former schema.
+    pub has_former_rows: bool,
+    pub now: TimestampMs,
+}
+
+impl Report<'_> {
+    /// Returns the warnings and the notices.
+    pub fn messages(&self) -> (Vec<String>, Vec<String>) {
+        let Self { topic, notes, .. } = self;
+        let rebuild = format!("`millstream lake rebuild {topic}`");
+        let positions = || self.progress.partitions.values();
+        let mut warnings = Vec::new();
+        let mut notices = Vec::new();
+        if let Some(last) = &notes.last_gap {
+            let missed: u64 = positions().map(|one| one.missed).sum();
+            warnings.push(format!(
+                "the table has a gap: the log deleted {missed} offsets before they were copied, last {last}. Give the topic a longer retention; {rebuild} accepts the gap"
+            ));
+        }
+        if let Some(rollback) = &notes.last_rollback {
+            warnings.push(format!("{rollback}; {rebuild} clears this warning"));
+        }
+        if let Some((time, last)) = &notes.last_bad_record {
+            let count: u64 = positions().map(|one| one.bad_rows).sum();
+            let message = format!(
+                "{count} records do not fit the schema and have no row, last {last}. The SQL table \"{topic}$quarantine\" has them; after a schema that fits, {rebuild} adds them"
+            );
+            match self.now.0.saturating_sub(time.0) < BAD_RECORD_WARNING_MS {
+                true => warnings.push(message),
+                false => notices.push(message),
+            }
+        }
+        if self.has_former_rows {
+            warnings.extend(self.renamed_columns().into_iter().map(|(old, new)| {
+                format!(
+                    "the column {old:?} got a type to which Iceberg can't convert it, so older rows have their values in {new:?}; {rebuild} converts the rows that the log still has"
+                )
+            }));
+            notices.push(format!(
+                "older rows were converted with a former schema, so SQL reads their records from the log; {rebuild} converts them again"
+            ));
+        }
+        if let Some(cause) = &notes.rebuild_cause {
+            notices.push(format!("the table was written again because {cause}"));
+        }
+        if notes.has_spread_keys {
+            notices.push(format!(
+                "some keys are in several partitions. If records of such a key arrive against the order of their timestamps, or only its newest one expires, its row can differ from latest() until the key is written again, or until {rebuild}"
+            ));
+        }
+        (warnings, notices)
+    }
+
+    /// Returns the former and the present name of each column that was renamed.
+    fn renamed_columns(&self) -> BTreeSet<(&str, &str)> {
+        let current = self.metadata.current_schema();
+        let mut renamed = BTreeSet::new();
+        for schema in self.metadata.schemas_iter() {
+            for (id, old) in schema.field_id_to_name_map() {
+                let new = current.name_by_field_id(*id).filter(|new| new != old);
+                renamed.extend(new.map(|new| (old.as_str(), new)));
+            }
+        }
+        renamed
+    }
+}

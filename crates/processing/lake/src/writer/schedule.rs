@@ -1,0 +1,81 @@
+//! Decides when the new records of a topic are committed.
+
+use millstream_types::TopicConfig;
+use std::time::Duration;
+
+/// Size of the records after which a pass ends, and for which one is due.
+pub(super) const PASS_BYTES: u64 = 128 << 20;
+/// Longest time between two looks at the log.
+const POLL_INTERVAL_MAX: Duration = Duration::from_secs(1);
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(10);
+/// A commit is due after this part of the time or size at which the log deletes records.
+const RETENTION_PARTS: u32 = 4;
+
+/// The records that a table lacks.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Backlog {
+    /// Estimated size; 0 without records.
+    pub bytes: u64,
+    /// Time since the start of the last pass.
+    pub age: Duration,
+    pub is_table_empty: bool,
+}
+
+impl Backlog {
+    pub fn is_due(self, config: &TopicConfig) -> bool {
+        let retained = u64::try_from(config.retention_bytes).ok();
+        let retained = retained.filter(|_| config.delete).unwrap_or(u64::MAX);
+        let bytes_max = PASS_BYTES.min(retained / u64::from(RETENTION_PARTS));
+        self.bytes > 0
+            && (self.is_table_empty || self.bytes >= bytes_max || self.age >= interval(config))
+    }
+}
+
+pub(super) fn poll_interval(config: &TopicConfig) -> Duration {
+    interval(config).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX)
+}
+
+/// Returns `None` for the negative values that remove a limit.
+pub(super) fn duration(milliseconds: i64) -> Option<Duration> {
+    u64::try_from(milliseconds).ok().map(Duration::from_millis)
+}
+
+fn interval(config: &TopicConfig) -> Duration {
+    let records = duration(config.retention_ms).filter(|_| config.delete);
+    let tombstones = duration(config.delete_retention_ms).filter(|_| config.compact);
+    let limits = records.into_iter().chain(tombstones);
+    let wanted = duration(config.lake_commit_interval_ms).unwrap_or_default();
+    limits
+        .map(|limit| (limit / RETENTION_PARTS).max(POLL_INTERVAL_MAX))
+        .fold(wanted, Duration::min)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_commit_is_due_by_time_or_size_and_before_the_log_deletes() {
+        for (options, bytes, seconds, expected) in [
+            ("", 0, 9999, false),
+            ("", 1, 299, false),
+            ("", 1, 300, true),
+            ("", PASS_BYTES, 0, true),
+            ("retention.ms=60000", 1, 15, true),
+            ("retention.ms=60000 cleanup.policy=compact", 1, 15, false),
+            ("retention.bytes=4000", 1000, 0, true),
+            ("delete.retention.ms=0", 1, 1, false),
+            ("delete.retention.ms=0 cleanup.policy=compact", 1, 1, true),
+        ] {
+            let pairs = options.split(' ').filter_map(|pair| pair.split_once('='));
+            let pairs = pairs.map(|(name, value)| (name.to_owned(), value.to_owned()));
+            let config = TopicConfig::parse(&pairs.collect()).unwrap();
+            let backlog = Backlog {
+                bytes,
+                age: Duration::from_secs(seconds),
+                is_table_empty: false,
+            };
+            assert_eq!(backlog.is_due(&config), expected, "{options}: {backlog:?}");
+        }
+    }
+}
