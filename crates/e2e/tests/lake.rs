@@ -1,4 +1,5 @@
 //! Topics as Iceberg tables, read by DuckDB, pyiceberg and Spark.
 
 mod harness;
+mod queries;
 mod writer;

@@ -1,6 +1,8 @@
 //! Adapters between the services: each file implements a port of one service with another service.
 
 pub mod bearer_tokens;
+#[cfg(feature = "sql")]
+pub mod buckets;
 pub mod cluster;
 pub mod cluster_view;
 pub mod controller;

@@ -53,6 +53,11 @@ pub fn webhooks_and_connections(shell: &Shell<'_>) {
             "--bus clock --signature github",
             "a,clock,github",
         ),
+        (
+            "connection",
+            "--s3 s3://b/in --access-key-id id --region r --endpoint http://e",
+            "a,s3,id,,s3://b/in",
+        ),
         ("connection", "--basic ann", "a,basic,ann"),
         ("connection", "--api-key x-key", "a,api_key,x-key"),
         (

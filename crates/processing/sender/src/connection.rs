@@ -1,11 +1,11 @@
-//! Stored credentials of an HTTP API. The types have no `Debug`, so that they cannot reach a log.
+//! Stored credentials of an HTTP API or a bucket. The types have no `Debug`, so that they cannot reach a log.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 use std::collections::BTreeMap;
 
-/// Credentials for an HTTP API.
+/// Credentials for an HTTP API or a bucket.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Connection {
     pub authorization: Authorization,
@@ -33,6 +33,18 @@ pub enum Authorization {
         /// Additions to the token request, such as `scope` in the body.
         #[serde(default)]
         parameters: Parameters,
+    },
+    /// Keys for the objects below a URL, which queries read.
+    S3 {
+        /// `s3://BUCKET` or `s3://BUCKET/FOLDER`.
+        url: String,
+        access_key_id: String,
+        secret_access_key: String,
+        #[serde(default)]
+        region: Option<String>,
+        /// Address of a store other than AWS.
+        #[serde(default)]
+        endpoint: Option<String>,
     },
 }
 

@@ -111,6 +111,9 @@ impl Sender {
                 request.set_header("authorization", &format!("Basic {encoded}"))
             }
             Authorization::ApiKey { header, value } => request.set_header(header, value),
+            Authorization::S3 { .. } => Err(Error::Refused(format!(
+                "the connection {name:?} has keys for S3, which only read_parquet takes; choose one for HTTP"
+            ))),
             oauth @ Authorization::Oauth { .. } => {
                 let token = self.token(name, oauth).await?;
                 let bearer = format!("Bearer {token}");

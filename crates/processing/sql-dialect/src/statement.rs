@@ -3,7 +3,7 @@
 
 use crate::grammar::Postgres;
 use crate::limits::PARSER_DEPTH_MAX;
-use crate::syntax::{latest, schemas, time_windows};
+use crate::syntax::{latest, read_parquet, schemas, time_windows};
 use crate::tokens::{PositionedToken, first_tokens, parser_tokens, split_statements, tokens};
 use crate::{Error, set_returning};
 use datafusion::sql::parser::{DFParserBuilder, Statement};
@@ -160,6 +160,7 @@ fn parse(sql: &str) -> Result<Statement, Error> {
     time_windows::rewrite(&mut statement);
     schemas::rewrite(&mut statement);
     latest::rewrite(&mut statement)?;
+    read_parquet::rewrite(&mut statement)?;
     Ok(statement)
 }
 
@@ -197,7 +198,7 @@ fn check(statement: &Statement) -> Result<(), Error> {
         Statement::CreateExternalTable(_) => {
             return Err(unsupported(
                 "CREATE EXTERNAL TABLE",
-                "bring the data into a topic with a file connector",
+                "query Parquet files with read_parquet, or bring the data into a topic with a file connector",
             ));
         }
         Statement::Reset(_) => {

@@ -7,6 +7,7 @@ pub(crate) mod forms;
 mod json_calls;
 pub(crate) mod latest;
 mod named_windows;
+pub(crate) mod read_parquet;
 mod row_values;
 pub(crate) mod schemas;
 mod sort_keys;

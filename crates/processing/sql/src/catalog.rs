@@ -1,6 +1,8 @@
 //! Catalog of one query. Every topic is a table in the schema `public`, records that do not match
 //! its schema are in `"topic$quarantine"`, and the schema `system` describes the node.
 
+use crate::files::lake_table::{HISTORY_SUFFIX, LakeTable};
+use crate::files::url_table::UrlTable;
 use crate::query::Context;
 use crate::system::SystemSchema;
 use crate::topic::latest::LatestTable;
@@ -13,7 +15,7 @@ use async_trait::async_trait;
 use datafusion::catalog::{CatalogProvider, SchemaProvider, TableProvider};
 use datafusion::error::DataFusionError;
 use millstream_schema::FormerValues;
-use millstream_sql_dialect::LATEST_SUFFIX;
+use millstream_sql_dialect::{LATEST_SUFFIX, PARQUET_SUFFIX};
 use millstream_types::internal_topics::is_hidden;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -46,6 +48,9 @@ struct PublicSchema(Arc<Context>);
 
 impl PublicSchema {
     fn split(name: &str) -> (&str, Rows) {
+        if let Some(topic) = name.strip_suffix(HISTORY_SUFFIX) {
+            return (topic, Rows::Valid);
+        }
         let name = name.strip_suffix(LATEST_SUFFIX).unwrap_or(name);
         let name = name.strip_suffix(EXCLUDED_SUFFIX).unwrap_or(name);
         name.strip_suffix(QUARANTINE_SUFFIX)
@@ -62,6 +67,9 @@ impl SchemaProvider for PublicSchema {
     async fn table(&self, name: &str) -> Result<Option<Arc<dyn TableProvider>>, DataFusionError> {
         if let Some(view) = self.0.bindings.tables.lock().get(name) {
             return Ok(Some(view.clone()));
+        }
+        if let Some(url) = name.strip_suffix(PARQUET_SUFFIX) {
+            return Ok(Some(Arc::new(UrlTable::open(&self.0, url).await?)));
         }
         let (topic, rows) = Self::split(name);
         let Some(view) = self.0.log.topic(topic) else {
@@ -84,6 +92,11 @@ impl SchemaProvider for PublicSchema {
             topic: view,
             layout,
         };
+        if name.ends_with(HISTORY_SUFFIX) {
+            let instead = format!("read the topic {topic:?}");
+            self.0.refuse_if_continuous(HISTORY_SUFFIX, &instead)?;
+            return Ok(Some(Arc::new(LakeTable::new(table, true))));
+        }
         if name.ends_with(EXCLUDED_SUFFIX) {
             table.topic.id = EXCLUDED;
             return Ok(Some(Arc::new(table)));

@@ -13,10 +13,10 @@ pub(crate) struct Counters {
     bytes_read: AtomicU64,
     batches_skipped: AtomicU64,
     rows_returned: AtomicU64,
-    /// Maximum number of skipped records in a single scan, by topic and partition. A self-join
-    /// scans a partition twice and skips the same records.
-    left_out: Mutex<BTreeMap<(String, i32), u64>>,
-    /// Warnings about the views that the query reads. Its planning finds them.
+    /// Maximum number of skipped records in a single scan, by topic, partition and source. A
+    /// self-join scans a partition twice and skips the same records.
+    left_out: Mutex<BTreeMap<(String, Part), u64>>,
+    /// Warnings about the views and tables that the query reads. Its planning finds them.
     warnings: Mutex<BTreeSet<String>>,
     /// Number of calls that the worker has made to the node.
     node_calls: AtomicU64,
@@ -24,11 +24,25 @@ pub(crate) struct Counters {
     pub(crate) scan_error: Mutex<Option<Error>>,
 }
 
+/// Place of the records that a scan reads.
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize,
+)]
+pub(crate) enum Source {
+    Log,
+    Files,
+    /// Records that the files have with an older schema, or not at all.
+    LogBeforeFiles,
+}
+
+/// A partition, and the source of some of its records.
+type Part = (i32, Source);
+
 /// Counters of one node's part of a distributed query.
 #[derive(serde::Serialize, serde::Deserialize)]
 pub(crate) struct PartReport {
     stats: Stats,
-    left_out: Vec<((String, i32), u64)>,
+    left_out: Vec<((String, Part), u64)>,
 }
 
 /// Number of records that a query skipped because they do not match the schema of their topic. The
@@ -47,7 +61,7 @@ pub struct Stats {
     /// Number of skipped records that do not match the schema of their topic. They are in
     /// `"topic$quarantine"`.
     pub bad_rows: u64,
-    /// Bytes read from the log.
+    /// Bytes read from the log and from files.
     pub bytes_read: u64,
     /// Number of batches skipped because of their headers.
     pub batches_skipped: u64,
@@ -67,7 +81,7 @@ impl Counters {
             .store(stats.batches_skipped, Ordering::Relaxed);
         self.node_calls.store(stats.node_calls, Ordering::Relaxed);
         for one in left_out {
-            self.set_left_out(&one.topic, 0, one.records);
+            self.set_left_out(&one.topic, (0, Source::Log), one.records);
         }
     }
 
@@ -85,10 +99,10 @@ impl Counters {
     }
 
     /// Updates the number of records that one scan of a partition has skipped so far.
-    pub(crate) fn set_left_out(&self, topic: &str, partition: i32, records: u64) {
+    pub(crate) fn set_left_out(&self, topic: &str, part: Part, records: u64) {
         if records > 0 {
             let mut left_out = self.left_out.lock();
-            let maximum = left_out.entry((topic.to_owned(), partition)).or_default();
+            let maximum = left_out.entry((topic.to_owned(), part)).or_default();
             *maximum = records.max(*maximum);
         }
     }
@@ -132,8 +146,8 @@ impl Counters {
             counter.fetch_add(now.saturating_sub(before), Ordering::Relaxed);
         }
         *counted = stats;
-        for ((topic, partition), records) in left_out {
-            self.set_left_out(&topic, partition, records);
+        for ((topic, part), records) in left_out {
+            self.set_left_out(&topic, part, records);
         }
     }
 

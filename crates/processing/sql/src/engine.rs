@@ -5,6 +5,7 @@ use crate::admission::Admission;
 use crate::catalog::{CATALOG, Catalog, PUBLIC};
 use crate::counters::Counters;
 use crate::distributed::{self, Distribution};
+use crate::files::{self, BucketConnections, Files, OpenFiles, Stores};
 use crate::limits::{
     BATCH_ROWS_MAX, CONSTANTS_BYTES_MAX, LISTINGS_MAX, SMALL_BATCH_ROWS_MAX, THREADS_MAX,
 };
@@ -21,7 +22,7 @@ use crate::view::index::MaterializedViews;
 use crate::view::table::ViewTable;
 use crate::worker::statement::Call;
 use crate::worker::{Proxy, Workers};
-use crate::{Error, Limits, SqlFunction, SqlFunctions, SystemTables};
+use crate::{Access, Error, Limits, SqlFunction, SqlFunctions, SystemTables};
 use datafusion::catalog::{CatalogProviderList, MemoryCatalogProviderList};
 use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::config::Dialect;
@@ -34,12 +35,14 @@ use datafusion::logical_expr::LogicalPlan;
 use datafusion::prelude::SessionConfig;
 use futures::future::BoxFuture;
 use futures::future::{FutureExt, select};
+use millstream_lake::Lake;
 use millstream_runtime::{Compute, Runtime};
 use millstream_schema::{SchemaLookup, UTC};
 use millstream_sql_dialect::{build_session, constant_bytes_max, optimize, parse_query};
 use millstream_task::{Deployment, FunctionRunner, Topics};
 use std::any::Any;
 use std::pin::pin;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, Weak};
 
 /// Services and limits of an engine.
@@ -66,6 +69,7 @@ pub struct Engine {
     pub(crate) listings: Admission,
     pub(crate) distribution: Distribution,
     memory: SharedMemory,
+    stores: Arc<Stores>,
     functions: OnceLock<FunctionPorts>,
     /// The worker processes, and this engine for their calls.
     workers: OnceLock<(Arc<Workers>, Weak<Self>)>,
@@ -84,8 +88,10 @@ impl Engine {
             Admission::new(config.runtime.clock.clone(), count, config.limits.idle_max)
         });
         let materialized = Arc::new(MaterializedViews::new(&config));
+        let stores = Stores::new(config.topics.clone(), config.runtime.clock.clone());
         Ok(Self {
             config,
+            stores: Arc::new(stores),
             materialized,
             base: Box::new(move || base.clone()),
             admission,
@@ -249,6 +255,24 @@ impl Engine {
         })
     }
 
+    /// Lets queries read the tables of topics. Only the first call has an effect.
+    pub fn use_lake(&self, lake: Lake) {
+        self.stores.lake.get_or_init(|| lake);
+    }
+
+    /// Makes `read_parquet` available. Only the first call has an effect.
+    pub fn use_buckets(&self, connections: Arc<dyn BucketConnections>) {
+        self.stores.buckets.connections.get_or_init(|| connections);
+    }
+
+    /// Returns the files of a new query. In a worker, the node has the permissions of the caller.
+    pub(crate) fn files(&self, access: Option<Arc<dyn Access>>) -> Arc<dyn Files> {
+        match self.proxy() {
+            Some(node) => node.clone(),
+            None => Arc::new(OpenFiles::new(self.stores.clone(), access)),
+        }
+    }
+
     /// Makes queries refuse the views with an input topic for which `outage` describes a problem.
     pub fn watch_outages(&self, outage: impl Fn(&str) -> Option<String> + Send + Sync + 'static) {
         self.materialized.outage.get_or_init(|| Box::new(outage));
@@ -351,6 +375,8 @@ impl Engine {
         let compute = &self.config.runtime.compute;
         Context {
             log: Log::new(self.config.topics.clone(), compute.clone()),
+            files: self.files(None),
+            stores: self.stores.clone(),
             schemas: self.config.schemas.clone(),
             system: Arc::new(SharedSystem {
                 inner: self.config.system.clone(),
@@ -462,9 +488,15 @@ async fn start(
 pub(crate) async fn execute_plan(
     mut state: SessionState,
     context: &Arc<Context>,
-    logical: LogicalPlan,
+    mut logical: LogicalPlan,
 ) -> Result<SendableRecordBatchStream, DataFusionError> {
+    if !context.bindings.is_continuous.load(Ordering::Relaxed) {
+        logical = files::plan::with_tables(logical)?;
+    }
     let optimized = optimize(&state, &logical)?;
+    if files::plan::keeps_order(&optimized)? {
+        state.config_mut().options_mut().execution.target_partitions = 1;
+    }
     // Operators copy a constant for each row of a batch, so large constants need smaller batches.
     let rows_max = if reads_topics(&optimized)? {
         BATCH_ROWS_MAX
@@ -477,14 +509,24 @@ pub(crate) async fn execute_plan(
     context.log.end_between_transactions(views).await?;
     let warning = context.log.end_between_commits(views.clock.clone()).await?;
     context.counters.warn(Vec::from_iter(warning));
-    let physical = state
+    let mut physical = state
         .query_planner()
         .create_physical_plan(&optimized, &state)
         .await?;
-    if rows == BATCH_ROWS_MAX && is_two_ended(&physical)? {
-        *state.config_mut() = state.config().clone().with_batch_size(TWO_ENDED_BATCH_ROWS);
+    let notices = files::plan::notices(context, &optimized, &physical)?;
+    context.counters.warn(notices);
+    let fitting = if is_two_ended(&physical)? {
+        TWO_ENDED_BATCH_ROWS
+    } else if files::plan::has_wide_rows(&physical)? {
+        BATCH_ROWS_MAX
+    } else {
+        rows
+    };
+    if fitting < rows {
+        *state.config_mut() = state.config().clone().with_batch_size(fitting);
+        physical = shrink_filters(physical, fitting)?;
     }
-    distributed::execute(&state, context, &optimized, shrink_filters(physical)?)
+    distributed::execute(&state, context, &optimized, physical)
         .boxed()
         .await
 }

@@ -4,8 +4,9 @@
 //! under `<topic>-value`, or `_value` without a schema, plus `_partition`, `_offset`, `_timestamp`,
 //! `_key` and `_headers`. A record that does not match the schema never fails a query: it is
 //! counted in [`Stats::bad_rows`] and is a row of `"topic$quarantine"`. A tombstone is a row whose
-//! fields are all null. All reads go through [`millstream_task::Topics`], so this crate does not
-//! depend on the location of records.
+//! fields are all null. All reads of the log go through [`millstream_task::Topics`], so this crate
+//! does not depend on the location of records. A topic with an Iceberg table is read from its
+//! Parquet files as far as they reach, with the same result.
 //!
 //! Parsing and PostgreSQL's semantics are in [`millstream_sql_dialect`], whose [`Error`] is also
 //! the error of this crate.
@@ -17,6 +18,7 @@ mod counters;
 mod dataflow;
 mod distributed;
 mod engine;
+mod files;
 mod limits;
 mod log;
 mod memory_pool;
@@ -37,6 +39,7 @@ pub use condition::{Condition, Matches};
 pub use counters::{LeftOut, Stats};
 pub use distributed::{NodeStream, Nodes};
 pub use engine::{Engine, EngineConfig};
+pub use files::{BucketConnections, BucketKeys};
 pub use limits::Limits;
 pub use millstream_sql_dialect::{Error, parse_instant, split_statements};
 pub use output::{Format, encode};

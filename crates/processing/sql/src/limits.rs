@@ -47,8 +47,8 @@ pub(crate) const THREADS_MAX: usize = 8;
 /// Maximum rows of a batch. DataFusion limits batches by rows only, and a record can have a size of
 /// 1 MiB.
 pub(crate) const BATCH_ROWS_MAX: usize = 1024;
-/// Maximum rows of a batch in queries that read no topic. Their rows are small, and some aggregates
-/// need time for each batch.
+/// Maximum rows of a batch in queries that read no topic, or narrow rows from files. Joins and some
+/// aggregates need time for each batch.
 pub(crate) const SMALL_BATCH_ROWS_MAX: usize = 8192;
 /// Maximum size of all copies of a constant in one batch.
 pub(crate) const CONSTANTS_BYTES_MAX: usize = 16 << 20;

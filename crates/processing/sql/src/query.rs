@@ -2,6 +2,7 @@
 
 use crate::admission::Permit;
 use crate::counters::{Counters, LeftOut, Stats};
+use crate::files::{Files, Stores};
 use crate::limits::{BUFFERED_BATCHES_MAX, RESULT_BYTES_MAX};
 use crate::log::Log;
 use crate::user_function::FunctionScope;
@@ -15,15 +16,18 @@ use futures::future::{BoxFuture, FutureExt, select};
 use futures::{Stream, StreamExt};
 use millstream_runtime::Compute;
 use millstream_schema::SchemaLookup;
-use millstream_sql_dialect::{ErrorContext, QueryBudget, array_bytes, explain_error};
+use millstream_sql_dialect::{ErrorContext, QueryBudget, array_bytes, explain_error, unsupported};
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{self, Poll};
 use tokio::sync::mpsc;
 
 /// State and services of one query.
 pub(crate) struct Context {
     pub(crate) log: Log,
+    pub(crate) files: Arc<dyn Files>,
+    pub(crate) stores: Arc<Stores>,
     pub(crate) schemas: Arc<dyn SchemaLookup>,
     pub(crate) system: Arc<dyn SystemTables>,
     pub(crate) materialized: Arc<MaterializedViews>,
@@ -41,6 +45,15 @@ impl std::fmt::Debug for Context {
 }
 
 impl Context {
+    /// Refuses a table that has no stream of changes.
+    pub(crate) fn refuse_if_continuous(&self, table: &str, instead: &str) -> Result<(), Error> {
+        if !self.bindings.is_continuous.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        let what = format!("{table} in a stream or materialized view");
+        Err(unsupported(&what, instead))
+    }
+
     /// Converts an error of DataFusion.
     pub(crate) fn explain(&self, error: DataFusionError) -> Error {
         explain_error(
@@ -154,7 +167,7 @@ impl QueryStream {
         self.context.counters.stats()
     }
 
-    /// Returns the warnings about the views that the query reads.
+    /// Returns the warnings about the views and tables that the query reads.
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
         self.context.counters.warnings()

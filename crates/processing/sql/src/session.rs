@@ -276,6 +276,7 @@ impl Session {
         context.semantics.time_zone = time_zone;
         context.log.uncommitted = Overlay::of(tails, self.uncommitted.as_ref());
         context.log.restrict(self.access.clone());
+        context.files = self.engine.files(Some(self.access.clone()));
         context.functions.access = Some(self.access.clone());
         context.bindings.saved = Some((self.views.clone(), self.access.clone()));
         context.system = Arc::new(VisibleRows {

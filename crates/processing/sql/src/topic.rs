@@ -1,6 +1,6 @@
 //! Topics as tables: their columns, the selection of the records that a query needs, and the scan.
 
-mod dynamic_filter;
+pub(crate) mod dynamic_filter;
 pub(crate) mod exec;
 pub(crate) mod latest;
 pub(crate) mod optimizer_rules;
@@ -8,7 +8,7 @@ mod preimage;
 pub(crate) mod primary_key;
 pub(crate) mod prune;
 pub(crate) mod saved_scan;
-mod scan;
+pub(crate) mod scan;
 pub(crate) mod source_columns;
 pub(crate) mod table;
 pub(crate) mod two_ended;

@@ -25,7 +25,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Names that are syntax of the dialect rather than registered functions.
-const RESERVED_NAMES: [&str; 4] = ["hop", "latest", "session", "unnest"];
+const RESERVED_NAMES: [&str; 5] = ["hop", "latest", "read_parquet", "session", "unnest"];
 
 /// Content of a `CREATE FUNCTION` statement. It is stored: fields are only ever added.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -12,6 +12,7 @@
 mod batch;
 mod columns;
 pub(crate) mod continuous;
+mod files;
 mod follow;
 mod guest;
 mod link;

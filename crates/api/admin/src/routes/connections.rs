@@ -1,4 +1,5 @@
-//! `/v1/connections` and `/v1/destinations`: stored credentials and endpoints for outgoing HTTP.
+//! `/v1/connections` and `/v1/destinations`: stored credentials and endpoints for outgoing HTTP
+//! and for `read_parquet`.
 
 use super::documents::{self, Resource};
 use crate::api::Api;
@@ -38,6 +39,12 @@ impl Resource for Connection {
                 check_parameters(parameters)?;
                 check_endpoint(method.as_deref().unwrap_or("POST"), token_url)
             }
+            Authorization::S3 { url, endpoint, .. } => {
+                check_bucket(url)?;
+                endpoint
+                    .iter()
+                    .try_for_each(|url| check_endpoint("GET", url))
+            }
         }
     }
 
@@ -65,8 +72,13 @@ impl Resource for Connection {
                 token_url,
                 ..
             } => ("oauth", client_id, Some(token_url)),
+            Authorization::S3 { access_key_id, .. } => ("s3", access_key_id, None),
         };
-        json!({"type": kind, "identity": identity, "token_url": mask_field("url", &json!(url))})
+        let bucket = match &self.authorization {
+            Authorization::S3 { url, .. } => Some(url),
+            _ => None,
+        };
+        json!({"type": kind, "identity": identity, "token_url": mask_field("url", &json!(url)), "url": bucket})
     }
 }
 
@@ -126,6 +138,16 @@ fn check_endpoint(method: &str, url: &str) -> ApiResult<()> {
         Ok(url) if matches!(url.scheme(), "http" | "https") => Ok(()),
         _ => Err(invalid(
             "the URL is invalid: expected an address such as https://example.com/events",
+        )),
+    }
+}
+
+fn check_bucket(url: &str) -> ApiResult<()> {
+    let is_plain = |part: &str| !matches!(part, "" | "." | "..") && !part.contains(['*', '?', '@']);
+    match url.strip_prefix("s3://") {
+        Some(path) if path.trim_end_matches('/').split('/').all(is_plain) => Ok(()),
+        _ => Err(invalid(
+            "the URL is invalid: expected s3://BUCKET or s3://BUCKET/FOLDER, without wildcards",
         )),
     }
 }

@@ -30,9 +30,11 @@ pub fn routes() -> Api {
     )
     .needs(Permission::OnResource(|name| Right::Write(name)))
     .response_like(table);
-    let rebuild_doc = RouteDoc::new("Copy the log to the table again. Readable rows below the start of the log stay.")
-        .needs(Permission::OnResource(|name| Right::Delete(name)))
-        .response_like(json!({"topic": "orders"}));
+    let rebuild_doc = RouteDoc::new(
+        "Copy the log to the table again. Readable rows below the start of the log stay.",
+    )
+    .needs(Permission::OnResource(|name| Right::Delete(name)))
+    .response_like(json!({"topic": "orders"}));
     Api::default()
         .get("/v1/lake", list, list_doc)
         .get("/v1/lake/{name}", describe, describe_doc)

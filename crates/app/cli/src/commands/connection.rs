@@ -1,4 +1,4 @@
-//! `millstream connection`: credentials for HTTP targets and sinks.
+//! `millstream connection`: credentials for HTTP targets, sinks and `read_parquet`.
 
 use crate::args::Node;
 use crate::commands::documents::{self, NewName};
@@ -9,12 +9,14 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 
 const PATH: &str = "/v1/connections";
-const COLUMNS: &[&str] = &["name", "type", "identity", "token_url"];
+const COLUMNS: &[&str] = &["name", "type", "identity", "token_url", "url"];
+const HTTP_TYPES: [&str; 3] = ["basic", "api_key", "oauth"];
 const CREATE_EXAMPLES: &str = r"Examples:
   millstream connection create billing --api-key x-api-key < key.txt
-  millstream connection create crm --oauth https://example.com/token --client-id shop";
+  millstream connection create crm --oauth https://example.com/token --client-id shop
+  millstream connection create exports --s3 s3://shop/exports --access-key-id AKIA123 --region eu-west-1";
 
-/// Credentials for HTTP targets and sinks: create, list, delete.
+/// Credentials for HTTP targets, sinks and read_parquet: create, list, delete.
 #[derive(Args)]
 pub struct Connection {
     #[command(flatten)]
@@ -47,11 +49,23 @@ struct Create {
     #[arg(long, value_name = "URL", group = "type", requires = "client_id")]
     oauth: Option<String>,
     /// The OAuth client.
-    #[arg(long, conflicts_with_all = ["basic", "api_key"])]
+    #[arg(long, conflicts_with_all = ["basic", "api_key", "s3"])]
     client_id: Option<String>,
     /// The scope of the OAuth tokens.
-    #[arg(long, conflicts_with_all = ["basic", "api_key"])]
+    #[arg(long, conflicts_with_all = ["basic", "api_key", "s3"])]
     scope: Option<String>,
+    /// Let queries read the Parquet files below this URL, such as s3://shop/exports.
+    #[arg(long, value_name = "URL", group = "type", requires = "access_key_id")]
+    s3: Option<String>,
+    /// The id of the access key for S3.
+    #[arg(long, value_name = "ID", conflicts_with_all = HTTP_TYPES)]
+    access_key_id: Option<String>,
+    /// The region of the bucket, if it is not us-east-1.
+    #[arg(long, conflicts_with_all = HTTP_TYPES)]
+    region: Option<String>,
+    /// The address of an S3 store other than AWS.
+    #[arg(long, value_name = "URL", conflicts_with_all = HTTP_TYPES)]
+    endpoint: Option<String>,
 }
 
 /// Runs the command.
@@ -68,6 +82,10 @@ async fn create(node: &Node, options: Create) -> Result<(), Error> {
         json!({"basic": {"username": user, "password": secret("password")?}})
     } else if let Some(header) = options.api_key {
         json!({"api_key": {"header": header, "value": secret("API key")?}})
+    } else if let Some(url) = options.s3 {
+        json!({"s3": {"url": url, "access_key_id": options.access_key_id,
+            "secret_access_key": secret("secret access key")?,
+            "region": options.region, "endpoint": options.endpoint}})
     } else {
         let body = options
             .scope

@@ -97,8 +97,12 @@ pub async fn run(command: Lake) -> Result<(), Error> {
         }
         Verb::Rebuild { topic, yes } => {
             if !yes {
-                let question = format!("Rebuild the table of {topic}? Other engines miss rows meanwhile.");
-                confirm(&question, "rebuild the table, in which other engines miss rows meanwhile")?;
+                let question =
+                    format!("Rebuild the table of {topic}? Other engines miss rows meanwhile.");
+                confirm(
+                    &question,
+                    "rebuild the table, in which other engines miss rows meanwhile",
+                )?;
             }
             let answer = client
                 .call(

@@ -2,6 +2,8 @@
 
 use super::core::Core;
 use super::http::Routers;
+#[cfg(feature = "sql")]
+use crate::adapters::buckets::StoredBuckets;
 use crate::adapters::cluster::QuorumCluster;
 use crate::adapters::deployments::QuorumDeployments;
 use crate::adapters::gauges::NodeGauges;
@@ -123,7 +125,7 @@ impl Parts {
         functions: Arc<dyn FunctionRunner>,
     ) -> Result<(Api, Arc<millstream_postgres::Server>), Error> {
         let deployments = other_nodes.deployments.clone();
-        kinds::lake::start(&self.core.router, &self.settings, &api.host, deployments);
+        let lake = kinds::lake::start(&self.core.router, &self.settings, &api.host, deployments);
         let ports = millstream_statements::Ports {
             runtime: api.runtime.clone(),
             query_tasks: queries.clone(),
@@ -141,6 +143,11 @@ impl Parts {
             log_tables: Arc::new(RouterLogTables(self.core.router.clone())),
         };
         let statements = kinds::sql::start(&self.settings, ports)?;
+        statements.engine().use_lake(lake);
+        statements.engine().use_buckets(Arc::new(StoredBuckets {
+            access: self.access.clone(),
+            environment: self.environment.clone(),
+        }));
         let postgres = millstream_postgres::Server::new(
             Runtime {
                 tasks: queries.clone(),

@@ -19,7 +19,7 @@ use std::sync::Arc;
 const ALTERNATIVES_MAX: usize = 16;
 
 /// Returns whether `filter` is a dynamic filter on partitions, offsets or timestamps.
-pub(super) fn filters_positions(filter: &Arc<dyn PhysicalExpr>) -> bool {
+pub(crate) fn filters_positions(filter: &Arc<dyn PhysicalExpr>) -> bool {
     filter.is::<DynamicFilterPhysicalExpr>()
         && collect_columns(filter)
             .iter()

@@ -10,6 +10,7 @@ use datafusion::error::DataFusionError;
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_expr::{EquivalenceProperties, PhysicalExpr};
 use datafusion::physical_plan::coop::make_cooperative;
+use datafusion::physical_plan::empty::EmptyExec;
 use datafusion::physical_plan::execution_plan::{Boundedness, EmissionType, SchedulingType};
 use datafusion::physical_plan::filter_pushdown::{
     ChildPushdownResult, FilterPushdownPhase, FilterPushdownPropagation,
@@ -30,6 +31,13 @@ pub(crate) struct TopicExec {
 }
 
 impl TopicExec {
+    pub(crate) fn plan(schema: SchemaRef, scans: Vec<Scan>) -> Arc<dyn ExecutionPlan> {
+        if scans.is_empty() {
+            return Arc::new(EmptyExec::new(schema));
+        }
+        Arc::new(Self::new(schema, scans))
+    }
+
     pub(super) fn new(schema: SchemaRef, scans: Vec<Scan>) -> Self {
         let properties = PlanProperties::new(
             EquivalenceProperties::new(schema),

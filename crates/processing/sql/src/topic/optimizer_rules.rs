@@ -1,8 +1,11 @@
 //! Exceptions to DataFusion's physical optimizer rules.
 
+use crate::files::exec::FileExec;
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::TreeNode;
 use datafusion::error::DataFusionError;
+use datafusion::physical_expr::PhysicalExpr;
+use datafusion::physical_expr::expressions::Column;
 use datafusion::physical_optimizer::PhysicalOptimizerRule;
 use datafusion::physical_optimizer::optimizer::PhysicalOptimizer;
 use datafusion::physical_plan::ExecutionPlan;
@@ -27,7 +30,12 @@ pub(crate) fn physical_rules() -> Vec<Rule> {
         }) as Rule,
         "FilterPushdown(Post)" => Arc::new(ConditionalRule {
             rule,
-            skips: repeats_column_name,
+            skips: |node| repeats_column_name(node) || publishes_wrong_bounds(node),
+        }),
+        // A filter such as `a = 1` claims one distinct value, also if its estimated rows are none.
+        "aggregate_statistics" => Arc::new(ConditionalRule {
+            rule,
+            skips: |node| node.is::<FileExec>(),
         }),
         "LimitAggregation" => Arc::new(ConditionalRule {
             rule,
@@ -98,6 +106,23 @@ fn repeats_column_name(node: &dyn ExecutionPlan) -> bool {
         .fields()
         .iter()
         .all(|field| names.insert(field.name()))
+}
+
+/// The dynamic filter of several `min` and `max` ignores those whose argument is an expression, and
+/// those that have seen only nulls so far. A scan would skip the rows that they need.
+fn publishes_wrong_bounds(node: &dyn ExecutionPlan) -> bool {
+    let aggregate = node.downcast_ref::<AggregateExec>();
+    let Some(aggregate) = aggregate.filter(|_| aggregates_positions(node)) else {
+        return false;
+    };
+    let schema = aggregate.input().schema();
+    let calls = aggregate.aggr_expr().iter();
+    let arguments = Vec::from_iter(calls.flat_map(|call| call.expressions()));
+    let is_one_column = arguments.windows(2).all(|pair| pair[0].eq(&pair[1]));
+    let has_value = |argument: &Arc<dyn PhysicalExpr>| {
+        argument.is::<Column>() && (is_one_column || argument.nullable(&schema).is_ok_and(|is| !is))
+    };
+    aggregate.filter_expr().iter().any(Option::is_some) || !arguments.iter().all(has_value)
 }
 
 /// Matches aggregates such as `max(_offset)`. Only a partial aggregate publishes a dynamic filter

@@ -5,6 +5,7 @@ use super::layout::{Layout, Rows};
 use super::prune::Scope;
 use super::scan::Scan;
 use crate::Error;
+use crate::counters::Source;
 use crate::query::Context;
 use datafusion::common::Result;
 use millstream_schema::{FormerValues, TableSchema};
@@ -81,6 +82,7 @@ impl SavedScan {
             range: saved.range,
             skipped: saved.skipped.clone().into(),
             rows_max: self.rows_max,
+            source: Source::Log,
             read_bytes_max: context.limits.read_bytes_max,
         };
         Ok(TopicExec::new(

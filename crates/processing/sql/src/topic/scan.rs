@@ -5,7 +5,7 @@ use super::dynamic_filter::current_scopes;
 use super::prune::Scope;
 use super::rows::RowBuilder;
 use crate::Error;
-use crate::counters::Counters;
+use crate::counters::{Counters, Source};
 use crate::limits::BATCH_ROWS_MAX;
 use crate::log::Log;
 use crate::topic::layout::{Layout, Rows};
@@ -49,6 +49,7 @@ pub(crate) struct Scan {
     pub(crate) skipped: Arc<[Range<Offset>]>,
     pub(crate) rows_max: Option<usize>,
     pub(crate) read_bytes_max: usize,
+    pub(crate) source: Source,
 }
 
 impl std::fmt::Debug for Scan {
@@ -70,9 +71,23 @@ impl Scan {
             .map_or(offsets, |rows| offsets.min(rows as u64))
     }
 
+    /// Returns the parts of the scan before and after the offsets that files have.
+    pub(crate) fn around(&self, files: Range<Offset>) -> impl Iterator<Item = Self> {
+        let parts = [
+            (Source::LogBeforeFiles, (self.range.0, files.start)),
+            (Source::Log, (files.end, self.range.1)),
+        ];
+        let parts = parts.into_iter().filter(|(_, (from, to))| from < to);
+        parts.map(|(source, range)| Self {
+            source,
+            range,
+            ..self.clone()
+        })
+    }
+
     /// Returns the rows. With `dynamic_filters`, the scan alternates between both ends of the
     /// partition until no remaining record matches.
-    pub(super) fn execute(
+    pub(crate) fn execute(
         &self,
         context: &TaskContext,
         dynamic_filters: Vec<Arc<dyn PhysicalExpr>>,
@@ -213,10 +228,10 @@ impl ScanState {
         self.scan
             .counters
             .add_rows(converted.batch.num_rows(), left_out);
-        let partition = self.scan.partition.partition.0;
+        let part = (self.scan.partition.partition.0, self.scan.source);
         self.scan
             .counters
-            .set_left_out(&self.scan.layout.topic, partition, self.left_out as u64);
+            .set_left_out(&self.scan.layout.topic, part, self.left_out as u64);
         Ok(converted.batch)
     }
 

@@ -6,14 +6,14 @@ use super::layout::Layout;
 use super::prune::{Scope, narrows};
 use super::scan::Scan;
 use crate::Error;
+use crate::counters::Source;
 use crate::query::Context;
 use arrow::datatypes::{Schema, SchemaRef};
 use async_trait::async_trait;
 use datafusion::catalog::{Session, TableProvider};
 use datafusion::error::DataFusionError;
 use datafusion::logical_expr::{Expr, TableProviderFilterPushDown, TableType};
-use datafusion::physical_plan::ExecutionPlan;
-use datafusion::physical_plan::empty::EmptyExec;
+use datafusion::physical_plan::{ExecutionPlan, project_schema};
 use futures::{StreamExt, stream};
 use millstream_task::TopicView;
 use millstream_types::{Offset, TimestampMs, TopicPartition};
@@ -23,7 +23,7 @@ use std::sync::Arc;
 const LOOKUPS_MAX: usize = 32;
 
 /// A topic in a query. The first plan determines the high watermarks up to which the query reads.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct TopicTable {
     pub(crate) context: Arc<Context>,
     pub(crate) topic: TopicView,
@@ -64,6 +64,20 @@ impl TableProvider for TopicTable {
         filters: &[Expr],
         limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>, DataFusionError> {
+        let scans = self.scans(projection, filters, limit).await?;
+        let schema = project_schema(&self.layout.schema, projection)?;
+        Ok(TopicExec::plan(schema, scans))
+    }
+}
+
+impl TopicTable {
+    /// Returns a scan for each partition that can have needed records, in their order.
+    pub(crate) async fn scans(
+        &self,
+        projection: Option<&Vec<usize>>,
+        filters: &[Expr],
+        limit: Option<usize>,
+    ) -> Result<Vec<Scan>, Error> {
         let projection = projection
             .cloned()
             .unwrap_or_else(|| (0..self.layout.parts.len()).collect());
@@ -109,16 +123,12 @@ impl TableProvider for TopicTable {
                 // removed afterwards.
                 rows_max: limit.filter(|_| filters.is_empty()),
                 read_bytes_max: self.context.limits.read_bytes_max,
+                source: Source::Log,
             });
         }
-        if scans.is_empty() {
-            return Ok(Arc::new(EmptyExec::new(schema)));
-        }
-        Ok(Arc::new(TopicExec::new(schema, scans)))
+        Ok(scans)
     }
-}
 
-impl TopicTable {
     /// Returns the range of offsets to read from a partition, with an exclusive end, or `None` if
     /// it is empty.
     async fn range(

@@ -20,19 +20,16 @@ pub(crate) fn is_two_ended(plan: &Arc<dyn ExecutionPlan>) -> Result<bool, DataFu
     })
 }
 
-/// Lowers the batch size of the filters, if `plan` reads a topic from its ends.
+/// Sets the batch size of the filters, which have taken it from the session when they were planned.
 pub(crate) fn shrink_filters(
     plan: Arc<dyn ExecutionPlan>,
+    rows: usize,
 ) -> Result<Arc<dyn ExecutionPlan>, DataFusionError> {
-    if !is_two_ended(&plan)? {
-        return Ok(plan);
-    }
     let shrunk = plan.transform_up(|node| {
         let Some(filter) = node.downcast_ref::<FilterExec>() else {
             return Ok(Transformed::no(node));
         };
-        let filter: Arc<dyn ExecutionPlan> =
-            Arc::new(filter.with_batch_size(TWO_ENDED_BATCH_ROWS)?);
+        let filter: Arc<dyn ExecutionPlan> = Arc::new(filter.with_batch_size(rows)?);
         Ok(Transformed::yes(filter))
     })?;
     Ok(shrunk.data)

@@ -6,6 +6,7 @@ use super::encoding::RowEncoder;
 use super::health::OnPartial;
 use super::spec::PinnedSchemas;
 use super::substitute::Substitute;
+use crate::counters::Source;
 use crate::query::Context;
 use crate::topic::layout::{Layout, Rows};
 use crate::topic::rows::RowBuilder;
@@ -282,7 +283,7 @@ impl PartitionStream for ViewScan {
                         .add_rows(converted.batch.num_rows(), converted.bad.len());
                     context
                         .counters
-                        .set_left_out(&table.topic.name, 0, left_out);
+                        .set_left_out(&table.topic.name, (0, Source::Log), left_out);
                     Ok(converted.batch)
                 });
             Ok::<_, DataFusionError>(batches)

@@ -1,5 +1,6 @@
 //! The worker processes of a node. A worker runs one statement at a time, so a death has one cause.
 
+use super::files::QueryFiles;
 use super::process::{Process, Setup, cpu_time, status_bytes};
 use super::services::Services;
 use super::{Link, Message};
@@ -268,6 +269,7 @@ impl Worker {
         let tasks = process.tasks.child();
         *process.services.lock() = Some(Arc::new(Services {
             engine: engine.shared()?,
+            files: QueryFiles::new(engine, session.as_ref()),
             session,
             tasks: tasks.clone(),
         }));

@@ -1,5 +1,6 @@
 //! The node's answers to the calls of a worker. None of them evaluates an SQL expression.
 
+use super::files::QueryFiles;
 use super::message::malformed;
 use super::{Channel, Message, encode_columns, guest};
 use crate::query::Context;
@@ -54,6 +55,7 @@ pub(super) struct Services {
     pub(super) engine: Arc<Engine>,
     /// The caller; `None` for the node itself.
     pub(super) session: Option<Session>,
+    pub(super) files: QueryFiles,
     pub(super) tasks: Tasks,
 }
 
@@ -77,6 +79,7 @@ impl Services {
                     .await
             }
             "read" => channel.send(self.read(request.head()?).await).await,
+            "files" => self.files.serve(request, channel).await,
             "view health" => {
                 let (topic, on_partial) = request.head()?;
                 let health = self.context().view_health(&topic, on_partial).await?;

@@ -15,6 +15,7 @@ mod ends;
 mod functions;
 mod harness;
 mod json;
+mod lake;
 mod large_index;
 mod large_latest;
 mod limits;

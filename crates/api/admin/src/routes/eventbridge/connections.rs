@@ -71,7 +71,8 @@ impl Call {
             .connection_state
             .as_deref()
             .is_none_or(|state| state == STATE);
-        let all = self.node.access.documents::<Connection>();
+        let mut all = self.node.access.documents::<Connection>();
+        all.retain(|one| !matches!(one.spec.authorization, Authorization::S3 { .. }));
         let named = all.iter().map(|one| (one.name.as_str(), one));
         listing.page("Connections", named, |one| is_wanted.then(|| row(one)))
     }
@@ -106,6 +107,7 @@ const fn type_of(connection: &Connection) -> &'static str {
         Authorization::Basic { .. } => "BASIC",
         Authorization::ApiKey { .. } => "API_KEY",
         Authorization::Oauth { .. } => "OAUTH_CLIENT_CREDENTIALS",
+        Authorization::S3 { .. } => "S3",
     }
 }
 

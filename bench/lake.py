@@ -1,0 +1,178 @@
+#!/usr/bin/env python3
+"""Measures SQL over the Iceberg tables of topics against DuckDB on the same files, and compares the results.
+
+    lake.py [--binary PATH] [--scale 1] [--events 10000000] [--runs 3] [--log-runs 1] [--only q1,count]
+
+It loads TPC-H (--scale 0 skips it) and generated events (--events 0 skips them) as JSON, queries the log, converts the topics, and
+queries the tables. The figures are CPU seconds: for Millstream those of the node and its workers, after one run that warms the caches.
+--log-runs 0 skips the log, which takes most of the time. A quick check: --scale 0.01 --events 100000 --runs 1.
+
+Environment: MILLSTREAM_BINARY (built with --release) and BENCH_DIR as for broker.py, with 6 GB free.
+Needs `pip install duckdb==1.5.5 duckdb-extension-tpch==1.5.5 duckdb-extension-avro==1.5.5 duckdb-extension-iceberg==1.5.5`.
+"""
+import argparse
+import decimal
+import importlib
+import json
+import math
+import os
+import shutil
+import statistics
+import subprocess
+import time
+import urllib.error
+import urllib.request
+
+import duckdb
+
+import broker
+import functions
+
+PARTITIONS = 4
+EVENTS = """SELECT range AS id, 'user-' || hash(range) % 10000 AS who, 'r' || hash(range, 1) % 16 AS region,
+    ['view', 'click', 'cart', 'purchase', 'refund', 'search', 'login', 'logout'][1 + (hash(range, 2) % 8)::int] AS kind,
+    (hash(range, 3) % 100000 / 100)::double AS amount, 1700000000000 + range AS ts, hash(range, 4) % 10 > 0 AS ok,
+    '/item/' || hash(range, 5) % 1000000 AS page FROM range({})"""
+EVENT_QUERIES = {
+    "count": "SELECT count(*) FROM events",
+    "filter": "SELECT count(*), sum(amount) FROM events WHERE amount >= 500 AND kind = 'purchase'",
+    "group by 8": "SELECT kind, count(*), avg(amount) FROM events GROUP BY 1 ORDER BY 1",
+    "group by 10,000": "SELECT who, count(*), sum(amount), max(ts) FROM events GROUP BY 1 ORDER BY 2 DESC, 1 LIMIT 10",
+    "per minute and region": "SELECT ts - ts % 60000, region, count(*), sum(amount) FROM events WHERE ok GROUP BY 1, 2 ORDER BY 1, 2",
+    "top 10": "SELECT id, amount FROM events ORDER BY amount DESC, id LIMIT 10",
+    "count distinct": "SELECT count(DISTINCT page) FROM events",
+    "like": "SELECT count(*) FROM events WHERE page LIKE '%777%'",
+    "top 10 of many groups": "SELECT page, count(*) FROM events GROUP BY 1 ORDER BY 2 DESC, 1 LIMIT 10",
+}
+TYPES = {"VARCHAR": "text", "DOUBLE": "double precision"}
+
+
+class Node(functions.Node):
+    """A node whose object store is a folder."""
+    store = broker.DIR / "lake-store"
+
+    def command(self):
+        return [*super().command(), "--set", f"tier.url=file://{self.store}"]
+
+    def run(self, *words, **options):
+        return subprocess.run([self.binary, *words], env={**os.environ, "MILLSTREAM_HTTP": self.http}, check=True, stdout=subprocess.DEVNULL, **options)
+
+    def rows(self, sql):
+        request = urllib.request.Request(f"http://{self.http}/v1/sql", json.dumps({"query": sql}).encode(), {"content-type": "application/json"})
+        try:
+            with urllib.request.urlopen(request, timeout=600) as answer:
+                return [list(json.loads(line).values()) for line in answer]
+        except urllib.error.HTTPError as error:
+            raise SystemExit(f"{sql}: {error.read().decode()}") from None
+
+
+def connect():
+    peer = duckdb.connect(config={"autoinstall_known_extensions": False, "temp_directory": str(broker.DIR / "duckdb")})
+    for name in ("tpch", "avro", "iceberg"):
+        folder = importlib.import_module(f"duckdb_extension_{name}").__path__[0]
+        peer.execute(f"LOAD '{folder}/extensions/v{duckdb.__version__}/{name}.duckdb_extension'")
+    return peer
+
+
+def load(node, peer, table):
+    """Moves a table of DuckDB into a topic, and returns the size of its JSON."""
+    columns = ", ".join(f"{name} {TYPES.get(kind, kind)}" for name, kind, *_ in peer.execute(f"DESCRIBE {table}").fetchall())
+    node.rows(f"CREATE TABLE {table} ({columns}) WITH (partitions = {PARTITIONS})")
+    path = broker.DIR / "lake.jsonl"
+    peer.execute(f"COPY {table} TO '{path}' (FORMAT json); DROP TABLE {table}")
+    with open(path) as lines:
+        node.run("topic", "produce", table, stdin=lines)
+    size = path.stat().st_size
+    path.unlink()
+    return size
+
+
+def convert(node, peer, table):
+    """Gives a topic its table, and lets DuckDB read the table's files without the cost of its metadata."""
+    node.run("topic", "alter", table, "--config", "lake.enable=true")
+    node.run("lake", "commit", table)
+    metadata = node.call("GET", f"/v1/lake/{table}")["metadata_location"]
+    files = peer.execute(f"SELECT file_path FROM iceberg_metadata('{metadata}') WHERE status <> 'DELETED'").fetchall()
+    peer.execute(f"CREATE VIEW {table} AS SELECT * FROM read_parquet({[file.removeprefix('file://') for file, in files]})")
+
+
+def measure(query, cpu_s, runs, warm=True):
+    """Returns the rows, and the mean CPU seconds of a run. Short queries run more often, because the clock has hundredths."""
+    rows = query() if warm else None
+    begin, start, count = cpu_s(), time.perf_counter(), 0
+    while count < runs or time.perf_counter() - start < 0.15 * runs:
+        rows = query()
+        count += 1
+    return rows, max(cpu_s() - begin, 0.01) / count
+
+
+def check(name, ours, theirs):
+    def is_same(value, expected):
+        if isinstance(expected, (float, decimal.Decimal)):
+            return math.isclose(float(value), expected, rel_tol=1e-9, abs_tol=1e-6)
+        return str(value) == str(expected)
+
+    assert len(ours) == len(theirs), (name, len(ours), len(theirs))
+    for row, expected in zip(ours, theirs):
+        assert all(is_same(*pair) for pair in zip(row, expected, strict=True)), (name, row, expected)
+
+
+def compare(node, peer, title, queries, args):
+    """Loads all tables of DuckDB, and prints the figures of their queries."""
+    pid = node.pid()
+    tables = [name for name, in peer.execute("SELECT table_name FROM duckdb_tables()").fetchall()]
+    queries = {name: sql for name, sql in queries.items() if not args.only or name in args.only.split(",")}
+
+    def ours(sql, runs, warm=True):
+        return measure(lambda: node.rows(sql), lambda: broker.family_cpu_s(pid), runs, warm)
+
+    mib = sum(load(node, peer, table) for table in tables) / 2**20
+    on_log = {name: ours(sql, args.log_runs, warm=False) for name, sql in queries.items() if args.log_runs}
+    begin = broker.family_cpu_s(pid)
+    for table in tables:
+        convert(node, peer, table)
+    seconds = broker.family_cpu_s(pid) - begin
+    print(f"\n{title}: {mib:.0f} MiB of JSON converted in {seconds:.1f} CPU s, {mib / seconds:.1f} MiB per CPU second\n")
+    print(f"| query | DuckDB {duckdb.__version__}, CPU s | table, CPU s | ratio | log, CPU s | ratio |\n" + "|---" * 6 + "|")
+    all_ratios = []
+    for name, sql in queries.items():
+        expected, theirs = measure(lambda: peer.execute(sql).fetchall(), time.process_time, args.runs)
+        results = [ours(sql, args.runs), *([on_log[name]] if on_log else [])]
+        for rows, _ in results:
+            check(name, rows, expected)
+        all_ratios.append([seconds / theirs for _, seconds in results])
+        print(f"| {name} | {theirs:.3f} |" + "".join(f" {seconds:.3f} | {seconds / theirs:.2f} |" for _, seconds in results), flush=True)
+    print("| geometric mean | |" + "".join(f" | **{statistics.geometric_mean(ratios):.2f}** |" for ratios in zip(*all_ratios)))
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--binary")
+    parser.add_argument("--scale", type=float, default=1)
+    parser.add_argument("--events", type=int, default=10_000_000)
+    parser.add_argument("--runs", type=int, default=3)
+    parser.add_argument("--log-runs", type=int, default=1)
+    parser.add_argument("--only")
+    args = parser.parse_args()
+    if args.binary:
+        os.environ["MILLSTREAM_BINARY"] = args.binary
+    node = Node()
+    shutil.rmtree(node.store, ignore_errors=True)
+    node.start()
+    try:
+        if args.scale:
+            peer = connect()
+            peer.execute(f"CALL dbgen(sf = {args.scale})")
+            queries = {f"q{number}": sql for number, sql in peer.execute("FROM tpch_queries()").fetchall()}
+            compare(node, peer, f"TPC-H at scale factor {args.scale:g}", queries, args)
+        if args.events:
+            peer = connect()
+            peer.execute(f"CREATE TABLE events AS {EVENTS.format(args.events)}")
+            compare(node, peer, f"{args.events:,} events", EVENT_QUERIES, args)
+    finally:
+        node.wipe()
+        shutil.rmtree(node.store, ignore_errors=True)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,111 @@
+//! Parquet files in queries: those of a topic's Iceberg table, and those of `read_parquet`.
+//!
+//! ```text
+//! worker                                                node
+//! lake_table, url_table --> exec --> scan --> Files --> open --> Lake, bucket
+//! ```
+//!
+//! The node opens a set of files after it has checked the caller's right. A worker then reads them
+//! by their numbers, so it can name no other object.
+
+mod bucket;
+mod columns;
+pub(crate) mod exec;
+mod footers;
+pub(crate) mod lake_table;
+mod open;
+pub(crate) mod plan;
+mod prune;
+mod row_group;
+mod scan;
+pub(crate) mod url_table;
+
+pub use bucket::{BucketConnections, BucketKeys};
+pub(crate) use open::{OpenFiles, Stores};
+
+use crate::Error;
+use async_trait::async_trait;
+use bytes::Bytes;
+use millstream_lake::Snapshot;
+use millstream_types::TopicId;
+use serde::{Deserialize, Serialize};
+use std::ops::Range;
+
+/// Size limit of one read.
+const READ_BYTES_MAX: u64 = 8 << 20;
+
+/// Port to the files of one query.
+#[async_trait]
+pub(crate) trait Files: Send + Sync + 'static {
+    /// Pins the current snapshot of a topic's table. Returns `None` if queries have none to read.
+    async fn open_table(&self, topic: &str, id: TopicId) -> Result<Option<OpenTable>, Error>;
+
+    /// Lists the objects that match a URL.
+    async fn open_url(&self, url: &str) -> Result<OpenUrl, Error>;
+
+    async fn read(&self, file: FileId, range: Range<u64>) -> Result<Bytes, Error>;
+}
+
+/// A file among those that a query has opened.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct FileId {
+    set: usize,
+    index: usize,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct OpenTable {
+    set: usize,
+    snapshot: Snapshot,
+    /// Partitions whose logs can have lost records that the table has.
+    diverged: Vec<i32>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct OpenUrl {
+    connection: String,
+    /// Sorted by name, and never empty.
+    files: Vec<DataFile>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+struct DataFile {
+    id: FileId,
+    /// Name in messages.
+    name: String,
+    /// Identifies the content among all files of that name.
+    version: String,
+    bytes: u64,
+}
+
+impl DataFile {
+    /// Returns the error for content that cannot be decoded.
+    fn damaged(&self, cause: impl std::fmt::Display) -> Error {
+        Error::Service {
+            kind: millstream_types::ErrorKind::Corrupt,
+            message: format!(
+                "{} is damaged or is not a Parquet file ({cause}); replace it, or leave it out of the query",
+                self.name
+            ),
+        }
+    }
+
+    /// Reads a range of any size.
+    async fn read(&self, files: &dyn Files, range: Range<u64>) -> Result<Bytes, Error> {
+        if range.start > range.end || range.end > self.bytes {
+            return Err(self.damaged("its footer points outside of it"));
+        }
+        if range.is_empty() {
+            return Ok(Bytes::new());
+        }
+        if range.end - range.start <= READ_BYTES_MAX {
+            return files.read(self.id, range).await;
+        }
+        let mut whole = Vec::with_capacity((range.end - range.start) as usize);
+        for start in range.clone().step_by(READ_BYTES_MAX as usize) {
+            let end = range.end.min(start + READ_BYTES_MAX);
+            whole.extend_from_slice(&files.read(self.id, start..end).await?);
+        }
+        Ok(whole.into())
+    }
+}

@@ -1,0 +1,192 @@
+//! Physical operator that reads Parquet files, and the records of the log that they lack.
+
+use super::columns::Origin;
+use super::prune::Filter;
+use super::scan::{FileScan, Share};
+use crate::counters::Source;
+use crate::topic::dynamic_filter::filters_positions;
+use crate::topic::scan::Scan;
+use datafusion::common::config::ConfigOptions;
+use datafusion::common::stats::Precision;
+use datafusion::common::tree_node::{TreeNodeIterator, TreeNodeRecursion};
+use datafusion::common::{Result, Statistics};
+use datafusion::execution::{SendableRecordBatchStream, TaskContext};
+use datafusion::physical_expr::EquivalenceProperties;
+use datafusion::physical_expr::expressions::DynamicFilterPhysicalExpr;
+use datafusion::physical_plan::coop::make_cooperative;
+use datafusion::physical_plan::execution_plan::{Boundedness, EmissionType, SchedulingType};
+use datafusion::physical_plan::filter_pushdown::{
+    ChildPushdownResult, FilterPushdownPhase, FilterPushdownPropagation,
+};
+use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
+use datafusion::physical_plan::{
+    DisplayAs, DisplayFormatType, ExecutionPlan, Partitioning, PlanProperties, StatisticsArgs,
+};
+use futures::{StreamExt, stream};
+use std::fmt;
+use std::sync::Arc;
+use std::task::Poll;
+
+/// With one stream, the rows of each partition come in the order of their offsets.
+#[derive(Debug, Clone)]
+pub(crate) struct FileExec {
+    scan: Arc<FileScan>,
+    /// Ranges of the log before and after those of the files.
+    pub(super) log: Vec<Scan>,
+    pub(super) estimate: Estimate,
+    dynamic_filters: Vec<Filter>,
+    properties: Arc<PlanProperties>,
+}
+
+/// Figures for the planner and for `EXPLAIN`.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Estimate {
+    /// Number of files before those without needed rows were left out.
+    pub(super) files: usize,
+    pub(super) rows: u64,
+    /// Size of a row of the result.
+    pub(super) row_bytes: usize,
+    /// Maximum number of distinct values for each column of the result, if it is known.
+    pub(super) distinct: Vec<Option<u64>>,
+}
+
+impl FileExec {
+    pub(super) fn new(scan: FileScan, log: Vec<Scan>, estimate: Estimate, streams: usize) -> Self {
+        let properties = PlanProperties::new(
+            EquivalenceProperties::new(scan.schema.clone()),
+            Partitioning::UnknownPartitioning(streams),
+            EmissionType::Incremental,
+            Boundedness::Bounded,
+        );
+        Self {
+            scan: Arc::new(scan),
+            log,
+            estimate,
+            dynamic_filters: Vec::new(),
+            properties: Arc::new(properties.with_scheduling_type(SchedulingType::Cooperative)),
+        }
+    }
+}
+
+impl DisplayAs for FileExec {
+    fn fmt_as(&self, _kind: DisplayFormatType, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let scan = &self.scan;
+        let files = format!("files={} of {}", scan.files.len(), self.estimate.files);
+        match &scan.origin {
+            Origin::Table { topic, .. } => {
+                write!(f, "FileExec: table={topic}, {files}, log={:?}", self.log)?;
+            }
+            Origin::Url(url) => write!(f, "FileExec: url={url}, {files}")?,
+        }
+        let columns = scan.schema.fields().iter().map(|one| one.name().as_str());
+        write!(f, ", projection=[{}]", Vec::from_iter(columns).join(", "))?;
+        let mut filters = scan.filters.iter().chain(&self.dynamic_filters);
+        filters.try_for_each(|filter| write!(f, ", where {filter}"))
+    }
+}
+
+impl ExecutionPlan for FileExec {
+    fn name(&self) -> &'static str {
+        "FileExec"
+    }
+
+    fn properties(&self) -> &Arc<PlanProperties> {
+        &self.properties
+    }
+
+    fn children(&self) -> Vec<&Arc<dyn ExecutionPlan>> {
+        Vec::new()
+    }
+
+    fn with_new_children(
+        self: Arc<Self>,
+        _children: Vec<Arc<dyn ExecutionPlan>>,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        Ok(self)
+    }
+
+    fn apply_expressions(
+        &self,
+        visit: &mut dyn FnMut(&Filter) -> Result<TreeNodeRecursion>,
+    ) -> Result<TreeNodeRecursion> {
+        self.dynamic_filters.iter().apply_until_stop(visit)
+    }
+
+    fn handle_child_pushdown_result(
+        &self,
+        phase: FilterPushdownPhase,
+        result: ChildPushdownResult,
+        _config: &ConfigOptions,
+    ) -> Result<FilterPushdownPropagation<Arc<dyn ExecutionPlan>>> {
+        let filters = result.parent_filters.iter().map(|one| one.filter.clone());
+        let dynamic_filters =
+            Vec::from_iter(filters.filter(|one| one.is::<DynamicFilterPhysicalExpr>()));
+        // The filters choose row groups. The operators that own them also apply them to the rows.
+        let answer = FilterPushdownPropagation::all_unsupported(result);
+        if phase != FilterPushdownPhase::Post || dynamic_filters.is_empty() {
+            return Ok(answer);
+        }
+        Ok(answer.with_updated_node(Arc::new(Self {
+            dynamic_filters,
+            ..self.clone()
+        })))
+    }
+
+    /// Leaves out the bounds of columns. The log can exceed them, and DataFusion would conclude
+    /// from them that a column is constant.
+    fn statistics_from_inputs(
+        &self,
+        _inputs: &[Arc<Statistics>],
+        args: &StatisticsArgs,
+    ) -> Result<Arc<Statistics>> {
+        let mut rows = self.estimate.rows + self.log.iter().map(Scan::records_max).sum::<u64>();
+        if args.partition().is_some() {
+            rows /= self.properties.partitioning.partition_count() as u64;
+        }
+        let mut statistics = Statistics::new_unknown(&self.scan.schema);
+        statistics.num_rows = Precision::Inexact(rows as usize);
+        let columns = statistics.column_statistics.iter_mut();
+        for (column, distinct) in columns.zip(&self.estimate.distinct) {
+            if let Some(distinct) = distinct {
+                column.distinct_count = Precision::Inexact(rows.min(*distinct) as usize);
+            }
+        }
+        Ok(Arc::new(statistics))
+    }
+
+    fn execute(&self, stream: usize, task: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
+        let streams = self.properties.partitioning.partition_count();
+        let mut positions = self.dynamic_filters.clone();
+        positions.retain(filters_positions);
+        let is_two_ended = !positions.is_empty();
+        let share = Share {
+            scan: self.scan.clone(),
+            stream,
+            streams,
+            dynamic_filters: self.dynamic_filters.clone(),
+            is_two_ended,
+            task: task.clone(),
+        };
+        let (before, after): (Vec<Scan>, Vec<Scan>) = (self.log.iter().cloned())
+            .skip(stream)
+            .step_by(streams)
+            .partition(|scan| scan.source == Source::LogBeforeFiles || is_two_ended);
+        let scan = self.scan.clone();
+        let count_bad_rows = stream::poll_fn(move |_| {
+            if let (0, Origin::Table { topic, .. }) = (stream, &scan.origin) {
+                let counters = &scan.context.counters;
+                counters.add_rows(0, scan.bad_rows as usize);
+                counters.set_left_out(topic, (0, Source::Files), scan.bad_rows);
+            }
+            Poll::Ready(None)
+        });
+        let read = move |scan: Scan| scan.execute(&task, positions.clone());
+        let rows = stream::iter(before)
+            .flat_map(read.clone())
+            .chain(share.rows())
+            .chain(count_bad_rows)
+            .chain(stream::iter(after).flat_map(read));
+        let rows = RecordBatchStreamAdapter::new(self.scan.schema.clone(), rows);
+        Ok(make_cooperative(Box::pin(rows)))
+    }
+}

@@ -1,0 +1,290 @@
+//! A topic with an Iceberg table: one snapshot's files within the log's offsets, and the log for all
+//! other offsets. `"topic$history"` also has the rows below the start of the log.
+
+use super::columns::Origin;
+use super::exec::{Estimate, FileExec};
+use super::open::lake_error;
+use super::plan::{physical_filters, pushdown};
+use super::prune::{Bounds, Coverage, Offsets, may_match};
+use super::scan::FileScan;
+use super::{DataFile, FileId, OpenTable};
+use crate::Error;
+use crate::limits::BATCH_ROWS_MAX;
+use crate::topic::exec::TopicExec;
+use crate::topic::prune::Scope;
+use crate::topic::scan::Scan;
+use crate::topic::table::TopicTable;
+use arrow::array::{ArrayRef, Int64Array};
+use arrow::compute::cast;
+use arrow::datatypes::{DataType, SchemaRef};
+use async_trait::async_trait;
+use datafusion::catalog::{Session, TableProvider};
+use datafusion::common::{Result, ScalarValue};
+use datafusion::logical_expr::{Expr, TableProviderFilterPushDown, TableType, col, lit};
+use datafusion::physical_plan::{ExecutionPlan, project_schema};
+use millstream_lake::{File, Position};
+use millstream_schema::UTC;
+use millstream_schema::layout::{TIMESTAMP, decoder_id};
+use millstream_types::{ErrorKind, Offset, TopicPartition};
+use std::sync::Arc;
+use tokio::sync::OnceCell;
+
+/// Suffix of the table that also has the rows that the log has deleted.
+pub(crate) const HISTORY_SUFFIX: &str = "$history";
+
+#[derive(Debug)]
+pub(crate) struct LakeTable {
+    table: TopicTable,
+    is_history: bool,
+    /// The snapshot of all scans of this table.
+    open: OnceCell<Result<Option<OpenTable>, Error>>,
+}
+
+/// The records of a scan by their source.
+#[derive(Default)]
+struct Split {
+    offsets: Offsets,
+    /// Set if the files take the place of any records of the log.
+    has_files: bool,
+    log: Vec<Scan>,
+    bad_rows: u64,
+}
+
+impl LakeTable {
+    pub(crate) fn new(table: TopicTable, is_history: bool) -> Self {
+        Self {
+            table,
+            is_history,
+            open: OnceCell::new(),
+        }
+    }
+
+    /// Plans the scan, or returns `None` if no file has rows for it. `scans` are the ranges of the
+    /// log that the query would read without the table.
+    async fn plan(
+        &self,
+        state: &dyn Session,
+        schema: SchemaRef,
+        filters: &[Expr],
+        scans: &[Scan],
+    ) -> Result<Option<FileExec>, Error> {
+        let TopicTable { context, topic, .. } = &self.table;
+        let open = || context.files.open_table(&topic.name, topic.id);
+        let Some(open) = self
+            .open
+            .get_or_init(open)
+            .await
+            .as_ref()
+            .map_err(Error::clone)?
+        else {
+            return self.without_table().map(|()| None);
+        };
+        let split = self.split(open, scans).await?;
+        let filters = [filters, &time_filters(filters)].concat();
+        let filters = physical_filters(state, &self.schema(), &filters);
+        let mut scan = FileScan {
+            context: context.clone(),
+            origin: Origin::Table {
+                topic: topic.name.clone(),
+                stored: open.snapshot.stored_schema().map_err(lake_error)?,
+            },
+            files: Vec::new(),
+            columns: self.schema(),
+            schema,
+            filters: filters.map_err(|error| context.explain(error))?,
+            offsets: Some(split.offsets),
+            bad_rows: split.bad_rows,
+        };
+        let mut needed = Vec::new();
+        for (index, file) in open.snapshot.files.iter().enumerate() {
+            if scan.may_need(file) {
+                needed.push(file);
+                scan.files.push(DataFile {
+                    id: FileId {
+                        set: open.set,
+                        index,
+                    },
+                    name: format!("the file {} of {:?}", file.name, topic.name),
+                    version: format!("{:?} {}", topic.id, file.bytes),
+                    bytes: file.bytes,
+                });
+            }
+        }
+        let row_bytes = match scan.files.iter().max_by_key(|file| file.bytes) {
+            Some(largest) => scan.row_bytes(largest, &scan.footer(largest).await?)?,
+            None if !split.has_files => return Ok(None),
+            None => 0,
+        };
+        let columns = scan.schema.fields().iter();
+        let estimate = Estimate {
+            files: open.snapshot.files.len(),
+            rows: needed.iter().map(|file| file.rows).sum(),
+            row_bytes,
+            distinct: columns.map(|one| distinct(&needed, one.name())).collect(),
+        };
+        let streams = state.config().target_partitions();
+        Ok(Some(FileExec::new(scan, split.log, estimate, streams)))
+    }
+
+    fn without_table(&self) -> Result<(), Error> {
+        if !self.is_history {
+            return Ok(());
+        }
+        let topic = &self.table.topic.name;
+        Err(Error::Service {
+            kind: ErrorKind::NotFound,
+            message: format!(
+                "{topic:?} has no history, because it is compacted or has no Iceberg table yet; query the topic itself, or create the table with `millstream topic alter {topic} --config lake.enable=true`"
+            ),
+        })
+    }
+
+    async fn split(&self, open: &OpenTable, scans: &[Scan]) -> Result<Split, Error> {
+        let progress = &open.snapshot.progress;
+        let TopicTable { context, topic, .. } = &self.table;
+        let has_schema = progress.decoder == decoder_id(&topic.name, context.schemas.as_ref());
+        let mut split = Split::default();
+        let mut scans = scans.iter().peekable();
+        let unknown = Position::default();
+        for partition in topic.topic_partitions() {
+            let index = partition.partition.0;
+            let position = progress.partitions.get(&partition.partition);
+            let position = position.unwrap_or(&unknown);
+            let mut ranges = Vec::new();
+            if self.is_history {
+                ranges.push(0..self.history_end(partition, position).await?.0);
+            }
+            if let Some(scan) = scans.next_if(|scan| scan.partition == partition) {
+                // The offsets above the high watermark are those of the query's own transaction.
+                let committed = context.log.bounds(partition).await?;
+                let from = scan.range.0.max(position.exact_from);
+                let to = scan
+                    .range
+                    .1
+                    .min(committed.high_watermark)
+                    .min(position.next);
+                if from < to && has_schema && !open.diverged.contains(&index) {
+                    // Without an end, no row needs a check although the partitions differ in length.
+                    ranges.push(from.0..if to == position.next { i64::MAX } else { to.0 });
+                    split.bad_rows += position.bad_rows_in(from..to).end();
+                    split.has_files = true;
+                    split.log.extend(scan.around(from..to));
+                } else {
+                    split.log.push(scan.clone());
+                }
+            }
+            split.offsets.0.push(ranges);
+        }
+        Ok(split)
+    }
+
+    /// Returns the offset below which only the table has rows, and warns of records that it lacks.
+    async fn history_end(
+        &self,
+        partition: TopicPartition,
+        position: &Position,
+    ) -> Result<Offset, Error> {
+        let TopicTable { context, topic, .. } = &self.table;
+        let start = context.log.visible_bounds(partition).await?.log_start;
+        if position.missed > 0 || position.next < start {
+            context.counters.warn(vec![format!(
+                "the history of {0:?} has a gap, because the log deleted records before the table had them; `millstream lake status {0}` has the details",
+                topic.name
+            )]);
+        }
+        Ok(start)
+    }
+}
+
+#[async_trait]
+impl TableProvider for LakeTable {
+    fn schema(&self) -> SchemaRef {
+        self.table.schema()
+    }
+
+    fn table_type(&self) -> TableType {
+        TableType::Base
+    }
+
+    fn supports_filters_pushdown(
+        &self,
+        filters: &[&Expr],
+    ) -> Result<Vec<TableProviderFilterPushDown>> {
+        filters.iter().copied().map(pushdown).collect()
+    }
+
+    async fn scan(
+        &self,
+        state: &dyn Session,
+        projection: Option<&Vec<usize>>,
+        filters: &[Expr],
+        limit: Option<usize>,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        let schema = project_schema(&self.schema(), projection)?;
+        let scans = self.table.scans(projection, filters, limit).await?;
+        // A few records cost less than a row group.
+        let is_small = filters.is_empty() && limit.is_some_and(|rows| rows <= BATCH_ROWS_MAX);
+        if self.is_history || !(is_small || scans.is_empty()) {
+            let TopicTable { context, topic, .. } = &self.table;
+            match self.plan(state, schema.clone(), filters, &scans).await {
+                Ok(Some(exec)) => return Ok(Arc::new(exec)),
+                Ok(None) => {}
+                Err(error) if self.is_history => return Err(error.into()),
+                Err(error) => context.counters.warn(vec![format!(
+                    "the query reads the log of {0:?}, which is slower, because its table can't be read: {error}; see `millstream lake status {0}`",
+                    topic.name
+                )]),
+            }
+        }
+        Ok(TopicExec::plan(schema, scans))
+    }
+}
+
+impl FileScan {
+    fn may_need(&self, file: &File) -> bool {
+        let of = |name: &str| self.file_bounds(file, name);
+        let covers = |offsets: &Offsets| offsets.coverage(&of) != Coverage::None;
+        self.filters.iter().all(|filter| may_match(filter, &of))
+            && self.offsets.as_ref().is_none_or(covers)
+    }
+
+    fn file_bounds(&self, file: &File, name: &str) -> Option<Bounds> {
+        let Origin::Table { stored, .. } = &self.origin else {
+            return None;
+        };
+        let column = self.columns.field_with_name(name).ok()?;
+        let (min, max) = file.bounds.get(name)?;
+        let is_integer = |kind: &DataType| kind.is_integer() || kind.is_temporal();
+        let stored = stored.field_with_name(name).ok()?.data_type();
+        let ends: ArrayRef = Arc::new(Int64Array::from(vec![*min, *max]));
+        let ends = self.origin.convert(&cast(&ends, stored).ok()?, column).ok();
+        let ends = ends.filter(|ends| is_integer(ends.data_type()))?;
+        Bounds::new(&ends, column.is_nullable())
+    }
+}
+
+/// Returns plain conditions on `_timestamp` for those that use functions such as `date_trunc`.
+fn time_filters(filters: &[Expr]) -> Vec<Expr> {
+    let time = |ms: i64| {
+        lit(ScalarValue::TimestampMillisecond(
+            Some(ms),
+            Some(UTC.into()),
+        ))
+    };
+    let (first, last) = Scope::of(filters).times;
+    let bounds = [
+        (first > i64::MIN && first <= last).then(|| col(TIMESTAMP).gt_eq(time(first))),
+        (last < i64::MAX && first <= last).then(|| col(TIMESTAMP).lt_eq(time(last))),
+    ];
+    let new = bounds.into_iter().flatten();
+    new.filter(|bound| !filters.contains(bound)).collect()
+}
+
+/// Returns the number of integers within the bounds of a column.
+fn distinct(files: &[&File], column: &str) -> Option<u64> {
+    let bounds = files
+        .iter()
+        .filter_map(|file| file.bounds.get(column).copied());
+    let (min, max) = bounds.reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)))?;
+    Some(max.abs_diff(min).saturating_add(1))
+}
