@@ -234,6 +234,12 @@ impl Node {
         self.restart();
     }
 
+    /// Restarts the node with an environment variable, as `NAME=VALUE`, in place of its runner.
+    pub fn restart_with_variable(&mut self, variable: &str) {
+        self.options.runner = vec!["env".to_owned(), variable.to_owned()];
+        self.restart();
+    }
+
     /// Sends a signal such as `STOP` or `CONT`.
     pub fn signal(&self, name: &str) {
         let sent = Command::new("kill")

@@ -7,8 +7,10 @@
 
 mod environment;
 mod profile;
+mod signer;
 
 pub use environment::Environment;
+pub use signer::{Signer, Unsigned};
 
 /// A setting that cannot be used. No message contains a secret.
 #[derive(Debug, thiserror::Error)]

@@ -1,6 +1,6 @@
 //! Clients for the buckets of S3, Google Cloud Storage and Azure.
 
-use millstream_aws::Environment;
+use millstream_aws::{Environment, Signer};
 use object_store::azure::MicrosoftAzureBuilder;
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::multipart::MultipartStore;
@@ -21,6 +21,17 @@ type Problem = Box<dyn std::error::Error>;
 pub(crate) trait Bucket: ObjectStore + MultipartStore {}
 
 impl<T: ObjectStore + MultipartStore> Bucket for T {}
+
+/// Returns a signer for another AWS service, with the region and credentials of an S3 store.
+///
+/// # Errors
+/// The reason why the options are invalid.
+pub fn signer(options: &BTreeMap<String, String>, service: &str) -> Result<Signer, Problem> {
+    let options = flatten(options)?;
+    let options = options.iter().map(|(name, value)| (name.as_str(), *value));
+    let client = Environment::of_process().s3("unused", options)?;
+    Ok(Signer::new(client, service)?)
+}
 
 /// Opens `bucket` of the store that `scheme` names: `gs`, `az`, or otherwise S3.
 pub(crate) fn open(

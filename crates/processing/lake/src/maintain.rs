@@ -30,6 +30,8 @@ pub struct Retention {
     pub log_starts: BTreeMap<PartitionIndex, Offset>,
     /// URL of a metadata file that another catalog refers to. It and its successors stay readable.
     pub pinned: Option<String>,
+    /// Set if another catalog can refer to any version that still exists.
+    pub pins_all: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -92,7 +94,7 @@ impl Table {
         damaged.retain(|_, (found, _)| now < *found + DAMAGE_RECHECK);
         let has_old_rows = self.remove_old_rows(&folder, retention).await?;
         let has_small_files = self.merge(&folder).await?;
-        self.read_pin(&folder, retention.pinned.as_deref()).await?;
+        self.read_pin(&folder, retention).await?;
         self.expire(retention.snapshots).await?;
         let orders: BTreeSet<u64> = self.files().iter().map(|one| one.data.name.order).collect();
         let damaged = &mut self.upkeep.damaged;
@@ -242,7 +244,15 @@ impl Table {
         Ok(true)
     }
 
-    async fn read_pin(&mut self, folder: &Folder, pinned: Option<&str>) -> Result<(), Error> {
+    async fn read_pin(&mut self, folder: &Folder, retention: &Retention) -> Result<(), Error> {
+        if retention.pins_all {
+            self.upkeep.pin = Some(Pin {
+                version: 0,
+                sequence_number: 0,
+            });
+            return Ok(());
+        }
+        let pinned = retention.pinned.as_deref();
         let own = pinned.filter(|url| url.starts_with(&folder.url));
         let Some(version) = own.and_then(version_in) else {
             self.upkeep.pin = None;

@@ -236,7 +236,7 @@ impl Table {
     }
 
     async fn outside_manifests(&self) -> Result<Vec<Listed>, Error> {
-        self.require_plain()?;
+        crate::require_plain(&self.id.topic, self.metadata())?;
         let Some(snapshot) = self.metadata().current_snapshot() else {
             return Ok(Vec::new());
         };

@@ -100,7 +100,7 @@ impl Table {
             None => create(catalog.as_ref(), &claim).await?,
         };
         let mut table = Self::new(runtime, catalog, loaded, &claim)?;
-        table.require_plain()?;
+        require_plain(&table.id.topic, table.metadata())?;
         table.set_columns(claim.columns).await?;
         Ok(table)
     }
@@ -301,21 +301,6 @@ impl Table {
         Ok(())
     }
 
-    pub(crate) fn require_plain(&self) -> Result<(), Error> {
-        let format = self.metadata().format_version();
-        if format != FormatVersion::V2 {
-            return Err(self.unsupported(format!(
-                "it has format {format}; expected v2; use another table"
-            )));
-        }
-        if !self.metadata().default_partition_spec().fields().is_empty() {
-            return Err(self.unsupported(
-                "it is partitioned, but only unpartitioned tables are written; use another table",
-            ));
-        }
-        Ok(())
-    }
-
     pub(crate) fn require_nothing_staged(&self) -> Result<(), Error> {
         if self.staged.files.is_empty() {
             return Ok(());
@@ -335,6 +320,25 @@ impl Table {
             problem: problem.into(),
         }
     }
+}
+
+/// Checks that rows can be appended to a table of an outside catalog.
+///
+/// # Errors
+/// [`Error::Unsupported`] for a partitioned table or another format.
+pub fn require_plain(name: &str, metadata: &TableMetadata) -> Result<(), Error> {
+    let format = metadata.format_version();
+    let problem = if format != FormatVersion::V2 {
+        format!("it has format {format}; expected v2")
+    } else if !metadata.default_partition_spec().fields().is_empty() {
+        "it is partitioned, but only unpartitioned tables are written".to_owned()
+    } else {
+        return Ok(());
+    };
+    Err(Error::Unsupported {
+        table: name.to_owned(),
+        problem: format!("{problem}; use another table"),
+    })
 }
 
 async fn create(catalog: &dyn Catalog, claim: &Claim) -> Result<Loaded, Error> {

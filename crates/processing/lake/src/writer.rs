@@ -8,13 +8,14 @@ mod decoding;
 mod follower;
 mod notes;
 mod pass;
+mod publication;
 mod report;
 mod schedule;
 mod upsert;
 
 pub use notes::last_restore;
 
-use crate::{Lake, Owner, TableId};
+use crate::{Glue, Lake, Owner, TableId};
 use async_trait::async_trait;
 use follower::Follower;
 use millstream_runtime::Runtime;
@@ -56,6 +57,7 @@ pub trait Cluster: Send + Sync + 'static {
 pub struct WriterPorts {
     pub runtime: Runtime,
     pub lake: Lake,
+    pub glue: Glue,
     pub topics: Arc<dyn Topics>,
     pub schemas: Arc<dyn SchemaLookup>,
     pub deployments: Arc<dyn DeploymentStore>,

@@ -5,6 +5,7 @@ use super::cursor::Cursor;
 use super::decoding::Decoding;
 use super::notes::{Change, Form, Notes, PartitionNotes};
 use super::pass::{Pass, Tally};
+use super::publication::Publication;
 use super::report::Report;
 use super::schedule::{Backlog, duration, poll_interval};
 use super::{Writer, internal};
@@ -50,6 +51,8 @@ pub(super) struct Follower<'a> {
     record_bytes: u64,
     /// Damaged files that the upkeep has found.
     problems: Vec<String>,
+    /// Set if the topic has `lake.glue.database`.
+    glue: Option<Publication>,
 }
 
 impl<'a> Follower<'a> {
@@ -80,6 +83,7 @@ impl<'a> Follower<'a> {
             passed_at: Duration::ZERO,
             record_bytes: RECORD_BYTES,
             problems: Vec::new(),
+            glue: None,
         })
     }
 
@@ -420,11 +424,21 @@ impl<'a> Follower<'a> {
 
     /// Merges files and expires rows and snapshots. Returns whether more of that is due.
     async fn maintain(&mut self) -> Result<bool, Error> {
+        let database = self.config.lake_glue_database.as_ref();
+        if self.glue.as_ref().map(|glue| &glue.database) != database {
+            self.glue = database.cloned().map(Publication::new);
+        }
+        if let Some(glue) = &mut self.glue {
+            let Writer { ports, table, .. } = self.writer;
+            glue.update(ports, &table.topic, self.table.loaded()).await;
+        }
+        let published = self.glue.as_ref().map(|glue| glue.location.clone());
         let retention = Retention {
             snapshots: duration(self.config.lake_snapshot_retention_ms).unwrap_or_default(),
             rows: duration(self.config.lake_retention_ms).filter(|_| !self.decoding.is_upsert),
             log_starts: self.log_starts(),
-            pinned: None,
+            pins_all: published == Some(None),
+            pinned: published.flatten(),
         };
         let maintained = self.table.maintain(&retention).await?;
         self.problems = maintained.problems;
@@ -469,6 +483,8 @@ impl<'a> Follower<'a> {
             status.content.clone_from(&self.content);
             (status.warnings, status.notices) = report.messages();
             status.warnings.extend(self.problems.iter().cloned());
+            let glue = self.glue.as_ref().and_then(|glue| glue.warning.clone());
+            status.warnings.extend(glue);
         });
         Ok(())
     }

@@ -112,6 +112,7 @@ impl Node {
         };
         let host = Host::new(ports, Config::default());
         host.register(Arc::new(Writers::new(WriterPorts {
+            glue: millstream_lake::Glue::new(self.store.runtime.clock.clone(), &Default::default()),
             runtime: self.store.runtime.clone(),
             lake: self.store.lake.clone(),
             topics: self.topics.clone(),
