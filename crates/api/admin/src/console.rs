@@ -126,7 +126,7 @@ pub async fn file_or_error(request: Request) -> Response {
         Some(file) if matches!(*request.method(), Method::GET | Method::HEAD) => {
             file.response(request.headers())
         }
-        _ => no_such_path(request.uri().clone()).await.into_response(),
+        _ => no_such_path(path),
     }
 }
 

@@ -1,5 +1,5 @@
 //! HTTP on one port: the console at `/`, Millstream's own API under `/v1`, the schema registry's
-//! paths, metrics and health.
+//! paths, the Iceberg catalog, metrics and health.
 //!
 //! This crate translates between HTTP and the ports in [`Node`], which the composition root
 //! implements. `routes` has the handlers, each with its description and the permission that it
@@ -19,7 +19,7 @@ mod routes;
 pub use hosts::Hosts;
 pub use middleware::authentication::{ClientConnection, Peer};
 pub use middleware::forwarding::{Connection, Destination, Forwarding, NodeLog};
-pub use ports::{Node, Sql};
+pub use ports::{Catalog, Node, Sql, TableVersion};
 pub use routes::demo;
 pub use routes::oidc::{OIDC_CALLBACK, Oidc, OidcConfig};
 pub use routes::traffic::{Traffic, TrafficSources};
@@ -29,7 +29,7 @@ use crate::middleware::{
 };
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
-use axum::middleware::from_fn_with_state;
+use axum::middleware::{from_fn, from_fn_with_state};
 use std::sync::Arc;
 
 /// Size limit of a JSON body. Components, events and records have their own limits.
@@ -58,6 +58,7 @@ pub fn router(node: Arc<Node>) -> Router {
             (node.clone(), types),
             cross_site::refuse_cross_site,
         ))
+        .layer(from_fn(routes::iceberg::refuse_writes))
         .layer(from_fn_with_state(node.clone(), metrics::measure))
         .with_state(node)
 }

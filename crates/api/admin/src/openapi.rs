@@ -1,6 +1,7 @@
 //! Builds the OpenAPI 3.1 document from the descriptions of the routes.
 
 use crate::route_doc::{Media, Operation, RouteDoc};
+use crate::routes::iceberg::is_catalog;
 use serde_json::Value;
 use utoipa::openapi::content::Content;
 use utoipa::openapi::path::{OperationBuilder, Parameter, ParameterBuilder, ParameterIn};
@@ -12,7 +13,7 @@ use utoipa::openapi::{
 };
 
 /// Descriptions of the path parameters.
-const PARAMETERS: [(&str, &str); 6] = [
+const PARAMETERS: [(&str, &str); 7] = [
     (
         "name",
         "Name of the topic, group, bus, user, token, connector type or deployment.",
@@ -28,6 +29,7 @@ const PARAMETERS: [(&str, &str); 6] = [
     ),
     ("version", "Version number, or `latest`."),
     ("bus", "Name of the bus."),
+    ("namespace", "Iceberg namespace; the only one is `public`."),
 ];
 
 /// Builds the document of these operations as JSON.
@@ -39,7 +41,7 @@ pub fn document(operations: &[Operation]) -> Value {
         paths.add_path_operation(path, vec![method.clone()], operation(path, doc));
     }
     let description = "API of a Millstream node. A node with users takes HTTP Basic credentials or a bearer token. Errors have the form `{\"error\": {\"kind\", \"message\"}}`; those of the schema \
-                 registry's paths have the form `{\"error_code\", \"message\"}`.";
+                 registry's paths have the form `{\"error_code\", \"message\"}`, and those under `/iceberg` have Iceberg's form.";
     let info = InfoBuilder::new()
         .title("Millstream")
         .version(env!("CARGO_PKG_VERSION"))
@@ -125,6 +127,7 @@ fn tag(path: &str) -> &str {
     match (parts.next(), parts.next()) {
         (Some("v1"), Some(word)) => word,
         _ if is_registry(path) => "schema registry",
+        _ if is_catalog(path) => "Iceberg catalog",
         _ => "node",
     }
 }
@@ -151,6 +154,15 @@ fn error_response(path: &str) -> Response {
         (
             schema,
             serde_json::json!({"error_code": 40401, "message": "subject \"orders-value\" not found"}),
+        )
+    } else if is_catalog(path) {
+        let error = object()
+            .property("code", scalar_schema(Type::Integer))
+            .property("type", scalar_schema(Type::String))
+            .property("message", scalar_schema(Type::String));
+        (
+            object().property("error", error),
+            serde_json::json!({"error": {"code": 404, "type": "NoSuchTableException", "message": "topic \"orders\" has no table"}}),
         )
     } else {
         let error = object()

@@ -51,6 +51,8 @@ pub struct Node {
     pub rules: millstream_bus::Rules,
     /// Tiered storage.
     pub tier: Arc<dyn Tiering>,
+    /// Iceberg tables of topics; `None` in a build without SQL.
+    pub catalog: Option<Arc<dyn Catalog>>,
     /// Wasm components; `None` in a build without functions.
     pub components: Option<Arc<dyn Components>>,
     /// SQL queries; `None` in a build without SQL.
@@ -71,6 +73,22 @@ impl Node {
             lookup: self.lookup.clone(),
         }
     }
+}
+
+/// Iceberg tables of topics, as the REST catalog serves them. The routes check the rights.
+#[async_trait]
+pub trait Catalog: Send + Sync + 'static {
+    /// Returns the names of the topics that have a table.
+    fn topics(&self) -> Vec<String>;
+    /// Returns the current version of a topic's table, or `None` if it has no table.
+    async fn load(&self, topic: &str) -> Result<Option<TableVersion>, Error>;
+}
+
+/// A metadata file of an Iceberg table.
+pub struct TableVersion {
+    /// URL of the file.
+    pub location: String,
+    pub metadata: serde_json::Value,
 }
 
 /// SQL engine. It checks the rights of the caller on every topic that a statement uses.

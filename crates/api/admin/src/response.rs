@@ -2,11 +2,12 @@
 //! Millstream's own API.
 
 use crate::routes::eventbridge::{self, AwsError};
+use crate::routes::iceberg::{self, CatalogError};
 use axum::Json;
 use axum::body::{Body, Bytes, to_bytes};
 use axum::extract::rejection::JsonRejection;
 use axum::extract::{FromRequest, Request};
-use axum::http::{StatusCode, Uri};
+use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use millstream_task::Error;
 use millstream_types::ErrorKind;
@@ -60,6 +61,9 @@ pub fn error_response(path: &str, error: Error) -> Response {
     if path == eventbridge::PATH {
         return AwsError::from(error).into_response();
     }
+    if iceberg::is_catalog(path) {
+        return CatalogError::from(error).into_response();
+    }
     ApiError(error).into_response()
 }
 
@@ -85,11 +89,14 @@ pub fn not_found(message: impl Into<String>) -> ApiError {
 }
 
 /// Handles requests for unknown paths.
-pub async fn no_such_path(uri: Uri) -> ApiError {
-    not_found(format!(
-        "{} does not exist; the API is under /v1, the schema registry under /subjects and /schemas",
-        uri.path()
-    ))
+pub fn no_such_path(path: &str) -> Response {
+    let error = not_found(format!(
+        "{path} does not exist; the API is under /v1, the schema registry under /subjects and /schemas, the Iceberg catalog under /iceberg"
+    ));
+    if iceberg::is_catalog(path) {
+        return CatalogError::from(error.0).into_response();
+    }
+    error.into_response()
 }
 
 /// Extractor for a JSON body. Unlike `Json`, it returns errors in the format of this API.

@@ -11,6 +11,7 @@ pub mod eventbridge;
 mod functions;
 mod groups;
 pub mod health;
+pub mod iceberg;
 mod lake;
 pub mod oidc;
 mod permissions;
@@ -57,6 +58,7 @@ pub fn all() -> Api {
         .merge(traffic::routes())
         .merge(demo::routes())
         .merge(registry::routes())
+        .merge(iceberg::routes())
 }
 
 #[cfg(test)]

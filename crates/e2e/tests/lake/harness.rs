@@ -86,6 +86,16 @@ impl Lake {
         self.node.ok(&all);
     }
 
+    /// Registers the next version of a topic's schema. `kind` is `avro`, `json` or `protobuf`.
+    pub fn register(&self, topic: &str, kind: &str, schema: &str) {
+        let file = self.node.folder().join(format!("{topic}.schema"));
+        std::fs::write(&file, schema).unwrap();
+        let subject = format!("{topic}-value");
+        let file = file.to_str().unwrap();
+        self.node
+            .ok(&["schema", "register", &subject, file, "--type", kind]);
+    }
+
     pub fn produce(&self, topic: &str, values: &[Value]) {
         let lines: String = values.iter().map(|value| format!("{value}\n")).collect();
         self.produce_with(topic, &[], &lines);
@@ -140,7 +150,7 @@ impl Lake {
         table: [&str; 2],
     ) -> Result<Vec<Value>, String> {
         let mut rows = self.ask(reader, json!({"catalog": catalog, "table": table}))?;
-        rows.sort_by_key(|row| (row["_partition"].as_i64(), row["_offset"].as_i64()));
+        rows.sort_by_key(|row| (row["_kafka_partition"].as_i64(), row["_offset"].as_i64()));
         Ok(rows)
     }
 

@@ -7,6 +7,7 @@ use crate::ports::Node;
 use crate::response::{error_response, read_body};
 use crate::routes::buses::header_texts;
 use crate::routes::eventbridge::{self, AwsError};
+use crate::routes::iceberg::{self, CatalogError};
 use axum::Extension;
 use axum::body::Body;
 use axum::extract::{Request, State};
@@ -116,6 +117,8 @@ pub fn challenge(path: &str, error: Error) -> Response {
     let is_registry = crate::openapi::is_registry(path);
     let mut response = if is_registry {
         crate::routes::registry::challenge(error)
+    } else if iceberg::is_catalog(path) {
+        CatalogError::challenge(error).into_response()
     } else {
         error_response(path, error)
     };

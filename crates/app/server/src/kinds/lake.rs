@@ -1,9 +1,10 @@
-//! Iceberg tables on this node: their writers, and the writers' view of the cluster.
+//! Iceberg tables on this node: their writers, the writers' view of the cluster, and the catalog.
 
 use crate::Settings;
 use crate::adapters::schemas::QuorumSchemas;
 use async_trait::async_trait;
-use millstream_lake::{Cluster, Lake, WriterPorts, Writers};
+use millstream_admin::{Catalog, TableVersion};
+use millstream_lake::{Cluster, Glue, Lake, TableId, WriterPorts, Writers};
 use millstream_quorum::Handle as Quorum;
 use millstream_router::Router;
 use millstream_task::{DeploymentStore, Error, Host};
@@ -25,6 +26,7 @@ pub fn start(
         is_store_private: Path::new(&settings.tier_url).starts_with(&settings.data_dir),
     };
     host.register(Arc::new(Writers::new(WriterPorts {
+        glue: Glue::new(runtime.clock.clone(), &settings.tier_store),
         runtime,
         lake: lake.clone(),
         topics: Arc::new(router.clone()),
@@ -33,6 +35,37 @@ pub fn start(
         cluster: Arc::new(cluster),
     })));
     lake
+}
+
+/// The tables of the topics with `lake.enable`, for the REST catalog.
+pub struct LakeCatalog {
+    pub quorum: Quorum,
+    pub lake: Lake,
+}
+
+#[async_trait]
+impl Catalog for LakeCatalog {
+    fn topics(&self) -> Vec<String> {
+        let image = self.quorum.image();
+        let enabled = image.topics().filter(|topic| topic.config.lake_enable);
+        enabled.map(|topic| topic.name.to_string()).collect()
+    }
+
+    async fn load(&self, name: &str) -> Result<Option<TableVersion>, Error> {
+        let topic = self.quorum.image().topic_named(name).cloned();
+        let Some(topic) = topic.filter(|topic| topic.config.lake_enable) else {
+            return Ok(None);
+        };
+        let table = TableId {
+            topic: name.to_owned(),
+            topic_id: topic.id,
+        };
+        let loaded = self.lake.metadata(&table).await?;
+        Ok(loaded.map(|loaded| TableVersion {
+            metadata: serde_json::json!(*loaded.metadata),
+            location: loaded.location,
+        }))
+    }
 }
 
 struct QuorumLake {

@@ -143,7 +143,7 @@ impl Parts {
             log_tables: Arc::new(RouterLogTables(self.core.router.clone())),
         };
         let statements = kinds::sql::start(&self.settings, ports)?;
-        statements.engine().use_lake(lake);
+        statements.engine().use_lake(lake.clone());
         statements.engine().use_buckets(Arc::new(StoredBuckets {
             access: self.access.clone(),
             environment: self.environment.clone(),
@@ -159,6 +159,10 @@ impl Parts {
         );
         let api = Api {
             sql: Some(Arc::new(kinds::sql::HttpSql(statements))),
+            catalog: Some(Arc::new(kinds::lake::LakeCatalog {
+                quorum: self.core.quorum.clone(),
+                lake,
+            })),
             ..api
         };
         Ok((api, Arc::new(postgres)))
@@ -278,6 +282,7 @@ pub fn start(runtime: &Runtime, parts: &Parts, links: &Links) -> Result<Processi
         tier: Arc::new(core.backup.clone()),
         components: engine.register(runtime, &host),
         sql: None,
+        catalog: None,
         component_bytes_max: settings.component_bytes_max,
         forwarding: Arc::new(Forwarder {
             calls: calls.clone(),
