@@ -272,7 +272,9 @@ impl Interactive {
         Self::of(runner, args)
     }
 
-    fn of(mut command: Command, args: &[&str]) -> Self {
+    /// Starts any program that prints JSON lines.
+    #[must_use]
+    pub fn of(mut command: Command, args: &[&str]) -> Self {
         command
             .args(args)
             .stdin(Stdio::piped())

@@ -1,5 +1,9 @@
 //! Topics as Iceberg tables, read by DuckDB, pyiceberg and Spark.
 
+mod catalog;
+mod glue;
 mod harness;
 mod queries;
+mod readers;
+mod sink;
 mod writer;

@@ -19,7 +19,7 @@ use millstream_secret::{self as secret, Environment, Secrets};
 use millstream_sender::Sender;
 use millstream_task::{
     Deployment, DeploymentKind, FunctionReference, FunctionRunner, FunctionUse, Guarantee, Kind,
-    Origin, Plan, SourcePlan, SourceProgress, Topics, Work,
+    Origin, Plan, SourcePlan, SourceProgress, TopicView, Topics, Work,
 };
 use millstream_types::{ErrorKind, PartitionIndex, TopicPartition};
 use serde_json::Value;
@@ -318,6 +318,14 @@ impl ConnectorHost {
         }
     }
 
+    fn outgoing(&self) -> Outgoing {
+        Outgoing {
+            sender: self.sender.clone(),
+            connections: self.connections.clone(),
+            environment: self.environment.clone(),
+        }
+    }
+
     fn sink_plan(
         &self,
         connector: String,
@@ -329,11 +337,7 @@ impl ConnectorHost {
         let topics = self.topics.clone();
         let policy = spec.on_error;
         let shared = SharedState::default();
-        let outgoing = Outgoing {
-            sender: self.sender.clone(),
-            connections: self.connections.clone(),
-            environment: self.environment.clone(),
-        };
+        let outgoing = self.outgoing();
         Plan {
             inputs: spec.topics.clone(),
             outputs: Vec::new(),
@@ -354,9 +358,8 @@ impl ConnectorHost {
                             format!("the topic of partition {partition} does not exist any more");
                         millstream_task::Error::new(ErrorKind::NotFound, message)
                     })?;
-                let cleanup_policy = topic.configs.get("cleanup.policy");
                 let context = SinkContext {
-                    is_compacted: cleanup_policy.is_some_and(|words| words.contains("compact")),
+                    is_compacted: is_compacted(&topic),
                     topics: topics.clone(),
                     shared: shared.clone(),
                     outgoing: outgoing.clone(),
@@ -375,6 +378,11 @@ impl ConnectorHost {
             }),
         }
     }
+}
+
+fn is_compacted(topic: &TopicView) -> bool {
+    let policy = topic.configs.get("cleanup.policy");
+    policy.is_some_and(|words| words.contains("compact"))
 }
 
 fn current_version(function: &str) -> FunctionReference {

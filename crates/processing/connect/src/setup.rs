@@ -1,5 +1,6 @@
 //! Results of looking at an external system before or beside a connector's tasks.
 
+use crate::Outgoing;
 use millstream_runtime::Runtime;
 use serde::Serialize;
 
@@ -11,6 +12,10 @@ pub struct SetupContext {
     pub connector: String,
     /// Topics of the spec, as they are written there, and those that match its patterns.
     pub topics: Vec<String>,
+    /// Those of `topics` whose `cleanup.policy` includes `compact`.
+    pub compacted_topics: Vec<String>,
+    /// The HTTP sender and the stored connections.
+    pub outgoing: Outgoing,
 }
 
 /// A topic of a sink, with what a new reader would miss.

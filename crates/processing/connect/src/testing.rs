@@ -10,8 +10,8 @@
 )]
 
 use crate::{
-    About, AllowedFolders, Connector, ConnectorHost, ConnectorTypes, Error, LocalPath, Source,
-    SourceContext, SourceReader,
+    About, AllowedFolders, Connector, ConnectorHost, ConnectorTypes, Error, LocalPath, Outgoing,
+    SetupContext, Source, SourceContext, SourceReader,
 };
 use millstream_record::Columns;
 use millstream_runtime::{Runtime, SimDisk};
@@ -233,4 +233,21 @@ pub async fn until_state(host: &Host, state: State) -> DeploymentStatus {
     })
     .await;
     host.deployment_status(&key()).unwrap()
+}
+
+/// Returns the context of a connector `c` without topics and stored connections.
+#[must_use]
+pub fn setup_context() -> SetupContext {
+    let runtime = Runtime::real();
+    SetupContext {
+        connector: "c".into(),
+        topics: Vec::new(),
+        compacted_topics: Vec::new(),
+        outgoing: Outgoing {
+            sender: Arc::new(Sender::new(runtime.clock.clone())),
+            connections: Arc::new(|_| None),
+            environment: Arc::new(|_| None),
+        },
+        runtime,
+    }
 }

@@ -1,10 +1,9 @@
 //! A database on a shared server, and a node whose connector `c` captures it.
 
-use millstream_connect::testing::{TestNode, key, merged};
-use millstream_connect::{Connector, ConnectorTypes, Finding, Phase, SetupContext};
+use millstream_connect::testing::{TestNode, key, merged, setup_context};
+use millstream_connect::{Connector, ConnectorTypes, Finding, Phase};
 use millstream_connector_database::testing::{Database, Engine};
 use millstream_connector_mysql::MysqlSource;
-use millstream_runtime::Runtime;
 use millstream_task::{DeploymentStatus, Host, ResetTo, State};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -254,14 +253,6 @@ impl Shop {
             );
             tokio::time::sleep(Duration::from_millis(10) + waited / 10).await;
         }
-    }
-}
-
-pub fn setup_context() -> SetupContext {
-    SetupContext {
-        runtime: Runtime::real(),
-        connector: "c".into(),
-        topics: Vec::new(),
     }
 }
 

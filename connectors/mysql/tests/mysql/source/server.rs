@@ -1,7 +1,8 @@
 //! Prerequisites, logins, and servers whose binlog does not fit the position.
 
-use super::harness::{Shop, setup_context};
+use super::harness::Shop;
 use millstream_connect::testing::key;
+use millstream_connect::testing::setup_context;
 use millstream_connect::{Connector, Severity};
 use millstream_connector_database::testing::{Database, Engine};
 use millstream_connector_mysql::MysqlSource;

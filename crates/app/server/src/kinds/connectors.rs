@@ -6,7 +6,12 @@ use std::sync::Arc;
 
 /// Creates the registry of all connector types.
 pub fn types(schemas: Arc<dyn SchemaLookup>) -> ConnectorTypes {
-    ConnectorTypes::default()
+    let types = ConnectorTypes::default();
+    #[cfg(feature = "sql")]
+    let types = types.with_sink(millstream_connector_iceberg::IcebergSink::new(
+        schemas.clone(),
+    ));
+    types
         .with_source(millstream_connector_file::FileSource)
         .with_source(millstream_connector_generator::GeneratorSource)
         .with_source(millstream_connector_http::HttpSource)

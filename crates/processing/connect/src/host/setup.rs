@@ -1,7 +1,7 @@
 //! Calls of a connector to its external system outside of its tasks: probe, discover, measure and
 //! cleanup.
 
-use super::ConnectorHost;
+use super::{ConnectorHost, is_compacted};
 use crate::{Error, Finding, SetupContext, SinkTopic, SourceProgress, Spec, Table};
 use millstream_secret::Secrets;
 use millstream_task::{Deployment, DeploymentKey};
@@ -141,7 +141,13 @@ impl ConnectorHost {
             let matches = |input: &String| is_pattern(input) && matches_pattern(input, name);
             spec.topics.iter().any(matches)
         }));
+        let compacted = self.topics.topics().into_iter().filter(is_compacted);
         SetupContext {
+            compacted_topics: compacted
+                .map(|topic| topic.name)
+                .filter(|name| topics.contains(name))
+                .collect(),
+            outgoing: self.outgoing(),
             runtime: self.runtime.clone(),
             connector: name.to_owned(),
             topics,

@@ -1,0 +1,205 @@
+//! The rows that the tasks of one topic have collected on this node, and their commit.
+
+use crate::catalog::RestTable;
+use arrow::array::RecordBatch;
+use millstream_connect::OperatorError;
+use millstream_lake::{Advance, Claim, Columns, Encoded, Encoder, Owner, Position, Table, TableId};
+use millstream_runtime::Runtime;
+use millstream_schema::SchemaLookup;
+use millstream_schema::layout::{Layout, Rows, decoder_id};
+use millstream_types::{ErrorKind, Offset, PartitionIndex};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+pub(crate) struct Buffer {
+    runtime: Runtime,
+    catalog: Arc<RestTable>,
+    table: TableId,
+    schemas: Arc<dyn SchemaLookup>,
+    /// The columns of all collected rows, with the id of their schemas.
+    layout: Option<(String, Arc<Layout>)>,
+    /// A task whose entry is removed must read again from the table's offset.
+    pub partitions: BTreeMap<PartitionIndex, Pending>,
+}
+
+/// The uncommitted part of a partition.
+pub(crate) struct Pending {
+    /// The table's offset when the rows began. They are valid only while it has that offset.
+    pub stored: Option<Offset>,
+    /// Records below this offset need not be read again.
+    pub settled: Offset,
+    /// End of the records that the partition had when its task started.
+    pub backlog_end: Offset,
+    /// The offset after the rows.
+    pub advance: Advance,
+    pub batches: Vec<RecordBatch>,
+    pub bytes: usize,
+    /// Time at which `advance` first went beyond `settled`.
+    pub since: Option<Duration>,
+}
+
+impl Pending {
+    pub fn at(start: Offset, stored: Option<Offset>) -> Self {
+        Self {
+            stored,
+            backlog_end: start,
+            settled: start,
+            advance: Advance {
+                next: start,
+                ..Advance::default()
+            },
+            batches: Vec::new(),
+            bytes: 0,
+            since: None,
+        }
+    }
+}
+
+impl Buffer {
+    pub fn new(
+        runtime: Runtime,
+        catalog: RestTable,
+        table: TableId,
+        schemas: Arc<dyn SchemaLookup>,
+    ) -> Self {
+        Self {
+            runtime,
+            catalog: Arc::new(catalog),
+            table,
+            schemas,
+            layout: None,
+            partitions: BTreeMap::new(),
+        }
+    }
+
+    pub fn table_name(&self) -> String {
+        self.catalog.full_name()
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.partitions.values().map(|pending| pending.bytes).sum()
+    }
+
+    /// Returns whether rows have waited for `interval`, or complete the backlog, for which
+    /// `connector create` waits.
+    pub fn is_due(&self, interval: Duration) -> bool {
+        let now = self.runtime.clock.elapsed();
+        let all = || self.partitions.values();
+        let has_backlog = all().any(|one| one.settled < one.backlog_end);
+        let mut times = all().filter_map(|one| one.since);
+        times.any(|since| now.saturating_sub(since) >= interval)
+            || has_backlog && all().all(|one| one.advance.next >= one.backlog_end)
+    }
+
+    /// Returns the columns of the latest schemas. Rows of earlier ones are dropped and read again,
+    /// because their commit would undo the new columns that another node has added to the table.
+    pub fn layout(&mut self) -> Result<Arc<Layout>, OperatorError> {
+        let topic = &self.table.topic;
+        let id = decoder_id(topic, self.schemas.as_ref());
+        if let Some((_, layout)) = self.layout.as_ref().filter(|(known, _)| *known == id) {
+            return Ok(layout.clone());
+        }
+        let layout = Layout::of(topic, Rows::Valid, self.schemas.as_ref())
+            .map_err(|error| OperatorError::new(ErrorKind::Invalid, error.to_string()))?;
+        self.partitions.retain(|_, pending| pending.since.is_none());
+        Ok(self.layout.insert((id, Arc::new(layout))).1.clone())
+    }
+
+    /// Returns the table's position in a partition. A missing table is created.
+    pub async fn stored(
+        &mut self,
+        partition: PartitionIndex,
+    ) -> Result<Option<Position>, OperatorError> {
+        let table = self.open().await?;
+        Ok(table.progress().partitions.get(&partition).cloned())
+    }
+
+    /// Commits the collected rows. After an error they stay, and the next call finds out from the
+    /// table's offsets if the commit has happened.
+    pub async fn flush(&mut self) -> Result<(), OperatorError> {
+        if self
+            .partitions
+            .values()
+            .all(|pending| pending.since.is_none())
+        {
+            return Ok(());
+        }
+        let mut table = self.open().await?;
+        let stored = &table.progress().partitions;
+        self.partitions.retain(|partition, pending| {
+            stored.get(partition).map(|position| position.next) == pending.stored
+        });
+        let mut batches = VecDeque::new();
+        let mut advances = BTreeMap::new();
+        for (partition, pending) in &self.partitions {
+            if pending.since.is_some() {
+                batches.extend(pending.batches.iter().cloned());
+                advances.insert(*partition, pending.advance.clone());
+            }
+        }
+        while !batches.is_empty() {
+            let encoder = table.encoder().map_err(of_table)?;
+            let encoding = self.runtime.compute.run(async move {
+                let file = encode(encoder, &mut batches);
+                (file, batches)
+            });
+            let (file, rest) = encoding
+                .await
+                .map_err(|lost| OperatorError::new(ErrorKind::Unavailable, lost.to_string()))?;
+            batches = rest;
+            table.add(file.map_err(of_table)?).await.map_err(of_table)?;
+        }
+        table.commit(&advances).await.map_err(of_table)?;
+        for pending in self
+            .partitions
+            .values_mut()
+            .filter(|one| one.since.is_some())
+        {
+            let next = pending.advance.next;
+            *pending = Pending {
+                backlog_end: pending.backlog_end,
+                ..Pending::at(next, Some(next))
+            };
+        }
+        Ok(())
+    }
+
+    /// Opens the table for each commit, which gets the changes of others and new credentials.
+    async fn open(&mut self) -> Result<Table, OperatorError> {
+        let layout = self.layout()?;
+        let claim = Claim {
+            table: self.table.clone(),
+            // The offsets alone fence a former owner, because several nodes can write at once.
+            owner: Owner::default(),
+            columns: Columns {
+                schema: layout.schema.clone(),
+                decoder: String::new(),
+            },
+        };
+        let opened = Table::open_outside(self.runtime.clone(), self.catalog.clone(), claim);
+        opened.await.map_err(of_table)
+    }
+}
+
+/// Writes one file from the first batches.
+fn encode(
+    mut encoder: Encoder,
+    batches: &mut VecDeque<RecordBatch>,
+) -> Result<Encoded, millstream_lake::Error> {
+    while !encoder.is_full()
+        && let Some(batch) = batches.pop_front()
+    {
+        encoder.write(&batch)?;
+    }
+    encoder.finish()
+}
+
+/// A conflict with another writer is retried like an outage.
+fn of_table(error: millstream_lake::Error) -> OperatorError {
+    let kind = match error.kind() {
+        ErrorKind::Conflict | ErrorKind::Fenced => ErrorKind::Unavailable,
+        kind => kind,
+    };
+    OperatorError::new(kind, error.to_string())
+}

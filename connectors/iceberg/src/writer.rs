@@ -1,0 +1,220 @@
+//! The operator of one partition: converts records, and hands the rows to the topic's buffer.
+
+use crate::buffer::{Buffer, Pending};
+use crate::settings::Settings;
+use arrow::array::{AsArray, RecordBatch};
+use arrow::datatypes::Int64Type;
+use async_trait::async_trait;
+use millstream_connect::{
+    ErrorPolicy, Failure, Operator, OperatorError, Outcome, Report, SinkContext,
+};
+use millstream_lake::Position;
+use millstream_record::Columns;
+use millstream_schema::SchemaLookup;
+use millstream_schema::layout::{Layout, OFFSET};
+use millstream_schema::rows::RowBuilder;
+use millstream_types::{ErrorKind, LeaderEpoch, Offset, PartitionIndex, TopicPartition};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Mutex;
+
+pub(crate) struct Writer {
+    settings: Arc<Settings>,
+    context: SinkContext,
+    schemas: Arc<dyn SchemaLookup>,
+    buffer: Arc<Mutex<Buffer>>,
+    report: Option<Report>,
+    /// Rows that wait until the dead letters of their batch are written.
+    held: Vec<(Arc<Layout>, RecordBatch)>,
+    /// Offset and timestamp of the last processed record.
+    last: Option<(i64, i64)>,
+    /// Set if the task stops after the held rows.
+    is_failing: bool,
+    /// Records below this offset need not be read again. It is unknown before the first start.
+    settled: Option<Offset>,
+}
+
+impl Writer {
+    pub const fn new(
+        settings: Arc<Settings>,
+        context: SinkContext,
+        schemas: Arc<dyn SchemaLookup>,
+        buffer: Arc<Mutex<Buffer>>,
+    ) -> Self {
+        Self {
+            settings,
+            context,
+            schemas,
+            buffer,
+            report: None,
+            held: Vec::new(),
+            last: None,
+            is_failing: false,
+            settled: None,
+        }
+    }
+
+    const fn partition(&self) -> PartitionIndex {
+        PartitionIndex(self.context.partition)
+    }
+
+    /// Commits the buffer if `is_due` says so.
+    async fn flush_if(
+        &mut self,
+        is_due: impl FnOnce(&Buffer) -> bool,
+    ) -> Result<(), OperatorError> {
+        let mut buffer = self.buffer.lock().await;
+        if is_due(&buffer) {
+            buffer.flush().await?;
+        }
+        let pending = buffer.partitions.get(&self.partition());
+        self.settled = Some(pending.ok_or_else(|| outdated(&buffer))?.settled);
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl Operator for Writer {
+    fn report_to(&mut self, report: Report) {
+        self.report = Some(report);
+    }
+
+    async fn start_at(&mut self, committed: Offset) -> Result<Option<Offset>, OperatorError> {
+        self.held.clear();
+        self.last = None;
+        // Later calls get the task's position, which is beyond the rows that are dropped here.
+        let committed = self.settled.map_or(committed, |own| own.min(committed));
+        self.settled = Some(committed);
+        let partition = self.partition();
+        let mut buffer = self.buffer.lock().await;
+        buffer.partitions.remove(&partition);
+        let stored = buffer.stored(partition).await?;
+        let input = TopicPartition::new(self.context.topic_id, partition);
+        let bounds = self.context.topics.bounds(input).await?;
+        let (start, notice) =
+            start(&self.context, stored.as_ref(), committed, bounds.log_start).await?;
+        if let Some((report, notice)) = self.report.as_ref().zip(notice) {
+            report.notice(format!("table {} {notice}", buffer.table_name()));
+        }
+        let pending = Pending {
+            backlog_end: bounds.high_watermark,
+            ..Pending::at(start, stored.map(|position| position.next))
+        };
+        buffer.partitions.insert(partition, pending);
+        self.settled = Some(start);
+        Ok(Some(start))
+    }
+
+    async fn process(&mut self, input: &Columns) -> Result<Outcome, OperatorError> {
+        let bytes_max = self.settings.commit_bytes;
+        self.flush_if(|buffer| buffer.bytes() >= bytes_max).await?;
+        let layout = self.buffer.lock().await.layout()?;
+        let all: Vec<usize> = (0..layout.parts.len()).collect();
+        let mut builder = RowBuilder::new(&layout, &all, self.schemas.clone());
+        let records = input.clone();
+        let partition = self.context.partition;
+        let compute = &self.context.runtime.compute;
+        let rows = (compute
+            .run(async move { builder.build(&records, partition) })
+            .await)
+            .map_err(|lost| OperatorError::new(ErrorKind::Unavailable, lost.to_string()))?
+            .map_err(|error| OperatorError::new(ErrorKind::Internal, error.to_string()))?;
+        self.held.push((layout, rows.batch));
+        self.last = input
+            .offsets
+            .last()
+            .copied()
+            .zip(input.timestamps.last().copied());
+        self.is_failing = self.context.policy == ErrorPolicy::Fail && !rows.bad.is_empty();
+        let failures = rows.bad.into_iter().map(|row| Failure {
+            input: row.index,
+            message: row.reason,
+        });
+        Ok(Outcome {
+            outputs: Vec::new(),
+            failures: failures.collect(),
+        })
+    }
+
+    async fn commit(&mut self, next: Offset, epoch: LeaderEpoch) -> Result<(), OperatorError> {
+        let partition = self.partition();
+        let mut buffer = self.buffer.lock().await;
+        let layout = buffer.layout()?;
+        let error = outdated(&buffer);
+        let is_current = self.held.iter().all(|(of, _)| Arc::ptr_eq(of, &layout));
+        let pending = buffer.partitions.get_mut(&partition).filter(|_| is_current);
+        let pending = pending.ok_or(error)?;
+        for (_, batch) in self.held.drain(..) {
+            pending.bytes += batch.get_array_memory_size();
+            pending.batches.push(below(&batch, next));
+        }
+        if next > pending.advance.next {
+            let last = self.last.filter(|(offset, _)| *offset < next.0);
+            pending.advance.next = next;
+            pending.advance.leader_epoch = Some(epoch);
+            pending.advance.origin = self.context.history.origin(last, epoch);
+            pending
+                .since
+                .get_or_insert(self.context.runtime.clock.elapsed());
+        }
+        drop(buffer);
+        let is_failing = std::mem::take(&mut self.is_failing);
+        self.flush_if(|_| is_failing).await
+    }
+
+    fn committable_offset(&self, processed: Offset) -> Offset {
+        self.settled.unwrap_or(processed)
+    }
+
+    async fn tick(&mut self) -> Result<(), OperatorError> {
+        let interval = Duration::from_millis(self.settings.commit_ms);
+        self.flush_if(|buffer| buffer.is_due(interval)).await
+    }
+
+    async fn close(&mut self) -> Result<(), OperatorError> {
+        self.flush_if(|_| true).await
+    }
+}
+
+/// Returns the offset at which a task starts, and a notice if a user may expect another one.
+async fn start(
+    context: &SinkContext,
+    stored: Option<&Position>,
+    committed: Offset,
+    log_start: Offset,
+) -> Result<(Offset, Option<String>), OperatorError> {
+    let name = format!("{}/{}", context.topic, context.partition);
+    let Some(stored) = stored else {
+        let notice = format!("begins at offset {committed} of {name}, without the earlier records");
+        return Ok((committed, (committed > log_start).then_some(notice)));
+    };
+    let next = stored.next;
+    // Retention has overtaken the table, and a reset has accepted the gap.
+    if next < log_start && next < committed {
+        let notice = format!("lacks the offsets {next} to {} of {name}", committed + -1);
+        return Ok((committed, Some(notice)));
+    }
+    let start = context
+        .history
+        .resume_at(next, &stored.origin, committed)
+        .await?;
+    let notice = format!(
+        "ends before offset {next} of {name}, so the sink continues there and not at {committed}"
+    );
+    Ok((start, (next < committed).then_some(notice)))
+}
+
+/// Returns the rows whose offset is below `end`.
+fn below(batch: &RecordBatch, end: Offset) -> RecordBatch {
+    let offsets = batch[OFFSET].as_primitive::<Int64Type>().values();
+    batch.slice(0, offsets.partition_point(|offset| *offset < end.0))
+}
+
+/// Returns the error that sends a task back to the table's offset.
+fn outdated(buffer: &Buffer) -> OperatorError {
+    let message = format!(
+        "the offsets of table {} or the topic's schema have changed; the sink reads the uncommitted records again",
+        buffer.table_name()
+    );
+    OperatorError::new(ErrorKind::Fenced, message)
+}
