@@ -270,7 +270,7 @@ fn install_kafka_tests(clients: &Path, sources: &Path) -> Result<(), String> {
 }
 
 /// Installs a program that only long checks need, and returns its folder.
-pub fn install_java(root: &Path, name: &str, class: &str) -> Result<PathBuf, String> {
+pub fn install_program(root: &Path, name: &str, class: &str) -> Result<PathBuf, String> {
     let cache = folder()?;
     install_java_program(&cache, &root.join("crates/e2e/clients"), name, class)?;
     Ok(cache.join("java").join(name))

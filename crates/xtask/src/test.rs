@@ -361,7 +361,7 @@ impl Check {
         for (program, class) in JAVA_PROGRAMS {
             let placeholder = format!("{{{program}}}");
             for word in words.iter_mut().filter(|word| word.contains(&placeholder)) {
-                let folder = clients::install_java(root, program, class)?;
+                let folder = clients::install_program(root, program, class)?;
                 *word = word.replace(&placeholder, &folder.to_string_lossy());
             }
         }
