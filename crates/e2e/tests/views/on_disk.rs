@@ -89,4 +89,7 @@ fn the_common_limit_moves_the_largest_view_to_disk() {
     }
     until_on_disk(&node, "v");
     assert!(node.log().contains("half of its state"));
+    shop.sql("CREATE MATERIALIZED VIEW wide WITH (state_bytes = 1000000) AS SELECT n, max(repeat('x', 1048576) || n) AS s FROM t WHERE n < 3 GROUP BY n");
+    until_on_disk(&node, "wide");
+    shop.expect("SELECT length(s) FROM wide", &["1048577"; 2]);
 }

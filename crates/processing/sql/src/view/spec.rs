@@ -118,6 +118,8 @@ impl StreamSpec {
     /// Returns the output topic of a query with state.
     #[must_use]
     pub fn output_topic(&self) -> StatefulOutput {
+        // A row of a view can't be skipped, so its topic takes the largest that a worker returns.
+        const LARGE_ROWS: (&str, &str) = ("max.message.bytes", "33554432");
         let configs: &[(&str, &str)] = match &self.view {
             // Only sealed segments are compacted, so small ones shorten the first read of a view.
             // The lag keeps the rows of a commit for a reader that has not reached the next one.
@@ -125,11 +127,13 @@ impl StreamSpec {
                 ("cleanup.policy", "compact"),
                 ("segment.bytes", "67108864"),
                 ("min.compaction.lag.ms", "300000"),
+                LARGE_ROWS,
             ],
             Some(_) => &[
                 ("cleanup.policy", "delete"),
                 ("retention.bytes", "-1"),
                 ("retention.ms", "-1"),
+                LARGE_ROWS,
             ],
             None => &[],
         };
