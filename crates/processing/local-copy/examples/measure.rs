@@ -6,6 +6,7 @@ use millstream_local_copy::{Limits, LocalCopy, Position, remove};
 use millstream_testing::Rng;
 use std::error::Error;
 use std::path::PathBuf;
+use std::time::Duration;
 
 const READS: u64 = 300_000;
 
@@ -55,7 +56,12 @@ fn key(index: u64) -> Vec<u8> {
 fn measure(name: &str, count: u64, step: impl FnMut(u64) -> Result<()>) -> Result<()> {
     let before = cpu_ticks()?;
     (0..count).try_for_each(step)?;
-    let ticks = (cpu_ticks()? - before).max(1);
+    // The compactions that the steps have left belong to their cost.
+    let mut after = before;
+    while std::mem::replace(&mut after, cpu_ticks()?) != after {
+        std::thread::sleep(Duration::from_secs(1));
+    }
+    let ticks = (after - before).max(1);
     println!("{} {name} per CPU second", count * 100 / ticks);
     Ok(())
 }

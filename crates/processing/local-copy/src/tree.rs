@@ -9,7 +9,7 @@ use crate::{Bytes, Error, Limits};
 use lsm_tree::checksum::ChecksummedWriter;
 use lsm_tree::compaction::filter::Context;
 use lsm_tree::compaction::{CompactionFilter, Factory, ItemAccessor, Leveled, Verdict};
-use lsm_tree::config::{CompressionPolicy, PinningPolicy};
+use lsm_tree::config::{BlockSizePolicy, CompressionPolicy, PinningPolicy, RestartIntervalPolicy};
 use lsm_tree::{
     AbstractTree, AnyTree, Cache, CompressionType, Config, DescriptorTable, SeqNo,
     SequenceNumberCounter,
@@ -26,6 +26,12 @@ use std::thread::JoinHandle;
 /// An ingestion waits while level 0 has this many runs. `lsm-tree` itself never waits, each run
 /// slows every range, and their number is stored in one byte.
 const LEVEL_0_RUNS_MAX: usize = 8;
+/// A range reads one block of every run. These four values give it few runs and small blocks, at
+/// the cost of more compaction; `examples/measure.rs` shows both.
+const LEVEL_0_RUNS_DUE: u8 = 2;
+const LEVEL_RATIO: f32 = 16.0;
+const BLOCK_BYTES: u32 = 2 << 10;
+const RESTART_INTERVAL: u8 = 8;
 const OPEN_FILES_MAX: usize = 256;
 /// More than any table has.
 const SECTIONS_MAX: u32 = 1000;
@@ -79,6 +85,8 @@ impl TreeFiles {
                 limits.cache_bytes as u64,
             )))
             .use_descriptor_table(Some(Arc::new(DescriptorTable::new(OPEN_FILES_MAX))))
+            .data_block_size_policy(BlockSizePolicy::all(BLOCK_BYTES))
+            .data_block_restart_interval_policy(RestartIntervalPolicy::all(RESTART_INTERVAL))
             .data_block_compression_policy(CompressionPolicy::all(CompressionType::Lz4))
             .filter_block_partitioning_policy(PinningPolicy::all(true))
             .index_block_partitioning_policy(PinningPolicy::all(true))
@@ -90,7 +98,7 @@ impl TreeFiles {
         next.set(tree.get_highest_persisted_seqno().unwrap_or(0) + 1);
         let shared = Arc::new(Shared {
             tree,
-            table_bytes: 2 * limits.buffer_bytes.max(1) as u64,
+            table_bytes: 4 * limits.buffer_bytes.max(1) as u64,
             stop,
             compaction: Mutex::default(),
             changed: Condvar::new(),
@@ -217,7 +225,10 @@ impl Shared {
     fn compact(&self) -> lsm_tree::Result<bool> {
         let before = self.tree.current_version().id();
         let was_full = self.is_full();
-        let strategy = Leveled::default().with_table_target_size(self.table_bytes);
+        let strategy = Leveled::default()
+            .with_l0_threshold(LEVEL_0_RUNS_DUE)
+            .with_level_ratio_policy(vec![LEVEL_RATIO])
+            .with_table_target_size(self.table_bytes);
         let mut result = self.tree.compact(Arc::new(strategy), SeqNo::MAX);
         // The strategy does nothing if it finds no tables to merge in its most urgent level.
         if result.is_ok() && was_full && self.tree.current_version().id() == before {

@@ -276,7 +276,7 @@ fn open_or_create(
     limits: Limits,
     start: Place,
 ) -> Result<(LocalCopy, Place), local_copy::Error> {
-    let existed = local_copy::exists(folder);
+    let existed = folder.exists();
     match LocalCopy::open(folder, limits) {
         Ok(copy) => {
             let stored = copy.position().map(serde_json::from_str::<Place>);
