@@ -4,6 +4,7 @@ mod bad_input;
 mod changes;
 mod hostile;
 mod kills;
+mod lost_copies;
 mod large_reads;
 mod on_disk;
 mod reads;

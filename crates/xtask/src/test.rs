@@ -172,6 +172,14 @@ const LONG: &[Check] = &[
         "MILLSTREAM_SCALE=17 cargo test --workspace --test e2e views::kills::",
     ),
     Check(
+        "all-local-copy",
+        "cargo test --workspace --test copy a_million -- --ignored",
+    ),
+    Check(
+        "all-state-on-disk",
+        "MILLSTREAM_SCALE=7 cargo test --workspace --test e2e views::lost_copies:: -- --include-ignored",
+    ),
+    Check(
         "all-mariadb-source",
         "MILLSTREAM_SCALE=50 cargo test --workspace --test mysql source::",
     ),

@@ -29,7 +29,7 @@ fn create_views(node: &Node) {
 }
 
 /// Writes orders, and moves and deletes customers, while `work` runs.
-fn under_load(http: &str, work: impl FnOnce()) {
+pub fn under_load(http: &str, work: impl FnOnce()) {
     std::thread::scope(|scope| {
         let (_running, stopped) = channel::<()>();
         scope.spawn(move || {
