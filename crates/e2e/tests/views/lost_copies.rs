@@ -4,7 +4,7 @@ use crate::bad_input::folders::SmallDisk;
 use crate::bad_input::harness::assert_contains;
 use crate::views::kills::under_load;
 use crate::views::shop::{Shop, TIMEOUT, order};
-use crate::views::workers::{failure, workers};
+use crate::views::workers::{failure, kill_workers};
 use millstream_e2e::{Cluster, Node, eventually};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -69,13 +69,6 @@ fn restores(node: &Node) -> Vec<u64> {
     node.log().lines().filter_map(from).collect()
 }
 
-fn kill_worker(node: &Node) {
-    let ids = eventually("a worker runs", TIMEOUT, || {
-        Some(workers(node)).filter(|ids| !ids.is_empty())
-    });
-    let _ = Command::new("kill").arg("-KILL").args(ids).status();
-}
-
 #[test]
 fn the_view_is_exact_after_kills_and_the_loss_of_its_copy() {
     let mut node = Node::start(&[]);
@@ -86,13 +79,13 @@ fn the_view_is_exact_after_kills_and_the_loss_of_its_copy() {
             progress(&node);
             // The delay moves the kill through the phases of a commit.
             std::thread::sleep(delay);
-            kill_worker(&node);
+            kill_workers(&node);
             progress(&node);
             assert_ne!(restores(&node).last(), Some(&0), "{}", node.log());
 
             // The worker may add a file meanwhile.
             let _ = std::fs::remove_dir_all(copy(&node).unwrap());
-            kill_worker(&node);
+            kill_workers(&node);
             progress(&node);
             assert_eq!(restores(&node).last(), Some(&0), "{}", node.log());
 

@@ -14,7 +14,7 @@ pub fn failure(node: &Node, name: &str) -> String {
 }
 
 /// Returns the process ids of the workers of streams and views.
-pub fn workers(node: &Node) -> Vec<String> {
+fn workers(node: &Node) -> Vec<String> {
     let parent = format!("PPid:\t{}\n", node.pid());
     let read = |id: &str, file: &str| {
         std::fs::read_to_string(format!("/proc/{id}/{file}")).unwrap_or_default()

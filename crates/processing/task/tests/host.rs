@@ -17,8 +17,9 @@ mod failures;
 mod harness;
 #[path = "host/lifecycle.rs"]
 mod lifecycle;
-#[path = "host/sources.rs"]
+#[path = "host/on_disk.rs"]
 mod on_disk;
+#[path = "host/sources.rs"]
 mod sources;
 #[path = "host/stateful.rs"]
 mod stateful;

@@ -36,7 +36,10 @@ async fn start_on_disk(folder: &Path) -> (Node, Host, Arc<Counters>) {
     node.produce("in", 0, &["large"]).await;
     let status = || host.deployment_status(&key()).unwrap();
     until("the move", || status().disk_bytes.is_some()).await;
-    assert_eq!((status().last_error, status().restore_percent), (None, None));
+    assert_eq!(
+        (status().last_error, status().restore_percent),
+        (None, None)
+    );
     (node, host, kind)
 }
 
@@ -106,7 +109,11 @@ async fn a_deleted_damaged_or_longer_copy_is_built_again() {
             host.resume(&key()).await.unwrap();
         }
         node.produce("in", 0, &["b"]).await;
-        expect(&node, json!({"a": 3, "b": 2 - u8::from(is_paused), "large": 1})).await;
+        expect(
+            &node,
+            json!({"a": 3, "b": 2 - u8::from(is_paused), "large": 1}),
+        )
+        .await;
     }
     node.produce("in", 0, &["a"]).await;
     expect(&node, json!({"a": 4, "b": 2, "large": 1})).await;
