@@ -1,7 +1,7 @@
 //! Errors of tables.
 
 use arrow::error::ArrowError;
-use millstream_runtime::ComputeError;
+use millstream_runtime::Runtime;
 use millstream_types::ErrorKind;
 use parquet::errors::ParquetError;
 
@@ -36,8 +36,9 @@ pub enum Error {
     /// An outside catalog or its store has failed.
     #[error("{message}")]
     Catalog { kind: ErrorKind, message: String },
-    #[error(transparent)]
-    Compute(#[from] ComputeError),
+    /// The node is stopping, or a computation has panicked.
+    #[error("{0}")]
+    Compute(String),
     #[error("Iceberg metadata: {0}")]
     Iceberg(String),
     #[error("conversion of a table's rows: {0}")]
@@ -56,11 +57,8 @@ impl Error {
             Self::Fenced { .. } => ErrorKind::Fenced,
             Self::Moved { .. } | Self::Unsupported { .. } => ErrorKind::Invalid,
             Self::Catalog { kind, .. } => *kind,
-            Self::Compute(ComputeError::Stopping) => ErrorKind::Unavailable,
-            Self::Compute(ComputeError::Panicked)
-            | Self::Iceberg(_)
-            | Self::Arrow(_)
-            | Self::Parquet(_) => ErrorKind::Internal,
+            Self::Compute(_) => ErrorKind::Unavailable,
+            Self::Iceberg(_) | Self::Arrow(_) | Self::Parquet(_) => ErrorKind::Internal,
         }
     }
 
@@ -73,4 +71,13 @@ impl From<iceberg::Error> for Error {
     fn from(error: iceberg::Error) -> Self {
         Self::iceberg(error)
     }
+}
+
+/// Runs `work` on a compute thread.
+pub(crate) async fn compute<T: Send + 'static>(
+    runtime: &Runtime,
+    work: impl Future<Output = Result<T, Error>> + Send + 'static,
+) -> Result<T, Error> {
+    let outcome = runtime.compute.run(work).await;
+    outcome.map_err(|error| Error::Compute(error.to_string()))?
 }

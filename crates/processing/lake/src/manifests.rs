@@ -1,6 +1,7 @@
 //! The manifests of a snapshot: reading them, and building those of the next one.
 
 use crate::Error;
+use crate::error::compute;
 use crate::folder::Folder;
 use crate::name::{Kind, Name};
 use bytes::Bytes;
@@ -137,7 +138,7 @@ impl Folder {
         }
         let content = self.get_manifest(name).await?;
         let parse = async move { Manifest::parse_avro(&content).map_err(Error::from) };
-        let manifest = shared.runtime.compute.run(parse).await??;
+        let manifest = compute(&shared.runtime, parse).await?;
         let mut entries = Vec::new();
         let mut bytes = ENTRY_BYTES;
         for entry in manifest.entries().iter().filter(|entry| entry.is_alive()) {

@@ -1,5 +1,6 @@
 //! Commits: a change becomes Iceberg's updates and requirements, and the catalog applies them.
 
+use crate::error::compute;
 use crate::manifests::{Built, Draft, Entry, FileChange, Listed, parse_list};
 use crate::name::Kind;
 use crate::{Error, Loaded, Progress, Table};
@@ -228,7 +229,7 @@ impl Table {
             random: self.runtime.random.clone(),
         };
         let build = draft.build(manifests, files.clone());
-        let built = self.runtime.compute.run(build).await??;
+        let built = compute(&self.runtime, build).await?;
         for (url, content) in &built.objects {
             self.catalog.put(url, content.clone()).await?;
         }

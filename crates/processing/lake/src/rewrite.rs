@@ -1,6 +1,7 @@
 //! Changes of committed rows: position deletes for upserts, and files that are written again.
 
 use crate::checksums::Verified;
+use crate::error::compute;
 use crate::evolve::stored_schema;
 use crate::folder::Folder;
 use crate::manifests::{FileChange, Live};
@@ -56,7 +57,7 @@ impl Table {
         let url = file.data.file.file_path();
         let owned = url.to_owned();
         let encode = async move { encode_deletes(&owned, &positions) };
-        let encoded = self.runtime.compute.run(encode).await??;
+        let encoded = compute(&self.runtime, encode).await?;
         let entry = self
             .upload(encoded, file.data.name.order, Some(url))
             .await?;
@@ -194,11 +195,7 @@ impl Table {
             };
             encoder = folder.scan(&file.data, &columns, copy).await?.encoder;
         }
-        let encoded = self
-            .runtime
-            .compute
-            .run(async move { encoder.finish() })
-            .await??;
+        let encoded = compute(&self.runtime, async move { encoder.finish() }).await?;
         if let Some(first) = files.first().filter(|_| encoded.rows > 0) {
             let entry = self.upload(encoded, first.data.name.order, None).await?;
             change.added.push(entry);

@@ -1,6 +1,7 @@
 //! Scans of a table's files by its writer: one row group at a time, decoded on compute threads.
 
 use crate::checksums::{self, Verified};
+use crate::error::compute;
 use crate::folder::Folder;
 use crate::manifests::{Entry, Live};
 use crate::{Error, convert_batch, evolve, field_id};
@@ -64,7 +65,7 @@ impl Folder {
                 }
                 Ok::<_, Error>((visitor, position))
             };
-            (visitor, position) = self.lake.0.runtime.compute.run(decode).await??;
+            (visitor, position) = compute(&self.lake.0.runtime, decode).await?;
         }
     }
 
