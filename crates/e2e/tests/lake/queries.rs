@@ -1,6 +1,6 @@
 //! Our own SQL over Parquet, through real workers: the tables of topics, and `read_parquet`.
 
-use crate::harness::{Lake, Reader};
+use super::harness::{Lake, Reader};
 use millstream_e2e::{Node, binary, run_program};
 use serde_json::{Value, json};
 use std::process::Command;
