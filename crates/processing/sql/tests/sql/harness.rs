@@ -109,14 +109,6 @@ impl Topics for RecordingTopics {
         }
     }
 
-    async fn epoch_end(
-        &self,
-        partition: TopicPartition,
-        epoch: LeaderEpoch,
-    ) -> Result<Option<Offset>, TaskError> {
-        self.inner.epoch_end(partition, epoch).await
-    }
-
     async fn readable(&self, partition: TopicPartition, from: Offset) -> Result<(), TaskError> {
         self.inner.readable(partition, from).await
     }
