@@ -2,7 +2,7 @@
 
 use super::harness::{Lake, Reader, TIMEOUT};
 use crate::listeners::http::Curl;
-use millstream_e2e::eventually;
+use millstream_e2e::{Node, eventually, run_program};
 use serde_json::json;
 
 const TABLES: &str = "/iceberg/v1/namespaces/public/tables";
@@ -61,7 +61,11 @@ fn readers_see_only_the_tables_of_their_topics() {
     let list = json!({"catalog": catalog, "sql": "SELECT name FROM (SHOW ALL TABLES)"});
     let listed = lake.ask(Reader::DuckDb, list).unwrap();
     assert_eq!(listed, [json!({"name": "Shop.Orders-EU"})]);
+    errors_have_the_form_of_iceberg(node);
+}
 
+fn errors_have_the_form_of_iceberg(node: &Node) {
+    let root = Curl::user(node, "root");
     eventually("the other table exists", TIMEOUT, || {
         (root.send(&format!("GET {TABLES}/secret")).0 == 200).then_some(())
     });
@@ -96,6 +100,6 @@ fn readers_see_only_the_tables_of_their_topics() {
         assert!(error["message"].as_str().unwrap().contains(text), "{error}");
     }
     let mut head = root.command(&format!("HEAD {TABLES}/secret"));
-    let answer = millstream_e2e::run_program(head.arg("--head"), "");
+    let answer = run_program(head.arg("--head"), "");
     assert!(answer.ends_with("\n204\n"), "{answer}");
 }

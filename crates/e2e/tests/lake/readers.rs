@@ -57,6 +57,7 @@ fn assert_readers_get(topic: &str, kind: &str, schema: &str, columns: &[Column])
 }
 
 #[test]
+#[expect(clippy::too_many_lines, reason = "a table of all types")]
 fn every_avro_type() {
     let logical = |of: &str, name: &str| json!({"type": of, "logicalType": name});
     let time = |name: &'static str, of: &str, value: i64, read: Value| {
