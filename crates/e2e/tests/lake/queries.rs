@@ -1,6 +1,6 @@
 //! Our own SQL over Parquet, through real workers: the tables of topics, and `read_parquet`.
 
-use super::harness::{Lake, Reader};
+use super::harness::Lake;
 use millstream_e2e::{Node, binary, run_program};
 use serde_json::{Value, json};
 use std::process::Command;
@@ -102,11 +102,8 @@ fn a_transaction_sees_its_rows_after_those_of_the_files() {
     }
 }
 
-#[test]
-fn read_parquet_reaches_only_the_files_of_a_connection() {
-    let lake = Lake::shared();
-    let node = &lake.node;
-    let endpoint = lake.s3().unwrap();
+/// Lets DuckDB write files below `s3://cold/outside`.
+fn write_files(lake: &Lake) {
     let rows = "SELECT range::int AS id, (range % 200)::utinyint AS small, 'n' || range AS name, \
         CASE WHEN range = 7 THEN 'nan'::double ELSE 1 END AS f, {'a': [range]} AS nested FROM range";
     for (name, select) in [
@@ -120,11 +117,15 @@ fn read_parquet_reaches_only_the_files_of_a_connection() {
         lake.duckdb(&copy).unwrap();
     }
     let text = "COPY (SELECT 1) TO 's3://cold/outside/damaged.parquet' (FORMAT csv)";
-    lake.ask(
-        Reader::DuckDb,
-        json!({"catalog": lake.catalog(), "sql": text}),
-    )
-    .unwrap();
+    lake.duckdb(text).unwrap();
+}
+
+#[test]
+fn read_parquet_reaches_only_the_files_of_a_connection() {
+    let lake = Lake::shared();
+    let node = &lake.node;
+    let endpoint = lake.s3().unwrap();
+    write_files(&lake);
     let all = "read_parquet('s3://cold/outside/good/**/*.parquet')";
     let count = format!("SELECT count(*) AS n, sum(small) AS s FROM {all}");
     // The keys of cold storage would reach the files.

@@ -29,7 +29,7 @@ pub struct Connection {
 enum Verb {
     /// Create a connection. The password, key or client secret is read from standard input.
     #[command(after_help = CREATE_EXAMPLES)]
-    Create(Create),
+    Create(Box<Create>),
     #[command(flatten)]
     Shared(documents::Verb),
 }
@@ -72,7 +72,7 @@ struct Create {
 pub async fn run(command: Connection) -> Result<(), Error> {
     let node = &command.node;
     match command.verb {
-        Verb::Create(options) => create(node, options).await,
+        Verb::Create(options) => create(node, *options).await,
         Verb::Shared(verb) => documents::run(node, PATH, COLUMNS, verb).await,
     }
 }

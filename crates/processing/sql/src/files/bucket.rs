@@ -309,6 +309,59 @@ mod tests {
         }
     }
 
+    /// Two connections, and a caller who may describe all names and read this one.
+    struct Reader(&'static str);
+
+    impl BucketConnections for Reader {
+        fn urls(&self) -> Vec<(String, String)> {
+            let all = [("wide", "s3://b"), ("narrow", "s3://b/in")];
+            all.map(|(name, url)| (name.into(), url.into())).into()
+        }
+
+        fn keys(&self, name: &str) -> Result<BucketKeys, Error> {
+            let reason = format!("keys of {name}");
+            Err(Error::Invalid { reason })
+        }
+    }
+
+    impl Access for Reader {
+        fn may(&self, right: Right, name: &str) -> bool {
+            right == Right::Describe || name == self.0
+        }
+
+        fn require(&self, right: Right, name: &str) -> Result<(), Error> {
+            let reason = format!("denied {name}");
+            let refusal = Error::Invalid { reason };
+            self.may(right, name).then_some(()).ok_or(refusal)
+        }
+
+        fn claimant(&self) -> Option<millstream_runtime::Claimant> {
+            None
+        }
+
+        fn visible(&self, _: crate::SystemTable, row: Row) -> Option<Row> {
+            Some(row)
+        }
+    }
+
+    type Row = serde_json::Map<String, serde_json::Value>;
+
+    #[test]
+    fn a_caller_gets_only_the_keys_of_a_connection_that_it_may_read() {
+        let buckets = Buckets::default();
+        buckets.connections.get_or_init(|| Arc::new(Reader("")));
+        for (readable, url, expected) in [
+            ("narrow", "s3://b/in/1", "keys of narrow"),
+            ("wide", "s3://b/in/1", "keys of wide"),
+            ("narrow", "s3://b/out/1", "denied wide"),
+            ("wide", "s3://c/in/1", "is not below the URL"),
+        ] {
+            let opened = buckets.open(url, &segments(url).unwrap(), Some(&Reader(readable)));
+            let message = opened.err().unwrap().to_string();
+            assert!(message.contains(expected), "{readable} {url}: {message}");
+        }
+    }
+
     #[test]
     fn a_url_cannot_leave_its_connection() {
         let prefix = segments("s3://b/in/").unwrap();

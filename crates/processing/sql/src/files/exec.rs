@@ -167,9 +167,9 @@ impl ExecutionPlan for FileExec {
             is_two_ended,
             task: task.clone(),
         };
-        let (before, after): (Vec<Scan>, Vec<Scan>) = (self.log.iter().cloned())
-            .skip(stream)
+        let (before, after): (Vec<Scan>, Vec<Scan>) = (self.log.iter().skip(stream))
             .step_by(streams)
+            .cloned()
             .partition(|scan| scan.source == Source::LogBeforeFiles || is_two_ended);
         let scan = self.scan.clone();
         let count_bad_rows = stream::poll_fn(move |_| {
