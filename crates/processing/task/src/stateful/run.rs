@@ -115,6 +115,10 @@ impl Runner {
             let Halt::Aborted(error) = ended else {
                 return Err(ended);
             };
+            // On a full disk no attempt would reach the check after its commit.
+            if let Some(store) = store.as_ref() {
+                store.check_space().await?;
+            }
             if let Some(store) = store.as_ref()
                 && store.needs_disk().await
             {

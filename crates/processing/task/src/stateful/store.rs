@@ -315,11 +315,17 @@ impl Store {
         self.disk.is_none() || self.has_advanced
     }
 
+    /// Fails if the state is on a disk whose rest the log needs.
+    pub async fn check_space(&self) -> Result<(), Error> {
+        match self.disk {
+            Some(_) => Copies::new(&self.context).check_space().await,
+            None => Ok(()),
+        }
+    }
+
     /// Ends the attempt if the state has outgrown the memory or the disk.
     pub async fn check_limits(&self) -> Result<(), Halt> {
-        if self.disk.is_some() {
-            Copies::new(&self.context).check_space().await?;
-        }
+        self.check_space().await?;
         if self.can_move() && self.needs_disk().await {
             let message = "the state has outgrown its memory, so the task starts again on disk";
             return Err(Halt::Aborted(Error::new(ErrorKind::Unavailable, message)));
