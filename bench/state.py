@@ -268,6 +268,8 @@ class Run:
         say(f"{self.side.name} has joined the tables in {self.load_s:.0f} s")
 
     def check(self):
+        # The caches of Kafka Streams can pass a mark on before earlier changes of the same commit.
+        self.ask("mark")
         [updates] = self.ask("mark")
         found = self.ask("digest")
         expected = list(duckdb.execute(EXPECTED, {"rows": self.args.rows, "updates": updates}).fetchone())
