@@ -169,7 +169,7 @@ fn a_restore_removes_the_rows_of_lost_records() {
     lake.node.kill();
     std::fs::remove_dir_all(lake.node.data()).unwrap();
     lake.node.restart();
-    ok(&lake.node, "tier restore");
+    ok(&lake.node, "tier restore --yes");
     lake.produce_with("orders", &[], "new\nnew\nnew\n");
     commit(&lake.node, "orders");
     let rows = lake.read(Reader::DuckDb, "orders").unwrap();
