@@ -25,15 +25,12 @@ fn every_type_comes_back_from_the_files() {
         (json!("float"), json!(1.5)),
         (json!(["null", "double"]), Value::Null),
         (logical("int", "date"), json!("2026-02-03")),
-        (logical("int", "time-millis"), json!("10:20:30.456")),
-        (logical("long", "time-micros"), json!("10:20:30.456789")),
-        (
-            logical("long", "local-timestamp-millis"),
-            json!("1969-02-03T04:05:06.789"),
-        ),
+        (logical("int", "time-millis"), json!(37_230_456)),
+        (logical("long", "time-micros"), json!(37_230_456_789_i64)),
+        (logical("long", "local-timestamp-millis"), json!(-1001)),
         (
             logical("long", "timestamp-nanos"),
-            json!("2026-02-03T04:05:06.123456789Z"),
+            json!(1_770_091_506_123_456_789_i64),
         ),
         (
             json!({"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 2}),
@@ -42,7 +39,7 @@ fn every_type_comes_back_from_the_files() {
         (json!({"type": "map", "values": "long"}), json!({"a": 1})),
         (
             json!({"type": "array", "items": {"type": "record", "name": "item", "fields": [member]}}),
-            json!([{"at": "2026-02-03T04:05:06.789Z"}]),
+            json!([{"at": 1001}]),
         ),
     ];
     let mut fields = Vec::new();
