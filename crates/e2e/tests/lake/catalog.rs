@@ -19,6 +19,7 @@ fn readers_see_only_the_tables_of_their_topics() {
         root.expect(200, &produce);
     }
     node.ok(&["topic", "create", "plain"]);
+    root.create_user("other", "read-only");
     root.create_user("one", "none");
     node.ok(&[
         "acl",

@@ -26,7 +26,7 @@ fn avro(columns: &[Column]) -> String {
 fn assert_readers_get(topic: &str, kind: &str, schema: &str, columns: &[Column]) {
     let lake = Lake::shared();
     lake.register(topic, kind, schema);
-    lake.create(topic, &["--partitions", "1"]);
+    lake.create(topic, &["--partitions", "1", "--config", "retention.ms=-1"]);
     let line = format!("{}\n\n", object(columns, |column| &column.2));
     let args = [
         "-Z",
@@ -35,7 +35,7 @@ fn assert_readers_get(topic: &str, kind: &str, schema: &str, columns: &[Column])
         "-H",
         "a=b",
         "--timestamp",
-        "2100-01-02T03:04:05.006Z",
+        "2026-01-02T03:04:05.006Z",
     ];
     lake.produce_with(topic, &args, &line);
     let mut full = object(columns, |column| &column.3);
@@ -43,7 +43,7 @@ fn assert_readers_get(topic: &str, kind: &str, schema: &str, columns: &[Column])
     for (offset, row) in [&mut full, &mut empty].into_iter().enumerate() {
         row["_kafka_partition"] = json!(0);
         row["_offset"] = json!(offset);
-        row["_timestamp"] = json!("2100-01-02T03:04:05.006000Z");
+        row["_timestamp"] = json!("2026-01-02T03:04:05.006000Z");
         row["_key"] = json!("key");
         row["_headers"] = json!([{"name": "a", "value": "b"}]);
     }

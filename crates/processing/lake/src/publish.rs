@@ -153,6 +153,10 @@ impl Table {
     async fn updates(&self, change: &Change) -> Result<(Vec<TableUpdate>, Option<Built>), Error> {
         let mut updates = Vec::new();
         if let Some(schema) = change.schema.clone() {
+            // Not every catalog assigns the id itself.
+            let ids = self.metadata().schemas_iter().map(|one| one.schema_id());
+            let id = ids.max().unwrap_or(0) + 1;
+            let schema = schema.into_builder().with_schema_id(id).build()?;
             let schema_id = TableMetadataBuilder::LAST_ADDED;
             updates.push(TableUpdate::AddSchema { schema });
             updates.push(TableUpdate::SetCurrentSchema { schema_id });

@@ -102,6 +102,12 @@ impl Table {
         let mut table = Self::new(runtime, catalog, loaded, &claim)?;
         require_plain(&table.id.topic, table.metadata())?;
         table.set_columns(claim.columns).await?;
+        // The files would lack a column that the catalog has left out.
+        if table.evolved_schema(true)?.is_some() {
+            return Err(table.unsupported(
+                "its catalog has accepted the topic's columns, but the table does not have them; check the table's schema there",
+            ));
+        }
         Ok(table)
     }
 
