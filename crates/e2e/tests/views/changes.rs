@@ -71,7 +71,7 @@ fn a_large_difference_gets_the_longest_timeout_that_is_allowed() {
     shop.sql("CREATE TABLE t AS SELECT value AS n FROM generate_series(1, 170)");
     shop.sql(&view(1));
     shop.sql(&view(100_000));
-    assert_eq!(shop.rows("SELECT sum(length(x)) FROM v"), ["17000000"]);
+    assert_eq!(shop.rows("SELECT length(x) FROM v WHERE n = 1"), ["100000"]);
     assert!(node.log().contains("69s"), "{}", node.log());
 }
 

@@ -3,7 +3,7 @@
 use crate::postgres::psql;
 use crate::views::shop::Shop;
 use millstream_e2e::{Node, binary, clients_folder, eventually};
-use serde_json::json;
+use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::io::{BufRead, BufReader};
@@ -21,7 +21,8 @@ const TOTALS: &str = "SELECT count(*), sum(n)::bigint, sum(length(pad))::bigint"
 /// Prints the rows of each query over the newest lines of a file, as one line.
 const DUCKDB: &str = r#"
 import sys, duckdb
-duckdb.sql(f"""CREATE TABLE lines AS FROM read_csv('{sys.argv[1]}', delim='|', quote='', header=false, columns={{'_key': 'text', 'v': 'text'}});
+duckdb.sql(f"""SET enable_progress_bar = false;
+  CREATE TABLE lines AS FROM read_csv('{sys.argv[1]}', delim='|', quote='', header=false, columns={{'_key': 'text', 'v': 'text'}});
   CREATE TABLE t AS SELECT _key, (v->>'n')::bigint AS n, v->>'pad' AS pad FROM lines
   WHERE v IS NOT NULL AND rowid IN (SELECT max(rowid) FROM lines GROUP BY _key)""")
 for query in sys.argv[2:]:
@@ -29,9 +30,28 @@ for query in sys.argv[2:]:
     print(';'.join(sorted(','.join(map(str, row)) for row in rows)))
 "#;
 
+/// Sizes in bytes.
+#[derive(Clone, Copy)]
+struct Sizes {
+    limit: usize,
+    key: usize,
+    pad: usize,
+}
+
+impl Sizes {
+    fn key(self, number: usize) -> String {
+        format!("k{number:0>width$}", width = self.key)
+    }
+}
+
 #[test]
 fn reads_beyond_a_low_memory_limit_equal_duckdb() {
-    let node = compare(4_000_000, 5000);
+    let sizes = Sizes {
+        limit: 3_000_000,
+        key: 2000,
+        pad: 16,
+    };
+    let node = compare(sizes);
     let shop = Shop(&node);
     // The keys of these rows outgrow the follower's memory.
     let count = shop.rows("SELECT count(*) FROM v")[0].parse().unwrap();
@@ -44,18 +64,23 @@ fn reads_beyond_a_low_memory_limit_equal_duckdb() {
     let lines = BufReader::new(follower.stdout.take().unwrap()).lines();
     let mut lines = lines.map(Result::unwrap);
     let rows: BTreeSet<String> = lines.by_ref().take(count).collect();
-    shop.produce("t", "k1|\n");
+    shop.produce("t", &format!("{}|\n", sizes.key(1)));
     let change = lines.next();
     follower.kill().unwrap();
     follower.wait().unwrap();
     assert_eq!(rows.len(), count);
-    assert_eq!(change.unwrap(), r#"{"op":"delete","key":{"k":"k1"}}"#);
+    let deletion = json!({"op": "delete", "key": {"k": sizes.key(1)}});
+    assert_eq!(change.unwrap().parse::<Value>().unwrap(), deletion);
 }
 
 #[test]
 #[ignore = "takes minutes"]
 fn reads_of_400_megabytes_equal_duckdb_and_lookups_stay_fast() {
-    let node = compare(40_000_000, 500);
+    let node = compare(Sizes {
+        limit: 40_000_000,
+        key: 0,
+        pad: 500,
+    });
     let shop = Shop(&node);
     shop.sql("CREATE TABLE s AS SELECT 'k' || value AS k FROM generate_series(1, 1000)");
     shop.sql("CREATE MATERIALIZED VIEW small AS SELECT k, count(*) AS n FROM s GROUP BY k");
@@ -64,10 +89,11 @@ fn reads_of_400_megabytes_equal_duckdb_and_lookups_stay_fast() {
     assert!(large <= 2.0 * small);
 }
 
-fn compare(limit: usize, pad_bytes: usize) -> Node {
+fn compare(sizes: Sizes) -> Node {
+    let limit = sizes.limit;
     let node = Node::start(&[&format!("sql.memory.bytes={limit}")]);
     let shop = Shop(&node);
-    let expected = fill(&shop, 11 * limit / pad_bytes, pad_bytes);
+    let expected = fill(&shop, sizes);
     let before = memory_bytes(&node, "VmRSS:");
     let started = Instant::now();
     for (query, expected) in QUERIES.iter().zip(expected.chunks(4)) {
@@ -86,7 +112,7 @@ fn compare(limit: usize, pad_bytes: usize) -> Node {
             (is_done && !String::from_utf8_lossy(&is_current()).contains("view")).then_some(())
         });
         for source in ["v".to_owned(), format!("({query}) AS v")] {
-            let found = checks(&source).map(|sql| shop.rows(&sql).join(";"));
+            let found = checks(&source, sizes).map(|sql| shop.rows(&sql).join(";"));
             assert_eq!(found, expected, "{source}");
             let growth = memory_bytes(&node, "VmHWM:").saturating_sub(before);
             println!("{:?}: {source}: +{} MiB", started.elapsed(), growth >> 20);
@@ -96,8 +122,11 @@ fn compare(limit: usize, pad_bytes: usize) -> Node {
     node
 }
 
-fn checks(source: &str) -> [String; 4] {
-    let lookup = |key: u32| format!("SELECT k, n, left(pad, 9) FROM {source} WHERE k = 'k{key}'");
+fn checks(source: &str, sizes: Sizes) -> [String; 4] {
+    let lookup = |number: usize| {
+        let key = sizes.key(number);
+        format!("SELECT n, left(pad, 9) FROM {source} WHERE k = '{key}'")
+    };
     [
         format!("{TOTALS} FROM {source}"),
         lookup(7),
@@ -107,30 +136,31 @@ fn checks(source: &str) -> [String; 4] {
 }
 
 /// Writes each key, and then changes or deletes some. Returns DuckDB's results of all checks.
-fn fill(shop: &Shop<'_>, keys: usize, pad_bytes: usize) -> Vec<String> {
+fn fill(shop: &Shop<'_>, sizes: Sizes) -> Vec<String> {
+    let keys = 11 * sizes.limit / (sizes.key + sizes.pad);
     shop.0.ok(&["topic", "create", "t", "--partitions", "3"]);
     let fields = json!({"n": {"type": "integer"}, "pad": {"type": "string"}});
     shop.register("t-value", &json!({"type": "object", "properties": fields}));
     let mut lines = String::new();
     let changed = (0..keys).step_by(7).map(|key| (key, key * 3 + 1));
     for (key, n) in (0..keys).map(|key| (key, key)).chain(changed) {
-        let pad = format!("{:08x}", (n as u32).wrapping_mul(0x9e37_79b9)).repeat(pad_bytes / 8);
-        writeln!(lines, r#"k{key}|{{"n":{n},"pad":"{pad}"}}"#).unwrap();
+        let pad = format!("{:08x}", (n as u32).wrapping_mul(0x9e37_79b9)).repeat(sizes.pad / 8);
+        writeln!(lines, r#"{}|{{"n":{n},"pad":"{pad}"}}"#, sizes.key(key)).unwrap();
     }
     for key in (0..keys).step_by(29) {
-        writeln!(lines, "k{key}|").unwrap();
+        writeln!(lines, "{}|", sizes.key(key)).unwrap();
     }
     assert!(super::shop::produce(&shop.0.http, &["t"], &lines));
     let path = shop.0.folder().join("lines.csv");
     std::fs::write(&path, lines).unwrap();
-    let checks = QUERIES.map(|query| checks(&format!("({query}) AS v")));
+    let checks = QUERIES.map(|query| checks(&format!("({query}) AS v"), sizes));
     let mut python = Command::new(clients_folder().join("python/bin/python"));
     python.args(["-c", DUCKDB]).arg(path).args(checks.concat());
     let ended = python.output().unwrap();
     assert!(ended.status.success(), "{ended:?}");
     let printed = String::from_utf8(ended.stdout).unwrap();
     let results = Vec::from_iter(printed.lines().map(str::to_owned));
-    assert_eq!(results.len(), 8);
+    assert_eq!(results.len(), 8, "{printed}");
     results
 }
 

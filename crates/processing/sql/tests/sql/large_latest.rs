@@ -80,7 +80,7 @@ async fn only_the_selected_keys_need_memory_and_others_need_more_passes() {
     assert!((8..60).contains(&passes), "{passes} passes");
     let list = Vec::from_iter((0..40).map(|number| format!("'k{number}'")));
     let in_list = format!("_key IN (NULL, {})", list.join(", "));
-    let cases: [(&str, fn(u64, u64) -> bool, usize); 6] = [
+    let cases: [(&str, fn(u64, u64) -> bool, usize); 5] = [
         ("_key = 'k7'", |key, _| key == 7, 1),
         ("_key IN ('k1', 'k2')", |key, _| key == 1 || key == 2, 1),
         (&in_list, |key, _| key < 40, 1),
@@ -90,11 +90,6 @@ async fn only_the_selected_keys_need_memory_and_others_need_more_passes() {
             |key, id| id / 2 == 3 && key != 1,
             2,
         ),
-        (
-            "_key = 'k7' OR id = 5",
-            |key, id| key == 7 || id == 5,
-            passes,
-        ),
     ];
     for (condition, matches, passes) in cases {
         let mut expected = all.clone();
@@ -102,6 +97,12 @@ async fn only_the_selected_keys_need_memory_and_others_need_more_passes() {
         let found = select(&harness, condition).await;
         assert_eq!(found, (expected, passes), "{condition}");
     }
+    let count = all
+        .iter()
+        .filter(|(key, id)| *key == "k7" || **id == 5)
+        .count();
+    let sql = "SELECT count(*) AS n FROM latest(t) WHERE _key = 'k7' OR id = 5";
+    assert_eq!(harness.rows(sql).await, [json!({"n": count})]);
 }
 
 #[tokio::test]

@@ -118,6 +118,10 @@ fn allowed_values(filter: &Expr) -> Option<(&Expr, Vec<&ScalarValue>)> {
         }
         Expr::BinaryExpr(BinaryExpr { left, op, right }) if *op == Operator::Or => {
             let (operand, mut values) = allowed_values(left)?;
+            // A null in a list has this form.
+            if right.as_literal().is_some_and(ScalarValue::is_null) {
+                return Some((operand, values));
+            }
             let (other, more) = allowed_values(right)?;
             values.extend(more);
             (operand == other).then_some((operand, values))
