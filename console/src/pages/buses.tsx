@@ -109,8 +109,8 @@ const Webhooks = () => <List<Webhook> path="/v1/webhooks" noun="webhook" about="
   actions<Webhook>('webhooks', 'Its requests are refused at once.', editWebhook),
 ]} />
 
-const TYPES = { api_key: 'API key', basic: 'Basic', oauth: 'OAuth client credentials' }
-const LABELS = { api_key: ['Header', 'Key'], basic: ['User', 'Password'], oauth: ['Client id', 'Client secret'] } as const
+const TYPES = { api_key: 'API key', basic: 'Basic', oauth: 'OAuth client credentials', s3: 'S3, for read_parquet' }
+const LABELS = { api_key: ['Header', 'Key'], basic: ['User', 'Password'], oauth: ['Client id', 'Client secret'], s3: ['Access key id', 'Secret access key'] } as const
 
 type Connection = Named & { type: keyof typeof TYPES; identity: string }
 
@@ -123,20 +123,22 @@ function ConnectionInputs({ old }: { old?: Connection }) {
       <TextInput name="identity" label={LABELS[type][0]} required defaultValue={old?.identity} />
       <SecretInput label={LABELS[type][1]} />
       {type === 'oauth' && <><TextInput name="token_url" label="Token endpoint" required /><TextInput name="scope" label="Scope" /></>}
+      {type === 's3' && <><TextInput name="url" label="Folder" placeholder="s3://shop/exports" required /><TextInput name="region" label="Region" /><TextInput name="endpoint" label="Endpoint" description="Empty for Amazon S3." /></>}
     </>
   )
 }
 
-const editConnection = (old?: Connection) => ask(old ? `Replace ${old.name}` : 'New connection', <ConnectionInputs old={old} />, ({ name, type, identity, secret, token_url, scope }) => {
+const editConnection = (old?: Connection) => ask(old ? `Replace ${old.name}` : 'New connection', <ConnectionInputs old={old} />, ({ name, type, identity, secret, token_url, scope, url, region, endpoint }) => {
   const credentials = {
     api_key: { header: identity, value: secret },
     basic: { username: identity, password: secret },
     oauth: { token_url, client_id: identity, client_secret: secret, parameters: { body: scope ? { scope } : {} } },
+    s3: { url, access_key_id: identity, secret_access_key: secret, region: region || undefined, endpoint: endpoint || undefined },
   }[type as Connection['type']]
   return send('POST', '/v1/connections', { name, spec: { authorization: { [type!]: credentials } }, replace: Boolean(old) })
 })
 
-const Connections = () => <List<Connection> path="/v1/connections" noun="connection" about="A connection has the credentials for the HTTP targets of rules, and for http-sink connectors." add={() => editConnection()} columns={[
+const Connections = () => <List<Connection> path="/v1/connections" noun="connection" about="A connection has the credentials for the HTTP targets of rules, for http-sink connectors, or for read_parquet in SQL." add={() => editConnection()} columns={[
   NAME,
   { title: 'Type', cell: (one) => TYPES[one.type] },
   { title: 'User, header or client', cell: (one) => one.identity },
