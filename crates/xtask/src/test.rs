@@ -139,6 +139,10 @@ const LONG: &[Check] = &[
         "cargo test --workspace --lib dataflow::tests::on_disk -- --ignored",
     ),
     Check(
+        "all-large-changes",
+        "cargo test --workspace --test e2e views::on_disk -- --ignored",
+    ),
+    Check(
         "all-tpch",
         "cargo test --workspace --lib dataflow::tests::tpch -- --ignored",
     ),

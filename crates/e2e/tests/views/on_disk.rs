@@ -1,7 +1,7 @@
 //! Views and streams whose state outgrows their memory.
 
 use crate::bad_input::harness::deployment;
-use crate::views::shop::{Shop, TIMEOUT, customer};
+use crate::views::shop::{Shop, TIMEOUT, customer, produce};
 use crate::views::workers::kill_workers;
 use millstream_e2e::{Node, eventually};
 use serde_json::Value;
@@ -92,4 +92,27 @@ fn the_common_limit_moves_the_largest_view_to_disk() {
     shop.sql("CREATE MATERIALIZED VIEW wide WITH (state_bytes = 1000000) AS SELECT n, max(repeat('x', 1048576) || n) AS s FROM t WHERE n < 3 GROUP BY n");
     until_on_disk(&node, "wide");
     shop.expect("SELECT length(s) FROM wide", &["1048577"; 2]);
+}
+
+#[test]
+#[ignore = "writes 150 MB; `cargo xtask test --all` runs it"]
+fn batch_that_changes_many_results_is_committed_in_parts() {
+    let node = Node::start(&[]);
+    let shop = Shop::create(&node);
+    let order = |id| format!("{id}|{{\"customer_id\":{}}}\n", id % 3 * 2 + 1);
+    shop.produce("orders", &String::from_iter((0..15_000).map(order)));
+    shop.sql(&format!(
+        "CREATE MATERIALIZED VIEW v WITH (state_bytes = 100000) AS {JOINED}"
+    ));
+    until_on_disk(&node, "v");
+    // Each record changes 50 MB of rows.
+    let customers = [1, 3, 5].map(|id| customer(id, &"x".repeat(10_000 + id as usize)));
+    node.ok(&["stream", "pause", "v"]);
+    let args = ["customers", "--partition", "0"];
+    assert!(produce(&node.http, &args, &customers.concat()));
+    node.ok(&["stream", "resume", "v"]);
+    shop.expect(
+        "SELECT length(country), count(*) FROM v GROUP BY 1",
+        &["10001,5000", "10003,5000", "10005,5000"],
+    );
 }

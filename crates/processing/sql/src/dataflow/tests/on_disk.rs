@@ -65,6 +65,8 @@ async fn counted_size_is_close_to_the_allocated_one() {
 }
 
 async fn change_the_partner_of(rows: i64, options: Options) {
+    // The old and the new row have more than 40 bytes together.
+    let part_rows_max = options.part_bytes / 40;
     let mut view = database().await.view(ORDERS, options).await.unwrap();
     view.move_to(Storage::Files, 0);
     after(&mut view, &[row("b", 0, 1)]);
@@ -82,10 +84,7 @@ async fn change_the_partner_of(rows: i64, options: Options) {
     assert!(reads(&view) - reads_before < 10);
     assert!(peak < (4 << 20) + 200 * rows as isize, "{peak}");
     assert_eq!(parts.iter().sum::<usize>(), rows as usize);
-    assert!(
-        parts.iter().all(|part| *part < rows as usize / 3),
-        "{parts:?}"
-    );
+    assert!(parts.iter().all(|part| *part < part_rows_max), "{parts:?}");
     view.flow.abort();
     let changed = after(&mut view, &[row("b", 0, 3)]);
     assert_eq!(changed.len(), rows as usize);
