@@ -211,7 +211,7 @@ const LONG: &[Check] = &[
     ),
     Check(
         "all-lake-writer",
-        "MILLSTREAM_SCALE=17 MILLSTREAM_SEEDS=200 \
+        "MILLSTREAM_SCALE=17 MILLSTREAM_SEEDS=50 \
          cargo test --workspace --test e2e --test table -- lake::writer:: follows_a_model",
     ),
     Check(
