@@ -20,7 +20,7 @@ use millstream_types::{ErrorKind, TimestampMs};
 use std::path::Path;
 use std::sync::Arc;
 
-/// Limits of the uncommitted changes at which a commit is due.
+/// Limits of the uncommitted changes at which a commit is due. It needs several times as much memory.
 const COMMIT_BYTES_MIN: usize = 4 << 20;
 const COMMIT_BYTES_MAX: usize = 32 << 20;
 const CACHE_BYTES_MIN: usize = 1 << 20;
@@ -129,7 +129,10 @@ impl StatefulOperator for DataflowOperator {
     }
 
     fn needs_disk(&self) -> bool {
-        self.dataflow.needs_disk(self.memory_bytes_max)
+        // A start loads half of the limit, so the rest must leave room for growth.
+        let copy_bytes = self.dataflow.copy().map_or(0, LocalCopy::memory_bytes);
+        let copy_bytes = copy_bytes.min(self.memory_bytes_max / 4);
+        self.dataflow.needs_disk(self.memory_bytes_max - copy_bytes)
     }
 
     async fn open_copy(&mut self, folder: &Path) -> Result<(), TaskError> {
@@ -159,7 +162,7 @@ impl StatefulOperator for DataflowOperator {
     }
 
     fn is_full(&self) -> bool {
-        let bytes_max = (self.memory_bytes_max / 8).clamp(COMMIT_BYTES_MIN, COMMIT_BYTES_MAX);
+        let bytes_max = (self.memory_bytes_max / 16).clamp(COMMIT_BYTES_MIN, COMMIT_BYTES_MAX);
         self.dataflow.uncommitted_bytes() >= bytes_max || self.needs_disk()
     }
 
