@@ -193,7 +193,7 @@ fn a_restore_removes_the_rows_of_lost_records() {
     let old = status(&lake.node, "orders").unwrap();
     assert_eq!(old["rows"], 6);
 
-    ok(&lake.node, "topic delete orders --yes");
+    ok(&lake.node, "topic delete orders");
     lake.create("orders", &[]);
     lake.produce_with("orders", &[], "again\n");
     commit(&lake.node, "orders");
