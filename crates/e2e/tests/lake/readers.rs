@@ -6,6 +6,16 @@ use serde_json::{Map, Value, json};
 /// A column: its name, its type in the schema, a produced value, and the value that readers get.
 type Column = (&'static str, Value, Value, Value);
 
+/// One test, because the readers and moto take seconds to start.
+#[test]
+fn outside_readers_get_our_rows() {
+    let lake = Lake::shared();
+    every_avro_type(&lake);
+    every_json_schema_type(&lake);
+    every_protobuf_type(&lake);
+    old_rows_stay_readable_after_schema_changes(&lake);
+}
+
 fn same(name: &'static str, of: Value, value: Value) -> Column {
     (name, of, value.clone(), value)
 }
@@ -23,8 +33,7 @@ fn avro(columns: &[Column]) -> String {
 }
 
 /// Produces a record with all columns and a tombstone, and compares the rows of every reader.
-fn assert_readers_get(topic: &str, kind: &str, schema: &str, columns: &[Column]) {
-    let lake = Lake::shared();
+fn assert_readers_get(lake: &Lake, topic: &str, kind: &str, schema: &str, columns: &[Column]) {
     lake.register(topic, kind, schema);
     lake.create(topic, &["--partitions", "1", "--config", "retention.ms=-1"]);
     let line = format!("{}\n\n", object(columns, |column| &column.2));
@@ -48,17 +57,22 @@ fn assert_readers_get(topic: &str, kind: &str, schema: &str, columns: &[Column])
         row["_headers"] = json!([{"name": "a", "value": "b"}]);
     }
     for reader in Reader::available() {
+        let mut empty = empty.clone();
+        // pyiceberg drops the nulls of lists and maps of structs after it has read them.
+        if reader == Reader::PyIceberg && kind == "protobuf" {
+            empty["list"] = json!([]);
+            empty["map"] = json!({});
+        }
         assert_eq!(
             lake.rows(reader, topic, 2),
-            [full.clone(), empty.clone()],
+            [full.clone(), empty],
             "{reader:?}"
         );
     }
 }
 
-#[test]
 #[expect(clippy::too_many_lines, reason = "a table of all types")]
-fn every_avro_type() {
+fn every_avro_type(lake: &Lake) {
     let logical = |of: &str, name: &str| json!({"type": of, "logicalType": name});
     let time = |name: &'static str, of: &str, value: i64, read: Value| {
         (name, logical("long", of), json!(value), read)
@@ -144,11 +158,10 @@ fn every_avro_type() {
             json!({"k": [{"x": null, "at": "1970-01-01T00:00:00.001000Z"}]}),
         ),
     ];
-    assert_readers_get("avro-types", "avro", &avro(&columns), &columns);
+    assert_readers_get(lake, "avro-types", "avro", &avro(&columns), &columns);
 }
 
-#[test]
-fn every_json_schema_type() {
+fn every_json_schema_type(lake: &Lake) {
     let of = |name: &str| json!({"type": name});
     let text = |format: &str| json!({"type": "string", "format": format});
     let columns = [
@@ -196,11 +209,10 @@ fn every_json_schema_type() {
         ),
     ];
     let schema = json!({"type": "object", "properties": object(&columns, |column| &column.1)});
-    assert_readers_get("json-types", "json", &schema.to_string(), &columns);
+    assert_readers_get(lake, "json-types", "json", &schema.to_string(), &columns);
 }
 
-#[test]
-fn every_protobuf_type() {
+fn every_protobuf_type(lake: &Lake) {
     let plain = |name: &'static str, of: &str, value: Value| same(name, json!(of), value);
     let columns = [
         plain("yes", "bool", json!(true)),
@@ -243,12 +255,10 @@ fn every_protobuf_type() {
     let schema = format!(
         "syntax = \"proto3\"; {imports} message Row {{ {fields} message Inner {{ int32 x = 1; }} enum Size {{ S = 0; L = 1; }} }}"
     );
-    assert_readers_get("protobuf-types", "protobuf", &schema, &columns);
+    assert_readers_get(lake, "protobuf-types", "protobuf", &schema, &columns);
 }
 
-#[test]
-fn old_rows_stay_readable_after_schema_changes() {
-    let lake = Lake::shared();
+fn old_rows_stay_readable_after_schema_changes(lake: &Lake) {
     let inner = |fields: Value| json!({"type": "record", "name": "Inner", "fields": fields});
     let first = [
         same("widened", json!("int"), json!(1)),
