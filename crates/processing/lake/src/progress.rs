@@ -26,8 +26,6 @@ impl Owner {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {
     pub owner: Owner,
-    /// Names the last rebuild.
-    pub generation: String,
     /// Identifies the registered schemas that decoded the rows from [`Position::exact_from`] on.
     pub decoder: String,
     /// Further state of the writer.

@@ -106,7 +106,6 @@ impl Table {
     /// Those of a commit.
     pub async fn rebuild(
         &mut self,
-        generation: &str,
         log_starts: &BTreeMap<PartitionIndex, Offset>,
     ) -> Result<(), Error> {
         self.require_nothing_staged()?;
@@ -143,7 +142,6 @@ impl Table {
         }
         change.location = self.is_moved().then(|| folder.url.clone());
         let progress = &mut change.progress;
-        generation.clone_into(&mut progress.generation);
         progress.clamped_values = 0;
         let restarted = log_starts.iter().filter_map(|(partition, start)| {
             let next = progress.partitions.get(partition)?.next.min(*start);

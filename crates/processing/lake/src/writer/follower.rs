@@ -293,7 +293,7 @@ impl<'a> Follower<'a> {
             starts.clear();
             self.notes = Notes::default();
         }
-        self.table.rebuild("", &starts).await?;
+        self.table.rebuild(&starts).await?;
         if let Some(cause) = cause {
             tracing::info!(table = %self.writer.table.topic, cause, "a table is written again");
         }

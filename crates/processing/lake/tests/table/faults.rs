@@ -153,7 +153,7 @@ async fn a_damaged_file_is_reported_and_a_rebuild_removes_it() {
         let maintained = table.maintain(&Retention::default()).await.unwrap();
         assert_eq!(maintained.problems, [text]);
         assert_eq!(harness.snapshot().await.files.len(), 2);
-        table.rebuild("", &[(P0, Offset(5))].into()).await.unwrap();
+        table.rebuild(&[(P0, Offset(5))].into()).await.unwrap();
         assert_eq!(harness.offsets().await, sequence(3..5));
     }
 }
@@ -188,7 +188,7 @@ async fn a_table_in_a_copied_bucket_needs_a_rebuild() {
     let mut table = copy.open(2).await.unwrap();
     let refused = append(&mut table, 1, 0).await;
     assert!(matches!(refused, Err(Error::Moved { .. })), "{refused:?}");
-    table.rebuild("", &BTreeMap::new()).await.unwrap();
+    table.rebuild(&BTreeMap::new()).await.unwrap();
     append(&mut table, 2, 0).await.unwrap();
     assert_eq!(copy.offsets().await, sequence(0..2));
     assert_eq!(
