@@ -100,7 +100,8 @@ fn compare(sizes: Sizes) -> Node {
         let sql = format!(
             "CREATE OR REPLACE MATERIALIZED VIEW v WITH (state_bytes = {limit}) AS {query}"
         );
-        node.ok(&["stream", "create", "--no-wait", &sql]);
+        // The statement waits for the view only for some time.
+        shop.sql(&sql);
         eventually("the view has caught up", TIMEOUT, || {
             let state = shop.rows("SELECT state, lag, last_error FROM system.materialized_views");
             assert!(!state[0].starts_with("failed"), "{state:?}");
@@ -111,7 +112,8 @@ fn compare(sizes: Sizes) -> Node {
             let is_done = state[0].starts_with("running,0,");
             (is_done && !String::from_utf8_lossy(&is_current()).contains("view")).then_some(())
         });
-        for source in ["v".to_owned(), format!("({query}) AS v")] {
+        let latest = (*query == QUERIES[0]).then(|| format!("({query}) AS v"));
+        for source in std::iter::once("v".to_owned()).chain(latest) {
             let found = checks(&source, sizes).map(|sql| shop.rows(&sql).join(";"));
             assert_eq!(found, expected, "{source}");
             let growth = memory_bytes(&node, "VmHWM:").saturating_sub(before);

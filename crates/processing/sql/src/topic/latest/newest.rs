@@ -8,9 +8,9 @@ use arrow::compute::{filter, filter_record_batch, interleave_record_batch};
 use arrow::datatypes::TimestampMillisecondType;
 use datafusion::error::DataFusionError;
 use datafusion::execution::memory_pool::MemoryReservation;
+use millstream_record::crc32c;
 use millstream_sql_dialect::array_bytes;
 use std::collections::HashMap;
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::ops::Range;
 
 /// Number of different hashes of keys.
@@ -227,5 +227,5 @@ impl NewestRows {
 }
 
 fn hash(key: &str) -> u64 {
-    BuildHasherDefault::<DefaultHasher>::default().hash_one(key) % HASHES
+    crc32c(key.as_bytes()).into()
 }
