@@ -227,5 +227,5 @@ impl NewestRows {
 }
 
 fn hash(key: &str) -> u64 {
-    crc32c(key.as_bytes()).into()
+    crc32c(&[key.as_bytes()]).into()
 }
