@@ -3,12 +3,15 @@
 use super::harness::{
     Harness, P0, Pause, append, maintain, position, rows, sequence, stage, up_to,
 };
-use millstream_lake::{Error, Retention};
+use millstream_lake::{Error, Lake, Retention};
+use millstream_runtime::RealDisk;
+use millstream_store::{Cache, Counters, CountingStore, TierStore};
 use millstream_testing::Rng;
 use millstream_types::Offset;
 use object_store::ObjectStoreExt;
 use object_store::path::Path;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::sync::oneshot;
 
@@ -195,4 +198,25 @@ async fn a_table_in_a_copied_bucket_needs_a_rebuild() {
         table.loaded().metadata.location(),
         copy.lake.location(&copy.id)
     );
+}
+
+#[tokio::test]
+async fn the_files_of_interrupted_writes_to_a_folder_are_removed() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut harness = Harness::new(1);
+    let store = TierStore::from_url(dir.path().to_str().unwrap(), &BTreeMap::new()).unwrap();
+    let store = CountingStore::new(store, Counters::default(), Arc::new(RealDisk::new()), None);
+    let cache = Cache::new(harness.runtime.disk.clone(), "/cache".into(), 0);
+    harness.lake = Lake::new(harness.runtime.clone(), Arc::new(store), Arc::new(cache));
+    let mut table = harness.open(1).await.unwrap();
+    append(&mut table, 3, 0).await.unwrap();
+    let location = harness.lake.location(&harness.id);
+    let unfinished = format!(
+        "{}/data/x.parquet#1",
+        location.strip_prefix("file://").unwrap()
+    );
+    std::fs::write(&unfinished, "PAR1").unwrap();
+    maintain(&mut table).await.unwrap();
+    assert!(!std::fs::exists(&unfinished).unwrap());
+    assert_eq!(harness.offsets().await, sequence(0..3));
 }

@@ -1,7 +1,8 @@
 //! Merges, expiry, retention, upserts and rollbacks.
 
 use super::harness::{Harness, P0, append, maintain, position, rows, sequence, stage, up_to};
-use arrow::array::{AsArray, RecordBatch};
+use arrow::array::{ArrayRef, AsArray, BinaryArray, BooleanArray, Int64Array, RecordBatch};
+use arrow::compute::filter_record_batch;
 use arrow::datatypes::Int64Type;
 use millstream_lake::{Pick, Retention};
 use millstream_types::Offset;
@@ -155,4 +156,29 @@ async fn deleted_rows_stay_deleted_through_merges() {
     assert!(most_deletes > 1);
     assert!(harness.offsets().await.len() < live.len() * 3 / 2);
     harness.assert_no_orphans().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn deletes_span_row_groups_of_a_file_in_several_parts() {
+    let count: i64 = 140_000;
+    let mut rng = millstream_testing::Rng(1);
+    let noise = rng.bytes(9 << 20);
+    let noise = BinaryArray::from_iter_values(noise.chunks(64).take(count as usize));
+    let offsets: ArrayRef = Arc::new(Int64Array::from_iter_values(0..count));
+    let noise: ArrayRef = Arc::new(noise);
+    let batch = RecordBatch::try_from_iter([("_offset", offsets), ("noise", noise)]).unwrap();
+    let harness = Harness::new(1);
+    let mut table = harness.open_with(1, batch.schema()).await.unwrap();
+    stage(&mut table, &batch).await.unwrap();
+    let seen = Arc::default();
+    for remainder in [0, 1] {
+        let goes = pick(&seen, move |offset| offset % 3 == remainder);
+        table.delete_rows(&["_offset"], goes).await.unwrap();
+        table.commit(&up_to(count)).await.unwrap();
+    }
+    assert!(harness.snapshot().await.bytes() > millstream_store::PART_BYTES as u64);
+    maintain(&mut table).await.unwrap();
+    let left: BooleanArray = (0..count).map(|offset| Some(offset % 3 == 2)).collect();
+    let expected = filter_record_batch(&batch, &left).unwrap();
+    assert!(harness.read(&batch.schema()).await.unwrap() == expected);
 }
