@@ -50,7 +50,7 @@ fn start(terminal: &mut Terminal, folder: &Path, script: &str) {
     std::fs::write(&file, script).unwrap();
     terminal.start(&format!(
         "exec java -Xmx1g -XX:TieredStopAtLevel=1 --add-opens=java.base/java.util=ALL-UNNAMED \
-         -Djava.io.tmpdir={} -Dorg.slf4j.simpleLogger.defaultLogLevel=warn \
+         -Djava.io.tmpdir={} -Dorg.slf4j.simpleLogger.defaultLogLevel=error \
          -cp '{flink}/classes:{flink}/libs/*' Job {}",
         folder.display(),
         file.display()
@@ -60,13 +60,14 @@ fn start(terminal: &mut Terminal, folder: &Path, script: &str) {
 /// Inserts, updates and deletes rows of both tables. The country of the last round disappears.
 fn change(terminal: &Terminal, round: u32) {
     let changes = format!(
-        "INSERT INTO customers SELECT {round} * 100 + n, 'x', 'C' || n % 7 FROM generate_series(0, 99) n;
+        "ALTER TABLE orders DROP CONSTRAINT IF EXISTS orders_customer_id_fkey;
+         INSERT INTO customers SELECT {round} * 100 + n, 'x', 'C' || n % 7 FROM generate_series(0, 99) n;
          INSERT INTO orders SELECT {round} * 10000 + n, 100 + n % ({round} * 100), n / 100.0
              FROM generate_series(1, 3000) n;
          UPDATE orders SET amount = amount + 1, customer_id = 100 + id % 50 WHERE id % 5 = {round};
          UPDATE customers SET country = 'R{round}' WHERE id % 9 = {round} OR country LIKE 'R%';
-         DELETE FROM orders WHERE id % 11 = {round} OR customer_id = 160 + {round};
-         DELETE FROM customers WHERE id = 160 + {round}"
+         DELETE FROM orders WHERE id % 11 = {round};
+         DELETE FROM customers WHERE id = 110 + {round}"
     );
     printed(terminal, &format!("{PSQL} \"{changes}\""));
 }
