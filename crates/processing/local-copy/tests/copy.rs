@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::LazyLock;
 
 type Model = BTreeMap<Vec<u8>, Vec<u8>>;
 type Rows = Vec<(Vec<u8>, Vec<u8>)>;
@@ -19,6 +20,7 @@ const LIMITS: Limits = Limits {
     buffer_bytes: 16 << 10,
 };
 const GROUP_CHANGES: usize = 50;
+static SEED: LazyLock<u64> = LazyLock::new(|| seed(1));
 
 fn at(group: u64) -> Position {
     Position {
@@ -57,7 +59,7 @@ fn key(rng: &mut Rng) -> Vec<u8> {
 
 /// Returns the changes that lead to a position.
 fn changes(group: u64) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
-    let mut rng = Rng(seed(1) << 32 | group);
+    let mut rng = Rng(*SEED << 32 | group);
     let change = |_| {
         let len = rng.index(60);
         let value = (rng.below(4) > 0).then(|| rng.bytes(len));
@@ -119,7 +121,7 @@ fn on_both(test: impl Fn(LocalCopy)) {
 fn reads_equal_a_map_and_a_cursor_is_a_snapshot() {
     on_both(|mut copy| {
         let mut model = Model::new();
-        let mut rng = Rng(seed(1));
+        let mut rng = Rng(*SEED);
         let mut early = None;
         for group in 1..=300 {
             apply(&mut copy, group);
@@ -212,7 +214,7 @@ fn damage_is_reported_or_harmless() {
     let read = |path: PathBuf| (std::fs::read(&path).unwrap(), path);
     let mut originals: Vec<_> = files(folder).into_iter().map(read).collect();
     originals.retain(|(bytes, _)| !bytes.is_empty());
-    let mut rng = Rng(seed(1));
+    let mut rng = Rng(*SEED);
     let mut reported = 0;
     for round in 0..300 {
         let (mut bytes, path) = originals[round % originals.len()].clone();
@@ -257,7 +259,7 @@ fn writer() {
 fn compare_after_kills(changes: usize, groups_per_kill: u64) {
     let folder = tempfile::tempdir().unwrap();
     drop(LocalCopy::create(folder.path(), LIMITS).unwrap());
-    let mut rng = Rng(seed(1));
+    let mut rng = Rng(*SEED);
     let mut model = Model::new();
     let mut reached = 0;
     while (reached as usize) < changes / GROUP_CHANGES {
