@@ -101,7 +101,7 @@ fn compare(sizes: Sizes) -> Node {
             "CREATE OR REPLACE MATERIALIZED VIEW v WITH (state_bytes = {limit}) AS {query}"
         );
         // The statement waits for the view only for some time.
-        node.run(&["sql", "-c", &sql]);
+        let _ = node.run(&["sql", "-c", &sql]);
         eventually("the view has caught up", TIMEOUT, || {
             let state = shop.rows("SELECT state, lag, last_error FROM system.materialized_views");
             assert!(!state[0].starts_with("failed"), "{state:?}");
