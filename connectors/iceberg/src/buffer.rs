@@ -19,6 +19,8 @@ pub(crate) struct Buffer {
     schemas: Arc<dyn SchemaLookup>,
     /// The columns of all collected rows, with the id of their schemas.
     layout: Option<(String, Arc<Layout>)>,
+    /// Set once the table has a value that was outside the range of its type.
+    pub has_clamped: bool,
     /// A task whose entry is removed must read again from the table's offset.
     pub partitions: BTreeMap<PartitionIndex, Pending>,
 }
@@ -69,6 +71,7 @@ impl Buffer {
             table,
             schemas,
             layout: None,
+            has_clamped: false,
             partitions: BTreeMap::new(),
         }
     }
@@ -151,6 +154,7 @@ impl Buffer {
             table.add(file.map_err(of_table)?).await.map_err(of_table)?;
         }
         table.commit(&advances).await.map_err(of_table)?;
+        self.has_clamped = table.progress().clamped_values > 0;
         for pending in self
             .partitions
             .values_mut()

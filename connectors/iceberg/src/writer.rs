@@ -66,6 +66,12 @@ impl Writer {
         let mut buffer = self.buffer.lock().await;
         if is_due(&buffer) {
             buffer.flush().await?;
+            if let Some(report) = self.report.as_ref().filter(|_| buffer.has_clamped) {
+                report.notice(format!(
+                    "table {} has the nearest possible value for timestamps or decimals outside the range of their type",
+                    buffer.table_name()
+                ));
+            }
         }
         let pending = buffer.partitions.get(&self.partition());
         self.settled = Some(pending.ok_or_else(|| outdated(&buffer))?.settled);
