@@ -267,7 +267,7 @@ async fn a_full_operator_gets_the_rest_of_a_batch_after_a_commit() {
     expect(&node, json!({"a": 10, "wide": 30})).await;
     let counts = || host.deployment_status(&key()).unwrap().counts;
     until("each bad record is skipped once", || {
-        counts().records_dropped == 20
+        counts().records_failed == 20
     })
     .await;
 }
