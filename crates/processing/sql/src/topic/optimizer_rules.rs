@@ -30,7 +30,12 @@ pub(crate) fn physical_rules() -> Vec<Rule> {
         }) as Rule,
         "FilterPushdown(Post)" => Arc::new(ConditionalRule {
             rule,
-            skips: |node| repeats_column_name(node) || publishes_wrong_bounds(node),
+            // Each round of a recursive query would begin with the filters of the last one.
+            skips: |node| {
+                node.name() == "RecursiveQueryExec"
+                    || repeats_column_name(node)
+                    || publishes_wrong_bounds(node)
+            },
         }),
         // A filter such as `a = 1` claims one distinct value, also if its estimated rows are none.
         "aggregate_statistics" => Arc::new(ConditionalRule {

@@ -21,8 +21,9 @@ use std::sync::Arc;
 
 const HOUR_MS: i64 = 3_600_000;
 const PARTITIONS: i32 = 3;
-const QUERIES: [&str; 16] = [
+const QUERIES: [&str; 17] = [
     "SELECT * FROM t",
+    "WITH RECURSIVE r(k, m) AS (SELECT 0, 0::bigint UNION ALL SELECT k + 1, x.m FROM r, (SELECT max(id) AS m FROM t) x WHERE k < 3) SELECT k, m FROM r",
     "SELECT count(*) FROM t",
     "SELECT s, count(*), max(f), min(at) FROM t WHERE s <> 'b' GROUP BY s",
     "SELECT _offset, o.a, tags FROM t WHERE _partition = 1 AND _offset >= {n}",
@@ -265,7 +266,7 @@ async fn each_query_equals_that_without_the_table() {
             let hint = format!("step {step}; {}", replay_hint(seed));
             for query in [
                 QUERIES[0],
-                QUERIES[(step + seed as usize % 16) % QUERIES.len()],
+                QUERIES[(step + seed as usize % 100) % QUERIES.len()],
             ] {
                 let sql = query.replace("{n}", &rng.below(40).to_string());
                 pair.compare(&sql, &hint).await;
