@@ -40,7 +40,7 @@ struct Sizes {
 
 impl Sizes {
     fn key(self, number: usize) -> String {
-        format!("k{number:0>width$}", width = self.key)
+        format!("k{number:x<width$}", width = self.key)
     }
 }
 

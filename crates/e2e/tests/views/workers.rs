@@ -125,16 +125,15 @@ fn indexes_share_a_limit() {
     node.kill();
     node.restart_with("sql.memory.total.bytes=8000000");
     let shop = Shop(&node);
-    shop.refuses(
-        "SELECT id FROM large WHERE id = 1",
-        "being read need more than 4000000 bytes",
-    );
-    for name in ["a", "b", "a"] {
+    for name in ["large", "a", "b", "a"] {
         assert_eq!(
             shop.rows(&format!("SELECT id FROM {name} WHERE id = 1")),
             ["1"]
         );
     }
+    // Only the index that does not fit alone has moved to disk.
+    let copies = std::fs::read_dir(node.data().join("local-copies")).unwrap();
+    assert_eq!(copies.count(), 1);
 }
 
 #[test]
