@@ -16,6 +16,8 @@ use tokio::sync::RwLock;
 
 /// Time that the last holder of a copy has to release it, such as a worker that was just killed.
 const LOCK_WAIT_MAX: Duration = Duration::from_secs(10);
+/// A copy with a small buffer also reads less at a time, but at least this much.
+const READ_BYTES_MIN: usize = 1 << 20;
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// An open copy of a partition.
@@ -184,7 +186,9 @@ impl PartitionCopy {
         while place.next < end {
             self.copies.check_space().await?;
             let topic = self.source.topic.clone();
-            let reader = RangeReader::new(topic, place.partition, place.next..end);
+            let mut reader = RangeReader::new(topic, place.partition, place.next..end);
+            let share = (self.source.limits.buffer_bytes / 4).max(READ_BYTES_MIN);
+            reader.input.bytes_max = reader.input.bytes_max.min(share);
             let started = context.runtime.clock.now();
             let batch = reader.next_batch(&context).await?;
             if let Some(reason) = self.check(&mut place, &batch, started).await? {

@@ -18,8 +18,9 @@ use std::iter::Peekable;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Size of the rows that one step of the merge compares and writes.
-const STEP_BYTES: usize = 4 << 20;
+/// Size of the rows that one step reads, or compares and writes. The allocator keeps larger buffers
+/// once for each thread.
+const STEP_BYTES: usize = 1 << 20;
 /// Estimated memory of a row without its key and value. It is also the cost of writing a record.
 const ROW_BYTES: usize = 96;
 /// Maximum memory of one set of rows, unless the disk has no room for it.
@@ -202,6 +203,7 @@ impl StatefulTask<'_> {
         for (partition, end) in source.topic.topic_partitions().zip(ends) {
             let name = source.topic.name.clone();
             let mut reader = RangeReader::new(name, partition, Offset::ZERO..*end);
+            reader.input.bytes_max = STEP_BYTES;
             while let Some(records) = reader.read(&self.job.context).await? {
                 for (key, value) in records.keys.iter().zip(records.values.iter()) {
                     let Some(key) = key.and_then(|key| key.strip_prefix(source.prefix)) else {
