@@ -111,7 +111,10 @@ fn each_record_arrives_once_with_every_login() {
             round * 10 + 10,
         ));
     }
+    bad_records_and_new_columns(&lake, &catalog);
+}
 
+fn bad_records_and_new_columns(lake: &Lake, catalog: &Value) {
     lake.produce_with("oauth", &["--raw"], "{\"n\": \"text\"}\n");
     let wider = SCHEMA.replace(r#""n":"#, r#""added": {"type": "boolean"}, "n":"#);
     lake.register("oauth", "json", &wider);
@@ -119,7 +122,7 @@ fn each_record_arrives_once_with_every_login() {
         "oauth",
         &[json!({"n": 10, "inner": {"a": "a10"}, "added": true})],
     );
-    let rows = lake.rows_from(Reader::PyIceberg, &catalog, ["streams", "oauth"], 11);
+    let rows = lake.rows_from(Reader::PyIceberg, catalog, ["streams", "oauth"], 11);
     assert_each_once(&rows);
     assert!(
         rows.iter()
@@ -133,7 +136,7 @@ fn each_record_arrives_once_with_every_login() {
         letters.contains("text").then_some(())
     });
     let taken = "--set bearer_token=fixed-token --set table=oauth";
-    let refusal = validation(&lake, "flaky", &catalog, taken);
+    let refusal = validation(lake, "flaky", catalog, taken);
     assert!(
         refusal.contains(r#"has the rows of topic "oauth""#),
         "{refusal}"
