@@ -180,6 +180,9 @@ impl PartitionCopy {
         }
         let started = context.runtime.clock.now();
         let bounds = context.topics.bounds(place.partition).await?;
+        if bounds.leader_epoch > place.epoch && self.has_aborted_records(&place).await? {
+            return Ok(Some("the log has lost the commit of its last records"));
+        }
         if let Some(reason) = place.mismatch(context.topics.as_ref(), bounds).await? {
             return Ok(Some(reason));
         }
@@ -195,6 +198,7 @@ impl PartitionCopy {
                 return Ok(Some(reason));
             }
             place.next = batch.next.min(end);
+            place.follows_record = false;
             self.apply(batch.records, place).await?;
             place = self.place;
             report(place.next);
@@ -209,6 +213,22 @@ impl PartitionCopy {
             self.state.write().await.place = place;
         }
         Ok(None)
+    }
+
+    /// Returns whether the last transaction of the copy was aborted after a power failure, which
+    /// kept its records but not its marker. After an ordinary election the next epoch has the marker.
+    async fn has_aborted_records(&self, place: &Place) -> Result<bool, Error> {
+        let context = &self.copies.context;
+        let topics = context.topics.as_ref();
+        if !place.follows_record
+            || topics.epoch_end(place.partition, place.epoch).await? != Some(place.next)
+        {
+            return Ok(false);
+        }
+        let last = place.next + -1;
+        let reader = RangeReader::new(self.source.topic.clone(), place.partition, last..place.next);
+        let batch = reader.next_batch(context).await?;
+        Ok(!batch.records.offsets.contains(&last.0))
     }
 
     /// Returns the reason why a batch that was read after `started` does not continue the copy.

@@ -19,6 +19,9 @@ pub(crate) struct Place {
     pub next: Offset,
     /// A leader epoch in which the log reached `next`.
     pub epoch: LeaderEpoch,
+    /// Set if an operator has stored `next`: the offset after a record of its own, which can be the
+    /// offset of that record's commit marker.
+    pub follows_record: bool,
     /// Time of the last restore from a backup, which can repeat offsets and epochs.
     fork_ms: Option<i64>,
     pub watch: TombstoneWatch,
@@ -41,6 +44,7 @@ impl Place {
             log_start: bounds.log_start,
             next: bounds.log_start,
             epoch: bounds.leader_epoch,
+            follows_record: false,
             fork_ms: last_fork_ms(topics, partition),
             watch: TombstoneWatch::new(now, cleaned_to),
             written: None,

@@ -69,6 +69,7 @@ impl OnDisk {
             || place.epoch != self.place.epoch && topics.log_end(place.partition).await? < end;
         if !self.is_ahead {
             place.next = end;
+            place.follows_record = true;
             place.watch.observe(started, end, end);
             self.place = place;
         }

@@ -120,6 +120,35 @@ async fn a_deleted_damaged_or_longer_copy_is_built_again() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_copy_whose_epoch_lacks_its_last_marker_follows_the_decision() {
+    for is_aborted in [true, false] {
+        let folder = tempfile::tempdir().unwrap();
+        let (node, host, _) = start_on_disk(folder.path()).await;
+        let changelog = node.topics.topic(CHANGELOG).unwrap();
+        let partition = changelog.topic_partitions().next().unwrap();
+        let mut starts = Vec::new();
+        for round in 2..=7 {
+            starts.push(node.topics.log_end(partition).await.unwrap().0);
+            node.produce("in", 0, &["a"]).await;
+            expect(&node, json!({"a": round, "large": 1})).await;
+        }
+        pause(&host).await;
+        let marker = node.topics.log_end(partition).await.unwrap() + -1;
+        node.topics.elect(CHANGELOG, 0, marker);
+        if is_aborted {
+            // Readers see no records of an aborted transaction.
+            node.topics.compact(CHANGELOG, 0, starts[5]..marker.0);
+        } else {
+            // The copy could not be built again.
+            node.topics.damage(CHANGELOG, 0, starts[1]..starts[1] + 1);
+        }
+        host.resume(&key()).await.unwrap();
+        node.produce("in", 0, &["b"]).await;
+        expect(&node, json!({"a": 7, "b": 1, "large": 1})).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_log_has_priority_on_the_disk() {
     let folder = tempfile::tempdir().unwrap();
     let (node, host, _) = start_on_disk(folder.path()).await;
