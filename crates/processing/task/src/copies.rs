@@ -13,9 +13,14 @@ use millstream_types::{ErrorKind, TopicPartition};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Copies leave a tenth of the disk to the log, but not more than this.
 const RESERVED_BYTES_MAX: u64 = 10 << 30;
+/// Time in which the holders of copies notice a lack of space, and close them.
+const CLOSE_WAIT: Duration = Duration::from_secs(10);
+/// Purpose of the copy of a changelog.
+pub(crate) const STATE_PURPOSE: &str = "state";
 
 /// The records that a copy has.
 #[derive(Debug, Clone)]
@@ -107,8 +112,8 @@ impl Copies {
         Err(Error::new(ErrorKind::Invalid, message))
     }
 
-    /// Deletes the copies of deleted topics and those with the folder names `unneeded`, and all
-    /// copies if the disk is short of space. Copies that are open stay.
+    /// Deletes the copies of deleted topics and those with the folder names `unneeded`, and then
+    /// others while the disk is short of space. Copies that are open stay.
     pub(crate) async fn sweep(&self, unneeded: BTreeSet<String>) {
         let Some(root) = self.root().ok().filter(|root| root.exists()).cloned() else {
             return;
@@ -118,17 +123,32 @@ impl Copies {
             let entries = root.read_dir().into_iter().flatten().flatten();
             entries.map(|entry| entry.path()).collect::<Vec<_>>()
         });
-        let mut folders = listing.await.unwrap_or_default();
-        if !folders.is_empty() && self.has_room().await {
-            let topics = self.context.topics.topics().into_iter();
-            let ids: BTreeSet<_> = topics.map(|one| one.id.0.simple().to_string()).collect();
-            folders.retain(|folder| {
-                let name = folder.file_name().unwrap_or_default().to_string_lossy();
-                let topic = name.split('-').next().unwrap_or_default();
-                unneeded.contains(&*name) || !ids.contains(topic)
-            });
+        let folders = listing.await.unwrap_or_default();
+        if folders.is_empty() {
+            return;
         }
+        let topics = self.context.topics.topics().into_iter();
+        let ids: BTreeSet<_> = topics.map(|one| one.id.0.simple().to_string()).collect();
+        let mut needed = Vec::new();
         for folder in folders {
+            let name = folder.file_name().unwrap_or_default().to_string_lossy();
+            let topic = name.split('-').next().unwrap_or_default();
+            if unneeded.contains(&*name) || !ids.contains(topic) {
+                self.remove(folder).await;
+            } else {
+                needed.push((name.ends_with(STATE_PURPOSE), folder));
+            }
+        }
+        if self.has_room().await {
+            return;
+        }
+        self.context.runtime.clock.sleep(CLOSE_WAIT).await;
+        // State comes last, because its deployment waits while it is built again.
+        needed.sort_unstable();
+        for (_, folder) in needed {
+            if self.has_room().await {
+                return;
+            }
             self.remove(folder).await;
         }
     }

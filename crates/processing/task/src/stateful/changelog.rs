@@ -10,6 +10,7 @@
 //! | `b` | empty | outside of transactions, before the changelog is read |
 
 use crate::context::Context;
+use crate::copies::STATE_PURPOSE;
 use crate::input::tombstones::TombstoneWatch;
 use crate::input::{Batch, Input};
 use crate::{CopySource, DeploymentKey, Error, Topics};
@@ -138,7 +139,7 @@ pub(crate) fn copy_source(key: &DeploymentKey, partition: TopicPartition) -> Cop
         topic: topic_name(key),
         partition,
         prefix: ENTRY,
-        purpose: "state",
+        purpose: STATE_PURPOSE,
         // The node only writes to it.
         limits: millstream_local_copy::Limits {
             cache_bytes: 1 << 20,

@@ -154,6 +154,12 @@ async fn the_log_has_priority_on_the_disk() {
     let (node, host, _) = start_on_disk(folder.path()).await;
     node.disk.set_fault(Some(Fault::NearlyFull(1 << 30)));
     fails_with(&host, "has 1024 MiB free").await;
+    // A short lack of space costs no copy.
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    node.disk.set_fault(None);
+    tokio::time::sleep(Duration::from_secs(30)).await;
+    assert_eq!(copies(folder.path()).len(), 1);
+    node.disk.set_fault(Some(Fault::NearlyFull(1 << 30)));
     until("the removal", || copies(folder.path()).is_empty()).await;
     node.disk.set_fault(None);
     host.resume(&key()).await.unwrap();
