@@ -13,8 +13,10 @@ use std::time::Duration;
 
 /// Interval of the search for new standbys and for unneeded copies.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(2);
-/// Pause of a standby at the end of its changelog, or while the state is in memory.
+/// Pause of a standby at the end of its changelog.
 const READ_INTERVAL: Duration = Duration::from_secs(1);
+/// Further pause while the state is in memory. Most state stays there for ever.
+const MEMORY_PAUSE: Duration = Duration::from_secs(15);
 /// Interval at which a standby checks its role. A new owner on this node waits for its copy.
 const ROLE_INTERVAL: Duration = Duration::from_millis(200);
 /// Pause after a lasting error. Without it, a copy that does not fit would fill the disk again and
@@ -129,6 +131,7 @@ impl Host {
         let clock = &self.context().runtime.clock;
         loop {
             match self.catch_up_standby(key, partition, copy).await {
+                Ok(()) if copy.is_none() => clock.sleep(MEMORY_PAUSE).await,
                 Ok(()) => {}
                 Err(error) if error.kind.is_retriable() || error.kind == ErrorKind::NotFound => {
                     tracing::debug!(name = key.name, %error, "a standby waits");
