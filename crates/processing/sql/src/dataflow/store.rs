@@ -26,7 +26,7 @@ use disk::{DELETED, Disk, SET, changed_value};
 use millstream_local_copy::LocalCopy;
 use pane::{Entry, Items};
 use std::collections::BTreeMap;
-use std::ops::Bound::Unbounded;
+use std::ops::Bound::{Included, Unbounded};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use undo::{Undo, UndoLog};
@@ -211,9 +211,14 @@ impl Store {
         Ok(self.get(slot, item)?.as_deref().map_or(0, number))
     }
 
-    /// Returns all items of a bucket in ascending order.
+    /// Returns all items of a bucket in ascending order. On disk the bucket gets a floor.
     pub(super) fn items(&self, slot: Slot<'_>) -> Result<Cursor<'_>> {
         self.range(slot, (Unbounded, Unbounded), Direction::Forward)
+    }
+
+    /// Like [`Self::items`] without a floor, for the many buckets that are read to their end.
+    pub(super) fn all_items(&self, slot: Slot<'_>) -> Result<Cursor<'_>> {
+        self.range(slot, (Included(&[]), Unbounded), Direction::Forward)
     }
 
     pub(super) fn range(

@@ -119,7 +119,7 @@ impl<'a> Probe<'a> {
                 }
             }
             if !unbounded.is_empty() {
-                let stored = step.store.items(Slot::permanent(table, key))?;
+                let stored = step.store.all_items(Slot::permanent(table, key))?;
                 probe.pair(&unbounded, (NEVER, stored), &mut candidates, step)?;
             }
         }

@@ -3,13 +3,12 @@
 //! A table on disk keeps its uncommitted changes in its permanent pane. Their values start with
 //! [`SET`] or [`DELETED`], and they hide the entries of the copy.
 
-use super::Slot;
 use super::cursor::{Direction, ItemRange, Pair, Stored};
 use super::pane::{Blob, Items};
+use super::{ADDRESS_BYTES, Slot};
 use crate::Error;
 use datafusion::common::{HashMap, Result};
 use millstream_local_copy::{self as local_copy, Bytes, LocalCopy, prefix_end};
-use millstream_types::ErrorKind;
 use std::cell::RefCell;
 use std::cmp::Ordering;
 use std::iter::Peekable;
@@ -17,8 +16,9 @@ use std::ops::Bound::{Excluded, Included, Unbounded};
 
 pub(super) const DELETED: u8 = 0;
 pub(super) const SET: u8 = 1;
-/// Number of buckets with a floor at which all floors are forgotten.
-const FLOORS_MAX: usize = 1 << 14;
+/// Number of floors at which they are forgotten, except those of the empty key. Such a bucket is
+/// the queue of a whole operator, which has the most tombstones.
+pub(super) const FLOORS_MAX: usize = 1 << 14;
 /// Limits the keys that get a floor, and the length of a floor.
 const FLOOR_BYTES_MAX: usize = 128;
 
@@ -84,7 +84,7 @@ impl Disk {
             let floor = merge.peek_committed()?.map(shortened);
             let mut floors = self.floors.borrow_mut();
             if floors.len() >= FLOORS_MAX {
-                floors.clear();
+                floors.retain(|bucket, _| bucket.len() == ADDRESS_BYTES);
             }
             floors.insert(bucket, floor);
         }
@@ -175,12 +175,9 @@ pub(super) fn changed_value(change: &[u8]) -> Option<&[u8]> {
     change.strip_prefix(&[SET])
 }
 
-/// Converts an error of the copy. It must not be `Invalid`, or `on_error` would drop good records.
+/// Converts an error of the copy to `Unavailable`, for which `on_error` drops no record.
 pub(crate) fn unavailable(error: local_copy::Error) -> Error {
-    Error::Service {
-        kind: ErrorKind::Unavailable,
-        message: error.to_string(),
-    }
+    millstream_task::Error::from(error).into()
 }
 
 fn shortened(item: &[u8]) -> Blob {

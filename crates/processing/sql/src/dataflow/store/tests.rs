@@ -1,5 +1,6 @@
 //! The store against a model, in memory and on disk; and its view of its own state, for tests.
 
+use super::disk::FLOORS_MAX;
 use super::undo::visit_pane;
 use super::{Direction, NEVER, PANE_BYTES, Slot, Store};
 use millstream_local_copy::{Limits, LocalCopy, Position};
@@ -193,7 +194,7 @@ fn a_start_loads_windows_and_then_the_smallest_panes() {
 
 #[test]
 fn a_read_starts_after_the_deleted_first_items() {
-    let slot = Slot::permanent(2, b"queue");
+    let slot = Slot::permanent(2, &[]);
     let first = |store: &Store| {
         let item = store.items(slot).unwrap().first_item().unwrap();
         item.map(|item| item[0])
@@ -208,6 +209,10 @@ fn a_read_starts_after_the_deleted_first_items() {
     // An entry in the place of the tombstone shows whether a read passes there.
     let copy = store.copy_mut().unwrap();
     copy.put(&slot.address(&[1]), Some(&[]));
+    assert_eq!(first(&store), Some(2));
+    for key in 0..=FLOORS_MAX {
+        store.items(Slot::permanent(3, &key.to_be_bytes())).unwrap();
+    }
     assert_eq!(first(&store), Some(2));
     store.set(slot, &[0], Some(&[]));
     commit(&mut store, &mut changelog);
