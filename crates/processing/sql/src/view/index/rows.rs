@@ -21,6 +21,8 @@ const ENTRY_BYTES: usize = 96;
 const SMALL_BYTES_MAX: usize = 64 << 20;
 /// After an update of this duration, compaction may have overtaken it.
 const LONG_UPDATE: Duration = Duration::from_secs(1);
+/// Time for which rows that fit nowhere are not read into memory again.
+const TOO_LARGE_PAUSE: Duration = Duration::from_secs(60);
 
 /// Key and value of a record.
 type Entry = (Arc<[u8]>, Arc<[u8]>);
@@ -33,6 +35,8 @@ pub(super) struct Index {
     ends: Vec<Offset>,
     /// Leader epoch in which each partition had its end.
     epochs: Vec<LeaderEpoch>,
+    /// The limit that the rows last exceeded without a disk, and the end of the pause after that.
+    exceeded: Option<(usize, Duration)>,
 }
 
 enum Rows {
@@ -157,15 +161,24 @@ impl Update {
 
     /// Applies the records up to the ends, which were found at the time `started`.
     async fn apply(&self, index: &mut Index, started: Duration) -> Result<(), Error> {
-        let Index { rows, ends, .. } = index;
+        let Index {
+            rows,
+            ends,
+            exceeded,
+            ..
+        } = index;
         let topic = &self.request.topic;
         let limits = &self.indexes.limits;
         let bytes_max = self.request.state_bytes.max(limits.memory_bytes_max);
         let Some(copies) = self.indexes.disk().await else {
-            return match self.apply_in_memory(rows, ends, started, bytes_max).await? {
-                true => Ok(()),
-                false => Err(self.too_large(bytes_max)),
-            };
+            if exceeded.is_none_or(|(limit, until)| limit != bytes_max || started >= until) {
+                if self.apply_in_memory(rows, ends, started, bytes_max).await? {
+                    return Ok(());
+                }
+                let now = self.indexes.runtime.clock.elapsed();
+                *exceeded = Some((bytes_max, now + TOO_LARGE_PAUSE));
+            }
+            return Err(self.too_large(bytes_max));
         };
         let small_bytes = (bytes_max / 16).min(SMALL_BYTES_MAX);
         if let Rows::Memory(memory) = rows {
