@@ -250,4 +250,10 @@ async fn without_room_on_disk_an_index_stays_in_memory_up_to_its_limit() {
     view.write(0..ROWS, Some(2), 1000).await;
     let error = view.harness.fails("SELECT count(*) FROM v").await;
     assert!(error.to_string().contains("free disk space"), "{error}");
+    view.harness.topics.reads.lock().clear();
+    view.harness.fails("SELECT count(*) FROM v").await;
+    assert!(view.harness.topics.reads.lock().is_empty());
+    tokio::time::advance(Duration::from_secs(60)).await;
+    view.harness.fails("SELECT count(*) FROM v").await;
+    assert!(!view.harness.topics.reads.lock().is_empty());
 }
