@@ -3,7 +3,7 @@
 use crate::catalog::RestTable;
 use arrow::array::RecordBatch;
 use millstream_connect::OperatorError;
-use millstream_lake::{Advance, Claim, Columns, Encoded, Encoder, Owner, Position, Table, TableId};
+use millstream_lake::{Advance, Claim, Columns, Encoded, Encoder, Position, Table, TableId};
 use millstream_runtime::Runtime;
 use millstream_schema::SchemaLookup;
 use millstream_schema::layout::{Layout, Rows, decoder_id};
@@ -174,8 +174,6 @@ impl Buffer {
         let layout = self.layout()?;
         let claim = Claim {
             table: self.table.clone(),
-            // The offsets alone fence a former owner, because several nodes can write at once.
-            owner: Owner::default(),
             columns: Columns {
                 schema: layout.schema.clone(),
                 decoder: String::new(),
@@ -202,7 +200,7 @@ fn encode(
 /// A conflict with another writer is retried like an outage.
 fn of_table(error: millstream_lake::Error) -> OperatorError {
     let kind = match error.kind() {
-        ErrorKind::Conflict | ErrorKind::Fenced => ErrorKind::Unavailable,
+        ErrorKind::Conflict => ErrorKind::Unavailable,
         kind => kind,
     };
     OperatorError::new(kind, error.to_string())

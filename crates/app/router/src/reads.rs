@@ -135,7 +135,7 @@ impl Call for GetEpochEnd {
     }
 }
 
-/// Returns the cleaned offset and the retention of tombstones, if the topic is compacted.
+/// Returns the cleaned offset, and the retention of tombstones if the topic is compacted.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct GetCompaction(pub TopicPartition);
 
@@ -143,16 +143,15 @@ impl Call for GetCompaction {
     const API: Api = Api::GetCompaction;
     const IS_REPEATABLE: bool = true;
     type Service = Router;
-    type Answer = Option<(Offset, Duration)>;
+    type Answer = (Offset, Option<Duration>);
 
     async fn run(&self, node: &Router) -> Result<Self::Answer, Failure> {
         let handle = node.led(self.0)?;
         let config = handle.config();
-        Ok(config.compact.then(|| {
-            let cleaned_to = handle.log().cleaned_to().unwrap_or(Offset::ZERO);
-            let retention_ms = u64::try_from(config.delete_retention_ms).unwrap_or(0);
-            (cleaned_to, Duration::from_millis(retention_ms))
-        }))
+        let cleaned_to = handle.log().cleaned_to().unwrap_or(Offset::ZERO);
+        let retention_ms = u64::try_from(config.delete_retention_ms).unwrap_or(0);
+        let retention = Duration::from_millis(retention_ms);
+        Ok((cleaned_to, config.compact.then_some(retention)))
     }
 }
 

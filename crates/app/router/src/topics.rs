@@ -176,14 +176,21 @@ impl Topics for Router {
     }
 
     async fn compaction(&self, partition: TopicPartition) -> Result<Option<Compaction>, Error> {
-        let state = self.at_leader(partition, &GetCompaction(partition)).await?;
+        let (cleaned_to, retention) = self.at_leader(partition, &GetCompaction(partition)).await?;
         // Each replica compacts on its own, so the answer describes the one that serves the reads.
         let local = self.in_sync_follower(partition);
         let cleaned_here = local.map(|one| one.log().cleaned_to().unwrap_or(Offset::ZERO));
-        Ok(state.map(|(cleaned_to, tombstone_retention)| Compaction {
+        Ok(retention.map(|tombstone_retention| Compaction {
             cleaned_to: cleaned_here.unwrap_or(cleaned_to),
             tombstone_retention,
         }))
+    }
+
+    async fn cleaned_to(&self, partition: TopicPartition) -> Result<Offset, Error> {
+        Ok(self
+            .at_leader(partition, &GetCompaction(partition))
+            .await?
+            .0)
     }
 
     async fn epoch_end(

@@ -16,3 +16,6 @@ pub use lru::Lru;
 pub use multipart::noted_by;
 pub use stats::{Counters, Stats};
 pub use store::{CountingStore, Created, Guard, PART_BYTES, TierStore, Upload};
+
+/// Folder of the Iceberg tables, which are in `<topic>/<topic id>`. No topic can have this name.
+pub const TABLES: &str = "millstream=tables";

@@ -160,7 +160,7 @@ fn a_captured_table_equals_its_source_after_kills() {
 
 #[test]
 fn a_restore_removes_the_rows_of_lost_records() {
-    let mut lake = Lake::in_folder(&["tier.backup.enable=true"]);
+    let mut lake = Lake::in_folder(&["tier.backup.enable=true", "tier.interval.ms=100"]);
     lake.create("orders", &["--partitions", "1"]);
     lake.produce_with("orders", &[], "kept\nkept\n");
     ok(&lake.node, "tier backup");
@@ -193,11 +193,30 @@ fn a_restore_removes_the_rows_of_lost_records() {
     let old = status(&lake.node, "orders").unwrap();
     assert_eq!(old["rows"], 6);
 
+    // The table outlives its topic for as long as the deletion can be undone.
+    ok(&lake.node, "tier backup");
+    ok(&lake.node, "topic delete orders");
+    ok(&lake.node, "tier restore orders --yes");
+    commit(&lake.node, "orders");
+    let restored = status(&lake.node, "orders").unwrap();
+    assert_eq!(restored["warnings"], old["warnings"]);
+
+    // No checkpoint has this topic, so its table goes at once, also with the option off.
+    lake.create("brief", &[]);
+    lake.produce_with("brief", &[], "gone\n");
+    commit(&lake.node, "brief");
+    let metadata = status(&lake.node, "brief").unwrap()["metadata_location"].take();
+    let metadata = metadata.as_str().unwrap().strip_prefix("file://").unwrap();
+    ok(&lake.node, "topic alter brief -c lake.enable=false");
+    assert!(std::fs::exists(metadata).unwrap());
+    ok(&lake.node, "topic delete brief");
+    eventually("the table is deleted", TIMEOUT, || {
+        (!std::fs::exists(metadata).unwrap()).then_some(())
+    });
+
     ok(&lake.node, "topic delete orders");
     lake.create("orders", &[]);
     lake.produce_with("orders", &[], "again\n");
     commit(&lake.node, "orders");
     assert_eq!(lake.read(Reader::DuckDb, "orders").unwrap().len(), 1);
-    let metadata = old["metadata_location"].as_str().unwrap();
-    assert!(!std::path::Path::new(metadata.strip_prefix("file://").unwrap()).exists());
 }

@@ -73,6 +73,7 @@ pub fn lake(shell: &Shell<'_>) {
     );
     assert!(shell.fails(&["lake", "rebuild", "taps"]).contains("--yes"));
     shell.ok(&["lake", "rebuild", "taps", "--yes"]);
+    shell.ok(&["lake", "rebuild", "taps", "--accept-loss", "--yes"]);
     shell.ok(&["lake", "commit", "taps"]);
     let table = &shell.rows(&["lake", "status", "taps"])[0];
     assert_eq!(

@@ -114,7 +114,7 @@ impl Deletions {
         state.marked.retain(|id| image.topic(*id).is_none());
         let has_backup = image.has_backup() && !image.waits_for_restore();
         for topic in image.topics() {
-            if has_backup || topic.config.remote_storage_enable {
+            if has_backup || topic.config.remote_storage_enable || topic.config.lake_enable {
                 let is_new = state.topics.insert(topic.id, topic.name.clone()).is_none();
                 state.is_changed |= is_new;
             }

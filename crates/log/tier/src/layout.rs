@@ -40,6 +40,12 @@ pub fn cluster_prefix(prefix: &Path) -> Path {
     prefix.clone().join(format!("{RESERVED}cluster"))
 }
 
+/// Folder of a topic's Iceberg table.
+pub fn table(prefix: &Path, name: &str, id: TopicId) -> Path {
+    let tables = prefix.clone().join(millstream_store::TABLES);
+    tables.join(name).join(id.to_string())
+}
+
 /// Folder of the checkpoints.
 pub fn checkpoints(prefix: &Path) -> Path {
     cluster_prefix(prefix).join("checkpoints")

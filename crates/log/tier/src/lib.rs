@@ -10,7 +10,7 @@
 //! <prefix>/<topic>/<topic id>/<partition>/backup/<offset>-<unique>.json .log    copies for checkpoints
 //! <prefix>/millstream=cluster/checkpoints/00000000000000000007.json            metadata, and the copy of each partition
 //! <prefix>/millstream=cluster/deleted/<topic id>                               marks a deleted topic
-//! <prefix>/millstream=tables/                                                  belongs to the crate `lake`
+//! <prefix>/millstream=tables/                                                  written by the crate `lake`
 //! ```
 //!
 //! The crate depends on closed segments of `storage`, not on replicas, clients or the quorum.

@@ -108,9 +108,9 @@ impl Tier {
         self.0.sweep(&partition, source, age).await
     }
 
-    /// Deletes all objects of a deleted topic, its own manifests first, so that an interrupted
-    /// deletion leaves nothing that looks like a topic. Returns the number of objects. Call it
-    /// again after an error.
+    /// Deletes all objects of a deleted topic and its Iceberg table. Its own manifests go first, so
+    /// that an interrupted deletion leaves nothing that looks like a topic. Returns the number of
+    /// objects. Call it again after an error.
     ///
     /// # Errors
     /// Errors of the store.
@@ -120,6 +120,7 @@ impl Tier {
         let folders = [
             layout::topic_manifests(prefix, name, id),
             layout::topic_prefix(prefix, name, id),
+            layout::table(prefix, name, id),
         ];
         self.delete_folders(&folders, &BTreeSet::new()).await
     }

@@ -20,8 +20,10 @@ pub enum Error {
     },
     #[error("table {table}: another writer has committed first; this one reads the table again")]
     Conflict { table: String },
-    #[error("table {table}: a newer writer has taken it over; this one stops")]
-    Fenced { table: String },
+    #[error(
+        "table {table} was not rebuilt, because that would delete {loss}; to give them up, run `millstream lake rebuild {table} --accept-loss`"
+    )]
+    Loss { table: String, loss: String },
     /// Iceberg's metadata has absolute URLs, so a copy of a table still refers to the original.
     #[error(
         "table {table} was written at {from}, but is now at {to}; give all nodes the former tier.url, or run `millstream lake rebuild {table}`"
@@ -54,8 +56,7 @@ impl Error {
             Self::Store(error) => error.kind(),
             Self::Damaged { .. } => ErrorKind::Corrupt,
             Self::Conflict { .. } => ErrorKind::Conflict,
-            Self::Fenced { .. } => ErrorKind::Fenced,
-            Self::Moved { .. } | Self::Unsupported { .. } => ErrorKind::Invalid,
+            Self::Loss { .. } | Self::Moved { .. } | Self::Unsupported { .. } => ErrorKind::Invalid,
             Self::Catalog { kind, .. } => *kind,
             Self::Compute(_) => ErrorKind::Unavailable,
             Self::Iceberg(_) | Self::Arrow(_) | Self::Parquet(_) => ErrorKind::Internal,

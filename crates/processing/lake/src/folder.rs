@@ -12,15 +12,13 @@ use iceberg::spec::{
 };
 use iceberg::{TableRequirement, TableUpdate};
 use millstream_record::crc32c;
-use millstream_store::{CountingStore, Created, Error as StoreError, PART_BYTES};
+use millstream_store::{CountingStore, Created, Error as StoreError, PART_BYTES, TABLES};
 use object_store::ObjectMeta;
 use object_store::path::Path;
 use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Folder of all tables. No topic can have this name.
-const TABLES: &str = "millstream=tables";
 const METADATA: &str = "metadata";
 const HINT: &str = "version-hint.text";
 /// Metadata files that stay, for readers that have just looked up the newest one.

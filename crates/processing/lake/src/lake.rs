@@ -112,28 +112,12 @@ impl Lake {
         file.read(range).await
     }
 
-    /// Deletes all objects of a table.
+    /// Returns a table whose metadata or manifests are damaged to its newest readable version, or
+    /// to none, because no writer can open it. The next writer deletes the files of later versions.
     ///
     /// # Errors
-    /// [`Error::Store`]. The call can be repeated.
-    pub async fn drop_table(&self, table: &TableId) -> Result<(), Error> {
-        let folder = Folder::new(self, table);
-        // The table must not outlive its files, and must not go back to an older version.
-        for version in folder.versions().await? {
-            self.0.store.delete(&version.location).await?;
-        }
-        for object in self.0.store.list(&folder.path).await? {
-            folder.delete(&object.location).await?;
-        }
-        folder.remove_unfinished().await
-    }
-
-    /// Drops a table whose metadata or manifests are damaged, because no writer can open it.
-    /// Returns whether it did.
-    ///
-    /// # Errors
-    /// [`Error::Store`].
-    pub async fn drop_if_unreadable(&self, table: &TableId) -> Result<bool, Error> {
+    /// [`Error::Store`], and [`Error::Loss`] for such a table without `accepts_loss`.
+    pub async fn drop_unreadable(&self, table: &TableId, accepts_loss: bool) -> Result<(), Error> {
         // The writer can be on a node that has nothing cached.
         let shared = &self.0;
         let uncached = Self::new(
@@ -141,9 +125,25 @@ impl Lake {
             shared.store.clone(),
             shared.cache.clone(),
         );
-        match uncached.snapshot(table).await {
-            Err(Error::Damaged { .. }) => self.drop_table(table).await.map(|()| true),
-            outcome => outcome.map(|_| false),
+        let folder = Folder::new(&uncached, table);
+        while let Some(newest) = folder.newest().await? {
+            match folder.read_from(newest.clone(), true).await {
+                Err(Error::Damaged { .. }) if accepts_loss => {
+                    shared.store.delete(&newest.location).await?;
+                }
+                Err(Error::Damaged {
+                    object, problem, ..
+                }) => {
+                    return Err(Error::Loss {
+                        table: table.topic.clone(),
+                        loss: format!(
+                            "the rows of all versions that need {object}, which {problem}, unless the log still has them. Restore that object, or copy the table's folder"
+                        ),
+                    });
+                }
+                outcome => return outcome.map(drop),
+            }
         }
+        Ok(())
     }
 }

@@ -39,7 +39,7 @@ pub use glue::{Glue, portable_name};
 pub use iceberg;
 pub use lake::{Lake, TableId};
 pub use maintain::{Maintained, Retention};
-pub use progress::{Advance, BadRows, Owner, Position, Progress};
+pub use progress::{Advance, BadRows, Position, Progress};
 pub use rewrite::Pick;
 pub use snapshot::{File, Snapshot};
 pub use table::{Claim, Columns, Table, require_plain};

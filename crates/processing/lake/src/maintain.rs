@@ -5,8 +5,9 @@ use crate::folder::{Folder, VERSIONS_KEPT, version_in};
 use crate::manifests::{Built, FileChange, Live};
 use crate::name::Name;
 use crate::plan::{self, FileSize, SnapshotAge, VERSIONS_MAX};
-use crate::rewrite::{Keep, OFFSET, Row, TIMESTAMP};
+use crate::rewrite::{Keep, Row};
 use crate::{Error, Table};
+use millstream_schema::layout::{OFFSET, TIMESTAMP};
 use millstream_types::{Offset, PartitionIndex};
 use object_store::path::Path;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,6 +18,8 @@ use std::time::Duration;
 const REWRITES_PER_CALL: usize = 4;
 /// Time after which a damaged file is read again, because it may have been restored.
 const DAMAGE_RECHECK: Duration = Duration::from_secs(300);
+/// Least time between two searches for old rows while the log starts stay.
+const SEARCH_INTERVAL_MIN: Duration = Duration::from_secs(60);
 /// A file is rewritten when its oldest row has outlived the retention by one part in this many.
 const RETENTION_SLACK: u32 = 4;
 
@@ -32,6 +35,8 @@ pub struct Retention {
     pub pinned: Option<String>,
     /// Set if another catalog can refer to any version that still exists.
     pub pins_all: bool,
+    /// Ids of snapshots that never expire.
+    pub kept: BTreeSet<i64>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -95,7 +100,7 @@ impl Table {
         let has_old_rows = self.remove_old_rows(&folder, retention).await?;
         let has_small_files = self.merge(&folder).await?;
         self.read_pin(&folder, retention).await?;
-        self.expire(retention.snapshots).await?;
+        self.expire(retention.snapshots, &retention.kept).await?;
         let orders: BTreeSet<u64> = self.files().iter().map(|one| one.data.name.order).collect();
         let damaged = &mut self.upkeep.damaged;
         damaged.retain(|order, _| orders.contains(order));
@@ -171,9 +176,9 @@ impl Table {
         let slack = age / RETENTION_SLACK;
         let starts = &retention.log_starts;
         let searched = self.upkeep.searched.as_ref();
-        if searched
-            .is_some_and(|(at, known)| known == starts && now - *at < slack.min(DAMAGE_RECHECK))
-        {
+        if searched.is_some_and(|(at, known)| {
+            known == starts && now - *at < slack.clamp(SEARCH_INTERVAL_MIN, DAMAGE_RECHECK)
+        }) {
             return Ok(false);
         }
         let micros = |age: Duration| i64::try_from(age.as_micros()).unwrap_or(i64::MAX);
@@ -273,9 +278,10 @@ impl Table {
         Ok(())
     }
 
-    async fn expire(&mut self, retention: Duration) -> Result<(), Error> {
+    async fn expire(&mut self, retention: Duration, kept: &BTreeSet<i64>) -> Result<(), Error> {
         let metadata = self.metadata();
         let mut snapshots: Vec<_> = metadata.snapshots().collect();
+        snapshots.retain(|snapshot| !kept.contains(&snapshot.snapshot_id()));
         snapshots.sort_by_key(|snapshot| snapshot.sequence_number());
         let ages = snapshots.iter().map(|snapshot| SnapshotAge {
             sequence_number: snapshot.sequence_number(),

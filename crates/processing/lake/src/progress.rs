@@ -11,21 +11,7 @@ use std::ops::{Range, RangeInclusive};
 const SPANS_MAX: usize = 16;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Owner {
-    /// Epochs are compared only within one incarnation, because a restore resets them.
-    pub incarnation: String,
-    pub epoch: i64,
-}
-
-impl Owner {
-    pub(crate) fn fences(&self, other: &Self) -> bool {
-        self.incarnation == other.incarnation && self.epoch > other.epoch
-    }
-}
-
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {
-    pub owner: Owner,
     /// Identifies the registered schemas that decoded the rows from [`Position::exact_from`] on.
     pub decoder: String,
     /// Further state of the writer.
@@ -62,8 +48,8 @@ pub struct Advance {
     pub bad: BadRows,
     /// Missed offsets since the last commit.
     pub missed: u64,
-    /// The log start, if the writer began or went on there. A restore can bring back the records
-    /// below it, which the table lacks.
+    /// Offset below which the table can differ from the log: the log start at which the writer began
+    /// or went on, because a restore can bring records back, or the end of a compaction.
     pub skipped_to: Offset,
     pub origin: String,
 }

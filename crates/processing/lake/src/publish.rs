@@ -112,11 +112,6 @@ impl Table {
         if theirs.commit == change.progress.commit {
             return Ok((loaded, true));
         }
-        if theirs.owner.fences(&change.progress.owner) {
-            return Err(Error::Fenced {
-                table: self.id.topic.clone(),
-            });
-        }
         let can_repeat = matches!(error, Error::Conflict { .. })
             && self.folder.is_none()
             && change.schema.is_none()

@@ -11,13 +11,10 @@ use arrow::array::{ArrayRef, AsArray, BooleanArray, Int64Array, RecordBatch, Str
 use arrow::compute::filter_record_batch;
 use arrow::datatypes::{Int32Type, Int64Type, SchemaRef, TimestampMicrosecondType};
 use arrow::error::ArrowError;
+use millstream_schema::layout::{OFFSET, PARTITION, TIMESTAMP};
 use millstream_types::{Offset, PartitionIndex};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-
-const PARTITION: &str = "_partition";
-pub(crate) const OFFSET: &str = "_offset";
-pub(crate) const TIMESTAMP: &str = "_timestamp";
 
 /// Returns true for each row of a batch that is to be deleted.
 pub type Pick = Arc<dyn Fn(&RecordBatch) -> Vec<bool> + Send + Sync>;
@@ -103,10 +100,12 @@ impl Table {
     /// damaged files. The rows below `log_starts` stay; a partition without an entry keeps none.
     ///
     /// # Errors
-    /// Those of a commit.
+    /// Those of a commit. Without `accepts_loss`, [`Error::Loss`] if a damaged file can have rows
+    /// that should stay.
     pub async fn rebuild(
         &mut self,
         log_starts: &BTreeMap<PartitionIndex, Offset>,
+        accepts_loss: bool,
     ) -> Result<(), Error> {
         self.require_nothing_staged()?;
         let folder = self.own_folder()?;
@@ -126,6 +125,14 @@ impl Table {
                 Err(Error::Damaged {
                     object, problem, ..
                 }) => {
+                    if !accepts_loss {
+                        return Err(Error::Loss {
+                            table: self.id.topic.clone(),
+                            loss: format!(
+                                "the rows in {object}, which {problem}, and the log may no longer have them. Restore that file from a copy of the bucket"
+                            ),
+                        });
+                    }
                     tracing::warn!(
                         object,
                         problem,

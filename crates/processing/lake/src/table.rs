@@ -6,7 +6,7 @@ use crate::maintain::Upkeep;
 use crate::manifests::{Entry, FileChange, Listed, Live};
 use crate::name::{Kind, Name};
 use crate::publish::Change;
-use crate::{Advance, Catalog, Encoded, Encoder, Error, Lake, Loaded, Owner, Progress};
+use crate::{Advance, Catalog, Encoded, Encoder, Error, Lake, Loaded, Progress};
 use crate::{Snapshot, TableId};
 use arrow::datatypes::SchemaRef;
 use iceberg::spec::{FormatVersion, Schema, TableMetadata};
@@ -18,7 +18,6 @@ use std::sync::Arc;
 /// A writer's claim to a table.
 pub struct Claim {
     pub table: TableId,
-    pub owner: Owner,
     pub columns: Columns,
 }
 
@@ -59,11 +58,11 @@ pub(crate) struct Staged {
 }
 
 impl Table {
-    /// Opens or creates a table in the cluster's store. It commits the owner and the columns, which
-    /// makes the commits of all former writers fail.
+    /// Opens or creates a table in the cluster's store. It commits the columns, which makes the
+    /// commits of all former writers fail.
     ///
     /// # Errors
-    /// [`Error::Fenced`] if a newer owner has the table, and those of a commit.
+    /// Those of a commit.
     pub async fn open(lake: &Lake, claim: Claim) -> Result<Self, Error> {
         let folder = Folder::new(lake, &claim.table);
         let (loaded, manifests) = match folder.newest().await? {
@@ -74,13 +73,7 @@ impl Table {
         let mut table = Self::new(lake.0.runtime.clone(), catalog, loaded, &claim)?;
         table.folder = Some(folder);
         table.manifests = manifests;
-        if table.progress.owner.fences(&claim.owner) {
-            return Err(Error::Fenced {
-                table: claim.table.topic,
-            });
-        }
-        let mut change = table.change_to_columns()?;
-        change.progress.owner = claim.owner;
+        let change = table.change_to_columns()?;
         table.publish(change).await?;
         Ok(table)
     }
@@ -198,7 +191,7 @@ impl Table {
     /// Commits the staged files and the progress together, unless nothing has changed.
     ///
     /// # Errors
-    /// [`Error::Fenced`] or [`Error::Conflict`] if another writer has the table, and those of the
+    /// [`Error::Conflict`] if another writer has the table, and those of the
     /// catalog. The commit may have happened.
     pub async fn commit(
         &mut self,

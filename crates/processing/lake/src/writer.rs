@@ -15,27 +15,23 @@ mod upsert;
 
 pub use notes::last_restore;
 
-use crate::{Glue, Lake, Owner, TableId};
+use crate::{Glue, Lake, TableId};
 use async_trait::async_trait;
 use follower::Follower;
 use millstream_runtime::Runtime;
 use millstream_schema::SchemaLookup;
 use millstream_task::{
-    Deployment, DeploymentKind, DeploymentStore, Error, Kind, LakeSpec, LakeTask, LakeWriter, Plan,
-    Topics, Work,
+    Deployment, DeploymentKind, DeploymentStore, Error, Kind, LakeRebuild, LakeSpec, LakeTask,
+    LakeWriter, Plan, Topics, Work,
 };
 use millstream_types::{ErrorKind, TopicConfig, TopicId};
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::sync::Semaphore;
 
 /// Number of passes that a node runs at a time. Each holds one file, its read buffers and, for an
 /// upsert table, its keys, so this limits the memory of all tables.
 const PASSES_MAX: usize = 2;
-/// Delay before the table of a deleted topic is deleted. If `lake.enable` was switched off just
-/// before, the controller stops the writer in this time, and the table stays.
-const DROP_DELAY: Duration = Duration::from_secs(1);
 
 /// Port to the metadata of the cluster.
 #[async_trait]
@@ -130,44 +126,53 @@ impl LakeWriter for Writer {
         let ports = &self.ports;
         // A node that was paused must not take the table from its successor.
         ports.cluster.catch_up().await?;
-        let owner = task.owner()?;
-        if let Some(config) = ports.cluster.config(self.table.topic_id) {
-            ports.cluster.check_store()?;
-            if self.spec.rebuilds {
-                ports.lake.drop_if_unreadable(&self.table).await?;
-            }
-            // A restore resets the epochs, so only the metadata can tell which owner is newer.
-            let owner = Owner {
-                incarnation: format!("{}/{}", owner.node, owner.epoch),
-                epoch: 0,
-            };
-            let mut follower = Follower::open(self, task, owner, config).await?;
-            if self.spec.rebuilds {
-                follower.rebuild().await?;
-                let spec = LakeSpec {
-                    rebuilds: false,
-                    ..self.spec
-                };
-                ports.deployments.put(spec.after(&self.deployment)).await?;
-                return std::future::pending().await;
-            }
-            follower.follow().await?;
-        }
-        ports.runtime.clock.sleep(DROP_DELAY).await;
-        if ports.cluster.check_store().is_ok() {
-            ports.lake.drop_table(&self.table).await?;
-            tracing::info!(table = %self.table.topic, "the table of a deleted topic was deleted");
-        }
-        ports.deployments.delete(&self.deployment.key).await?;
+        task.check_owner()?;
+        let Some(LakeRebuild::Requested { accepts_loss }) = self.spec.rebuild else {
+            return Follower::open(self, task).await?.follow().await;
+        };
+        let rebuild = match self.rebuild(task, accepts_loss).await {
+            Ok(()) => None,
+            Err(error) if error.kind.is_retriable() => return Err(error),
+            Err(error) => Some(LakeRebuild::Refused(error.message)),
+        };
+        let spec = LakeSpec {
+            topic_id: self.table.topic_id,
+            rebuild,
+        };
+        ports.deployments.put(spec.after(&self.deployment)).await?;
         std::future::pending().await
     }
+}
+
+impl Writer {
+    async fn rebuild(&self, task: &LakeTask<'_>, accepts_loss: bool) -> Result<(), Error> {
+        self.writable_config()?;
+        let lake = &self.ports.lake;
+        lake.drop_unreadable(&self.table, accepts_loss).await?;
+        Follower::open(self, task)
+            .await?
+            .rebuild(accepts_loss)
+            .await
+    }
+
+    /// Returns the options of the topic if its table may be written.
+    fn writable_config(&self) -> Result<Arc<TopicConfig>, Error> {
+        self.ports.cluster.check_store()?;
+        let config = self.ports.cluster.config(self.table.topic_id);
+        config.ok_or_else(topic_deleted)
+    }
+}
+
+/// The controller removes the writer then, and the table goes with the topic's other objects.
+fn topic_deleted() -> Error {
+    Error::new(ErrorKind::Unavailable, "its topic was deleted")
 }
 
 impl From<crate::Error> for Error {
     fn from(error: crate::Error) -> Self {
         let kind = match error {
             // The next attempt reads the table again.
-            crate::Error::Conflict { .. } | crate::Error::Fenced { .. } => ErrorKind::Unavailable,
+            crate::Error::Conflict { .. } => ErrorKind::Unavailable,
             _ => error.kind(),
         };
         Self::new(kind, error.to_string())

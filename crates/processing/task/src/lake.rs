@@ -7,9 +7,7 @@ use crate::context::Halt;
 use crate::input::Input;
 use crate::runner::Runner;
 use crate::status::instruments::TaskMetrics;
-use crate::{
-    Deployment, DeploymentKey, DeploymentKind, Error, ErrorPolicy, LakeStatus, Owner, State,
-};
+use crate::{Deployment, DeploymentKey, DeploymentKind, Error, ErrorPolicy, LakeStatus, State};
 use async_trait::async_trait;
 use millstream_record::Columns;
 use millstream_runtime::Backoff;
@@ -22,15 +20,36 @@ use std::time::Duration;
 pub(crate) const REQUESTS_MAX: usize = 64;
 
 /// Spec of a deployment of the kind `lake`, which has the name of its topic.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LakeSpec {
     /// A topic that is created again has another table.
     pub topic_id: TopicId,
-    /// Set from `lake rebuild` until the writer has removed the old rows.
-    pub rebuilds: bool,
+    /// The last `lake rebuild`, unless the writer has removed the old rows for it.
+    pub rebuild: Option<LakeRebuild>,
+}
+
+/// State of a request to copy the log to a table again.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LakeRebuild {
+    /// The writer has not answered yet.
+    Requested {
+        /// Set if rows that only the table has may be deleted.
+        accepts_loss: bool,
+    },
+    /// The writer has given up for this reason, and goes on with the table.
+    Refused(String),
 }
 
 impl LakeSpec {
+    /// Returns the spec of a writer that only follows its topic.
+    #[must_use]
+    pub const fn new(topic_id: TopicId) -> Self {
+        Self {
+            topic_id,
+            rebuild: None,
+        }
+    }
+
     /// Returns the key of the deployment of a topic.
     #[must_use]
     pub fn key(topic: &str) -> DeploymentKey {
@@ -49,7 +68,7 @@ impl LakeSpec {
 
     /// Returns the generation after `current`, with this spec.
     #[must_use]
-    pub fn after(self, current: &Deployment) -> Deployment {
+    pub fn after(&self, current: &Deployment) -> Deployment {
         Deployment {
             generation: current.generation + 1,
             ..Deployment::new(current.key.clone(), serde_json::json!(self))
@@ -87,18 +106,18 @@ pub struct LakeTask<'a> {
 }
 
 impl LakeTask<'_> {
-    /// Returns this node as the owner of the deployment.
+    /// Checks that this node still owns the deployment.
     ///
     /// # Errors
     /// `Unavailable` if the node's metadata have another owner by now.
-    pub fn owner(&self) -> Result<Owner, Error> {
+    pub fn check_owner(&self) -> Result<(), Error> {
         let shard = &self.runner.shard;
         match &shard.owners {
             Some(owners) if owners.owner(&shard.key) != Some(shard.owner) => Err(Error::new(
                 ErrorKind::Unavailable,
                 "its writer is moving to another node",
             )),
-            _ => Ok(shard.owner),
+            _ => Ok(()),
         }
     }
 

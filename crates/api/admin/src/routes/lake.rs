@@ -3,12 +3,14 @@
 use crate::api::Api;
 use crate::middleware::authorization::Permission;
 use crate::ports::Node;
+use crate::query::Query;
 use crate::response::ApiResult;
 use crate::route_doc::RouteDoc;
 use axum::extract::{Path, State};
 use axum::{Extension, Json};
 use millstream_access::{Caller, Right};
 use millstream_task::LakeTable;
+use serde::Deserialize;
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -31,9 +33,10 @@ pub fn routes() -> Api {
     .needs(Permission::OnResource(|name| Right::Write(name)))
     .response_like(table);
     let rebuild_doc = RouteDoc::new(
-        "Copy the log to the table again. Readable rows below the start of the log stay.",
+        "Copy the log to the table again. Rows below the start of the log stay; if they can't, the request is refused.",
     )
     .needs(Permission::OnResource(|name| Right::Delete(name)))
+    .query("accept_loss", "With `true`, give up the rows that can't stay, and the snapshots from before a rollback.")
     .response_like(json!({"topic": "orders"}));
     Api::default()
         .get("/v1/lake", list, list_doc)
@@ -65,10 +68,17 @@ async fn commit(
     Ok(Json(node.host.commit_lake_table(&name).await?))
 }
 
+#[derive(Deserialize)]
+struct Rebuild {
+    #[serde(default)]
+    accept_loss: bool,
+}
+
 async fn rebuild(
     State(node): State<Arc<Node>>,
     Path(name): Path<String>,
+    Query(Rebuild { accept_loss }): Query<Rebuild>,
 ) -> ApiResult<Json<Value>> {
-    node.host.rebuild_lake_table(&name).await?;
+    node.host.rebuild_lake_table(&name, accept_loss).await?;
     Ok(Json(json!({"topic": name})))
 }

@@ -57,7 +57,7 @@ impl Source {
 
     /// Keeps the deployments paused whose topics are old or left out.
     fn hold_deployments(&mut self, without: &[String]) {
-        // Topics get new writers for their tables. One without its topic would delete the table.
+        // Topics get new writers for their tables. An old one could repeat a rebuild.
         let lake = millstream_task::DeploymentKind::Lake.as_str();
         self.records
             .retain(|record| !matches!(record, Record::Deployment(one) if one.kind == lake));

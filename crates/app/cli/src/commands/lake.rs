@@ -53,11 +53,15 @@ enum Verb {
     },
     /// Copy the log to a table again, with the latest schema.
     ///
-    /// Other engines miss rows until the copy is complete. Rows whose records have left the log stay,
-    /// unless their files are damaged.
+    /// Other engines miss rows until the copy is complete. Rows whose records have left the log stay;
+    /// if they can't, the rebuild is refused.
     Rebuild {
         /// The topic.
         topic: String,
+        /// Give up rows that only the table has: those in damaged files, the history of a topic that
+        /// is compacted now, and the snapshots from before a rollback.
+        #[arg(long)]
+        accept_loss: bool,
         /// Do not ask.
         #[arg(long, short = 'y')]
         yes: bool,
@@ -95,7 +99,11 @@ pub async fn run(command: Lake) -> Result<(), Error> {
             print_messages(&table);
             Ok(())
         }
-        Verb::Rebuild { topic, yes } => {
+        Verb::Rebuild {
+            topic,
+            accept_loss,
+            yes,
+        } => {
             if !yes {
                 let question =
                     format!("Rebuild the table of {topic}? Other engines miss rows meanwhile.");
@@ -107,7 +115,7 @@ pub async fn run(command: Lake) -> Result<(), Error> {
             let answer = client
                 .call(
                     Method::POST,
-                    &format!("{}/rebuild", path(&topic)),
+                    &format!("{}/rebuild?accept_loss={accept_loss}", path(&topic)),
                     &json!({}),
                 )
                 .await?;

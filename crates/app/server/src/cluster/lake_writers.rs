@@ -1,11 +1,11 @@
-//! Keeps one deployment of the kind `lake` for each topic with `lake.enable`. The writer of a deleted
-//! topic removes its deployment itself, after it has deleted the table.
+//! Keeps one deployment of the kind `lake` for each topic with `lake.enable`.
 
-use millstream_metadata::{Image, Topic};
+use millstream_metadata::Image;
 use millstream_quorum::Handle as Quorum;
 use millstream_runtime::Tasks;
 use millstream_task::{Deployment, DeploymentKind, DeploymentStore, Error, LakeSpec};
 use serde_json::json;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -20,9 +20,9 @@ pub fn follow_lake_options(quorum: Quorum, store: Arc<dyn DeploymentStore>, task
         loop {
             let image = images.borrow_and_update().clone();
             if quorum.controller() == Some(quorum.node_id()) {
-                for topic in image.topics() {
-                    if let Err(error) = follow(&image, topic, store.as_ref()).await {
-                        tracing::debug!(topic = %topic.name, %error, "lake.enable has no effect yet");
+                for name in names(&image) {
+                    if let Err(error) = follow(&image, name, store.as_ref()).await {
+                        tracing::debug!(topic = name, %error, "lake.enable has no effect yet");
                     }
                 }
             }
@@ -32,19 +32,35 @@ pub fn follow_lake_options(quorum: Quorum, store: Arc<dyn DeploymentStore>, task
     });
 }
 
-async fn follow(image: &Image, topic: &Topic, store: &dyn DeploymentStore) -> Result<(), Error> {
-    let stored = image.deployment(DeploymentKind::Lake.as_str(), &topic.name);
-    match (stored, topic.config.lake_enable) {
-        (None, true) if !topic.is_restoring => {
-            let spec = LakeSpec {
-                topic_id: topic.id,
-                rebuilds: false,
-            };
-            let key = LakeSpec::key(&topic.name);
-            store.put(Deployment::new(key, json!(spec))).await
+/// Returns the topics that have a writer or need one.
+fn names(image: &Image) -> BTreeSet<&str> {
+    let mut names: BTreeSet<&str> = BTreeSet::new();
+    for topic in image.topics() {
+        if topic.config.lake_enable {
+            names.insert(&topic.name);
         }
-        (Some(stored), false) if stored.value.to_value()["spec"]["topic_id"] == json!(topic.id) => {
-            store.delete(&LakeSpec::key(&topic.name)).await
+    }
+    for stored in image.deployments().keys() {
+        if stored.kind == DeploymentKind::Lake.as_str() {
+            names.insert(&stored.name);
+        }
+    }
+    names
+}
+
+async fn follow(image: &Image, name: &str, store: &dyn DeploymentStore) -> Result<(), Error> {
+    let topic = image.topic_named(name);
+    let wanted = topic.filter(|topic| topic.config.lake_enable && !topic.is_restoring);
+    let stored = image.deployment(DeploymentKind::Lake.as_str(), name);
+    let key = LakeSpec::key(name);
+    match (stored, wanted.map(|topic| topic.id)) {
+        (None, Some(id)) => {
+            store
+                .put(Deployment::new(key, json!(LakeSpec::new(id))))
+                .await
+        }
+        (Some(stored), id) if stored.value.to_value()["spec"]["topic_id"] != json!(id) => {
+            store.delete(&key).await
         }
         _ => Ok(()),
     }

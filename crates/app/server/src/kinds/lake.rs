@@ -96,6 +96,8 @@ impl Cluster for QuorumLake {
         let image = self.quorum.image();
         let message = if image.is_rehearsal() {
             "the rehearsal of a restore does not write to the bucket, and so writes no table"
+        } else if let Some(problem) = image.bucket_standing().problem() {
+            problem
         } else if self.is_store_private && image.has_several_brokers() {
             "the cluster has no store that all nodes share: set tier.url on every node to one bucket or shared folder, or switch lake.enable off"
         } else {

@@ -8,13 +8,14 @@ use super::pass::{Pass, Tally};
 use super::publication::Publication;
 use super::report::Report;
 use super::schedule::{Backlog, duration, poll_interval};
-use super::{Writer, internal};
-use crate::{Advance, Claim, Owner, Position, Retention, Table};
+use super::{Writer, internal, topic_deleted};
+use crate::{Advance, Claim, Position, Retention, Table};
 use futures::future::try_join_all;
 use millstream_connect::History;
-use millstream_task::{Bounds, Error, LakeContent, LakeTask, TombstoneWatch};
+use millstream_task::{Bounds, Error, LakeContent, LakeRebuild, LakeTask, TombstoneWatch};
 use millstream_types::{ErrorKind, Offset, PartitionIndex, TopicConfig, TopicPartition};
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -56,17 +57,12 @@ pub(super) struct Follower<'a> {
 }
 
 impl<'a> Follower<'a> {
-    pub async fn open(
-        writer: &'a Writer,
-        task: &'a LakeTask<'a>,
-        owner: Owner,
-        config: Arc<TopicConfig>,
-    ) -> Result<Self, Error> {
+    pub async fn open(writer: &'a Writer, task: &'a LakeTask<'a>) -> Result<Self, Error> {
         let ports = &writer.ports;
+        let config = writer.writable_config()?;
         let decoding = Decoding::latest(&writer.table.topic, config.compact, &*ports.schemas)?;
         let claim = Claim {
             table: writer.table.clone(),
-            owner,
             columns: decoding.columns(),
         };
         let table = Table::open(&ports.lake, claim).await?;
@@ -87,23 +83,35 @@ impl<'a> Follower<'a> {
         })
     }
 
-    /// Removes the rows that the log can give again, and all warnings.
-    pub async fn rebuild(&mut self) -> Result<(), Error> {
+    /// Removes the rows that the log can give again, and the warnings about them.
+    pub async fn rebuild(&mut self, accepts_loss: bool) -> Result<(), Error> {
         self.look().await?;
         let was_upsert = self.notes.form.as_ref().is_some_and(|form| form.is_upsert);
+        let keeps_history = !was_upsert && !self.decoding.is_upsert;
+        if !accepts_loss {
+            if !was_upsert && !keeps_history && self.has_history() {
+                return Err(self.history_refusal());
+            }
+            // The rebuild forgets the positions, and with them that the log has lost records.
+            self.keep_lost_rows().await?;
+        }
+        let rest = match accepts_loss {
+            true => Notes::default(),
+            false => self.notes.cleared(),
+        };
         self.notes = Notes {
             partitions: std::mem::take(&mut self.notes.partitions),
             fork: self.notes.fork,
-            ..Notes::default()
+            ..rest
         };
-        self.start_again(!was_upsert && !self.decoding.is_upsert, None)
-            .await
+        self.remove_rows(keeps_history, accepts_loss).await?;
+        self.store_notes(&BTreeMap::new()).await
     }
 
-    /// Returns when the topic is deleted.
-    pub async fn follow(&mut self) -> Result<(), Error> {
+    pub async fn follow(&mut self) -> Result<Infallible, Error> {
         let mut outcome = Outcome::Full;
-        while self.look().await? {
+        loop {
+            self.look().await?;
             self.report()?;
             let requests = self.task.requests();
             if outcome != Outcome::Complete || !requests.is_empty() || self.is_due() {
@@ -120,17 +128,13 @@ impl<'a> Follower<'a> {
                 self.task.wait(poll_interval(&self.config)).await;
             }
         }
-        Ok(())
     }
 
-    /// Reads the options and offsets of the topic. Returns false if it was deleted.
-    async fn look(&mut self) -> Result<bool, Error> {
+    /// Reads the options and offsets of the topic.
+    async fn look(&mut self) -> Result<(), Error> {
         let Writer { ports, table, .. } = self.writer;
-        let topic = ports.topics.topic(&table.topic);
-        let Some((topic, config)) = topic.zip(ports.cluster.config(table.topic_id)) else {
-            return Ok(false);
-        };
-        ports.cluster.check_store()?;
+        let topic = ports.topics.topic(&table.topic).ok_or_else(topic_deleted)?;
+        let config = self.writer.writable_config()?;
         let indexes = (0..topic.partitions).map(PartitionIndex);
         let mut reads = Vec::new();
         for index in indexes.clone() {
@@ -147,7 +151,7 @@ impl<'a> Follower<'a> {
                 watch.observe(now, position.next, log.high_watermark);
             }
         }
-        Ok(true)
+        Ok(())
     }
 
     fn is_due(&self) -> bool {
@@ -177,18 +181,17 @@ impl<'a> Follower<'a> {
         self.passed_at = ports.runtime.clock.elapsed();
         // The first call is for new partitions, the second for the schemas of all new records.
         ports.cluster.catch_up().await?;
-        if !self.look().await? {
-            return Ok(Outcome::Full);
-        }
+        self.look().await?;
         ports.cluster.catch_up().await?;
-        self.follow_schema().await?;
         self.remove_lost_rows().await?;
+        self.follow_schema().await?;
         let mut cursors = self.cursors().await?;
-        let pass = Pass::new(ports, &self.decoding, self.table.encoder()?);
+        let encoder = self.table.encoder()?;
+        let pass = Pass::new(ports, &self.decoding, encoder, self.notes.newest_tombstone);
         let pass = pass.read(ports, self.task, &mut cursors).await?;
         if self.may_have_missed_tombstones(&cursors) {
             let cause = "compaction may have removed a tombstone before it was read; a higher delete.retention.ms avoids that";
-            self.start_again(false, Some(cause)).await?;
+            self.start_again(false, cause).await?;
             return Ok(Outcome::Full);
         }
         let starts = self.raise_starts(&mut cursors);
@@ -220,27 +223,35 @@ impl<'a> Follower<'a> {
             }
             self.decoding = next;
         }
-        let has_history = self.logs.iter().any(|(index, log)| {
-            let found = self.position(*index);
-            found.is_some_and(|(position, notes)| notes.start < log.log_start.min(position.next))
-        });
+        let has_history = self.has_history();
         let form = self.notes.form.as_ref();
         match form.map_or(Change::Keep, |old| old.change_to(&self.form(), has_history)) {
             Change::Keep => Ok(()),
-            Change::Convert(cause) => self.start_again(true, Some(cause)).await,
-            Change::Clear(cause) => self.start_again(false, Some(cause)).await,
-            Change::Refuse => {
-                let message = format!(
-                    "its topic is compacted now, and an upsert table would lack the rows that the log has deleted: set cleanup.policy back to delete, or give these rows up with `millstream lake rebuild {}`",
-                    table.topic
-                );
-                Err(Error::new(ErrorKind::Invalid, message))
-            }
+            Change::Convert(cause) => self.start_again(true, cause).await,
+            Change::Clear(cause) => self.start_again(false, cause).await,
+            Change::Refuse => Err(self.history_refusal()),
         }
     }
 
-    /// Removes the rows whose records the log has lost by a restore or an unclean election.
-    async fn remove_lost_rows(&mut self) -> Result<(), Error> {
+    /// Returns whether the table has rows below the start of the log.
+    fn has_history(&self) -> bool {
+        self.logs.iter().any(|(index, log)| {
+            let found = self.position(*index);
+            found.is_some_and(|(position, notes)| notes.start < log.log_start.min(position.next))
+        })
+    }
+
+    fn history_refusal(&self) -> Error {
+        let message = format!(
+            "its topic is compacted now, and an upsert table would lack the rows that the log has deleted: set cleanup.policy back to delete, or give these rows up with `millstream lake rebuild {} --accept-loss`",
+            self.writer.table.topic
+        );
+        Error::new(ErrorKind::Invalid, message)
+    }
+
+    /// Returns the end of each partition whose later records the log has lost by a restore or an
+    /// unclean election, and keeps the snapshot that has their rows.
+    async fn keep_lost_rows(&mut self) -> Result<BTreeMap<PartitionIndex, Offset>, Error> {
         let mut ends = BTreeMap::new();
         let mut lost = None;
         for (index, position) in &self.table.progress().partitions {
@@ -265,17 +276,23 @@ impl<'a> Follower<'a> {
             }
         }
         self.is_compared = true;
-        let Some(lost) = lost else {
-            return Ok(());
-        };
-        if self.decoding.is_upsert {
-            let cause = "its topic lost records by a restore or an unclean election";
-            return self.start_again(false, Some(cause)).await;
+        if let Some((lost, id)) = lost.zip(self.table.loaded().metadata.current_snapshot_id()) {
+            self.notes.last_rollback = Some(lost);
+            self.notes.kept_snapshots.insert(id);
+            self.store_notes(&BTreeMap::new()).await?;
         }
-        self.notes.last_rollback = Some(format!(
-            "the log has lost records by a restore or an unclean election, such as {lost}, and their rows were removed. {} has them until lake.snapshot.retention.ms has passed",
-            self.table.loaded().location
-        ));
+        Ok(ends)
+    }
+
+    async fn remove_lost_rows(&mut self) -> Result<(), Error> {
+        let ends = self.keep_lost_rows().await?;
+        if ends.is_empty() {
+            return Ok(());
+        }
+        if self.notes.form.as_ref().is_some_and(|form| form.is_upsert) {
+            let cause = "its topic lost records by a restore or an unclean election";
+            return self.start_again(false, cause).await;
+        }
         for (index, end) in &ends {
             if let Some(notes) = self.notes.partitions.get_mut(&index.0) {
                 notes.last = None;
@@ -286,21 +303,26 @@ impl<'a> Follower<'a> {
         Ok(self.table.rewind(&ends).await?)
     }
 
+    /// Has the table written again although no user has asked for it.
+    async fn start_again(&mut self, keeps_history: bool, cause: &str) -> Result<(), Error> {
+        self.remove_rows(keeps_history, false).await?;
+        tracing::info!(table = %self.writer.table.topic, cause, "a table is written again");
+        self.notes.rebuild_cause = Some(cause.to_owned());
+        self.store_notes(&BTreeMap::new()).await
+    }
+
     /// Removes all rows, or with `keeps_history` those whose records the log still has.
-    async fn start_again(&mut self, keeps_history: bool, cause: Option<&str>) -> Result<(), Error> {
+    async fn remove_rows(&mut self, keeps_history: bool, accepts_loss: bool) -> Result<(), Error> {
         let mut starts = self.log_starts();
         if !keeps_history {
             starts.clear();
-            self.notes = Notes::default();
+            self.notes = self.notes.cleared();
         }
-        self.table.rebuild(&starts).await?;
-        if let Some(cause) = cause {
-            tracing::info!(table = %self.writer.table.topic, cause, "a table is written again");
-        }
-        self.notes.rebuild_cause = cause.map(str::to_owned);
+        self.table.rebuild(&starts, accepts_loss).await?;
         self.notes.last_bad_record = None;
+        self.notes.is_partial = true;
         self.notes.form = Some(self.form());
-        self.store_notes(&BTreeMap::new()).await
+        Ok(())
     }
 
     async fn cursors(&self) -> Result<Vec<Cursor>, Error> {
@@ -321,10 +343,11 @@ impl<'a> Follower<'a> {
                     (start, notes)
                 }
             };
-            if self.decoding.is_upsert && notes.tombstones.is_none() {
+            let cleaned_to = ports.topics.cleaned_to(partition).await?;
+            if !self.decoding.is_upsert {
+                notes.cleaned_to = cleaned_to.max(notes.cleaned_to);
+            } else if notes.tombstones.is_none() {
                 let now = ports.runtime.clock.now();
-                let compaction = ports.topics.compaction(partition).await?;
-                let cleaned_to = compaction.map_or(Offset::ZERO, |state| state.cleaned_to);
                 notes.tombstones = Some(TombstoneWatch::new(now, cleaned_to));
             }
             let offsets = next..log.high_watermark;
@@ -365,11 +388,17 @@ impl<'a> Follower<'a> {
         let mut advances = BTreeMap::new();
         for cursor in cursors {
             let index = cursor.partition.partition;
+            let start = cursor.gaps.last().map_or(cursor.notes.start, |gap| gap.end);
+            // The topic was compacted for a time in which no writer ran.
+            let cleaned_to = self.position(index).and_then(|(stored, notes)| {
+                let end = cursor.notes.cleaned_to;
+                (notes.cleaned_to < end).then(|| end.min(stored.next))
+            });
             let advance = Advance {
                 next: cursor.next,
                 leader_epoch: Some(cursor.epoch),
                 origin: self.history(index).origin(cursor.notes.last, cursor.epoch),
-                skipped_to: cursor.gaps.last().map_or(cursor.notes.start, |gap| gap.end),
+                skipped_to: start.max(cleaned_to.unwrap_or_default()),
                 bad: tally.bad_offsets.remove(&index.0).unwrap_or_default(),
                 missed: cursor
                     .gaps
@@ -383,7 +412,7 @@ impl<'a> Follower<'a> {
                     && stored.origin == advance.origin
                     && notes.start == cursor.notes.start
             });
-            if !is_stored {
+            if !is_stored || cleaned_to.is_some() {
                 advances.insert(index, advance);
             }
             if let Some(gap) = cursor.gaps.last() {
@@ -396,11 +425,17 @@ impl<'a> Follower<'a> {
             self.notes.last_bad_record = Some((clock.now(), last));
         }
         self.notes.has_spread_keys |= tally.has_spread_keys;
+        self.notes.has_late_records |= tally.has_late_records;
+        self.notes.newest_tombstone = self.notes.newest_tombstone.max(tally.newest_tombstone);
         let forks = ports.topics.forks(self.partition(PartitionIndex(0)));
         self.notes.fork = forks.last().map(|fork| fork.time);
+        self.notes.is_partial |= self.notes.form.is_none();
+        self.notes.is_partial &= cursors.iter().any(|cursor| cursor.next < cursor.end);
         self.notes.form = Some(self.form());
         // The watches of tombstones change all the time, and an idle topic commits nothing.
-        if advances.is_empty() && Notes::of(self.table.progress()).form == self.notes.form {
+        let stored = Notes::of(self.table.progress());
+        let is_same = stored.form == self.notes.form && stored.is_partial == self.notes.is_partial;
+        if advances.is_empty() && is_same {
             return Ok(());
         }
         self.store_notes(&advances).await?;
@@ -439,6 +474,7 @@ impl<'a> Follower<'a> {
             log_starts: self.log_starts(),
             pins_all: published == Some(None),
             pinned: published.flatten(),
+            kept: self.notes.kept_snapshots.clone(),
         };
         let maintained = self.table.maintain(&retention).await?;
         self.problems = maintained.problems;
@@ -485,6 +521,11 @@ impl<'a> Follower<'a> {
             status.warnings.extend(self.problems.iter().cloned());
             let glue = self.glue.as_ref().and_then(|glue| glue.warning.clone());
             status.warnings.extend(glue);
+            if let Some(LakeRebuild::Refused(reason)) = &self.writer.spec.rebuild {
+                status
+                    .notices
+                    .push(format!("the last rebuild failed: {reason}"));
+            }
         });
         Ok(())
     }

@@ -5,7 +5,7 @@ use crate::Progress;
 use millstream_task::TombstoneWatch;
 use millstream_types::{Offset, TimestampMs};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The field names are stored: never rename.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,12 +20,21 @@ pub(super) struct Notes {
     pub last_gap: Option<String>,
     /// Description of the last rows that were removed because the log had lost their records.
     pub last_rollback: Option<String>,
-    /// Time and description of the last record that did not fit the schema.
+    /// Ids of the snapshots that have such rows. They stay until the user accepts the loss.
+    pub kept_snapshots: BTreeSet<i64>,
+    /// Time and position of the last record that did not fit the schema.
     pub last_bad_record: Option<(TimestampMs, String)>,
     /// Cause of the last rebuild that no user has asked for.
     pub rebuild_cause: Option<String>,
+    /// Set from the first commit or a rebuild until a pass has reached the end of the log.
+    pub is_partial: bool,
     /// Set once a key of an upsert table was found in several partitions.
     pub has_spread_keys: bool,
+    /// Set once an upsert table got a record that was not later than a tombstone of an earlier
+    /// commit, or earlier than the row that it replaced.
+    pub has_late_records: bool,
+    /// Greatest timestamp of the tombstones that an upsert table got.
+    pub newest_tombstone: Option<i64>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,6 +45,8 @@ pub(super) struct PartitionNotes {
     pub last: Option<(i64, i64)>,
     /// Set in an upsert table.
     pub tombstones: Option<TombstoneWatch>,
+    /// End of the last known compaction of the log.
+    pub cleaned_to: Offset,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,6 +71,15 @@ pub(super) enum Change {
 impl Notes {
     pub fn of(progress: &Progress) -> Self {
         serde_json::from_str(&progress.notes).unwrap_or_default()
+    }
+
+    /// Returns the notes that outlast the removal of all rows.
+    pub fn cleared(&self) -> Self {
+        Self {
+            last_rollback: self.last_rollback.clone(),
+            kept_snapshots: self.kept_snapshots.clone(),
+            ..Self::default()
+        }
     }
 }
 

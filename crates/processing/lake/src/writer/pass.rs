@@ -32,6 +32,8 @@ pub(super) struct Tally {
     pub bad_offsets: BTreeMap<i32, BadRows>,
     pub last_bad_record: Option<String>,
     pub has_spread_keys: bool,
+    pub has_late_records: bool,
+    pub newest_tombstone: Option<i64>,
 }
 
 pub(super) struct Pass {
@@ -43,13 +45,18 @@ pub(super) struct Pass {
 }
 
 impl Pass {
-    pub fn new(ports: &WriterPorts, decoding: &Decoding, encoder: Encoder) -> Self {
+    pub fn new(
+        ports: &WriterPorts,
+        decoding: &Decoding,
+        encoder: Encoder,
+        newest_tombstone: Option<i64>,
+    ) -> Self {
         let layout = match decoding.is_upsert {
             true => decoding.layout.with_tombstones(),
             false => decoding.layout.clone(),
         };
         let columns = Vec::from_iter(0..layout.parts.len());
-        let keys = || Keys::new(KeyIdentity::new(&layout, &ports.schemas));
+        let keys = || Keys::new(KeyIdentity::new(&layout, &ports.schemas), newest_tombstone);
         Self {
             builder: RowBuilder::new(&layout, &columns, ports.schemas.clone()),
             encoder,
@@ -118,6 +125,8 @@ impl Pass {
         table.delete_rows(&SCANNED, pick).await?;
         let scan = scan.lock();
         tally.has_spread_keys = scan.0.is_spread;
+        tally.has_late_records = scan.0.is_late;
+        tally.newest_tombstone = scan.0.newest_tombstone;
         scan.1.clone().map(|()| tally)
     }
 
@@ -139,9 +148,8 @@ impl Pass {
         }
         if let Some(bad) = converted.bad.last() {
             let offset = records.offsets[bad.index as usize];
-            let reason = &bad.reason;
-            let last = format!("offset {offset} of partition {partition}: {reason:.300}");
-            tally.last_bad_record = Some(last);
+            // The reason can quote the record, and the status needs no right to read.
+            tally.last_bad_record = Some(format!("offset {offset} of partition {partition}"));
         }
         let rows = match &mut self.keys {
             Some(keys) => keys.note(&converted.batch, partition).map_err(internal)?,

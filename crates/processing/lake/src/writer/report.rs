@@ -33,13 +33,11 @@ impl Report<'_> {
                 "the table has a gap: the log deleted {missed} offsets before they were copied, last {last}. Give the topic a longer retention; {rebuild} accepts the gap"
             ));
         }
-        if let Some(rollback) = &notes.last_rollback {
-            warnings.push(format!("{rollback}; {rebuild} clears this warning"));
-        }
+        warnings.extend(self.rollback());
         if let Some((time, last)) = &notes.last_bad_record {
             let count: u64 = positions().map(|one| one.bad_rows).sum();
             let message = format!(
-                "{count} records do not fit the schema and have no row, last {last}. The SQL table \"{topic}$quarantine\" has them; after a schema that fits, {rebuild} adds them"
+                "{count} records do not fit the schema and have no row, last {last}. The SQL table \"{topic}$quarantine\" has them with the reasons; after a schema that fits, {rebuild} adds them"
             );
             match self.now.0.saturating_sub(time.0) < BAD_RECORD_WARNING_MS {
                 true => warnings.push(message),
@@ -52,19 +50,51 @@ impl Report<'_> {
                     "the column {old:?} got a type to which Iceberg can't convert it, so older rows have their values in {new:?}; {rebuild} converts the rows that the log still has"
                 )
             }));
-            notices.push(format!(
-                "older rows were converted with a former schema, so SQL reads their records from the log; {rebuild} converts them again"
+        }
+        let clamped = self.progress.clamped_values;
+        if clamped > 0 {
+            warnings.push(format!(
+                "{clamped} timestamps or decimals are outside the range of their Iceberg type, so the files have the nearest time or null. SQL reads the log up to the last of them, which is slower; {rebuild} helps once the log has deleted these records"
             ));
+        } else if self.has_former_rows {
+            notices.push(format!(
+                "older rows were converted with a former schema, or before a compaction, so SQL reads their records from the log; {rebuild} converts them again"
+            ));
+        }
+        if notes.is_partial || notes.form.is_none() {
+            let partial = "the table is being built from the log, and other engines see only a part of its rows until `millstream lake commit` returns";
+            notices.push(partial.to_owned());
         }
         if let Some(cause) = &notes.rebuild_cause {
             notices.push(format!("the table was written again because {cause}"));
         }
-        if notes.has_spread_keys {
+        let has_expired = notes.partitions.values().any(|one| one.start.0 > 0);
+        if notes.has_spread_keys && (notes.has_late_records || has_expired) {
+            warnings.push(format!(
+                "the table can differ from latest(): some keys are in several partitions, and records have expired or arrived against the order of their timestamps. Keep each key in one partition, and run {rebuild}"
+            ));
+        } else if notes.has_spread_keys {
             notices.push(format!(
-                "some keys are in several partitions. If records of such a key arrive against the order of their timestamps, or only its newest one expires, its row can differ from latest() until the key is written again, or until {rebuild}"
+                "some keys are in several partitions. If only the newest record of such a key expires, its row differs from latest() until the key is written again, or until {rebuild}"
+            ));
+        } else if notes.has_late_records && notes.partitions.len() > 1 {
+            notices.push(format!(
+                "records have arrived against the order of their timestamps. That is harmless if each key stays in one partition; otherwise the table can have a row that latest() has deleted, until {rebuild}"
             ));
         }
         (warnings, notices)
+    }
+
+    fn rollback(&self) -> Option<String> {
+        let lost = self.notes.last_rollback.as_ref()?;
+        let ids = Vec::from_iter(self.notes.kept_snapshots.iter().map(i64::to_string));
+        Some(format!(
+            "the log has lost records by a restore or an unclean election, such as {lost}, and their rows were removed. The snapshot {} keeps them: DuckDB reads it with `FROM iceberg_scan('{}', snapshot_from_id => {})`. `millstream lake rebuild {} --accept-loss` gives them up, and clears this warning",
+            ids.join(" or "),
+            self.metadata.location(),
+            ids.first()?,
+            self.topic
+        ))
     }
 
     /// Returns the former and the present name of each column that was renamed.

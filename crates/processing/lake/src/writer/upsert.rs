@@ -34,16 +34,24 @@ pub(super) struct Keys {
     pub starts: Vec<i64>,
     /// Set if a key is in several partitions.
     pub is_spread: bool,
+    /// Set if a record can be older than one of its key that the table has forgotten.
+    pub is_late: bool,
+    /// Greatest timestamp of the tombstones, in earlier commits and including this one.
+    former_tombstone: Option<i64>,
+    pub newest_tombstone: Option<i64>,
 }
 
 impl Keys {
-    pub fn new(identity: KeyIdentity) -> Self {
+    pub fn new(identity: KeyIdentity, newest_tombstone: Option<i64>) -> Self {
         Self {
             identity,
             lasts: HashMap::new(),
             bytes: 0,
             starts: Vec::new(),
             is_spread: false,
+            is_late: false,
+            former_tombstone: newest_tombstone,
+            newest_tombstone,
         }
     }
 
@@ -73,6 +81,11 @@ impl Keys {
                 partition: partition.into(),
                 offset: offsets.value(at),
             };
+            let time = Some(last.timestamp_ms);
+            self.is_late |= time <= self.former_tombstone;
+            if tombstones.value(at) {
+                self.newest_tombstone = self.newest_tombstone.max(time);
+            }
             kept[at] = self.insert(key, last) && !tombstones.value(at);
         }
         let stored = rows.project(&Vec::from_iter(0..width))?;
@@ -131,8 +144,9 @@ impl Keys {
         let Some(lasts) = self.lasts.get_mut(key) else {
             return false;
         };
-        if lasts.iter().all(|one| one.partition != row.partition) {
-            lasts.push(row);
+        match lasts.iter().find(|one| one.partition == row.partition) {
+            Some(last) => self.is_late |= last.timestamp_ms < row.timestamp_ms,
+            None => lasts.push(row),
         }
         self.is_spread |= lasts.len() > 1;
         let newest = lasts.iter().max();

@@ -24,7 +24,7 @@ async fn each_offset_is_there_once_after_failed_requests() {
         for round in 0..20 {
             *harness.faults.failure.lock() = Some(round + rng.below(8));
             let work = async {
-                let mut table = harness.open(1).await?;
+                let mut table = harness.open().await?;
                 for _ in 0..2 {
                     append(&mut table, 3, 0).await?;
                     maintain(&mut table).await?;
@@ -36,7 +36,7 @@ async fn each_offset_is_there_once_after_failed_requests() {
             }
         }
         *harness.faults.failure.lock() = None;
-        let mut table = harness.open(1).await.unwrap();
+        let mut table = harness.open().await.unwrap();
         maintain(&mut table).await.unwrap();
         let next = position(&table).next.0;
         assert!(next > 24, "{next}");
@@ -48,7 +48,7 @@ async fn each_offset_is_there_once_after_failed_requests() {
 #[tokio::test(start_paused = true)]
 async fn a_commit_without_a_response_is_recognized() {
     let harness = Harness::new(1);
-    let mut table = harness.open(1).await.unwrap();
+    let mut table = harness.open().await.unwrap();
     // The data file, its manifest, the list and the metadata precede the hint.
     *harness.faults.failure.lock() = Some(4);
     append(&mut table, 3, 0).await.unwrap();
@@ -62,7 +62,7 @@ async fn a_commit_without_a_response_is_recognized() {
 async fn a_paused_writer_cannot_commit_a_deleted_version() {
     let old = Harness::new(1);
     let new = old.other_node();
-    let mut paused = old.open(1).await.unwrap();
+    let mut paused = old.open().await.unwrap();
     let (reached, has_reached) = oneshot::channel();
     let (go_on, resume) = oneshot::channel();
     *old.faults.pause.lock() = Some(Pause {
@@ -72,7 +72,7 @@ async fn a_paused_writer_cannot_commit_a_deleted_version() {
     });
     let successor = async {
         has_reached.await.unwrap();
-        let mut table = new.open(2).await.unwrap();
+        let mut table = new.open().await.unwrap();
         for _ in 0..6 {
             append(&mut table, 1, 0).await.unwrap();
             maintain(&mut table).await.unwrap();
@@ -82,8 +82,7 @@ async fn a_paused_writer_cannot_commit_a_deleted_version() {
         table
     };
     let (late, mut table) = tokio::join!(append(&mut paused, 100, 0), successor);
-    assert!(matches!(late, Err(Error::Fenced { .. })), "{late:?}");
-    assert!(matches!(old.open(1).await, Err(Error::Fenced { .. })));
+    assert!(matches!(late, Err(Error::Conflict { .. })), "{late:?}");
     append(&mut table, 1, 0).await.unwrap();
     maintain(&mut table).await.unwrap();
     assert_eq!(old.offsets().await, sequence(0..7));
@@ -93,8 +92,8 @@ async fn a_paused_writer_cannot_commit_a_deleted_version() {
 #[tokio::test(start_paused = true)]
 async fn a_former_writer_deletes_nothing() {
     let harness = Harness::new(1);
-    let mut former = harness.open(1).await.unwrap();
-    let mut table = harness.open(2).await.unwrap();
+    let mut former = harness.open().await.unwrap();
+    let mut table = harness.open().await.unwrap();
     stage(&mut table, &rows(0..3, 0)).await.unwrap();
     assert!(maintain(&mut former).await.is_err());
     table.commit(&up_to(3)).await.unwrap();
@@ -104,9 +103,11 @@ async fn a_former_writer_deletes_nothing() {
 #[tokio::test(start_paused = true)]
 async fn a_dropped_table_stays_dropped() {
     let harness = Harness::new(1);
-    let mut table = harness.open(1).await.unwrap();
+    let mut table = harness.open().await.unwrap();
     append(&mut table, 3, 0).await.unwrap();
-    harness.lake.drop_table(&harness.id).await.unwrap();
+    for path in harness.objects("").await {
+        harness.objects.delete(&path).await.unwrap();
+    }
     assert!(table.commit(&up_to(4)).await.is_err());
     assert!(harness.objects("").await.is_empty());
     assert!(harness.lake.snapshot(&harness.id).await.unwrap().is_none());
@@ -115,14 +116,13 @@ async fn a_dropped_table_stays_dropped() {
 #[tokio::test(start_paused = true)]
 async fn a_rehearsal_only_reads() {
     let harness = Harness::new(1);
-    append(&mut harness.open(1).await.unwrap(), 3, 0)
+    append(&mut harness.open().await.unwrap(), 3, 0)
         .await
         .unwrap();
     let before = harness.objects("").await;
     harness.store.is_read_only.store(true, Ordering::Release);
-    let error = harness.open(2).await.err().unwrap().to_string();
+    let error = harness.open().await.err().unwrap().to_string();
     assert!(error.contains("this cluster is a rehearsal"), "{error}");
-    assert!(harness.lake.drop_table(&harness.id).await.is_err());
     assert_eq!(harness.objects("").await, before);
     assert_eq!(harness.offsets().await, sequence(0..3));
 }
@@ -142,7 +142,7 @@ async fn a_damaged_file_is_reported_and_a_rebuild_removes_it() {
     ];
     for change in changes {
         let harness = Harness::new(1);
-        let mut table = harness.open(1).await.unwrap();
+        let mut table = harness.open().await.unwrap();
         append(&mut table, 3, 0).await.unwrap();
         let path = harness.objects("/data/").await.remove(0);
         damage(&harness, &path, change).await;
@@ -156,31 +156,44 @@ async fn a_damaged_file_is_reported_and_a_rebuild_removes_it() {
         let maintained = table.maintain(&Retention::default()).await.unwrap();
         assert_eq!(maintained.problems, [text]);
         assert_eq!(harness.snapshot().await.files.len(), 2);
-        table.rebuild(&[(P0, Offset(5))].into()).await.unwrap();
+        let starts = [(P0, Offset(5))].into();
+        let refused = table.rebuild(&starts, false).await;
+        assert!(matches!(refused, Err(Error::Loss { .. })), "{refused:?}");
+        assert_eq!(harness.snapshot().await.rows(), 11);
+        table.rebuild(&starts, true).await.unwrap();
         assert_eq!(harness.offsets().await, sequence(3..5));
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_table_with_damaged_metadata_can_be_dropped() {
-    for part in ["v3.metadata.json", "/manifests/"] {
+async fn damaged_metadata_costs_only_its_versions_and_only_on_request() {
+    for (part, next) in [("v4.metadata.json", 3), ("/manifests/", 0)] {
         let harness = Harness::new(1);
-        append(&mut harness.open(1).await.unwrap(), 3, 0)
-            .await
-            .unwrap();
-        assert!(!harness.lake.drop_if_unreadable(&harness.id).await.unwrap());
-        let path = harness.objects(part).await.remove(0);
-        damage(&harness, &path, |file| file[40] ^= 1).await;
-        assert!(matches!(harness.open(2).await, Err(Error::Damaged { .. })));
-        assert!(harness.lake.drop_if_unreadable(&harness.id).await.unwrap());
-        assert_eq!(position(&harness.open(2).await.unwrap()).next, Offset(0));
+        let Harness { lake, id, .. } = &harness;
+        let mut table = harness.open().await.unwrap();
+        for _ in 0..2 {
+            append(&mut table, 3, 0).await.unwrap();
+        }
+        lake.drop_unreadable(id, false).await.unwrap();
+        for path in harness.objects(part).await {
+            damage(&harness, &path, |file| file[40] ^= 1).await;
+        }
+        let node = harness.other_node();
+        assert!(matches!(node.open().await, Err(Error::Damaged { .. })));
+        let before = harness.objects("").await;
+        let refusal = lake.drop_unreadable(id, false).await.unwrap_err();
+        assert!(refusal.to_string().contains("--accept-loss"), "{refusal}");
+        assert_eq!(harness.objects("").await, before);
+        lake.drop_unreadable(id, true).await.unwrap();
+        assert_eq!(position(&node.open().await.unwrap()).next, Offset(next));
+        assert_eq!(node.offsets().await, sequence(0..next));
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_table_in_a_copied_bucket_needs_a_rebuild() {
     let original = Harness::new(1);
-    append(&mut original.open(1).await.unwrap(), 3, 0)
+    append(&mut original.open().await.unwrap(), 3, 0)
         .await
         .unwrap();
     let copy = Harness::with(
@@ -188,10 +201,10 @@ async fn a_table_in_a_copied_bucket_needs_a_rebuild() {
         original.objects.clone(),
         "s3://copy",
     );
-    let mut table = copy.open(2).await.unwrap();
+    let mut table = copy.open().await.unwrap();
     let refused = append(&mut table, 1, 0).await;
     assert!(matches!(refused, Err(Error::Moved { .. })), "{refused:?}");
-    table.rebuild(&BTreeMap::new()).await.unwrap();
+    table.rebuild(&BTreeMap::new(), false).await.unwrap();
     append(&mut table, 2, 0).await.unwrap();
     assert_eq!(copy.offsets().await, sequence(0..2));
     assert_eq!(
@@ -208,7 +221,7 @@ async fn the_files_of_interrupted_writes_to_a_folder_are_removed() {
     let store = CountingStore::new(store, Counters::default(), Arc::new(RealDisk::new()), None);
     let cache = Cache::new(harness.runtime.disk.clone(), "/cache".into(), 0);
     harness.lake = Lake::new(harness.runtime.clone(), Arc::new(store), Arc::new(cache));
-    let mut table = harness.open(1).await.unwrap();
+    let mut table = harness.open().await.unwrap();
     append(&mut table, 3, 0).await.unwrap();
     let location = harness.lake.location(&harness.id);
     let unfinished = format!(

@@ -7,7 +7,7 @@ use arrow::compute::concat_batches;
 use arrow::datatypes::{Int64Type, SchemaRef};
 use async_trait::async_trait;
 use millstream_lake::{
-    Advance, Claim, Columns, Error, Lake, Owner, Position, Retention, Snapshot, Table, TableId,
+    Advance, Claim, Columns, Error, Lake, Position, Retention, Snapshot, Table, TableId,
     convert_batch,
 };
 use millstream_runtime::{Runtime, SimDisk};
@@ -103,15 +103,13 @@ impl Harness {
         Self::with(runtime, self.objects.clone(), "s3://bucket")
     }
 
-    pub async fn open(&self, epoch: i64) -> Result<Table, Error> {
-        self.open_with(epoch, rows(0..0, 0).schema()).await
+    pub async fn open(&self) -> Result<Table, Error> {
+        self.open_with(rows(0..0, 0).schema()).await
     }
 
-    pub async fn open_with(&self, epoch: i64, schema: SchemaRef) -> Result<Table, Error> {
-        let incarnation = String::new();
+    pub async fn open_with(&self, schema: SchemaRef) -> Result<Table, Error> {
         let claim = Claim {
             table: self.id.clone(),
-            owner: Owner { incarnation, epoch },
             columns: columns(schema),
         };
         Table::open(&self.lake, claim).await

@@ -16,7 +16,7 @@ const HOUR: Duration = Duration::from_secs(3600);
 async fn many_commits_leave_few_files_and_no_orphan() {
     let commits = 40 * millstream_testing::scale() as i64;
     let harness = Harness::new(1);
-    let mut table = harness.open(1).await.unwrap();
+    let mut table = harness.open().await.unwrap();
     for _ in 0..commits {
         append(&mut table, 20, 0).await.unwrap();
         maintain(&mut table).await.unwrap();
@@ -39,7 +39,7 @@ async fn many_commits_leave_few_files_and_no_orphan() {
 #[tokio::test(start_paused = true)]
 async fn a_commit_leaves_full_manifests_alone() {
     let harness = Harness::new(1);
-    let mut table = harness.open(1).await.unwrap();
+    let mut table = harness.open().await.unwrap();
     for offset in 0..130 {
         stage(&mut table, &rows(offset..offset + 1, 0))
             .await
@@ -56,7 +56,7 @@ async fn a_commit_leaves_full_manifests_alone() {
 #[tokio::test(start_paused = true)]
 async fn replaced_files_stay_for_queries_and_for_a_pin() {
     let harness = Harness::new(1);
-    let mut table = harness.open(1).await.unwrap();
+    let mut table = harness.open().await.unwrap();
     for _ in 0..8 {
         append(&mut table, 1, 0).await.unwrap();
     }
@@ -67,7 +67,7 @@ async fn replaced_files_stay_for_queries_and_for_a_pin() {
     };
     // A new writer knows the old snapshots only from their manifests.
     table.maintain(&retention).await.unwrap();
-    let mut table = harness.open(2).await.unwrap();
+    let mut table = harness.open().await.unwrap();
     table.maintain(&retention).await.unwrap();
     assert_eq!(harness.objects("/data/").await.len(), 9);
     tokio::time::advance(2 * HOUR).await;
@@ -87,7 +87,7 @@ async fn replaced_files_stay_for_queries_and_for_a_pin() {
 #[tokio::test(start_paused = true)]
 async fn retention_removes_only_old_rows_that_the_log_lacks() {
     let harness = Harness::new(1);
-    let mut table = harness.open(1).await.unwrap();
+    let mut table = harness.open().await.unwrap();
     let now = harness.runtime.clock.now().0;
     let old = now - 2 * 3_600_000;
     for time in [old, now, old, old] {
@@ -108,14 +108,17 @@ async fn retention_removes_only_old_rows_that_the_log_lacks() {
 #[tokio::test(start_paused = true)]
 async fn a_table_ahead_of_the_log_is_rewound() {
     let harness = Harness::new(1);
-    let mut table = harness.open(1).await.unwrap();
+    let mut table = harness.open().await.unwrap();
     for _ in 0..3 {
         append(&mut table, 10, 0).await.unwrap();
     }
     table.rewind(&[(P0, Offset(15))].into()).await.unwrap();
     append(&mut table, 2, 0).await.unwrap();
     assert_eq!(harness.offsets().await, sequence(0..17));
-    table.rebuild(&[(P0, Offset(12))].into()).await.unwrap();
+    table
+        .rebuild(&[(P0, Offset(12))].into(), false)
+        .await
+        .unwrap();
     assert_eq!(harness.offsets().await, sequence(0..12));
     assert_eq!(position(&table).next, Offset(12));
 }
@@ -138,7 +141,7 @@ async fn deleted_rows_stay_deleted_through_merges() {
     let mut live: Vec<i64> = Vec::new();
     let mut most_deletes = 0;
     for round in 0..12 {
-        let mut table = harness.open(round).await.unwrap();
+        let mut table = harness.open().await.unwrap();
         let offsets = round * 20..(round + 1) * 20;
         stage(&mut table, &rows(offsets.clone(), 0)).await.unwrap();
         live.extend(offsets.clone());
@@ -168,7 +171,7 @@ async fn deletes_span_row_groups_of_a_file_in_several_parts() {
     let noise: ArrayRef = Arc::new(noise);
     let batch = RecordBatch::try_from_iter([("_offset", offsets), ("noise", noise)]).unwrap();
     let harness = Harness::new(1);
-    let mut table = harness.open_with(1, batch.schema()).await.unwrap();
+    let mut table = harness.open_with(batch.schema()).await.unwrap();
     stage(&mut table, &batch).await.unwrap();
     let seen = Arc::default();
     for remainder in [0, 1] {

@@ -97,7 +97,7 @@ fn every_type() -> RecordBatch {
 async fn every_type_survives_a_commit_and_a_merge() {
     let harness = Harness::new(1);
     let batch = every_type();
-    let mut table = harness.open_with(1, batch.schema()).await.unwrap();
+    let mut table = harness.open_with(batch.schema()).await.unwrap();
     for _ in 0..8 {
         stage(&mut table, &batch).await.unwrap();
     }
@@ -112,7 +112,7 @@ async fn every_type_survives_a_commit_and_a_merge() {
     assert_eq!(snapshot.files[0].bounds["ms"], (-1000, -1000));
     assert!(snapshot.schema.field_by_name("_kafka_deleted").is_some());
     assert_eq!(snapshot.progress.clamped_values, 0);
-    let reopened = harness.open_with(2, batch.schema()).await.unwrap();
+    let reopened = harness.open_with(batch.schema()).await.unwrap();
     assert_eq!(reopened.loaded().metadata.schemas_iter().len(), 1);
 }
 
@@ -126,7 +126,7 @@ async fn old_files_follow_their_field_ids() {
         ("a", Int64),
         ("b", Utf8),
     ]);
-    let mut table = harness.open_with(1, old.clone()).await.unwrap();
+    let mut table = harness.open_with(old.clone()).await.unwrap();
     stage(&mut table, &from_json(&old, r#"{"a":1,"r":{"x":2}}"#))
         .await
         .unwrap();
@@ -154,7 +154,7 @@ async fn old_files_follow_their_field_ids() {
 #[tokio::test(start_paused = true)]
 async fn values_out_of_range_leave_their_rows_to_the_log() {
     let harness = Harness::new(1);
-    let mut table = harness.open(1).await.unwrap();
+    let mut table = harness.open().await.unwrap();
     append(&mut table, 2, i64::MAX / 2).await.unwrap();
     append(&mut table, 2, 0).await.unwrap();
     assert_eq!(table.progress().clamped_values, 2);
@@ -178,7 +178,7 @@ async fn bounds_enclose_long_strings() {
     let texts = ["a".repeat(100), "m".to_owned(), "z".repeat(100)];
     let column: ArrayRef = Arc::new(StringArray::from_iter_values(&texts));
     let batch = RecordBatch::try_from_iter([("text", column)]).unwrap();
-    let mut table = harness.open_with(1, batch.schema()).await.unwrap();
+    let mut table = harness.open_with(batch.schema()).await.unwrap();
     stage(&mut table, &batch).await.unwrap();
     table.commit(&up_to(3)).await.unwrap();
     let mut bounds = Vec::new();
@@ -203,7 +203,7 @@ async fn ranges_across_chunks_equal_the_file() {
     let noise = (0..80_000).map(|_| rng.next_u64().cast_signed());
     let noise: ArrayRef = Arc::new(Int64Array::from_iter_values(noise));
     let batch = RecordBatch::try_from_iter([("noise", noise)]).unwrap();
-    let mut table = harness.open_with(1, batch.schema()).await.unwrap();
+    let mut table = harness.open_with(batch.schema()).await.unwrap();
     stage(&mut table, &batch).await.unwrap();
     table.commit(&up_to(80_000)).await.unwrap();
     let file = harness.snapshot().await.files[0].clone();

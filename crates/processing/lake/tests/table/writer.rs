@@ -8,7 +8,8 @@ use millstream_lake::{Cluster, WriterPorts, Writers};
 use millstream_record::Columns;
 use millstream_schema::{MemorySchemas, SchemaType};
 use millstream_task::{
-    Config, Deployment, DeploymentStore, Error, Host, LakeSpec, LakeTable, Ports, State, Topics,
+    Config, Deployment, DeploymentStore, Error, Host, LakeRebuild, LakeSpec, LakeTable, Ports,
+    State, Topics,
 };
 use millstream_task_memory::{MemoryDeployments, MemoryTopics};
 use millstream_telemetry::Metrics;
@@ -67,9 +68,7 @@ impl Node {
         let configs = BTreeMap::from([("lake.enable".to_owned(), "true".to_owned())]);
         let topic_id = topics.create(TOPIC, PARTITIONS, &configs).await.unwrap().id;
         let deployments = Arc::new(MemoryDeployments::new());
-        let rebuilds = false;
-        let deployment =
-            Deployment::new(LakeSpec::key(TOPIC), json!(LakeSpec { topic_id, rebuilds }));
+        let deployment = Deployment::new(LakeSpec::key(TOPIC), json!(LakeSpec::new(topic_id)));
         deployments.put(deployment).await.unwrap();
         let mut store = Harness::new(seed);
         store.id.topic_id = topic_id;
@@ -164,8 +163,12 @@ impl Node {
     }
 
     async fn rebuild(&self) -> LakeTable {
-        self.host().rebuild_lake_table(TOPIC).await.unwrap();
-        self.commit().await
+        self.try_rebuild(false).await.unwrap()
+    }
+
+    async fn try_rebuild(&self, accepts_loss: bool) -> Result<LakeTable, Error> {
+        self.host().rebuild_lake_table(TOPIC, accepts_loss).await?;
+        Ok(self.commit().await)
     }
 
     async fn status(&self) -> LakeTable {
@@ -369,7 +372,10 @@ async fn schemas_change_the_columns_and_bad_records_are_reported() {
     );
     assert_has(
         &table.warnings,
-        &["offset 1 of partition 0", "orders$quarantine"],
+        &[
+            "offset 1 of partition 0. The SQL table",
+            "orders$quarantine",
+        ],
     );
     assert!(
         node.store
@@ -418,7 +424,7 @@ async fn an_upsert_table_has_the_rows_of_latest() {
     node.time.store(1, Ordering::Relaxed);
     node.produce(1, &[("b", "v")]).await;
     node.produce(0, &[("c", "v")]).await;
-    node.commit().await;
+    assert_has(&node.commit().await.warnings, &["can differ from latest()"]);
     let positions = Vec::from_iter(node.rows().await.iter().map(|row| (row.0, row.1)));
     assert_eq!(positions, [(0, 0), (0, 1), (0, 3)]);
     node.topics.delete_before(TOPIC, 0, Offset(1));
@@ -438,8 +444,10 @@ async fn another_cleanup_policy_changes_the_table_but_keeps_its_history() {
     node.metadata.config.lock().compact = true;
     let error = node.host().commit_lake_table(TOPIC).await.unwrap_err();
     assert_has(&[error.message], &["cleanup.policy", "lake rebuild orders"]);
+    let error = node.try_rebuild(false).await.unwrap_err();
+    assert_has(&[error.message], &["--accept-loss"]);
     assert_eq!(node.keys().await, "abb");
-    assert!(node.rebuild().await.content.is_upsert);
+    assert!(node.try_rebuild(true).await.unwrap().content.is_upsert);
     assert_eq!(node.keys().await, "b");
 }
 
@@ -454,12 +462,28 @@ async fn damaged_records_stop_only_their_partition() {
     let error = node.host().commit_lake_table(TOPIC).await.unwrap_err();
     assert_has(&[error.message], &["orders-0 is damaged from offset 1"]);
     assert_eq!(node.keys().await, "ad");
+    node.host().rebuild_lake_table(TOPIC, false).await.unwrap();
+    sleep(Duration::from_secs(2)).await;
+    assert_has(&node.status().await.notices, &["being built"]);
     node.topics.damage(TOPIC, 0, 0..0);
-    assert_eq!(node.commit().await.content.rows, 4);
+    let table = node.commit().await;
+    assert_eq!((table.content.rows, table.notices.len()), (4, 0));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_missing_file_is_reported_and_a_deleted_topic_leaves_nothing() {
+async fn without_retention_the_table_has_only_the_rows_of_the_log() {
+    let node = Node::new(1, false).await;
+    node.metadata.config.lock().lake_retention_ms = 0;
+    node.produce(0, &[("a", "v"), ("b", "v")]).await;
+    node.commit().await;
+    node.topics.delete_before(TOPIC, 0, Offset(2));
+    node.produce(0, &[("c", "v")]).await;
+    node.commit().await;
+    assert_eq!(node.keys().await, "c");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_missing_file_is_reported() {
     let node = Node::new(1, true).await;
     node.produce(0, &[("a", "v"), ("b", "v")]).await;
     node.commit().await;
@@ -478,8 +502,82 @@ async fn a_missing_file_is_reported_and_a_deleted_topic_leaves_nothing() {
     assert_has(&[error.message], &[file.as_ref(), "lake rebuild orders"]);
     node.rebuild().await;
     assert_eq!(node.keys().await, "b");
-    node.topics.delete_topic(TOPIC);
-    sleep(Duration::from_secs(3)).await;
-    assert!(node.store.objects("").await.is_empty());
-    assert!(node.host().deployments().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_rows_of_lost_records_stay_until_the_loss_is_accepted() {
+    for (compact, rebuilds_first) in [(false, false), (true, false), (false, true)] {
+        let mut node = Node::new(1, compact).await;
+        node.produce(0, &[("a", "v")]).await;
+        node.produce(0, &[("lost", "v")]).await;
+        node.commit().await;
+        let file = node
+            .store
+            .snapshot()
+            .await
+            .files
+            .last()
+            .unwrap()
+            .name
+            .clone();
+        node.stop().await;
+        node.topics.elect(TOPIC, 0, Offset(1));
+        if rebuilds_first {
+            let stored = Deployment::new(LakeSpec::key(TOPIC), json!({}));
+            let accepts_loss = false;
+            let mut spec = LakeSpec::new(node.store.id.topic_id);
+            spec.rebuild = Some(LakeRebuild::Requested { accepts_loss });
+            node.deployments.put(spec.after(&stored)).await.unwrap();
+        }
+        node.restart().await;
+        node.commit().await;
+        node.produce(0, &[("b", "v")]).await;
+        let warnings = node.rebuild().await.warnings;
+        assert_has(&warnings, &["offsets 1 to 1", "snapshot_from_id"]);
+        sleep(Duration::from_secs(10)).await;
+        assert_eq!(node.keys().await, "ab");
+        assert_eq!(node.store.objects(&file).await.len(), 1);
+        assert_eq!(node.try_rebuild(true).await.unwrap().warnings, [""; 0]);
+        sleep(Duration::from_secs(10)).await;
+        assert!(node.store.objects(&file).await.is_empty());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_compaction_that_the_writer_has_not_seen_sends_queries_to_the_log() {
+    let mut node = Node::new(1, false).await;
+    node.produce(0, &[("a", "v")]).await;
+    node.produce(0, &[("a", "v")]).await;
+    node.commit().await;
+    node.stop().await;
+    node.topics.compact(TOPIC, 0, 0..1);
+    node.restart().await;
+    assert_has(&node.commit().await.notices, &["before a compaction"]);
+    let progress = node.store.snapshot().await.progress.clone();
+    assert!(progress.partitions[&PartitionIndex(0)].exact_from > Offset(0));
+    assert_eq!(node.rebuild().await.notices, [""; 0]);
+    assert_eq!(node.keys().await, "a");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_row_that_arrives_after_a_newer_tombstone_is_reported() {
+    let node = Node::new(1, true).await;
+    node.time.store(100, Ordering::Relaxed);
+    node.produce(0, &[("a", "")]).await;
+    assert_eq!(node.commit().await.notices, [""; 0]);
+    node.time.store(1, Ordering::Relaxed);
+    node.produce(1, &[("a", "v")]).await;
+    assert_has(&node.commit().await.notices, &["latest() has deleted"]);
+    node.rebuild().await;
+    assert_eq!(node.keys().await, "");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_clamped_timestamp_is_reported() {
+    let node = Node::new(1, false).await;
+    node.time.store(i64::MAX / 2, Ordering::Relaxed);
+    node.produce(0, &[("a", "v")]).await;
+    let table = node.commit().await;
+    assert_has(&table.warnings, &["1 timestamps or decimals"]);
+    assert_eq!(table.notices, [""; 0]);
 }

@@ -21,9 +21,9 @@ const URL_BYTES_MAX: usize = 1_100;
 const OBJECTS_LISTED_MAX: usize = 100_000;
 const RETRIES_MAX: usize = 3;
 const RETRY_TIME_MAX: Duration = Duration::from_secs(20);
-/// Start of the names of a cluster's own folders. Its backup has secrets.
+/// Start of the names of a cluster's own folders. Its backup has secrets, and its tables have rows that
+/// need the right to read their topics.
 const RESERVED: &str = "millstream=";
-const TABLES: &str = "millstream=tables";
 
 /// Port to the stored connections to S3.
 pub trait BucketConnections: Send + Sync + 'static {
@@ -238,7 +238,9 @@ fn segments(url: &str) -> Result<Vec<&str>, Error> {
     } else if segments.iter().any(|one| matches!(*one, "" | "." | "..")) {
         Err(invalid("a part of it is empty, `.` or `..`"))
     } else if segments.iter().copied().any(is_reserved) {
-        Err(invalid("the folder is private to a cluster"))
+        Err(invalid(
+            "the folder is private to a cluster, and SQL reads a table by the name of its topic",
+        ))
     } else {
         Ok(segments)
     }
@@ -250,7 +252,7 @@ fn covers(prefix: &[&str], wanted: &[&str]) -> bool {
 }
 
 fn is_reserved(segment: &str) -> bool {
-    segment.starts_with(RESERVED) && segment != TABLES
+    segment.starts_with(RESERVED)
 }
 
 fn is_pattern(segment: &str) -> bool {
@@ -300,7 +302,7 @@ mod tests {
             ("a/**/*.parquet", "a/b/c/1.parquet", true),
             ("a/day=?/*x*", "a/day=é/axxb", true),
             ("a/day=?/*", "a/day=10/x", false),
-            ("**", "p/millstream=tables/t/1.parquet", true),
+            ("**", "p/millstream=tables/t/1.parquet", false),
             ("**", "p/millstream=cluster/checkpoints/7.json", false),
             ("p/*/*/*", "p/millstream=cluster/checkpoints/7.json", false),
         ] {

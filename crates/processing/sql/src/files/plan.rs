@@ -106,7 +106,7 @@ pub(crate) fn notices(
     let notice = |(topic, count): (String, u64)| {
         let advice = match has_table(&context.log.topic(&topic)?)? {
             true => format!(
-                "its table lacks them or has them with an older schema: see `millstream lake status {topic}`, and `millstream lake rebuild {topic}` after a new schema"
+                "its table lacks them or has other rows for them: `millstream lake status {topic}` has the cause and the remedy"
             ),
             false => format!(
                 "a copy as Parquet is much faster: `millstream topic alter {topic} --config lake.enable=true`"

@@ -3,7 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "a test that fails panics")]
 
 use crate::harness::{Harness, json};
-use millstream_lake::{Advance, Claim, Columns, Lake, Owner, Table, TableId};
+use millstream_lake::{Advance, Claim, Columns, Lake, Table, TableId};
 use millstream_record::{Columns as Records, Limits as RecordLimits, split};
 use millstream_runtime::Runtime;
 use millstream_schema::SchemaType;
@@ -70,7 +70,6 @@ impl Pair {
                 topic: topic.name.clone(),
                 topic_id: topic.id,
             },
-            owner: Owner::default(),
             columns: columns(&without).0,
         };
         let table = Table::open(&lake, claim).await.unwrap();

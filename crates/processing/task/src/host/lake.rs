@@ -3,10 +3,10 @@
 use super::Host;
 use crate::lake::REQUESTS_MAX;
 use crate::{
-    Deployment, DeploymentKey, DeploymentStatus, Error, LakeSpec, LakeTable, OwnerRequest, State,
-    TopicView,
+    Deployment, DeploymentKey, DeploymentStatus, Error, LakeRebuild, LakeSpec, LakeTable,
+    OwnerRequest, State, TopicView,
 };
-use millstream_types::{BrokerId, ErrorKind, LAKE_ENABLE};
+use millstream_types::{BrokerId, ErrorKind, LAKE_ENABLE, TopicConfig};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -62,27 +62,40 @@ impl Host {
         self.in_time(topic, committed).await
     }
 
-    /// Has the table of a topic written again from the log.
+    /// Has the table of a topic written again from the log, and returns when the old rows are
+    /// removed. Only with `accepts_loss` it deletes rows that the log can't give again.
     ///
     /// # Errors
-    /// `NotFound`, or an error of the store of deployments.
-    pub async fn rebuild_lake_table(&self, topic: &str) -> Result<(), Error> {
-        let requested = async {
-            loop {
+    /// `NotFound`, the refusal of the writer, or `Timeout` if it needs longer.
+    pub async fn rebuild_lake_table(&self, topic: &str, accepts_loss: bool) -> Result<(), Error> {
+        let clock = &self.inner.context.runtime.clock;
+        let answered = async {
+            let before = loop {
                 let stored = self.writer_of(topic).await?;
                 let spec = LakeSpec {
                     topic_id: self.topic_with_table(topic)?.id,
-                    rebuilds: true,
+                    rebuild: Some(LakeRebuild::Requested { accepts_loss }),
                 };
                 match self.inner.store.put(spec.after(&stored)).await {
                     // The writer has completed an earlier request meanwhile.
                     Err(error) if error.kind == ErrorKind::Conflict => {}
-                    stored => return stored,
+                    outcome => break outcome.map(|()| stored.generation)?,
                 }
-                self.inner.context.runtime.clock.sleep(POLL_INTERVAL).await;
+                clock.sleep(POLL_INTERVAL).await;
+            };
+            loop {
+                let stored = self.writer_of(topic).await?;
+                let spec = LakeSpec::of(&stored).filter(|_| stored.generation > before);
+                match spec.map(|spec| spec.rebuild) {
+                    Some(None) => return Ok(()),
+                    Some(Some(LakeRebuild::Refused(reason))) => {
+                        return Err(Error::new(ErrorKind::Invalid, reason));
+                    }
+                    _ => clock.sleep(POLL_INTERVAL).await,
+                }
             }
         };
-        self.in_time(topic, requested).await
+        self.in_time(topic, answered).await
     }
 
     /// Passes a request to the writer on this node, unless it has it, and returns its status.
@@ -167,8 +180,7 @@ impl Host {
 }
 
 fn has_table(topic: &TopicView) -> bool {
-    let option = topic.configs.get(LAKE_ENABLE);
-    option.is_some_and(|value| value.eq_ignore_ascii_case("true"))
+    TopicConfig::parse(&topic.configs).is_ok_and(|config| config.lake_enable)
 }
 
 fn table(topic: &str, status: Option<DeploymentStatus>) -> LakeTable {

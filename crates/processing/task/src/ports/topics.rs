@@ -228,6 +228,12 @@ pub trait Topics: Send + Sync + 'static {
         Ok(None)
     }
 
+    /// Returns the end of the last compaction, also if the topic is no longer compacted.
+    async fn cleaned_to(&self, partition: TopicPartition) -> Result<Offset, Error> {
+        let compaction = self.compaction(partition).await?;
+        Ok(compaction.map_or(Offset::ZERO, |state| state.cleaned_to))
+    }
+
     /// Returns the restores of a partition, oldest first.
     fn forks(&self, partition: TopicPartition) -> Vec<Fork> {
         let _ = partition;
