@@ -5,12 +5,25 @@ use crate::Error;
 use crate::grammar::Postgres;
 use crate::limits::{STATEMENT_BYTES_MAX, TOKENS_MAX};
 use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
+use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::tokenizer::{Location, Token, TokenWithSpan, Tokenizer};
 
 /// Size of the text that the tokenizer reads at once. It needs over 100 bytes for each token.
 const WINDOW_BYTES: usize = 16 << 10;
 /// Number of tokens at the end of a window that the following text can change.
 const LOOKAHEAD_TOKENS: usize = 8;
+/// Words that the parser takes for a call even after a period.
+const CALLS_WITHOUT_PARENTHESES: [Keyword; 9] = [
+    Keyword::USER,
+    Keyword::CURRENT_USER,
+    Keyword::SESSION_USER,
+    Keyword::CURRENT_CATALOG,
+    Keyword::CURRENT_DATE,
+    Keyword::CURRENT_TIME,
+    Keyword::CURRENT_TIMESTAMP,
+    Keyword::LOCALTIME,
+    Keyword::LOCALTIMESTAMP,
+];
 
 /// A token with the byte offset of its start.
 pub struct PositionedToken {
@@ -50,7 +63,7 @@ pub(crate) fn first_tokens(text: &str, count: usize) -> Result<Vec<PositionedTok
 }
 
 /// Returns the tokens for the parser. As in PostgreSQL, the sign in `x>-1` is no part of the
-/// operator.
+/// operator, and the word in `orders.user` is a name.
 pub(crate) fn parser_tokens(text: &str) -> Result<Vec<TokenWithSpan>, Error> {
     let tokenize = |text: &str| {
         let found = Tokenizer::new(&Postgres, text).tokenize_with_location();
@@ -58,9 +71,16 @@ pub(crate) fn parser_tokens(text: &str) -> Result<Vec<TokenWithSpan>, Error> {
             reason: error.to_string(),
         })
     };
-    let mut all = Vec::new();
+    let mut all: Vec<TokenWithSpan> = Vec::new();
     for one in tokenize(text)? {
         match &one.token {
+            Token::Word(word)
+                if CALLS_WITHOUT_PARENTHESES.contains(&word.keyword)
+                    && all.last().is_some_and(|last| last.token == Token::Period) =>
+            {
+                let name = Token::make_word(&word.value.to_lowercase(), Some('"'));
+                all.push(TokenWithSpan::new(name, one.span));
+            }
             Token::CustomBinaryOperator(operator) if ends_with_signs(operator) => {
                 let (head, signs) = operator.split_at(operator.trim_end_matches(['+', '-']).len());
                 let spaced = String::from_iter(signs.chars().flat_map(|sign| [' ', sign]));

@@ -51,7 +51,7 @@ enum Verb {
     Alter(Alter),
     /// Delete all records of a topic. Its options and the offsets of its groups stay.
     Empty(Empty),
-    /// Delete a topic and all its records.
+    /// Delete a topic with all its records, its cold segments and its Iceberg table.
     Delete {
         /// The topic.
         name: String,

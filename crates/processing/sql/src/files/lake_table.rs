@@ -134,7 +134,7 @@ impl LakeTable {
         Err(Error::Service {
             kind: ErrorKind::NotFound,
             message: format!(
-                "{topic:?} has no history, because it is compacted or has no Iceberg table yet; query the topic itself, or create the table with `millstream topic alter {topic} --config lake.enable=true`"
+                "{topic:?} has no history, which needs an Iceberg table and a topic that is not compacted; query the topic itself, or create a missing table with `millstream topic alter {topic} --config lake.enable=true`"
             ),
         })
     }

@@ -114,3 +114,10 @@ async fn members_read_together_equal_members_read_alone() {
         "{plan}"
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_keyword_after_a_period_is_a_name() {
+    let harness = Harness::new();
+    let sql = r#"SELECT e.USER.id + e.localtime AS n FROM (SELECT named_struct('id', 7) AS "user", 1 AS "localtime") e"#;
+    assert_eq!(column(&harness, sql, "n").await, json!([8]));
+}
