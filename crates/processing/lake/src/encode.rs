@@ -1,7 +1,7 @@
 //! Parquet files in memory, with the statistics that a manifest needs.
 
 use crate::convert::Conversion;
-use crate::{Error, checksums, evolve};
+use crate::{Error, checksums, convert_batch, evolve};
 use arrow::array::{Array, RecordBatch};
 use arrow::datatypes::SchemaRef;
 use bytes::Bytes;
@@ -28,6 +28,8 @@ const ROW_GROUP_BYTES: usize = 64 << 20;
 pub struct Encoder {
     schema: Arc<Schema>,
     stored: SchemaRef,
+    /// The stored schema with the names of the file.
+    file: SchemaRef,
     writer: ArrowWriter<Vec<u8>>,
     conversion: Conversion,
     rows: u64,
@@ -37,11 +39,12 @@ pub struct Encoder {
 impl Encoder {
     pub(crate) fn new(schema: Arc<Schema>) -> Result<Self, Error> {
         let stored = evolve::stored_schema(&schema)?;
+        let file = evolve::file_schema(&schema)?;
         let mut properties = WriterProperties::builder()
             .set_compression(Compression::ZSTD(ZstdLevel::default()))
             .set_max_row_group_row_count(Some(ROW_GROUP_ROWS));
         // Bounds leave out NaN, which SQL orders above all numbers. A reader would skip its rows.
-        for column in ArrowSchemaConverter::new().convert(&stored)?.columns() {
+        for column in ArrowSchemaConverter::new().convert(&file)?.columns() {
             if let PhysicalType::FLOAT | PhysicalType::DOUBLE = column.physical_type() {
                 let path = column.path().clone();
                 properties =
@@ -52,9 +55,10 @@ impl Encoder {
             .with_properties(properties.build())
             .with_skip_arrow_metadata(true);
         Ok(Self {
-            writer: ArrowWriter::try_new_with_options(Vec::new(), stored.clone(), options)?,
+            writer: ArrowWriter::try_new_with_options(Vec::new(), file.clone(), options)?,
             schema,
             stored,
+            file,
             conversion: Conversion {
                 is_storing: true,
                 clamped: 0,
@@ -70,6 +74,7 @@ impl Encoder {
     /// The rows have other columns.
     pub fn write(&mut self, batch: &RecordBatch) -> Result<(), Error> {
         let batch = self.conversion.batch(batch, &self.stored)?;
+        let batch = convert_batch(&batch, &self.file)?;
         self.writer.write(&batch)?;
         self.rows += batch.num_rows() as u64;
         if self.writer.in_progress_rows() <= batch.num_rows() {

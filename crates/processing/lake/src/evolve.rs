@@ -1,12 +1,19 @@
 //! The Iceberg schema for the columns of a topic. Columns match by name. A new column gets a new
-//! field id; so does a type change that Iceberg forbids, and the old column is renamed.
+//! field id; so does a type change that Iceberg forbids, and the old column is renamed. A column
+//! whose name readers would confuse with that of another gets a suffix.
 
 use crate::Error;
-use arrow::datatypes::{DataType, Field, Fields, Schema as ArrowSchema, SchemaRef, TimeUnit};
+use crate::comment::{Comment, JSON, NANOSECONDS, PRESENCE, TIME_OF_DAY};
+use arrow::datatypes::{
+    DataType, Field, FieldRef, Fields, Schema as ArrowSchema, SchemaRef, TimeUnit,
+};
 use iceberg::arrow::schema_to_arrow_schema;
 use iceberg::spec::{
     ListType, MapType, NestedField, NestedFieldRef, PrimitiveType, Schema, StructType, Type,
 };
+use millstream_schema::JSON_TEXT;
+use millstream_schema::layout::METADATA;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Names of Iceberg's own metadata columns. Spark refuses to read a column with such a name.
@@ -22,22 +29,44 @@ const RESERVED: [&str; 7] = [
 /// Prefix of reserved names in the Iceberg schema. Files have the topic's names.
 const ESCAPE: &str = "_kafka";
 
-/// Comments of columns whose stored type does not tell their meaning.
-const TIME_OF_DAY: &str = "microseconds since midnight";
-const NANOSECONDS: &str = "nanoseconds since 1970";
-const PRESENCE: &str = "true if the empty record is present";
-
 /// Returns the schema of the table's files.
+pub(crate) fn file_schema(schema: &Schema) -> Result<SchemaRef, Error> {
+    let arrow = schema_to_arrow_schema(schema)?;
+    Ok(unescaped(arrow.fields()))
+}
+
+/// Returns the types of the table's files with the topic's names.
 pub(crate) fn stored_schema(schema: &Schema) -> Result<SchemaRef, Error> {
     let arrow = schema_to_arrow_schema(schema)?;
-    let fields = arrow.fields().iter().map(|field| {
+    Ok(unescaped(&arrow.fields().iter().map(as_in_topic).collect()))
+}
+
+fn unescaped(fields: &Fields) -> SchemaRef {
+    let fields = fields.iter().map(|field| {
         let name = topic_name(field.name());
         field.as_ref().clone().with_name(name)
     });
-    Ok(Arc::new(ArrowSchema::new(fields.collect::<Vec<Field>>())))
+    Arc::new(ArrowSchema::new(fields.collect::<Vec<Field>>()))
 }
 
-/// Returns the topic's name of a column of the Iceberg schema.
+fn as_in_topic(field: &FieldRef) -> FieldRef {
+    let data_type = match field.data_type() {
+        DataType::Struct(members) => DataType::Struct(members.iter().map(as_in_topic).collect()),
+        DataType::List(item) => DataType::List(as_in_topic(item)),
+        DataType::Map(entry, is_sorted) => DataType::Map(as_in_topic(entry), *is_sorted),
+        other => other.clone(),
+    };
+    let name = Comment::of_stored(field).name.unwrap_or(field.name());
+    let named = field.as_ref().clone().with_name(name);
+    Arc::new(named.with_data_type(data_type))
+}
+
+/// Returns the name that a field had before it got a suffix.
+pub(crate) fn wanted_name(field: &NestedField) -> &str {
+    Comment::of(field).name.unwrap_or(&field.name)
+}
+
+/// Removes the prefix of a reserved name.
 pub(crate) fn topic_name(name: &str) -> &str {
     let unescaped = name.strip_prefix(ESCAPE).filter(|_| is_reserved(name));
     unescaped.unwrap_or(name)
@@ -57,6 +86,8 @@ pub(crate) struct Evolution {
     pub last_id: i32,
     /// Set if the table keeps the columns that the topic no longer has.
     pub keeps_old_columns: bool,
+    /// Set if a column of strings may get JSON text, because other programs may have created it.
+    pub is_outside: bool,
 }
 
 impl Evolution {
@@ -80,41 +111,57 @@ impl Evolution {
         new: &Fields,
     ) -> Result<Vec<NestedFieldRef>, String> {
         let mut fields = Vec::new();
+        // Places of the fields that need a name. A successor has the first choice.
+        let mut unnamed = Vec::new();
         for field in new {
-            let unit = unit_of(field.data_type());
-            let known = old.iter().find(|old| old.name == *field.name());
-            let evolved = match known.filter(|old| unit_in(old) == unit) {
+            let unit = unit_of(field);
+            let known = old.iter().find(|old| wanted_name(old) == field.name());
+            let evolved = match known.filter(|old| self.has_unit(old, unit)) {
                 Some(old) => self.evolved(old, field)?,
                 None => None,
             };
-            fields.push(match evolved {
-                Some(evolved) => evolved,
-                None => {
-                    let mut fresh = self.fresh(field.name(), field)?;
-                    fresh.doc = unit.map(str::to_owned);
-                    Arc::new(fresh)
+            if let Some(mut evolved) = evolved {
+                if Comment::of(&evolved).successor.is_some() {
+                    Arc::make_mut(&mut evolved).doc = unit.map(str::to_owned);
                 }
-            });
-        }
-        if !self.keeps_old_columns {
-            return Ok(fields);
-        }
-        for former in old {
-            if fields.iter().any(|field| field.id == former.id) {
+                fields.push(evolved);
                 continue;
             }
-            let mut kept = former.as_ref().clone();
-            kept.required = false;
-            let is_other = |name: &str| {
-                old.iter()
-                    .any(|old| old.name == name && old.id != former.id)
-            };
-            while fields.iter().any(|field| field.name == kept.name) || is_other(&kept.name) {
-                kept.name = format!("{}_old_{}", kept.name, kept.id);
-            }
-            fields.push(Arc::new(kept));
+            let can_wait = known.is_none() && !METADATA.contains(&field.name().as_str());
+            unnamed.push((can_wait, fields.len()));
+            let name = known.map_or(field.name(), |known| &known.name);
+            fields.push(Arc::new(self.fresh(name, field)?));
+        }
+        let is_left = |old: &&NestedFieldRef| {
+            self.keeps_old_columns && fields.iter().all(|field| field.id != old.id)
+        };
+        let (retired, dropped): (Vec<_>, Vec<_>) = (old.iter().filter(is_left).cloned())
+            .partition(|old| new.find(wanted_name(old)).is_some());
+        let is_kept = |field: &&NestedFieldRef| old.iter().any(|old| old.id == field.id);
+        let mut names = Names::default();
+        for field in fields.iter().filter(is_kept).chain(&dropped) {
+            names.add(field);
+        }
+        unnamed.sort_unstable();
+        for (_, place) in unnamed {
+            names.give(Arc::make_mut(&mut fields[place]), &new[place], new);
+        }
+        for mut former in retired {
+            names.retire(Arc::make_mut(&mut former));
+            fields.push(former);
+        }
+        fields.extend(dropped);
+        let left = &mut fields[new.len()..];
+        left.sort_by_key(|field| field.id);
+        for field in left {
+            Arc::make_mut(field).required = false;
         }
         Ok(fields)
+    }
+
+    fn has_unit(&self, old: &NestedField, unit: Option<&str>) -> bool {
+        let counts = |unit: &&str| !self.is_outside || *unit != JSON;
+        Comment::of(old).unit.filter(counts) == unit.filter(counts)
     }
 
     /// Returns `old` with a type that also holds `new`, or `None` if Iceberg forbids that.
@@ -180,6 +227,65 @@ impl Evolution {
     }
 }
 
+/// The names among the members of one struct, in lower case. Most engines ignore the case, and
+/// Iceberg can't tell a name with a dot from the path of a nested field.
+#[derive(Default)]
+struct Names {
+    all: BTreeSet<String>,
+    /// Names of the nested fields, each with a dot.
+    prefixes: Vec<String>,
+}
+
+impl Names {
+    fn add(&mut self, field: &NestedField) {
+        let name = field.name.to_lowercase();
+        if field.field_type.is_nested() {
+            self.prefixes.push(format!("{name}."));
+        }
+        self.all.insert(name);
+    }
+
+    fn is_free(&self, field: &NestedField) -> bool {
+        let name = field.name.to_lowercase();
+        let prefix = format!("{name}.");
+        let has_path = || self.all.iter().any(|other| other.starts_with(&prefix));
+        !(self.all.contains(&name)
+            || self.prefixes.iter().any(|other| name.starts_with(other))
+            || (field.field_type.is_nested() && has_path()))
+    }
+
+    /// Names and comments the new field for `column`, which is one of `topic`.
+    fn give(&mut self, field: &mut NestedField, column: &Field, topic: &Fields) {
+        let is_other = |name: &str| name != column.name() && topic.find(name).is_some();
+        let mut number = 1;
+        while !self.is_free(field) || is_other(&field.name) {
+            number += 1;
+            field.name = format!("{}_{number}", column.name().replace('.', "_"));
+        }
+        let comment = Comment {
+            unit: unit_of(column),
+            name: Some(column.name().as_str()).filter(|name| *name != field.name),
+            successor: None,
+        };
+        field.doc = comment.text();
+        self.add(field);
+    }
+
+    fn retire(&mut self, field: &mut NestedField) {
+        let comment = Comment {
+            successor: Some(wanted_name(field)),
+            ..Comment::of(field)
+        };
+        field.doc = comment.text();
+        loop {
+            field.name = format!("{}_old_{}", field.name.replace('.', "_"), field.id);
+            if self.is_free(field) {
+                return self.add(field);
+            }
+        }
+    }
+}
+
 fn key_and_value(entry: &Field) -> Result<(&Field, &Field), String> {
     match entry.data_type() {
         DataType::Struct(pair) if pair.len() == 2 => Ok((pair[0].as_ref(), pair[1].as_ref())),
@@ -234,21 +340,22 @@ fn wider(old: &PrimitiveType, new: &PrimitiveType) -> Option<PrimitiveType> {
     }
 }
 
-/// Returns the comment for a column. Elements have none, so their list or map gets it.
-fn unit_of(data_type: &DataType) -> Option<&'static str> {
-    match data_type {
+/// Returns whether a column of the type `stored` goes on to take the values of the type `new`.
+pub(crate) fn holds(stored: &DataType, new: &DataType) -> bool {
+    let both = primitive(stored).zip(primitive(new));
+    both.is_some_and(|(stored, new)| wider(&stored, &new).is_some())
+}
+
+/// Returns the unit of a topic's column. Elements have no comment, so their list or map gets it.
+pub(crate) fn unit_of(field: &Field) -> Option<&'static str> {
+    match field.data_type() {
         DataType::Time32(_) | DataType::Time64(_) => Some(TIME_OF_DAY),
         DataType::Timestamp(TimeUnit::Nanosecond, _) => Some(NANOSECONDS),
         DataType::Struct(members) if members.is_empty() => Some(PRESENCE),
-        DataType::List(item) => unit_of(item.data_type()),
-        DataType::Map(entry, _) => unit_of(key_and_value(entry).ok()?.1.data_type()),
-        _ => None,
+        DataType::List(item) => unit_of(item),
+        DataType::Map(entry, _) => unit_of(key_and_value(entry).ok()?.1),
+        _ => field.metadata().contains_key(JSON_TEXT).then_some(JSON),
     }
-}
-
-fn unit_in(field: &NestedField) -> Option<&str> {
-    let comment = field.doc.as_deref();
-    comment.filter(|comment| [TIME_OF_DAY, NANOSECONDS, PRESENCE].contains(comment))
 }
 
 #[cfg(test)]
@@ -269,6 +376,7 @@ mod tests {
             let evolution = Evolution {
                 last_id: schema.as_ref().map_or(0, Schema::highest_field_id),
                 keeps_old_columns: true,
+                is_outside: false,
             };
             let topic = ArrowSchema::new(version.clone());
             schema = Some(evolution.schema(schema.as_ref(), &topic).unwrap());

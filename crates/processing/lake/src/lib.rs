@@ -12,11 +12,13 @@
 
 mod catalog;
 mod checksums;
+mod comment;
 mod convert;
 mod encode;
 mod error;
 mod evolve;
 mod folder;
+mod former;
 mod glue;
 mod lake;
 mod maintain;
@@ -35,6 +37,7 @@ pub use catalog::{Catalog, Loaded};
 pub use convert::{convert, convert_batch, field_id};
 pub use encode::{Encoded, Encoder};
 pub use error::Error;
+pub use former::{is_present, read_column, sources};
 pub use glue::{Glue, portable_name};
 pub use iceberg;
 pub use lake::{Lake, TableId};
@@ -43,4 +46,4 @@ pub use progress::{Advance, BadRows, Position, Progress};
 pub use rewrite::Pick;
 pub use snapshot::{File, Snapshot};
 pub use table::{Claim, Columns, Table, require_plain};
-pub use writer::{Cluster, WriterPorts, Writers, last_restore};
+pub use writer::{Cluster, WriterPorts, Writers, former_rows, last_restore};

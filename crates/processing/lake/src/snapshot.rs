@@ -1,13 +1,13 @@
 //! The current state of a table for queries and for its status.
 
-use crate::evolve::{stored_schema, topic_name};
+use crate::evolve::{stored_schema, topic_name, wanted_name};
 use crate::manifests::{Listed, Live};
-use crate::{Error, Loaded, Progress, TableId, folder};
-use arrow::datatypes::SchemaRef;
+use crate::{Error, Loaded, Progress, TableId, folder, former};
+use arrow::datatypes::{Fields, SchemaRef};
 use iceberg::spec::Schema;
 use millstream_types::TimestampMs;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Snapshot {
@@ -64,12 +64,35 @@ impl Snapshot {
         self.files.iter().map(|file| file.bytes).sum()
     }
 
-    /// Returns the schema of new files: the topic's names, Iceberg's types, and field ids.
+    /// Returns the schema of new rows: the topic's names, Iceberg's types, and field ids.
     ///
     /// # Errors
     /// Arrow lacks one of the types.
     pub fn stored_schema(&self) -> Result<SchemaRef, Error> {
         stored_schema(&self.schema)
+    }
+
+    /// Returns the quoted names of the table's columns that can have values of former rows which are
+    /// null in the columns `wanted` of `topic`.
+    ///
+    /// # Errors
+    /// Arrow lacks one of the types.
+    pub fn unread_columns(&self, topic: &Fields, wanted: &Fields) -> Result<Vec<String>, Error> {
+        let stored = self.stored_schema()?;
+        Ok(self.quoted(former::unread(stored.fields(), topic, wanted)))
+    }
+
+    /// Returns the quoted names of the table's columns that `topic` does not have.
+    pub(crate) fn leftover_columns(&self, topic: &Fields) -> Result<Vec<String>, Error> {
+        let stored = self.stored_schema()?;
+        Ok(self.quoted(former::leftovers(stored.fields(), topic)))
+    }
+
+    fn quoted(&self, ids: BTreeSet<i32>) -> Vec<String> {
+        let names = ids
+            .into_iter()
+            .filter_map(|id| self.schema.name_by_field_id(id));
+        names.map(|name| format!("{name:?}")).collect()
     }
 }
 
@@ -77,7 +100,7 @@ impl File {
     fn new(live: &Live, schema: &Schema) -> Self {
         let bounds = schema.as_struct().fields().iter().filter_map(|field| {
             let bounds = live.data.bounds(field.id)?;
-            Some((topic_name(&field.name).to_owned(), bounds))
+            Some((topic_name(wanted_name(field)).to_owned(), bounds))
         });
         Self {
             name: live.data.name.to_string(),

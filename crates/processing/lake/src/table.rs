@@ -243,6 +243,7 @@ impl Table {
         let evolution = Evolution {
             last_id: self.metadata().last_column_id(),
             keeps_old_columns,
+            is_outside: self.folder.is_none(),
         };
         let schema = evolution.schema(Some(current.as_ref()), &self.columns.schema);
         let schema = schema.map_err(|problem| unfit_columns(&self.id, &problem))?;
@@ -344,6 +345,7 @@ async fn create(catalog: &dyn Catalog, claim: &Claim) -> Result<Loaded, Error> {
     let evolution = Evolution {
         last_id: 0,
         keeps_old_columns: false,
+        is_outside: false,
     };
     let schema = evolution.schema(None, &claim.columns.schema);
     let schema = schema.map_err(|problem| unfit_columns(&claim.table, &problem))?;

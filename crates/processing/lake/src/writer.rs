@@ -11,9 +11,10 @@ mod pass;
 mod publication;
 mod report;
 mod schedule;
+mod unknown;
 mod upsert;
 
-pub use notes::last_restore;
+pub use notes::{former_rows, last_restore};
 
 use crate::{Glue, Lake, TableId};
 use async_trait::async_trait;

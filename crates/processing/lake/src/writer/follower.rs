@@ -3,11 +3,12 @@
 
 use super::cursor::Cursor;
 use super::decoding::Decoding;
-use super::notes::{Change, Form, Notes, PartitionNotes};
+use super::notes::{Change, Form, Notes, PartitionNotes, former_rows};
 use super::pass::{Pass, Tally};
 use super::publication::Publication;
-use super::report::Report;
+use super::report::{Former, Report};
 use super::schedule::{Backlog, duration, poll_interval};
+use super::unknown::NAMES_MAX;
 use super::{Writer, internal, topic_deleted};
 use crate::{Advance, Claim, Position, Retention, Table};
 use futures::future::try_join_all;
@@ -47,6 +48,7 @@ pub(super) struct Follower<'a> {
     /// Set once the positions were compared with the history of the log.
     is_compared: bool,
     content: LakeContent,
+    former: Former,
     /// Start of the last pass, on the process clock.
     passed_at: Duration,
     record_bytes: u64,
@@ -76,6 +78,7 @@ impl<'a> Follower<'a> {
             logs: Logs::new(),
             is_compared: false,
             content: LakeContent::default(),
+            former: Former::default(),
             passed_at: Duration::ZERO,
             record_bytes: RECORD_BYTES,
             problems: Vec::new(),
@@ -86,6 +89,7 @@ impl<'a> Follower<'a> {
     /// Removes the rows that the log can give again, and the warnings about them.
     pub async fn rebuild(&mut self, accepts_loss: bool) -> Result<(), Error> {
         self.look().await?;
+        self.note_former_rows();
         let was_upsert = self.notes.form.as_ref().is_some_and(|form| form.is_upsert);
         let keeps_history = !was_upsert && !self.decoding.is_upsert;
         if !accepts_loss {
@@ -223,6 +227,7 @@ impl<'a> Follower<'a> {
             }
             self.decoding = next;
         }
+        self.note_former_rows();
         let has_history = self.has_history();
         let form = self.notes.form.as_ref();
         match form.map_or(Change::Keep, |old| old.change_to(&self.form(), has_history)) {
@@ -230,6 +235,21 @@ impl<'a> Follower<'a> {
             Change::Convert(cause) => self.start_again(true, cause).await,
             Change::Clear(cause) => self.start_again(false, cause).await,
             Change::Refuse => Err(self.history_refusal()),
+        }
+    }
+
+    /// Notes the end of the rows that a new schema can change.
+    fn note_former_rows(&mut self) {
+        let form = self.notes.form.as_ref();
+        if form.is_none_or(|form| form.decoder == self.decoding.id) {
+            return;
+        }
+        self.notes.has_new_schema = true;
+        self.notes.unknown_fields.clear();
+        for (index, position) in &self.table.progress().partitions {
+            if let Some(notes) = self.notes.partitions.get_mut(&index.0) {
+                notes.former_end = position.next;
+            }
         }
     }
 
@@ -343,6 +363,7 @@ impl<'a> Follower<'a> {
                     (start, notes)
                 }
             };
+            notes.former_end = notes.former_end.min(next);
             let cleaned_to = ports.topics.cleaned_to(partition).await?;
             if !self.decoding.is_upsert {
                 notes.cleaned_to = cleaned_to.max(notes.cleaned_to);
@@ -424,6 +445,10 @@ impl<'a> Follower<'a> {
         if let Some(last) = tally.last_bad_record {
             self.notes.last_bad_record = Some((clock.now(), last));
         }
+        let unknown = &mut self.notes.unknown_fields;
+        let room = NAMES_MAX.saturating_sub(unknown.len());
+        tally.unknown_fields.retain(|name| !unknown.contains(name));
+        unknown.extend(tally.unknown_fields.into_iter().take(room));
         self.notes.has_spread_keys |= tally.has_spread_keys;
         self.notes.has_late_records |= tally.has_late_records;
         self.notes.newest_tombstone = self.notes.newest_tombstone.max(tally.newest_tombstone);
@@ -487,6 +512,10 @@ impl<'a> Follower<'a> {
         if self.content.metadata_location != self.table.loaded().location {
             let snapshot = self.table.snapshot()?;
             let form = self.notes.form.clone().unwrap_or_else(|| self.form());
+            self.former = Former {
+                rows: former_rows(&snapshot, &self.decoding.id),
+                columns: snapshot.leftover_columns(self.decoding.layout.schema.fields())?,
+            };
             self.content = LakeContent {
                 location: ports.lake.location(table),
                 metadata_location: snapshot.metadata_location.clone(),
@@ -512,6 +541,8 @@ impl<'a> Follower<'a> {
             notes: &self.notes,
             progress,
             metadata: &self.table.loaded().metadata,
+            former: &self.former,
+            logs: &self.logs,
             has_former_rows: has_former_rows && !self.decoding.is_upsert,
             now: ports.runtime.clock.now(),
         };

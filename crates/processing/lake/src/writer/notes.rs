@@ -1,11 +1,13 @@
 //! The facts that a writer stores in its table beside the offsets, and the decision whether the rows
 //! must be written again.
 
-use crate::Progress;
+use crate::{File, Progress, Snapshot};
+use millstream_schema::layout::{OFFSET, PARTITION};
 use millstream_task::TombstoneWatch;
-use millstream_types::{Offset, TimestampMs};
+use millstream_types::{Offset, PartitionIndex, TimestampMs};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 /// The field names are stored: never rename.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,6 +26,10 @@ pub(super) struct Notes {
     pub kept_snapshots: BTreeSet<i64>,
     /// Time and position of the last record that did not fit the schema.
     pub last_bad_record: Option<(TimestampMs, String)>,
+    /// Some fields of records that the present schema lacks.
+    pub unknown_fields: BTreeSet<String>,
+    /// Set from a schema that can change old rows until a user asks for a rebuild.
+    pub has_new_schema: bool,
     /// Cause of the last rebuild that no user has asked for.
     pub rebuild_cause: Option<String>,
     /// Set from the first commit or a rebuild until a pass has reached the end of the log.
@@ -41,6 +47,8 @@ pub(super) struct Notes {
 pub(super) struct PartitionNotes {
     /// The table has no row below this offset.
     pub start: Offset,
+    /// The rows below this offset were converted with a former schema.
+    pub former_end: Offset,
     /// Offset and timestamp of the last record that was read.
     pub last: Option<(i64, i64)>,
     /// Set in an upsert table.
@@ -102,6 +110,30 @@ impl Form {
 #[must_use]
 pub fn last_restore(progress: &Progress) -> Option<TimestampMs> {
     Notes::of(progress).fork
+}
+
+/// Returns the offsets whose rows a table has from another decoder than `decoder`.
+#[must_use]
+pub fn former_rows(snapshot: &Snapshot, decoder: &str) -> BTreeMap<PartitionIndex, Range<Offset>> {
+    let notes = Notes::of(&snapshot.progress);
+    let is_followed = notes.form.is_some_and(|form| form.decoder == decoder);
+    let positions = snapshot.progress.partitions.iter();
+    let ranges = positions.filter_map(|(index, position)| {
+        let known = notes.partitions.get(&index.0).copied().unwrap_or_default();
+        let first_in = |file: &File| {
+            let bounds = |name: &str| file.bounds.get(name).map_or(0..=i64::MAX, |at| at.0..=at.1);
+            let has_partition = bounds(PARTITION).contains(&i64::from(index.0));
+            has_partition.then(|| Offset(*bounds(OFFSET).start()))
+        };
+        let first = snapshot.files.iter().filter_map(first_in).min()?;
+        let start = first.max(known.start);
+        let end = match is_followed {
+            true => known.former_end.min(position.next),
+            false => position.next,
+        };
+        (start < end).then_some((*index, start..end))
+    });
+    ranges.collect()
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use super::cursor::{Cursor, take_oldest};
 use super::decoding::Decoding;
 use super::schedule::PASS_BYTES;
+use super::unknown::Sample;
 use super::upsert::{Keys, SCANNED};
 use super::{WriterPorts, internal};
 use crate::{BadRows, Encoder, Pick, Table};
@@ -14,7 +15,7 @@ use millstream_schema::rows::RowBuilder;
 use millstream_task::{Error, LakeTask};
 use millstream_types::Offset;
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Total size of the reads of all partitions. The next two constants bound the size for one.
@@ -31,6 +32,7 @@ pub(super) struct Tally {
     pub bad_records: u64,
     pub bad_offsets: BTreeMap<i32, BadRows>,
     pub last_bad_record: Option<String>,
+    pub unknown_fields: BTreeSet<String>,
     pub has_spread_keys: bool,
     pub has_late_records: bool,
     pub newest_tombstone: Option<i64>,
@@ -41,6 +43,7 @@ pub(super) struct Pass {
     encoder: Encoder,
     /// Set for an upsert table.
     keys: Option<Keys>,
+    sample: Option<Sample>,
     tally: Tally,
 }
 
@@ -61,6 +64,7 @@ impl Pass {
             builder: RowBuilder::new(&layout, &columns, ports.schemas.clone()),
             encoder,
             keys: decoding.is_upsert.then(keys),
+            sample: Sample::new(&layout),
             tally: Tally::default(),
         }
     }
@@ -102,9 +106,11 @@ impl Pass {
         let Self {
             encoder,
             keys,
+            sample,
             mut tally,
             ..
         } = self;
+        tally.unknown_fields = sample.map(|sample| sample.names).unwrap_or_default();
         tally.rows = encoder.rows();
         let file = ports.runtime.compute.run(async move { encoder.finish() });
         table.add(file.await.map_err(internal)??).await?;
@@ -138,6 +144,9 @@ impl Pass {
 
     fn encode(&mut self, partition: i32, records: &Columns) -> Result<(), Error> {
         let converted = self.builder.build(records, partition).map_err(internal)?;
+        if let Some(sample) = &mut self.sample {
+            sample.add(records, &converted.bad);
+        }
         let tally = &mut self.tally;
         tally.records += records.len() as u64;
         tally.bytes += records.payload_bytes() as u64;

@@ -3,18 +3,30 @@
 use super::notes::Notes;
 use crate::Progress;
 use iceberg::spec::TableMetadata;
-use millstream_types::TimestampMs;
-use std::collections::BTreeSet;
+use millstream_task::Bounds;
+use millstream_types::{Offset, PartitionIndex, TimestampMs};
+use std::collections::BTreeMap;
+use std::ops::Range;
 
 /// Time for which a bad record is a warning. Afterwards it is a notice.
 const BAD_RECORD_WARNING_MS: i64 = 3_600_000;
+
+/// The parts of a table that are from a former schema.
+#[derive(Default)]
+pub(super) struct Former {
+    pub rows: BTreeMap<PartitionIndex, Range<Offset>>,
+    /// Quoted names of the columns that the topic does not have.
+    pub columns: Vec<String>,
+}
 
 pub(super) struct Report<'a> {
     pub topic: &'a str,
     pub notes: &'a Notes,
     pub progress: &'a Progress,
     pub metadata: &'a TableMetadata,
-    /// Set if the log still has records whose rows were converted with a former schema.
+    pub former: &'a Former,
+    pub logs: &'a BTreeMap<PartitionIndex, Bounds>,
+    /// Set if the log still has records whose rows can differ from those that SQL gives for them.
     pub has_former_rows: bool,
     pub now: TimestampMs,
 }
@@ -44,19 +56,14 @@ impl Report<'_> {
                 false => notices.push(message),
             }
         }
-        if self.has_former_rows {
-            warnings.extend(self.renamed_columns().into_iter().map(|(old, new)| {
-                format!(
-                    "the column {old:?} got a type to which Iceberg can't convert it, so older rows have their values in {new:?}; {rebuild} converts the rows that the log still has"
-                )
-            }));
-        }
+        warnings.extend(self.unknown_fields());
+        let is_explained = self.add_former_rows(&mut warnings, &mut notices);
         let clamped = self.progress.clamped_values;
         if clamped > 0 {
             warnings.push(format!(
                 "{clamped} timestamps or decimals are outside the range of their Iceberg type, so the files have the nearest time or null. SQL reads the log up to the last of them, which is slower; {rebuild} helps once the log has deleted these records"
             ));
-        } else if self.has_former_rows {
+        } else if self.has_former_rows && !is_explained {
             notices.push(format!(
                 "older rows were converted with a former schema, or before a compaction, so SQL reads their records from the log; {rebuild} converts them again"
             ));
@@ -97,16 +104,44 @@ impl Report<'_> {
         ))
     }
 
-    /// Returns the former and the present name of each column that was renamed.
-    fn renamed_columns(&self) -> BTreeSet<(&str, &str)> {
-        let current = self.metadata.current_schema();
-        let mut renamed = BTreeSet::new();
-        for schema in self.metadata.schemas_iter() {
-            for (id, old) in schema.field_id_to_name_map() {
-                let new = current.name_by_field_id(*id).filter(|new| new != old);
-                renamed.extend(new.map(|new| (old.as_str(), new)));
+    fn unknown_fields(&self) -> Option<String> {
+        let topic = self.topic;
+        let names = self.notes.unknown_fields.iter();
+        let names = Vec::from_iter(names.map(|name| format!("{name:?}"))).join(", ");
+        (!names.is_empty()).then(|| format!(
+            "records have fields that the schema lacks, such as {names}, and the table does not keep them. Before retention deletes these records, run `millstream schema infer {topic} --register` or register your own schema with the fields, then `millstream lake rebuild {topic}`"
+        ))
+    }
+
+    /// Reports the rows of former schemas. Returns whether the log has records of some.
+    fn add_former_rows(&self, warnings: &mut Vec<String>, notices: &mut Vec<String>) -> bool {
+        let topic = self.topic;
+        let mut is_in_log = false;
+        let mut is_in_history = false;
+        for (index, rows) in &self.former.rows {
+            if let Some(log) = self.logs.get(index) {
+                is_in_log |= rows.end > log.log_start;
+                is_in_history |= rows.start < log.log_start;
             }
         }
-        renamed
+        let columns = match self.former.columns.as_slice() {
+            [] => String::new(),
+            names => format!(". Former values are in the columns {}", names.join(", ")),
+        };
+        if is_in_log {
+            warnings.push(format!(
+                "older rows were converted with a former schema: other engines see nulls or former values in their new and changed columns, and SQL reads their records from the log, which is slower{columns}. Run `millstream lake rebuild {topic}` before retention deletes these records"
+            ));
+        }
+        if is_in_history {
+            let message = format!(
+                "rows that only the table has were converted with a former schema, or without one, and no rebuild changes them: other engines see nulls or former values in their new and changed columns{columns}. \"{topic}$history\" converts former types where it can, and otherwise warns"
+            );
+            match self.notes.has_new_schema || !columns.is_empty() {
+                true => warnings.push(message),
+                false => notices.push(message),
+            }
+        }
+        is_in_log
     }
 }

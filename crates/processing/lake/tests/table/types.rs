@@ -152,6 +152,41 @@ async fn old_files_follow_their_field_ids() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn names_that_readers_would_confuse_get_a_suffix() {
+    use DataType::{Int64, Utf8};
+    let harness = Harness::new(1);
+    let columns_with = |second: DataType| {
+        schema(vec![
+            ("id", Int64),
+            ("ID", second),
+            ("a", record(vec![("b", Int64), ("B", Int64)])),
+            ("a.b", Int64),
+            ("_OFFSET", Int64),
+            ("_offset", Int64),
+        ])
+    };
+    let topic = columns_with(Int64);
+    let row = r#"{"id":1,"ID":2,"a":{"b":3,"B":4},"a.b":5,"_OFFSET":6,"_offset":0}"#;
+    let mut table = harness.open_with(topic.clone()).await.unwrap();
+    stage(&mut table, &from_json(&topic, row)).await.unwrap();
+    table.commit(&up_to(1)).await.unwrap();
+    assert_eq!(harness.read(&topic).await.unwrap(), from_json(&topic, row));
+    assert_eq!(harness.snapshot().await.files[0].bounds["ID"], (2, 2));
+    table
+        .set_columns(columns(columns_with(Utf8)))
+        .await
+        .unwrap();
+    let reopened = harness.open_with(columns_with(Utf8)).await.unwrap();
+    let metadata = &reopened.loaded().metadata;
+    assert_eq!(metadata.schemas_iter().len(), 2);
+    let names = (1..=9).map(|id| metadata.current_schema().name_by_field_id(id).unwrap());
+    assert_eq!(
+        Vec::from_iter(names).join(" "),
+        "id ID_2_old_2 a a.b a.B_2 a_b_2 _OFFSET_2 _offset ID_2"
+    );
+}
+
+#[tokio::test(start_paused = true)]
 async fn values_out_of_range_leave_their_rows_to_the_log() {
     let harness = Harness::new(1);
     let mut table = harness.open().await.unwrap();

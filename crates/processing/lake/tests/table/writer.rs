@@ -389,11 +389,50 @@ async fn schemas_change_the_columns_and_bad_records_are_reported() {
     node.produce(0, &[("c", r#"{"n":"y"}"#)]).await;
     assert_has(
         &node.commit().await.warnings,
-        &["column \"n\"", "lake rebuild"],
+        &["other engines", "columns \"n_old_", "lake rebuild"],
     );
     assert_eq!(node.keys().await, "ac");
     node.rebuild().await;
     assert_eq!(node.keys().await, "bc");
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_fields_and_rows_of_a_former_schema_are_reported() {
+    let mut node = Node::new(1, false).await;
+    node.register("integer");
+    node.produce(0, &[("a", r#"{"n":1,"none":null}"#)]).await;
+    assert_eq!(node.commit().await.warnings, [""; 0]);
+    node.produce(0, &[("b", r#"{"n":2,"channel":"web"}"#)])
+        .await;
+    let unknown = ["such as \"channel\",", "schema infer orders --register"];
+    assert_has(&node.commit().await.warnings, &unknown);
+    let schema = json!({"properties": {"n": {"type": "integer"}, "channel": {"type": "string"}}});
+    let text = schema.to_string();
+    let registered = node
+        .schemas
+        .register("orders-value", SchemaType::Json, &text, &[]);
+    registered.unwrap();
+    let warnings = node.commit().await.warnings;
+    assert_has(
+        &warnings,
+        &["other engines see nulls", "lake rebuild orders"],
+    );
+    assert_eq!(warnings.len(), 1, "{warnings:?}");
+    let table = node.rebuild().await;
+    assert_eq!([table.warnings, table.notices].concat(), [""; 0]);
+
+    node.stop().await;
+    node.topics.delete_before(TOPIC, 0, Offset(2));
+    node.register("number");
+    node.restart().await;
+    node.produce(0, &[("c", r#"{"n":0.5}"#)]).await;
+    for table in [node.commit().await, node.rebuild().await] {
+        assert_has(&table.warnings, &["only the table has", "\"n_old_"]);
+        assert_eq!(table.warnings.len(), 1, "{:?}", table.warnings);
+    }
+    node.metadata.config.lock().lake_retention_ms = 0;
+    node.commit().await;
+    assert_eq!(node.commit().await.warnings, [""; 0]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -2,11 +2,11 @@
 
 use super::DataFile;
 use crate::Error;
-use arrow::array::ArrayRef;
+use arrow::array::{ArrayRef, new_null_array};
 use arrow::compute::{CastOptions, cast_with_options};
 use arrow::datatypes::{DataType, Field, FieldRef, Schema, SchemaRef, TimeUnit};
 use arrow::error::ArrowError;
-use millstream_lake::{convert, field_id};
+use millstream_lake::{field_id, is_present, read_column, sources};
 use millstream_schema::UTC;
 use std::sync::Arc;
 
@@ -19,26 +19,30 @@ pub(super) enum Origin {
     Url(String),
 }
 
+/// Index of a column in a file, and its field in the table.
+pub(super) type Source = (usize, FieldRef);
+
 impl Origin {
-    /// Returns the index of a column in a file, or `None` if all its values there are null.
+    /// Returns the columns of a file that have the values of `column`: none if they are all null,
+    /// and several if its type has changed.
     pub(super) fn find(
         &self,
         column: &Field,
         file: &DataFile,
         schema: &Schema,
-    ) -> Result<Option<usize>, Error> {
+    ) -> Result<Vec<Source>, Error> {
         if let Self::Table { stored, .. } = self {
-            let id = stored
-                .field_with_name(column.name())
-                .ok()
-                .and_then(field_id);
-            let mut fields = schema.fields().iter();
-            return Ok(id.and_then(|id| fields.position(|field| field_id(field) == Some(id))));
+            let found = sources(stored.fields(), column).filter_map(|source| {
+                let mut fields = schema.fields().iter();
+                let index = fields.position(|field| field_id(field) == field_id(source))?;
+                Some((index, source.clone()))
+            });
+            return Ok(found.collect());
         }
         let wanted = column.data_type();
         let found = match schema.column_with_name(column.name()) {
             Some((index, field)) if is_convertible(field.data_type(), wanted) => {
-                return Ok(Some(index));
+                return Ok(vec![(index, schema.fields()[index].clone())]);
             }
             Some((_, field)) => format!("has the type {}", field.data_type()),
             None => "is missing".to_owned(),
@@ -52,21 +56,29 @@ impl Origin {
         })
     }
 
-    /// Converts the values of a file to the type of `column`.
-    pub(super) fn convert(
+    /// Converts the values that a file has for the sources of `column` to its type.
+    pub(super) fn convert<'a>(
         &self,
-        values: &ArrayRef,
+        found: impl IntoIterator<Item = (&'a FieldRef, &'a ArrayRef)>,
         column: &Field,
+        rows: usize,
     ) -> Result<ArrayRef, ArrowError> {
-        let Self::Table { stored, .. } = self else {
-            let options = CastOptions {
-                safe: false,
-                ..CastOptions::default()
-            };
-            return cast_with_options(values, column.data_type(), &options);
+        if let Self::Table { .. } = self {
+            return read_column(found, column, rows);
+        }
+        let options = CastOptions {
+            safe: false,
+            ..CastOptions::default()
         };
-        let present = convert(values, stored.field_with_name(column.name())?.data_type())?;
-        convert(&present, column.data_type())
+        match found.into_iter().next() {
+            Some((_, values)) => cast_with_options(values, column.data_type(), &options),
+            None => Ok(new_null_array(column.data_type(), rows)),
+        }
+    }
+
+    /// Returns whether the bounds of the only source of `column` are its own.
+    pub(super) fn keeps_bounds(&self, source: &Field, column: &Field) -> bool {
+        matches!(self, Self::Url(_)) || is_present(source, column)
     }
 
     /// Adds the table and the way around it to the error of a read.

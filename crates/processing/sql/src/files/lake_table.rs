@@ -22,7 +22,7 @@ use datafusion::catalog::{Session, TableProvider};
 use datafusion::common::{Result, ScalarValue};
 use datafusion::logical_expr::{Expr, TableProviderFilterPushDown, TableType, col, lit};
 use datafusion::physical_plan::{ExecutionPlan, project_schema};
-use millstream_lake::{File, Position};
+use millstream_lake::{File, Position, Snapshot, former_rows, sources};
 use millstream_schema::UTC;
 use millstream_schema::layout::{TIMESTAMP, decoder_id};
 use millstream_types::{ErrorKind, Offset, TopicPartition};
@@ -80,6 +80,9 @@ impl LakeTable {
             return self.without_table().map(|()| None);
         };
         let split = self.split(open, scans).await?;
+        if self.is_history {
+            self.warn_of_unread_values(&open.snapshot, &schema, &split.offsets)?;
+        }
         let filters = [filters, &time_filters(filters)].concat();
         let filters = physical_filters(state, &self.schema(), &filters);
         let mut scan = FileScan {
@@ -178,6 +181,30 @@ impl LakeTable {
         Ok(split)
     }
 
+    /// Warns if rows of a former schema can have null in `wanted` for a value that the table has.
+    fn warn_of_unread_values(
+        &self,
+        snapshot: &Snapshot,
+        wanted: &SchemaRef,
+        offsets: &Offsets,
+    ) -> Result<(), Error> {
+        let TopicTable { context, topic, .. } = &self.table;
+        let former = former_rows(snapshot, &decoder_id(&topic.name, context.schemas.as_ref()));
+        let mut former = former.iter();
+        if !former.any(|(index, rows)| offsets.contains(index.0, rows.start.0)) {
+            return Ok(());
+        }
+        let names = snapshot.unread_columns(self.schema().fields(), wanted.fields());
+        let names = names.map_err(lake_error)?.join(", ");
+        if !names.is_empty() {
+            context.counters.warn(vec![format!(
+                "rows of {:?} that only its table has were stored with a former schema, or without one, and can have null in place of their values. These are in the table's columns {names}, which other engines read, such as DuckDB with `FROM iceberg_scan('{}')`",
+                topic.name, snapshot.metadata_location
+            )]);
+        }
+        Ok(())
+    }
+
     /// Returns the offset below which only the table has rows, and warns of records that it lacks.
     async fn history_end(
         &self,
@@ -255,9 +282,12 @@ impl FileScan {
         let column = self.columns.field_with_name(name).ok()?;
         let (min, max) = file.bounds.get(name)?;
         let is_integer = |kind: &DataType| kind.is_integer() || kind.is_temporal();
-        let stored = stored.field_with_name(name).ok()?.data_type();
+        let mut all = sources(stored.fields(), column);
+        let source = all.next().filter(|_| all.next().is_none());
+        let source = source.filter(|source| self.origin.keeps_bounds(source, column))?;
         let ends: ArrayRef = Arc::new(Int64Array::from(vec![*min, *max]));
-        let ends = self.origin.convert(&cast(&ends, stored).ok()?, column).ok();
+        let ends = cast(&ends, source.data_type()).ok()?;
+        let ends = self.origin.convert([(source, &ends)], column, 2).ok();
         let ends = ends.filter(|ends| is_integer(ends.data_type()))?;
         Bounds::new(&ends, column.is_nullable())
     }

@@ -1,11 +1,12 @@
 //! One row group of a scan: its statistics, the fetch of its column chunks, and their decoding.
 
 use super::DataFile;
+use super::columns::Source;
 use super::footers::Footer;
 use super::prune::{Bounds, Coverage, may_match};
 use super::scan::{FileScan, Share};
 use crate::Error;
-use arrow::array::{AsArray, BooleanArray, RecordBatch, RecordBatchOptions, new_null_array};
+use arrow::array::{AsArray, BooleanArray, RecordBatch, RecordBatchOptions};
 use arrow::compute::{concat, filter_record_batch};
 use arrow::datatypes::{Int32Type, Int64Type};
 use arrow::error::ArrowError;
@@ -38,8 +39,8 @@ pub(super) struct RowGroup {
 pub(super) struct Decoder {
     group: RowGroup,
     reader: ParquetRecordBatchReader,
-    /// Index in the decoded batches for each column of the result; `None` for nulls.
-    columns: Vec<Option<usize>>,
+    /// Sources in the decoded batches for each column of the result.
+    columns: Vec<Vec<Source>>,
     /// Set if some rows are outside of the scan's offsets.
     checks_offsets: bool,
     rows_left: i64,
@@ -55,10 +56,10 @@ impl RowGroup {
             return Ok(None);
         }
         let checks_offsets = coverage == Coverage::Some;
-        let found = scan.find(self.data_file(), &self.footer)?;
+        let mut found = scan.find(self.data_file(), &self.footer)?;
         let positions = [PARTITION, OFFSET].into_iter().filter(|_| checks_offsets);
         let positions = positions.flat_map(|name| self.footer.schema().index_of(name));
-        let mut roots = Vec::from_iter(found.iter().flatten().copied().chain(positions));
+        let mut roots = Vec::from_iter(found.iter().flatten().map(|one| one.0).chain(positions));
         roots.sort_unstable();
         roots.dedup();
         let mask = ProjectionMask::roots(self.footer.parquet_schema(), roots.iter().copied());
@@ -88,10 +89,12 @@ impl RowGroup {
                 .with_batch_size(rows)
                 .build()
         })?;
-        let decoded = |root: &Option<usize>| roots.binary_search(root.as_ref()?).ok();
+        for (index, _) in found.iter_mut().flatten() {
+            *index = roots.partition_point(|root| *root < *index);
+        }
         Ok(Some(Decoder {
             reader,
-            columns: found.iter().map(decoded).collect(),
+            columns: found,
             checks_offsets,
             rows_left: self.metadata().num_rows(),
             _memory: memory,
@@ -122,7 +125,11 @@ impl RowGroup {
         let scan = &self.share.scan;
         let column = scan.columns.field_with_name(name).ok()?;
         let schema = self.footer.schema();
-        let stored = schema.field(scan.origin.find(column, self.data_file(), schema).ok()??);
+        let found = scan.origin.find(column, self.data_file(), schema).ok()?;
+        let [(index, source)] = found.as_slice() else {
+            return None;
+        };
+        let stored = schema.field(*index);
         let converter =
             StatisticsConverter::try_new(stored.name(), schema, self.footer.parquet_schema());
         let converter = converter.ok()?;
@@ -130,6 +137,7 @@ impl RowGroup {
         let statistics = chunk.statistics()?;
         // Old writers have compared bytes with their sign, and numbers sort unlike their texts.
         if statistics.is_min_max_deprecated()
+            || !scan.origin.keeps_bounds(source, column)
             || stored.data_type().is_string() != column.data_type().is_string()
         {
             return None;
@@ -137,7 +145,7 @@ impl RowGroup {
         let min = converter.row_group_mins([self.metadata()]).ok()?;
         let max = converter.row_group_maxes([self.metadata()]).ok()?;
         let ends = concat(&[&min, &max]).ok()?;
-        let ends = scan.origin.convert(&ends, column).ok()?;
+        let ends = scan.origin.convert([(source, &ends)], column, 2).ok()?;
         Bounds::new(&ends, statistics.null_count_opt() != Some(0))
     }
 
@@ -161,14 +169,18 @@ impl RowGroup {
 impl FileScan {
     /// Returns the size of a row of the result in the widest row group of a file.
     pub(super) fn row_bytes(&self, file: &DataFile, footer: &Footer) -> Result<usize, Error> {
-        let roots = self.find(file, footer)?.into_iter().flatten();
+        let roots = self
+            .find(file, footer)?
+            .into_iter()
+            .flatten()
+            .map(|one| one.0);
         let mask = ProjectionMask::roots(footer.parquet_schema(), roots);
         let groups = footer.metadata().row_groups().iter();
         Ok(groups.map(|one| row_bytes(one, &mask)).max().unwrap_or(0))
     }
 
-    /// Returns the index in a file for each column of the result.
-    fn find(&self, file: &DataFile, footer: &Footer) -> Result<Vec<Option<usize>>, Error> {
+    /// Returns the sources in a file for each column of the result.
+    fn find(&self, file: &DataFile, footer: &Footer) -> Result<Vec<Vec<Source>>, Error> {
         let columns = self.schema.fields().iter();
         columns
             .map(|column| self.origin.find(column, file, footer.schema()))
@@ -215,11 +227,11 @@ impl Decoder {
             batch = filter_record_batch(&batch, &BooleanArray::from(Vec::from_iter(kept)))?;
         }
         let mut arrays = Vec::with_capacity(self.columns.len());
-        for (index, column) in self.columns.iter().zip(scan.schema.fields()) {
-            arrays.push(match index {
-                Some(index) => scan.origin.convert(batch.column(*index), column)?,
-                None => new_null_array(column.data_type(), batch.num_rows()),
-            });
+        for (sources, column) in self.columns.iter().zip(scan.schema.fields()) {
+            let found = sources
+                .iter()
+                .map(|(index, source)| (source, batch.column(*index)));
+            arrays.push(scan.origin.convert(found, column, batch.num_rows())?);
         }
         let options = RecordBatchOptions::new().with_row_count(Some(batch.num_rows()));
         RecordBatch::try_new_with_options(scan.schema.clone(), arrays, &options)

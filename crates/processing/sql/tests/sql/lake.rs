@@ -53,11 +53,18 @@ struct Pair {
 
 impl Pair {
     async fn new() -> Self {
+        Self::with_schema(Some(json!({"type": "integer"}))).await
+    }
+
+    /// `v` is the argument of [`register`].
+    async fn with_schema(v: Option<Value>) -> Self {
         let without = Harness::new();
         let configs = BTreeMap::from([("lake.enable".to_owned(), "true".to_owned())]);
         let topic = without.topics.create("t", PARTITIONS, &configs).await;
         let topic = topic.unwrap();
-        register(&without, json!({"type": "integer"}));
+        if let Some(v) = v {
+            register(&without, v);
+        }
         let folder = tempfile::tempdir().unwrap();
         let runtime = Runtime::real();
         let url = folder.path().join("store").display().to_string();
@@ -331,6 +338,95 @@ async fn the_history_has_the_rows_that_the_log_has_deleted() {
         let sql = format!("CREATE STREAM s AS SELECT id FROM {table}");
         let error = pair.with.engine.create_stream_spec(&sql).await.unwrap_err();
         assert!(error.to_string().contains("in a stream"), "{error}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_history_converts_former_types_or_warns() {
+    let of = |name: &str| json!({"type": name});
+    let object = |members: Value| json!({"type": "object", "properties": members});
+    let list = |item: Value| json!({"type": "array", "items": item});
+    let first = object(
+        json!({"n": of("integer"), "N": of("integer"), "zip": of("string"),
+        "l": list(object(json!({"x": of("integer")}))), "odd": of("string")}),
+    );
+    let second = object(json!({"n": of("number"), "N": of("string"), "zip": {},
+        "l": list(object(json!({"x": of("number")}))), "odd": of("integer")}));
+    let old = r#"{"n":5,"N":7,"zip":"a","l":[{"x":1}],"odd":"x"}"#;
+    let new = r#"{"n":1.5,"N":"b","zip":3,"l":[{"x":0.5}],"odd":2}"#;
+    let sql = r#"SELECT n, "N", zip, l FROM "t$history" ORDER BY _offset"#;
+    let expected = [
+        json!({"n": 5.0, "N": "7", "zip": "a", "l": [{"x": 1.0}]}),
+        json!({"n": 1.5, "N": "b", "zip": 3, "l": [{"x": 0.5}]}),
+    ];
+    let mut pair = Pair::with_schema(None).await;
+    for (count, schema, value) in [(1, first, old), (2, second, new)] {
+        let schemas = &pair.without.schemas;
+        let registered = schemas.register("t-value", SchemaType::Json, &schema.to_string(), &[]);
+        registered.unwrap();
+        if count == 2 {
+            // The table does not have the new columns yet.
+            assert_eq!(pair.with.rows(sql).await, expected[..1]);
+        }
+        if count == 1 {
+            // An empty table loses the column `_value`.
+            pair.table
+                .set_columns(columns(&pair.without).0)
+                .await
+                .unwrap();
+            pair.table.rebuild(&BTreeMap::new(), false).await.unwrap();
+        }
+        let records = [(1, None, Some(value.as_bytes()))];
+        pair.without.append("t", 0, &records).await;
+        pair.commit().await;
+        pair.without
+            .topics
+            .inner
+            .delete_before("t", 0, Offset(count));
+    }
+    assert_eq!(pair.with.rows(sql).await, expected);
+    assert_eq!(
+        pair.with.engine.query(sql).await.unwrap().warnings(),
+        [""; 0]
+    );
+    let filtered = r#"SELECT n FROM "t$history" WHERE "N" = '7' AND n > 4"#;
+    assert_eq!(pair.with.rows(filtered).await, [json!({"n": 5.0})]);
+    let odd = r#"SELECT sum(odd) FROM "t$history""#;
+    let warnings = pair
+        .with
+        .engine
+        .query(odd)
+        .await
+        .unwrap()
+        .warnings()
+        .concat();
+    assert!(
+        warnings.contains("\"odd_old_") && warnings.contains("iceberg_scan"),
+        "{warnings}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_history_warns_of_rows_from_before_the_schema() {
+    let mut pair = Pair::with_schema(None).await;
+    pair.append(&mut Rng(1), 0, 3).await;
+    pair.commit().await;
+    pair.without.topics.inner.delete_before("t", 0, Offset(3));
+    register(&pair.without, json!({"type": "integer"}));
+    for _ in 0..2 {
+        for (column, is_warned) in [("sum(id)", true), ("max(_offset)", false)] {
+            let sql = format!("SELECT {column} FROM \"t$history\"");
+            let warnings = pair
+                .with
+                .engine
+                .query(&sql)
+                .await
+                .unwrap()
+                .warnings()
+                .concat();
+            assert_eq!(warnings.contains("columns \"_value\""), is_warned, "{sql}");
+        }
+        pair.commit().await;
     }
 }
 

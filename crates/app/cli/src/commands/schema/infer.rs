@@ -45,8 +45,19 @@ pub async fn run(command: Infer, client: &Client, output: Format) -> Result<(), 
     let mut text = inferred["schema"].as_str().unwrap_or_default().to_owned();
     if command.register {
         let path = format!("/subjects/{}-value/versions", segment(topic));
+        let latest = client.get(&format!("{path}/latest")).await;
+        let former = latest.ok().map(|latest| latest["id"].clone());
         let body = json!({"schemaType": "JSON", "schema": text});
         inferred["id"] = client.call(Method::POST, &path, &body).await?["id"].take();
+        // The request fails for a topic without a table.
+        let table = client.get(&format!("/v1/lake/{}", segment(topic))).await;
+        if former.is_some_and(|id| id != inferred["id"])
+            && table.is_ok_and(|table| table["is_upsert"] == false)
+        {
+            eprintln!(
+                "note: other engines see nulls in the new and changed columns of older rows until `millstream lake rebuild {topic}`"
+            );
+        }
         let records = counted(&inferred["records"], "record");
         text = format!(
             "{topic}-value: inferred from {records}, registered under id {}",
