@@ -7,6 +7,7 @@ use millstream_schema::{key_subject, value_subject};
 use millstream_sql::system_rows::MaterializedViewRow;
 use millstream_sql::{StreamSpec, ViewCreation, decide_view, refuse_if_read};
 use millstream_task::{Deployment, DeploymentState, DeploymentStatus, Error};
+use millstream_types::TopicConfig;
 
 impl Streams {
     /// Runs a `CREATE MATERIALIZED VIEW` statement that compiled to `spec`.
@@ -62,7 +63,8 @@ impl Streams {
                     .topic
                     .as_ref()
                     .is_some_and(|one| one.has_records);
-                self.retire(old, &mut spec, (creation, has_rows)).await?;
+                self.retire(client, old, &mut spec, (creation, has_rows))
+                    .await?;
             }
         }
         warnings.extend(diamond);
@@ -89,6 +91,7 @@ impl Streams {
     /// Deletes the parts of `old` that `spec` cannot take over.
     async fn retire(
         &self,
+        client: &Client,
         old: &StreamSpec,
         spec: &mut StreamSpec,
         (creation, has_rows): (ViewCreation, bool),
@@ -101,8 +104,23 @@ impl Streams {
         }
         match creation {
             ViewCreation::Recreate if stays => self.delete_schemas(&old.output).await,
-            ViewCreation::Recreate => self.delete_view(old).await,
+            ViewCreation::Recreate => {
+                self.warn_of_lost_table(client, &old.output);
+                self.delete_view(old).await
+            }
             _ => Ok(()),
+        }
+    }
+
+    /// The new topic of a view does not inherit `lake.enable`, because only an administrator may
+    /// publish the rows of another statement.
+    pub(crate) fn warn_of_lost_table(&self, client: &Client, name: &str) {
+        let topic = self.topics.topic(name);
+        let config = topic.and_then(|topic| TopicConfig::parse(&topic.configs).ok());
+        if config.is_some_and(|config| config.lake_enable) {
+            client.warnings.lock().insert(format!(
+                "{name:?} gets a new topic, so its Iceberg table is deleted; `millstream topic alter {name} --config lake.enable=true` creates the new one"
+            ));
         }
     }
 

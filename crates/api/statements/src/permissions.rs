@@ -15,7 +15,7 @@ use std::sync::Arc;
 pub(crate) struct Client {
     pub(crate) caller: Caller,
     pub(crate) session: Session,
-    /// Warnings about the views that the caller's queries have read.
+    /// Warnings of the statements, such as about the views that they have read.
     pub(crate) warnings: Arc<Mutex<BTreeSet<String>>>,
 }
 

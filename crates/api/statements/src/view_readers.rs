@@ -94,6 +94,7 @@ impl Streams {
         self.check(&spec, Some(old)).await?;
         self.host.delete(&key).await?;
         if spec.needs_new_topic(old).is_some() {
+            self.warn_of_lost_table(client, &old.output);
             self.delete_topic(&old.output).await?;
         }
         let checked = self.lookup.latest(&spec.subject()).map(|one| one.version);

@@ -15,6 +15,7 @@ use millstream_sql::{
     primary_key,
 };
 use millstream_task::TopicView;
+use millstream_types::TopicConfig;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -319,6 +320,12 @@ impl Writing<'_> {
         statements
             .check_truncation(&self.client.caller, &target.topic)
             .await?;
+        let config = TopicConfig::parse(&target.topic.configs);
+        if config.is_ok_and(|config| config.lake_enable && config.lake_retention_ms != 0) {
+            self.client.warnings.lock().insert(format!(
+                "the Iceberg table of {name:?} keeps the deleted rows as history, and other engines still see them; `millstream topic alter {name} --config lake.retention.ms=0` removes all rows that the log has deleted"
+            ));
+        }
         self.note_offsets(&mut target).await?;
         let records = statements.memory.no_records(self.transaction.usage())?;
         self.transaction.push(Change {

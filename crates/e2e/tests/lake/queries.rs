@@ -15,6 +15,32 @@ fn fails(node: &Node, query: &str, words: &str) {
 }
 
 #[test]
+fn statements_warn_if_the_table_does_not_follow_them() {
+    let lake = Lake::shared();
+    let node = &lake.node;
+    let warnings = |query: &str| {
+        let output = node.run(&["sql", "-c", query]);
+        assert!(output.status.success(), "{query}: {output:?}");
+        String::from_utf8(output.stderr).unwrap()
+    };
+    sql(
+        node,
+        r#"CREATE TABLE sql_loaded (a int, b text) WITH ("lake.enable" = true)"#,
+    );
+    let printed = warnings("TRUNCATE sql_loaded");
+    assert!(printed.contains("lake.retention.ms=0"), "{printed}");
+    let view = |key: &str| {
+        format!(
+            "CREATE OR REPLACE MATERIALIZED VIEW sql_counts AS SELECT {key}, count(*) AS n FROM sql_loaded GROUP BY 1"
+        )
+    };
+    sql(node, &view("a"));
+    node.ok(&["topic", "alter", "sql_counts", "-c", "lake.enable=true"]);
+    let printed = warnings(&view("b"));
+    assert!(printed.contains("Iceberg table is deleted"), "{printed}");
+}
+
+#[test]
 fn every_type_comes_back_from_the_files() {
     let lake = Lake::shared();
     let node = &lake.node;
