@@ -149,6 +149,41 @@ impl Folder {
         Ok(self.versions().await?.pop())
     }
 
+    /// Like [`Self::newest`], but fails if other objects show that a later version is missing. A
+    /// writer would take the files of that version for orphans.
+    pub async fn newest_of_all(&self) -> Result<Option<ObjectMeta>, Error> {
+        // A version is written before its hint, and the first one before any file.
+        let hint = match self.store().get(&self.metadata_path(HINT)).await {
+            Ok(text) => String::from_utf8_lossy(&text).parse::<u64>().ok(),
+            Err(StoreError::Missing { .. }) => None,
+            Err(error) => return Err(error.into()),
+        };
+        let newest = self.newest().await?;
+        if let Some(hint) = hint.filter(|hint| Some(*hint) > newest.as_ref().and_then(version_of)) {
+            let file = format!("{METADATA}/{}", metadata_file(hint));
+            return Err(self.damaged(file, "is missing"));
+        }
+        if newest.is_none() && !self.data_files().await?.is_empty() {
+            return Err(self.damaged(METADATA, "is missing"));
+        }
+        Ok(newest)
+    }
+
+    /// Deletes the signs of missing versions.
+    pub async fn forget_missing(&self) -> Result<(), Error> {
+        if self.newest().await?.is_none() {
+            for file in self.data_files().await? {
+                self.delete(&file.location).await?;
+            }
+        }
+        self.delete(&self.metadata_path(HINT)).await
+    }
+
+    async fn data_files(&self) -> Result<Vec<ObjectMeta>, Error> {
+        let folder = self.path.clone().join(Kind::Data.folder());
+        Ok(self.store().list(&folder).await?)
+    }
+
     /// Reads a version, and its manifests if they are wanted. If the writer has removed a part of
     /// it meanwhile, it reads the newest one.
     pub async fn read_from(

@@ -112,8 +112,8 @@ impl Lake {
         file.read(range).await
     }
 
-    /// Returns a table whose metadata or manifests are damaged to its newest readable version, or
-    /// to none, because no writer can open it. The next writer deletes the files of later versions.
+    /// Returns a table whose metadata or manifests are damaged or missing to its newest readable
+    /// version, or to none, because no writer can open it. The files of later versions are lost.
     ///
     /// # Errors
     /// [`Error::Store`], and [`Error::Loss`] for such a table without `accepts_loss`.
@@ -126,24 +126,33 @@ impl Lake {
             shared.cache.clone(),
         );
         let folder = Folder::new(&uncached, table);
+        let read = async {
+            if let Some(newest) = folder.newest_of_all().await? {
+                folder.read_from(newest, true).await?;
+            }
+            Ok::<_, Error>(())
+        };
+        match read.await {
+            Err(Error::Damaged { .. }) if accepts_loss => {}
+            Err(Error::Damaged {
+                object, problem, ..
+            }) => {
+                return Err(Error::Loss {
+                    table: table.topic.clone(),
+                    loss: format!(
+                        "the rows of all versions that need {object}, which {problem}, unless the log still has them. Restore that object, or copy the table's folder"
+                    ),
+                });
+            }
+            outcome => return outcome,
+        }
         while let Some(newest) = folder.newest().await? {
             match folder.read_from(newest.clone(), true).await {
-                Err(Error::Damaged { .. }) if accepts_loss => {
-                    shared.store.delete(&newest.location).await?;
-                }
-                Err(Error::Damaged {
-                    object, problem, ..
-                }) => {
-                    return Err(Error::Loss {
-                        table: table.topic.clone(),
-                        loss: format!(
-                            "the rows of all versions that need {object}, which {problem}, unless the log still has them. Restore that object, or copy the table's folder"
-                        ),
-                    });
-                }
-                outcome => return outcome.map(drop),
+                Err(Error::Damaged { .. }) => shared.store.delete(&newest.location).await?,
+                Err(error) => return Err(error),
+                Ok(_) => break,
             }
         }
-        Ok(())
+        folder.forget_missing().await
     }
 }

@@ -62,10 +62,10 @@ impl Table {
     /// commits of all former writers fail.
     ///
     /// # Errors
-    /// Those of a commit.
+    /// [`Error::Damaged`], and those of a commit.
     pub async fn open(lake: &Lake, claim: Claim) -> Result<Self, Error> {
         let folder = Folder::new(lake, &claim.table);
-        let (loaded, manifests) = match folder.newest().await? {
+        let (loaded, manifests) = match folder.newest_of_all().await? {
             Some(newest) => folder.read_from(newest, true).await?,
             None => (create(&folder, &claim).await?, Vec::new()),
         };

@@ -39,6 +39,7 @@ impl Report<'_> {
         let positions = || self.progress.partitions.values();
         let mut warnings = Vec::new();
         let mut notices = Vec::new();
+        let has_late_start = notes.partitions.values().any(|one| one.start.0 > 0);
         if let Some(last) = &notes.last_gap {
             let missed: u64 = positions().map(|one| one.missed).sum();
             warnings.push(format!(
@@ -72,11 +73,15 @@ impl Report<'_> {
             let partial = "the table is being built from the log, and other engines see only a part of its rows until `millstream lake commit` returns";
             notices.push(partial.to_owned());
         }
+        let is_appended = notes.form.as_ref().is_some_and(|form| !form.is_upsert);
+        if is_appended && has_late_start {
+            let late = "the log had deleted records before the table was created. If the topic had a table then, its folder is gone from the store: check tier.url";
+            notices.push(late.to_owned());
+        }
         if let Some(cause) = &notes.rebuild_cause {
             notices.push(format!("the table was written again because {cause}"));
         }
-        let has_expired = notes.partitions.values().any(|one| one.start.0 > 0);
-        if notes.has_spread_keys && (notes.has_late_records || has_expired) {
+        if notes.has_spread_keys && (notes.has_late_records || has_late_start) {
             warnings.push(format!(
                 "the table can differ from latest(): some keys are in several partitions, and records have expired or arrived against the order of their timestamps. Keep each key in one partition, and run {rebuild}"
             ));

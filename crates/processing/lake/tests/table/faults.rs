@@ -191,6 +191,28 @@ async fn damaged_metadata_costs_only_its_versions_and_only_on_request() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn missing_metadata_stops_the_writer_and_deletes_nothing() {
+    for (part, next) in [("v4.metadata.json", 3), (".json", 0), ("/metadata/", 0)] {
+        let harness = Harness::new(1);
+        let Harness { lake, id, .. } = &harness;
+        let mut table = harness.open().await.unwrap();
+        for _ in 0..2 {
+            append(&mut table, 3, 0).await.unwrap();
+        }
+        for path in harness.objects(part).await {
+            harness.objects.delete(&path).await.unwrap();
+        }
+        assert!(append(&mut table, 1, 0).await.is_err());
+        assert!(matches!(harness.open().await, Err(Error::Damaged { .. })));
+        let refused = lake.drop_unreadable(id, false).await;
+        assert!(matches!(refused, Err(Error::Loss { .. })), "{refused:?}");
+        assert_eq!(harness.objects("/data/").await.len(), 3);
+        lake.drop_unreadable(id, true).await.unwrap();
+        assert_eq!(position(&harness.open().await.unwrap()).next, Offset(next));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_table_in_a_copied_bucket_needs_a_rebuild() {
     let original = Harness::new(1);
     append(&mut original.open().await.unwrap(), 3, 0)
