@@ -6,7 +6,7 @@ use super::{Copies, CopySource};
 use crate::input::Batch;
 use crate::stateful::changelog::RangeReader;
 use crate::{Bounds, Error};
-use millstream_local_copy::{self as local_copy, Limits, LocalCopy};
+use millstream_local_copy::{self as local_copy, LocalCopy};
 use millstream_record::Columns;
 use millstream_types::{ErrorKind, Offset, TimestampMs};
 use std::path::{Path, PathBuf};
@@ -52,10 +52,10 @@ impl PartitionCopy {
         let start = Place::start(&copies.context, source.partition).await?;
         let clock = &copies.context.runtime.clock;
         let deadline = clock.elapsed() + LOCK_WAIT_MAX;
-        let limits = source.limits;
         let (copy, place) = loop {
+            let source = source.clone();
             let folder = folder.clone();
-            let opened = copies.blocking(move || open_or_create(&folder, limits, start));
+            let opened = copies.blocking(move || open_or_create(&folder, &source, start));
             match opened.await? {
                 Err(error) if error.is_locked && clock.elapsed() < deadline => {
                     clock.sleep(LOCK_POLL_INTERVAL).await;
@@ -297,9 +297,10 @@ impl PartitionCopy {
 /// Returns the copy in the folder with its place, or an empty one with `start`.
 fn open_or_create(
     folder: &Path,
-    limits: Limits,
+    source: &CopySource,
     start: Place,
 ) -> Result<(LocalCopy, Place), local_copy::Error> {
+    let limits = source.limits;
     let existed = folder.exists();
     match LocalCopy::open(folder, limits) {
         Ok(copy) => {
@@ -312,7 +313,7 @@ fn open_or_create(
             }
         }
         Err(error) if !error.is_damage => return Err(error),
-        Err(error) if existed => tracing::warn!("{error}"),
+        Err(error) if existed => tracing::warn!(topic = source.topic, "{error}"),
         Err(_) => {}
     }
     Ok((LocalCopy::create(folder, limits)?, start))

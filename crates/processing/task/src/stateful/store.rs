@@ -406,6 +406,13 @@ impl Store {
         if let Some(other) = header.filter(|header| header.fingerprint != self.header.fingerprint) {
             return Ok(Some(other));
         }
+        if needs_disk {
+            let name = &key.name;
+            tracing::info!(
+                name,
+                "the state has outgrown its memory (state_bytes), and moves to disk"
+            );
+        }
         let disk = OnDisk::restore(restore, self.changelog, end).await;
         let folder = self.disk.insert(disk.map_err(halt)?).folder.clone();
         self.committed = last;
