@@ -63,7 +63,10 @@ impl LocalCopy {
     /// The copy is missing, damaged or open elsewhere, or the disk has failed.
     pub fn open(folder: &Path, limits: Limits) -> Result<Self, Error> {
         if !folder::exists(folder) {
-            return Err(Error::damage(folder, "it has no known format"));
+            return Err(Error::damage(
+                folder,
+                "it is incomplete, was found damaged, or has another format",
+            ));
         }
         let files = TreeFiles::open(Folder::lock(folder)?, limits)?;
         let position = files.get(keys::POSITION)?;

@@ -59,7 +59,8 @@ impl Error {
     pub(crate) fn of_tree(folder: &Path, error: &lsm_tree::Error) -> Self {
         match error {
             lsm_tree::Error::Io(error) => Self::of_io(folder, error),
-            other => Self::damage(folder, &format!("{other:?}")),
+            lsm_tree::Error::ChecksumMismatch { .. } => Self::damage(folder, "a checksum is wrong"),
+            other => Self::damage(folder, &format!("a file can't be parsed ({other:?})")),
         }
     }
 }

@@ -302,7 +302,7 @@ fn open_or_create(
 ) -> Result<(LocalCopy, Place), local_copy::Error> {
     let limits = source.limits;
     let existed = folder.exists();
-    match LocalCopy::open(folder, limits) {
+    let damage = match LocalCopy::open(folder, limits) {
         Ok(copy) => {
             let stored = copy.position().map(serde_json::from_str::<Place>);
             if let Some(Ok(mut place)) = stored
@@ -311,12 +311,16 @@ fn open_or_create(
                 place.retention = start.retention;
                 return Ok((copy, place));
             }
+            None
         }
         Err(error) if !error.is_damage => return Err(error),
-        Err(error) if existed => tracing::warn!(topic = source.topic, "{error}"),
-        Err(_) => {}
+        Err(error) => existed.then_some(error),
+    };
+    let copy = LocalCopy::create(folder, limits)?;
+    if let Some(error) = damage {
+        tracing::warn!(topic = source.topic, "{error}");
     }
-    Ok((LocalCopy::create(folder, limits)?, start))
+    Ok((copy, start))
 }
 
 fn not_built() -> Error {
