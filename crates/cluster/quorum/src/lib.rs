@@ -36,7 +36,7 @@ pub use lifecycle::join::join;
 pub use lifecycle::service::Service;
 pub use lifecycle::withdrawal::DiskHealth;
 pub use raft_types::ReplicaId;
-pub use restore::copied_folder::{EarlyCalls, accept_copy, mark_as_copy, mark_restored};
+pub use restore::copied_folder::{EarlyCalls, accept_copy, is_copy, mark_as_copy, mark_restored};
 pub use restore::repair::{ClosedMetadata, FoundTopic, recover_quorum};
 pub use restore::salvage::MetadataDamage;
 pub use rpc::description::{MemberProgress, NodeHealth, QuorumDescription};

@@ -5,7 +5,7 @@ use crate::bad_input::harness::assert_contains;
 use crate::views::kills::under_load;
 use crate::views::shop::{Shop, TIMEOUT, order};
 use crate::views::workers::{failure, kill_workers};
-use millstream_e2e::{Cluster, Node, eventually};
+use millstream_e2e::{Cluster, Node, binary, eventually, run_program};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -109,6 +109,24 @@ fn the_view_is_exact_after_kills_and_the_loss_of_its_copy() {
     eventually("the copy is deleted", TIMEOUT, || {
         copy(&node).is_none().then_some(())
     });
+}
+
+#[test]
+fn a_restored_data_folder_uses_no_newer_copy() {
+    let mut node = Node::start(&[]);
+    create_view(&node);
+    assert!(node.stop());
+    let backup = node.folder().join("backup");
+    let mut cp = Command::new("cp");
+    run_program(cp.arg("-a").arg(node.data()).arg(&backup), "");
+    std::fs::remove_dir_all(node.data()).unwrap();
+    std::fs::rename(backup, node.data()).unwrap();
+    let mut accept = Command::new(binary());
+    run_program(accept.args(["cluster", "accept-copy"]).arg(node.data()), "");
+    node.restart();
+    assert_exact(&node);
+    // Offsets and epochs do not tell this copy from one that a restore has left in place.
+    assert_eq!(restores(&node).last(), Some(&0), "{}", node.log());
 }
 
 #[test]

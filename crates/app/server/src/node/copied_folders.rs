@@ -12,8 +12,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 const FILE: &str = "millstream.birth";
+/// Folder of the tasks' state on disk, in the first data folder.
+pub const LOCAL_COPIES: &str = "local-copies";
 
-/// Makes the quorum treat the whole node as a copy if one of its further folders is a copy.
+/// Makes the quorum treat the whole node as a copy if one of its further folders is a copy, and
+/// deletes the state on disk of such a node.
 pub async fn check(disk: &Arc<dyn Disk>, settings: &Settings) -> Result<(), Error> {
     for folder in &settings.other_dirs {
         if is_copy(&**disk, &folder.join(FILE)).await {
@@ -21,7 +24,20 @@ pub async fn check(disk: &Arc<dyn Disk>, settings: &Settings) -> Result<(), Erro
             millstream_quorum::mark_as_copy(disk.clone(), &settings.data_dir).await?;
         }
     }
-    Ok(())
+    if !millstream_quorum::is_copy(disk.clone(), &settings.data_dir).await {
+        return Ok(());
+    }
+    // The state can be newer than the restored logs, which will repeat its offsets and epochs.
+    let state = settings.data_dir.join(LOCAL_COPIES);
+    let removed = match disk.remove_dir_all(&state).await {
+        Ok(()) => disk.sync_dir(&settings.data_dir).await,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(error) => Err(error),
+    };
+    removed.map_err(|error| Error::Part {
+        what: "the data folder is a copy, so its state on disk must be deleted",
+        reason: format!("{}: {error}", state.display()),
+    })
 }
 
 /// Declares the further folders to be originals. A folder whose disk is missing or full stays as it

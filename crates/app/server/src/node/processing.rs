@@ -1,5 +1,6 @@
 //! The services on top of the log: the task host with all kinds of deployments, and the HTTP API.
 
+use super::copied_folders::LOCAL_COPIES;
 use super::core::Core;
 use super::http::Routers;
 #[cfg(feature = "sql")]
@@ -60,7 +61,7 @@ impl Parts {
     ) -> (Host, Arc<ConnectorHost>) {
         let config = TaskConfig {
             commit_interval: self.settings.task_commit_interval,
-            copies: Some(self.settings.data_dir.join("local-copies")),
+            copies: Some(self.settings.data_dir.join(LOCAL_COPIES)),
             ..TaskConfig::default()
         };
         let ports = Ports {

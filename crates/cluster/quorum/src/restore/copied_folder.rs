@@ -115,6 +115,15 @@ pub async fn mark_as_copy(disk: Arc<dyn Disk>, data_dir: &Path) -> Result<(), Er
         .disk_context("write", &path)
 }
 
+/// Returns whether the next start will treat the data folder as a copy. That start reports a state
+/// file that can't be read.
+pub async fn is_copy(disk: Arc<dyn Disk>, data_dir: &Path) -> bool {
+    match HardState::open(disk, &data_dir.join(FOLDER)).await {
+        Ok(state) => state.get().await.copied.is_some(),
+        Err(_) => false,
+    }
+}
+
 /// Role in which a node starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StartRole {
