@@ -14,6 +14,7 @@ fn outside_readers_get_our_rows() {
     every_json_schema_type(&lake);
     every_protobuf_type(&lake);
     old_rows_stay_readable_after_schema_changes(&lake);
+    ambiguous_names_get_a_suffix(&lake);
 }
 
 fn same(name: &'static str, of: Value, value: Value) -> Column {
@@ -256,6 +257,23 @@ fn every_protobuf_type(lake: &Lake) {
         "syntax = \"proto3\"; {imports} message Row {{ {fields} message Inner {{ int32 x = 1; }} enum Size {{ S = 0; L = 1; }} }}"
     );
     assert_readers_get(lake, "protobuf-types", "protobuf", &schema, &columns);
+}
+
+fn ambiguous_names_get_a_suffix(lake: &Lake) {
+    let schema = r#"{"properties": {"id": {"type": "integer"}, "ID": {"type": "integer"},
+        "a": {"properties": {"b": {"type": "integer"}, "B": {"type": "integer"}}},
+        "a.b": {"type": "integer"}}}"#;
+    lake.create("names", &["--partitions", "1"]);
+    lake.register("names", "json", schema);
+    lake.produce(
+        "names",
+        &[json!({"id": 1, "ID": 2, "a": {"b": 3, "B": 4}, "a.b": 5})],
+    );
+    for reader in Reader::available() {
+        let row = &lake.rows(reader, "names", 1)[0];
+        let values = json!([row["id"], row["ID_2"], row["a"], row["a_b_2"]]);
+        assert_eq!(values, json!([1, 2, {"b": 3, "B_2": 4}, 5]), "{reader:?}");
+    }
 }
 
 fn old_rows_stay_readable_after_schema_changes(lake: &Lake) {

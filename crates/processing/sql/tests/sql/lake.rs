@@ -3,7 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "a test that fails panics")]
 
 use crate::harness::{Harness, json};
-use millstream_lake::{Advance, Claim, Columns, Lake, Table, TableId};
+use millstream_lake::{Advance, Claim, Columns, Lake, Retention, Table, TableId};
 use millstream_record::{Columns as Records, Limits as RecordLimits, split};
 use millstream_runtime::Runtime;
 use millstream_schema::SchemaType;
@@ -18,6 +18,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 const HOUR_MS: i64 = 3_600_000;
 const PARTITIONS: i32 = 3;
@@ -354,7 +355,7 @@ async fn the_history_converts_former_types_or_warns() {
         "l": list(object(json!({"x": of("number")}))), "odd": of("integer")}));
     let old = r#"{"n":5,"N":7,"zip":"a","l":[{"x":1}],"odd":"x"}"#;
     let new = r#"{"n":1.5,"N":"b","zip":3,"l":[{"x":0.5}],"odd":2}"#;
-    let sql = r#"SELECT n, "N", zip, l FROM "t$history" ORDER BY _offset"#;
+    let sql = r#"SELECT n, "N", zip, l FROM "t$history" WHERE _partition = 0 ORDER BY _offset"#;
     let expected = [
         json!({"n": 5.0, "N": "7", "zip": "a", "l": [{"x": 1.0}]}),
         json!({"n": 1.5, "N": "b", "zip": 3, "l": [{"x": 0.5}]}),
@@ -384,6 +385,18 @@ async fn the_history_converts_former_types_or_warns() {
             .inner
             .delete_before("t", 0, Offset(count));
     }
+    assert_eq!(pair.with.rows(sql).await, expected);
+    // A merge gives a file with the former and the present columns.
+    for _ in 0..6 {
+        pair.without.append("t", 1, &[(1, None, None)]).await;
+        pair.commit().await;
+    }
+    let retention = Retention {
+        snapshots: Duration::from_secs(3600),
+        ..Retention::default()
+    };
+    pair.table.maintain(&retention).await.unwrap();
+    assert_eq!(pair.table.snapshot().unwrap().files.len(), 1);
     assert_eq!(pair.with.rows(sql).await, expected);
     assert_eq!(
         pair.with.engine.query(sql).await.unwrap().warnings(),
