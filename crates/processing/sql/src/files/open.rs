@@ -125,7 +125,11 @@ impl Files for OpenFiles {
             pinned = self.pin(lake, &topic) => pinned,
             () = self.stores.clock.sleep(OPEN_TIME_MAX) => Err(Error::Service {
                 kind: ErrorKind::Unavailable,
-                message: format!("the object store has not answered within {} s", OPEN_TIME_MAX.as_secs()),
+                message: format!(
+                    "the object store has not answered within {} s for the table of {:?}; check the store, and try again",
+                    OPEN_TIME_MAX.as_secs(),
+                    topic.name
+                ),
             }),
         }
     }
