@@ -6,8 +6,8 @@ use std::io::IsTerminal;
 use tracing_subscriber::EnvFilter;
 
 /// Default levels for targets that the filter does not name. The Raft library logs every heartbeat
-/// at `info`.
-const QUIET: &str = "openraft=warn";
+/// at `info`. The library of local copies logs errors that it also returns, even for a normal stop.
+const QUIET: &str = "openraft=warn,lsm_tree=off,sfa=off";
 /// Additional filter, unless the user's filter names the Raft library. The library repeats its
 /// warnings while a node is down. The quorum logs once that a node is lost, and once that it is
 /// back.
