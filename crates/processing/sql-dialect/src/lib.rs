@@ -55,8 +55,7 @@ pub use statement::{
     unsupported,
 };
 pub use syntax::calls::cast;
-pub use syntax::latest::LATEST_SUFFIX;
-pub use syntax::read_parquet::PARQUET_SUFFIX;
 pub use syntax::schemas::{split_schema, topic_name};
+pub use syntax::table_calls::{LATEST_SUFFIX, PARQUET_SUFFIX};
 pub use syntax::using::rewrite as merge_using_columns;
 pub use tokens::{PositionedToken, split_statements, tokens};

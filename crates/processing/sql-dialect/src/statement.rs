@@ -3,7 +3,7 @@
 
 use crate::grammar::Postgres;
 use crate::limits::PARSER_DEPTH_MAX;
-use crate::syntax::{latest, read_parquet, schemas, time_windows};
+use crate::syntax::{schemas, table_calls, time_windows};
 use crate::tokens::{PositionedToken, first_tokens, parser_tokens, split_statements, tokens};
 use crate::{Error, set_returning};
 use datafusion::sql::parser::{DFParserBuilder, Statement};
@@ -159,8 +159,7 @@ fn parse(sql: &str) -> Result<Statement, Error> {
     let mut statement = statements.pop_front().ok_or(Error::Empty)?;
     time_windows::rewrite(&mut statement);
     schemas::rewrite(&mut statement);
-    latest::rewrite(&mut statement)?;
-    read_parquet::rewrite(&mut statement)?;
+    table_calls::rewrite(&mut statement)?;
     Ok(statement)
 }
 
