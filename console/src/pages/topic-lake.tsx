@@ -92,7 +92,7 @@ export function Lake({ topic, changed }: { topic: TopicDetail; changed: () => vo
   }
   const rebuild = () => confirm({
     title: `Rebuild the table of ${topic.name}?`, typed: topic.name, label: 'Rebuild the table', action: () => act('rebuild', 'The table is being built again.'),
-    children: 'The log is copied again, and other engines miss rows meanwhile. Rows whose records have left the log stay, unless their files are damaged.',
+    children: 'The log is copied again, and other engines miss rows meanwhile. Rows whose records have left the log stay; if they cannot, the rebuild is refused.',
   })
   const quarantine = link(['sql'], { q: `SELECT * FROM "${topic.name}$quarantine" LIMIT 100` })
   return (
