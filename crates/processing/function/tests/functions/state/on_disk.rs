@@ -48,7 +48,11 @@ impl Function {
     /// Returns the files with the entries of the copy.
     fn table_files(&self) -> Vec<PathBuf> {
         let mut all = files(self.node.copies.path());
-        all.retain(|file| file.parent().unwrap().ends_with("tables"));
+        // An interrupted compaction leaves an empty file.
+        all.retain(|file| {
+            file.parent().unwrap().ends_with("tables")
+                && file.metadata().is_ok_and(|file| file.len() > 0)
+        });
         assert!(!all.is_empty());
         all
     }
