@@ -101,7 +101,7 @@ impl Report<'_> {
         let lost = self.notes.last_rollback.as_ref()?;
         let ids = Vec::from_iter(self.notes.kept_snapshots.iter().map(i64::to_string));
         Some(format!(
-            "the log has lost records by a restore or an unclean election, such as {lost}, and their rows were removed. The snapshot {} keeps them: DuckDB reads it with `FROM iceberg_scan('{}', snapshot_from_id => {})`. `millstream lake rebuild {} --accept-loss` gives them up, and clears this warning",
+            "the log has lost records by a restore or an unclean election. Rows were removed, such as those of {lost}, and written again if the log still has their records. The snapshot {} keeps all of them: DuckDB reads it with `FROM iceberg_scan('{}', snapshot_from_id => {})`. `millstream lake rebuild {} --accept-loss` gives them up, and clears this warning",
             ids.join(" or "),
             self.metadata.location(),
             ids.first()?,

@@ -182,7 +182,7 @@ async fn names_that_readers_would_confuse_get_a_suffix() {
     let names = (1..=9).map(|id| metadata.current_schema().name_by_field_id(id).unwrap());
     assert_eq!(
         Vec::from_iter(names).join(" "),
-        "id ID_2_old_2 a a.b a.B_2 a_b_2 _OFFSET_2 _offset ID_2"
+        "id ID_2_old_2 a a_b_2 _OFFSET_2 _offset a.b a.B_2 ID_2"
     );
 }
 

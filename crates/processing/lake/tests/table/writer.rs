@@ -572,7 +572,7 @@ async fn the_rows_of_lost_records_stay_until_the_loss_is_accepted() {
         node.commit().await;
         node.produce(0, &[("b", "v")]).await;
         let warnings = node.rebuild().await.warnings;
-        assert_has(&warnings, &["offsets 1 to 1", "snapshot_from_id"]);
+        assert_has(&warnings, &["to 1 of partition 0", "snapshot_from_id"]);
         sleep(Duration::from_secs(10)).await;
         assert_eq!(node.keys().await, "ab");
         assert_eq!(node.store.objects(&file).await.len(), 1);
