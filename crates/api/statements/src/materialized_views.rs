@@ -68,7 +68,6 @@ impl Streams {
             }
         }
         warnings.extend(diamond);
-        let warning = (!warnings.is_empty()).then(|| warnings.join("; "));
         let unused = existing_names
             .stream
             .and_then(|old| old.late_topic)
@@ -82,7 +81,7 @@ impl Streams {
             self.delete_topic(&topic).await?;
         }
         Ok(Created {
-            warning,
+            warning: (!warnings.is_empty()).then(|| warnings.join("; ")),
             readers,
             ..created
         })
