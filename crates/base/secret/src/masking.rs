@@ -12,7 +12,7 @@ use serde_json::{Map, Value};
 /// Characters that the HTTP client encodes in both a path and a query.
 const ENCODED: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>');
 /// Fields of a spec that may contain secrets. Patterns, queries and topic names are never masked.
-const SECRET_SECTIONS: [&str; 2] = ["settings", "target"];
+const SECRET_SECTIONS: [&str; 4] = ["settings", "target", "to", "heartbeat"];
 /// Field with the targets of a rule, and their fields that may contain secrets.
 const TARGETS: &str = "targets";
 const TARGET_SECTIONS: [&str; 2] = ["http", "destination"];
