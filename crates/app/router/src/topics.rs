@@ -186,11 +186,9 @@ impl Topics for Router {
         }))
     }
 
-    async fn cleaned_to(&self, partition: TopicPartition) -> Result<Offset, Error> {
-        Ok(self
-            .at_leader(partition, &GetCompaction(partition))
-            .await?
-            .0)
+    fn policy_changes(&self, topic: TopicId) -> u64 {
+        let image = self.quorum.image();
+        image.topic(topic).map_or(0, |topic| topic.policy_changes)
     }
 
     async fn epoch_end(

@@ -27,6 +27,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use uuid::Uuid;
 
+const CLEANUP_POLICY: &str = "cleanup.policy";
+
 /// Metadata of the cluster at one moment. Cheap to clone.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Image {
@@ -144,6 +146,9 @@ pub struct Topic {
     pub is_restoring: bool,
     /// Restores of the topic, oldest first.
     pub forks: Vec<Fork>,
+    /// Number of changes of `cleanup.policy` or its default. A reader that finds the same number as
+    /// before, and no compaction now, knows that none has run meanwhile.
+    pub policy_changes: u64,
     /// Options that are set for this topic, as text.
     pub overrides: BTreeMap<String, String>,
     /// Effective options. In order of precedence: topic, this broker, all brokers, startup options

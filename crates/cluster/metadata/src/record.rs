@@ -136,6 +136,9 @@ pub enum Record {
         topic: TopicId,
         fork: crate::restore::Fork,
     },
+    /// Sets [`crate::Topic::policy_changes`].
+    #[serde(rename = "policy-changes.1")]
+    PolicyChanges { topic: TopicId, count: u64 },
     /// Sets [`crate::Image::is_spread`].
     #[serde(rename = "spread.1")]
     Spread {},

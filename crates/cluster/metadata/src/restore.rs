@@ -102,10 +102,13 @@ pub(crate) fn begin(image: &Image, request: &Begin) -> Result<Decision<()>, Erro
             topic: recover.create.id,
             is_restoring: true,
         });
-        let forks = request.records.iter().filter(
-            |record| matches!(record, Record::Fork { topic, .. } if *topic == recover.create.id),
-        );
-        created.extend(forks.cloned());
+        let history = request.records.iter().filter(|record| match record {
+            Record::Fork { topic, .. } | Record::PolicyChanges { topic, .. } => {
+                *topic == recover.create.id
+            }
+            _ => false,
+        });
+        created.extend(history.cloned());
         next.replay_all(&created)?;
         records.extend(created);
     }
@@ -210,6 +213,7 @@ const fn belongs_to_topic(record: &Record) -> bool {
             | Record::Partition(_)
             | Record::TopicConfig(_)
             | Record::Fork { .. }
+            | Record::PolicyChanges { .. }
             | Record::FixedReplication { .. }
             | Record::WantedReplicas { .. }
             | Record::Reassignment { .. }

@@ -342,6 +342,13 @@ impl Topics for MemoryTopics {
         }))
     }
 
+    /// Each partition that a test has compacted counts as one change.
+    fn policy_changes(&self, topic: TopicId) -> u64 {
+        let state = self.state.lock();
+        let logs = state.logs.iter().filter(|(at, _)| at.topic == topic);
+        logs.filter(|(_, log)| log.cleaned_to.is_some()).count() as u64
+    }
+
     async fn delete_records(
         &self,
         partition: TopicPartition,

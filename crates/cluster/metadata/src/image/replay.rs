@@ -1,8 +1,8 @@
 //! Replays records into an image. Records state facts, so no decisions are made here.
 
 use super::{
-    Broker, Deployment, DeploymentKey, Image, Partition, Schema, SchemaVersion, Subject, Topic,
-    collision_key,
+    Broker, CLEANUP_POLICY, Deployment, DeploymentKey, Image, Partition, Schema, SchemaVersion,
+    Subject, Topic, collision_key,
 };
 use crate::record::{
     BrokerConfigRecord, BrokerRecord, ClientMetricsRecord, ClientQuotaRecord, DeploymentRecord,
@@ -111,6 +111,9 @@ impl Image {
                 is_restoring,
             } => self.topic_mut(*topic)?.is_restoring = *is_restoring,
             Record::Fork { topic, fork } => self.topic_mut(*topic)?.forks.push(fork.clone()),
+            Record::PolicyChanges { topic, count } => {
+                self.topic_mut(*topic)?.policy_changes = *count
+            }
             Record::Spread {} => self.is_spread = true,
             Record::Node { node, directory } => {
                 self.nodes.insert(*node, *directory);
@@ -210,6 +213,7 @@ impl Image {
             manual_assignment: false,
             is_restoring: false,
             forks: Vec::new(),
+            policy_changes: 0,
             overrides,
             config,
         };
@@ -283,6 +287,9 @@ impl Image {
         set(&mut overrides, &record.name, record.value.as_deref());
         let config = Arc::new(self.topic_config(&overrides)?);
         let topic = self.topic_mut(record.topic)?;
+        if topic.overrides.get(CLEANUP_POLICY) != overrides.get(CLEANUP_POLICY) {
+            topic.policy_changes += 1;
+        }
         topic.overrides = overrides;
         topic.config = config;
         Ok(())
@@ -299,6 +306,12 @@ impl Image {
             self.broker_configs.remove(&record.broker);
         } else {
             self.broker_configs.insert(record.broker, Arc::new(options));
+        }
+        if record.name.strip_prefix("log.") == Some(CLEANUP_POLICY) {
+            for id in Vec::from_iter(self.topics.keys().copied()) {
+                let topic = self.topic_mut(id)?;
+                topic.policy_changes += u64::from(!topic.overrides.contains_key(CLEANUP_POLICY));
+            }
         }
         let is_topic_default = millstream_types::TOPIC_CONFIGS
             .iter()

@@ -1,6 +1,6 @@
 //! Converts an image to records, which a snapshot stores.
 
-use super::{Broker, Image, Topic};
+use super::{Broker, CLEANUP_POLICY, Image, Topic};
 use crate::record::{
     BrokerConfigRecord, BrokerRecord, ClientMetricsRecord, ClientQuotaRecord, DeploymentRecord,
     EligibleLeaders, GroupConfigRecord, PartitionRecord, Record, SchemaRecord,
@@ -170,6 +170,7 @@ impl Image {
                 .chain(forks)
                 .chain(partitions)
                 .chain(config_records(topic))
+                .chain(policy_changes(topic))
         })
     }
 
@@ -283,6 +284,15 @@ fn adding_records(topic: &Topic) -> impl Iterator<Item = Record> {
         topic: topic.id,
         partition,
         replicas: state.adding.clone(),
+    })
+}
+
+/// Returns the record for a count that differs from the one that [`config_records`] gives.
+fn policy_changes(topic: &Topic) -> Option<Record> {
+    let replayed = u64::from(topic.overrides.contains_key(CLEANUP_POLICY));
+    (topic.policy_changes != replayed).then_some(Record::PolicyChanges {
+        topic: topic.id,
+        count: topic.policy_changes,
     })
 }
 

@@ -59,6 +59,27 @@ fn options_are_set_and_unset() {
 }
 
 #[test]
+fn changes_of_the_cleanup_policy_are_counted_across_snapshots() {
+    let mut image = with_topic();
+    let defaults = Resource::Broker(None);
+    for (resource, name, operation, count) in [
+        (&topic(), "retention.ms", Set("10".into()), 0),
+        (&topic(), "cleanup.policy", Set("compact".into()), 1),
+        (&topic(), "cleanup.policy", Set("compact".into()), 1),
+        (&defaults, "log.cleanup.policy", Set("compact".into()), 1),
+        (&topic(), "cleanup.policy", Delete, 2),
+        (&defaults, "log.cleanup.policy", Delete, 3),
+    ] {
+        alter(&mut image, resource, &[change(name, operation)]);
+        let mut copy = Image::default();
+        copy.replay_all(&Vec::from_iter(image.records())).unwrap();
+        for image in [&image, &copy] {
+            assert_eq!(image.topic_named("t").unwrap().policy_changes, count);
+        }
+    }
+}
+
+#[test]
 fn lists_support_append_and_subtract() {
     let mut image = with_topic();
     let table = [

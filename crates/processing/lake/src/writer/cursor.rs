@@ -8,6 +8,8 @@ use std::ops::Range;
 
 pub(super) struct Cursor {
     pub partition: TopicPartition,
+    /// Offset at which the pass began.
+    pub start: Offset,
     /// All records before this offset are taken.
     pub next: Offset,
     /// A leader epoch in which the log reached `next`.
@@ -37,6 +39,7 @@ impl Cursor {
     ) -> Self {
         Self {
             partition,
+            start: offsets.start,
             next: offsets.start,
             epoch,
             end: offsets.end,
@@ -109,7 +112,7 @@ impl Cursor {
     }
 
     /// Takes the buffered records before the first one that is later than `time_max`.
-    fn take(&mut self, time_max: i64) -> Option<Columns> {
+    pub fn take(&mut self, time_max: i64) -> Option<Columns> {
         let read = self.buffer.take()?;
         let all = &read.records;
         let is_beyond =

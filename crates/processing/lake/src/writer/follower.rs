@@ -3,7 +3,7 @@
 
 use super::cursor::Cursor;
 use super::decoding::Decoding;
-use super::notes::{Change, Form, Notes, PartitionNotes, former_rows};
+use super::notes::{COMPACTED, Change, Form, Notes, PartitionNotes, former_rows};
 use super::pass::{Pass, Tally};
 use super::publication::Publication;
 use super::report::{Former, Report};
@@ -45,6 +45,8 @@ pub(super) struct Follower<'a> {
     notes: Notes,
     /// Readable offsets at the last look.
     logs: Logs,
+    /// Changes of the topic's `cleanup.policy` at the last look.
+    policy_changes: u64,
     /// Set once the positions were compared with the history of the log.
     is_compared: bool,
     content: LakeContent,
@@ -76,6 +78,7 @@ impl<'a> Follower<'a> {
             config,
             decoding,
             logs: Logs::new(),
+            policy_changes: 0,
             is_compared: false,
             content: LakeContent::default(),
             former: Former::default(),
@@ -138,6 +141,7 @@ impl<'a> Follower<'a> {
     async fn look(&mut self) -> Result<(), Error> {
         let Writer { ports, table, .. } = self.writer;
         let topic = ports.topics.topic(&table.topic).ok_or_else(topic_deleted)?;
+        self.policy_changes = ports.topics.policy_changes(table.topic_id);
         let config = self.writer.writable_config()?;
         let indexes = (0..topic.partitions).map(PartitionIndex);
         let mut reads = Vec::new();
@@ -176,7 +180,9 @@ impl<'a> Follower<'a> {
             age: clock.elapsed().saturating_sub(self.passed_at),
             is_table_empty: self.content.files == 0 && self.content.bad_records == 0,
         };
-        backlog.is_due(&self.config) || self.latest_id() != self.decoding.id
+        backlog.is_due(&self.config)
+            || self.latest_id() != self.decoding.id
+            || self.notes.policy_changes != self.policy_changes
     }
 
     async fn pass(&mut self) -> Result<Outcome, Error> {
@@ -191,8 +197,11 @@ impl<'a> Follower<'a> {
         self.follow_schema().await?;
         let mut cursors = self.cursors().await?;
         let encoder = self.table.encoder()?;
-        let pass = Pass::new(ports, &self.decoding, encoder, self.notes.newest_tombstone);
-        let pass = pass.read(ports, self.task, &mut cursors).await?;
+        let pass = Pass::new(ports, &self.decoding, encoder);
+        let mut pass = pass.read(ports, self.task, &mut cursors).await?;
+        if let Some(dropped) = self.notes.newest_dropped.filter(|_| cursors.len() > 1) {
+            pass = pass.recall(ports, self.task, &cursors, dropped).await?;
+        }
         if self.may_have_missed_tombstones(&cursors) {
             let cause = "compaction may have removed a tombstone before it was read; a higher delete.retention.ms avoids that";
             self.start_again(false, cause).await?;
@@ -234,7 +243,13 @@ impl<'a> Follower<'a> {
             Change::Keep => Ok(()),
             Change::Convert(cause) => self.start_again(true, cause).await,
             Change::Clear(cause) => self.start_again(false, cause).await,
-            Change::Refuse => Err(self.history_refusal()),
+            Change::Refuse => {
+                // The policy can also come from a node's settings, whose changes are not counted.
+                if std::mem::replace(&mut self.notes.policy_changes, COMPACTED) != COMPACTED {
+                    self.store_notes(&BTreeMap::new()).await?;
+                }
+                Err(self.history_refusal())
+            }
         }
     }
 
@@ -364,10 +379,9 @@ impl<'a> Follower<'a> {
                 }
             };
             notes.former_end = notes.former_end.min(next);
-            let cleaned_to = ports.topics.cleaned_to(partition).await?;
-            if !self.decoding.is_upsert {
-                notes.cleaned_to = cleaned_to.max(notes.cleaned_to);
-            } else if notes.tombstones.is_none() {
+            if self.decoding.is_upsert && notes.tombstones.is_none() {
+                let compaction = ports.topics.compaction(partition).await?;
+                let cleaned_to = compaction.map_or(Offset::ZERO, |state| state.cleaned_to);
                 let now = ports.runtime.clock.now();
                 notes.tombstones = Some(TombstoneWatch::new(now, cleaned_to));
             }
@@ -406,15 +420,13 @@ impl<'a> Follower<'a> {
     async fn commit(&mut self, cursors: &[Cursor], mut tally: Tally) -> Result<(), Error> {
         let ports = &self.writer.ports;
         let clock = &ports.runtime.clock;
+        let may_be_compacted = self.notes.policy_changes != self.policy_changes;
+        self.notes.policy_changes = self.policy_changes;
         let mut advances = BTreeMap::new();
         for cursor in cursors {
             let index = cursor.partition.partition;
             let start = cursor.gaps.last().map_or(cursor.notes.start, |gap| gap.end);
-            // The topic was compacted for a time in which no writer ran.
-            let cleaned_to = self.position(index).and_then(|(stored, notes)| {
-                let end = cursor.notes.cleaned_to;
-                (notes.cleaned_to < end).then(|| end.min(stored.next))
-            });
+            let cleaned_to = may_be_compacted.then_some(cursor.start);
             let advance = Advance {
                 next: cursor.next,
                 leader_epoch: Some(cursor.epoch),
@@ -450,8 +462,7 @@ impl<'a> Follower<'a> {
         tally.unknown_fields.retain(|name| !unknown.contains(name));
         unknown.extend(tally.unknown_fields.into_iter().take(room));
         self.notes.has_spread_keys |= tally.has_spread_keys;
-        self.notes.has_late_records |= tally.has_late_records;
-        self.notes.newest_tombstone = self.notes.newest_tombstone.max(tally.newest_tombstone);
+        self.notes.newest_dropped = self.notes.newest_dropped.max(tally.newest_dropped);
         let forks = ports.topics.forks(self.partition(PartitionIndex(0)));
         self.notes.fork = forks.last().map(|fork| fork.time);
         self.notes.is_partial |= self.notes.form.is_none();

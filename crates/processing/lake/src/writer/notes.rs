@@ -3,11 +3,14 @@
 
 use crate::{File, Progress, Snapshot};
 use millstream_schema::layout::{OFFSET, PARTITION};
-use millstream_task::TombstoneWatch;
-use millstream_types::{Offset, PartitionIndex, TimestampMs};
+use millstream_task::{TombstoneWatch, Topics};
+use millstream_types::{Offset, PartitionIndex, TimestampMs, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+
+/// A count of changes that no topic has: the writer has seen that its topic is compacted.
+pub(super) const COMPACTED: u64 = u64::MAX;
 
 /// The field names are stored: never rename.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,6 +20,8 @@ pub(super) struct Notes {
     pub form: Option<Form>,
     /// Time of the last restore of the topic that the rows agree with.
     pub fork: Option<TimestampMs>,
+    /// Changes of the topic's `cleanup.policy` at the last commit, or [`COMPACTED`].
+    pub policy_changes: u64,
     pub partitions: BTreeMap<i32, PartitionNotes>,
     /// Description of the last offsets that the log deleted before they were read.
     pub last_gap: Option<String>,
@@ -36,11 +41,9 @@ pub(super) struct Notes {
     pub is_partial: bool,
     /// Set once a key of an upsert table was found in several partitions.
     pub has_spread_keys: bool,
-    /// Set once an upsert table got a record that was not later than a tombstone of an earlier
-    /// commit, or earlier than the row that it replaced.
-    pub has_late_records: bool,
-    /// Greatest timestamp of the tombstones that an upsert table got.
-    pub newest_tombstone: Option<i64>,
+    /// Greatest timestamp of the records that an upsert table has no row for, although they were
+    /// the last of their key in a partition: tombstones, and those older than another partition's.
+    pub newest_dropped: Option<i64>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,8 +56,6 @@ pub(super) struct PartitionNotes {
     pub last: Option<(i64, i64)>,
     /// Set in an upsert table.
     pub tombstones: Option<TombstoneWatch>,
-    /// End of the last known compaction of the log.
-    pub cleaned_to: Offset,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -105,11 +106,13 @@ impl Form {
     }
 }
 
-/// Returns the time of the last restore of its topic that a table agrees with. After a later one,
-/// the table can have rows that the log has lost.
+/// Returns whether a table can have rows that the log has lost by a restore or a compaction which
+/// the writer has not seen yet. A restore repeats leader epochs, so these do not show it.
 #[must_use]
-pub fn last_restore(progress: &Progress) -> Option<TimestampMs> {
-    Notes::of(progress).fork
+pub fn is_outdated(progress: &Progress, topics: &dyn Topics, first: TopicPartition) -> bool {
+    let notes = Notes::of(progress);
+    notes.fork != topics.forks(first).last().map(|fork| fork.time)
+        || notes.policy_changes != topics.policy_changes(first.topic)
 }
 
 /// Returns the offsets whose rows a table has from another decoder than `decoder`.

@@ -13,7 +13,7 @@ use millstream_record::Columns;
 use millstream_schema::key_identity::KeyIdentity;
 use millstream_schema::rows::RowBuilder;
 use millstream_task::{Error, LakeTask};
-use millstream_types::Offset;
+use millstream_types::{ErrorKind, Offset};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -34,8 +34,7 @@ pub(super) struct Tally {
     pub last_bad_record: Option<String>,
     pub unknown_fields: BTreeSet<String>,
     pub has_spread_keys: bool,
-    pub has_late_records: bool,
-    pub newest_tombstone: Option<i64>,
+    pub newest_dropped: Option<i64>,
 }
 
 pub(super) struct Pass {
@@ -48,18 +47,13 @@ pub(super) struct Pass {
 }
 
 impl Pass {
-    pub fn new(
-        ports: &WriterPorts,
-        decoding: &Decoding,
-        encoder: Encoder,
-        newest_tombstone: Option<i64>,
-    ) -> Self {
+    pub fn new(ports: &WriterPorts, decoding: &Decoding, encoder: Encoder) -> Self {
         let layout = match decoding.is_upsert {
             true => decoding.layout.with_tombstones(),
             false => decoding.layout.clone(),
         };
         let columns = Vec::from_iter(0..layout.parts.len());
-        let keys = || Keys::new(KeyIdentity::new(&layout, &ports.schemas), newest_tombstone);
+        let keys = || Keys::new(KeyIdentity::new(&layout, &ports.schemas));
         Self {
             builder: RowBuilder::new(&layout, &columns, ports.schemas.clone()),
             encoder,
@@ -91,6 +85,53 @@ impl Pass {
                 Ok::<_, Error>(self)
             });
             self = encoded.await.map_err(internal)??;
+        }
+        Ok(self)
+    }
+
+    /// Reads again the records of earlier commits that can be newer than those of this pass. The
+    /// table has dropped some of them, the newest at `dropped_ms`. Usually this reads nothing, or the
+    /// moments before the last commit.
+    pub async fn recall(
+        mut self,
+        ports: &WriterPorts,
+        task: &LakeTask<'_>,
+        cursors: &[Cursor],
+        dropped_ms: i64,
+    ) -> Result<Self, Error> {
+        let Some(since) = self.keys.as_mut().and_then(|keys| keys.doubt(dropped_ms)) else {
+            return Ok(self);
+        };
+        for cursor in cursors {
+            let index = cursor.partition.partition.0;
+            let first = match since.0 {
+                0.. => {
+                    ports
+                        .topics
+                        .offset_for_time(cursor.partition, since)
+                        .await?
+                }
+                // Records without a timestamp have no entry in the time index.
+                _ => Some(Offset::ZERO),
+            };
+            let offsets = first.unwrap_or(cursor.start)..cursor.start;
+            let mut again = Cursor::new(cursor.partition, offsets, cursor.epoch, cursor.notes);
+            while again.has_more() {
+                again.fill(task, &*ports.topics, READ_BYTES_MAX).await?;
+                let Some(records) = again.take(i64::MAX) else {
+                    continue;
+                };
+                let encoded = ports
+                    .runtime
+                    .compute
+                    .run(async move { self.encode_again(index, &records).map(|()| self) });
+                self = encoded.await.map_err(internal)??;
+            }
+            if again.next < again.end {
+                let message = format!("partition {index} cannot be read again yet");
+                let blocked = Error::new(ErrorKind::Unavailable, message);
+                return Err(again.damage.unwrap_or(blocked));
+            }
         }
         Ok(self)
     }
@@ -131,8 +172,7 @@ impl Pass {
         table.delete_rows(&SCANNED, pick).await?;
         let scan = scan.lock();
         tally.has_spread_keys = scan.0.is_spread;
-        tally.has_late_records = scan.0.is_late;
-        tally.newest_tombstone = scan.0.newest_tombstone;
+        tally.newest_dropped = scan.0.newest_dropped();
         scan.1.clone().map(|()| tally)
     }
 
@@ -140,6 +180,15 @@ impl Pass {
         self.tally.bytes >= PASS_BYTES
             || self.encoder.is_full()
             || self.keys.as_ref().is_some_and(Keys::is_full)
+    }
+
+    fn encode_again(&mut self, partition: i32, records: &Columns) -> Result<(), Error> {
+        let Some(keys) = &mut self.keys else {
+            return Ok(());
+        };
+        let converted = self.builder.build(records, partition).map_err(internal)?;
+        let rows = keys.note(&converted.batch, partition).map_err(internal)?;
+        Ok(self.encoder.write(&rows)?)
     }
 
     fn encode(&mut self, partition: i32, records: &Columns) -> Result<(), Error> {

@@ -66,7 +66,7 @@ impl Report<'_> {
             ));
         } else if self.has_former_rows && !is_explained {
             notices.push(format!(
-                "older rows were converted with a former schema, or before a compaction, so SQL reads their records from the log; {rebuild} converts them again"
+                "older rows were converted with a former schema, or before a change of cleanup.policy, so SQL reads their records from the log; {rebuild} converts them again"
             ));
         }
         if notes.is_partial || notes.form.is_none() {
@@ -81,18 +81,9 @@ impl Report<'_> {
         if let Some(cause) = &notes.rebuild_cause {
             notices.push(format!("the table was written again because {cause}"));
         }
-        if notes.has_spread_keys && (notes.has_late_records || has_late_start) {
-            warnings.push(format!(
-                "the table can differ from latest(): some keys are in several partitions, and records have expired or arrived against the order of their timestamps. Keep each key in one partition, and run {rebuild}"
-            ));
-        } else if notes.has_spread_keys {
-            notices.push(format!(
-                "some keys are in several partitions. If only the newest record of such a key expires, its row differs from latest() until the key is written again, or until {rebuild}"
-            ));
-        } else if notes.has_late_records && notes.partitions.len() > 1 {
-            notices.push(format!(
-                "records have arrived against the order of their timestamps. That is harmless if each key stays in one partition; otherwise the table can have a row that latest() has deleted, until {rebuild}"
-            ));
+        if notes.has_spread_keys {
+            let spread = "some keys are in several partitions. When the newest record of such a key expires, the key has no row here, while latest() falls back to an older record of another partition";
+            notices.push(spread.to_owned());
         }
         (warnings, notices)
     }

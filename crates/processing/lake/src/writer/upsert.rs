@@ -1,7 +1,8 @@
 //! The keys of one commit to an upsert table, and the rows that they replace.
 //!
 //! The rules are those of `latest(topic)`. Within a partition the higher offset is newer. Between
-//! partitions the timestamps of their last records decide, and then the higher partition.
+//! partitions the timestamps of their last records decide, and then the higher partition. The table
+//! has only the winner, so a key whose new records are older than a dropped one is looked up in the log.
 
 use arrow::array::{AsArray, BooleanArray, RecordBatch};
 use arrow::compute::{cast, filter_record_batch};
@@ -9,6 +10,7 @@ use arrow::datatypes::{DataType, Int64Type, TimestampMillisecondType};
 use arrow::error::ArrowError;
 use millstream_schema::key_identity::KeyIdentity;
 use millstream_schema::layout::{KEY, OFFSET, PARTITION, TIMESTAMP};
+use millstream_types::TimestampMs;
 use std::collections::HashMap;
 
 /// Columns of the stored rows that [`Keys::superseded`] takes.
@@ -34,24 +36,21 @@ pub(super) struct Keys {
     pub starts: Vec<i64>,
     /// Set if a key is in several partitions.
     pub is_spread: bool,
-    /// Set if a record can be older than one of its key that the table has forgotten.
-    pub is_late: bool,
-    /// Greatest timestamp of the tombstones, in earlier commits and including this one.
-    former_tombstone: Option<i64>,
-    pub newest_tombstone: Option<i64>,
+    newest_tombstone: Option<i64>,
+    /// Set by [`Self::doubt`]: the only keys that are still noted, and whether their row was kept.
+    doubted: Option<HashMap<Box<str>, bool>>,
 }
 
 impl Keys {
-    pub fn new(identity: KeyIdentity, newest_tombstone: Option<i64>) -> Self {
+    pub fn new(identity: KeyIdentity) -> Self {
         Self {
             identity,
             lasts: HashMap::new(),
             bytes: 0,
             starts: Vec::new(),
             is_spread: false,
-            is_late: false,
-            former_tombstone: newest_tombstone,
-            newest_tombstone,
+            newest_tombstone: None,
+            doubted: None,
         }
     }
 
@@ -61,6 +60,37 @@ impl Keys {
 
     pub const fn is_full(&self) -> bool {
         self.bytes >= BYTES_MAX
+    }
+
+    /// Returns the greatest timestamp of the tombstones, and of the records that have lost to one of
+    /// another partition.
+    pub fn newest_dropped(&self) -> Option<i64> {
+        let losers = self.lasts.values().filter_map(|lasts| {
+            let winner = lasts.iter().max()?;
+            lasts.iter().filter(|one| *one != winner).max()
+        });
+        let newest = losers.map(|last| last.timestamp_ms).max();
+        newest.max(self.newest_tombstone)
+    }
+
+    /// Limits further notes to the keys that a record of `dropped_ms` can beat. Returns the time from
+    /// which their records matter, or `None` if there is no such key.
+    pub fn doubt(&mut self, dropped_ms: i64) -> Option<TimestampMs> {
+        let mut doubted = HashMap::new();
+        let mut since = dropped_ms;
+        for (key, lasts) in &self.lasts {
+            let newest = lasts
+                .iter()
+                .max()
+                .map_or(i64::MIN, |last| last.timestamp_ms);
+            if newest <= dropped_ms {
+                doubted.insert(key.clone(), false);
+                since = since.min(newest);
+            }
+        }
+        let has_doubt = !doubted.is_empty();
+        self.doubted = Some(doubted);
+        has_doubt.then_some(TimestampMs(since))
     }
 
     /// Notes the next rows of a partition, whose last column marks tombstones. Returns the rows to
@@ -75,16 +105,18 @@ impl Keys {
         let tombstones = rows.column(width).as_boolean();
         let mut kept = vec![false; rows.num_rows()];
         for (at, key) in keys.iter().enumerate().rev() {
-            let Some(key) = key else { continue };
+            let doubted = self.doubted.as_ref();
+            let is_wanted = |key: &&str| doubted.is_none_or(|keys| keys.contains_key(*key));
+            let Some(key) = key.filter(is_wanted) else {
+                continue;
+            };
             let last = Last {
                 timestamp_ms: times.value(at),
                 partition: partition.into(),
                 offset: offsets.value(at),
             };
-            let time = Some(last.timestamp_ms);
-            self.is_late |= time <= self.former_tombstone;
             if tombstones.value(at) {
-                self.newest_tombstone = self.newest_tombstone.max(time);
+                self.newest_tombstone = self.newest_tombstone.max(Some(last.timestamp_ms));
             }
             kept[at] = self.insert(key, last) && !tombstones.value(at);
         }
@@ -144,12 +176,16 @@ impl Keys {
         let Some(lasts) = self.lasts.get_mut(key) else {
             return false;
         };
-        match lasts.iter().find(|one| one.partition == row.partition) {
-            Some(last) => self.is_late |= last.timestamp_ms < row.timestamp_ms,
-            None => lasts.push(row),
+        if lasts.iter().all(|one| one.partition != row.partition) {
+            lasts.push(row);
         }
         self.is_spread |= lasts.len() > 1;
         let newest = lasts.iter().max();
-        newest.is_some_and(|one| (one.partition, one.offset) != (row.partition, row.offset))
+        if newest.is_some_and(|one| (one.partition, one.offset) != (row.partition, row.offset)) {
+            return true;
+        }
+        // A record that was read again can have a row in an earlier commit too.
+        let doubted = self.doubted.as_mut().and_then(|keys| keys.get_mut(key));
+        doubted.is_some_and(|is_kept| std::mem::replace(is_kept, true))
     }
 }

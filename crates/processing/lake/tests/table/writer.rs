@@ -221,27 +221,27 @@ impl Node {
         self.rows().await.into_iter().map(|row| row.2).collect()
     }
 
-    /// Returns the rows that the log gives. Its timestamps grow from record to record.
+    /// Returns the rows that the log gives.
     fn expected(&self) -> Vec<(i32, i64, String)> {
         let is_upsert = self.metadata.config.lock().compact;
         let mut all = Vec::new();
         for index in 0..PARTITIONS {
             let records = self.topics.records(TOPIC, index);
-            for at in 0..records.len() {
+            let mut seen = BTreeSet::new();
+            for at in (0..records.len()).rev() {
                 let key = String::from_utf8(records.keys.get(at).unwrap().to_vec()).unwrap();
                 let is_row = !is_upsert || records.values.get(at).is_some();
-                all.push((
-                    records.timestamps[at],
-                    is_row,
-                    (index, records.offsets[at], key),
-                ));
+                if seen.insert(key.clone()) || !is_upsert {
+                    let row = (index, records.offsets[at], key);
+                    all.push((records.timestamps[at], row, is_row));
+                }
             }
         }
         all.sort();
         all.reverse();
         let mut seen = BTreeSet::new();
-        all.retain(|(_, is_row, row)| (!is_upsert || seen.insert(row.2.clone())) && *is_row);
-        let mut rows = Vec::from_iter(all.into_iter().map(|one| one.2));
+        all.retain(|(_, row, is_row)| (!is_upsert || seen.insert(row.2.clone())) && *is_row);
+        let mut rows = Vec::from_iter(all.into_iter().map(|one| one.1));
         rows.sort();
         rows
     }
@@ -463,12 +463,38 @@ async fn an_upsert_table_has_the_rows_of_latest() {
     node.time.store(1, Ordering::Relaxed);
     node.produce(1, &[("b", "v")]).await;
     node.produce(0, &[("c", "v")]).await;
-    assert_has(&node.commit().await.warnings, &["can differ from latest()"]);
+    assert_has(&node.commit().await.notices, &["several partitions"]);
     let positions = Vec::from_iter(node.rows().await.iter().map(|row| (row.0, row.1)));
     assert_eq!(positions, [(0, 0), (0, 1), (0, 3)]);
     node.topics.delete_before(TOPIC, 0, Offset(1));
     sleep(Duration::from_secs(2)).await;
     assert_eq!(node.keys().await, "bc");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_upsert_table_is_exact_with_keys_and_times_in_any_order() {
+    for seed in millstream_testing::seeds(2).iter() {
+        let mut node = Node::new(seed, true).await;
+        let mut rng = Rng(seed);
+        for step in 0..25 {
+            for _ in 0..3 {
+                node.time.store(rng.below(20) as i64, Ordering::Relaxed);
+                let key = rng.below(4).to_string();
+                let value = ["", "v", "v"][rng.index(3)];
+                node.produce(rng.index(3) as i32, &[(&key, value)]).await;
+            }
+            if rng.below(8) == 0 {
+                node.restart().await;
+            }
+            node.commit().await;
+            assert_eq!(
+                node.rows().await,
+                node.expected(),
+                "seed {seed}, step {step}"
+            );
+        }
+        node.stop().await;
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -591,7 +617,7 @@ async fn a_compaction_that_the_writer_has_not_seen_sends_queries_to_the_log() {
     node.stop().await;
     node.topics.compact(TOPIC, 0, 0..1);
     node.restart().await;
-    assert_has(&node.commit().await.notices, &["before a compaction"]);
+    assert_has(&node.commit().await.notices, &["change of cleanup.policy"]);
     let progress = node.store.snapshot().await.progress.clone();
     assert!(progress.partitions[&PartitionIndex(0)].exact_from > Offset(0));
     assert_eq!(node.rebuild().await.notices, [""; 0]);

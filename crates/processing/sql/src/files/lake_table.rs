@@ -23,8 +23,8 @@ use datafusion::common::{Result, ScalarValue};
 use datafusion::logical_expr::{Expr, TableProviderFilterPushDown, TableType, col, lit};
 use datafusion::physical_plan::{ExecutionPlan, project_schema};
 use millstream_lake::{File, Position, Snapshot, former_rows, sources};
-use millstream_schema::UTC;
-use millstream_schema::layout::{TIMESTAMP, decoder_id};
+use millstream_schema::layout::{Part, TIMESTAMP, decoder_id};
+use millstream_schema::{SchemaType, UTC};
 use millstream_types::{ErrorKind, Offset, TopicPartition};
 use std::sync::Arc;
 use tokio::sync::OnceCell;
@@ -201,8 +201,24 @@ impl LakeTable {
                 "rows of {:?} that only its table has were stored with a former schema, or without one, and can have null in place of their values. These are in the table's columns {names}, which other engines read, such as DuckDB with `FROM iceberg_scan('{}')`",
                 topic.name, snapshot.metadata_location
             )]);
+        } else if self.resolves_fields(wanted) {
+            context.counters.warn(vec![format!(
+                "rows of {:?} that only its table has were stored with a former schema. They have null in newer fields, also in those with a default, and keep the former names of Protobuf's field numbers",
+                topic.name
+            )]);
         }
         Ok(())
+    }
+
+    /// Returns whether `wanted` has a field of a format whose readers fill in defaults.
+    fn resolves_fields(&self, wanted: &SchemaRef) -> bool {
+        let layout = &self.table.layout;
+        let format = layout.values.as_ref().map(|values| values.schema_type());
+        let mut columns = layout.schema.fields().iter().zip(&layout.parts);
+        format.is_some_and(|format| format != SchemaType::Json)
+            && columns.any(|(field, part)| {
+                matches!(part, Part::Field(_)) && wanted.index_of(field.name()).is_ok()
+            })
     }
 
     /// Returns the offset below which only the table has rows, and warns of records that it lacks.

@@ -7,7 +7,7 @@ use crate::{Access, Error, Right};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::try_join_all;
-use millstream_lake::{Lake, Snapshot, TableId, last_restore};
+use millstream_lake::{Lake, Snapshot, TableId, is_outdated};
 use millstream_runtime::Clock;
 use millstream_task::{TopicView, Topics};
 use millstream_types::{ErrorKind, TopicId};
@@ -87,9 +87,7 @@ impl OpenFiles {
         if snapshot.files.iter().any(|file| file.deleted_rows > 0) {
             return Ok(None);
         }
-        // A restore repeats leader epochs, so they tell nothing until the writer has seen it.
-        let restore = topics.forks(first).last().map(|fork| fork.time);
-        let is_outdated = last_restore(&snapshot.progress) != restore;
+        let is_outdated = is_outdated(&snapshot.progress, topics.as_ref(), first);
         let mut ends = Vec::new();
         for partition in topic.topic_partitions() {
             let position = snapshot.progress.partitions.get(&partition.partition);

@@ -420,6 +420,36 @@ async fn the_history_converts_former_types_or_warns() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_history_warns_that_it_lacks_new_defaults() {
+    let mut pair = Pair::with_schema(None).await;
+    let register = |pair: &Pair, fields: Value| {
+        let text = json!({"type": "record", "name": "T", "fields": fields}).to_string();
+        let schemas = &pair.without.schemas;
+        schemas
+            .register("t-value", SchemaType::Avro, &text, &[])
+            .unwrap();
+    };
+    let n = json!({"name": "n", "type": "int"});
+    register(&pair, json!([n]));
+    let (columns, _) = columns(&pair.without);
+    pair.table.set_columns(columns).await.unwrap();
+    pair.table.rebuild(&BTreeMap::new(), false).await.unwrap();
+    let records = [(1, None, Some([0, 0, 0, 0, 1, 2].as_slice()))];
+    pair.without.append("t", 0, &records).await;
+    pair.commit().await;
+    pair.without.topics.inner.delete_before("t", 0, Offset(1));
+    register(
+        &pair,
+        json!([n, {"name": "m", "type": "int", "default": 7}]),
+    );
+    for (column, is_warned) in [("m", true), ("_offset", false)] {
+        let sql = format!("SELECT {column} FROM \"t$history\"");
+        let warnings = pair.with.engine.query(&sql).await.unwrap().warnings();
+        assert_eq!(warnings.concat().contains("default"), is_warned, "{sql}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_history_warns_of_rows_from_before_the_schema() {
     let mut pair = Pair::with_schema(None).await;
     pair.append(&mut Rng(1), 0, 3).await;

@@ -228,10 +228,11 @@ pub trait Topics: Send + Sync + 'static {
         Ok(None)
     }
 
-    /// Returns the end of the last compaction, also if the topic is no longer compacted.
-    async fn cleaned_to(&self, partition: TopicPartition) -> Result<Offset, Error> {
-        let compaction = self.compaction(partition).await?;
-        Ok(compaction.map_or(Offset::ZERO, |state| state.cleaned_to))
+    /// Returns the number of changes of a topic's `cleanup.policy`. If it differs from an earlier
+    /// answer, compaction can have removed records since then.
+    fn policy_changes(&self, topic: TopicId) -> u64 {
+        let _ = topic;
+        0
     }
 
     /// Returns the restores of a partition, oldest first.
