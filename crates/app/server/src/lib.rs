@@ -18,7 +18,7 @@ pub use kinds::sql::run_as_sql_worker;
 pub use millstream_connect::Environment;
 #[cfg(feature = "sql")]
 pub use millstream_sql::SystemTable;
-pub use node::{Bound, Node, check_bucket};
+pub use node::{Bound, Node, Testing, check_bucket};
 pub use settings::{
     KafkaListener, Secrets, Settings, SettingsError, Sources, all_definitions, toml_problem,
 };

@@ -15,8 +15,10 @@ mod postgres;
 mod processing;
 #[cfg(test)]
 mod router_tests;
+mod testing;
 
 pub use self::core::check_bucket;
+pub use self::testing::Testing;
 
 use self::core::Core;
 use self::dynamic_options::{DynamicListener, Reconfigurer};
@@ -72,8 +74,20 @@ impl Node {
     /// A port is in use, the data folder cannot be used or belongs to another node, or a part does
     /// not start.
     pub async fn start(settings: Settings, environment: Environment) -> Result<Self, Error> {
+        Self::start_with(settings, environment, None).await
+    }
+
+    /// As [`Self::start`], with the replacements of a test if there are any.
+    ///
+    /// # Errors
+    /// As for [`Self::start`].
+    pub async fn start_with(
+        settings: Settings,
+        environment: Environment,
+        testing: Option<Testing>,
+    ) -> Result<Self, Error> {
         let runtime = Runtime::real();
-        let started = Self::start_on(runtime.clone(), settings, environment).await;
+        let started = Self::start_on(runtime.clone(), settings, environment, testing).await;
         if started.is_err() {
             runtime.tasks.stop_and_wait(TASKS_STOP_TIMEOUT).await;
         }
@@ -84,6 +98,7 @@ impl Node {
         runtime: Runtime,
         mut settings: Settings,
         environment: Environment,
+        testing: Option<Testing>,
     ) -> Result<Self, Error> {
         // Ports are bound first, so that a port in use is reported before any file changes.
         let files = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
@@ -123,8 +138,9 @@ impl Node {
             settings,
             metrics,
             environment,
+            testing,
         };
-        let processing = processing::start(&runtime, &parts, &links)?;
+        let processing = processing::start(&parts.runtime(&runtime), &parts, &links)?;
         routers.replace(&processing.routers);
         links
             .services
@@ -154,6 +170,11 @@ impl Node {
     #[must_use]
     pub const fn bound(&self) -> &Bound {
         &self.bound
+    }
+
+    #[must_use]
+    pub const fn host(&self) -> &millstream_task::Host {
+        &self.processing.host
     }
 
     /// Returns once the node has found that it must not serve any more. The caller then stops it.

@@ -69,7 +69,9 @@ impl Caller {
         let http = if spec.http.is_empty() {
             None
         } else {
-            Some(Arc::new(HttpClient::new(runtime, function, &spec.http)?))
+            let mut client = HttpClient::new(runtime, function, &spec.http)?;
+            client.answers.clone_from(&ports.answers);
+            Some(Arc::new(client))
         };
         let compiled = ports.compiled(spec.hash(function)?).await?;
         check_needs(function, spec, used_for)?;

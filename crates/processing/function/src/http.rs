@@ -38,9 +38,13 @@ const CLIENT_HEADERS: [&str; 5] = [
     "upgrade",
 ];
 
+/// Answers the allowed requests of functions in place of their servers.
+pub type Answers = Arc<dyn Fn(&HttpRequest) -> HttpResponse + Send + Sync>;
+
 /// HTTP client of one function.
 pub struct HttpClient {
     sender: Sender,
+    pub(crate) answers: Option<Answers>,
     in_flight: Semaphore,
     clock: Arc<dyn Clock>,
     /// Elapsed time of the clock at which the last `Retry-After` ends.
@@ -71,6 +75,7 @@ impl HttpClient {
         })?;
         Ok(Self {
             sender: Sender::for_guest(runtime.clock.clone(), grant),
+            answers: None,
             in_flight: Semaphore::new(IN_FLIGHT_MAX),
             clock: runtime.clock.clone(),
             resume_at: Mutex::default(),
@@ -90,17 +95,20 @@ impl HttpClient {
             }
         };
         let origin = url.origin().ascii_serialization();
-        let request = match self.build(request, url) {
-            Ok(request) => request,
+        let built = match self.build(request, url) {
+            Ok(built) => built,
             Err(error) => return explain(&origin, error),
         };
+        if let Some(answers) = &self.answers {
+            return Ok(answers(request));
+        }
         // The semaphore is never closed.
         let _permit = self.in_flight.acquire().await.ok();
         let pause = self.resume_at.lock().saturating_sub(self.clock.elapsed());
         if !pause.is_zero() {
             self.clock.sleep(pause).await;
         }
-        let response = match self.sender.send(request).await {
+        let response = match self.sender.send(built).await {
             Ok(response) => response,
             Err(error) => return explain(&origin, error),
         };

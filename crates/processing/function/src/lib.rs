@@ -28,9 +28,10 @@ pub use components::{
 };
 pub use error::Error;
 pub use functions::Functions;
-pub use http::{HttpClient, Session};
+pub use http::{Answers, HttpClient, Session};
 pub use input::Input;
 pub use logs::{LogLine, Logs};
+pub use millstream_wasm::{HttpRequest, HttpResponse};
 pub use ports::Ports;
 pub use runner::Runner;
 pub use spec::{FunctionSpec, LimitsSpec, OutputSchema, StateSpec, Time, Values};

@@ -70,6 +70,7 @@ impl Node {
             environment: Arc::new(|name: &str| {
                 (name == "MILLSTREAM_SECRET_TOKEN").then(|| "hush-hush".to_owned())
             }),
+            answers: None,
             metrics: metrics.clone(),
         };
         let functions = Arc::new(Functions::new(ports.clone()));

@@ -420,6 +420,10 @@ impl Engine {
         context.semantics.configure(&mut state);
         // Sets the time that `now()` and similar functions return.
         state.mark_start_execution();
+        if let Some(now_ms) = self.proxy().and_then(|node| *node.query_time_ms.lock()) {
+            state.execution_props_mut().query_execution_start_time =
+                chrono::DateTime::from_timestamp_millis(now_ms);
+        }
         Ok(state)
     }
 }

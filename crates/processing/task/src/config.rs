@@ -1,11 +1,13 @@
 //! Limits and intervals of the task runtime.
 
+use crate::TestClock;
 use millstream_record::Limits;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Configuration of the task runtime.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub struct Config {
     /// Interval between commits of tasks' progress for deployments without their own
     /// (`commit.interval.ms`). A higher value commits less often, delays the visibility of
@@ -31,6 +33,8 @@ pub struct Config {
     pub batch: Limits,
     /// Folder of the local copies, which is created on demand. Without one, state stays in memory.
     pub copies: Option<PathBuf>,
+    /// Set if this is the clock of the runtime. Idleness then follows its wall time.
+    pub test_clock: Option<Arc<TestClock>>,
 }
 
 impl Default for Config {
@@ -46,6 +50,7 @@ impl Default for Config {
             topology_interval: Duration::from_secs(1),
             batch: Limits::default(),
             copies: None,
+            test_clock: None,
         }
     }
 }

@@ -5,6 +5,7 @@ use crate::{Config, Error, Topics};
 use millstream_runtime::{Backoff, Runtime, Shutdown};
 use millstream_telemetry::Metrics;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Ports and limits of a host.
 #[derive(Clone)]
@@ -34,6 +35,22 @@ impl From<Error> for Halt {
 }
 
 impl Context {
+    /// Returns the commit interval of a deployment that may have its own. A test ignores that one,
+    /// because it waits for a commit after each record.
+    pub fn commit_interval(&self, own: Option<Duration>) -> Duration {
+        own.filter(|_| self.config.test_clock.is_none())
+            .unwrap_or(self.config.commit_interval)
+    }
+
+    /// Returns the time by which partitions become idle.
+    pub fn idle_time(&self) -> Duration {
+        let clock = &self.runtime.clock;
+        match self.config.test_clock {
+            Some(_) => Duration::from_millis(clock.now().0.unsigned_abs()),
+            None => clock.elapsed(),
+        }
+    }
+
     /// Returns the backoff of an operation that has not failed yet.
     pub const fn backoff(&self) -> Backoff {
         Backoff::new(self.config.retry_min, self.config.retry_max)

@@ -25,6 +25,7 @@ mod source;
 mod stateful;
 mod status;
 mod task;
+mod test_clock;
 mod topic_copy;
 
 pub use config::Config;
@@ -68,4 +69,5 @@ pub use stateful::{
 pub use status::error_log::LoggedError;
 pub use status::report::Report;
 pub use status::{Counts, DeploymentStatus, LastError, Notice, State, TaskStatus};
+pub use test_clock::{Round, TestClock};
 pub use topic_copy::{SortedRows, TopicCopy, TopicSource};

@@ -223,9 +223,7 @@ impl Runner {
             dead_letter_topic: plan.dead_letter_topic.clone(),
             partitions,
             instruments: TaskMetrics::new(&self.context.metrics, &self.deployment.key, plan.policy),
-            commit_interval: plan
-                .commit_interval
-                .unwrap_or(self.context.config.commit_interval),
+            commit_interval: self.context.commit_interval(plan.commit_interval),
         });
         self.run_operator_attempts(&plan, &job, &inputs).await
     }

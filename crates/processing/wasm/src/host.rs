@@ -8,11 +8,13 @@ use crate::lines::{InstanceLog, LogLevel, StdioLog};
 use crate::packed::fields;
 use crate::pool::Lease;
 use crate::{Error, Http, InstanceConfig, Tables, http};
+use millstream_runtime::Clock;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 use wasmtime::component::{ComponentType, Lift, Linker, ResourceTable, WasmList, WasmStr};
 use wasmtime::{ResourceLimiter, StoreContextMut};
-use wasmtime_wasi::{WasiCtx, WasiCtxView, WasiView};
+use wasmtime_wasi::{HostWallClock, WasiCtx, WasiCtxView, WasiView};
 
 /// Host state of one instance.
 pub struct Host {
@@ -38,6 +40,19 @@ pub struct Host {
     pub lines: Arc<InstanceLog>,
     wasi: WasiCtx,
     resources: ResourceTable,
+}
+
+/// The node's clock as WASI's, so that a guest sees the time by which its timers fire.
+struct WallClock(Arc<dyn Clock>);
+
+impl HostWallClock for WallClock {
+    fn resolution(&self) -> Duration {
+        Duration::from_millis(1)
+    }
+
+    fn now(&self) -> Duration {
+        Duration::from_millis(u64::try_from(self.0.now().0).unwrap_or(0))
+    }
 }
 
 /// Reason why the host ended a call.
@@ -84,6 +99,7 @@ impl Host {
         lines: Arc<InstanceLog>,
         meter: Arc<Meter>,
         lease: Lease,
+        clock: Arc<dyn Clock>,
     ) -> Self {
         let limits = config.limits;
         let standard = |level| StdioLog {
@@ -93,6 +109,7 @@ impl Host {
         let wasi = WasiCtx::builder()
             .stdout(standard(LogLevel::Info))
             .stderr(standard(LogLevel::Error))
+            .wall_clock(WallClock(clock))
             .allow_tcp(false)
             .allow_udp(false)
             .allow_ip_name_lookup(false)

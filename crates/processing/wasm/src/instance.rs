@@ -282,9 +282,10 @@ impl Start {
         let _running = compiled.engine.ticker.running();
         let meter = Arc::new(Meter::default());
         let lease = compiled.engine.pool.lease(&config.function);
+        let clock = compiled.engine.runtime.clock.clone();
         let mut store = Store::new(
             &compiled.engine.wasmtime,
-            Host::new(config.clone(), lines, meter.clone(), lease),
+            Host::new(config.clone(), lines, meter.clone(), lease, clock.clone()),
         );
         store.limiter(|host| &mut host.memory);
         store.set_hostcall_fuel(HOSTCALL_BYTES);
@@ -297,7 +298,6 @@ impl Start {
         });
         store.set_epoch_deadline(1);
         meter.start(config.limits.cpu);
-        let clock = compiled.engine.runtime.clock.clone();
         let started = with_wall_limit(
             &clock,
             &compiled,

@@ -2,7 +2,7 @@
 //! folder, and deployments run on the task host.
 
 use crate::adapters::schemas::QuorumSchemas;
-use crate::{Error, Settings};
+use crate::{Error, Settings, Testing};
 use async_trait::async_trait;
 use bytes::Bytes;
 use millstream_function::{
@@ -39,6 +39,7 @@ pub fn start(
     settings: &Settings,
     (topics, quorum, metrics): (Arc<dyn Topics>, Quorum, Metrics),
     environment: Environment,
+    testing: Option<&Testing>,
 ) -> Result<NodeFunctions, Error> {
     let defaults = EngineLimits::default();
     let limits = EngineLimits {
@@ -49,7 +50,9 @@ pub fn start(
         memory_bytes_total: settings.function_memory_bytes,
         ..defaults
     };
-    let engine = Engine::new(runtime, limits, Some(settings.data_dir.join(CACHE_FOLDER)));
+    let cache = testing.and_then(|testing| testing.compiled.clone());
+    let cache = cache.unwrap_or_else(|| settings.data_dir.join(CACHE_FOLDER));
+    let engine = Engine::new(runtime, limits, Some(cache));
     let engine = engine.map_err(|error| Error::Part {
         what: "functions",
         reason: error.to_string(),
@@ -63,6 +66,7 @@ pub fn start(
         logs: Logs::new(runtime.clock.clone()),
         metrics,
         environment,
+        answers: testing.map(|testing| testing.answers.clone()),
     };
     Ok(NodeFunctions {
         ports,

@@ -15,7 +15,7 @@ use crate::adapters::record_check::NodeCheck;
 use crate::adapters::schemas::QuorumSchemas;
 use crate::cluster::{Forwarder, Links, NodeOwners, ProcessingCalls, ProcessingService};
 use crate::kinds;
-use crate::{Error, Settings};
+use crate::{Error, Settings, Testing};
 use millstream_access::Access;
 use millstream_admin::{Node as Api, Oidc, Traffic, TrafficSources};
 use millstream_bus::{Connections, RulePorts, Rules};
@@ -45,12 +45,22 @@ pub struct Parts {
     pub settings: Settings,
     pub metrics: Metrics,
     pub environment: Environment,
+    pub testing: Option<Testing>,
     /// Authentication of PostgreSQL's clients.
     #[cfg(feature = "sql")]
     pub postgres_access: Arc<Access>,
 }
 
 impl Parts {
+    /// Returns the runtime for the services on top of the log.
+    pub fn runtime(&self, of_node: &Runtime) -> Runtime {
+        let mut runtime = of_node.clone();
+        if let Some(testing) = &self.testing {
+            runtime.clock = testing.clock.clone();
+        }
+        runtime
+    }
+
     /// Creates the task host, with connectors as its first kind of deployment.
     fn host(
         &self,
@@ -59,11 +69,18 @@ impl Parts {
         calls: &Arc<ProcessingCalls>,
         functions: &Arc<dyn FunctionRunner>,
     ) -> (Host, Arc<ConnectorHost>) {
-        let config = TaskConfig {
+        let mut config = TaskConfig {
             commit_interval: self.settings.task_commit_interval,
             copies: Some(self.settings.data_dir.join(LOCAL_COPIES)),
             ..TaskConfig::default()
         };
+        let mut schedule_clock = runtime.clock.clone();
+        if let Some(testing) = &self.testing {
+            config.test_clock = Some(testing.clock.clone());
+            // A test waits for the first position of each schedule.
+            config.position_interval = config.commit_interval;
+            schedule_clock = testing.schedule_clock();
+        }
         let ports = Ports {
             runtime: runtime.clone(),
             topics: topics.clone(),
@@ -71,7 +88,7 @@ impl Parts {
             metrics: self.metrics.clone(),
         };
         let host = Host::new(ports, config);
-        let schedules = millstream_bus::Schedules::new(runtime.clock.clone(), topics.clone());
+        let schedules = millstream_bus::Schedules::new(schedule_clock, topics.clone());
         host.register(Arc::new(schedules));
         let owners = NodeOwners {
             router: self.core.router.clone(),
@@ -173,7 +190,13 @@ impl Parts {
     fn engine(&self, runtime: &Runtime) -> Result<kinds::functions::NodeFunctions, Error> {
         let topics: Arc<dyn Topics> = Arc::new(self.core.router.clone());
         let ports = (topics, self.core.quorum.clone(), self.metrics.clone());
-        kinds::functions::start(runtime, &self.settings, ports, self.environment.clone())
+        kinds::functions::start(
+            runtime,
+            &self.settings,
+            ports,
+            self.environment.clone(),
+            self.testing.as_ref(),
+        )
     }
 
     /// Registers rules with the host.

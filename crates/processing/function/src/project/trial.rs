@@ -88,6 +88,7 @@ pub async fn test(runtime: &Runtime, trial: Trial) -> Result<TrialReport, Error>
         logs: Logs::new(runtime.clock.clone()),
         metrics: Metrics::new(),
         environment: Arc::new(|name: &str| std::env::var(name).ok()),
+        answers: None,
     };
     let hash = ports.components.put(trial.component.clone()).await?;
     let deployment = deployment(&trial, &hash.to_string());

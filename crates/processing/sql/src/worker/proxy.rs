@@ -37,6 +37,8 @@ pub(crate) struct Proxy {
     pub(super) load_frontend: LoadFrontend,
     /// Answers by lookup during a query. Continuous statements must see changes, and have `None`.
     cache: Mutex<Option<HashMap<Bytes, Message>>>,
+    /// Time of the node at the start of the running query.
+    pub(crate) query_time_ms: Mutex<Option<i64>>,
 }
 
 impl Proxy {
@@ -45,6 +47,7 @@ impl Proxy {
             link,
             load_frontend,
             cache: Mutex::default(),
+            query_time_ms: Mutex::default(),
         }
     }
 

@@ -129,6 +129,7 @@ async fn reset(proxy: Arc<Proxy>, runtime: Runtime, compute: Handle, channel: Ch
         runtime.clock.sleep(Duration::from_millis(1)).await;
     }
     proxy.set_caching(false);
+    *proxy.query_time_ms.lock() = None;
     channel.serve(channel.send(Message::default())).await;
 }
 

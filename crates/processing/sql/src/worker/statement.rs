@@ -102,7 +102,8 @@ impl Workers {
             ])
         };
         let lookups = expected_lookups(&session, &request.sql).into_iter();
-        let message = Message::new(&(&request, goal, frontend));
+        let now_ms = session.engine.runtime().clock.now().0;
+        let message = Message::new(&(&request, goal, frontend, now_ms));
         let message = message.with(lookups.filter_map(answered).flatten());
         let channel = worker.link().open("query", message);
         let answer = channel.next().await?;
@@ -188,7 +189,8 @@ pub(super) async fn serve_query(
         .engine
         .proxy()
         .ok_or_else(|| malformed("a query reached the node"))?;
-    let (mut request, goal, saved): (Request, Goal, Option<Value>) = message.head()?;
+    let (mut request, goal, saved, now_ms): (Request, Goal, Option<Value>, i64) = message.head()?;
+    *proxy.query_time_ms.lock() = Some(now_ms);
     proxy.set_caching(true);
     proxy.preload(message.parts);
     request.frontend = saved

@@ -9,6 +9,7 @@ use crate::input::tombstones::TombstoneGuard;
 use crate::output::handle::TaskHandle;
 use millstream_record::Columns;
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, TimestampMs};
+use std::ops::Range;
 use std::time::Duration;
 
 /// Reader of one partition, with the records that are read but not processed.
@@ -42,6 +43,8 @@ pub(super) struct Cursor {
     active_at: Duration,
     /// Time of the last read.
     read_at: Duration,
+    /// The last read with records and the last read, in the time of idleness.
+    quiet: Range<Duration>,
     /// Time of the node's clock before the last read.
     pub read_started_at: TimestampMs,
     /// Highest timestamp of the last read with records.
@@ -55,6 +58,7 @@ impl Cursor {
             epoch: LeaderEpoch::NONE,
         };
         let active_at = handle.job.context.runtime.clock.elapsed();
+        let quiet_from = handle.job.context.idle_time();
         Self {
             id,
             is_table,
@@ -73,6 +77,7 @@ impl Cursor {
             backlog_end: None,
             active_at,
             read_at: active_at,
+            quiet: quiet_from..quiet_from,
             read_started_at: TimestampMs(i64::MIN),
             highest: i64::MIN,
         }
@@ -104,9 +109,11 @@ impl Cursor {
             .progress
             .update(|task| task.observe_end(self.end));
         self.read_at = context.runtime.clock.elapsed();
+        self.quiet.end = context.idle_time();
         if let Some(highest) = batch.records.timestamps.iter().max() {
             self.highest = *highest;
             self.active_at = self.read_at;
+            self.quiet.start = self.quiet.end;
         }
         (self.buffer, self.taken) = ((batch.next > self.position.offset).then_some(batch), 0);
         Ok(())
@@ -167,7 +174,7 @@ impl Cursor {
 
     /// Returns whether the partition is read to its end and has had no records for `timeout`.
     pub fn is_idle_for(&self, timeout: Duration) -> bool {
-        !self.is_behind() && self.read_at.saturating_sub(self.active_at) >= timeout
+        !self.is_behind() && self.quiet.end.saturating_sub(self.quiet.start) >= timeout
     }
 
     /// Returns the timestamp of the next buffered record. A batch without records has the lowest
@@ -252,7 +259,7 @@ pub(super) fn reset_idle_timers(cursors: &mut [Cursor], timeout: Duration) {
     {
         cursors
             .iter_mut()
-            .for_each(|cursor| cursor.active_at = cursor.read_at);
+            .for_each(|cursor| cursor.quiet.start = cursor.quiet.end);
     }
 }
 

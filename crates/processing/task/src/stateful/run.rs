@@ -39,9 +39,7 @@ impl Runner {
             dead_letter_topic: plan.dead_letter_topic.clone(),
             partitions: 1,
             instruments: TaskMetrics::new(&self.context.metrics, &self.deployment.key, plan.policy),
-            commit_interval: plan
-                .commit_interval
-                .unwrap_or(self.context.config.commit_interval),
+            commit_interval: self.context.commit_interval(plan.commit_interval),
         });
         if !plan.inputs.is_empty() {
             start::check_topics(

@@ -15,7 +15,8 @@ use crate::input::{Batch, Input};
 use crate::output::handle::{Job, TaskHandle};
 use crate::output::writer::Write;
 use crate::runner::Runner;
-use crate::{CommittedOffset, Error, StartAt, State, TopicView};
+use crate::test_clock::Member;
+use crate::{CommittedOffset, Error, StartAt, State, TestClock, TopicView};
 use futures::StreamExt;
 use futures::future::try_join_all;
 use futures::stream::FuturesUnordered;
@@ -66,6 +67,8 @@ impl StatefulTask<'_> {
     /// Runs until the task is stopped or has an error.
     pub async fn run(mut self) -> Result<Infallible, Halt> {
         let clock = self.job.context.runtime.clock.clone();
+        let test_clock = self.job.context.config.test_clock.as_ref();
+        let member = test_clock.map(TestClock::join);
         self.add_partitions().await.map_err(halt)?;
         if let StatefulMode::Function {
             has_timers: true, ..
@@ -75,6 +78,7 @@ impl StatefulTask<'_> {
         }
         let mut committed_at = clock.elapsed();
         loop {
+            let round = member.as_ref().and_then(Member::open_round);
             self.fill().await?;
             let mut has_moved = self.process_buffers().await?;
             has_moved |= self.fire_timers().await?;
@@ -87,7 +91,8 @@ impl StatefulTask<'_> {
                 TICK
             });
             let left = (committed_at + interval).saturating_sub(clock.elapsed());
-            if left.is_zero() || is_stopping || self.store.is_full().await {
+            let round = round.filter(|_| !has_moved);
+            if left.is_zero() || is_stopping || round.is_some() || self.store.is_full().await {
                 self.add_partitions().await.map_err(halt)?;
                 if self.commits_whole() && (is_dirty || self.results != Results::Current) {
                     self.complete_transactions().await?;
@@ -95,9 +100,17 @@ impl StatefulTask<'_> {
                 self.report_idleness().await?;
                 self.commit().await?;
                 committed_at = clock.elapsed();
+                if let Some((member, round)) = member.as_ref().zip(round) {
+                    let next_timer = self.store.next_timer().await;
+                    member.report(round, self.transaction.commits(), next_timer);
+                }
             } else if !has_moved {
                 let started = clock.elapsed();
-                self.wait(left).await?;
+                tokio::select! {
+                    biased;
+                    waited = self.wait(left) => waited?,
+                    () = Member::until_round(member.as_ref()) => {}
+                }
                 self.note_wait(clock.elapsed().saturating_sub(started).min(left));
             }
             if is_stopping {
