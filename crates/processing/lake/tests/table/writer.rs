@@ -625,15 +625,14 @@ async fn a_compaction_that_the_writer_has_not_seen_sends_queries_to_the_log() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_row_that_arrives_after_a_newer_tombstone_is_reported() {
+async fn a_row_that_arrives_after_a_newer_tombstone_stays_deleted() {
     let node = Node::new(1, true).await;
     node.time.store(100, Ordering::Relaxed);
     node.produce(0, &[("a", "")]).await;
     assert_eq!(node.commit().await.notices, [""; 0]);
     node.time.store(1, Ordering::Relaxed);
     node.produce(1, &[("a", "v")]).await;
-    assert_has(&node.commit().await.notices, &["latest() has deleted"]);
-    node.rebuild().await;
+    node.commit().await;
     assert_eq!(node.keys().await, "");
 }
 
