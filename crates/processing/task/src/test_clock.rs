@@ -35,7 +35,8 @@ struct Report {
 /// Result of a round. If two are equal, no stateful task has started or committed between them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Round {
-    commits: Vec<(u64, u64)>,
+    /// Id of the attempt and number of its commits, for each running stateful task.
+    pub commits: Vec<(u64, u64)>,
     /// Time of the first timer that is not due yet.
     pub next_timer: Option<TimestampMs>,
 }
