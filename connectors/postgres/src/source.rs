@@ -97,6 +97,7 @@ impl Connector for PostgresSource {
         match status.await {
             Ok(status) => {
                 progress.retained_bytes = status.retained_bytes;
+                progress.retains_too_much = status.retains_too_much;
                 progress.warnings.extend(status.warnings);
             }
             Err(error) => progress.warnings.extend(position.map(|_| {

@@ -67,19 +67,30 @@ const editSchedule = (old?: Schedule) => ask(old ? `Replace ${old.name}` : 'New 
   warnings.forEach((message) => notifications.show({ color: 'orange', message, autoClose: 15_000 }))
 })
 
-function Switch({ schedule: { name, state } }: { schedule: Schedule }) {
+function Switch({ kind, of: { name, state } }: { kind: string; of: Named & { state: string } }) {
   const label = ['paused', 'failed'].includes(state) ? 'Resume' : 'Pause'
   const verb = label.toLowerCase()
-  return <Button size="compact-xs" variant="subtle" aria-label={`${label} ${name}`} onClick={() => attempt(`${verb} ${name}`, () => send('POST', `${at('schedules', name)}/${verb}`, {}).then(refresh))}>{label}</Button>
+  return <Button size="compact-xs" variant="subtle" aria-label={`${label} ${name}`} onClick={() => attempt(`${verb} ${name}`, () => send('POST', `${at(kind, name)}/${verb}`, {}).then(refresh))}>{label}</Button>
 }
 
 const Schedules = () => <List<Schedule> path="/v1/schedules" noun="schedule" about="A schedule puts an event on a bus at fixed times." add={() => editSchedule()} columns={[
   NAME,
-  { title: 'State', cell: (one) => <><State state={one.state} /> <Switch schedule={one} /></>, by: (one) => one.state },
+  { title: 'State', cell: (one) => <><State state={one.state} /> <Switch kind="schedules" of={one} /></>, by: (one) => one.state },
   { title: 'When', cell: ({ spec }) => <><Code>{spec.expression}</Code> {spec.time_zone}</> },
   { title: 'Bus', cell: (one) => <BusLink name={one.spec.bus} />, optional: true },
   { title: 'Next', cell: (one) => (one.error ? <Text size="sm" c="red" title={one.error}>{one.error}</Text> : one.next), by: (one) => one.next ?? '' },
   actions<Schedule>('schedules', 'It stops firing. Its events remain.', editSchedule),
+]} />
+
+type Alert = Named & { state: string; firing: string[]; error: string | null; spec: { sql?: string | null; to?: string | null } }
+
+const Alerts = () => <List<Alert> path="/v1/alerts" noun="alert" about="An alert sends a message when a problem appears and when it ends. `millstream alert create` adds one." columns={[
+  NAME,
+  { title: 'State', cell: (one) => <><State state={one.state} /> <Switch kind="alerts" of={one} /></>, by: (one) => one.state },
+  { title: 'Query', cell: ({ spec }) => <Code>{spec.sql ?? 'system.problems'}</Code>, optional: true },
+  { title: 'To', cell: ({ spec }) => spec.to ?? <BusLink name="system" />, optional: true },
+  { title: 'Firing', cell: (one) => <>{one.firing.join(', ')}{one.error && <Text size="sm" c="red">{one.error}</Text>}</>, by: (one) => one.firing.length },
+  { title: '', right: true, cell: (one) => <Remove what={one.name} effect="It sends no more messages. Its events remain." action={() => send('DELETE', at('alerts', one.name))} /> },
 ]} />
 
 type Webhook = Named & { bus: string; signature: string }
@@ -166,7 +177,7 @@ const Destinations = () => <List<Destination> path="/v1/destinations" noun="dest
 ]} />
 
 const TABS = [['buses', 'Buses', BusList], ['schedules', 'Schedules', Schedules], ['webhooks', 'Webhooks', Webhooks]] as const
-const ADMIN_TABS = [['connections', 'Connections', Connections], ['destinations', 'Destinations', Destinations]] as const
+const ADMIN_TABS = [['alerts', 'Alerts', Alerts], ['connections', 'Connections', Connections], ['destinations', 'Destinations', Destinations]] as const
 
 export default function Buses() {
   const [tab, setTab] = useQuery('tab', 'buses')

@@ -99,10 +99,11 @@ function Health({ needs, deadLetters, growing }: { needs: Need[]; deadLetters: T
 function useNeeds(): Need[] {
   const { data = [], error } = useApi<ClusterProblem[]>('/v1/cluster/problems', 5000)
   if (error) return [{ text: 'The node does not list the problems of the cluster', to: '#/cluster' }]
-  return data.map(({ kind, subject, message, remedy }) => {
+  // `Health` shows these two kinds apart, with their links.
+  return data.filter(({ kind }) => !['dead_letters', 'lag_grows'].includes(kind)).map(({ kind, subject, message, remedy }) => {
     const [noun, name] = subject.split(' ')
     const page = kind === 'deployment_blocked' && KINDS.find((one) => one === `${noun}s`)
-    return { text: `${message.charAt(0).toUpperCase()}${message.slice(1)}`, remedy, to: page ? link([page, name ?? '']) : '#/cluster' }
+    return { text: `${message.charAt(0).toUpperCase()}${message.slice(1)}`, remedy, to: page ? link([page, name ?? '']) : noun === 'alert' ? '#/buses?tab=alerts' : '#/cluster' }
   })
 }
 

@@ -1,5 +1,6 @@
 //! Three nodes: one is killed under load, and the others take over.
 
+mod alerts;
 mod balance;
 mod containers;
 mod coordinators;

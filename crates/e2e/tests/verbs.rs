@@ -79,6 +79,7 @@ fn every_command_and_option_is_run() {
             with_node(&line, &of("functions"), &[], |shell| {
                 function_state::state_and_tables(shell);
                 function_state::uses(shell);
+                events::alerts(shell);
             });
         });
         access::users(&line, &of("access"));

@@ -196,6 +196,8 @@ pub struct Chunk {
 pub struct Status {
     /// Size of the log that the database keeps for this connector.
     pub retained_bytes: Option<u64>,
+    /// Set if that log exceeds a limit of the database.
+    pub retains_too_much: bool,
     /// Current problems, each with its remedy.
     pub warnings: Vec<String>,
 }

@@ -228,6 +228,7 @@ impl Database for Session {
     async fn status(&mut self) -> Result<Status, OperatorError> {
         Ok(Status {
             retained_bytes: None,
+            retains_too_much: false,
             warnings: self.zero_dates.warnings(),
         })
     }

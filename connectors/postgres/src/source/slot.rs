@@ -211,6 +211,7 @@ impl Slot {
             |risk| format!("replication slot {name} retains {mebibytes} MiB of WAL, {risk}");
         Ok(Status {
             retained_bytes,
+            retains_too_much: risk.is_some(),
             warnings: Vec::from_iter(risk.map(warning)),
         })
     }

@@ -28,6 +28,10 @@ impl Footprint {
             DeploymentKind::Connector => Self::of_connector(spec, connector_types),
             DeploymentKind::Rule => Self::of_rule(spec),
             DeploymentKind::Schedule => Self::of_schedule(spec),
+            DeploymentKind::Alert => Self {
+                writes: vec![millstream_bus::Buses::topic(millstream_bus::SYSTEM_BUS)],
+                ..Self::default()
+            },
             DeploymentKind::Lake => Self {
                 reads: vec![key.name.clone()],
                 ..Self::default()

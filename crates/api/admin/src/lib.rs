@@ -22,7 +22,7 @@ pub use middleware::forwarding::{Connection, Destination, Forwarding, NodeLog};
 pub use ports::{Catalog, Node, Sql, TableVersion};
 pub use routes::demo;
 pub use routes::oidc::{OIDC_CALLBACK, Oidc, OidcConfig};
-pub use routes::traffic::{Traffic, TrafficSources};
+pub use routes::traffic::{Subject as TrafficSubject, Traffic, TrafficSources};
 
 use crate::middleware::{
     authentication, authorization, body_timeout, cross_site, forwarding, metrics, quotas, waiting,

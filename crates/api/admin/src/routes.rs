@@ -1,5 +1,6 @@
 //! The route handlers, one module per resource.
 
+mod alerts;
 pub mod buses;
 mod cluster;
 mod connections;
@@ -51,6 +52,7 @@ pub fn all() -> Api {
         .merge(connections::routes())
         .merge(webhooks::routes())
         .merge(schedules::routes())
+        .merge(alerts::routes())
         .merge(eventbridge::routes())
         .merge(tier::routes())
         .merge(lake::routes())

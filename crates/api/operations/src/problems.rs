@@ -1,5 +1,5 @@
-//! The problems of the cluster: one list for `cluster status`, the console, the API and the
-//! metrics.
+//! The problems of the cluster: one list for `cluster status`, the console, the API,
+//! `system.problems` and the metrics.
 
 use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
@@ -89,6 +89,9 @@ kinds! {
     DeploymentBlocked "deployment_blocked" Warning "remove the cause and resume it, or pause it if it is not needed",
     TopicDiffers "topic_differs" Warning "`millstream connector describe` shows all warnings, each with its remedy",
     LakeTable "lake_table" Warning "`millstream lake status` shows the error and all warnings, each with its remedy",
+    LogRetained "log_retained" Warning "resume the connector or let it catch up, and end the oldest open transaction of the database; `millstream connector describe` has the details",
+    DeadLetters "dead_letters" Warning "the headers of the records name the cause; remove it, and run `millstream topic resend`",
+    LagGrows "lag_grows" Warning "check that it runs, and give it more partitions or members",
 }
 
 impl ProblemKind {

@@ -2,6 +2,7 @@
 
 use crate::streams::stream_key;
 use millstream_access::{Caller, Right};
+use millstream_operations::ProblemKind;
 use millstream_runtime::Claimant;
 use millstream_sql::{Access, Error, Right as TableRight, Session, StreamSpec, SystemTable};
 use millstream_task::{Deployment, DeploymentKey, DeploymentKind, Host};
@@ -98,7 +99,7 @@ impl Access for CallerAccess {
         let name = text("name");
         let topic = text("topic");
         let caller = &self.caller;
-        let sees = |kind| {
+        let sees_named = |kind, name: &str| {
             self.host
                 .deployment(&DeploymentKey {
                     kind,
@@ -106,7 +107,13 @@ impl Access for CallerAccess {
                 })
                 .is_some_and(|stored| caller.may_see(&stored))
         };
+        let sees = |kind| sees_named(kind, name);
         let is_visible = match table {
+            // The error of a deployment can quote its records.
+            SystemTable::Problems if text("kind") == ProblemKind::DeploymentBlocked.as_str() => {
+                let (kind, name) = text("subject").split_once(' ').unwrap_or_default();
+                serde_json::from_value(json!(kind)).is_ok_and(|kind| sees_named(kind, name))
+            }
             SystemTable::Topics | SystemTable::Views | SystemTable::SqlFunctions => {
                 caller.may(Right::Describe(name))
             }
@@ -114,7 +121,7 @@ impl Access for CallerAccess {
             | SystemTable::Replicas
             | SystemTable::Moves
             | SystemTable::Segments => caller.may(Right::Describe(topic)),
-            SystemTable::Nodes => caller.may(Right::DescribeCluster),
+            SystemTable::Nodes | SystemTable::Problems => caller.may(Right::DescribeCluster),
             SystemTable::Groups => {
                 caller.may(Right::DescribeGroup(name)) && caller.may(Right::Describe(topic))
             }

@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 use millstream_connect::ConnectorTypes;
-use millstream_operations::{Cluster, Groups, Schemas};
+use millstream_operations::{Cluster, Groups, Problems, Schemas};
 use millstream_quorum::Handle as Quorum;
 use millstream_runtime::{Runtime, Tasks};
 use millstream_schema::SchemaLookup;
@@ -31,6 +31,7 @@ pub struct Ports {
     pub host: Host,
     pub functions: Arc<dyn FunctionRunner>,
     pub cluster: Arc<dyn Cluster>,
+    pub problems: Arc<dyn Problems>,
     pub groups: Arc<dyn Groups>,
     pub connector_types: Arc<ConnectorTypes>,
     pub log_tables: Arc<dyn LogTables>,

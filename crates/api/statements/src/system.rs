@@ -5,10 +5,10 @@ use crate::functions::QuorumFunctions;
 use crate::queries::Queries;
 use crate::saved_views::QuorumViews;
 use async_trait::async_trait;
-use millstream_operations::{BrokerRow, MoveStatus};
+use millstream_operations::{BrokerRow, MoveStatus, Problem};
 use millstream_schema::value_subject;
 use millstream_sql::system_rows::{
-    ConnectorRow, FunctionRow, GroupRow, MoveRow, NodeRow, RuleRow, StreamRow, TopicRow,
+    ConnectorRow, FunctionRow, GroupRow, MoveRow, NodeRow, ProblemRow, RuleRow, StreamRow, TopicRow,
 };
 use millstream_sql::{SystemTable, SystemTables};
 use millstream_task::{Counts, DeploymentKind, DeploymentStatus, Error};
@@ -28,6 +28,14 @@ type Row = Map<String, Value>;
 impl SystemTables for System {
     async fn rows(&self, table: SystemTable) -> Result<Vec<Row>, Error> {
         match table {
+            SystemTable::Problems => Ok(to_rows(
+                self.ports
+                    .problems
+                    .list()
+                    .await
+                    .into_iter()
+                    .map(problem_row),
+            )),
             SystemTable::Topics => Ok(self.topics().await),
             SystemTable::Partitions => Ok(to_rows(self.ports.log_tables.partitions().await?)),
             SystemTable::Replicas => Ok(to_rows(self.ports.log_tables.replicas().await)),
@@ -166,7 +174,7 @@ impl System {
         let lag = status.lag.map(|lag| lag.amount);
         let last_error = status.last_error.map(|error| error.message);
         Some(match status.key.kind {
-            DeploymentKind::Schedule | DeploymentKind::Lake => return None,
+            DeploymentKind::Schedule | DeploymentKind::Alert | DeploymentKind::Lake => return None,
             DeploymentKind::Function => FunctionRow {
                 name,
                 generation,
@@ -257,6 +265,17 @@ impl System {
 
 fn to_rows<T: Into<Row>>(rows: impl IntoIterator<Item = T>) -> Vec<Row> {
     rows.into_iter().map(Into::into).collect()
+}
+
+fn problem_row(problem: Problem) -> ProblemRow {
+    ProblemRow {
+        id: format!("{}: {}", problem.subject, problem.kind.as_str()),
+        severity: problem.severity.as_str().to_owned(),
+        kind: problem.kind.as_str().to_owned(),
+        subject: problem.subject,
+        message: problem.message,
+        remedy: problem.remedy,
+    }
 }
 
 fn node_row(broker: BrokerRow) -> Row {

@@ -40,6 +40,7 @@ pub enum Command {
     Bus(commands::bus::Bus),
     Rule(commands::rule::Rule),
     Schedule(commands::schedule::Schedule),
+    Alert(commands::alert::Alert),
     Webhook(commands::webhook::Webhook),
     Connection(commands::connection::Connection),
     Destination(commands::destination::Destination),

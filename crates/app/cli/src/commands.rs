@@ -1,6 +1,7 @@
 //! One file for each command: its options and its calls to the node.
 
 pub mod acl;
+pub mod alert;
 pub mod backlog;
 pub mod bus;
 pub mod cluster;

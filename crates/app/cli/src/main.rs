@@ -5,6 +5,7 @@
 mod args;
 mod backend;
 mod commands;
+mod duration;
 mod error;
 mod http;
 mod output;
@@ -78,6 +79,7 @@ async fn dispatch(command: Command) -> Result<(), Error> {
         Command::Bus(command) => commands::bus::run(command).await,
         Command::Rule(command) => commands::rule::run(command).await,
         Command::Schedule(command) => commands::schedule::run(command).await,
+        Command::Alert(command) => commands::alert::run(command).await,
         Command::Webhook(command) => commands::webhook::run(command).await,
         Command::Connection(command) => commands::connection::run(command).await,
         Command::Destination(command) => commands::destination::run(command).await,

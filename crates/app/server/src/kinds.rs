@@ -1,5 +1,7 @@
 //! The kinds of deployments, each connected to the services that it needs.
 
+#[cfg(feature = "sql")]
+pub mod alerts;
 pub mod buses;
 pub mod connectors;
 #[cfg(feature = "functions")]

@@ -1,6 +1,8 @@
-//! Schedules, webhooks, connections and destinations.
+//! Schedules, webhooks, connections, destinations and alerts.
 
 use super::shell::Shell;
+use millstream_e2e::eventually;
+use std::time::Duration;
 
 /// Splits a command at spaces, except within single quotes.
 fn words(command: &str) -> Vec<&str> {
@@ -93,4 +95,65 @@ pub fn webhooks_and_connections(shell: &Shell<'_>) {
         shell.ok(&[noun, "delete", "a"]);
         assert!(shell.rows(&[noun, "list"]).is_empty());
     }
+}
+
+pub fn alerts(shell: &Shell<'_>) {
+    for (options, expected) in [
+        ("--sql 'DROP TABLE parts'", "must be one query"),
+        ("--sql 'SELECT 1; SELECT 2'", "must be one query"),
+        ("--sql 'SELECT n FROM absent'", "absent"),
+        ("--to example.com/hush", "to: expected an address"),
+        ("--every 0s", "every_seconds: expected 1 to"),
+    ] {
+        let error = shell.fails(&words(&format!("alert create bad {options}")));
+        assert!(
+            error.contains(expected) && !error.contains("hush"),
+            "{error}"
+        );
+    }
+    for sql in [
+        "CREATE TABLE parts (n text)",
+        "INSERT INTO parts VALUES ('1'), ('x')",
+        "CREATE STREAM part_numbers WITH (on_error = 'dead-letter') AS SELECT n::bigint AS n FROM parts",
+        "CREATE MATERIALIZED VIEW part_count AS SELECT count(*) AS n FROM parts",
+    ] {
+        shell.ok(&["sql", sql]);
+    }
+    shell.ok(&words("stream pause part_count"));
+    let create = "alert create --replace --every 1s --for 0s --resolve-after 1h";
+    let urls = "--to http://127.0.0.1:1/hush --heartbeat http://127.0.0.1:1/hush";
+    shell.ok(&words(&format!("{create} health {urls}")));
+    shell.ok(&words(&format!(
+        "{create} stale --sql 'SELECT n FROM part_count WHERE n > 9'"
+    )));
+    let keys = [
+        "alert health: deployment_blocked",
+        "alert stale: deployment_blocked",
+        "topic part_numbers-dead-letters: dead_letters",
+    ];
+    eventually("the keys fire", Duration::from_secs(60), || {
+        let all = shell.rows(&words("alert list"));
+        let fires = |key: &&str| all[0]["firing"].to_string().contains(key);
+        (keys.iter().all(fires) && all[1]["firing"][0] == "error").then_some(())
+    });
+    let shown = [
+        "alert list",
+        "alert describe health",
+        "alert logs health",
+        "cluster status",
+        "topic consume bus.system",
+    ];
+    for command in shown {
+        let text = shell.ok(&words(command));
+        assert!(
+            text.contains("its messages can't be delivered") && !text.contains("hush"),
+            "{command}: {text}"
+        );
+    }
+    for verb in ["pause", "resume", "take-over", "delete"] {
+        shell.ok(&["alert", verb, "health"]);
+    }
+    shell.ok(&words("alert delete stale"));
+    shell.ok(&words("stream delete part_numbers"));
+    shell.ok(&words("stream delete part_count"));
 }

@@ -53,6 +53,9 @@ pub enum Error {
     Signature { problem: String },
     #[error("the secret of the webhook is invalid: expected {expected}")]
     Secret { expected: &'static str },
+    /// The spec of an alert is invalid.
+    #[error("alert {alert:?}: {problem}")]
+    Alert { alert: String, problem: String },
     /// The spec of a schedule has the wrong format.
     #[error("schedule {schedule:?}: {problem}")]
     Schedule { schedule: String, problem: String },
@@ -122,6 +125,7 @@ impl Error {
             | Self::Required { .. }
             | Self::Detail { .. }
             | Self::Secret { .. }
+            | Self::Alert { .. }
             | Self::Schedule { .. }
             | Self::Expression { .. }
             | Self::TimeZone { .. }

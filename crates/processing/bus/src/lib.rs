@@ -8,6 +8,7 @@
 //! A rule is a deployment of the task runtime, which manages its progress, error policy, dead
 //! letters and lifecycle. This crate accesses the log only through [`millstream_task::Topics`].
 
+mod alert;
 mod attempts;
 mod buses;
 mod cloud_event;
@@ -31,6 +32,7 @@ mod spec;
 mod transform;
 mod webhook;
 
+pub use alert::{AlertQueries, AlertRows, AlertSpec, Alerts, SYSTEM_BUS};
 pub use buses::{Accepted, Buses, Config};
 pub use cloud_event::CloudEvent;
 pub use connection::{Connections, Destination};

@@ -1,6 +1,8 @@
 //! Tests buses and rules with in-memory topics and a real HTTP endpoint.
 #![cfg(test)]
 
+#[path = "bus/alerts.rs"]
+mod alerts;
 #[path = "bus/endpoint.rs"]
 mod endpoint;
 #[path = "bus/harness.rs"]

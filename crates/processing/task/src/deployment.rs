@@ -24,6 +24,8 @@ pub enum DeploymentKind {
     Rule,
     /// Source of events at fixed times.
     Schedule,
+    /// Source of events about the rows of a query.
+    Alert,
     /// Writer of a topic's Iceberg table, which exists while the topic has `lake.enable`.
     Lake,
 }
@@ -38,6 +40,7 @@ impl DeploymentKind {
             Self::Connector => "connector",
             Self::Rule => "rule",
             Self::Schedule => "schedule",
+            Self::Alert => "alert",
             Self::Lake => "lake",
         }
     }

@@ -156,6 +156,7 @@ impl<D: Database> Session<D> {
             tables: self.captures.iter().map(Capture::progress).collect(),
             behind_ms: self.behind_ms,
             retained_bytes: self.status.retained_bytes,
+            retains_too_much: self.status.retains_too_much,
             warnings,
             differences,
         }

@@ -1,5 +1,5 @@
-//! Actions common to functions, streams, connectors, rules and schedules, under
-//! `/v1/{functions|streams|connectors|rules|schedules}`.
+//! Actions common to functions, streams, connectors, rules, schedules and alerts, under
+//! `/v1/{functions|streams|connectors|rules|schedules|alerts}`.
 
 mod cycles;
 
@@ -27,12 +27,13 @@ use std::sync::Arc;
 use utoipa::ToSchema;
 
 /// Path segment of each kind, below `/v1`.
-pub const DEPLOYMENT_PATHS: [(&str, DeploymentKind); 5] = [
+pub const DEPLOYMENT_PATHS: [(&str, DeploymentKind); 6] = [
     ("functions", DeploymentKind::Function),
     ("streams", DeploymentKind::Stream),
     ("connectors", DeploymentKind::Connector),
     ("rules", DeploymentKind::Rule),
     ("schedules", DeploymentKind::Schedule),
+    ("alerts", DeploymentKind::Alert),
 ];
 
 pub fn routes() -> Api {
@@ -143,16 +144,16 @@ impl KindDocs {
             described["uses"] = json!([{"kind": "topic", "name": "users", "outdated": false}]);
         }
         RouteDoc::new(format!(
-            "Show a {}: its spec, tasks, progress, last error and earlier generations.",
-            self.kind
+            "Show {}: its spec, tasks, progress, last error and earlier generations.",
+            with_article(self.kind)
         ))
         .response_like(described)
     }
 
     fn delete(&self) -> RouteDoc {
         let doc = RouteDoc::new(format!(
-            "Stop and delete a {}. Its topics are not deleted.",
-            self.kind
+            "Stop and delete {}. Its topics are not deleted.",
+            with_article(self.kind)
         ))
         .status(204);
         if self.kind != DeploymentKind::Connector.as_str() {
@@ -167,26 +168,33 @@ impl KindDocs {
     fn logs(&self) -> RouteDoc {
         let line = json!({"time": "2026-01-31T12:00:00.000Z", "level": "info", "message": "began"});
         RouteDoc::new(format!(
-            "Get the recent log lines and errors of a {}. Each error has the time of its first occurrence.",
-            self.kind
+            "Get the recent log lines and errors of {}. Each error has the time of its first occurrence.",
+            with_article(self.kind)
         ))
         .response_like(json!([line]))
     }
 
     fn run_action(&self) -> RouteDoc {
         RouteDoc::new(format!(
-            "Pause, resume, restart, roll back, reset or take over a {}. `take-over` makes the caller, an administrator, its author. A rollback can name a `generation`; a reset needs a position in `to`, and moves only one partition with `partition` (such as `orders:2`), where `skip` passes the next record. `restart-failed` restarts only the failed tasks and lists them in `restarted`. `snapshot` makes a database source copy its `tables` again, or all of them; a database sink empties them and writes their topics again. `accept` ends the lasting warnings of a database source about its `tables` or about all of them, and those of a sink.",
-            self.kind
+            "Pause, resume, restart, roll back, reset or take over {}. `take-over` makes the caller, an administrator, its author. A rollback can name a `generation`; a reset needs a position in `to`, and moves only one partition with `partition` (such as `orders:2`), where `skip` passes the next record. `restart-failed` restarts only the failed tasks and lists them in `restarted`. `snapshot` makes a database source copy its `tables` again, or all of them; a database sink empties them and writes their topics again. `accept` ends the lasting warnings of a database source about its `tables` or about all of them, and those of a sink.",
+            with_article(self.kind)
         ))
         .untyped_request("application/json", json!({"to": "earliest"}))
         .response_like(json!({"name": "large", "generation": 1}))
     }
 }
 
+/// Returns the name of a kind with its article.
+pub fn with_article(kind: &str) -> String {
+    let article = if kind == "alert" { "an" } else { "a" };
+    format!("{article} {kind}")
+}
+
 /// Describes the route that deploys a `kind`.
 pub fn deploy_doc(kind: &str, name: &str, spec: Value) -> RouteDoc {
     RouteDoc::new(format!(
-        "Deploy a {kind}, or the next generation of an existing one."
+        "Deploy {}, or the next generation of an existing one.",
+        with_article(kind)
     ))
     .needs(Permission::Login)
     .request::<Deploy>(json!({"name": name, "spec": spec, "replace": true}))
@@ -362,12 +370,9 @@ async fn rows(node: &Node, caller: &Caller, kind: DeploymentKind) -> Vec<Value> 
     let all = node.host.counted_status_of(keys).await.into_iter();
     all.filter_map(|status| {
         let stored = node.host.deployment(&status.key)?;
-        Some(super::schedules::extend_row(
-            node,
-            &stored,
-            &status,
-            row(&stored, &status),
-        ))
+        let mut row = row(&stored, &status);
+        super::alerts::extend_row(node, &stored, &status, &mut row);
+        Some(super::schedules::extend_row(node, &stored, &status, row))
     })
     .collect()
 }
@@ -409,6 +414,7 @@ async fn describe(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResul
         .zip(stored)
         .ok_or_else(missing)?;
     let mut described = row(&stored, &status);
+    super::alerts::extend_row(node, &stored, &status, &mut described);
     described["spec"] = node.host.masked_spec(key.kind, &stored.spec);
     described["last_error"] = json!(status.last_error.as_ref().map(
         |last| json!({"time": format_time(last.at), "kind": last.kind, "message": last.message})

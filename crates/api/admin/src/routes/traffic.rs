@@ -8,9 +8,10 @@ mod sampler;
 mod series;
 
 pub use sampler::TrafficSources;
+pub use series::Subject;
 
 use self::sampler::Sampler;
-use self::series::{LastHour, Series, Subject};
+use self::series::{LastHour, Series};
 use crate::api::Api;
 use crate::middleware::authorization::Permission;
 use crate::ports::Node;
@@ -20,7 +21,7 @@ use axum::extract::{Path, State};
 use axum::{Extension, Json};
 use millstream_access::{Caller, Right};
 use millstream_runtime::Runtime;
-use millstream_task::{DeploymentKey, DeploymentKind};
+use millstream_task::{DeploymentKey, DeploymentKind, RecordCount};
 use millstream_types::internal_topics::is_hidden;
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -192,6 +193,14 @@ impl Traffic {
         traffic
     }
 
+    /// Returns the subjects whose lag has grown during the last minutes, each with its lag.
+    #[must_use]
+    pub fn growing_lags(&self) -> Vec<(Subject, RecordCount)> {
+        let history = self.0.lock();
+        let growing = history.series.growing();
+        growing.map(|(one, lag)| (one.clone(), lag)).collect()
+    }
+
     fn last_hour(&self, subject: &Subject) -> LastHour {
         self.0.lock().series.last_hour(subject)
     }
@@ -235,7 +244,8 @@ pub fn deployment_route(path: &str, kind: DeploymentKind) -> Api {
 fn last_hour_doc(kind: &str) -> RouteDoc {
     let point = json!({"time": 1_769_860_800, "records_in": 1200.5, "records_out": null, "bytes_in": null, "bytes_out": null,
         "lag": 17, "lag_estimated": false});
-    RouteDoc::new(format!("Get the last hour of rate and lag of a {kind}.")).response::<LastHour>(
+    let kind = super::deployments::with_article(kind);
+    RouteDoc::new(format!("Get the last hour of rate and lag of {kind}.")).response::<LastHour>(
         json!({"interval_seconds": 10, "lag_growing": false, "points": [point]}),
     )
 }
@@ -282,11 +292,7 @@ async fn sees_topics_of(node: &Node, caller: &Caller, group: &str) -> ApiResult<
 }
 
 async fn growing_lags(node: &Node, caller: &Caller) -> Vec<GrowingLag> {
-    let growing: Vec<_> = {
-        let history = node.traffic.0.lock();
-        let growing = history.series.growing();
-        growing.map(|(one, lag)| (one.clone(), lag)).collect()
-    };
+    let growing = node.traffic.growing_lags();
     let groups: Vec<_> = node
         .host
         .watch()

@@ -78,7 +78,9 @@ fn used_among(deployment: &DeploymentRecord, spec: &Value, topics: &[&str]) -> O
         DeploymentKind::Stream => &[],
         // The writer compares its table with the log.
         DeploymentKind::Lake => return None,
-        DeploymentKind::Connector | DeploymentKind::Schedule => &[SOURCE_POSITIONS_TOPIC],
+        DeploymentKind::Connector | DeploymentKind::Schedule | DeploymentKind::Alert => {
+            &[SOURCE_POSITIONS_TOPIC]
+        }
         DeploymentKind::Rule => &[RULE_OFFSETS_TOPIC, RULE_RETRIES_TOPIC],
     };
     let mut used = topics_of_deployment(&key, spec);

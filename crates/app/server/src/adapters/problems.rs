@@ -1,12 +1,15 @@
 //! Finds the problems of the cluster.
 //!
 //! Each node finds its own problems without a call, and exports them as metrics. The list of the
-//! cluster is their union. A node without a majority derives nothing from its metadata, because
-//! they may be outdated.
+//! cluster is their union, plus the problems of `backlogs`. A node without a majority derives
+//! nothing from its metadata, because they may be outdated.
+
+mod backlogs;
 
 use super::cluster::QuorumCluster;
 use super::nodes::describe_partitions;
 use async_trait::async_trait;
+use millstream_admin::Traffic;
 use millstream_backup::Backup;
 use millstream_metadata::Image;
 use millstream_operations::{
@@ -33,6 +36,7 @@ pub struct NodeProblems {
     pub cluster: Arc<QuorumCluster>,
     pub backup: Backup,
     pub host: Host,
+    pub traffic: Arc<Traffic>,
 }
 
 impl NodeProblems {
@@ -51,6 +55,7 @@ impl NodeProblems {
         }
         problems.extend(self.of_replicas(&image));
         for status in self.host.shard_status() {
+            problems.extend(of_retained_log(&status));
             problems.extend(match status.key.kind {
                 DeploymentKind::Lake => of_table(&status),
                 _ => of_deployment(&status).or_else(|| of_copy(&status)),
@@ -145,9 +150,11 @@ impl Problems for NodeProblems {
     async fn list(&self) -> Vec<Problem> {
         let log = &self.cluster.log;
         let voters = log.quorum.state().voters;
-        let mut problems = Vec::new();
+        let (answers, mut problems) =
+            tokio::join!(log.report_with(self, &ListProblems), self.of_dead_letters());
+        problems.extend(self.of_lags());
         let mut silent_voters = 0;
-        for (node, answer) in log.report_with(self, &ListProblems).await {
+        for (node, answer) in answers {
             match answer {
                 Ok(found) => problems.extend(found),
                 Err(error) => {
@@ -279,6 +286,20 @@ fn of_copy(status: &DeploymentStatus) -> Option<Problem> {
         let message = format!("{subject}: {warning}");
         Problem::new(Kind::TopicDiffers, subject, message)
     })
+}
+
+/// A paused source counts too, because the disk of its database fills up.
+fn of_retained_log(status: &DeploymentStatus) -> Option<Problem> {
+    let progress = status.progress.as_ref()?;
+    let bytes = progress
+        .retained_bytes
+        .filter(|_| progress.retains_too_much)?;
+    let subject = format!("connector {}", status.key.name);
+    let message = format!(
+        "the database keeps {} MiB of its log for {subject}, which exceeds its limit",
+        bytes >> 20
+    );
+    Some(Problem::new(Kind::LogRetained, subject, message))
 }
 
 fn of_table(status: &DeploymentStatus) -> Option<Problem> {

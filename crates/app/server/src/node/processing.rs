@@ -154,6 +154,7 @@ impl Parts {
             lookup: api.lookup.clone(),
             host: api.host.clone(),
             cluster: api.cluster.clone(),
+            problems: api.problems.clone(),
             groups: api.groups.clone(),
             connector_types: api.connector_types.clone(),
             functions,
@@ -161,6 +162,16 @@ impl Parts {
             log_tables: Arc::new(RouterLogTables(self.core.router.clone())),
         };
         let statements = kinds::sql::start(&self.settings, ports)?;
+        api.host.register(Arc::new(millstream_bus::Alerts {
+            clock: api.runtime.clock.clone(),
+            queries: Arc::new(kinds::alerts::AuthorQueries {
+                statements: statements.clone(),
+                access: self.access.clone(),
+                host: api.host.clone(),
+            }),
+            sender: api.connectors.sender.clone(),
+            environment: self.environment.clone(),
+        }));
         statements.engine().use_lake(lake.clone());
         statements.engine().use_buckets(Arc::new(StoredBuckets {
             access: self.access.clone(),
@@ -230,12 +241,19 @@ impl Parts {
     }
 
     /// Lets other nodes ask for the problems of this one.
-    fn problems(&self, host: &Host, links: &Links) -> Result<Arc<NodeProblems>, Error> {
+    fn problems(
+        &self,
+        runtime: &Runtime,
+        host: &Host,
+        links: &Links,
+    ) -> Result<Arc<NodeProblems>, Error> {
         let router = self.core.router.clone();
         let identity = links.client.identity().clone();
         let cluster = QuorumCluster::new(router, host.clone(), &self.settings, identity)?;
+        let cluster = Arc::new(cluster);
         let problems = Arc::new(NodeProblems {
-            cluster: Arc::new(cluster),
+            traffic: self.traffic(runtime, cluster.clone(), host),
+            cluster,
             backup: self.core.backup.clone(),
             host: host.clone(),
         });
@@ -282,7 +300,7 @@ pub fn start(runtime: &Runtime, parts: &Parts, links: &Links) -> Result<Processi
     let sender = connectors.sender.clone();
     let buses = kinds::buses::start(runtime, metrics, topics.clone());
     let queries = runtime.tasks.child();
-    let problems = parts.problems(&host, links)?;
+    let problems = parts.problems(runtime, &host, links)?;
     let cluster = problems.cluster.clone();
     let api = Api {
         runtime: runtime.clone(),
@@ -290,8 +308,8 @@ pub fn start(runtime: &Runtime, parts: &Parts, links: &Links) -> Result<Processi
         oidc: parts.oidc()?,
         metrics: metrics.clone(),
         gauges: Arc::new(NodeGauges::new(problems.clone(), metrics.clone())),
+        traffic: problems.traffic.clone(),
         problems,
-        traffic: parts.traffic(runtime, cluster.clone(), &host),
         cluster,
         topics,
         groups: Arc::new(log.clone()),

@@ -87,6 +87,21 @@ macro_rules! system_tables {
 }
 
 system_tables! {
+    /// Problems of the cluster that need a person, as in `millstream cluster status`.
+    Problems "problems" ProblemRow {
+        /// Subject and kind, which identify the problem while it lasts.
+        id: String,
+        /// `critical` or `warning`.
+        severity: String,
+        /// Kind of the problem, such as `node_down`.
+        kind: String,
+        /// The affected thing, such as `node 2` or `connector shop`.
+        subject: String,
+        /// Description of the problem.
+        message: String,
+        /// Next step for the operator.
+        remedy: String,
+    }
     /// Topics of the cluster.
     Topics "topics" TopicRow {
         /// Name of the topic.

@@ -326,7 +326,9 @@ impl Inner {
         entry.context.topics.delete_group(&key.group()).await?;
         if matches!(
             key.kind,
-            crate::DeploymentKind::Connector | crate::DeploymentKind::Schedule
+            crate::DeploymentKind::Connector
+                | crate::DeploymentKind::Schedule
+                | crate::DeploymentKind::Alert
         ) {
             entry
                 .positions

@@ -102,6 +102,12 @@ impl SourceHandle {
         self.job.board.update(|head| head.progress = Some(progress));
     }
 
+    /// Shows an error in the source's status while the reader goes on. `None` removes it.
+    pub fn show_error(&self, error: Option<&Error>) {
+        let now = self.job.context.runtime.clock.now();
+        self.job.board.show_error(error, now);
+    }
+
     /// Starts to read an output topic, including all batches that the reader has returned. It
     /// returns only while the reader is polled, because the task commits these batches first.
     ///

@@ -385,9 +385,9 @@ pub(crate) fn transactional_id(key: &DeploymentKey, task: &str) -> String {
 }
 
 fn name(key: &DeploymentKey, task: &str) -> String {
-    // A schedule can have the name of a connector. Names of deployments have no colon.
-    if key.kind == crate::DeploymentKind::Schedule {
-        return format!("schedule:{}/{task}", key.name);
+    // A schedule or an alert can have the name of a connector. Names of deployments have no colon.
+    if let crate::DeploymentKind::Schedule | crate::DeploymentKind::Alert = key.kind {
+        return format!("{}:{}/{task}", key.kind.as_str(), key.name);
     }
     format!("{}/{task}", key.name)
 }

@@ -41,6 +41,9 @@ pub struct SourceProgress {
     pub behind_ms: Option<u64>,
     /// Size of the log that the database keeps for this source.
     pub retained_bytes: Option<u64>,
+    /// Set if that log exceeds a limit of the database.
+    #[serde(default)]
+    pub retains_too_much: bool,
     /// Conditions that need attention now.
     pub warnings: Vec<String>,
     /// Number of the first `warnings` that say that a topic may differ from its table.
@@ -54,6 +57,7 @@ impl SourceProgress {
         self.behind_ms = None;
         self.warn_of_retention();
         self.retained_bytes = None;
+        self.retains_too_much = false;
     }
 
     /// Adds the warning for a source that does not read, if the database keeps its log for it.

@@ -68,6 +68,14 @@ impl ErrorLog {
     }
 }
 
+impl super::StatusBoard {
+    /// Sets or clears the current error, and keeps the state.
+    pub fn show_error(&self, error: Option<&Error>, at: TimestampMs) {
+        let error = error.map(|error| self.errors.push(error, at));
+        self.update(|head| head.error = error);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

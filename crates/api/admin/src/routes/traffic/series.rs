@@ -14,8 +14,11 @@ const TREND_SAMPLES: std::ops::RangeInclusive<usize> = 6..=30;
 /// Owner of a series.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Subject {
+    /// A topic, with the largest lag of its groups.
     Topic(String),
+    /// A consumer group or share group.
     Group(String),
+    /// A deployment.
     Deployment(DeploymentKey),
 }
 

@@ -1,0 +1,110 @@
+//! `millstream alert`: messages when a problem appears and when it ends.
+
+use crate::args::Node;
+use crate::commands::deployments::{self, NameArgument};
+use crate::commands::documents::{self, NewName};
+use crate::error::Error;
+use crate::output::print_result;
+use clap::{Args, Subcommand};
+use serde_json::{Map, json};
+
+const PATH: &str = "/v1/alerts";
+const COLUMNS: &[&str] = &["name", "state", "firing", "spec/to", "node", "error"];
+const CREATE_EXAMPLES: &str = r"Examples:
+  millstream alert create health --to https://hooks.slack.com/services/T0/B0/secret
+  millstream alert create low --sql 'SELECT sku, n FROM stock WHERE n < 5' --to '${env:MILLSTREAM_SECRET_SLACK}'";
+
+/// Alerts, which send a message when a problem appears and when it ends: create and operate.
+#[derive(Args)]
+pub struct Alert {
+    #[command(flatten)]
+    node: Node,
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Subcommand)]
+enum Verb {
+    /// Create an alert on the problems of the cluster, or on the rows of a query.
+    #[command(after_help = CREATE_EXAMPLES)]
+    Create(Create),
+    #[command(flatten)]
+    Shared(documents::Verb),
+    /// Show the settings, the firing keys and the last error.
+    Describe(NameArgument),
+    /// Stop running the query and sending messages.
+    Pause(NameArgument),
+    /// Continue after a pause or a failure.
+    Resume(NameArgument),
+    /// Become the author, with whose rights the query runs.
+    TakeOver(NameArgument),
+    /// Print the latest errors of the query and of the messages.
+    Logs(NameArgument),
+}
+
+#[derive(Args)]
+struct Create {
+    #[command(flatten)]
+    new: NewName,
+    /// The query whose rows are the problems. Its first column is the key of a row [default: all of
+    /// system.problems].
+    #[arg(long, value_name = "QUERY")]
+    sql: Option<String>,
+    /// Post each message to this URL as {"text": "..."}, which Slack takes. The bus `system` always
+    /// gets the events.
+    #[arg(long, value_name = "URL")]
+    to: Option<String>,
+    /// Post to this URL after each run, so that another service notices a silent cluster.
+    #[arg(long, value_name = "URL")]
+    heartbeat: Option<String>,
+    /// The time between two runs [default: 30s].
+    #[arg(long, value_name = "DURATION", value_parser = seconds)]
+    every: Option<u64>,
+    /// The time for which a key must be in every result before it fires [default: 1m].
+    #[arg(long = "for", value_name = "DURATION", value_parser = seconds)]
+    fire_after: Option<u64>,
+    /// The time for which a key must be missing before it resolves [default: 5m].
+    #[arg(long, value_name = "DURATION", value_parser = seconds)]
+    resolve_after: Option<u64>,
+}
+
+/// Runs the command.
+pub async fn run(command: Alert) -> Result<(), Error> {
+    let node = &command.node;
+    let verb: deployments::Verb = match command.verb {
+        Verb::Create(options) => return create(node, options).await,
+        Verb::Shared(verb) => return documents::run(node, PATH, COLUMNS, verb).await,
+        Verb::Describe(name) => deployments::Verb::Describe(name),
+        Verb::Pause(name) => deployments::Verb::Pause(name),
+        Verb::Resume(name) => deployments::Verb::Resume(name),
+        Verb::TakeOver(name) => deployments::Verb::TakeOver(name),
+        Verb::Logs(name) => deployments::Verb::Logs(name),
+    };
+    deployments::run(node, "alerts", verb).await
+}
+
+async fn create(node: &Node, options: Create) -> Result<(), Error> {
+    let fields = [
+        ("sql", json!(options.sql)),
+        ("to", json!(options.to)),
+        ("heartbeat", json!(options.heartbeat)),
+        ("every_seconds", json!(options.every)),
+        ("for_seconds", json!(options.fire_after)),
+        ("resolve_after_seconds", json!(options.resolve_after)),
+    ];
+    let given = fields.into_iter().filter(|(_, value)| !value.is_null());
+    let spec = Map::from_iter(given.map(|(name, value)| (name.to_owned(), value)));
+    let answer = options.new.create(node, PATH, spec.into()).await?;
+    let sentence = format!(
+        "{}: created; its events go to the bus system",
+        options.new.name
+    );
+    print_result(node.output, &sentence, &answer)
+}
+
+fn seconds(text: &str) -> Result<u64, String> {
+    let duration = crate::duration::parse(text)?;
+    let is_whole = duration.subsec_millis() == 0;
+    let seconds = is_whole.then_some(duration.as_secs());
+    seconds.ok_or_else(|| "expected whole seconds".to_owned())
+}
