@@ -12,6 +12,7 @@ mod input;
 pub mod logins;
 pub mod patterns;
 pub mod requests;
+pub mod responses;
 pub mod stored;
 
 /// A fuzz target.
@@ -42,6 +43,7 @@ macro_rules! target {
 /// All targets.
 pub const TARGETS: &[Target] = &[
     target!(requests, ["/protocol/src/", "/kafka-protocol-"]),
+    target!(responses, ["/protocol/src/", "/kafka-protocol-"]),
     target!(
         blobs,
         ["/group/src/subscription.rs", "/protocol/src/telemetry.rs"]

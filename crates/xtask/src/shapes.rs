@@ -19,7 +19,7 @@ const BLOBS: &[&str] = &["ConsumerProtocolAssignment", "ConsumerProtocolSubscrip
 /// Returns the file or schema that could not be read or written.
 pub fn run(jar: &Path, table: &Path) -> Result<(), String> {
     let bytes = fs::read(jar).map_err(|error| format!("{}: {error}", jar.display()))?;
-    let mut requests = BTreeMap::new();
+    let mut messages = BTreeMap::new();
     let mut blobs = String::new();
     for entry in jar::entries(&bytes)? {
         let Some(file) = entry
@@ -34,20 +34,22 @@ pub fn run(jar: &Path, table: &Path) -> Result<(), String> {
         let schema: Value = serde_json::from_str(&without_comments(&text))
             .map_err(|error| format!("{file}: {error}"))?;
         let name = word(&schema, "name").map_err(|error| format!("{file}: {error}"))?;
-        let is_request = schema["type"] == "request";
+        let kind = schema["type"].as_str().unwrap_or_default();
+        let has_key = matches!(kind, "request" | "response");
         let is_blob = BLOBS.contains(&name);
-        if schema["validVersions"] == "none" || !(is_request || is_blob) {
+        if schema["validVersions"] == "none" || !(has_key || is_blob) {
             continue;
         }
         let flexible = schema["flexibleVersions"].as_str().unwrap_or("none");
         let body = Message::new(&schema)
             .fields()
             .map_err(|error| format!("{file}: {error}"))?;
-        if is_request {
+        if has_key {
             let key = schema["apiKey"]
                 .as_i64()
                 .ok_or_else(|| format!("{file}: no apiKey"))?;
-            requests.insert(key, format!("request {key} {name} {flexible}\n{body}"));
+            let text = format!("{kind} {key} {name} {flexible}\n{body}");
+            messages.insert((kind.to_owned(), key), text);
         } else {
             let _ = write!(blobs, "blob {name} {flexible}\n{body}");
         }
@@ -56,7 +58,7 @@ pub fn run(jar: &Path, table: &Path) -> Result<(), String> {
     let head = format!(
         "# The shapes of Kafka's messages, from {origin}. Made by `cargo xtask shapes`; do not edit.\n"
     );
-    let text = head + &requests.into_values().collect::<String>() + &blobs;
+    let text = head + &messages.into_values().collect::<String>() + &blobs;
     fs::write(table, &text).map_err(|error| format!("{}: {error}", table.display()))?;
     println!("{}: {} lines", table.display(), text.lines().count());
     Ok(())

@@ -1,7 +1,7 @@
-//! Client side of the protocol, for Millstream's own tools and tests: encodes requests and decodes
-//! responses.
+//! Client side of the protocol, for followers, links and the command line: encodes requests and
+//! decodes responses.
 
-use crate::{Decodable, Error, HeaderVersion, Message, StrBytes, response};
+use crate::{Decodable, Error, HeaderVersion, Message, StrBytes, response, shape};
 use bytes::{Buf, BufMut, Bytes};
 use kafka_protocol::protocol::Request as ApiRequest;
 
@@ -37,7 +37,7 @@ pub fn encode_request<R: ApiRequest>(
 /// Decodes the correlation id and body of a response to an `R` of `version`, from a frame without
 /// its length prefix.
 ///
-/// The peer is trusted: the counts in the response are not checked like those of a request. An
+/// Its lengths and counts are checked first, because the decoder reserves memory for them. An
 /// ApiVersions response with error UNSUPPORTED_VERSION always uses version 0.
 ///
 /// # Errors
@@ -66,6 +66,7 @@ pub fn decode_response<R: ApiRequest>(
         skip_tags(&mut frame)
             .ok_or_else(|| failed("the header's tagged fields are cut short".to_owned()))?;
     }
+    shape::check_response(R::KEY, version, &frame).map_err(|error| failed(error.to_string()))?;
     let body =
         R::Response::decode(&mut frame, version).map_err(|error| failed(error.to_string()))?;
     if frame.has_remaining() {

@@ -367,3 +367,11 @@ fn undecodable_response_is_an_error() {
     .concat();
     assert!(decode_response::<HeartbeatRequest>(longer.into(), 4).is_err());
 }
+
+#[test]
+fn a_count_beyond_the_response_is_refused_before_memory_is_reserved() {
+    let frame = Bytes::from_static(&[0, 0, 0, 1, 0, 0, 0, 0, 0x7f, 0xff, 0xff, 0xff]);
+    let error = decode_response::<MetadataRequest>(frame, 4).unwrap_err();
+    let expected = "field Brokers: it has 2147483647 elements, 0 bytes remain";
+    assert!(error.to_string().contains(expected), "{error}");
+}

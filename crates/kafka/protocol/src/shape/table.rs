@@ -1,7 +1,7 @@
 //! Table of message shapes, parsed once from its text form.
 //!
 //! ```text
-//! request <api key> <name> <flexible versions>          a message; `blob <name> <flexible versions>` if it has no key
+//! request <api key> <name> <flexible versions>          or `response`; `blob <name> <flexible versions>` has no key
 //!  <field> <type> <versions> [null=<versions>] [tag=<number>@<versions>]
 //!   <field> ...                                         one more space of indentation: the fields of a struct
 //! ```
@@ -21,6 +21,7 @@ pub static TABLE: LazyLock<Table> =
 #[derive(Debug, Default)]
 pub struct Table {
     requests: HashMap<i16, Message>,
+    responses: HashMap<i16, Message>,
     blobs: HashMap<&'static str, Message>,
 }
 
@@ -101,6 +102,11 @@ impl Table {
         self.requests.get(&api_key)
     }
 
+    /// Returns the response with this API key.
+    pub fn response(&self, api_key: i16) -> Option<&Message> {
+        self.responses.get(&api_key)
+    }
+
     /// Returns the blob with this name.
     pub fn blob(&self, name: &str) -> Option<&Message> {
         self.blobs.get(name)
@@ -127,7 +133,7 @@ impl Table {
     ) -> Option<Result<(), &'static str>> {
         let mut words = line.split(' ');
         let kind = words.next()?;
-        let key = if kind == "request" {
+        let key = if kind != "blob" {
             Some(words.next()?.parse().ok()?)
         } else {
             None
@@ -144,6 +150,7 @@ impl Table {
             fields,
         };
         let twice = match key {
+            Some(key) if kind == "response" => self.responses.insert(key, message).is_some(),
             Some(key) => self.requests.insert(key, message).is_some(),
             None => self.blobs.insert(name, message).is_some(),
         };
@@ -225,6 +232,7 @@ mod tests {
         let table = Table::parse(TEXT).expect("parses");
         for api in SERVED {
             assert!(table.request(*api as i16).is_some(), "{api:?}");
+            assert!(table.response(*api as i16).is_some(), "{api:?}");
         }
     }
 

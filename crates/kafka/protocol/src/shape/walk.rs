@@ -49,10 +49,10 @@ pub enum Fault {
         found: usize,
     },
     /// The frame has more than [`ELEMENTS_MAX`] elements.
-    #[error("the request has more than {ELEMENTS_MAX} elements; send it in parts")]
+    #[error("the message has more than {ELEMENTS_MAX} elements; divide the request")]
     Elements,
-    /// The frame has more than [`UNKNOWN_TAGS_MAX`] unknown tagged fields.
-    #[error("the request has more than {UNKNOWN_TAGS_MAX} unknown tagged fields")]
+    /// The frame has more unknown tagged fields than its limit, such as [`UNKNOWN_TAGS_MAX`].
+    #[error("the message has too many unknown tagged fields")]
     UnknownTags,
     /// The table does not contain the message.
     #[error("there is no such message")]
@@ -60,8 +60,14 @@ pub enum Fault {
 }
 
 /// Checks `body` as a `message` of `version`. Returns its length in bytes.
-pub fn message(message: &'static Message, version: i16, body: &[u8]) -> Result<usize, Malformed> {
+pub fn message(
+    message: &'static Message,
+    version: i16,
+    body: &[u8],
+    unknown_tags_max: usize,
+) -> Result<usize, Malformed> {
     let mut walk = Walk::new(body, version, message.flexible.has(version));
+    walk.unknown_tags_left = unknown_tags_max;
     match walk.fields(&message.fields) {
         Ok(()) => Ok(walk.at),
         Err(located) => Err(located.into_malformed(message.name, version)),
@@ -130,7 +136,7 @@ struct Walk<'a> {
     version: i16,
     flexible: bool,
     elements: usize,
-    unknown_tags: usize,
+    unknown_tags_left: usize,
 }
 
 impl<'a> Walk<'a> {
@@ -141,7 +147,7 @@ impl<'a> Walk<'a> {
             version,
             flexible,
             elements: 0,
-            unknown_tags: 0,
+            unknown_tags_left: UNKNOWN_TAGS_MAX,
         }
     }
 
@@ -258,10 +264,8 @@ impl<'a> Walk<'a> {
     }
 
     fn unknown(&mut self, size: usize) -> Result<(), Fault> {
-        self.unknown_tags += 1;
-        if self.unknown_tags > UNKNOWN_TAGS_MAX {
-            return Err(Fault::UnknownTags);
-        }
+        let left = self.unknown_tags_left.checked_sub(1);
+        self.unknown_tags_left = left.ok_or(Fault::UnknownTags)?;
         self.skip(size)
     }
 
