@@ -19,6 +19,7 @@ mod damage;
 mod databases;
 mod demo;
 mod differential;
+mod dry_runs;
 mod event_ruler;
 mod eventbridge;
 mod function_state;

@@ -60,6 +60,11 @@ impl<T> Document<T> {
             generation: 0,
         }
     }
+
+    /// Returns the number of times that it was stored.
+    pub const fn generation(&self) -> u32 {
+        self.generation
+    }
 }
 
 impl Access {
@@ -121,7 +126,8 @@ impl Access {
         self.ask(Put(record)).await
     }
 
-    fn document_names<T: DocumentKind>(&self) -> Vec<String> {
+    /// Returns the names of all documents of a kind, in order.
+    pub fn document_names<T: DocumentKind>(&self) -> Vec<String> {
         let image = self.image();
         let first = DeploymentKey {
             kind: kind::<T>(),

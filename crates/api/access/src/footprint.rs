@@ -151,14 +151,26 @@ impl Footprint {
 /// Returns the names and patterns of the topics that a deployment reads or writes.
 #[must_use]
 pub fn topics_of_deployment(key: &DeploymentKey, spec: &Value) -> Vec<String> {
-    let Footprint { reads, writes, .. } = Footprint::of(key, spec, &ConnectorTypes::default());
-    let mut topics = [reads, writes].concat();
+    let (reads, writes) = reads_and_writes(key, spec, &ConnectorTypes::default());
+    [reads, writes].concat()
+}
+
+/// Returns the names and patterns of a deployment's inputs, and those of its outputs.
+#[must_use]
+pub fn reads_and_writes(
+    key: &DeploymentKey,
+    spec: &Value,
+    connector_types: &ConnectorTypes,
+) -> (Vec<String>, Vec<String>) {
+    let Footprint {
+        reads, mut writes, ..
+    } = Footprint::of(key, spec, connector_types);
     // A source without `topics` names them itself.
     if key.kind == DeploymentKind::Connector && names(spec, &["topics"]).is_empty() {
         let prefix = spec["settings"]["prefix"].as_str().unwrap_or(&key.name);
-        topics.push(format!("{prefix}.*"));
+        writes.push(format!("{prefix}.*"));
     }
-    topics
+    (reads, writes)
 }
 
 /// Returns whether a function can reach the network or the node's secrets.

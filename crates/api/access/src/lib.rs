@@ -21,5 +21,5 @@ pub use authenticator::{
 };
 pub use caller::{Caller, Identity, Proof, Right};
 pub use documents::{Document, DocumentKind};
-pub use footprint::topics_of_deployment;
+pub use footprint::{reads_and_writes, topics_of_deployment};
 pub use quotas::{ByteQuotas, Transfer};

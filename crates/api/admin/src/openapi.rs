@@ -13,16 +13,17 @@ use utoipa::openapi::{
 };
 
 /// Descriptions of the path parameters.
-const PARAMETERS: [(&str, &str); 7] = [
+const PARAMETERS: [(&str, &str); 8] = [
     (
         "name",
-        "Name of the topic, group, bus, user, token, connector type or deployment.",
+        "Name of the topic, group, bus, user, token, connector type, project or deployment.",
     ),
     (
         "verb",
         "Action: pause, resume, restart, restart-failed, rollback or reset.",
     ),
     ("id", "Schema id."),
+    ("hash", "Hash of the component, as its upload returns it."),
     (
         "subject",
         "Subject name; by convention the topic name followed by `-value` or `-key`.",

@@ -6,8 +6,8 @@ use futures::stream::BoxStream;
 use millstream_access::{Access, Caller};
 use millstream_connect::{ConnectorHost, ConnectorTypes};
 use millstream_operations::{
-    Buses, Cluster, Components, ComputedGauges, Condition, CreatedStream, Format, Groups, Problems,
-    QueryResult, Records, ResendHistory, Schemas, Tiering,
+    Buses, Change, Cluster, Components, ComputedGauges, Condition, CreatedStream, Export, Format,
+    Groups, Problems, Proposal, QueryResult, Records, ResendHistory, Schemas, Tiering,
 };
 use millstream_runtime::Runtime;
 use millstream_schema::SchemaLookup;
@@ -107,6 +107,17 @@ pub trait Sql: Send + Sync + 'static {
     /// Deletes a stream, or a materialized view that no deployment reads. The route has checked the
     /// rights.
     async fn delete_stream(&self, caller: &Caller, name: &str) -> Result<(), Error>;
+    /// Returns the change that a `CREATE` statement or a deletion would make.
+    async fn dry_run(&self, caller: &Caller, proposal: &Proposal) -> Change;
+    /// Plans a query without running it, and adds the names that it reads to `change`.
+    async fn try_query(
+        &self,
+        caller: &Caller,
+        query: &str,
+        change: &mut Change,
+    ) -> Result<(), Error>;
+    /// Returns all streams, views and SQL functions. The route has checked the rights.
+    async fn export(&self) -> Result<Export, Error>;
     /// Returns the rows of a query and then their changes, as JSON lines.
     async fn follow(
         &self,

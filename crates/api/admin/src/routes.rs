@@ -16,6 +16,7 @@ pub mod iceberg;
 mod lake;
 pub mod oidc;
 mod permissions;
+mod projects;
 mod records;
 pub mod registry;
 mod resend;
@@ -53,6 +54,7 @@ pub fn all() -> Api {
         .merge(webhooks::routes())
         .merge(schedules::routes())
         .merge(alerts::routes())
+        .merge(projects::routes())
         .merge(eventbridge::routes())
         .merge(tier::routes())
         .merge(lake::routes())

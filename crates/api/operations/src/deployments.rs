@@ -27,6 +27,8 @@ pub trait Buses: Send + Sync + 'static {
 pub trait Components: Send + Sync + 'static {
     /// Validates and stores a component. Returns its hash.
     async fn put(&self, component: Bytes) -> Result<String, Error>;
+    /// Returns a stored component.
+    async fn get(&self, hash: &str) -> Result<Bytes, Error>;
     /// Last log lines of a function, each with time, level and message.
     fn logs(&self, function: &str) -> Vec<serde_json::Value>;
     /// Returns the committed state of one key of a function.

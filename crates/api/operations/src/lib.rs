@@ -11,6 +11,7 @@ mod groups;
 mod options;
 mod position;
 mod problems;
+mod projects;
 mod query;
 mod records;
 mod reset;
@@ -26,6 +27,10 @@ pub use groups::{GroupDetail, GroupMember, GroupOffset, GroupRow, Groups};
 pub use options::{EffectiveOption, OptionSource};
 pub use position::TopicPosition;
 pub use problems::{Problem, ProblemKind, Problems, Severity};
+pub use projects::{
+    Action, Change, DeclaredTable, Export, ExportedObject, FieldChange, LEASE_MS, Project,
+    ProjectUpdate, Proposal,
+};
 pub use query::{Condition, CreatedStream, Format, Matches, QueryResult, SkippedRecords};
 pub use records::{
     Appended, Consume, Decode, Decoder, Headers, Produce, ReadPosition, Reader, Records,

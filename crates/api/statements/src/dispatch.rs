@@ -12,7 +12,7 @@ use crate::system::System;
 use crate::{OtherNodes, Ports, Transaction};
 use futures::future::BoxFuture;
 use millstream_access::Caller;
-use millstream_runtime::Runtime;
+use millstream_runtime::{Runtime, Tasks};
 use millstream_sql::{
     Command, Engine, EngineConfig, Error, Limits, Outcome, Request, Rows, Session, StreamKind,
     drop_stream_name, drops_view,
@@ -30,6 +30,7 @@ pub struct Statements {
     pub(crate) commits: Arc<Commits>,
     pub(crate) queries: Arc<Queries>,
     pub(crate) query_metrics: QueryMetrics,
+    pub(crate) tasks: Tasks,
 }
 
 impl Statements {
@@ -112,6 +113,7 @@ impl Statements {
             commits,
             queries,
             query_metrics,
+            tasks: runtime.tasks.clone(),
         }))
     }
 

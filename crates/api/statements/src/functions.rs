@@ -175,9 +175,10 @@ impl Statements {
 fn row(stored: SqlFunction) -> SqlFunctionRow {
     let arguments = stored.arguments();
     let returns = stored.returns();
+    let sql = stored.statement();
     let SqlFunction { name, function, .. } = stored;
     SqlFunctionRow {
-        sql: format!("CREATE FUNCTION {name}({arguments}) RETURNS {returns} AS '{function}'"),
+        sql,
         name,
         arguments,
         returns,

@@ -10,6 +10,8 @@ mod connection;
 mod diamonds;
 mod dispatch;
 mod drop_table;
+mod dry_run;
+mod export;
 mod functions;
 mod load;
 mod materialized_views;

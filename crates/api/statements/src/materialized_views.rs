@@ -5,11 +5,77 @@ use crate::streams::{Created, Streams, describe_for, schemas_error, stream_key};
 use millstream_access::Caller;
 use millstream_schema::{key_subject, value_subject};
 use millstream_sql::system_rows::MaterializedViewRow;
-use millstream_sql::{StreamSpec, ViewCreation, decide_view, refuse_if_read};
+use millstream_sql::{ExistingNames, StreamSpec, ViewCreation, decide_view, refuse_if_read};
 use millstream_task::{Deployment, DeploymentState, DeploymentStatus, Error};
 use millstream_types::TopicConfig;
 
+/// A validated `CREATE MATERIALIZED VIEW` before its first change.
+pub(crate) struct ViewPlan {
+    pub(crate) spec: StreamSpec,
+    pub(crate) existing_names: ExistingNames,
+    pub(crate) creation: ViewCreation,
+    /// Notice or warning about a diamond in the inputs.
+    pub(crate) diamond: Option<String>,
+}
+
 impl Streams {
+    /// Decides about a statement that compiled to `spec`, without looking at the view's readers.
+    pub(crate) async fn plan_view(
+        &self,
+        client: &Client,
+        spec: StreamSpec,
+    ) -> Result<ViewPlan, Error> {
+        let (mut spec, diamond) = self.without_diamond(client, spec).await?;
+        let existing_names = self
+            .existing_names(&client.caller, &stream_key(&spec.name), &spec.output)
+            .await?;
+        let old = existing_names.stream.as_ref();
+        spec.partitions = spec.partitions.or(old.and_then(|old| old.partitions));
+        let creation = decide_view(&spec, &existing_names, &self.specs(), self.lookup.as_ref())?;
+        if creation != ViewCreation::Exists {
+            self.check(&spec, old).await?;
+        }
+        Ok(ViewPlan {
+            spec,
+            existing_names,
+            creation,
+            diamond,
+        })
+    }
+
+    /// Returns the views that must be computed again together with `old`, and adds to `warnings`.
+    ///
+    /// # Errors
+    /// A reader cannot follow the change to `spec`, or history would be lost.
+    pub(crate) async fn followers(
+        &self,
+        client: &Client,
+        (old, spec): (&StreamSpec, &StreamSpec),
+        warnings: &mut Vec<String>,
+    ) -> Result<Vec<StreamSpec>, Error> {
+        spec.check_history(old, self.topics.as_ref()).await?;
+        if let Some(action) = spec.breaking_change(old) {
+            self.check_no_readers(&client.caller, old, &action, &[])
+                .await?;
+        }
+        let readers;
+        if let Some(change) = spec.needs_new_topic(old) {
+            readers = self
+                .readers_to_rebuild(client, (old, spec), &change)
+                .await?;
+            warnings.extend(readers.iter().map(|reader| {
+                format!(
+                    "the materialized view {:?} is computed again too, because {change}",
+                    reader.name
+                )
+            }));
+        } else {
+            readers = self.copies_to_rebuild(client, (old, spec)).await?;
+        }
+        warnings.extend(zone_warning(old, spec));
+        Ok(readers)
+    }
+
     /// Runs a `CREATE MATERIALIZED VIEW` statement that compiled to `spec`.
     pub(crate) async fn create_view(
         &self,
@@ -17,19 +83,15 @@ impl Streams {
         spec: StreamSpec,
     ) -> Result<Created, Error> {
         let caller = &client.caller;
-        let (mut spec, diamond) = self.without_diamond(client, spec).await?;
-        let existing_names = self
-            .existing_names(caller, &stream_key(&spec.name), &spec.output)
-            .await?;
-        spec.partitions = spec.partitions.or(existing_names
-            .stream
-            .as_ref()
-            .and_then(|old| old.partitions));
-        let creation = decide_view(&spec, &existing_names, &self.specs(), self.lookup.as_ref())?;
+        let ViewPlan {
+            mut spec,
+            existing_names,
+            creation,
+            diamond,
+        } = self.plan_view(client, spec).await?;
         if creation == ViewCreation::Exists {
             return Ok(self.unchanged(&spec));
         }
-        self.check(&spec, existing_names.stream.as_ref()).await?;
         if let Some(old) = &existing_names.stream
             && let Some(status) = self.host.cluster_status_of(&stream_key(&old.name)).await
         {
@@ -41,24 +103,7 @@ impl Streams {
             None => self.adopt_topic(&mut spec).await?,
             Some(_) if creation == ViewCreation::Continue => {}
             Some(old) => {
-                spec.check_history(old, self.topics.as_ref()).await?;
-                if let Some(action) = spec.breaking_change(old) {
-                    self.check_no_readers(caller, old, &action, &[]).await?;
-                }
-                if let Some(change) = spec.needs_new_topic(old) {
-                    readers = self
-                        .readers_to_rebuild(client, (old, &spec), &change)
-                        .await?;
-                    warnings.extend(readers.iter().map(|reader| {
-                        format!(
-                            "the materialized view {:?} is computed again too, because {change}",
-                            reader.name
-                        )
-                    }));
-                } else {
-                    readers = self.copies_to_rebuild(client, (old, &spec)).await?;
-                }
-                warnings.extend(zone_warning(old, &spec));
+                readers = self.followers(client, (old, &spec), &mut warnings).await?;
                 let has_rows = existing_names
                     .topic
                     .as_ref()
@@ -114,13 +159,17 @@ impl Streams {
     /// The new topic of a view does not inherit `lake.enable`, because only an administrator may
     /// publish the rows of another statement.
     pub(crate) fn warn_of_lost_table(&self, client: &Client, name: &str) {
-        let topic = self.topics.topic(name);
-        let config = topic.and_then(|topic| TopicConfig::parse(&topic.configs).ok());
-        if config.is_some_and(|config| config.lake_enable) {
+        if self.has_lake_table(name) {
             client.warnings.lock().insert(format!(
                 "{name:?} gets a new topic, so its Iceberg table is deleted; `millstream topic alter {name} --config lake.enable=true` creates the new one"
             ));
         }
+    }
+
+    pub(crate) fn has_lake_table(&self, name: &str) -> bool {
+        let topic = self.topics.topic(name);
+        let config = topic.and_then(|topic| TopicConfig::parse(&topic.configs).ok());
+        config.is_some_and(|config| config.lake_enable)
     }
 
     /// Deletes a stream or a view, but not its topics.
@@ -146,38 +195,29 @@ impl Streams {
         action: &str,
         except: &[StreamSpec],
     ) -> Result<(), Error> {
-        let all = self.host.cluster_status().await;
-        let topics: Vec<&String> = std::iter::once(&view.output)
-            .chain(&view.late_topic)
-            .collect();
-        let reader = |deployment: &Deployment| {
-            let (noun, inputs) = match StreamSpec::of(deployment) {
-                Some(spec) if except.contains(&spec) => return None,
-                Some(spec) => (spec.noun(), [spec.inputs(), spec.inlined()].concat()),
-                None => (
-                    deployment.key.kind.as_str(),
-                    all.iter()
-                        .find(|one| one.key == deployment.key)?
-                        .inputs
-                        .clone(),
-                ),
-            };
-            inputs
-                .iter()
-                .any(|input| topics.contains(&input))
-                .then(|| describe_for(caller, noun, deployment))
+        let describe = |reader: &Deployment| {
+            let stream = StreamSpec::of(reader);
+            let noun = (stream.as_ref()).map_or(reader.key.kind.as_str(), StreamSpec::noun);
+            describe_for(caller, noun, reader)
         };
-        refuse_if_read(
-            &view.name,
-            action,
-            &self
-                .host
-                .deployments()
-                .iter()
-                .filter_map(reader)
-                .collect::<Vec<_>>(),
-        )?;
-        Ok(())
+        let readers = self.readers(view, except).await;
+        let readers = Vec::from_iter(readers.iter().map(describe));
+        Ok(refuse_if_read(&view.name, action, &readers)?)
+    }
+
+    /// Returns the deployments other than `except` that read a stream or a view.
+    pub(crate) async fn readers(&self, of: &StreamSpec, except: &[StreamSpec]) -> Vec<Deployment> {
+        let all = self.host.cluster_status().await;
+        let is_output =
+            |topic: &String| *topic == of.output || of.late_topic.as_ref() == Some(topic);
+        let mut readers = self.host.deployments();
+        readers.retain(|deployment| match StreamSpec::of(deployment) {
+            Some(spec) if except.contains(&spec) => false,
+            Some(spec) => spec.inputs().iter().chain(spec.inlined()).any(is_output),
+            None => (all.iter())
+                .any(|one| one.key == deployment.key && one.inputs.iter().any(is_output)),
+        });
+        readers
     }
 
     /// Deletes a view with its state, results and late rows. Its dead letters remain.

@@ -10,7 +10,7 @@ use millstream_operations::{
     Condition, CreatedStream, Format, Matches, QueryResult, SkippedRecords,
 };
 use millstream_record::Columns;
-use millstream_sql::{Outcome, Parameter, Request, split_statements};
+use millstream_sql::{Command, Outcome, Parameter, Request, split_statements};
 use millstream_task::Error as TaskError;
 use millstream_types::ErrorKind;
 use serde_json::Value;
@@ -78,17 +78,51 @@ fn total(counts: &[LeftOutCount]) -> Vec<SkippedRecords> {
         .collect()
 }
 
+/// Returns whether a statement changes deployments, topics and schemas one after another.
+fn has_several_steps(statement: &str) -> bool {
+    // This test saves the second parse of every other statement.
+    let first = statement.split_whitespace().next().unwrap_or_default();
+    (first.eq_ignore_ascii_case("CREATE") || first.eq_ignore_ascii_case("DROP"))
+        && matches!(
+            Command::parse(statement),
+            Ok(Command::CreateStream | Command::DropStream | Command::DropTable(_))
+        )
+}
+
 impl Statements {
     /// Runs statements one after another and encodes their rows. `values` are those of `$1`, `$2`
     /// and so on.
     pub async fn query(
-        &self,
+        self: &Arc<Self>,
         caller: &Caller,
         sql: &str,
         values: Vec<Value>,
         format: Format,
     ) -> Result<QueryResult, TaskError> {
         let statements = split_statements(sql)?;
+        if !statements.iter().all(|one| has_several_steps(one)) {
+            return self.run_all(caller, statements, values, format).await;
+        }
+        // A client that disconnects must not leave a view deleted, or its readers stopped.
+        let (sender, receiver) = tokio::sync::oneshot::channel();
+        let this = self.clone();
+        let caller = caller.clone();
+        self.tasks
+            .spawn_until_stopped("CREATE or DROP", async move {
+                let _ = sender.send(this.run_all(&caller, statements, values, format).await);
+            });
+        receiver
+            .await
+            .map_err(|_| millstream_sql::Error::Stopping)?
+    }
+
+    async fn run_all(
+        &self,
+        caller: &Caller,
+        statements: Vec<String>,
+        values: Vec<Value>,
+        format: Format,
+    ) -> Result<QueryResult, TaskError> {
         if statements.is_empty() {
             return Err(TaskError::new(
                 ErrorKind::Invalid,

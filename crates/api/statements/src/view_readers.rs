@@ -4,7 +4,7 @@ use crate::drop_table::take_readers;
 use crate::permissions::Client;
 use crate::streams::{Created, Streams, stream_key};
 use millstream_sql::{Request, StreamSpec};
-use millstream_task::{DeploymentState, Error};
+use millstream_task::{Deployment, DeploymentState, Error};
 use millstream_types::ErrorKind;
 
 impl Streams {
@@ -34,6 +34,30 @@ impl Streams {
             spec.check_history(reader, self.topics.as_ref()).await?;
         }
         Ok(readers)
+    }
+
+    /// Returns the readers for which the change of `old` to `spec` would be refused.
+    pub(crate) async fn blockers(
+        &self,
+        client: &Client,
+        (old, spec): (&StreamSpec, &StreamSpec),
+    ) -> Vec<Deployment> {
+        if spec.breaking_change(old).is_some() {
+            return self.readers(old, &[]).await;
+        }
+        let mut blockers = Vec::new();
+        if spec.needs_new_topic(old).is_some() {
+            let mut rebuilt = Vec::new();
+            take_readers(
+                &old.output,
+                &mut self.own_running_specs(client),
+                &mut rebuilt,
+            );
+            for view in std::iter::once(old).chain(&rebuilt) {
+                blockers.extend(self.readers(view, &rebuilt).await);
+            }
+        }
+        blockers
     }
 
     /// Returns the streams and views whose statements may run again with the caller's rights.

@@ -39,13 +39,26 @@ fn system_tables_page_is_current() {
     check("system-tables.md", &system_tables::page());
 }
 
+#[cfg(all(feature = "sql", feature = "functions"))]
+#[test]
+fn project_schema_is_current() {
+    let mut schema = millstream_server::project_schema();
+    schema.sort_all_objects();
+    let text = format!("{schema:#}\n");
+    assert!(!text.contains("$ref"));
+    check_text("project.schema.json", &text);
+}
+
 fn check(file: &str, page: &Page) {
+    check_text(file, &page.render());
+}
+
+fn check_text(file: &str, text: &str) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("../../../docs/reference")
         .join(file);
-    let text = page.render();
     if std::env::var_os("MILLSTREAM_BLESS").is_some() {
-        std::fs::write(&path, &text).unwrap();
+        std::fs::write(&path, text).unwrap();
     }
     let is_current = std::fs::read_to_string(&path).is_ok_and(|stored| stored == text);
     assert!(

@@ -7,6 +7,7 @@ mod cluster;
 mod error;
 mod kinds;
 mod node;
+mod project_schema;
 mod settings;
 
 pub use adapters::controller::options_of_lost_topic;
@@ -19,6 +20,7 @@ pub use millstream_connect::Environment;
 #[cfg(feature = "sql")]
 pub use millstream_sql::SystemTable;
 pub use node::{Bound, Node, Testing, check_bucket};
+pub use project_schema::project_schema;
 pub use settings::{
     KafkaListener, Secrets, Settings, SettingsError, Sources, all_definitions, toml_problem,
 };

@@ -1,6 +1,7 @@
 //! Connections and API destinations, which the HTTP targets of many rules share.
 
 use millstream_sender::Connection;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Port to the stored connections and destinations. It is called for each attempt of a delivery.
@@ -13,7 +14,8 @@ pub trait Connections: Send + Sync + 'static {
 }
 
 /// An HTTP endpoint with a name.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
 pub struct Destination {
     /// URL, in whose path each `*` stands for a path value of the target.
     pub url: String,

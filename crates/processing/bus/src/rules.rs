@@ -24,8 +24,8 @@ use millstream_secret::Environment;
 use millstream_sender::Sender;
 use millstream_task::{
     Deployment, DeploymentKey, DeploymentKind, Error as TaskError, FanOutPlan, FunctionReference,
-    FunctionRunner, FunctionUse, Kind, Lane, Operator, Plan, Span, StartAt, TopicView, Topics,
-    Work,
+    FunctionRunner, FunctionUse, Impact, Kind, Lane, Operator, Plan, Span, StartAt, TopicView,
+    Topics, Work,
 };
 use millstream_types::{ErrorKind, TopicPartition};
 use serde::Deserialize;
@@ -226,6 +226,34 @@ impl Kind for Rules {
             return Err(Error::Undelivered { rule, events }.into());
         }
         Ok(())
+    }
+
+    async fn impact(
+        &self,
+        current: &Deployment,
+        next: Option<&Deployment>,
+    ) -> Result<Impact, TaskError> {
+        let parse = |one: &Deployment| RuleSpec::deserialize(&one.spec).ok();
+        let mut lost = Vec::new();
+        match (parse(current), next.map(parse)) {
+            (_, None) => lost.push("its progress".to_owned()),
+            (Some(old), Some(Some(new))) if old.input.topic() != new.input.topic() => {
+                lost.push(format!("its progress in {}", old.input.topic()));
+            }
+            (Some(old), Some(Some(new))) => {
+                let kept = new.all_targets();
+                let mut removed = old.all_targets();
+                removed.retain(|target| kept.iter().all(|one| one.id != target.id));
+                let progress = |id: &str| format!("the progress of its target {id}");
+                lost.extend(removed.iter().map(|target| progress(&target.id)));
+            }
+            _ => {}
+        }
+        let loss = |lost: String| format!("{lost}, with the events that are not delivered yet");
+        Ok(Impact {
+            losses: lost.into_iter().map(loss).collect(),
+            ..Impact::default()
+        })
     }
 
     async fn spans(&self, next: &Deployment) -> Result<Vec<Span>, TaskError> {

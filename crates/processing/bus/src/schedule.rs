@@ -14,6 +14,7 @@ use millstream_task::{
     SourceBatch, SourceOutput, SourcePlan, SourceReader, Topics, Work,
 };
 use millstream_types::{ErrorKind, TimestampMs};
+use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -26,15 +27,22 @@ const DELAY_SECONDS_MAX: i64 = 60;
 const SLEEP_MS_MAX: i64 = 10_000;
 
 /// Spec of a schedule.
-#[derive(Debug, Clone, Deserialize)]
+#[derive(Debug, Clone, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-struct ScheduleSpec {
+pub struct ScheduleSpec {
+    /// Bus that gets the events.
     bus: String,
+    /// Times of the events, such as `rate(1 hour)` or `0 6 * * MON-FRI`.
     expression: String,
+    /// Time zone of the expression; UTC by default.
     time_zone: Option<String>,
+    /// Source of the events; `/schedules/NAME` by default.
     source: Option<String>,
+    /// Type of the events; `Scheduled Event` by default.
     r#type: Option<String>,
+    /// Subject of the events.
     subject: Option<String>,
+    /// Data of the events.
     data: Option<Value>,
 }
 

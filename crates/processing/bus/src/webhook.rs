@@ -6,6 +6,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use millstream_types::TimestampMs;
 use ring::hmac;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
@@ -15,8 +16,9 @@ const TOLERANCE_SECONDS: u64 = 300;
 /// Maximum number of signatures that are tried. A sender has two while it changes its secret.
 const SIGNATURES_MAX: usize = 8;
 
-/// Settings of an incoming webhook. It has no `Debug`, so that the secret cannot reach a log.
-#[derive(Clone, Serialize, Deserialize)]
+/// Settings of an incoming webhook.
+// It has no `Debug`, so that the secret cannot reach a log.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Webhook {
     /// Bus that gets the events.
@@ -28,7 +30,7 @@ pub struct Webhook {
 }
 
 /// Format of the signature of a request.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum SignatureScheme {
     /// The symmetric scheme of <https://www.standardwebhooks.com>, also with the header names of Svix.

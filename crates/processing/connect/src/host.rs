@@ -9,8 +9,8 @@ pub use folders::AllowedFolders;
 
 use crate::types::{Factory, SinkFactory, SourceFactory};
 use crate::{
-    Connections, ConnectorTypes, Error, History, LocalPath, Outgoing, SchemaRegistry, SharedState,
-    SinkContext, SourceContext, Spec,
+    Connections, ConnectorTypes, Direction, Error, History, LocalPath, Outgoing, SchemaRegistry,
+    SharedState, SinkContext, SourceContext, Spec,
 };
 use async_trait::async_trait;
 use masked::MaskedOperator;
@@ -18,8 +18,8 @@ use millstream_runtime::Runtime;
 use millstream_secret::{self as secret, Environment, Secrets};
 use millstream_sender::Sender;
 use millstream_task::{
-    Deployment, DeploymentKind, FunctionReference, FunctionRunner, FunctionUse, Guarantee, Kind,
-    Origin, Plan, SourcePlan, SourceProgress, TopicView, Topics, Work,
+    Deployment, DeploymentKind, FunctionReference, FunctionRunner, FunctionUse, Guarantee, Impact,
+    Kind, Origin, Plan, SourcePlan, SourceProgress, TopicView, Topics, Work,
 };
 use millstream_types::{ErrorKind, PartitionIndex, TopicPartition};
 use serde_json::Value;
@@ -88,6 +88,30 @@ impl Kind for ConnectorHost {
             self.check_secret_file(name, &file).await?;
         }
         Ok(())
+    }
+
+    async fn impact(
+        &self,
+        current: &Deployment,
+        next: Option<&Deployment>,
+    ) -> Result<Impact, millstream_task::Error> {
+        let kind = &current.spec["type"];
+        // A position, and what a connector keeps in its external system, belong to its type.
+        if next.is_some_and(|next| next.spec["type"] == *kind) {
+            return Ok(Impact::default());
+        }
+        let loss = match self.types.direction(kind.as_str().unwrap_or_default()) {
+            Some(Direction::Sink) => "its progress",
+            _ if self.is_measured(current) => {
+                "its position, and its replication slot if it has one"
+            }
+            _ => "its position",
+        };
+        Ok(Impact {
+            losses: vec![loss.to_owned()],
+            needs_deletion: next.is_some(),
+            ..Impact::default()
+        })
     }
 
     async fn release(&self, deployment: &Deployment) -> Result<(), millstream_task::Error> {

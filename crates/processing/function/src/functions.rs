@@ -8,10 +8,11 @@ use async_trait::async_trait;
 use millstream_record::{Columns, Failure, Outcome, Output};
 use millstream_secret as secret;
 use millstream_task::{
-    Deployment, DeploymentKey, DeploymentKind, ErrorPolicy, InputPartition, Kind, MergedBatch,
-    MergedResult, MergedStop, Operator, Plan, StatefulOperator, Work,
+    Deployment, DeploymentKey, DeploymentKind, ErrorPolicy, Impact, InputPartition, Kind,
+    MergedBatch, MergedResult, MergedStop, Operator, Plan, StatefulOperator, Work,
 };
 use millstream_telemetry::Metrics;
+use serde::Deserialize;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -133,12 +134,36 @@ impl Functions {
         }))
     }
 
-    async fn check(&self, deployment: &Deployment) -> Result<(), Error> {
+    /// Returns a stored component.
+    ///
+    /// # Errors
+    /// `NotFound`, or an error of the log.
+    pub async fn download(
+        &self,
+        hash: millstream_wasm::ComponentHash,
+    ) -> Result<bytes::Bytes, Error> {
+        self.0.components.get(hash).await
+    }
+
+    /// Validates a spec. Unless it is a dry run, that registers the schemas of the outputs.
+    async fn check(
+        &self,
+        deployment: &Deployment,
+        is_dry_run: bool,
+    ) -> Result<(), millstream_task::Error> {
+        let secrets = secret::inline_secrets(&deployment.spec["settings"], &[]);
+        let masked = |error: Error| {
+            millstream_task::Error::new(error.kind(), secrets.mask_in(&error.to_string()))
+        };
+        self.try_open(deployment, is_dry_run).await.map_err(masked)
+    }
+
+    async fn try_open(&self, deployment: &Deployment, is_dry_run: bool) -> Result<(), Error> {
         let function = &deployment.key.name;
         let spec = FunctionSpec::of(deployment, self.0.engine.limits())?;
         // The function validates its own settings before the deployment is stored.
         // If a first deploy is refused, its lines must not remain for the next user of the name.
-        let logs = if deployment.generation == 1 {
+        let logs = if deployment.generation == 1 || is_dry_run {
             self.0.logs.separate()
         } else {
             self.0.logs.clone()
@@ -148,9 +173,10 @@ impl Functions {
             metrics: Metrics::new(),
             ..self.0.clone()
         };
-        let caller = Caller::open(&ports, function, &spec, None).await?;
+        let mut caller = Caller::open(&ports, function, &spec, None).await?;
         caller.prepare().await?;
-        if let Some(codec) = &caller.codec {
+        if let Some(codec) = &mut caller.codec {
+            codec.is_preview = is_dry_run;
             codec.register_outputs().await?;
         }
         Ok(())
@@ -203,11 +229,47 @@ impl Kind for Functions {
     }
 
     async fn validate(&self, deployment: &Deployment) -> Result<(), millstream_task::Error> {
-        let secrets = secret::inline_secrets(&deployment.spec["settings"], &[]);
-        let masked = |error: Error| {
-            millstream_task::Error::new(error.kind(), secrets.mask_in(&error.to_string()))
+        self.check(deployment, false).await
+    }
+
+    async fn dry_run(&self, deployment: &Deployment) -> Result<(), millstream_task::Error> {
+        self.check(deployment, true).await
+    }
+
+    async fn impact(
+        &self,
+        current: &Deployment,
+        next: Option<&Deployment>,
+    ) -> Result<Impact, millstream_task::Error> {
+        let parse = |one: &Deployment| FunctionSpec::deserialize(&one.spec).ok();
+        let mut impact = Impact::default();
+        let (old, new) = match (parse(current), next.map(parse)) {
+            (Some(old), Some(Some(new))) => (old, new),
+            (Some(old), None) if old.has_task() => {
+                let state = if old.has_state() { "state and " } else { "" };
+                impact.losses.push(format!("its {state}progress"));
+                return Ok(impact);
+            }
+            _ => return Ok(impact),
         };
-        self.check(deployment).await.map_err(masked)
+        if old.component != new.component {
+            impact.effects.push("new code".to_owned());
+        }
+        let keying = |spec: &FunctionSpec| {
+            let state = spec.state.clone().unwrap_or_default();
+            spec.has_state().then_some((state.key_by, state.time))
+        };
+        if keying(&old) != keying(&new) {
+            let topics = self.0.topics.as_ref();
+            let keys = stateful::unusable_keys(topics, &current.key, keying(&new)).await?;
+            impact.needs_deletion = keys > 0;
+            impact.losses.extend((keys > 0).then(|| format!(
+                "the state of {keys} keys, which does not fit the new `state`, and its progress; it starts again like a new function"
+            )));
+        } else if old.has_state() {
+            impact.effects.push("keeps its state".to_owned());
+        }
+        Ok(impact)
     }
 
     async fn work(&self, deployment: &Deployment) -> Result<Work, millstream_task::Error> {

@@ -162,6 +162,20 @@ pub(crate) async fn check_empty(
     }
 }
 
+/// Returns the number of stored keys that a generation with this `key_by` and time cannot use, or
+/// one without state.
+pub(crate) async fn unusable_keys(
+    topics: &dyn Topics,
+    function: &DeploymentKey,
+    keying: Option<(Option<String>, Time)>,
+) -> Result<usize, Error> {
+    let stored = committed_state(topics, function, SUMMARY).await?;
+    let summary = stored.as_deref().map(Summary::decode).transpose()?;
+    let summary = summary.unwrap_or_default();
+    let fits = keying == Some((summary.key_by, summary.time));
+    Ok(if fits { 0 } else { summary.keys })
+}
+
 fn unreadable() -> Error {
     Error::new(
         ErrorKind::Corrupt,

@@ -1,12 +1,14 @@
 //! Stored credentials of an HTTP API or a bucket. The types have no `Debug`, so that they cannot reach a log.
 
 use bytes::Bytes;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 use std::collections::BTreeMap;
 
 /// Credentials for an HTTP API or a bucket.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
 pub struct Connection {
     pub authorization: Authorization,
     /// Additions to each request. They have priority over those of a target.
@@ -15,7 +17,7 @@ pub struct Connection {
 }
 
 /// Authorization of a request.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum Authorization {
     /// Basic authentication (RFC 7617).
@@ -49,7 +51,7 @@ pub enum Authorization {
 }
 
 /// Additions to a request.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Parameters {
     pub headers: BTreeMap<String, String>,

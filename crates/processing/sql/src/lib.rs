@@ -46,9 +46,10 @@ pub use output::{Format, encode};
 pub use query::{QueryStream, batch_bytes};
 pub use session::{
     Access, AddColumns, Command, CreateTable, CreateView, DropTable, Frontend, Insert,
-    LoadFrontend, Modify, OnExisting, Outcome, Parameter, RecordWriter, Relation, RelationKind,
-    Relations, Request, Right, Rows, SavedViews, Session, Upsert, Words, Write, parameter_count,
-    quoted, table_schema, target_columns,
+    LoadFrontend, Modify, OnExisting, Outcome, Parameter, QueryNames, RecordWriter, Relation,
+    RelationKind, Relations, Request, Right, Rows, SavedViews, Session, StreamOutline, Upsert,
+    Words, Write, has_same_tokens, parameter_count, quoted, table_schema, target_columns,
+    with_or_replace,
 };
 pub use stream::{
     Creation, ExistingNames, ExistingTopic, StreamKind, StreamSpec, decide as decide_stream,

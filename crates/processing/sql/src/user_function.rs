@@ -21,7 +21,7 @@ use millstream_task::{FunctionReference, FunctionRunner, FunctionUse};
 use millstream_types::ErrorKind;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Names that are syntax of the dialect rather than registered functions.
@@ -89,6 +89,22 @@ impl SqlFunction {
             Returns::Value(sql_type) => sql_type.clone(),
             Returns::Table(columns) => format!("TABLE({})", columns_sql(columns)),
         }
+    }
+
+    /// Returns the statement that creates it.
+    #[must_use]
+    pub fn statement(&self) -> String {
+        let Self { name, function, .. } = self;
+        let arguments = self.arguments();
+        let returns = self.returns();
+        format!("CREATE FUNCTION {name}({arguments}) RETURNS {returns} AS '{function}'")
+    }
+
+    /// Returns whether this copy in a stream or view has the stored `signature` and runs `component`.
+    #[must_use]
+    pub fn is_copy_of(&self, mut signature: Self, component: Option<&str>) -> bool {
+        signature.component = component.map(str::to_owned);
+        *self == signature
     }
 
     /// Returns the error for a function that does not exist.
@@ -182,6 +198,13 @@ impl FunctionScope {
         })??;
         Ok(GuestCall::new(function, types, guest))
     }
+}
+
+/// Returns the names of the functions that a statement calls and that are not built in.
+pub(crate) fn user_calls(state: &SessionState, statement: &Statement) -> BTreeSet<String> {
+    let mut names = syntax::called_names(statement);
+    names.retain(|name| !is_built_in(state, name));
+    names
 }
 
 fn is_built_in(state: &SessionState, name: &str) -> bool {

@@ -3,6 +3,7 @@
 
 mod authors;
 mod cluster;
+mod dry_run;
 mod entry;
 mod lag;
 mod lake;

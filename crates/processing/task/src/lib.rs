@@ -47,7 +47,7 @@ pub use output::partitioner::partition_for_key as partition_of;
 pub use own_headers::keep_own_headers;
 pub use ports::functions::{FunctionReference, FunctionRunner, FunctionUse, OpenFunction, Origin};
 pub use ports::operator::{
-    ErrorPolicy, Guarantee, Kind, Operator, OperatorError, Plan, StartAt, Work,
+    ErrorPolicy, Guarantee, Impact, Kind, Operator, OperatorError, Plan, StartAt, Work,
 };
 pub use ports::owners::{Owner, OwnerRequest, Owners};
 pub use ports::producer::Producer;

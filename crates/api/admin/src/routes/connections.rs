@@ -21,6 +21,34 @@ pub fn routes() -> Api {
     documents::routes::<Connection>(connection).merge(documents::routes::<Destination>(destination))
 }
 
+/// Returns the spec of a connection with `***` in place of everything that may be secret.
+pub fn masked(spec: &Value) -> Value {
+    let mut shown = mask_field("connection", spec);
+    let mut mask = |pointer: &str, like: &str| {
+        if let Some((field, value)) = shown.pointer_mut(pointer).zip(spec.pointer(pointer)) {
+            *field = mask_field(like, value);
+        }
+    };
+    // The name `authorization` has masked all of its fields.
+    for (field, like) in [
+        ("basic/username", "name"),
+        ("api_key/header", "name"),
+        ("oauth/client_id", "name"),
+        ("oauth/method", "name"),
+        ("oauth/parameters/body/scope", "name"),
+        ("oauth/token_url", "url"),
+        ("s3/access_key_id", "name"),
+        ("s3/region", "name"),
+        ("s3/url", "url"),
+        ("s3/endpoint", "url"),
+    ] {
+        mask(&format!("/authorization/{field}"), like);
+    }
+    mask("/parameters/query", "secret");
+    mask("/parameters/body", "secret");
+    shown
+}
+
 impl Resource for Connection {
     fn validate(&self, _: &Node) -> ApiResult<()> {
         check_parameters(&self.parameters)?;

@@ -179,7 +179,8 @@ async fn delete<T: Resource>(
     Ok(StatusCode::NO_CONTENT)
 }
 
-fn parse<T: Resource>(spec: &Value) -> ApiResult<T> {
+/// Parses the spec of a request.
+pub fn parse<T: Resource>(spec: &Value) -> ApiResult<T> {
     T::deserialize(spec)
         .map_err(|error| invalid(format!("the spec of the {} is invalid: {error}", T::NOUN)))
 }

@@ -10,8 +10,9 @@ use crate::ports::Node;
 use crate::response::{ApiError, ApiResult, JsonBody};
 use crate::route_doc::RouteDoc;
 use crate::routes::deployments::{Deploy, deploy, deploy_doc};
-use axum::extract::{Request, State};
-use axum::http::StatusCode;
+use axum::extract::{Path, Request, State};
+use axum::http::{StatusCode, header};
+use axum::response::IntoResponse;
 use axum::{Extension, Json};
 use millstream_access::{Caller, Right};
 use millstream_metadata::access::Operation;
@@ -36,6 +37,12 @@ pub fn routes() -> Api {
                 .untyped_request("application/wasm", json!("(the component)"))
                 .status(201)
                 .response_like(json!({"hash": hash, "bytes": 86_481})),
+        )
+        .get(
+            "/v1/components/{hash}",
+            download,
+            RouteDoc::new("Download a Wasm component.")
+                .text_response("application/wasm", "(the component)"),
         )
         .post(
             "/v1/functions",
@@ -81,6 +88,14 @@ async fn upload(
         StatusCode::CREATED,
         Json(json!({"hash": hash, "bytes": bytes})),
     ))
+}
+
+async fn download(
+    State(node): State<Arc<Node>>,
+    Path(hash): Path<String>,
+) -> ApiResult<impl IntoResponse> {
+    let component = components(&node)?.get(&hash).await?;
+    Ok(([(header::CONTENT_TYPE, "application/wasm")], component))
 }
 
 /// Returns the port to the components, or an error in a build without functions.

@@ -17,7 +17,7 @@ use millstream_task::{
     Deployment, DeploymentKind, DeploymentStore, Error as TaskError, FunctionRunner, Host, Topics,
 };
 use millstream_telemetry::Metrics;
-use millstream_types::TimestampMs;
+use millstream_types::{ErrorKind, TimestampMs};
 use millstream_wasm::{Engine, EngineLimits};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -139,6 +139,14 @@ impl Components for NodeComponents {
             .await
             .map_err(|error| TaskError::new(error.kind(), error.to_string()))?;
         Ok(hash.to_string())
+    }
+
+    async fn get(&self, hash: &str) -> Result<Bytes, TaskError> {
+        let invalid = |message: String| TaskError::new(ErrorKind::Invalid, message);
+        Ok(self
+            .functions
+            .download(hash.parse().map_err(invalid)?)
+            .await?)
     }
 
     fn logs(&self, function: &str) -> Vec<Value> {

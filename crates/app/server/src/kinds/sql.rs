@@ -6,7 +6,9 @@ use bytes::Bytes;
 use futures::stream::BoxStream;
 use millstream_access::Caller;
 use millstream_admin::Sql;
-use millstream_operations::{Condition, CreatedStream, Format, QueryResult};
+use millstream_operations::{
+    Change, Condition, CreatedStream, Export, Format, Proposal, QueryResult,
+};
 use millstream_sql::Limits;
 use millstream_statements::{Ports, Statements};
 use millstream_task::Error as TaskError;
@@ -64,6 +66,23 @@ impl Sql for HttpSql {
 
     async fn delete_stream(&self, caller: &Caller, name: &str) -> Result<(), TaskError> {
         self.0.delete_stream(caller, name).await
+    }
+
+    async fn dry_run(&self, caller: &Caller, proposal: &Proposal) -> Change {
+        self.0.dry_run(caller, proposal).await
+    }
+
+    async fn try_query(
+        &self,
+        caller: &Caller,
+        query: &str,
+        change: &mut Change,
+    ) -> Result<(), TaskError> {
+        self.0.try_query(caller, query, change).await
+    }
+
+    async fn export(&self) -> Result<Export, TaskError> {
+        self.0.export().await
     }
 
     async fn follow(

@@ -56,21 +56,50 @@ impl StreamSpec {
         {
             return Ok(());
         }
+        let Some(loss) = self.missing_history(old, topics).await? else {
+            return Ok(());
+        };
+        let reason = format!(
+            "this would compute the materialized view {:?} again, but {loss}, which the new rows would lack. Nothing was changed. \
+             To accept that, run the statement of {:?} with OR REPLACE and WITH (allow_history_loss = true), which also permits a reset; \
+             to keep the old rows, create a view with another name",
+            old.name, self.name
+        );
+        Err(Error::Invalid { reason })
+    }
+
+    /// Describes the records that a new computation of `old` would miss, as for
+    /// [`Self::check_history`].
+    ///
+    /// # Errors
+    /// An input cannot be read.
+    pub async fn missing_history(
+        &self,
+        old: &Self,
+        topics: &dyn Topics,
+    ) -> Result<Option<String>, Error> {
         let new = if old.name == self.name { self } else { old };
         for input in new.inputs() {
             if old.inputs().contains(input)
                 && let Some(loss) = new.lost_records(input, topics).await?
             {
-                let reason = format!(
-                    "this would compute the materialized view {:?} again, but {loss}, which the new rows would lack. Nothing was changed. \
-                     To accept that, run the statement of {:?} with OR REPLACE and WITH (allow_history_loss = true), which also permits a reset; \
-                     to keep the old rows, create a view with another name",
-                    old.name, self.name
-                );
-                return Err(Error::Invalid { reason });
+                return Ok(Some(loss));
             }
         }
-        Ok(())
+        Ok(None)
+    }
+
+    /// Returns whether this query continues with the state of `old`.
+    #[must_use]
+    pub fn keeps_state_of(&self, old: &Self) -> bool {
+        let of = |spec: &Self| spec.state.as_ref().map(|state| definition(spec, state));
+        of(self) == of(old)
+    }
+
+    /// Returns the names and queries of the plain views, as they were when the statement ran.
+    pub fn copied_views(&self) -> impl Iterator<Item = (&String, &String)> {
+        let all = self.state.iter().flat_map(|state| &state.plain_views);
+        all.filter(|(name, _)| !self.inlined().contains(name))
     }
 
     /// Refuses to drop this view with `table` if it may hold the only history of another input.

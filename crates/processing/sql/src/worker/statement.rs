@@ -31,6 +31,7 @@ pub(crate) enum Call {
     ValidateStream(Box<Deployment>),
     InsertQuery(Insert),
     CheckFunction(SqlFunction),
+    QueryNames(String),
     /// Compiles a condition, and applies it to the records in the message if it has some.
     Condition {
         topic: String,
@@ -162,6 +163,7 @@ pub(super) async fn serve_call(
             session.engine.check_function(function).await?;
             Message::default()
         }
+        Call::QueryNames(query) => Message::new(&session.engine.query_names(query).await?),
         Call::Condition {
             topic,
             text,

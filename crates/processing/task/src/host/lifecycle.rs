@@ -76,11 +76,24 @@ impl Host {
         spec: Value,
         author: Option<Author>,
     ) -> Result<Deployment, Error> {
+        let next = self.next_generation(current, key, spec).await?;
+        self.put_generation(next, author).await
+    }
+
+    /// Returns the generation that a deploy of `spec` would store, without validating it.
+    ///
+    /// # Errors
+    /// `Invalid` for an invalid name, or for a `***` without a stored secret.
+    pub async fn next_generation(
+        &self,
+        current: Option<&Deployment>,
+        key: DeploymentKey,
+        spec: Value,
+    ) -> Result<Deployment, Error> {
         lifecycle::check_name(&key)?;
         let mut spec = self.restore_secrets(key.kind, spec, current)?;
         self.kind(key.kind)?.complete(&mut spec).await?;
-        let next = lifecycle::deploy(current, key, spec);
-        self.put_generation(next, author).await
+        Ok(lifecycle::deploy(current, key, spec))
     }
 
     /// Stores the spec of generation `to`, or of the previous generation, as the next one.
@@ -545,11 +558,15 @@ entry.shard.stop_others(&current).await?;
         Ok(secret::restore(spec, stored, declared)?)
     }
 
-    /// Validates a generation, and refuses it if it needs a resource of another deployment.
-    /// Otherwise either of them could get that resource at the next start of the node.
     async fn check(&self, next: &Deployment) -> Result<(), Error> {
+        self.kind(next.key.kind)?.validate(next).await?;
+        self.check_claim(next)
+    }
+
+    /// Refuses a generation that needs a resource of another deployment. Otherwise either of them
+    /// could get that resource at the next start of the node.
+    pub(super) fn check_claim(&self, next: &Deployment) -> Result<(), Error> {
         let kind = self.kind(next.key.kind)?;
-        kind.validate(next).await?;
         let Some(claim) = kind.claim(next) else {
             return Ok(());
         };

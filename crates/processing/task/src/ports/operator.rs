@@ -220,6 +220,17 @@ impl Plan {
     }
 }
 
+/// Consequences of a new generation or a deletion, in words for the user.
+#[derive(Debug, Default)]
+pub struct Impact {
+    /// Consequences that lose nothing.
+    pub effects: Vec<String>,
+    /// Records, state and progress that are deleted.
+    pub losses: Vec<String>,
+    /// Set if the new generation can only run after the deployment was deleted.
+    pub needs_deletion: bool,
+}
+
 /// A kind of deployment: converts stored specs to plans.
 #[async_trait]
 pub trait Kind: Send + Sync + 'static {
@@ -234,6 +245,22 @@ pub trait Kind: Send + Sync + 'static {
 
     /// Validates a spec before it is stored, as far as possible without running it.
     async fn validate(&self, deployment: &Deployment) -> Result<(), Error>;
+
+    /// Like [`Self::validate`], for a spec that will not be stored. It must change nothing.
+    async fn dry_run(&self, deployment: &Deployment) -> Result<(), Error> {
+        self.validate(deployment).await
+    }
+
+    /// Describes the replacement of `current` by `next`, which need not be valid, or its deletion
+    /// without one.
+    async fn impact(
+        &self,
+        current: &Deployment,
+        next: Option<&Deployment>,
+    ) -> Result<Impact, Error> {
+        let _ = (current, next);
+        Ok(Impact::default())
+    }
 
     /// Returns the spans to store with the generation `next`, which has those of the previous one.
     async fn spans(&self, next: &Deployment) -> Result<Vec<Span>, Error> {

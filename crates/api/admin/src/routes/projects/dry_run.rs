@@ -1,0 +1,350 @@
+//! `/v1/dry-run`: compares one object with the stored one. Only the node can do that, because its
+//! clients never see a stored secret.
+
+use super::fields::Masked;
+use super::objects::{ObjectKind, exists, inventory, key, topic_id};
+use crate::api::Api;
+use crate::ports::Node;
+use crate::response::{ApiError, ApiResult, JsonBody, invalid};
+use crate::route_doc::RouteDoc;
+use crate::routes::deployments::require_stored;
+use crate::routes::documents::{self, Resource};
+use crate::routes::functions::uses;
+use axum::extract::State;
+use axum::{Extension, Json};
+use millstream_access::Caller;
+use millstream_bus::{Buses, Connection, Destination, Webhook};
+use millstream_connect::Severity;
+use millstream_metadata::topics::PARTITIONS_MAX;
+use millstream_operations::{Action, Change, Proposal};
+use millstream_secret as secret;
+use millstream_task::{Deployment, DeploymentKey, DeploymentKind, Error, is_pattern};
+use millstream_types::ErrorKind;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use std::sync::Arc;
+
+/// Kind of a proposal whose spec is a statement.
+const SQL: &str = "sql";
+/// Kinds that statements create.
+const SQL_KINDS: [&str; 3] = ["stream", "view", "sql-function"];
+/// Fields of a deployment in which the node resolves no reference to a secret.
+const LITERAL_FIELDS: [&str; 4] = ["pattern", "data", "sql", "labels"];
+/// Minimum length of a secret that is masked in an error. Shorter texts occur in too many words.
+const MASKED_BYTES_MIN: usize = 4;
+
+pub fn routes() -> Api {
+    let spec = json!({"input": {"topic": "orders"}, "pattern": {"kind": ["big"]}, "target": {"topic": "big"}});
+    let change = Change {
+        kind: "rule".to_owned(),
+        name: "big".to_owned(),
+        action: Action::Create,
+        reads: vec![topic_id("orders")],
+        writes: vec![topic_id("big"), topic_id("rules.dead-letters")],
+        ..Change::default()
+    };
+    let doc = RouteDoc::new(
+        "Show what a spec, a CREATE statement or a deletion would change and lose, without changing anything. The status is 200 even if the step would fail: see `error` and `blockers`.",
+    )
+    .unaudited()
+    .request::<Proposal>(json!({"kind": "rule", "name": "big", "spec": spec}))
+    .response::<Change>(json!(change));
+    Api::default().post("/v1/dry-run", dry_run, doc)
+}
+
+async fn dry_run(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    JsonBody(proposal): JsonBody<Proposal>,
+) -> ApiResult<Json<Change>> {
+    let mut change = match ObjectKind::parse(&proposal.kind) {
+        Some(kind) => Trial::run(&node, &caller, kind, proposal).await,
+        None => try_sql(&node, &caller, &proposal).await?,
+    };
+    if change.action == Action::Delete {
+        let users = users(&node, &change).await?;
+        change.blockers.extend(users);
+    }
+    for names in [&mut change.reads, &mut change.writes, &mut change.blockers] {
+        names.sort();
+        names.dedup();
+    }
+    change.missing = change.reads.clone();
+    change.missing.retain(|id| !exists(&node, id));
+    change.may_resolve &= change.error.is_some();
+    Ok(Json(change))
+}
+
+async fn try_sql(node: &Node, caller: &Caller, proposal: &Proposal) -> ApiResult<Change> {
+    let kind = proposal.kind.as_str();
+    let is_deletion = proposal.spec.is_none() && SQL_KINDS.contains(&kind);
+    if !is_deletion && (kind != SQL || proposal.spec.is_none()) {
+        let kinds = Vec::from_iter(ObjectKind::all().map(ObjectKind::noun)).join(", ");
+        return Err(invalid(format!(
+            "the kind is {kind:?}: expected one of {kinds}, or {SQL} with a statement as the spec, or one of {} without a spec",
+            SQL_KINDS.join(", ")
+        )));
+    }
+    let sql = node.sql.as_ref().ok_or_else(|| {
+        invalid("this binary was built without SQL; build it with the feature `sql`")
+    })?;
+    let mut change = sql.dry_run(caller, proposal).await;
+    if change.error.is_none() {
+        // The remaining names of a valid query are part of the dialect.
+        change.reads.retain(|id| exists(node, id));
+    }
+    Ok(change)
+}
+
+/// Returns the objects that need the one that `deletion` removes.
+async fn users(node: &Node, deletion: &Change) -> ApiResult<Vec<String>> {
+    let Change { kind, name, .. } = deletion;
+    let removed = match kind.as_str() {
+        "bus" => topic_id(Buses::topic(name)),
+        "view" => topic_id(name),
+        _ => format!("{kind}/{name}"),
+    };
+    if !deletion.writes.contains(&removed) {
+        return Ok(Vec::new());
+    }
+    let objects = inventory(node).await?.objects;
+    let readers = objects.iter().filter(|one| one.reads.contains(&removed));
+    let mut users = Vec::from_iter(readers.map(|one| format!("{}/{}", one.kind, one.name)));
+    if kind == DeploymentKind::Function.as_str() {
+        let uses = millstream_metadata::functions::uses(&node.access.image(), name);
+        users.extend(uses.iter().map(|(kind, name)| format!("{kind}/{name}")));
+    }
+    Ok(users)
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct BusSpec {
+    partitions: Option<i32>,
+}
+
+/// The dry run of an object that has a spec.
+struct Trial<'a> {
+    node: &'a Node,
+    caller: &'a Caller,
+    kind: ObjectKind,
+    stored: Option<Value>,
+    change: Change,
+}
+
+impl<'a> Trial<'a> {
+    async fn run(
+        node: &'a Node,
+        caller: &'a Caller,
+        kind: ObjectKind,
+        proposal: Proposal,
+    ) -> Change {
+        let stored = kind.stored(node, &proposal.name);
+        let described = proposal.spec.clone().or_else(|| stored.clone());
+        let object = kind.object(node, &proposal.name, described.unwrap_or_default());
+        let change = Change {
+            action: match (&stored, &proposal.spec) {
+                (None, None) => Action::None,
+                (None, Some(_)) => Action::Create,
+                (Some(_), Some(_)) => Action::Update,
+                (Some(_), None) => Action::Delete,
+            },
+            kind: object.kind,
+            name: object.name,
+            reads: object.reads,
+            writes: object.writes,
+            ..Change::default()
+        };
+        let mut trial = Self {
+            node,
+            caller,
+            kind,
+            stored,
+            change,
+        };
+        let checked = match &proposal.spec {
+            Some(spec) => trial.try_spec(spec).await,
+            None => trial.try_deletion().await,
+        };
+        trial.change.error = checked.err().map(|ApiError(error)| error.message);
+        if let Some(spec) = &proposal.spec {
+            trial.find_secrets(spec);
+        }
+        trial.change
+    }
+
+    async fn try_spec(&mut self, spec: &Value) -> ApiResult<()> {
+        match self.kind {
+            ObjectKind::Bus => self.try_bus(spec),
+            ObjectKind::Connection => self.try_document::<Connection>(spec),
+            ObjectKind::Destination => self.try_document::<Destination>(spec),
+            ObjectKind::Webhook => self.try_document::<Webhook>(spec),
+            ObjectKind::Deployment(kind) => {
+                let key = key(kind, &self.change.name);
+                self.try_deployment(key, spec.clone()).await
+            }
+        }
+    }
+
+    async fn try_deletion(&mut self) -> ApiResult<()> {
+        if self.kind == ObjectKind::Bus && self.stored.is_some() {
+            self.change.losses.push("its events".to_owned());
+        }
+        if let ObjectKind::Deployment(kind) = self.kind
+            && let Some(current) = self.node.host.deployment(&key(kind, &self.change.name))
+        {
+            self.describe(&current, None).await?;
+            self.caller.require_stored(&current)?;
+        }
+        Ok(())
+    }
+
+    fn try_bus(&mut self, spec: &Value) -> ApiResult<()> {
+        let name = self.change.name.clone();
+        let BusSpec { partitions } = BusSpec::deserialize(spec)
+            .map_err(|error| invalid(format!("the spec of the bus is invalid: {error}")))?;
+        let topic = Buses::topic(&name);
+        if name.is_empty() || millstream_metadata::topics::check_name(&topic).is_err() {
+            return Err(invalid(format!(
+                "{name:?} is not a valid name of a bus: expected letters, digits, '.', '_' or '-'"
+            )));
+        }
+        let current = self.node.topics.topic(&topic).map(|topic| topic.partitions);
+        self.compare(&json!({"partitions": partitions.or(current)}));
+        let least = current.unwrap_or(1);
+        match partitions.filter(|count| !(least..=PARTITIONS_MAX).contains(count)) {
+            Some(count) => Err(invalid(format!(
+                "the bus {name:?} can't have {count} partitions: expected {least} to {PARTITIONS_MAX}, because partitions can only be added"
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    fn try_document<T: Resource>(&mut self, spec: &Value) -> ApiResult<()> {
+        documents::check_name(T::NOUN, &self.change.name)?;
+        let parsed: T = documents::parse(spec)?;
+        if self.compare(&json!(parsed)) {
+            let checked = documents::resolved(self.node, &parsed)?.validate(self.node);
+            self.defer(checked)?;
+        }
+        Ok(())
+    }
+
+    async fn try_deployment(&mut self, key: DeploymentKey, spec: Value) -> ApiResult<()> {
+        let Self { node, caller, .. } = *self;
+        let current = node.host.deployment(&key);
+        let next = node
+            .host
+            .next_generation(current.as_ref(), key, spec)
+            .await?;
+        if !self.compare(&next.spec) {
+            return Ok(());
+        }
+        if let Some(current) = &current {
+            self.describe(current, Some(&next)).await?;
+        }
+        require_stored(node, caller, &next.key)?;
+        caller.require_deployment(&next.key, &next.spec)?;
+        check_variables(node, &next.spec)?;
+        uses::check_generation(node, caller, &next.key, &next.spec)?;
+        let outputs = self.change.writes.iter();
+        let outputs = outputs.filter_map(|id| id.strip_prefix("topic/"));
+        for topic in outputs.filter(|topic| !is_pattern(topic)) {
+            node.topics.check_writable(topic)?;
+        }
+        let checked = node.host.dry_run(&next).await;
+        if checked
+            .as_ref()
+            .is_err_and(|error| error.kind == ErrorKind::Invalid)
+        {
+            // A misspelled type or section leaves its secrets unmasked.
+            self.change.fields.clear();
+        }
+        self.defer(checked.map_err(ApiError))?;
+        if next.key.kind == DeploymentKind::Connector {
+            self.probe(&next).await?;
+        }
+        if let Some((sql, query)) = node.sql.as_ref().zip(next.spec["sql"].as_str()) {
+            sql.try_query(caller, query, &mut self.change).await?;
+        }
+        Ok(())
+    }
+
+    /// Asks the external system of a connector for its prerequisites.
+    async fn probe(&mut self, connector: &Deployment) -> ApiResult<()> {
+        let findings = (self.node.connectors).probe(&connector.key.name, &connector.spec);
+        let mut errors = Vec::new();
+        for finding in findings.await.map_err(Error::from)? {
+            let mut text = finding.message;
+            text.extend(finding.sql.map(|sql| format!("\n{sql}")));
+            if finding.severity == Severity::Error {
+                errors.push(text);
+            } else {
+                self.change.effects.push(format!("warning: {text}"));
+            }
+        }
+        match errors.is_empty() {
+            true => Ok(()),
+            false => Err(invalid(errors.join("\n"))),
+        }
+    }
+
+    async fn describe(&mut self, current: &Deployment, next: Option<&Deployment>) -> ApiResult<()> {
+        let impact = self.node.host.impact(current, next).await?;
+        self.change.effects = impact.effects;
+        self.change.losses = impact.losses;
+        self.change.recreate = impact.needs_deletion;
+        Ok(())
+    }
+
+    /// Notes the changed fields, and returns whether there is anything to do.
+    fn compare(&mut self, spec: &Value) -> bool {
+        let Some(stored) = &self.stored else {
+            return true;
+        };
+        let old = Masked {
+            spec: stored,
+            shown: &self.kind.masked(self.node, stored),
+        };
+        let shown = &self.kind.masked(self.node, spec);
+        self.change.fields = old.changes(Masked { spec, shown });
+        if self.change.fields.is_empty() {
+            self.change.action = Action::None;
+        }
+        self.change.action != Action::None
+    }
+
+    /// Passes on the result of a check that looks at other objects.
+    fn defer(&mut self, checked: ApiResult<()>) -> ApiResult<()> {
+        let is_about_others = |ApiError(error): &ApiError| error.kind != ErrorKind::Invalid;
+        self.change.may_resolve = checked.as_ref().is_err_and(is_about_others);
+        checked
+    }
+
+    /// Lists the credentials in the proposed spec, and masks its secrets in the error.
+    fn find_secrets(&mut self, spec: &Value) {
+        let shown = &self.kind.masked(self.node, spec);
+        for hidden in (Masked { spec, shown }).hidden() {
+            if hidden.is_credential() {
+                self.change.inline_secrets.push(hidden.path.join("."));
+            }
+            if let Some(error) = &mut self.change.error
+                && hidden.text.len() >= MASKED_BYTES_MIN
+            {
+                *error = error.replace(hidden.text, hidden.shown);
+            }
+        }
+    }
+}
+
+/// Checks that the node has the variables of a spec. A rule or a connector would be deployed
+/// without them, and fail afterwards.
+fn check_variables(node: &Node, spec: &Value) -> Result<(), Error> {
+    let fields = spec.as_object().into_iter().flatten();
+    for (_, value) in fields.filter(|(name, _)| !LITERAL_FIELDS.contains(&name.as_str())) {
+        let files = secret::referenced_files(value).into_iter();
+        let files = files.map(|file| (file, String::new())).collect();
+        secret::resolve_with_files(value, &[], &node.connectors.environment, &files)?;
+    }
+    Ok(())
+}

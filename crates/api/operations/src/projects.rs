@@ -1,0 +1,148 @@
+//! Requests and answers of the routes for projects: dry runs, members with their lease, and exports.
+//!
+//! Objects have names such as `function/enrich`. In `reads` and `writes`, every topic, table and
+//! view is `topic/NAME`, because they share their names.
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
+use utoipa::ToSchema;
+
+/// Duration of a project's lease.
+pub const LEASE_MS: u64 = 30_000;
+
+/// An object as it should be.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Proposal {
+    /// `function`, `connector`, `rule`, `schedule`, `alert`, `bus`, `webhook`, `connection`,
+    /// `destination` or `sql`. A deletion has `stream`, `view` or `sql-function` instead of `sql`.
+    pub kind: String,
+    /// Name of the object. A statement has its own.
+    #[serde(default)]
+    pub name: String,
+    /// Spec as the kind's route takes it, or a `CREATE` statement. Without it, the object is deleted.
+    #[serde(default)]
+    pub spec: Option<Value>,
+}
+
+/// Step that makes an object equal to its proposal.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Action {
+    #[default]
+    None,
+    Create,
+    Update,
+    Delete,
+}
+
+/// Result of a dry run.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+pub struct Change {
+    /// Kind of the object. That of a statement is `table`, `stream`, `view` or `sql-function`.
+    pub kind: String,
+    pub name: String,
+    pub action: Action,
+    /// Fields that an update changes.
+    pub fields: Vec<FieldChange>,
+    /// Consequences and warnings, in words.
+    pub effects: Vec<String>,
+    /// Records, state and progress that would be deleted, in words.
+    pub losses: Vec<String>,
+    /// Objects that must exist first, such as `topic/orders` or `function/enrich`.
+    pub reads: Vec<String>,
+    /// Objects that it creates or writes to. `*` in a name stands for any text.
+    pub writes: Vec<String>,
+    /// Those of `reads` that do not exist.
+    pub missing: Vec<String>,
+    /// Reason why the step would fail now.
+    pub error: Option<String>,
+    /// Set if the error can end when something in `reads` is created or changed.
+    pub may_resolve: bool,
+    /// Readers and users of the object that must be deleted first.
+    pub blockers: Vec<String>,
+    /// Set if the update must delete the object and create it again.
+    pub recreate: bool,
+    /// SQL that makes the change, one entry for each request.
+    pub statements: Vec<String>,
+    /// Fields of the proposal that contain a password, a token or a key instead of a reference.
+    pub inline_secrets: Vec<String>,
+    /// Topic and schema of a `CREATE TABLE`, which the caller compares.
+    pub table: Option<DeclaredTable>,
+}
+
+/// A changed field. Secrets are `***` in both values, and null stands for an absent field.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct FieldChange {
+    /// Names and indexes, joined by dots.
+    pub path: String,
+    pub old: Value,
+    pub new: Value,
+}
+
+/// The topic that a `CREATE TABLE` would create.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct DeclaredTable {
+    pub partitions: i32,
+    /// Options of the topic.
+    pub configs: BTreeMap<String, String>,
+    /// JSON Schema of the values.
+    pub schema: Option<String>,
+}
+
+/// The cluster's record of a project.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Project {
+    pub name: String,
+    /// Number that grows with each update; 0 for a project without members and lease.
+    pub generation: u32,
+    /// Objects that belong to the project.
+    pub members: BTreeSet<String>,
+    /// Hash of the component that was built from each hash of sources.
+    pub components: BTreeMap<String, String>,
+    /// Holder of the lease, while it lasts.
+    pub holder: Option<String>,
+    /// Remaining time of the lease.
+    pub lease_ms: u64,
+}
+
+/// The next generation of a [`Project`].
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ProjectUpdate {
+    /// Generation that the caller has seen last; 0 for a new project.
+    pub generation: u32,
+    /// Takes or renews the lease for 30 seconds. Null releases it.
+    pub holder: Option<String>,
+    pub members: BTreeSet<String>,
+    #[serde(default)]
+    pub components: BTreeMap<String, String>,
+    /// Set to take members away from other projects.
+    #[serde(default)]
+    pub adopt: bool,
+}
+
+/// The stored objects of a cluster, without its topics, schemas and ACLs.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+pub struct Export {
+    pub objects: Vec<ExportedObject>,
+    /// Environment variables that the specs refer to in place of their secrets. Each stands for the
+    /// whole text of its field.
+    pub variables: Vec<String>,
+    /// Properties of the objects that a project cannot express.
+    pub warnings: Vec<String>,
+}
+
+/// A stored object.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct ExportedObject {
+    pub kind: String,
+    pub name: String,
+    /// Spec as the kind's route takes it, or a `CREATE` statement.
+    pub spec: Value,
+    /// Objects that must exist first.
+    pub reads: Vec<String>,
+    /// Objects that it creates or writes to.
+    pub writes: Vec<String>,
+}

@@ -1,0 +1,100 @@
+//! The stored statements as objects of a project, with the names that they read and write.
+
+use crate::Statements;
+use millstream_operations::{Export, ExportedObject};
+use millstream_sql::{SavedViews, StreamOutline, StreamSpec, quoted};
+use millstream_task::{Deployment, Error};
+
+pub(crate) const TABLE: &str = "table";
+pub(crate) const STREAM: &str = "stream";
+/// Kind of both plain and materialized views.
+pub(crate) const VIEW: &str = "view";
+pub(crate) const SQL_FUNCTION: &str = "sql-function";
+
+impl Statements {
+    /// Returns all streams, views and SQL functions. It checks no right.
+    ///
+    /// # Errors
+    /// The engine cannot parse a stored statement now.
+    pub async fn export(&self) -> Result<Export, Error> {
+        let mut export = Export::default();
+        for row in self.functions.rows() {
+            export.objects.push(ExportedObject {
+                kind: SQL_FUNCTION.to_owned(),
+                spec: row.sql.into(),
+                reads: vec![format!("function/{}", row.function)],
+                writes: vec![format!("{SQL_FUNCTION}/{}", row.name)],
+                name: row.name,
+            });
+        }
+        for name in self.views.names() {
+            let Some(query) = self.views.query(&name) else {
+                continue;
+            };
+            export.objects.push(ExportedObject {
+                kind: VIEW.to_owned(),
+                spec: format!("CREATE VIEW {} AS {query}", quoted(&name)).into(),
+                reads: self.reads(&query).await?,
+                writes: vec![topic_id(&name)],
+                name,
+            });
+        }
+        for spec in self.streams.specs() {
+            if let Some(zone) = (spec.semantics.time_zone.as_ref()).filter(|zone| *zone != "UTC") {
+                export.warnings.push(format!(
+                    "the {} {:?} runs in the time zone {zone}, but a project's statements run in UTC: add AT TIME ZONE '{zone}' to its query",
+                    spec.noun(),
+                    spec.name
+                ));
+            }
+            let outputs = StreamOutline::parse(&spec.sql)?.outputs;
+            export.objects.push(ExportedObject {
+                kind: kind_of(&spec).to_owned(),
+                reads: stored_reads(&spec),
+                writes: outputs.iter().map(topic_id).collect(),
+                name: spec.name,
+                spec: spec.sql.into(),
+            });
+        }
+        Ok(export)
+    }
+
+    /// Returns the objects that a query names.
+    pub(crate) async fn reads(&self, query: &str) -> Result<Vec<String>, Error> {
+        let names = self.engine.query_names(query.to_owned()).await?;
+        let functions = names.functions.iter();
+        let functions = functions.map(|name| format!("{SQL_FUNCTION}/{name}"));
+        Ok(names.tables.iter().map(topic_id).chain(functions).collect())
+    }
+}
+
+pub(crate) const fn kind_of(spec: &StreamSpec) -> &'static str {
+    if spec.view.is_some() { VIEW } else { STREAM }
+}
+
+pub(crate) fn id_of(deployment: &Deployment) -> String {
+    let stream = StreamSpec::of(deployment);
+    let kind = stream
+        .as_ref()
+        .map_or(deployment.key.kind.as_str(), kind_of);
+    format!("{kind}/{}", deployment.key.name)
+}
+
+pub(crate) fn topic_id(name: impl AsRef<str>) -> String {
+    format!("topic/{}", name.as_ref())
+}
+
+/// Returns the plain views and functions that a stream or view has copied, also indirectly.
+pub(crate) fn copied_names(spec: &StreamSpec) -> Vec<String> {
+    let mut names = Vec::from_iter(spec.copied_views().map(|(name, _)| topic_id(name)));
+    for function in &spec.functions {
+        names.push(format!("{SQL_FUNCTION}/{}", function.name));
+        names.push(format!("function/{}", function.function));
+    }
+    names
+}
+
+pub(crate) fn stored_reads(spec: &StreamSpec) -> Vec<String> {
+    let topics = spec.inputs().iter().chain(spec.inlined());
+    topics.map(topic_id).chain(copied_names(spec)).collect()
+}

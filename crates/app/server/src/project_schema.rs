@@ -1,0 +1,154 @@
+//! The JSON Schema of `project.toml`, put together from the specs of all kinds.
+
+use crate::connector_types;
+use millstream_bus::{AlertSpec, Connection, Destination, RuleSpec, ScheduleSpec, Webhook};
+use millstream_metadata::access::{Operation, PatternType, Permission, ResourceType};
+use millstream_schema::MemorySchemas;
+use millstream_types::TOPIC_CONFIGS;
+use schemars::JsonSchema;
+use serde_json::{Map, Value, json};
+use std::sync::Arc;
+
+/// A text that is only a variable, which takes the variable's type.
+const VARIABLE_PATTERN: &str = r"^\$\{var:[^}]+\}$";
+
+/// Returns the JSON Schema of `project.toml`. It has no `$ref`.
+#[must_use]
+pub fn project_schema() -> Value {
+    let partitions = json!({"description": "Number of partitions. It can only grow.", "type": "integer", "minimum": 1});
+    let kinds = [
+        ("topic", topic(&partitions)),
+        ("bus", closed(json!({"partitions": partitions}))),
+        ("function", function()),
+        ("connector", connector()),
+        ("rule", of::<RuleSpec>()),
+        ("schedule", of::<ScheduleSpec>()),
+        ("alert", of::<AlertSpec>()),
+        ("webhook", of::<Webhook>()),
+        ("connection", of::<Connection>()),
+        ("destination", of::<Destination>()),
+    ];
+    let mut schema = closed(json!({
+        "name": {"description": "Name of the project in the cluster.", "type": "string"},
+        "vars": {"description": "Values for ${var:NAME}, unless --vars has others.", "type": "object"},
+        "acl": {"description": "ACLs.", "type": "array", "items": acl()},
+    }));
+    for (kind, spec) in kinds {
+        let description = format!("One table for each {kind}, by its name.");
+        schema["properties"][kind] =
+            json!({"description": description, "type": "object", "additionalProperties": spec});
+    }
+    allow_variables(&mut schema);
+    schema["$schema"] = json!("https://json-schema.org/draft/2020-12/schema");
+    schema["title"] = json!("Millstream project");
+    schema
+}
+
+fn topic(partitions: &Value) -> Value {
+    let options = TOPIC_CONFIGS.iter().map(|option| {
+        let schema = json!({"description": option.doc, "type": ["string", "number", "boolean"]});
+        (option.name, schema)
+    });
+    closed(json!({
+        "partitions": partitions,
+        "replicas": {"description": "Number of replicas of each partition.", "type": "integer", "minimum": 1},
+        "configs": closed(options.collect()),
+    }))
+}
+
+#[cfg(feature = "functions")]
+fn function() -> Value {
+    let mut schema = of::<millstream_function::FunctionSpec>();
+    if let Some(properties) = schema["properties"].as_object_mut() {
+        properties.remove("component");
+        properties.remove("schema_ids");
+    }
+    schema["properties"]["source"] = json!({"description": "Folder of the function's code, or a .wasm file, relative to the project.", "type": "string"});
+    schema["required"] = json!(["source"]);
+    schema
+}
+
+#[cfg(not(feature = "functions"))]
+fn function() -> Value {
+    json!({"type": "object"})
+}
+
+fn connector() -> Value {
+    let types = connector_types(Arc::new(MemorySchemas::new())).list();
+    let mut schema = of::<millstream_connect::Spec>();
+    schema["properties"]["type"]["enum"] = types.iter().map(|kind| kind.name.as_str()).collect();
+    schema["allOf"] = Value::from_iter(types.iter().map(|kind| {
+        json!({
+            "if": {"properties": {"type": {"const": kind.name}}, "required": ["type"]},
+            "then": {"properties": {"settings": inlined(&kind.settings, &kind.settings)}},
+        })
+    }));
+    schema
+}
+
+fn acl() -> Value {
+    let mut schema = closed(json!({
+        "principal": {"description": "User:NAME, or User:* for all users.", "type": "string"},
+        "permission": {"enum": Permission::ALL},
+        "operation": {"enum": Operation::ALL},
+        "resource_type": {"enum": ResourceType::ALL},
+        "pattern_type": {"enum": PatternType::ALL},
+        "name": {"description": "Name or prefix of the resources, or *.", "type": "string"},
+        "host": {"description": "IP address of the client, or *.", "type": "string"},
+    }));
+    schema["required"] = json!(["principal", "operation", "resource_type", "name"]);
+    schema
+}
+
+fn closed(properties: Value) -> Value {
+    json!({"type": "object", "properties": properties, "additionalProperties": false})
+}
+
+fn of<T: JsonSchema>() -> Value {
+    let root = schemars::schema_for!(T).to_value();
+    inlined(&root, &root)
+}
+
+/// Returns a part of the schema `root` with each definition in the place of its reference. No spec
+/// is recursive.
+fn inlined(part: &Value, root: &Value) -> Value {
+    match part {
+        Value::Array(items) => items.iter().map(|item| inlined(item, root)).collect(),
+        Value::Object(fields) => {
+            let reference = part["$ref"].as_str().and_then(|one| one.strip_prefix('#'));
+            let definition = reference.and_then(|pointer| root.pointer(pointer));
+            let mut merged = match definition.map(|definition| inlined(definition, root)) {
+                Some(Value::Object(fields)) => fields,
+                _ => Map::new(),
+            };
+            for (name, value) in fields {
+                if !name.starts_with('$') && (name != "title" || !value.is_string()) {
+                    merged.insert(name.clone(), inlined(value, root));
+                }
+            }
+            Value::Object(merged)
+        }
+        other => other.clone(),
+    }
+}
+
+/// Lets a variable stand for each number and boolean.
+fn allow_variables(schema: &mut Value) {
+    match schema {
+        Value::Array(items) => items.iter_mut().for_each(allow_variables),
+        Value::Object(fields) => {
+            fields.values_mut().for_each(allow_variables);
+            let mut types = match fields.get("type") {
+                Some(Value::Array(types)) => types.clone(),
+                single => Vec::from_iter(single.cloned()),
+            };
+            let has = |name: &str| types.iter().any(|one| one == name);
+            if ["integer", "number", "boolean"].into_iter().any(has) && !has("string") {
+                types.push(json!("string"));
+                fields.insert("type".to_owned(), Value::Array(types));
+                fields.insert("pattern".to_owned(), json!(VARIABLE_PATTERN));
+            }
+        }
+        _ => {}
+    }
+}
