@@ -46,6 +46,8 @@ pub(crate) struct OpenFile {
     overwritten: bool,
     /// Set if the file will not grow. A last row without a line end is then complete.
     ended: bool,
+    /// Set if the last step has read to the end of the file, and returned all its whole rows.
+    is_drained: bool,
     /// File metadata at the last check that the content was unchanged.
     seen: Metadata,
     /// Earlier files, which are stored with each position.
@@ -85,6 +87,7 @@ impl OpenFile {
             discarding: false,
             overwritten: false,
             ended: false,
+            is_drained: false,
             seen,
             history: History::default(),
         })
@@ -159,8 +162,13 @@ impl OpenFile {
         self.ended
     }
 
+    pub fn is_drained(&self) -> bool {
+        self.is_drained && !self.overwritten
+    }
+
     /// Returns the next batch, or `None` at the current end of the file.
     pub fn step(&mut self) -> Result<Option<SourceBatch>, OperatorError> {
+        self.is_drained = false;
         if !self.has_begun && !self.begin()? || self.rows.needs_header() && !self.read_header()? {
             return Ok(None);
         }
@@ -263,6 +271,7 @@ impl OpenFile {
             self.overwritten = true;
             return Ok(0);
         }
+        self.is_drained = read < BLOCK_BYTES;
         Ok(read)
     }
 
@@ -363,6 +372,7 @@ impl OpenFile {
 
     /// Reports the row at the start of the buffer as a failure and skips its first line.
     fn fail_row(&mut self, mut message: String) -> Result<SourceBatch, OperatorError> {
+        self.is_drained = false;
         let line_len = self
             .splitter
             .line_end()

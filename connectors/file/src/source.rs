@@ -5,7 +5,7 @@ use crate::settings::Settings;
 use crate::tracker::{Step, Tracker};
 use async_trait::async_trait;
 use millstream_connect::{
-    About, Connector, Error, LocalPath, OperatorError, Source, SourceBatch, SourceContext,
+    About, Barrier, Connector, Error, LocalPath, OperatorError, Source, SourceBatch, SourceContext,
     SourceReader,
 };
 use millstream_types::ErrorKind;
@@ -60,6 +60,7 @@ impl Source for FileSource {
             poll_interval: Duration::from_millis(settings.poll_interval_ms),
             context,
             tracker,
+            reached: None,
         }))
     }
 }
@@ -69,12 +70,19 @@ struct FileReader {
     context: SourceContext,
     /// `None` while a compute thread uses it.
     tracker: Option<Box<Tracker>>,
+    /// A barrier before which the last step has read all rows.
+    reached: Option<Barrier>,
 }
 
 #[async_trait]
 impl SourceReader for FileReader {
     async fn poll(&mut self) -> Result<SourceBatch, OperatorError> {
+        let handle = &self.context.handle;
         loop {
+            if let Some(barrier) = self.reached.take() {
+                handle.pass(barrier).await?;
+            }
+            let barrier = handle.barrier();
             let lost =
                 || OperatorError::new(ErrorKind::Unavailable, "reading the file was interrupted");
             let mut tracker = self.tracker.take().ok_or_else(lost)?;
@@ -85,11 +93,20 @@ impl SourceReader for FileReader {
             let done = self.context.runtime.compute.run(work).await;
             let (tracker, step) = done
                 .map_err(|error| OperatorError::new(ErrorKind::Unavailable, error.to_string()))?;
+            let is_at_end = tracker.is_at_end;
+            self.reached = barrier.filter(|_| is_at_end);
             self.tracker = Some(tracker);
             match step? {
                 Step::Batch(batch) => return Ok(batch),
+                Step::Wait if self.reached.is_some() => {}
+                Step::Wait if is_at_end => handle.sleep_until_barrier(self.poll_interval).await,
+                // The writer of a rotated file gets its full time.
                 Step::Wait => self.context.runtime.clock.sleep(self.poll_interval).await,
             }
         }
+    }
+
+    fn has_end(&self) -> bool {
+        true
     }
 }

@@ -46,6 +46,8 @@ pub(crate) struct Tracker {
     opened: Option<Position>,
     /// Rotated files that had no unread records at the last look.
     examined: Vec<Sibling>,
+    /// Set if the last step has returned the last of the rows that a followed file had before it.
+    pub is_at_end: bool,
 }
 
 /// Result of the search for a file.
@@ -77,11 +79,13 @@ impl Tracker {
             history,
             opened: None,
             examined: Vec::new(),
+            is_at_end: false,
         }
     }
 
     /// Reads the next batch, or switches to the next file.
     pub fn step(&mut self) -> Result<Step, OperatorError> {
+        self.is_at_end = false;
         loop {
             let Some(reading) = &mut self.reading else {
                 return self.open().map(Step::Batch);
@@ -90,11 +94,15 @@ impl Tracker {
             let (position, lag) = reading.position()?;
             let has_ended = reading.has_ended();
             let is_overwritten = reading.is_overwritten();
+            let is_drained = self.settings.follow && reading.is_drained();
             if let Some(opened) = self.missed_copy(&position)? {
                 return self.open_next(&opened, None).map(Step::Batch);
             }
             if let Some(batch) = batch {
                 (self.idle_polls, self.opened) = (0, None);
+                let is_open = |here: Metadata| Identity::of(&here).is(position.identity);
+                self.is_at_end =
+                    is_drained && std::fs::metadata(&self.settings.path).is_ok_and(is_open);
                 return Ok(Step::Batch(batch));
             }
             if has_ended {
@@ -112,6 +120,7 @@ impl Tracker {
             } else if self.is_done(&position)? {
                 self.end();
             } else if self.settings.follow {
+                self.is_at_end = self.idle_polls == 0;
                 return Ok(Step::Wait);
             } else {
                 let position = Position {

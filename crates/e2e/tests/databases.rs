@@ -5,6 +5,7 @@
 
 mod readers;
 mod text_types;
+mod wait;
 mod whole_transactions;
 pub mod workload;
 

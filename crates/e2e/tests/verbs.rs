@@ -15,6 +15,7 @@ mod records;
 mod repairs;
 mod schemas;
 mod shell;
+mod wait;
 
 use command_line::CommandLine;
 use shell::{Running, Shell};
@@ -74,6 +75,7 @@ fn every_command_and_option_is_run() {
             with_node(&line, &of("schemas"), &[], |shell| {
                 schemas::all(shell);
                 schemas::lake(shell);
+                wait::all(shell);
             });
             with_node(&line, &of("databases"), &[], databases::source);
             with_node(&line, &of("functions"), &[], |shell| {

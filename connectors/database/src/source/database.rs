@@ -65,6 +65,10 @@ pub trait Database: Sized + Send + Sync + 'static {
         request: ChunkRequest<'_>,
     ) -> Result<Option<Chunk>, OperatorError>;
 
+    /// Marks the present end of the log. [`Event::End`] follows once the log has passed every
+    /// transaction that was committed before this call.
+    async fn mark_end(&mut self) -> Result<(), OperatorError>;
+
     /// Returns whether the last chunk includes the effect of the last change, if that is known.
     fn is_in_chunk(&self) -> Option<bool>;
 
@@ -142,6 +146,8 @@ pub enum Event<P> {
     Idle(P),
     /// The log has reached the marker of the last chunk.
     Marker,
+    /// The log has reached the last mark of [`Database::mark_end`].
+    End,
     /// Message for the connector's status.
     Notice(String),
 }

@@ -5,13 +5,13 @@ mod tables;
 
 use super::capture::Capture;
 use super::encoder::{Encoder, Target};
-use super::position::{Position, Stage};
+use super::position::{Hold, Position, Stage};
 use super::{
     Change, Committed, Context, Database, Event, Operation, Row, Scope, Settings, Status, TableName,
 };
 use async_trait::async_trait;
 use millstream_connect::{
-    Boundary, Error, ErrorPolicy, OperatorError, SourceBatch, SourceContext, SourceOutput,
+    Barrier, Boundary, Error, ErrorPolicy, OperatorError, SourceBatch, SourceContext, SourceOutput,
     SourceProgress, SourceReader,
 };
 use snapshot::Snapshots;
@@ -29,6 +29,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Minimum ratio of that interval to the duration of a check, which limits the database's load.
 const CHECK_PAUSES: u32 = 20;
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(5);
+/// Interval at which an idle reader looks for a barrier. A read of the log can't be cancelled.
+const BARRIER_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Creates the reader of a source. It connects at the first poll.
 ///
@@ -65,6 +67,10 @@ impl<D: Database> SourceReader for Reader<D> {
         self.session.insert(session).poll().await
     }
 
+    fn has_end(&self) -> bool {
+        true
+    }
+
     async fn close(&mut self) {
         if let Some(session) = &mut self.session {
             session.database.close().await;
@@ -96,6 +102,13 @@ struct Session<D: Database> {
     next_check: Duration,
     status: Status,
     behind_ms: Option<u64>,
+    barrier: Option<MarkedBarrier>,
+}
+
+/// A barrier for which the end of the log is marked.
+struct MarkedBarrier {
+    barrier: Barrier,
+    is_reached: bool,
 }
 
 impl<D: Database> Session<D> {
@@ -138,6 +151,7 @@ impl<D: Database> Session<D> {
             next_check: Duration::ZERO,
             status: Status::default(),
             behind_ms: None,
+            barrier: None,
         };
         if let Err(error) = session.open_tables(positions, is_first).await {
             session.database.close().await;
@@ -154,10 +168,37 @@ impl<D: Database> Session<D> {
             let pause = (self.elapsed() - began) * CHECK_PAUSES;
             self.next_check = self.elapsed() + pause.clamp(CHECK_INTERVAL, CHECK_INTERVAL_MAX);
         }
+        self.advance_barrier().await?;
         if self.advance_snapshots().await?.is_continue() {
             self.follow_log().await?;
         }
         Ok(self.take_batch())
+    }
+
+    /// Passes a barrier once the returned batches have all rows before it, and marks the next one.
+    async fn advance_barrier(&mut self) -> Result<(), OperatorError> {
+        let lacks_rows = |capture: &Capture| {
+            let position = &capture.position;
+            position.is_copying()
+                || matches!(position.hold, Some(Hold::Definition(_) | Hold::Row(_)))
+        };
+        let is_complete = self.changes == 0 && !self.captures.iter().any(lacks_rows);
+        if let Some(marked) = self.barrier.take_if(|it| it.is_reached && is_complete) {
+            self.context.handle.pass(marked.barrier).await?;
+        }
+        if let Some(barrier) = self.unmarked_barrier() {
+            self.database.mark_end().await?;
+            self.barrier = Some(MarkedBarrier {
+                barrier,
+                is_reached: false,
+            });
+        }
+        Ok(())
+    }
+
+    fn unmarked_barrier(&self) -> Option<Barrier> {
+        let barrier = self.context.handle.barrier();
+        barrier.filter(|_| self.barrier.is_none())
     }
 
     /// Applies events until the batch is full, the log has no more, or other work is due.
@@ -171,7 +212,10 @@ impl<D: Database> Session<D> {
                 _ => deadline,
             };
             let wait = until.saturating_sub(self.elapsed());
-            let Some(event) = self.database.next(wait).await? else {
+            let Some(event) = self.database.next(wait.min(BARRIER_INTERVAL)).await? else {
+                if wait > BARRIER_INTERVAL && self.unmarked_barrier().is_none() {
+                    continue;
+                }
                 self.note_pause();
                 break;
             };
@@ -228,6 +272,13 @@ impl<D: Database> Session<D> {
             Event::Marker => {
                 self.write_chunk().await;
                 return Ok(Break(()));
+            }
+            Event::End => {
+                if let Some(marked) = &mut self.barrier {
+                    marked.is_reached = true;
+                }
+                // A table that was created or altered before the barrier may need a snapshot.
+                self.next_check = Duration::ZERO;
             }
             Event::Notice(message) => self.batch.notice = Some(message),
         }

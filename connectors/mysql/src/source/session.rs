@@ -49,6 +49,8 @@ pub(super) struct Session {
     /// The end of the binlog at the start. An earlier session cannot have read further.
     end_at_start: Place,
     marker: Option<Place>,
+    /// The end of the binlog at the last call of `mark_end`, until it is reached.
+    end: Option<Place>,
     /// The place in the binlog whose state the last chunk has, if the server tells it.
     chunk_place: Option<Place>,
     zero_dates: ZeroDates,
@@ -103,6 +105,7 @@ impl Database for Session {
             changes: None,
             end_at_start,
             marker: None,
+            end: None,
             zero_dates: ZeroDates::default(),
         };
         Ok((session, position))
@@ -163,6 +166,9 @@ impl Database for Session {
             if self.marker.take_if(is_reached).is_some() {
                 return Ok(Some(Event::Marker));
             }
+            if self.end.take_if(is_reached).is_some() {
+                return Ok(Some(Event::End));
+            }
             if !self.binlog.advance(wait, &mut self.client).await? {
                 break;
             }
@@ -218,6 +224,11 @@ impl Database for Session {
             self.marker = Some(Place::end(&mut self.client).await?);
         }
         result
+    }
+
+    async fn mark_end(&mut self) -> Result<(), OperatorError> {
+        self.end = Some(Place::end(&mut self.client).await?);
+        Ok(())
     }
 
     fn is_in_chunk(&self) -> Option<bool> {

@@ -61,6 +61,8 @@ pub(super) struct Session {
     visibility: Visibility,
     /// Content of the last chunk's marker.
     marker: String,
+    /// Content of the message that marks the end of the log.
+    end_marker: String,
     /// The transactions that the last chunk includes.
     chunk_snapshot: Option<Snapshot>,
     /// Tables whose chunks cannot be read, with the time of the first attempt.
@@ -128,6 +130,7 @@ impl Database for Session {
             unchecked: None,
             visibility: Visibility::default(),
             marker: String::new(),
+            end_marker: String::new(),
             waiting: BTreeMap::new(),
         };
         Ok((session, position))
@@ -186,6 +189,17 @@ impl Database for Session {
             self.waiting.entry(name.clone()).or_insert(now);
         }
         Ok(chunk)
+    }
+
+    /// The message also flushes asynchronous commits, which `pg_current_wal_lsn()` would miss.
+    async fn mark_end(&mut self) -> Result<(), OperatorError> {
+        self.end_marker = format!("{:016x}", self.sql.server.runtime.random.next_u64());
+        let statement = format!(
+            "SELECT pg_logical_emit_message(true, 'millstream', '{}')",
+            self.end_marker
+        );
+        let action = "mark the end of the log";
+        self.sql.execute(action, &statement).await
     }
 
     fn is_in_chunk(&self) -> Option<bool> {

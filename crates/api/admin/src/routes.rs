@@ -27,6 +27,7 @@ mod sql;
 mod tier;
 mod topics;
 pub mod traffic;
+mod wait;
 mod webhooks;
 
 pub use deployments::DEPLOYMENT_PATHS;
@@ -45,6 +46,7 @@ pub fn all() -> Api {
         .merge(resend::routes())
         .merge(groups::routes())
         .merge(deployments::routes())
+        .merge(wait::routes())
         .merge(functions::routes())
         .merge(connectors::routes())
         .merge(sql::routes())

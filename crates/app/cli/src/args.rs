@@ -31,6 +31,7 @@ pub struct Args {
 pub enum Command {
     Serve(commands::serve::Serve),
     Demo(commands::demo::Demo),
+    Wait(commands::wait::Wait),
     Topic(commands::topic::Topic),
     Group(commands::group::Group),
     Function(commands::function::Function),

@@ -32,4 +32,5 @@ pub mod token;
 pub mod topic;
 pub mod user;
 pub mod version;
+pub mod wait;
 pub mod webhook;

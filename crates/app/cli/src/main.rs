@@ -70,6 +70,7 @@ async fn dispatch(command: Command) -> Result<(), Error> {
     match command {
         Command::Serve(command) => commands::serve::run(command).await,
         Command::Demo(command) => commands::demo::run(command).await,
+        Command::Wait(command) => commands::wait::run(command).await,
         Command::Topic(command) => commands::topic::run(command).await,
         Command::Group(command) => commands::group::run(command).await,
         Command::Function(command) => commands::function::run(command).await,

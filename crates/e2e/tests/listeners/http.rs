@@ -301,6 +301,9 @@ fn deployments_need_their_topics(node: &Node, root: &Curl) {
     one.expect(404, "GET /v1/rules/own/logs");
     assert!(!one.expect(403, &own("own", "open")).contains("secret"));
     one.expect(201, &own("mine", "open"));
+    one.expect(404, r#"POST /v1/wait {"names": ["rule/own"]}"#);
+    let waited = one.json(200, r#"POST /v1/wait {"names": ["topic/own"]}"#);
+    assert_eq!(waited["passed"], json!(["rule/mine"]));
     one.expect(201, &own("mine", "open"));
     node.ok(&[
         "acl",

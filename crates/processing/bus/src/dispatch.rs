@@ -161,6 +161,12 @@ impl Dispatcher {
         self.shared.state.lock().retries.count_below(offset)
     }
 
+    /// Returns whether events may be in the retry topic, or wait for their dead letters.
+    pub fn holds_retries(&self) -> bool {
+        let state = self.shared.state.lock();
+        !state.is_loaded || state.retries.count_below(i64::MAX) > 0 || state.queue.has_abandoned()
+    }
+
     /// Returns the records that could not be delivered, with the reasons.
     pub fn abandoned(&self) -> (Columns, Vec<Failure>) {
         self.shared.state.lock().queue.abandoned()

@@ -125,6 +125,10 @@ impl Operator for HttpOperator {
         self.dispatcher.stored_below(committed.0) as u64
     }
 
+    fn holds_retries(&self) -> bool {
+        self.dispatcher.holds_retries()
+    }
+
     fn abandoned(&self) -> (Columns, Vec<Failure>) {
         self.dispatcher.abandoned()
     }

@@ -267,6 +267,10 @@ impl DeliveryQueue {
         (records, failures)
     }
 
+    pub fn has_abandoned(&self) -> bool {
+        !self.abandoned.is_empty()
+    }
+
     /// Removes the first `count` events that were given up. Returns the offsets of those in the
     /// retry topic.
     pub fn forget(&mut self, count: usize) -> Vec<i64> {

@@ -41,7 +41,7 @@ pub use types::{ConnectorTypes, Resources};
 
 pub use millstream_secret::{Environment, SECRET_PREFIX};
 pub use millstream_task::{
-    Boundary, ErrorPolicy, Failure, Lag, Operator, OperatorError, Outcome, OutputReader, Phase,
-    RejectedRecord, Report, SourceBatch, SourceFailure, SourceHandle, SourceOutput, SourceProgress,
-    SourceReader, TableProgress,
+    Barrier, Boundary, ErrorPolicy, Failure, Lag, Operator, OperatorError, Outcome, OutputReader,
+    Phase, RejectedRecord, Report, SourceBatch, SourceFailure, SourceHandle, SourceOutput,
+    SourceProgress, SourceReader, TableProgress,
 };

@@ -8,12 +8,13 @@ mod entry;
 mod lag;
 mod lake;
 mod lifecycle;
-mod settle;
 mod sinks;
 mod standbys;
 mod stopped;
+mod wait;
 
 pub use authors::AuthorRights;
+pub use wait::{Step, Wait};
 
 use crate::context::Context;
 use crate::source::cuts::Cuts;

@@ -36,7 +36,7 @@ pub use deployment::{
 };
 pub use error::Error;
 pub use fan_out::{FanOutPlan, Filter, Lane, ORIGIN_HEADERS, Selector, Span, TARGET_HEADER};
-pub use host::{AuthorRights, Host, Ports};
+pub use host::{AuthorRights, Host, Ports, Step, Wait};
 pub use input::pattern::{is_pattern, matches_pattern};
 pub use input::start::{ResetTo, after_next_record};
 pub use input::tombstones::TombstoneWatch;
@@ -55,6 +55,7 @@ pub use ports::topics::{
     Bounds, CommittedOffset, Compaction, Fetched, Fork, RecordCount, TopicView, Topics,
     check_not_internal,
 };
+pub use source::barriers::Barrier;
 pub use source::handle::{OutputReader, SourceHandle};
 pub use source::progress::{Phase, SourceProgress, TableProgress};
 pub use source::{

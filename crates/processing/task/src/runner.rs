@@ -14,6 +14,7 @@ use crate::input::pattern::Subscription;
 use crate::input::start;
 use crate::notes::Notes;
 use crate::output::handle::{Job, TaskHandle};
+use crate::source::barriers::Barrier;
 use crate::source::positions::Positions;
 use crate::source::task::{SourceJob, SourceTask};
 use crate::stateful::changelog;
@@ -553,6 +554,7 @@ impl Runner {
         });
         let start = |name: String| {
             let progress = self.board.task(&name);
+            progress.update(|task| task.passed_barrier = Some(Barrier::default()));
             let task = SourceTask::new(
                 job.clone(),
                 name,

@@ -1,5 +1,6 @@
 //! Source port: reads records from external systems. Source connectors implement it.
 
+pub(crate) mod barriers;
 pub(crate) mod commit;
 pub(crate) mod cuts;
 pub(crate) mod gauges;
@@ -108,6 +109,12 @@ pub trait SourceReader: Send {
     /// Waits for more records and returns them. The future may be dropped together with the reader;
     /// then none of its records were written.
     async fn poll(&mut self) -> Result<SourceBatch, OperatorError>;
+
+    /// Returns whether the input has a present end, such as a file or the log of a database. Such a
+    /// reader must follow [`SourceHandle::barrier`] until it has finished.
+    fn has_end(&self) -> bool {
+        false
+    }
 
     /// Called when all records of the last poll are in the log, except for `refused`, so that the
     /// reader can acknowledge them to their sender. Records with a position are not committed yet:

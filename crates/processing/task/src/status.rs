@@ -4,7 +4,10 @@ pub(crate) mod error_log;
 pub(crate) mod hidden;
 pub(crate) mod instruments;
 pub(crate) mod report;
+#[cfg(test)]
+mod tests;
 
+use crate::source::barriers::{Barrier, Barriers};
 use crate::status::error_log::ErrorLog;
 use crate::status::hidden::HiddenOutputs;
 use crate::{Deployment, DeploymentKey, DeploymentKind, Error, Lag, RecordCount, SourceProgress};
@@ -164,6 +167,15 @@ pub struct TaskStatus {
     /// Number of records below `committed` that the operator has stored for another attempt.
     #[serde(skip)]
     pub(crate) deferred: u64,
+    /// Set while a lane may have stored records for another attempt, or has yet to give them up.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) holds_retries: bool,
+    /// Last barrier that the task of a source has passed; `None` for other tasks.
+    #[serde(skip)]
+    pub(crate) passed_barrier: Option<Barrier>,
+    /// Set in the answer to a request for a barrier that the task has not passed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) awaits_barrier: bool,
     /// Set once the task has processed everything that existed when it first read its input.
     pub caught_up: bool,
     /// End offset of the input when the task first read it.
@@ -224,6 +236,8 @@ pub struct DeploymentStatus {
     pub shards: Vec<BrokerId>,
     /// Running generation.
     pub generation: u32,
+    /// [`Deployment::restarts`] of the run.
+    pub restarts: u32,
     /// The most severe state of any task.
     pub state: State,
     /// Error that currently blocks the deployment, or `None` once it continues.
@@ -319,6 +333,7 @@ impl DeploymentStatus {
         }
         self.shards.push(shard.node);
         self.generation = self.generation.min(shard.generation);
+        self.restarts = self.restarts.min(shard.restarts);
         self.state = most_severe([self.state, shard.state].into_iter()).unwrap_or(self.state);
         self.error = latest([self.error.take(), shard.error]);
         self.last_error = latest([self.last_error.take(), shard.last_error]);
@@ -384,6 +399,9 @@ impl Progress {
             lag: None,
             lag_estimated: false,
             deferred: 0,
+            holds_retries: false,
+            passed_barrier: None,
+            awaits_barrier: false,
             caught_up: false,
             backlog_end: None,
             limit: None,
@@ -480,6 +498,7 @@ pub(crate) struct StatusBoard {
     pub restart_failed: Notify,
     /// Wakes the writer of a table.
     pub commit_requested: Notify,
+    pub barriers: Barriers,
     /// [`crate::Kind::secrets_version`] at the start of the run.
     pub secrets_version: Mutex<Option<u64>>,
     /// Unset while a rule has had neither a record nor an error. It has no metrics until then.
@@ -493,6 +512,7 @@ impl StatusBoard {
             node: BrokerId::NONE,
             shards: Vec::new(),
             generation: deployment.generation,
+            restarts: deployment.restarts,
             state,
             error: None,
             last_error: None,
@@ -520,6 +540,7 @@ impl StatusBoard {
             errors,
             restart_failed: Notify::new(),
             commit_requested: Notify::new(),
+            barriers: Barriers::default(),
             secrets_version: Mutex::default(),
             is_active: AtomicBool::new(deployment.key.kind != DeploymentKind::Rule),
         }
@@ -652,92 +673,4 @@ fn total_lag<'a>(lags: impl Iterator<Item = &'a Lag>) -> Option<Lag> {
             unit: left.unit,
         })
     })?
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_state_of_a_deployment_is_that_of_its_worst_task() {
-        assert_eq!(
-            most_severe([State::Running, State::Retrying, State::Finished].into_iter()),
-            Some(State::Retrying)
-        );
-        assert_eq!(
-            most_severe([State::Finished, State::Finished].into_iter()),
-            Some(State::Finished)
-        );
-        assert_eq!(most_severe(std::iter::empty()), None);
-    }
-
-    #[test]
-    fn uncommitted_work_counts_as_lag() {
-        let progress = Progress::new("orders-0".into(), Arc::default());
-        let lag = || progress.status().lag.map(|lag| lag.amount);
-        progress.update(|task| task.commit(Offset(3)));
-        assert_eq!(lag(), None, "the end of the input is not known yet");
-        progress.update(|task| task.observe_end(Offset(10)));
-        assert_eq!(lag(), Some(7));
-        progress.update(|task| task.commit(Offset(10)));
-        assert_eq!(lag(), Some(0));
-    }
-
-    #[test]
-    fn a_task_has_caught_up_when_its_initial_backlog_is_committed() {
-        let progress = Progress::new("orders-0".into(), Arc::default());
-        progress.update(|task| task.commit(Offset(0)));
-        assert!(
-            !progress.status().caught_up,
-            "the end of the input is not known yet"
-        );
-        progress.update(|task| task.observe_end(Offset(3)));
-        progress.update(|task| task.observe_end(Offset(9)));
-        assert!(!progress.status().caught_up);
-        progress.update(|task| task.commit(Offset(3)));
-        assert!(
-            progress.status().caught_up,
-            "what came later does not count"
-        );
-    }
-
-    #[test]
-    fn a_resolved_error_remains_as_the_last_error() {
-        let progress = Progress::new("orders-0".into(), Arc::default());
-        progress.error(
-            State::Retrying,
-            &Error::new(ErrorKind::Unavailable, "away"),
-            TimestampMs(5),
-        );
-        assert_eq!(
-            progress.status().error.map(|error| error.message),
-            Some("away".to_owned())
-        );
-        progress.recovered();
-        assert_eq!(
-            (progress.status().state, progress.status().error),
-            (State::Running, None)
-        );
-        assert_eq!(
-            progress.errors.last().map(|error| error.at),
-            Some(TimestampMs(5))
-        );
-    }
-
-    #[test]
-    fn lags_add_up_in_one_unit_only() {
-        let lag = |amount, unit: &str| Lag {
-            amount,
-            unit: unit.into(),
-        };
-        assert_eq!(
-            total_lag([&lag(1, "records"), &lag(2, "records")].into_iter()),
-            Some(lag(3, "records"))
-        );
-        assert_eq!(
-            total_lag([&lag(1, "records"), &lag(2, "bytes")].into_iter()),
-            None
-        );
-        assert_eq!(total_lag(std::iter::empty()), None);
-    }
 }

@@ -23,5 +23,7 @@ mod on_disk;
 mod sources;
 #[path = "host/stateful.rs"]
 mod stateful;
+#[path = "host/wait.rs"]
+mod wait;
 #[path = "host/whole_transactions.rs"]
 mod whole_transactions;

@@ -101,7 +101,9 @@ impl Session {
                 None
             }
             Message::Logical { content } => {
-                (!content.is_empty() && content == self.marker.as_bytes()).then_some(Event::Marker)
+                let is = |marker: &str| !content.is_empty() && content == marker.as_bytes();
+                let end = is(&self.end_marker).then_some(Event::End);
+                is(&self.marker).then_some(Event::Marker).or(end)
             }
             Message::Keepalive(_) | Message::Relation(_) | Message::Other => None,
         })

@@ -22,10 +22,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use std::num::NonZeroU32;
 use std::sync::Arc;
-use std::time::Duration;
 
-/// Maximum wait for deployments that write to the topic, before the topic is read to its end.
-const SETTLE_MAX: Duration = Duration::from_secs(1);
 /// Number of records from which a schema is inferred.
 const SAMPLE_DEFAULT: u32 = 50_000;
 
@@ -157,9 +154,7 @@ async fn consume(
         None => None,
     };
     if !query.follow {
-        // Wait for the deployments, so that a client that has produced an event finds the output of
-        // its rules here.
-        node.host.settle(&name, SETTLE_MAX).await;
+        super::wait::before_read(&node, &name).await;
     }
     let mut reader = records.read(&name, &query, condition).await?;
     if query.dead_letters {

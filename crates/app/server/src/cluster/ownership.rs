@@ -213,6 +213,10 @@ impl Owners for NodeOwners {
         }))
     }
 
+    async fn catch_up(&self) {
+        self.calls.catch_up().await;
+    }
+
     async fn call(
         &self,
         node: BrokerId,

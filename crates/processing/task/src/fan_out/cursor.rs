@@ -180,6 +180,7 @@ impl Cursor {
             .await?;
         let offsets = position.unwrap_or(bounds.log_start)..plan.end(partition);
         progress.update(|task| {
+            task.holds_retries |= plan.backlog.contains(&partition);
             task.limit = Some(offsets.end).filter(|end| *end != NO_END);
             task.observe_end(bounds.high_watermark.min(offsets.end));
             task.commit(offsets.start);
@@ -412,7 +413,11 @@ impl Cursor {
         sink.operator.clear_abandoned(records.len());
         let finished = sink.operator.committable_offset(sink.processed);
         let deferred = sink.operator.deferred(finished);
-        self.progress.update(|task| task.deferred = deferred);
+        let holds_retries = sink.operator.holds_retries();
+        self.progress.update(|task| {
+            task.deferred = deferred;
+            task.holds_retries = holds_retries;
+        });
         if finished > sink.stored {
             let done = vec![self.done(finished)];
             lanes.shared.store.write(&lanes.context, done).await?;

@@ -86,6 +86,7 @@ impl Host {
             OwnerRequest::CommitTable { key, id } => {
                 Ok(Vec::from_iter(self.answer_commit(&key, id)))
             }
+            OwnerRequest::Barrier { key, id } => Ok(Vec::from_iter(self.answer_barrier(&key, id))),
             OwnerRequest::Delete { key, is_forced } => {
                 self.remove(&key, is_forced).await.map(|()| Vec::new())
             }
@@ -130,7 +131,7 @@ impl Host {
         }
     }
 
-    async fn ask_owners(
+    pub(super) async fn ask_owners(
         &self,
         keys: Vec<DeploymentKey>,
         counts_lag: bool,

@@ -142,6 +142,12 @@ pub trait Operator: Send {
         0
     }
 
+    /// Returns whether the operator may hold records below its committable offset that are neither
+    /// delivered nor cleared with [`Self::clear_abandoned`]. Only a lane asks.
+    fn holds_retries(&self) -> bool {
+        false
+    }
+
     /// Returns whether part of a batch was completed since the last call. After an error, this
     /// resets the backoff for the rest of the batch.
     fn has_advanced(&mut self) -> bool {

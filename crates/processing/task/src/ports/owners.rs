@@ -32,6 +32,13 @@ pub enum OwnerRequest {
         /// A request with the same id has no further effect.
         id: u64,
     },
+    /// Asks a source to commit everything that its input has now, and for its status.
+    Barrier {
+        /// The deployment.
+        key: DeploymentKey,
+        /// A request with the same id refers to the same barrier.
+        id: u64,
+    },
     /// Deletes a deployment.
     Delete {
         /// The deployment.
@@ -72,6 +79,9 @@ pub trait Owners: Send + Sync + 'static {
 
     /// Returns a port to the log whose writes fail with `Fenced` once `owner` is replaced.
     fn topics(&self, key: &DeploymentKey, owner: Owner) -> Arc<dyn Topics>;
+
+    /// Waits briefly until this node knows the topics and deployments that other nodes have created.
+    async fn catch_up(&self);
 
     /// Has [`Host::answer`](crate::Host::answer) run on another node.
     async fn call(

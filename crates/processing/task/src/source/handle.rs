@@ -5,13 +5,15 @@ use crate::context::Context;
 use crate::input::Input;
 use crate::input::start;
 use crate::source::task::SourceJob;
-use crate::{Error, OperatorError, SourceProgress};
+use crate::status::Progress;
+use crate::{Barrier, Error, OperatorError, SourceProgress};
 use millstream_record::Columns;
 use millstream_types::{ErrorKind, Offset};
 use serde_json::Value;
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 
 /// Maximum number of output topics of one source.
@@ -29,6 +31,7 @@ pub struct SourceHandle {
     pub(crate) job: Arc<SourceJob>,
     pub(crate) committed: watch::Receiver<Option<Value>>,
     pub(crate) commit_requests: mpsc::Sender<CommitRequest>,
+    pub(crate) progress: Arc<Progress>,
 }
 
 /// Reads the committed records that an output topic had when this value was created.
@@ -108,17 +111,48 @@ impl SourceHandle {
         self.job.board.show_error(error, now);
     }
 
+    /// Returns the newest barrier if the reader has not passed it. The reader must then find the
+    /// present end of its input, return everything before it, and call [`Self::pass`].
+    #[must_use]
+    pub fn barrier(&self) -> Option<Barrier> {
+        let newest = self.job.board.barriers.newest()?;
+        let mut is_passed = false;
+        self.progress
+            .update(|task| is_passed = task.passed_barrier >= Some(newest));
+        (!is_passed).then_some(newest)
+    }
+
+    /// Waits for `duration`, or until [`Self::barrier`] has a barrier.
+    pub async fn sleep_until_barrier(&self, duration: Duration) {
+        let requested = self.job.board.barriers.requested.notified();
+        if self.barrier().is_none() {
+            tokio::select! {
+                biased;
+                () = requested => {}
+                () = self.job.context.runtime.clock.sleep(duration) => {}
+            }
+        }
+    }
+
+    /// Commits the batches that the reader has returned, and reports that they include everything
+    /// before the barrier. It returns only while the reader is polled.
+    ///
+    /// # Errors
+    /// The reader was replaced.
+    pub async fn pass(&self, barrier: Barrier) -> Result<(), OperatorError> {
+        self.commit().await?;
+        self.progress
+            .update(|task| task.passed_barrier = task.passed_barrier.max(Some(barrier)));
+        Ok(())
+    }
+
     /// Starts to read an output topic, including all batches that the reader has returned. It
     /// returns only while the reader is polled, because the task commits these batches first.
     ///
     /// # Errors
     /// The log cannot be read, or the reader was replaced.
     pub async fn read(&self, topic: usize) -> Result<OutputReader, OperatorError> {
-        let (request, committed) = oneshot::channel();
-        if self.commit_requests.send(request).await.is_err() || committed.await.is_err() {
-            let message = "the task has stopped this reader";
-            return Err(OperatorError::new(ErrorKind::Unavailable, message));
-        }
+        self.commit().await?;
         let name = self.job.output(topic)?;
         let context = self.job.context.clone();
         let topic = context.topics.topic(&name);
@@ -152,6 +186,15 @@ impl SourceHandle {
             }
         }
         Ok(keys)
+    }
+
+    async fn commit(&self) -> Result<(), OperatorError> {
+        let (request, committed) = oneshot::channel();
+        if self.commit_requests.send(request).await.is_err() || committed.await.is_err() {
+            let message = "the task has stopped this reader";
+            return Err(OperatorError::new(ErrorKind::Unavailable, message));
+        }
+        Ok(())
     }
 }
 

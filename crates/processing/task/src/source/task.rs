@@ -6,6 +6,7 @@
 use crate::context::{Context, Halt};
 use crate::output::dead_letters::{self, DeadLetterTopic};
 use crate::output::writer::{Write, Writer};
+use crate::source::barriers::Barrier;
 use crate::source::commit::SourceCommit;
 use crate::source::handle::CommitRequest;
 use crate::source::positions::Positions;
@@ -174,9 +175,14 @@ impl SourceTask {
             job: self.job.clone(),
             committed: self.commit.subscribe(),
             commit_requests,
+            progress: self.progress.clone(),
         };
         let mut reader = (self.job.plan.reader)(&self.task, position, handle)
             .map_err(|error| self.job.masked(error))?;
+        if !reader.has_end() {
+            self.progress
+                .update(|task| task.passed_barrier = Some(Barrier::ALL));
+        }
         if !self.is_retrying {
             self.progress.state(State::Running);
         }

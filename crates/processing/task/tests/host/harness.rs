@@ -138,7 +138,7 @@ pub async fn state(host: &Host, key: &DeploymentKey, state: State) -> Deployment
     panic!("not {state:?} after 200 s: {:?}", now());
 }
 
-/// A function kind for tests, at least once by default. Its spec is `{"to": topic, "policy": ..,
+/// A function kind for tests, at least once by default. Its spec is `{"from": topic, "to": topic, "policy": ..,
 /// "suffix": .., "latest": true, "exactly": commit interval in milliseconds, which enables exactly
 /// once}`. The values of the records determine the outcome: "bad.." fails, "poison.." fails the
 /// whole batch, "drop.." is dropped, "panic" panics, and "slow" reports a failed attempt and
@@ -189,7 +189,7 @@ impl Kind for TestKind {
         let calls = self.calls.clone();
         let exactly = spec.get("exactly").and_then(Value::as_u64);
         Ok(Plan {
-            inputs: vec!["in".into()],
+            inputs: vec![text("from").unwrap_or_else(|| "in".into())],
             outputs: text("to").into_iter().collect(),
             policy,
             dead_letter_topic: (policy == ErrorPolicy::DeadLetter).then(|| "dead".to_owned()),

@@ -315,21 +315,6 @@ async fn a_deployment_has_caught_up_when_its_backlog_is_in_the_output() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_reader_can_wait_for_the_outputs_of_a_record() {
-    let node = Node::new();
-    node.topic("in", 2).await;
-    let host = node.start();
-    host.deploy(key(), spec(json!({"exactly": 500})))
-        .await
-        .unwrap();
-    state(&host, &key(), State::Running).await;
-    node.produce("in", 1, &["a"]).await;
-    host.settle("out", Duration::from_secs(5)).await;
-    assert_eq!(node.values("out", 1), ["a"]);
-    host.settle("other", Duration::from_secs(5)).await;
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_deployment_that_is_slow_to_stop_delays_no_other() {
     let node = Node::new();
     node.topic("in", 1).await;

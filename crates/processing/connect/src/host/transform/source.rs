@@ -92,6 +92,10 @@ impl SourceReader for TransformedSource {
         Ok(batch)
     }
 
+    fn has_end(&self) -> bool {
+        self.inner.has_end()
+    }
+
     async fn appended(&mut self, refused: &[RejectedRecord]) {
         let mut all = std::mem::take(&mut self.rejected);
         all.extend(refused.iter().map(|refused| RejectedRecord {

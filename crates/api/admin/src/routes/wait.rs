@@ -1,0 +1,144 @@
+//! `/v1/wait`: returns when everything that was written before has passed the pipeline.
+
+use crate::api::Api;
+use crate::middleware::authorization::Permission;
+use crate::ports::Node;
+use crate::response::{ApiResult, JsonBody, invalid, not_found};
+use crate::route_doc::RouteDoc;
+use axum::extract::State;
+use axum::{Extension, Json};
+use millstream_access::{Caller, Right, reads_and_writes};
+use millstream_task::{Deployment, DeploymentKind, Step, Wait};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use utoipa::ToSchema;
+
+const TIMEOUT_MS_DEFAULT: u64 = 60_000;
+const TIMEOUT_MS_MAX: u64 = 24 * 3_600_000;
+/// Maximum wait for deployments that write to a topic, before the topic is read to its end.
+const READ_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// Request to wait for a part of the pipeline.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct WaitRequest {
+    /// Deployments and topics, each as NAME or KIND/NAME. The kinds are topic, function, stream,
+    /// view, connector, rule and schedule. Without names, all deployments that the caller may see.
+    #[serde(default)]
+    names: Vec<String>,
+    /// Longest wait: 60000 by default, and at most one day.
+    #[serde(default)]
+    timeout_ms: Option<u64>,
+}
+
+pub fn routes() -> Api {
+    let doc = RouteDoc::new(
+        "Wait until every record and database commit that was acknowledged before has passed the named objects and all deployments upstream. A paused or failed one gives status 409, and the timeout gives 504 with the step that is not done.",
+    )
+    .needs(Permission::Login)
+    .request::<WaitRequest>(json!({"names": ["view/revenue"], "timeout_ms": TIMEOUT_MS_DEFAULT}))
+    .response_like(json!({"passed": ["connector/shop", "view/revenue"], "elapsed_ms": 240}));
+    Api::default().post("/v1/wait", wait, doc)
+}
+
+/// Waits briefly for the running deployments that feed a topic, so that a client that has produced
+/// a record finds its results there.
+pub async fn before_read(node: &Node, topic: &str) {
+    let wait = Wait {
+        steps: steps(node, |_| None),
+        keys: BTreeSet::new(),
+        topics: vec![topic.to_owned()],
+        timeout: READ_WAIT_MAX,
+        is_lenient: true,
+    };
+    // The reader gets the records that the topic has.
+    drop(node.host.wait(&wait).await);
+}
+
+async fn wait(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    JsonBody(request): JsonBody<WaitRequest>,
+) -> ApiResult<Json<Value>> {
+    let timeout_ms = request.timeout_ms.unwrap_or(TIMEOUT_MS_DEFAULT);
+    if !(1..=TIMEOUT_MS_MAX).contains(&timeout_ms) {
+        return Err(invalid(format!(
+            "timeout_ms is {timeout_ms}, expected 1 to {TIMEOUT_MS_MAX}"
+        )));
+    }
+    let began = node.runtime.clock.elapsed();
+    let name = |one: &Deployment| caller.may_see(one).then(|| name_of(one));
+    let mut wait = Wait {
+        steps: steps(&node, name),
+        keys: BTreeSet::new(),
+        topics: Vec::new(),
+        timeout: Duration::from_millis(timeout_ms),
+        is_lenient: false,
+    };
+    for name in &request.names {
+        select(&node, &caller, name, &mut wait)?;
+    }
+    if request.names.is_empty() {
+        let visible = wait.steps.iter().filter(|step| step.name.is_some());
+        wait.keys = visible.map(|step| step.key.clone()).collect();
+    }
+    let passed = node.host.wait(&wait).await?;
+    let passed = Vec::from_iter(passed.into_iter().filter_map(|step| step.name.as_deref()));
+    let elapsed = node.runtime.clock.elapsed().saturating_sub(began);
+    let elapsed_ms = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
+    Ok(Json(json!({"passed": passed, "elapsed_ms": elapsed_ms})))
+}
+
+/// Returns all deployments except the writers of Iceberg tables, on which no other depends.
+fn steps(node: &Node, name: impl Fn(&Deployment) -> Option<String>) -> Vec<Step> {
+    let stored = node.host.watch();
+    let all = stored.borrow();
+    let steps = all
+        .iter()
+        .filter(|one| one.key.kind != DeploymentKind::Lake);
+    let step = |one: &Deployment| {
+        let (reads, writes) = reads_and_writes(&one.key, &one.spec, &node.connector_types);
+        Step {
+            key: one.key.clone(),
+            name: name(one),
+            reads,
+            writes,
+        }
+    };
+    steps.map(step).collect()
+}
+
+fn name_of(deployment: &Deployment) -> String {
+    let key = &deployment.key;
+    let is_view = key.kind == DeploymentKind::Stream && deployment.spec["view"].is_object();
+    let kind = if is_view { "view" } else { key.kind.as_str() };
+    format!("{kind}/{}", key.name)
+}
+
+/// Adds the deployments and the topic that a name stands for.
+fn select(node: &Node, caller: &Caller, name: &str, wait: &mut Wait) -> ApiResult<()> {
+    let is_named = |step: &&Step| {
+        let of_kind =
+            name.split_once('/') == Some((step.key.kind.as_str(), step.key.name.as_str()));
+        let shown = step.name.as_deref();
+        shown.is_some_and(|shown| shown == name || of_kind || step.key.name == name)
+    };
+    let named = wait.steps.iter().filter(is_named);
+    let keys = Vec::from_iter(named.map(|step| step.key.clone()));
+    let topic = name.strip_prefix("topic/").unwrap_or(name);
+    // A deployment creates its outputs only when it starts.
+    let is_output = |step: &Step| step.writes.iter().any(|written| written == topic);
+    let is_topic = (node.topics.topic(topic).is_some() || wait.steps.iter().any(is_output))
+        && caller.may(Right::Describe(topic));
+    if keys.is_empty() && !is_topic {
+        return Err(not_found(format!(
+            "there is no deployment or topic {name:?} that you may see: expected NAME or KIND/NAME, with the kind topic, function, stream, view, connector, rule or schedule"
+        )));
+    }
+    wait.keys.extend(keys);
+    wait.topics.extend(is_topic.then(|| topic.to_owned()));
+    Ok(())
+}

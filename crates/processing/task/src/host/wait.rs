@@ -1,0 +1,280 @@
+//! Waits until everything that was written before has passed a part of the pipeline.
+//!
+//! The steps are visited in stages, writers before their readers. A source is done when it has
+//! passed a new barrier. Any other step is done when it has committed the ends that its inputs had
+//! after their writers were done. At last the outputs must be readable.
+
+mod graph;
+mod verdict;
+
+pub use graph::Step;
+
+use super::Host;
+use crate::{
+    DeploymentKey, DeploymentStatus, Error, OwnerRequest, State, TopicView, is_pattern,
+    matches_pattern,
+};
+use futures::future::{join_all, try_join_all};
+use graph::Stage;
+use millstream_types::{ErrorKind, Offset};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// Pauses between two looks at the steps. They grow with the time that a stage has taken.
+const PAUSE_MIN: Duration = Duration::from_millis(1);
+const PAUSE_MAX: Duration = Duration::from_millis(100);
+/// Ratio of the time that a stage has taken to the next pause.
+const PAUSES_PER_WAIT: u32 = 10;
+
+/// End offset of each partition, by topic name.
+type Ends = BTreeMap<String, Vec<Offset>>;
+
+/// Parameters of [`Host::wait`].
+pub struct Wait {
+    /// All deployments that can be awaited.
+    pub steps: Vec<Step>,
+    /// Deployments to wait for, with all that are upstream of them.
+    pub keys: BTreeSet<DeploymentKey>,
+    /// Topics to wait for, which stand for their writers.
+    pub topics: Vec<String>,
+    /// Longest wait.
+    pub timeout: Duration,
+    /// Set to leave out sources, and steps that do not run without errors.
+    pub is_lenient: bool,
+}
+
+/// State of one call.
+struct Waiter<'a> {
+    host: &'a Host,
+    is_lenient: bool,
+    /// Id of the barriers. Each source is asked until it has passed the one that it has got.
+    id: u64,
+    /// Topics that the finished steps write.
+    outputs: BTreeSet<String>,
+    /// Description of the work that was left at the last look.
+    left: String,
+}
+
+impl Host {
+    /// Returns when every record and database commit that was acknowledged before the call has
+    /// passed the steps of `wait`, and their outputs are readable. Returns these steps, writers
+    /// first.
+    ///
+    /// # Errors
+    /// `Conflict` if a step is paused, has failed or is deleted. `Timeout` names the step that is
+    /// not done, and its lag.
+    pub async fn wait<'a>(&self, wait: &'a Wait) -> Result<Vec<&'a Step>, Error> {
+        let mut steps = graph::upstream(&wait.steps, &wait.keys, &wait.topics);
+        steps.retain(|step| !(wait.is_lenient && step.reads.is_empty()));
+        let stages = graph::stages(steps);
+        let runtime = &self.inner.context.runtime;
+        let mut waiter = Waiter {
+            host: self,
+            is_lenient: wait.is_lenient,
+            id: runtime.random.next_u64(),
+            outputs: BTreeSet::new(),
+            left: "the nodes that run the deployments have not answered".to_owned(),
+        };
+        let passed = tokio::select! {
+            biased;
+            passed = waiter.pass_all(&stages) => Some(passed),
+            () = runtime.clock.sleep(wait.timeout) => None,
+        };
+        passed.unwrap_or_else(|| {
+            let message = format!("not done after {:?}: {}", wait.timeout, waiter.left);
+            Err(Error::new(ErrorKind::Timeout, message))
+        })?;
+        Ok(stages.into_iter().flat_map(|stage| stage.steps).collect())
+    }
+
+    /// Passes a request for a barrier to the deployment on this node, and returns its status.
+    pub(super) fn answer_barrier(&self, key: &DeploymentKey, id: u64) -> Option<DeploymentStatus> {
+        let entry = self.inner.entries.lock().get(key).cloned()?;
+        let board = entry.board();
+        let barrier = board.barriers.request(id);
+        let mut status = board.status();
+        for task in &mut status.tasks {
+            task.awaits_barrier = task.state != State::Finished
+                && task.passed_barrier.is_some_and(|passed| passed < barrier);
+        }
+        (self.inner.ownership(key) == Some(entry.owner)).then_some(status)
+    }
+}
+
+impl Waiter<'_> {
+    async fn pass_all(&mut self, stages: &[Stage<'_>]) -> Result<(), Error> {
+        if !self.is_lenient {
+            // A step that can't finish must not wait for the stages before it.
+            let later = stages.iter().skip(1).flat_map(|stage| &stage.steps);
+            let later = Vec::from_iter(later.copied());
+            self.check_running(&later).await?;
+        }
+        for stage in stages {
+            let mut before = self.pass(&stage.steps).await?;
+            while stage.is_cycle {
+                let after = self.pass(&stage.steps).await?;
+                if !has_written(stage, &before, &after) {
+                    break;
+                }
+                let name = stage.steps[0].subject();
+                self.left = format!("{name} is part of a cycle in which records still move");
+                before = after;
+                self.pause(Duration::ZERO).await;
+            }
+        }
+        self.settle_outputs().await;
+        Ok(())
+    }
+
+    async fn check_running(&self, steps: &[&Step]) -> Result<(), Error> {
+        let statuses = self.statuses(steps).await;
+        steps.iter().try_for_each(|step| {
+            let stored = self.host.deployment(&step.key);
+            let status = statuses.get(&step.key);
+            verdict::current(step, stored.as_ref(), status).map(drop)
+        })
+    }
+
+    /// Waits until steps are done, and returns the ends that their inputs had at the start.
+    async fn pass(&mut self, steps: &[&Step]) -> Result<Ends, Error> {
+        let clock = self.host.inner.context.runtime.clock.clone();
+        let began = clock.elapsed();
+        let mut open = steps.to_vec();
+        let mut ends = Ends::new();
+        let mut outputs = BTreeSet::new();
+        loop {
+            let statuses = self.statuses(&open).await;
+            for step in std::mem::take(&mut open) {
+                let status = statuses.get(&step.key);
+                if self.is_lenient && status.is_none_or(|status| status.state != State::Running) {
+                    continue;
+                }
+                if let Some(left) = self.left_of(step, status, &mut ends).await? {
+                    if open.is_empty() {
+                        self.left = step.describe(&left);
+                    }
+                    open.push(step);
+                } else if let Some(status) = status {
+                    outputs.extend(status.outputs.iter().cloned());
+                    outputs.extend(status.dead_letter_topic.clone());
+                }
+            }
+            if open.is_empty() {
+                break;
+            }
+            self.pause(clock.elapsed().saturating_sub(began)).await;
+        }
+        // Another node may have created an output a moment ago.
+        if let Some(owners) = self.host.inner.owners.get()
+            && outputs.iter().any(|name| self.topic(name).is_none())
+        {
+            owners.catch_up().await;
+        }
+        self.outputs.append(&mut outputs);
+        Ok(ends)
+    }
+
+    /// Returns the status of each step whose owner has one. A source also gets its barrier.
+    async fn statuses(&self, steps: &[&Step]) -> BTreeMap<DeploymentKey, DeploymentStatus> {
+        let host = self.host;
+        let mut readers = Vec::new();
+        let mut barriers = Vec::new();
+        for step in steps {
+            let key = step.key.clone();
+            if step.reads.is_empty() {
+                let node = host.inner.node_of(&key);
+                barriers.push(host.ask(node, OwnerRequest::Barrier { key, id: self.id }));
+            } else {
+                readers.push(key);
+            }
+        }
+        let (mut all, answers) = tokio::join!(host.ask_owners(readers, false), join_all(barriers));
+        all.extend(answers.into_iter().flatten().flatten());
+        all.into_iter().map(|one| (one.key.clone(), one)).collect()
+    }
+
+    /// Describes the work that a step has left, if any. Adds its inputs to `ends` if they are new.
+    async fn left_of(
+        &self,
+        step: &Step,
+        status: Option<&DeploymentStatus>,
+        ends: &mut Ends,
+    ) -> Result<Option<String>, Error> {
+        let stored = self.host.deployment(&step.key);
+        let Some(status) = verdict::current(step, stored.as_ref(), status)? else {
+            return Ok(Some(
+                "has not started yet, or its node does not answer".to_owned(),
+            ));
+        };
+        let inputs = self.inputs(step, status);
+        for name in &inputs {
+            if !ends.contains_key(name) {
+                match self.log_ends(name).await {
+                    Ok(offsets) => drop(ends.insert(name.clone(), offsets)),
+                    Err(error) => return Ok(Some(format!("waits for its input: {error}"))),
+                }
+            }
+        }
+        let inputs = inputs.iter().map(|name| (name.as_str(), &ends[name][..]));
+        Ok(verdict::left(status, &Vec::from_iter(inputs)))
+    }
+
+    /// Returns the inputs of a step, with the topics that its patterns have not found yet.
+    fn inputs(&self, step: &Step, status: &DeploymentStatus) -> BTreeSet<String> {
+        let mut inputs = BTreeSet::from_iter(status.inputs.iter().cloned());
+        for pattern in step.reads.iter().filter(|read| is_pattern(read)) {
+            let all = self.host.inner.context.topics.topics();
+            let names = all.into_iter().map(|topic| topic.name);
+            inputs.extend(
+                names.filter(|name| matches_pattern(pattern, name) && !step.writes.contains(name)),
+            );
+        }
+        inputs
+    }
+
+    async fn log_ends(&self, name: &str) -> Result<Vec<Offset>, Error> {
+        let missing = || {
+            Error::new(
+                ErrorKind::NotFound,
+                format!("topic {name:?} does not exist"),
+            )
+        };
+        let topic = self.topic(name).ok_or_else(missing)?;
+        let topics = self.host.inner.context.topics.as_ref();
+        let ends = topic.topic_partitions().map(|one| topics.log_end(one));
+        try_join_all(ends).await
+    }
+
+    /// Waits for the markers of the last commits, and for the open transactions that hide them.
+    async fn settle_outputs(&mut self) {
+        let topics = self.host.inner.context.topics.clone();
+        for name in std::mem::take(&mut self.outputs) {
+            self.left =
+                "an open transaction hides the newest records of an output topic".to_owned();
+            while let Some(topic) = self.topic(&name) {
+                let all = topic.topic_partitions();
+                match try_join_all(all.map(|one| topics.settled_offsets(one))).await {
+                    Ok(_) => break,
+                    Err(_) if self.is_lenient => break,
+                    Err(_) => self.left = "a partition of an output topic is offline".to_owned(),
+                }
+                self.pause(Duration::MAX).await;
+            }
+        }
+    }
+
+    fn topic(&self, name: &str) -> Option<TopicView> {
+        self.host.inner.context.topics.topic(name)
+    }
+
+    async fn pause(&self, waited: Duration) {
+        let pause = (waited / PAUSES_PER_WAIT).clamp(PAUSE_MIN, PAUSE_MAX);
+        self.host.inner.context.runtime.clock.sleep(pause).await;
+    }
+}
+
+/// Returns whether the steps of a cycle may have written to their own inputs between two passes.
+fn has_written(stage: &Stage<'_>, before: &Ends, after: &Ends) -> bool {
+    let mut ends = after.iter();
+    ends.any(|(topic, ends)| stage.writes(topic) && before.get(topic) != Some(ends))
+}
