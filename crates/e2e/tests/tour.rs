@@ -179,7 +179,7 @@ fn blocks_are_commands_or_their_output() {
             let is_known = match block.language.as_str() {
                 "sh" => true,
                 "text" => at > 0 && blocks[at - 1].language == "sh",
-                "sql" | "toml" | "json" => page.starts_with(GUIDES),
+                "sql" | "toml" | "json" | "yaml" => page.starts_with(GUIDES),
                 _ => false,
             };
             assert!(

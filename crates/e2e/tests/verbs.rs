@@ -11,6 +11,7 @@ mod events;
 mod function_state;
 mod machine;
 mod produce_consume;
+mod projects;
 mod records;
 mod repairs;
 mod schemas;
@@ -57,6 +58,7 @@ fn every_command_and_option_is_run() {
             machine::checks(&line, &first);
             machine::cluster(&line, &first);
             machine::help_command_matches_help_option(&line);
+            with_node(&line, &of("projects"), &[], projects::all);
         });
         scope.spawn(|| {
             with_node(&line, &second, &[], |shell| {

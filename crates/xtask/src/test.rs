@@ -72,6 +72,10 @@ const LONG: &[Check] = &[
         "cargo test --workspace --test e2e views::large_reads:: -- --ignored",
     ),
     Check(
+        "all-projects",
+        "cargo test --workspace --test e2e projects:: -- --ignored --nocapture",
+    ),
+    Check(
         "all-moves",
         "cargo test --workspace --test e2e cluster::moves:: -- --ignored",
     ),

@@ -19,6 +19,7 @@ pub mod group;
 pub mod lake;
 pub mod log;
 pub mod profile;
+pub mod project;
 pub mod quota;
 pub mod rule;
 pub mod schedule;

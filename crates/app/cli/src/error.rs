@@ -22,6 +22,9 @@ pub enum Error {
     /// An operation on this machine failed, for example on a file.
     #[error("{0}")]
     Local(String),
+    /// `diff --exit-code` has printed changes.
+    #[error("the cluster differs from the project")]
+    Differs,
     /// The reader of standard output closed the pipe.
     #[error("standard output is closed")]
     PipeClosed,
@@ -35,6 +38,7 @@ impl Error {
             Self::Node(_) | Self::Unavailable(_) | Self::Unreachable { .. } | Self::Local(_) => {
                 ExitCode::from(1)
             }
+            Self::Differs => ExitCode::from(3),
             Self::PipeClosed => ExitCode::SUCCESS,
         }
     }

@@ -206,6 +206,15 @@ impl Client {
         json(self.send_retriable(self.request(Method::GET, path)).await?).await
     }
 
+    /// Sends a request, and returns the response's JSON, or `None` for status 404.
+    pub async fn find(&self, request: RequestBuilder) -> Result<Option<Value>, Error> {
+        let response = self.exchange(request).await?;
+        if response.status() == StatusCode::NOT_FOUND {
+            return Ok(None);
+        }
+        json(check_status(response).await?).await.map(Some)
+    }
+
     pub async fn get(&self, path: &str) -> Result<Value, Error> {
         json(self.send(self.request(Method::GET, path)).await?).await
     }
@@ -273,7 +282,7 @@ async fn check_status(response: Response) -> Result<Response, Error> {
     })))
 }
 
-async fn json(response: Response) -> Result<Value, Error> {
+pub async fn json(response: Response) -> Result<Value, Error> {
     let body = response
         .bytes()
         .await

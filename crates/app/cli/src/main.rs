@@ -1,6 +1,7 @@
 //! The binary `millstream`: parses the command line and runs the command.
 //!
-//! Exit codes: 0 for success, 1 for a failure, 2 for wrong usage.
+//! Exit codes: 0 for success, 1 for a failure, 2 for wrong usage, 3 for changes with
+//! `diff --exit-code`.
 
 mod args;
 mod backend;
@@ -10,6 +11,7 @@ mod error;
 mod http;
 mod output;
 mod profiles;
+mod project;
 mod prompt;
 #[cfg(test)]
 mod reference;
@@ -30,6 +32,7 @@ fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         // `head` and other readers close the pipe when they have enough, which is not an error.
         Err(Error::PipeClosed) => ExitCode::SUCCESS,
+        Err(error @ Error::Differs) => error.exit_code(),
         Err(error) => {
             eprintln!("error: {error}");
             error.exit_code()
@@ -71,6 +74,10 @@ async fn dispatch(command: Command) -> Result<(), Error> {
         Command::Serve(command) => commands::serve::run(command).await,
         Command::Demo(command) => commands::demo::run(command).await,
         Command::Wait(command) => commands::wait::run(command).await,
+        Command::Init(command) => commands::project::init::run(&command),
+        Command::Diff(command) => commands::project::diff(command).await,
+        Command::Apply(command) => commands::project::apply(command).await,
+        Command::Export(command) => commands::project::export(command).await,
         Command::Topic(command) => commands::topic::run(command).await,
         Command::Group(command) => commands::group::run(command).await,
         Command::Function(command) => commands::function::run(command).await,

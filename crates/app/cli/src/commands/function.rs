@@ -3,6 +3,12 @@
 mod project;
 mod settings;
 
+#[cfg(feature = "functions")]
+pub use project::build;
+#[cfg(not(feature = "functions"))]
+pub use project::without_functions;
+pub use project::{Language, scaffold};
+
 use crate::args::Node;
 use crate::commands::backlog::{Deployed, Wait};
 use crate::commands::deployments;

@@ -4,7 +4,7 @@
 mod run;
 
 #[cfg(feature = "functions")]
-pub use run::run;
+pub use run::{build, run, scaffold};
 
 use clap::{Args, Subcommand, ValueEnum};
 use std::path::PathBuf;
@@ -40,7 +40,7 @@ pub struct New {
 }
 
 #[derive(Clone, Copy, ValueEnum)]
-enum Language {
+pub enum Language {
     /// Rust.
     Rust,
     /// JavaScript or TypeScript.
@@ -107,6 +107,16 @@ pub struct Test {
 /// Fails, because this binary has no Wasm engine.
 #[cfg(not(feature = "functions"))]
 pub async fn run(_node: &crate::args::Node, _verb: Verb) -> Result<(), crate::error::Error> {
+    Err(without_functions())
+}
+
+#[cfg(not(feature = "functions"))]
+pub fn scaffold(_folder: &std::path::Path, _language: Language) -> Result<(), crate::error::Error> {
+    Err(without_functions())
+}
+
+#[cfg(not(feature = "functions"))]
+pub fn without_functions() -> crate::error::Error {
     let message = "this binary was built without functions; build it with the feature `functions`";
-    Err(crate::error::Error::Usage(message.into()))
+    crate::error::Error::Usage(message.into())
 }

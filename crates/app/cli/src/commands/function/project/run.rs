@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 pub async fn run(node: &Node, verb: Verb) -> Result<(), Error> {
     match verb {
         Verb::New(command) => new(node, command).await,
-        Verb::Build { folder } => build(&folder),
+        Verb::Build { folder } => print_build(&folder),
         Verb::Test(command) => test(command).await,
     }
 }
@@ -27,12 +27,7 @@ pub async fn run(node: &Node, verb: Verb) -> Result<(), Error> {
 async fn new(node: &Node, command: New) -> Result<(), Error> {
     const HTTP: &str = r#"--allow-http ORIGIN --settings '{"url": "URL"}'"#;
     let name = folder_name(&command.folder)?;
-    let language = match command.language {
-        Language::Rust => project::Language::Rust,
-        Language::Js => project::Language::JavaScript,
-        Language::Python => project::Language::Python,
-        Language::Go => project::Language::Go,
-    };
+    let language = sdk_language(command.language);
     let schema;
     let (template, options) = match (&command.topic, command.template) {
         (Some(topic), _) => {
@@ -60,6 +55,27 @@ async fn new(node: &Node, command: New) -> Result<(), Error> {
     Ok(())
 }
 
+/// Creates a folder with a function that filters records.
+pub fn scaffold(folder: &Path, language: Language) -> Result<(), Error> {
+    let template = project::Template::Transform;
+    project::scaffold(
+        folder,
+        sdk_language(language),
+        template,
+        &folder_name(folder)?,
+    )
+    .map_err(local)
+}
+
+const fn sdk_language(language: Language) -> project::Language {
+    match language {
+        Language::Rust => project::Language::Rust,
+        Language::Js => project::Language::JavaScript,
+        Language::Python => project::Language::Python,
+        Language::Go => project::Language::Go,
+    }
+}
+
 /// Returns the folder's name, also for the path `.`.
 fn folder_name(folder: &Path) -> Result<String, Error> {
     let path = std::path::absolute(folder)?;
@@ -74,10 +90,15 @@ fn cache() -> Option<PathBuf> {
     std::env::home_dir().map(|home| home.join(".cache/millstream"))
 }
 
-fn build(folder: &Path) -> Result<(), Error> {
+/// Builds the function in a folder.
+pub fn build(folder: &Path) -> Result<project::Built, Error> {
     let cache =
         cache().ok_or_else(|| local("the build needs a home folder for its tools: set HOME"))?;
-    let built = project::build(folder, &cache).map_err(local)?;
+    project::build(folder, &cache).map_err(local)
+}
+
+fn print_build(folder: &Path) -> Result<(), Error> {
+    let built = build(folder)?;
     println!(
         "{}: {} bytes, built by {}, hash {}",
         built.path.display(),

@@ -1,0 +1,214 @@
+//! `millstream init`, `diff`, `apply` and `export`: a pipeline as a folder of files.
+
+pub mod init;
+
+use crate::args::Node;
+use crate::error::Error;
+use crate::http::Client;
+use crate::output::{counted, print_result};
+use crate::project::{self, Files, MANIFEST_SCHEMA, Options, Project};
+use clap::Args;
+use serde_json::json;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+const DIFF_EXAMPLES: &str = r"Examples:
+  millstream diff
+  millstream diff --project shop --vars prod.toml --prune --exit-code";
+const APPLY_EXAMPLES: &str = r"Examples:
+  millstream apply
+  millstream apply --vars prod.toml --prune --allow-loss topic/orders,connector/crm";
+const EXPORT_EXAMPLES: &str = r"Examples:
+  millstream export everything
+  millstream export copy --only shop";
+
+/// Options of the commands that read a project.
+#[derive(Args)]
+pub struct Folder {
+    /// The project's folder.
+    #[arg(long, short = 'C', value_name = "FOLDER", default_value = ".")]
+    pub project: PathBuf,
+    /// A TOML file with values for `${var:NAME}`, which override those of `[vars]`.
+    #[arg(long, value_name = "FILE")]
+    vars: Option<PathBuf>,
+}
+
+impl Folder {
+    pub fn load(&self) -> Result<Project, Error> {
+        Project::load(&self.project, self.vars.as_deref())
+    }
+
+    /// Like [`Self::load`]. An error also has the problems that the node finds in the other objects.
+    async fn load_for(&self, client: &Client) -> Result<Project, Error> {
+        let (part, mut problems) = Project::load_partly(&self.project, self.vars.as_deref())?;
+        if !problems.is_empty() {
+            // The problems of the files are worth reporting without a node too.
+            problems.extend(
+                project::find_problems(client, &part)
+                    .await
+                    .unwrap_or_default(),
+            );
+        }
+        project::refuse(&problems).map(|()| part)
+    }
+}
+
+/// Options that decide the plan.
+#[derive(Args)]
+struct Scope {
+    /// Delete the project's objects that its files no longer declare.
+    #[arg(long)]
+    prune: bool,
+    /// Take objects from other projects, and overwrite objects that belong to none.
+    #[arg(long)]
+    adopt: bool,
+    /// Accept the losses of these objects, such as deleted records or state.
+    #[arg(long, value_name = "KIND/NAME,...", value_delimiter = ',')]
+    allow_loss: Vec<String>,
+}
+
+impl Scope {
+    fn options(self, node: &Node) -> Options {
+        Options {
+            prune: self.prune,
+            adopt: self.adopt,
+            allow_loss: self.allow_loss,
+            report: Some(node.output),
+            ..Options::default()
+        }
+    }
+}
+
+/// Show the changes that `apply` would make, with their losses.
+#[derive(Args)]
+#[command(after_help = DIFF_EXAMPLES)]
+pub struct Diff {
+    #[command(flatten)]
+    node: Node,
+    #[command(flatten)]
+    folder: Folder,
+    #[command(flatten)]
+    scope: Scope,
+    /// Exit with code 3 if there are changes.
+    #[arg(long)]
+    exit_code: bool,
+}
+
+/// Make the cluster equal to a project's folder.
+///
+/// Unchanged objects keep running. After a failure, the next `apply` continues.
+#[derive(Args)]
+#[command(after_help = APPLY_EXAMPLES)]
+pub struct Apply {
+    #[command(flatten)]
+    node: Node,
+    #[command(flatten)]
+    folder: Folder,
+    #[command(flatten)]
+    scope: Scope,
+    /// Return without waiting until the changed objects have processed the existing records.
+    #[arg(long)]
+    no_wait: bool,
+    /// The longest wait for records. The command fails after it, and the objects keep running.
+    #[arg(long, value_name = "SECONDS", default_value_t = 300, value_parser = clap::value_parser!(u64).range(1..))]
+    timeout: u64,
+}
+
+/// Write the objects of the cluster to a folder, as a project.
+#[derive(Args)]
+#[command(after_help = EXPORT_EXAMPLES)]
+pub struct Export {
+    #[command(flatten)]
+    node: Node,
+    /// A new or empty folder. The project gets its name.
+    folder: PathBuf,
+    /// Export only the objects of this project, under its name.
+    #[arg(long, value_name = "PROJECT")]
+    only: Option<String>,
+}
+
+pub async fn diff(command: Diff) -> Result<(), Error> {
+    let client = Client::new(&command.node.http);
+    let project = command.folder.load_for(&client).await?;
+    let differs = project::diff(&client, &project, &command.scope.options(&command.node)).await?;
+    if differs && command.exit_code {
+        return Err(Error::Differs);
+    }
+    Ok(())
+}
+
+pub async fn apply(command: Apply) -> Result<(), Error> {
+    let client = Client::new(&command.node.http);
+    let project = command.folder.load_for(&client).await?;
+    let options = Options {
+        no_wait: command.no_wait,
+        timeout: Some(Duration::from_secs(command.timeout)),
+        ..command.scope.options(&command.node)
+    };
+    project::apply(&client, &project, &options).await
+}
+
+pub async fn export(command: Export) -> Result<(), Error> {
+    let client = Client::new(&command.node.http);
+    let folder = &command.folder;
+    require_empty(folder)?;
+    let name = match &command.only {
+        Some(name) => existing(&client, name).await?,
+        None => name_of(folder)?,
+    };
+    let export = project::export(&client, &name, command.only.is_none()).await?;
+    let paths = Vec::from_iter(export.files.keys().cloned());
+    write_project(folder, export.files)?;
+    for warning in &export.warnings {
+        eprintln!("warning: {warning}");
+    }
+    let mut sentence = format!(
+        "{}: {} written",
+        folder.display(),
+        counted(paths.len(), "file")
+    );
+    if !export.secrets.is_empty() {
+        sentence +=
+            "\nThe files have no secrets. Before an apply, set these variables for the nodes:\n  ";
+        sentence += &export.secrets.join("\n  ");
+    }
+    let answer = json!({"name": name, "files": paths, "secrets": export.secrets});
+    print_result(command.node.output, &sentence, &answer)
+}
+
+async fn existing(client: &Client, name: &str) -> Result<String, Error> {
+    let projects = crate::http::rows(client.get("/v1/projects").await?);
+    let names = Vec::from_iter(projects.iter().filter_map(|one| one["name"].as_str()));
+    if names.contains(&name) {
+        return Ok(name.to_owned());
+    }
+    Err(Error::Node(format!(
+        "the project {name:?} does not exist; the cluster has {names:?}"
+    )))
+}
+
+fn require_empty(folder: &Path) -> Result<(), Error> {
+    let mut entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
+    if entries.any(|entry| entry.file_name() != ".git") {
+        return Err(Error::Local(format!(
+            "{} is not empty: choose a new or an empty folder",
+            folder.display()
+        )));
+    }
+    Ok(())
+}
+
+/// Returns the name of a new project, which is that of its folder.
+fn name_of(folder: &Path) -> Result<String, Error> {
+    let path = std::path::absolute(folder)?;
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    project::check_name(&name).map_err(Error::Usage)?;
+    Ok(name.into_owned())
+}
+
+/// Writes the files with the JSON Schema that their first line names for editors.
+fn write_project(folder: &Path, mut files: Files) -> Result<(), Error> {
+    let schema = format!("{:#}\n", millstream_server::project_schema());
+    files.insert(MANIFEST_SCHEMA.to_owned(), schema.into_bytes());
+    project::write_files(folder, &files)
+}

@@ -1,0 +1,291 @@
+//! Plans the changes of a project, and runs them under its lease.
+
+mod step;
+mod wait;
+
+use super::lease::{self, Lease};
+use super::plan::{Plan, Step, displaced_readers};
+use super::report::{Report, missing_options};
+use super::survey::{NO_COMPONENT, Survey, in_parallel};
+use super::{Id, Kind, Object, Project, code, refuse};
+use crate::commands::serve::shutdown_signal;
+use crate::error::Error;
+use crate::http::Client;
+use crate::output::{Format, counted};
+use millstream_operations::{Action, Project as Stored, ProjectUpdate};
+use serde_json::json;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use step::Runner;
+
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
+
+#[derive(Default)]
+pub struct Options {
+    /// Delete the members that are no longer declared.
+    pub prune: bool,
+    /// Take objects of other projects, and overwrite those of none.
+    pub adopt: bool,
+    /// Objects whose losses are accepted, as `KIND/NAME`.
+    pub allow_loss: Vec<String>,
+    pub no_wait: bool,
+    /// Limit of each wait for records; by default a minute.
+    pub timeout: Option<Duration>,
+    /// Format of the report. Without one, the caller prints and handles signals.
+    pub report: Option<Format>,
+}
+
+/// Prints the changes that [`apply`] would make, and returns whether there are any.
+pub async fn diff(client: &Client, project: &Project, options: &Options) -> Result<bool, Error> {
+    let projects = lease::projects(client).await?;
+    let survey = Survey::new(client).await?;
+    let (plan, _) = prepare(&survey, project, &projects, options, Components::Build).await?;
+    check(&plan, options)?;
+    if let Some(format) = options.report {
+        Report::new(format, &plan).plan(&plan, &options.allow_loss)?;
+    }
+    Ok(plan.changes().next().is_some())
+}
+
+/// Returns the problems that the node finds in a part of a project.
+pub async fn find_problems(client: &Client, part: &Project) -> Result<Vec<String>, Error> {
+    let survey = Survey::new(client).await?;
+    let options = Options::default();
+    let (plan, _) = prepare(&survey, part, &[], &options, Components::Skip).await?;
+    Ok(plan.problems)
+}
+
+/// Makes the cluster equal to the project. There is no rollback: after a failure, the next apply
+/// continues.
+pub async fn apply(client: &Client, project: &Project, options: &Options) -> Result<(), Error> {
+    let projects = lease::projects_when_free(client, &project.name).await?;
+    let survey = Survey::new(client).await?;
+    let (mut plan, update) =
+        prepare(&survey, project, &projects, options, Components::Upload).await?;
+    check(&plan, options)?;
+    let mut report = options.report.map(|format| Report::new(format, &plan));
+    if let Some(missing) = missing_options(&plan, &options.allow_loss) {
+        report.map_or(Ok(()), |report| report.plan(&plan, &options.allow_loss))?;
+        return Err(Error::Local(format!(
+            "nothing was changed: the plan needs {missing}"
+        )));
+    }
+    let stored = lease::document(&projects, &project.name);
+    let is_recorded = stored.members == update.members && stored.components == update.components;
+    let mut changed = Vec::new();
+    if !is_recorded || plan.changes().next().is_some() {
+        let mut interrupt = Box::pin(interruption(options)?);
+        let lease = Lease::take(client, &project.name, update).await?;
+        let runner = Runner {
+            survey: &survey,
+            lease: &lease,
+            options,
+        };
+        let outcome = tokio::select! {
+            biased;
+            error = &mut interrupt => Err(error),
+            error = lease.keep() => Err(error),
+            outcome = run(&runner, &mut plan.steps, &mut report, &mut changed) => outcome,
+        };
+        let released = lease.release(&deleted(&plan, &changed)).await;
+        outcome.map_err(|error| stopped(&error, changed.len()))?;
+        released?;
+        if !options.no_wait {
+            // The node computes the views above a replaced one again.
+            let views = plan
+                .steps
+                .iter()
+                .filter(|one| one.id.kind == Kind::View && !one.follows.is_empty());
+            let awaited = Vec::from_iter(views.map(|one| one.id.clone()).chain(changed.clone()));
+            let waited = tokio::select! {
+                biased;
+                error = interrupt => Err(error),
+                waited = wait::until_passed(client, &awaited, options) => waited,
+            };
+            waited.map_err(|error| {
+                Error::Node(format!(
+                    "all changes are made, but the wait for their results has failed: {error}"
+                ))
+            })?;
+        }
+    }
+    let summary = match changed.len() {
+        0 => format!("{}: no changes", project.name),
+        count => format!("{}: {} applied", project.name, counted(count, "change")),
+    };
+    report.map_or(Ok(()), |report| report.finish(&summary))
+}
+
+/// The work that a plan does for the code of functions.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Components {
+    Skip,
+    Build,
+    /// The node checks the components too. It deletes those that no function uses.
+    Upload,
+}
+
+/// Returns the plan, and the project's document for the time in which it runs.
+async fn prepare(
+    survey: &Survey<'_>,
+    project: &Project,
+    projects: &[Stored],
+    options: &Options,
+    work: Components,
+) -> Result<(Plan, ProjectUpdate), Error> {
+    let stored = lease::document(projects, &project.name);
+    let mut objects = project.objects.clone();
+    let mut components = stored.components.clone();
+    let (absent, problems) =
+        add_components(survey.client, &mut objects, &mut components, work).await?;
+    components.retain(|_, hash| objects.iter().any(|one| one.spec["component"] == *hash));
+    let mut steps = survey.steps(objects).await?;
+    for step in steps.iter_mut().filter(|step| absent.contains(&step.id)) {
+        step.change.error.take_if(|_| step.change.may_resolve);
+    }
+    let mut members = BTreeSet::from_iter(steps.iter().map(|step| step.id.to_string()));
+    let stale = Vec::from_iter(
+        stored
+            .members
+            .difference(&members)
+            .filter_map(|one| Id::parse(one)),
+    );
+    let deletions = in_parallel(stale.iter().map(|id| survey.deletion(id)).collect()).await?;
+    let mut warnings = Vec::new();
+    for (id, change) in stale.into_iter().zip(deletions) {
+        if change.action == Action::None && change.error.is_none() {
+            continue;
+        }
+        members.insert(id.to_string());
+        if options.prune {
+            steps.push(Step::deletion(id, change));
+        } else {
+            warnings.push(format!("{id} is no longer declared, but stays in the cluster and in use: --prune deletes it"));
+        }
+    }
+    let mut at = 0;
+    while at < steps.len() {
+        for reader in displaced_readers(&steps[at], &steps) {
+            let change = survey.deletion(&reader).await?;
+            steps.push(Step::deletion(reader, change));
+        }
+        at += 1;
+    }
+    let mut plan = Plan::new(steps);
+    plan.check_owners(&project.name, projects, options.adopt);
+    plan.problems.extend(problems);
+    plan.warnings.extend(warnings);
+    let update = ProjectUpdate {
+        generation: stored.generation,
+        holder: None,
+        members,
+        components,
+        adopt: options.adopt,
+    };
+    Ok((plan, update))
+}
+
+/// Puts each function's component into its spec. Returns the functions whose component the node does
+/// not have, and the problems.
+async fn add_components(
+    client: &Client,
+    objects: &mut [Object],
+    known: &mut BTreeMap<String, String>,
+    work: Components,
+) -> Result<(Vec<Id>, Vec<String>), Error> {
+    let mut absent = Vec::new();
+    let mut problems = Vec::new();
+    for function in objects {
+        let Some(code) = &function.code else {
+            continue;
+        };
+        let found = async {
+            if work == Components::Skip {
+                return Ok::<_, Error>((NO_COMPONENT.to_owned(), false));
+            }
+            let mut component = code::component(client, code, known).await?;
+            if let Some(content) = component.missing.take_if(|_| work == Components::Upload) {
+                code::upload(client, content).await?;
+            }
+            Ok((component.hash, component.missing.is_none()))
+        };
+        let (hash, is_uploaded) = match found.await {
+            Ok(found) => found,
+            Err(error @ (Error::Local(_) | Error::Node(_) | Error::Usage(_))) => {
+                problems.push(format!("{}: {}: {error}", function.origin, function.id));
+                (NO_COMPONENT.to_owned(), false)
+            }
+            Err(error) => return Err(error),
+        };
+        function.spec["component"] = json!(hash);
+        absent.extend((!is_uploaded).then(|| function.id.clone()));
+    }
+    Ok((absent, problems))
+}
+
+fn check(plan: &Plan, options: &Options) -> Result<(), Error> {
+    refuse(&[plan.problems.as_slice(), &plan.unresolved].concat())?;
+    for warning in plan.warnings.iter().filter(|_| options.report.is_some()) {
+        eprintln!("warning: {warning}");
+    }
+    Ok(())
+}
+
+async fn run(
+    runner: &Runner<'_>,
+    steps: &mut [Step],
+    report: &mut Option<Report>,
+    changed: &mut Vec<Id>,
+) -> Result<(), Error> {
+    for at in 0..steps.len() {
+        let is_reader =
+            |one: &Step| one.id.kind == Kind::View && one.follows.contains(&steps[at].id);
+        let readers_change = steps
+            .iter()
+            .any(|one| is_reader(one) && one.change.action == Action::Update);
+        let step = &mut steps[at];
+        if !step.is_change() && step.follows.is_empty() {
+            continue;
+        }
+        let made = runner.run(step, changed, readers_change).await;
+        let made = made.map_err(|error| Error::Node(step.problem(&error.to_string())))?;
+        if let Some(change) = made {
+            step.change = change;
+            step.pending.clear();
+            changed.push(step.id.clone());
+            report.as_mut().map_or(Ok(()), |report| report.step(step))?;
+        }
+    }
+    // A renewal that is under way must end before the release.
+    runner.lease.confirm().await
+}
+
+/// Returns the members that are gone, and that the project does not declare.
+fn deleted(plan: &Plan, changed: &[Id]) -> BTreeSet<String> {
+    let is_declared = |id: &Id| {
+        plan.steps
+            .iter()
+            .any(|step| step.id == *id && !step.is_deletion())
+    };
+    let gone = changed.iter().filter(|id| !is_declared(id));
+    gone.map(ToString::to_string).collect()
+}
+
+/// Returns a future that ends at Ctrl-C, if this apply handles signals.
+fn interruption(options: &Options) -> Result<impl Future<Output = Error>, Error> {
+    let signal = options.report.map(|_| shutdown_signal()).transpose()?;
+    Ok(async move {
+        match signal {
+            Some(signal) => signal.await,
+            None => std::future::pending().await,
+        }
+        Error::Local("interrupted".to_owned())
+    })
+}
+
+fn stopped(error: &Error, changes: usize) -> Error {
+    Error::Node(format!(
+        "{error}\nthe apply has stopped after {}, and the next one continues there",
+        counted(changes, "change")
+    ))
+}
