@@ -113,6 +113,11 @@ fn opentofu_page_runs_as_printed() {
 }
 
 #[test]
+fn flights_example_runs_as_printed() {
+    run_page("examples/flights/README.md");
+}
+
+#[test]
 fn database_example_runs_as_printed() {
     run_page("examples/postgres-to-postgres/README.md");
 }

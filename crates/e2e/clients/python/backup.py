@@ -112,7 +112,7 @@ def deploy(kafka, http):
     for name, partitions, configs in topics + [(name, 1, {}) for name in ["cancelled", "alerts", "airlines", "counts", "long_delays"]]:
         post("/v1/topics", {"name": name, "partitions": partitions, "configs": {"retention.ms": "-1", **configs}})
     for topic in ["flights", "cancelled", "airlines"]:
-        post(f"/subjects/{topic}-value/versions", {"schemaType": "JSON", "schema": (FLIGHTS / f"schemas/{topic}.json").read_text()})
+        post(f"/subjects/{topic}-value/versions", {"schemaType": "JSON", "schema": (FLIGHTS / f"schemas/{topic}-value.json").read_text()})
     for name, guest, spec in [
         ("enrich", "flights-enrich", {"inputs": ["departures"], "outputs": ["flights", "cancelled"]}),
         ("count", "conformance", {"inputs": ["ledger"], "outputs": ["counts"], "state": {}, "settings": {"mode": "count"}}),

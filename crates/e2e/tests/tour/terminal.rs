@@ -27,8 +27,11 @@ const MOTO: &str = "moto_server";
 /// Command that runs a database until it is stopped. It prints a line when it is ready.
 const DATABASE: &str = "examples/postgres-to-postgres/database.sh";
 
-/// Command that serves files until it is stopped. It, too, prints a line when it is ready.
-const FILE_SERVER: &str = "python3 -u -m http.server";
+/// Start of the commands that may download packages. A test of an example builds its functions.
+const BUILDS: [&str; 2] = [
+    "millstream function build",
+    "millstream test --project examples/",
+];
 
 /// Start of the queries of a sink's target. Rows arrive there a moment after their change, so these
 /// are the only commands that run again until their output matches.
@@ -117,7 +120,7 @@ exec '{python}/bin/duckdb' "$@"
 
     /// Returns the command for a shell with the environment of a new user.
     fn shell(&self, script: &str) -> Command {
-        let builds = script.starts_with("millstream function build");
+        let builds = BUILDS.iter().any(|start| script.starts_with(start));
         let mut command = if builds {
             Command::new("bash")
         } else {
@@ -158,7 +161,7 @@ exec '{python}/bin/duckdb' "$@"
                 assert!(has_ended, "{place}: {}", self.log());
                 return self.node = Some(process);
             }
-            [command] if command == DATABASE || command.starts_with(FILE_SERVER) => {
+            [command] if command == DATABASE => {
                 let mut process = self.spawn(command);
                 let ready = BufReader::new(process.stdout.take().unwrap())
                     .lines()

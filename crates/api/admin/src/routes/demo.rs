@@ -44,23 +44,23 @@ pub static TABLES: [(&str, &[u8]); 4] = [
 pub static SCHEMAS: [(&str, &str); 5] = [
     (
         "airlines",
-        include_str!("../../../../../examples/flights/schemas/airlines.json"),
+        include_str!("../../../../../examples/flights/schemas/airlines-value.json"),
     ),
     (
         "airports",
-        include_str!("../../../../../examples/flights/schemas/airports.json"),
+        include_str!("../../../../../examples/flights/schemas/airports-value.json"),
     ),
     (
         "weather",
-        include_str!("../../../../../examples/flights/schemas/weather.json"),
+        include_str!("../../../../../examples/flights/schemas/weather-value.json"),
     ),
     (
         "flights",
-        include_str!("../../../../../examples/flights/schemas/flights.json"),
+        include_str!("../../../../../examples/flights/schemas/flights-value.json"),
     ),
     (
         "cancelled",
-        include_str!("../../../../../examples/flights/schemas/cancelled.json"),
+        include_str!("../../../../../examples/flights/schemas/cancelled-value.json"),
     ),
 ];
 

@@ -4,6 +4,7 @@
 mod data;
 mod lake;
 mod nodes;
+mod project;
 mod questions;
 mod report;
 mod steps;

@@ -1,0 +1,3 @@
+CREATE TABLE visits (agent text);
+
+CREATE FUNCTION user_agent(agent text) RETURNS TABLE(browser text, os text) AS 'agents';
