@@ -34,6 +34,7 @@ mod numbers;
 mod opentofu;
 mod operations;
 mod postgres;
+mod project_tests;
 mod projects;
 mod schema_import;
 mod sdks;

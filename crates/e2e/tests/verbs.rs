@@ -56,6 +56,7 @@ fn every_command_and_option_is_run() {
         scope.spawn(|| {
             machine::demo(&line, &first);
             machine::checks(&line, &first);
+            machine::project_test(&line, &of("tested"));
             machine::cluster(&line, &first);
             machine::help_command_matches_help_option(&line);
             with_node(&line, &of("projects"), &[], projects::all);

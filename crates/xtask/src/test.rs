@@ -110,6 +110,10 @@ const LONG: &[Check] = &[
         "MILLSTREAM_TEST_PROMETHEUS={prometheus} cargo test --workspace --test e2e alerts:: -- --ignored",
     ),
     Check(
+        "all-project-tests",
+        "MILLSTREAM_SCALE=50 cargo test --workspace --test e2e project_tests::windows_timers",
+    ),
+    Check(
         "all-opentofu",
         "MILLSTREAM_TEST_OPENTOFU={opentofu} cargo test --workspace --test e2e opentofu -- --ignored",
     ),

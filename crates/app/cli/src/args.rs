@@ -33,6 +33,7 @@ pub enum Command {
     Demo(commands::demo::Demo),
     Wait(commands::wait::Wait),
     Init(commands::project::init::Init),
+    Test(commands::test::Test),
     Diff(commands::project::Diff),
     Apply(commands::project::Apply),
     Export(commands::project::Export),

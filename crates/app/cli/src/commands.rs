@@ -28,6 +28,7 @@ pub mod serve;
 mod source_progress;
 pub mod sql;
 pub mod stream;
+pub mod test;
 pub mod tier;
 pub mod token;
 pub mod topic;

@@ -16,6 +16,7 @@ mod prompt;
 #[cfg(test)]
 mod reference;
 mod target;
+mod test_node;
 
 use args::{Args, Command};
 use clap::Parser;
@@ -75,6 +76,7 @@ async fn dispatch(command: Command) -> Result<(), Error> {
         Command::Demo(command) => commands::demo::run(command).await,
         Command::Wait(command) => commands::wait::run(command).await,
         Command::Init(command) => commands::project::init::run(&command),
+        Command::Test(command) => commands::test::run(command).await,
         Command::Diff(command) => commands::project::diff(command).await,
         Command::Apply(command) => commands::project::apply(command).await,
         Command::Export(command) => commands::project::export(command).await,

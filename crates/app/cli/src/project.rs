@@ -198,7 +198,7 @@ pub fn check_name(name: &str) -> Result<(), String> {
 }
 
 /// Returns a question about the known name that is nearest to a misspelled one, if one is near.
-fn did_you_mean<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Option<String> {
+pub fn did_you_mean<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Option<String> {
     let distances = known
         .into_iter()
         .map(|one| (strsim::osa_distance(name, one), one));

@@ -340,3 +340,20 @@ pub fn help_command_matches_help_option(line: &CommandLine) {
         }
     }
 }
+
+pub fn project_test(line: &CommandLine, folder: &Path) {
+    let shell = Shell::new(line, folder, "127.0.0.1:1");
+    std::fs::create_dir(folder.join("tests")).unwrap();
+    let project = "name = 'p'\n[topic.t]\npartitions = '${var:partitions}'";
+    shell.file("project.toml", project);
+    shell.file("tests/other.toml", "not read");
+    shell.file("tests/last.toml", "[[step]]\nsend.t = [{ partition = 2 }]");
+    let vars = shell.file("vars.toml", "partitions = 3");
+    let project = shell.path(".");
+    let junit = shell.path("junit.xml");
+    let options = ["--project", &project, "--vars", &vars, "--junit", &junit];
+    let printed = shell.ok(&[&["test", "last"], &options[..]].concat());
+    assert_eq!(printed, "ok      tests/last.toml\n1 passed\n");
+    let report = std::fs::read_to_string(junit).unwrap();
+    assert!(report.contains(r#"tests="1" failures="0""#), "{report}");
+}
