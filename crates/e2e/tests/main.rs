@@ -13,6 +13,7 @@ mod cloudevents;
 mod cluster;
 mod cold;
 mod cold_reads;
+mod connector_import;
 mod consumer_groups;
 mod crash;
 mod damage;

@@ -1,6 +1,7 @@
 //! `millstream connector`: sources and sinks.
 
 mod findings;
+mod import;
 mod settings;
 
 use crate::args::Node;
@@ -23,7 +24,11 @@ const CREATE_EXAMPLES: &str = r"Examples:
   millstream connector create people --type file --topic people --set path=/data/people.csv
   millstream connector create lake --type object-store --topic orders --set url=s3://lake/raw";
 
-/// Connectors: types, validate, create and operate.
+const IMPORT_EXAMPLES: &str = r"Example:
+  millstream connector import register-postgres.json > shop.toml
+  millstream connector create shop --file shop.toml";
+
+/// Connectors: types, validate, import, create and operate.
 #[derive(Args)]
 pub struct Connector {
     #[command(flatten)]
@@ -49,6 +54,14 @@ enum Verb {
     },
     /// List the tables that a database source can read.
     Discover(Settings),
+    /// Print the spec for a configuration of Kafka Connect: Debezium's source for PostgreSQL or
+    /// MySQL, or a JDBC sink. Keys without an equivalent are named, and those that would change
+    /// the data are refused. It needs no node.
+    #[command(after_help = IMPORT_EXAMPLES)]
+    Import {
+        /// The JSON of Connect's REST API, or a properties file.
+        file: PathBuf,
+    },
     /// Create a connector, or change its settings with --replace.
     #[command(after_help = CREATE_EXAMPLES)]
     Create {
@@ -170,6 +183,7 @@ pub async fn run(command: Connector) -> Result<(), Error> {
         }
         Verb::Validate { settings, routing } => validate(node, &client, &settings, &routing).await,
         Verb::Discover(settings) => discover(node, &client, &settings).await,
+        Verb::Import { file } => import::run(&file, node.output),
         Verb::Create {
             settings,
             routing,
