@@ -3,6 +3,7 @@
 //! blocks run in order, and their output must match the `text` block that follows. `cluster.rs`
 //! runs the block with three nodes.
 
+mod connect;
 mod flink;
 pub mod markdown;
 pub mod network;
@@ -19,9 +20,11 @@ const GUIDES: &str = "docs/guides";
 const LANGUAGE_GUIDES: &str = "docs/guides/functions-";
 const TERRAFORM_GUIDE: &str = "docs/guides/terraform.md";
 
-/// Commands that these tests do not run, with the reason. A command that no page has any more fails
-/// a test.
-const NOT_RUN: [(&str, &str); 7] = [
+const IN_CONNECT: &str = "tour/connect.rs runs it in `cargo xtask test --all`";
+
+/// Starts of the commands that these tests do not run, with the reason. A command that no page has
+/// any more fails a test.
+const NOT_RUN: &[(&str, &str)] = &[
     (
         "cargo run -- demo",
         "tests/demo.rs runs it and checks its output",
@@ -49,6 +52,13 @@ const NOT_RUN: [(&str, &str); 7] = [
     (
         "connect-mirror-maker.sh examples/from-kafka/mirror.properties",
         "tests/migration.rs runs it, with a Kafka beside it",
+    ),
+    ("examples/kafka-connect/install-plugins.sh", IN_CONNECT),
+    ("CONNECT_PASSWORD=", IN_CONNECT),
+    ("for connector in source sink", IN_CONNECT),
+    (
+        "duckdb -csv -c \"INSTALL iceberg; LOAD iceberg;\n    SELECT count(*), count(DISTINCT id)",
+        IN_CONNECT,
     ),
 ];
 
@@ -202,7 +212,7 @@ fn blocks_are_commands_or_their_output() {
     }
     for (command, reason) in NOT_RUN {
         assert!(
-            all_commands.iter().any(|one| one == command),
+            all_commands.iter().any(|one| one.starts_with(command)),
             "{command:?} is no longer on any page; remove it from NOT_RUN ({reason})"
         );
     }
@@ -260,6 +270,6 @@ fn runnable_commands(block: &Block) -> Vec<String> {
     } else {
         Vec::new()
     };
-    found.retain(|command| NOT_RUN.iter().all(|(skipped, _)| skipped != command));
+    found.retain(|command| NOT_RUN.iter().all(|(start, _)| !command.starts_with(start)));
     found
 }

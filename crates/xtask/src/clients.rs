@@ -283,6 +283,20 @@ pub fn install_spark(root: &Path) -> Result<PathBuf, String> {
     install_python(root, "spark", "python/spark")
 }
 
+/// Installs the plugins of `examples/kafka-connect` with its own script, and returns their folder.
+pub fn install_connect_plugins(root: &Path) -> Result<PathBuf, String> {
+    let cache = folder()?;
+    let example = root.join("examples/kafka-connect");
+    let plugins = cache.join("connect-plugins");
+    let wanted = read(&example.join("pom.xml"))?;
+    step(&cache, "connect-plugins", &wanted, || {
+        // Removes the jars of other versions.
+        let _ = fs::remove_dir_all(&plugins);
+        passes(Command::new(example.join("install-plugins.sh")).arg(&plugins))
+    })?;
+    Ok(plugins)
+}
+
 /// Fetches the libraries of the folder `java/<name>`, and compiles its program with them.
 fn install_java_program(
     clients: &Path,

@@ -122,6 +122,11 @@ const LONG: &[Check] = &[
         "MILLSTREAM_TEST_FLINK={flink} cargo test --workspace --test e2e tour::flink:: -- --ignored",
     ),
     Check(
+        "all-kafka-connect",
+        "MILLSTREAM_SCALE=3 MILLSTREAM_TEST_CONNECT={connect} \
+         cargo test --workspace --test e2e tour::connect:: -- --ignored",
+    ),
+    Check(
         "all-sql-tools",
         "MILLSTREAM_TEST_SQL_TOOLS={sql-tools} cargo test --workspace --test e2e pandas_polars_and_dbt -- --ignored",
     ),
@@ -392,6 +397,10 @@ impl Check {
         for word in words.iter_mut().filter(|word| word.contains("{spark}")) {
             let folder = clients::install_spark(root)?;
             *word = word.replace("{spark}", &folder.to_string_lossy());
+        }
+        for word in words.iter_mut().filter(|word| word.contains("{connect}")) {
+            let folder = clients::install_connect_plugins(root)?;
+            *word = word.replace("{connect}", &folder.to_string_lossy());
         }
         let mut command = plain("env");
         command

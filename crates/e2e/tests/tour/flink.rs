@@ -28,7 +28,7 @@ fn flink_job_equals_the_view_after_a_kill() {
     let comparison = &blocks.last().unwrap().text;
     let mut terminal = paste_page(GUIDE);
     change(&terminal, 1);
-    let differences = printed(&terminal, comparison);
+    let differences = terminal.printed(comparison);
     assert_ne!(differences, "differences\n0\n", "the query must see them");
     start(&mut terminal, folder.path(), &job);
     until_equal(&terminal, comparison);
@@ -69,21 +69,15 @@ fn change(terminal: &Terminal, round: u32) {
          DELETE FROM orders WHERE id % 11 = {round};
          DELETE FROM customers WHERE id = 110 + {round}"
     );
-    printed(terminal, &format!("{PSQL} \"{changes}\""));
+    terminal.printed(&format!("{PSQL} \"{changes}\""));
 }
 
 /// Waits until the view equals the database, and Flink's topic equals the view.
 fn until_equal(terminal: &Terminal, comparison: &str) {
-    let expected = printed(terminal, &format!("{PSQL} '{REVENUE}'"));
+    let expected = terminal.printed(&format!("{PSQL} '{REVENUE}'"));
     let view = "millstream sql -o csv -c 'SELECT * FROM revenue ORDER BY 1'";
     terminal.until_prints(view, &expected, TIMEOUT);
     terminal.until_prints(comparison, "differences\n0\n", TIMEOUT);
-}
-
-fn printed(terminal: &Terminal, command: &str) -> String {
-    let output = terminal.run(command);
-    assert!(output.status.success(), "{command}: {output:?}");
-    String::from_utf8(output.stdout).unwrap()
 }
 
 fn newest_checkpoint(folder: &Path) -> PathBuf {

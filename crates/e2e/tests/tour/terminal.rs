@@ -3,8 +3,8 @@
 //! The commands use the default ports (9092, 9080, 5432, 5433, 9000). To avoid conflicts with other
 //! programs, they run in their own network namespace, since other ports would change the printed
 //! output. Commands that install or build (`function build`) run outside the namespace, because
-//! they may need to download. `kafka-console-consumer` is replaced by the Java class that Apache's
-//! script starts, and `moto_server` is the copy that the other tests use.
+//! they may need to download. Apache Kafka's scripts are replaced by the Java classes that they
+//! start, and `moto_server` is the copy that the other tests use.
 
 use super::network::Network;
 use millstream_e2e::{binary, clients_folder, eventually};
@@ -37,6 +37,12 @@ const BUILDS: [&str; 2] = [
 /// are the only commands that run again until their output matches.
 const TARGET_QUERY: &str = "psql postgres://app@localhost:5433/reports";
 const TARGET_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Scripts of Apache Kafka, with the classes that they start.
+const KAFKA_SCRIPTS: [(&str, &str); 2] = [
+    ("kafka-console-consumer", "tools.consumer.ConsoleConsumer"),
+    ("connect-distributed.sh", "connect.cli.ConnectDistributed"),
+];
 
 /// Placeholder in a page for output that differs between runs.
 const ANYTHING: &str = "...";
@@ -71,12 +77,14 @@ impl Terminal {
         let examples = super::markdown::root().join("examples");
         std::os::unix::fs::symlink(examples, folder.path().join("tour/examples")).unwrap();
         let java = clients_folder().join("java/libs");
-        let consumer = format!(
-            "#!/bin/sh\nexec java -Xmx256m -XX:TieredStopAtLevel=1 -Dorg.slf4j.simpleLogger.defaultLogLevel=error -cp '{}/*' \
-             org.apache.kafka.tools.consumer.ConsoleConsumer \"$@\"\n",
-            java.display()
-        );
-        write_script(&tools.join("kafka-console-consumer"), &consumer);
+        for (name, class) in KAFKA_SCRIPTS {
+            let script = format!(
+                "#!/bin/sh\nexec java -Xmx512m -XX:TieredStopAtLevel=1 -Dorg.slf4j.simpleLogger.defaultLogLevel=error -cp '{}/*' \
+                 org.apache.kafka.{class} \"$@\"\n",
+                java.display()
+            );
+            write_script(&tools.join(name), &script);
+        }
         // Through a link, Python would not find the packages of its environment.
         let python = clients_folder().join("python/bin/python");
         let script = format!("#!/bin/sh\nexec '{}' \"$@\"\n", python.display());
@@ -146,6 +154,13 @@ exec '{python}/bin/duckdb' "$@"
         self.shell(script).output().unwrap()
     }
 
+    /// Runs a command that must succeed, and returns its standard output.
+    pub fn printed(&self, command: &str) -> String {
+        let output = self.run(command);
+        assert!(output.status.success(), "{command}: {output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    }
+
     /// Runs the commands of the block at `place`, and compares their output with `expected`. Each
     /// command runs once, immediately after the previous one has returned, as if the whole block
     /// was pasted.
@@ -201,6 +216,12 @@ exec '{python}/bin/duckdb' "$@"
         assert!(process.try_wait().unwrap().is_none(), "{}", self.log());
         process.kill().unwrap();
         process.wait().unwrap();
+    }
+
+    /// Kills the node with SIGKILL.
+    pub fn kill_node(&mut self) {
+        self.others.extend(self.node.take());
+        self.kill_last();
     }
 
     /// Starts a node, which must print the expected output. A node that is already running is

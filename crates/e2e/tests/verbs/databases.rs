@@ -27,6 +27,9 @@ pub fn source(shell: &Shell<'_>) {
     let tables = shell.rows(&[&["connector", "discover"], &settings[..]].concat());
     assert_eq!(tables.len(), 1, "{tables:?}");
     assert_eq!(tables[0]["key"], json!(["id"]));
+    let debezium = include_str!("../../../../examples/kafka-connect/source.json");
+    let imported = shell.rows(&["connector", "import", &shell.file("source.json", debezium)]);
+    assert_eq!(imported[0]["settings"]["tables"], json!(["public.orders"]));
 
     let assert_copies = |count| {
         assert_eq!(
