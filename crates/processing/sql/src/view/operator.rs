@@ -129,19 +129,19 @@ impl StatefulOperator for DataflowOperator {
     }
 
     fn needs_disk(&self) -> bool {
-        // A start loads half of the limit, so the rest must leave room for growth.
+        // A start loads a third of the limit, so the rest must leave room for growth.
         let copy_bytes = self.dataflow.copy().map_or(0, LocalCopy::memory_bytes);
-        let copy_bytes = copy_bytes.min(self.memory_bytes_max / 4);
+        let copy_bytes = copy_bytes.min(self.memory_bytes_max / 2);
         self.dataflow.needs_disk(self.memory_bytes_max - copy_bytes)
     }
 
     async fn open_copy(&mut self, folder: &Path) -> Result<(), TaskError> {
         let limits = Limits {
-            cache_bytes: (self.memory_bytes_max / 8).max(CACHE_BYTES_MIN),
+            cache_bytes: (self.memory_bytes_max / 4).max(CACHE_BYTES_MIN),
             buffer_bytes: (self.memory_bytes_max / 16).clamp(BUFFER_BYTES_MIN, BUFFER_BYTES_MAX),
         };
         let copy = LocalCopy::open(folder, limits).map_err(unavailable)?;
-        Ok(self.dataflow.open(copy, self.memory_bytes_max / 2)?)
+        Ok(self.dataflow.open(copy, self.memory_bytes_max / 3)?)
     }
 
     fn advance_copy(&mut self, position: Position) {

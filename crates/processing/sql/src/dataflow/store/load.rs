@@ -1,7 +1,7 @@
 //! Fills a new store: from the changelog, or from a local copy with the panes that fit in memory.
 
 use super::disk::{Disk, unavailable};
-use super::pane::Pane;
+use super::pane::{Pane, estimated_bytes};
 use super::{NEVER, Slot, Store, TIMES, number};
 use crate::Error;
 use millstream_local_copy::{LocalCopy, prefix_end};
@@ -85,7 +85,17 @@ impl Store {
         table: usize,
         room: usize,
     ) -> Result<Option<usize>, Error> {
-        for entry in copy.prefix(&permanent_prefix(table)) {
+        let prefix = permanent_prefix(table);
+        // The allocator keeps the memory of a pane that was loaded in vain, in small pieces.
+        let mut size = 0;
+        for entry in copy.prefix(&prefix) {
+            let (address, value) = entry.map_err(unavailable)?;
+            size += estimated_bytes(address.len() - prefix.len() + value.len());
+            if size > room {
+                return Ok(Some(size.next_multiple_of(SIZE_UNIT_BYTES)));
+            }
+        }
+        for entry in copy.prefix(&prefix) {
             let (address, value) = entry.map_err(unavailable)?;
             self.restore(&address, Some(&value))?;
             let pane = &mut self.tables[table].permanent;

@@ -319,3 +319,8 @@ fn is_bucket_of(hash: u64, key: &[u8]) -> impl Fn(&(u64, Bucket)) -> bool {
 const fn allocated(bytes: usize) -> usize {
     if bytes <= 24 { 32 } else { (bytes + 23) & !15 }
 }
+
+/// Returns about the memory of an entry in a pane, from the length of its key, item and value.
+pub(super) const fn estimated_bytes(length: usize) -> usize {
+    allocated(HEADER_BYTES + length) + TREE_BYTES
+}
