@@ -8,7 +8,7 @@ use crate::profiles::variable;
 use crate::{http, prompt};
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
-use millstream_client::{Client, Login, Mechanism, Security, TlsFiles};
+use millstream_client::{Client, Login, Mechanism, Security, TlsFiles, Wording};
 use std::io::IsTerminal;
 use std::path::PathBuf;
 
@@ -111,7 +111,7 @@ impl Kafka {
             .or_else(|| variable("MILLSTREAM_CA_FILE").map(PathBuf::from));
         let uses_tls = self.tls || ca_file.is_some() || self.certificate.is_some();
         let login = match self.user.clone().or_else(|| variable("MILLSTREAM_USER")) {
-            Some(user) => Some(Login {
+            Some(user) => Some(Login::Password {
                 password: password(&user)?,
                 user,
                 mechanism: self.sasl_mechanism,
@@ -127,6 +127,7 @@ impl Kafka {
                 certificate: self.certificate.clone(),
             }),
             login,
+            wording: Wording::Flags,
         })
     }
 }

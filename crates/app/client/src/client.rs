@@ -88,12 +88,14 @@ impl Client {
         let advice = match error.kind {
             // A listener with SASL tells its versions, and closes the connection at the next
             // request.
-            ErrorKind::Timeout if !client.dialer.has_login() => {
-                "; if the listener needs a login, add --user NAME and set MILLSTREAM_PASSWORD"
-            }
-            _ if error.message.starts_with("no broker answers") => {
-                "; check --brokers and MILLSTREAM_BROKERS"
-            }
+            ErrorKind::Timeout if !client.dialer.has_login() => client.dialer.wording().pick(
+                "; if the listener needs a login, add --user NAME and set MILLSTREAM_PASSWORD",
+                "; if the listener needs a login, set `user` and `password`",
+            ),
+            _ if error.message.starts_with("no broker answers") => client
+                .dialer
+                .wording()
+                .pick("; check --brokers and MILLSTREAM_BROKERS", "; check `url`"),
             _ => "",
         };
         Err(Error::new(error.kind, format!("{}{advice}", error.message)))
@@ -134,7 +136,7 @@ impl Client {
         request: &R,
     ) -> Result<R::Response, Error> {
         let idle = self.state.lock().idle.get_mut(address).and_then(Vec::pop);
-        let mut connection = match idle {
+        let mut connection = match idle.filter(|idle| !idle.is_expiring()) {
             Some(connection) => connection,
             None => self.dialer.connect(address).await?,
         };

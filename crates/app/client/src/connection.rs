@@ -30,6 +30,8 @@ pub struct Connection {
     /// Lowest and highest version of the broker, by API key.
     versions: BTreeMap<i16, (i16, i16)>,
     correlation_id: i32,
+    /// Time from which the broker may soon end the login session (KIP-368).
+    session_end: Option<tokio::time::Instant>,
 }
 
 impl Connection {
@@ -41,6 +43,7 @@ impl Connection {
             stream,
             versions: BTreeMap::new(),
             correlation_id: 0,
+            session_end: None,
         };
         let request = connection.encode(&ApiVersionsRequest::default(), 0)?;
         let frame = connection
@@ -69,6 +72,17 @@ impl Connection {
             .map(|api| (api.api_key, (api.min_version, api.max_version)));
         connection.versions = versions.collect();
         Ok(connection)
+    }
+
+    /// Notes the lifetime of the login. The last fifth is left for requests in flight.
+    pub fn limit_session(&mut self, lifetime: Duration) {
+        self.session_end = tokio::time::Instant::now().checked_add(lifetime / 5 * 4);
+    }
+
+    /// Returns whether the next request needs a new connection, because the login ends soon.
+    pub fn is_expiring(&self) -> bool {
+        self.session_end
+            .is_some_and(|end| tokio::time::Instant::now() >= end)
     }
 
     /// Returns the highest version of a request that both sides know.

@@ -1,6 +1,7 @@
 //! Opens connections to brokers: TCP, TLS and the SASL login.
 
 use crate::connection::{Connection, Stream};
+use crate::iam::Iam;
 use crate::scram::Exchange;
 use crate::tls::{Tls, TlsFiles};
 use crate::{Error, codes, wire_string};
@@ -23,82 +24,183 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Security {
     pub tls: Option<TlsFiles>,
     pub login: Option<Login>,
+    pub wording: Wording,
 }
 
-pub struct Login {
-    pub user: String,
-    pub password: String,
-    /// Without a mechanism the client tries both kinds of SCRAM, and then PLAIN if the connection
-    /// has TLS.
-    pub mechanism: Option<Mechanism>,
+/// Place in which the user has configured the client, which messages name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Wording {
+    Flags,
+    Settings,
+}
+
+impl Wording {
+    #[must_use]
+    pub const fn pick<'a>(self, flags: &'a str, settings: &'a str) -> &'a str {
+        match self {
+            Self::Flags => flags,
+            Self::Settings => settings,
+        }
+    }
+}
+
+pub enum Login {
+    Password {
+        user: String,
+        password: String,
+        /// Without a mechanism the client tries both kinds of SCRAM, and then PLAIN if the
+        /// connection has TLS.
+        mechanism: Option<Mechanism>,
+    },
+    /// Amazon MSK, with the AWS credentials of this process. It needs TLS.
+    MskIam {
+        /// Without a region, the broker's host name or the AWS settings have it.
+        region: Option<String>,
+    },
+}
+
+struct Password {
+    user: String,
+    password: String,
+    mechanism: Option<Mechanism>,
+}
+
+enum Credentials {
+    Password(Password),
+    Iam(Iam),
 }
 
 pub struct Dialer {
     tls: Option<Tls>,
-    login: Option<Login>,
+    credentials: Option<Credentials>,
+    wording: Wording,
     /// Mechanism of the first successful login.
     accepted: OnceLock<Mechanism>,
 }
 
 impl Dialer {
     pub fn new(security: Security) -> Result<Self, Error> {
-        let tls = security.tls.as_ref().map(Tls::new).transpose()?;
+        let wording = security.wording;
+        let tls = security.tls.map(|files| Tls::new(&files, wording));
+        let tls = tls.transpose()?;
+        let credentials = match security.login {
+            None => None,
+            Some(Login::Password {
+                user,
+                password,
+                mechanism,
+            }) => Some(Credentials::Password(Password {
+                user,
+                password,
+                mechanism,
+            })),
+            Some(Login::MskIam { .. }) if tls.is_none() => {
+                let message = "the login with IAM needs TLS, because its token works like a password: set `tls`";
+                return Err(Error::new(ErrorKind::Invalid, message));
+            }
+            Some(Login::MskIam { region }) => Some(Credentials::Iam(Iam::new(region)?)),
+        };
         Ok(Self {
             tls,
-            login: security.login,
+            credentials,
+            wording,
             accepted: OnceLock::new(),
         })
     }
 
     pub fn has_login(&self) -> bool {
-        self.login.is_some()
+        self.credentials.is_some()
+    }
+
+    pub const fn wording(&self) -> Wording {
+        self.wording
     }
 
     pub async fn connect(&self, address: &str) -> Result<Connection, Error> {
-        let Some(login) = &self.login else {
-            return self.open(address).await;
-        };
+        match &self.credentials {
+            None => self.open(address).await,
+            Some(Credentials::Password(login)) => self.with_password(address, login).await,
+            Some(Credentials::Iam(iam)) => self.with_iam(address, iam).await,
+        }
+    }
+
+    async fn with_password(&self, address: &str, login: &Password) -> Result<Connection, Error> {
         let mut offered = Vec::<String>::new();
-        let mut refusal = None;
+        let mut is_refused = false;
         for mechanism in self.mechanisms(login) {
             if !offered.is_empty() && !offered.iter().any(|name| name == mechanism.name()) {
                 continue;
             }
             // A broker closes the connection after it has refused a mechanism or a password.
-            let mut connection = self.open(address).await?;
-            let request =
-                SaslHandshakeRequest::default().with_mechanism(wire_string(mechanism.name()));
-            let response = connection.call(&request).await?;
-            offered = response
-                .mechanisms
-                .iter()
-                .map(|name| name.as_str().to_owned())
-                .collect();
-            match Code::try_from_code(response.error_code) {
-                Some(Code::UnsupportedSaslMechanism) => continue,
-                Some(Code::IllegalSaslState) => {
-                    let message = format!(
-                        "the listener at {address} has no logins; remove --user and MILLSTREAM_USER"
-                    );
-                    return Err(Error::new(ErrorKind::Unauthorized, message));
-                }
-                _ => codes::check(response.error_code, None, &format!("log in to {address}"))?,
-            }
+            let Some(mut connection) = self.handshake(address, mechanism, &mut offered).await?
+            else {
+                continue;
+            };
             match authenticate(&mut connection, mechanism, login).await {
                 Ok(()) => {
                     self.accepted.get_or_init(|| mechanism);
                     return Ok(connection);
                 }
-                Err(error) if error.kind == ErrorKind::Unauthorized => {
-                    refusal = Some(error.message)
-                }
+                Err(error) if error.kind == ErrorKind::Unauthorized => is_refused = true,
                 Err(error) => return Err(error),
             }
         }
-        Err(self.login_failed(address, login, &offered, refusal))
+        Err(self.login_failed(address, login, &offered, is_refused))
     }
 
-    fn mechanisms(&self, login: &Login) -> Vec<Mechanism> {
+    async fn with_iam(&self, address: &str, iam: &Iam) -> Result<Connection, Error> {
+        let token = iam.token(address).await?;
+        let mut offered = Vec::new();
+        let opened = self.handshake(address, Mechanism::OAuthBearer, &mut offered);
+        let reason = match opened.await? {
+            None => format!("the listener offers only {}", offered.join(", ")),
+            Some(mut connection) => {
+                let message = format!("n,,\x01auth=Bearer {token}\x01\x01");
+                match sasl_step(&mut connection, message).await {
+                    Ok(challenge) if challenge.is_empty() => return Ok(connection),
+                    // The answer to a refused token is a challenge with the reason (RFC 7628).
+                    Ok(challenge) => challenge,
+                    Err(error) if error.kind == ErrorKind::Unauthorized => error.message,
+                    Err(error) => return Err(error),
+                }
+            }
+        };
+        let message = format!(
+            "can't log in to {address} with IAM in the region {}: {reason}; check that this is the port for IAM, that the node's AWS identity may do kafka-cluster:Connect, and `aws_region`",
+            iam.region(address)
+        );
+        Err(Error::new(ErrorKind::Unauthorized, message))
+    }
+
+    /// Opens a connection for a login, unless the listener lacks the mechanism. Sets `offered` to
+    /// the listener's mechanisms.
+    async fn handshake(
+        &self,
+        address: &str,
+        mechanism: Mechanism,
+        offered: &mut Vec<String>,
+    ) -> Result<Option<Connection>, Error> {
+        let mut connection = self.open(address).await?;
+        let request = SaslHandshakeRequest::default().with_mechanism(wire_string(mechanism.name()));
+        let response = connection.call(&request).await?;
+        let names = response.mechanisms.iter();
+        *offered = names.map(|name| name.as_str().to_owned()).collect();
+        match Code::try_from_code(response.error_code) {
+            Some(Code::UnsupportedSaslMechanism) => return Ok(None),
+            Some(Code::IllegalSaslState) => {
+                let login = self.wording.pick(
+                    "--user and MILLSTREAM_USER",
+                    "`user`, `password` and `sasl_mechanism`",
+                );
+                let message = format!("the listener at {address} has no logins; remove {login}");
+                return Err(Error::new(ErrorKind::Unauthorized, message));
+            }
+            _ => codes::check(response.error_code, None, &format!("log in to {address}"))?,
+        }
+        Ok(Some(connection))
+    }
+
+    fn mechanisms(&self, login: &Password) -> Vec<Mechanism> {
         if let Some(mechanism) = login.mechanism.or(self.accepted.get().copied()) {
             return vec![mechanism];
         }
@@ -113,26 +215,30 @@ impl Dialer {
     fn login_failed(
         &self,
         address: &str,
-        login: &Login,
+        login: &Password,
         offered: &[String],
-        refusal: Option<String>,
+        is_refused: bool,
     ) -> Error {
-        let reason =
-            refusal.unwrap_or_else(|| format!("the listener offers only {}", offered.join(", ")));
+        let mut reason = if is_refused {
+            let names = self
+                .wording
+                .pick("--user and MILLSTREAM_PASSWORD", "`user` and `password`");
+            format!("the user or the password is wrong; check {names}")
+        } else {
+            format!("the listener offers only {}", offered.join(", "))
+        };
         let withholds_plain = self.tls.is_none()
             && login.mechanism.is_none()
             && offered.iter().any(|name| name == "PLAIN");
-        let advice = if withholds_plain {
-            "; PLAIN was not tried, because it sends the password unencrypted without TLS: --sasl-mechanism PLAIN allows that"
-        } else {
-            ""
-        };
+        if withholds_plain {
+            let option = self.wording.pick("--sasl-mechanism", "`sasl_mechanism`");
+            reason = format!(
+                "{reason}; PLAIN was not tried, because it sends the password unencrypted without TLS: {option} PLAIN allows that"
+            );
+        }
         Error::new(
             ErrorKind::Unauthorized,
-            format!(
-                "can't log in to {address} as {:?}: {reason}{advice}",
-                login.user
-            ),
+            format!("can't log in to {address} as {:?}: {reason}", login.user),
         )
     }
 
@@ -164,7 +270,7 @@ fn unreachable(address: &str, reason: &str) -> Error {
 async fn authenticate(
     connection: &mut Connection,
     mechanism: Mechanism,
-    login: &Login,
+    login: &Password,
 ) -> Result<(), Error> {
     let scram = match mechanism {
         Mechanism::Scram(scram) => scram,
@@ -208,7 +314,10 @@ async fn sasl_step(connection: &mut Connection, message: String) -> Result<Strin
         .call(&SaslAuthenticateRequest::default().with_auth_bytes(Bytes::from(message)))
         .await?;
     if response.error_code == Code::SaslAuthenticationFailed.code() {
-        let message = "the user or the password is wrong; check --user and MILLSTREAM_PASSWORD";
+        let message = response
+            .error_message
+            .as_ref()
+            .map_or("refused", |text| text.as_str());
         return Err(Error::new(ErrorKind::Unauthorized, message));
     }
     codes::check(
@@ -216,5 +325,8 @@ async fn sasl_step(connection: &mut Connection, message: String) -> Result<Strin
         response.error_message.as_ref(),
         "log in",
     )?;
+    if let Ok(lifetime_ms @ 1..) = u64::try_from(response.session_lifetime_ms) {
+        connection.limit_session(Duration::from_millis(lifetime_ms));
+    }
     Ok(String::from_utf8_lossy(&response.auth_bytes).into_owned())
 }

@@ -15,6 +15,7 @@ mod connection;
 mod dialer;
 mod fetch;
 mod groups;
+mod iam;
 mod log;
 mod offsets;
 mod producer;
@@ -24,7 +25,7 @@ mod topic_changes;
 mod topics;
 
 pub use client::Client;
-pub use dialer::{Login, Security};
+pub use dialer::{Login, Security, Wording};
 pub use log::Log;
 pub use millstream_sasl::Mechanism;
 pub use millstream_task::Error;

@@ -1,7 +1,7 @@
 //! TLS towards brokers: trusted authorities, the client certificate, and the handshake.
 
-use crate::Error;
 use crate::connection::{Stream, reason};
+use crate::{Error, Wording};
 use millstream_types::ErrorKind;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
@@ -20,10 +20,10 @@ pub struct TlsFiles {
     pub certificate: Option<PathBuf>,
 }
 
-pub struct Tls(TlsConnector);
+pub struct Tls(TlsConnector, Wording);
 
 impl Tls {
-    pub fn new(files: &TlsFiles) -> Result<Self, Error> {
+    pub fn new(files: &TlsFiles, wording: Wording) -> Result<Self, Error> {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(match &files.ca_file {
             Some(path) => certificates(path)?,
@@ -49,7 +49,7 @@ impl Tls {
                 config.map_err(|error| unusable(path, &error.to_string()))?
             }
         };
-        Ok(Self(TlsConnector::from(Arc::new(config))))
+        Ok(Self(TlsConnector::from(Arc::new(config)), wording))
     }
 
     /// Runs the handshake. The broker's certificate must have the host of `address`.
@@ -72,27 +72,27 @@ impl Tls {
             .0
             .connect(name, socket)
             .await
-            .map_err(|error| handshake_failed(address, &error))?;
+            .map_err(|error| handshake_failed(address, &error, self.1))?;
         Ok(Box::new(stream))
     }
 }
 
-fn handshake_failed(address: &str, error: &io::Error) -> Error {
+fn handshake_failed(address: &str, error: &io::Error, wording: Wording) -> Error {
     let (kind, advice) = match error
         .get_ref()
         .and_then(|inner| inner.downcast_ref::<rustls::Error>())
     {
         Some(rustls::Error::InvalidCertificate(_)) => (
             ErrorKind::Unauthorized,
-            "use a host name of its certificate, and name its authority with --ca-file",
+            wording.pick("use a host name of its certificate, and name its authority with --ca-file", "use a host name of its certificate, and name its authority with `ca_file`"),
         ),
         Some(rustls::Error::AlertReceived(_)) => (
             ErrorKind::Unauthorized,
-            "name a client certificate with --certificate if the listener needs one",
+            wording.pick("name a client certificate with --certificate if the listener needs one", "name a client certificate with `certificate` if the listener needs one"),
         ),
         _ => (
             ErrorKind::Unavailable,
-            "if the listener does not use TLS, remove --tls, --ca-file, --certificate and MILLSTREAM_CA_FILE",
+            wording.pick("if the listener does not use TLS, remove --tls, --ca-file, --certificate and MILLSTREAM_CA_FILE", "if the listener does not use TLS, remove `tls`, `ca_file` and `certificate`"),
         ),
     };
     Error::new(

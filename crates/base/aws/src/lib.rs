@@ -10,6 +10,7 @@ mod profile;
 mod signer;
 
 pub use environment::Environment;
+pub use object_store::aws::AwsCredential;
 pub use signer::{Signer, Unsigned};
 
 /// A setting that cannot be used. No message contains a secret.

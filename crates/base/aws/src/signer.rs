@@ -1,7 +1,10 @@
 //! Signatures (SigV4) for AWS services other than S3, with the credentials of an S3 client.
 
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, AwsAuthorizer, AwsCredentialProvider};
+use object_store::aws::{
+    AmazonS3Builder, AmazonS3ConfigKey, AwsAuthorizer, AwsCredential, AwsCredentialProvider,
+};
 use object_store::client::HttpRequestBody;
+use std::sync::Arc;
 
 /// Signs the requests to one service.
 pub struct Signer {
@@ -35,6 +38,14 @@ impl Signer {
     #[must_use]
     pub fn region(&self) -> &str {
         &self.region
+    }
+
+    /// Returns the current credential, for a signature of another form.
+    ///
+    /// # Errors
+    /// There are no credentials.
+    pub async fn credential(&self) -> object_store::Result<Arc<AwsCredential>> {
+        self.credentials.get_credential().await
     }
 
     /// Returns the headers of a request, together with those of its signature.
