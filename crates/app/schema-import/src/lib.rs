@@ -1,0 +1,10 @@
+//! Copies another schema registry with its ids and versions.
+//!
+//! [`Source`] reads that registry. `millstream schema import` posts its versions to a node once,
+//! and the [`Mirror`] of a link stores them as they appear.
+
+mod mirror;
+mod source;
+
+pub use mirror::{Mirror, Report};
+pub use source::{Address, Source, Version};
