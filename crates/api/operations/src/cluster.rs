@@ -55,6 +55,20 @@ pub struct TopicDetail {
     pub options: Vec<EffectiveOption>,
     /// Partitions in order.
     pub partition_details: Vec<PartitionDetail>,
+    /// Link that has created the topic.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub link: Option<TopicLink>,
+}
+
+/// The link that copies a topic from another cluster, or did so.
+#[derive(Debug, Clone, Serialize, ToSchema)]
+pub struct TopicLink {
+    /// Name of the link.
+    pub name: String,
+    /// `copying` while the topic is read-only, then `promoted`.
+    pub state: String,
+    /// End offset of each partition at the promotion.
+    pub promoted_at: Option<Vec<i64>>,
 }
 
 /// A partition of a topic.

@@ -20,7 +20,7 @@ mod tier;
 
 pub use cluster::{
     AlterTopic, BrokerRow, Cluster, ComputedGauges, MoveStatus, NewTopic, NodeStatus,
-    PartitionDetail, TopicDetail, TopicRow, TopicTotals, UncleanElection,
+    PartitionDetail, TopicDetail, TopicLink, TopicRow, TopicTotals, UncleanElection,
 };
 pub use deployments::{Buses, Components, DryRun, FunctionState};
 pub use groups::{GroupDetail, GroupMember, GroupOffset, GroupRow, Groups};

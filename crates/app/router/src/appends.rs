@@ -66,6 +66,7 @@ impl Append {
     ) -> Result<Offset, Failure> {
         let handle = node.led(self.partition)?;
         node.check_sender(self.sender.as_ref())?;
+        node.check_not_linked(self.partition)?;
         // Batches of tasks must pass the same checks as those of a producer, such as the size limit
         // and the required keys of compacted topics.
         let batches = millstream_record::check(self.batch.clone(), &handle.validation_rules())
@@ -170,6 +171,7 @@ impl Call for Empty {
 
     async fn run(&self, node: &Router) -> Result<Offset, Failure> {
         let handle = node.led(self.partition)?;
+        node.check_not_linked(self.partition)?;
         let start = match handle.delete_records(self.end).await {
             Err(PartitionError::OnlyCompacted { .. }) => {
                 let name = handle.topic();

@@ -16,6 +16,7 @@ mod fencing;
 mod figures;
 mod groups;
 mod healing;
+mod links;
 mod moves;
 mod offsets;
 mod producer;
@@ -31,6 +32,7 @@ mod waits;
 
 pub use error::Failure;
 pub use figures::{Figures, FollowerLag};
+pub use millstream_metadata::links::SourceTopic;
 pub use report::{REPORT_TIMEOUT, partitions_of};
 pub use router::{Deps, Router};
 pub use segments::StoredSegment;

@@ -3,7 +3,7 @@
 use crate::error::{coordinator_error, unavailable};
 use crate::{Failure, Router};
 use millstream_coordinator::group::{ByTopic, OffsetCommit};
-use millstream_coordinator::partition_of;
+use millstream_coordinator::{Error as CoordinatorError, partition_of};
 use millstream_metadata::owners::Ownership;
 use millstream_peer::{Api, Call};
 use millstream_task::{CommittedOffset, Error};
@@ -101,6 +101,14 @@ impl Commit {
         })
     }
 
+    /// Returns the coordinator's answer, if this node has the group.
+    pub async fn write(&self, node: &Router) -> Result<Result<(), CoordinatorError>, Failure> {
+        node.check_coordinates(&self.group)?;
+        node.check_sender(self.sender.as_ref())?;
+        let topics = self.by_topic();
+        Ok(node.coordinator.commit_as_admin(&self.group, topics).await)
+    }
+
     /// Groups the offsets by topic for the coordinator.
     pub fn by_topic(&self) -> Vec<ByTopic<OffsetCommit>> {
         let mut topics: BTreeMap<&str, Vec<OffsetCommit>> = BTreeMap::new();
@@ -129,12 +137,7 @@ impl Call for Commit {
     type Answer = ();
 
     async fn run(&self, node: &Router) -> Result<(), Failure> {
-        node.check_coordinates(&self.group)?;
-        node.check_sender(self.sender.as_ref())?;
-        Ok(node
-            .coordinator
-            .commit_as_admin(&self.group, self.by_topic())
-            .await?)
+        Ok(self.write(node).await??)
     }
 }
 

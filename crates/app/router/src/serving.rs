@@ -6,6 +6,7 @@ use crate::disks::ReportDisks;
 use crate::figures::{Followers, Measure, Traffic};
 use crate::groups::{DeleteGroup, DescribeGroup, ListGroups};
 use crate::healing::ReadIntact;
+use crate::links::{AppendAt, CopyOffsets, RaiseLogStart};
 use crate::moves::CatchUp;
 use crate::offsets::{Commit, Committed, DeleteOffsets};
 use crate::reads::{GetBounds, GetCompaction, GetEpochEnd, OffsetForTime, OffsetsAfter, Read};
@@ -38,6 +39,9 @@ impl Router {
         handlers.add::<Append>(node);
         handlers.add::<ConditionalAppend>(node);
         handlers.add::<Empty>(node);
+        handlers.add::<AppendAt>(node);
+        handlers.add::<RaiseLogStart>(node);
+        handlers.add::<CopyOffsets>(node);
         handlers.add::<CheckLeads>(node);
         handlers.add::<AwaitConfig>(node);
         handlers.add::<Commit>(node);

@@ -169,7 +169,7 @@ impl Topics for Router {
             let error = millstream_metadata::Error::WaitsForRestore(image.bucket_standing());
             return Err(Error::new(error.kind(), error.to_string()));
         }
-        let refusal = millstream_broker::view_refusal(&image, name);
+        let refusal = millstream_broker::write_refusal(&image, name);
         refusal.map_or(Ok(()), |message| {
             Err(Error::new(ErrorKind::Invalid, message))
         })

@@ -157,7 +157,7 @@ impl Batch {
     }
 
     /// Creates an empty batch without timestamps and producer that covers a range of offsets. It
-    /// replaces damaged batches.
+    /// replaces damaged batches, and fills the gaps of a linked topic.
     #[must_use]
     pub fn placeholder(offsets: &Range<Offset>, epoch: LeaderEpoch) -> Self {
         let none = [0xff; 8];

@@ -175,6 +175,9 @@ pub enum Error {
         /// Offset after the previous batch.
         expected: i64,
     },
+    /// The batches of another cluster are too far from the end of their copy.
+    #[error("the offsets jump from {from} to {to}; expected a gap of at most {limit}")]
+    Gap { from: i64, to: i64, limit: i64 },
     /// A client sent a control batch.
     #[error("the batch is a control batch; only brokers write those")]
     Control,
@@ -237,6 +240,7 @@ impl Error {
             Self::Length { .. }
             | Self::Crc { .. }
             | Self::Order { .. }
+            | Self::Gap { .. }
             | Self::Decompression { .. } => Reason::CorruptMessage,
             // Like Kafka, treat unknown formats as corruption and formats that are no longer
             // supported as invalid.

@@ -14,7 +14,7 @@ use crate::layout::{BATCH_HEADER_BYTES, LENGTH_PREFIX_BYTES};
 use crate::varint;
 use crate::walk::RecordRef;
 use bytes::Bytes;
-use millstream_types::TimestampMs;
+use millstream_types::{Offset, TimestampMs};
 
 /// Options for rewriting a batch.
 #[derive(Debug, Clone, Copy)]
@@ -102,6 +102,36 @@ impl Batch {
         })
     }
 
+    /// Returns the part of the batch from `start` on, or `None` if that has no records. `start` is
+    /// below the end of the batch.
+    pub(crate) fn starting_at(self, start: Offset) -> Result<Option<Self>, Error> {
+        let skipped = start - self.base_offset();
+        if skipped <= 0 {
+            return Ok(Some(self));
+        }
+        let plain = self.decompressed_payload(&Limits::default())?;
+        let mut retained = Vec::new();
+        self.visit(&plain, |raw, record| {
+            if record.offset >= start {
+                retained.push(RetainedRecord {
+                    timestamp: record.timestamp.0,
+                    offset_delta: raw.offset_delta - skipped,
+                    body: raw.body,
+                });
+            }
+        })?;
+        if retained.is_empty() {
+            return Ok(None);
+        }
+        let last = i32::try_from(self.last_offset() - start).unwrap_or_default();
+        let rest = self.rewritten(&retained, self.delete_horizon())?;
+        let moved = rest.with_payload(&rest.payload(), |head| {
+            head[at::BASE_OFFSET..at::LENGTH].copy_from_slice(&start.0.to_be_bytes());
+            head[at::LAST_OFFSET_DELTA..at::BASE_TIMESTAMP].copy_from_slice(&last.to_be_bytes());
+        });
+        moved.map(Some)
+    }
+
     fn rewritten(
         &self,
         retained: &[RetainedRecord<'_>],
@@ -155,7 +185,11 @@ impl Batch {
     }
 
     /// Returns the batch with another payload. `set` changes the rest of the header.
-    fn with_payload(&self, payload: &[u8], set: impl FnOnce(&mut [u8])) -> Result<Self, Error> {
+    pub(crate) fn with_payload(
+        &self,
+        payload: &[u8],
+        set: impl FnOnce(&mut [u8]),
+    ) -> Result<Self, Error> {
         let bytes = BATCH_HEADER_BYTES + payload.len();
         let too_large = Error::TooLarge {
             bytes,
@@ -191,7 +225,7 @@ mod tests {
     use super::*;
     use crate::builder::BatchBuilder;
     use crate::codec::Codec;
-    use millstream_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
+    use millstream_types::{LeaderEpoch, ProducerEpoch, ProducerId};
 
     const OPTIONS: RetainOptions = RetainOptions {
         horizon: TimestampMs(1_000_000),

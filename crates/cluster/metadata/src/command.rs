@@ -6,10 +6,10 @@
 
 use crate::{
     Decision, Error, Image, access, balancer, brokers, bucket, client_metrics, configs,
-    deployments, isr, join, leaders, partitions, producer_ids, quotas, reassignment, removal,
-    restore, schemas, scram, topics,
+    deployments, isr, join, leaders, links, partitions, producer_ids, quotas, reassignment,
+    removal, restore, schemas, scram, topics,
 };
-use millstream_types::{BrokerEpoch, ClusterId, TopicPartition};
+use millstream_types::{BrokerEpoch, ClusterId, Offset, TopicId, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::ops::Range;
@@ -107,7 +107,12 @@ commands! {
     DeleteTopic: topics::Delete => topics::Deleted = |image, it| {
         Ok(topics::delete(image, &it.topic)?.map(|topic| topics::Deleted { id: topic.id, name: topic.name.to_string() }))
     };
-    CreatePartitions: partitions::Grow => i32 = partitions::create_partitions;
+    CreatePartitions: partitions::Grow => i32 = |image, it| match links::refusal(topics::find(image, &it.topic)?) {
+        Some(reason) => Err(Error::Linked { reason }),
+        None => partitions::create_partitions(image, it),
+    };
+    FollowTopic: links::Follow => TopicId = links::follow;
+    PromoteTopics: links::Promote => Vec<Vec<Offset>> = links::promote;
     AlterIsr: isr::AlterIsr => Vec<(TopicPartition, Result<(), isr::IsrRefused>)> = isr::alter_isr;
     ReportLogs: crate::ReportLogs => bool = crate::log_reports::report_logs;
     ReportOffline: crate::ReportOffline => () = crate::offline_replicas::report_offline;

@@ -6,7 +6,7 @@ mod content;
 pub use content::Content;
 
 use crate::record::DeploymentRecord;
-use crate::{Decision, DeploymentKey, Error, Image, Record, functions, owners};
+use crate::{Decision, DeploymentKey, Error, Image, Record, functions, links, owners};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -105,7 +105,8 @@ pub fn put(image: &Image, record: DeploymentRecord) -> Result<Decision<()>, Erro
 /// Deletes a deployment.
 ///
 /// # Errors
-/// [`Error::UnknownDeployment`], or [`Error::InvalidRequest`] for a function that is in use.
+/// [`Error::UnknownDeployment`], or [`Error::InvalidRequest`] for a function that is in use,
+/// or [`Error::Linked`] for a link that still copies.
 pub fn delete(image: &Image, kind: &str, name: &str) -> Result<Decision<()>, Error> {
     let kind = kind.to_owned();
     let name = name.to_owned();
@@ -115,10 +116,13 @@ pub fn delete(image: &Image, kind: &str, name: &str) -> Result<Decision<()>, Err
     if kind == functions::KIND {
         functions::check_unused(image, &name)?;
     }
-    Ok(Decision::new(
-        vec![Record::RemoveDeployment { kind, name }],
-        (),
-    ))
+    links::check_deletable(image, &kind, &name)?;
+    let mut records = Vec::new();
+    if kind == links::KIND {
+        records = links::release(image, &name);
+    }
+    records.push(Record::RemoveDeployment { kind, name });
+    Ok(Decision::new(records, ()))
 }
 
 fn check_limits(record: &DeploymentRecord, value: &Value) -> Result<(), String> {

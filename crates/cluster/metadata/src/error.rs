@@ -112,6 +112,9 @@ pub enum Error {
     /// Kafka's UNKNOWN_SERVER_ERROR: all ids are used up.
     #[error("all {what} are used up")]
     IdsExhausted { what: Cow<'static, str> },
+    /// The request does not fit the link of a topic.
+    #[error("{reason}")]
+    Linked { reason: String },
     /// The deployment was changed concurrently.
     #[error(
         "{kind} {name:?} was changed by another request and is at generation {stored}, so generation {given} was not stored: read it again and retry"
@@ -227,6 +230,7 @@ impl Error {
             | Self::DuplicateBroker { .. }
             | Self::DirectoryChanged { .. }
             | Self::AddressInUse { .. }
+            | Self::Linked { .. }
             | Self::DeploymentConflict { .. }
             | Self::SchemaReferenced { .. }
             | Self::SubjectChanged { .. } => ErrorKind::Conflict,

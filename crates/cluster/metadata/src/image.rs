@@ -9,6 +9,7 @@ pub(crate) use snapshot::broker_record;
 use crate::access::AccessState;
 use crate::bucket::{Bucket, Standing};
 use crate::deployments::has_tasks;
+use crate::links::Link;
 use crate::owners::Owner;
 use crate::quotas::Entity;
 use crate::reassignment::Reassignment;
@@ -68,6 +69,7 @@ pub struct Image {
     schema_id: i32,
     /// Modes by subject; `None` has the global mode.
     schema_modes: Map<Option<String>, Mode>,
+    linked_subjects: Map<Arc<str>, String>,
     compatibility: Option<String>,
     subject_compatibility: Map<Arc<str>, String>,
 }
@@ -104,6 +106,7 @@ impl Default for Image {
             schema_ids: Map::default(),
             schema_id: 0,
             schema_modes: Map::default(),
+            linked_subjects: Map::default(),
             compatibility: None,
             subject_compatibility: Map::default(),
         }
@@ -146,6 +149,8 @@ pub struct Topic {
     pub is_restoring: bool,
     /// Restores of the topic, oldest first.
     pub forks: Vec<Fork>,
+    /// Set if a link has created the topic, until that link is deleted.
+    pub link: Option<Link>,
     /// Number of changes of `cleanup.policy` or its default. A reader that finds the same number as
     /// before, and no compaction now, knows that none has run meanwhile.
     pub policy_changes: u64,
@@ -596,6 +601,11 @@ impl Image {
     #[must_use]
     pub fn schema_mode(&self, subject: Option<&str>) -> Option<Mode> {
         self.schema_modes.get(&subject.map(str::to_owned)).copied()
+    }
+
+    /// Subjects that links have imported, with the name of the link.
+    pub(crate) const fn linked_subjects(&self) -> &Map<Arc<str>, String> {
+        &self.linked_subjects
     }
 
     /// Global compatibility level, if it is set.

@@ -24,6 +24,7 @@ mod image;
 mod isr;
 mod join;
 pub mod leaders;
+pub mod links;
 mod log_reports;
 mod map;
 mod min_isr;

@@ -33,8 +33,8 @@ pub enum Record {
     /// Start of a controller's term.
     #[serde(rename = "controller.1")]
     Controller { epoch: ControllerEpoch },
-    /// Last assigned numbers. Only in snapshots, because the records that contained the numbers may
-    /// be gone.
+    /// Last assigned numbers. Snapshots have it, because the records that contained the numbers may
+    /// be gone. Restores and links skip numbers with it.
     #[serde(rename = "counters.1")]
     Counters {
         /// Last assigned broker epoch.
@@ -135,6 +135,18 @@ pub enum Record {
     Fork {
         topic: TopicId,
         fork: crate::restore::Fork,
+    },
+    /// Sets [`crate::Topic::link`].
+    #[serde(rename = "link.1")]
+    Link {
+        topic: TopicId,
+        link: Option<crate::links::Link>,
+    },
+    /// Sets or unsets the link that imports a subject.
+    #[serde(rename = "linked-subject.1")]
+    LinkedSubject {
+        subject: String,
+        link: Option<String>,
     },
     /// Sets [`crate::Topic::policy_changes`].
     #[serde(rename = "policy-changes.1")]

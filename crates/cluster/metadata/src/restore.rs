@@ -106,6 +106,8 @@ pub(crate) fn begin(image: &Image, request: &Begin) -> Result<Decision<()>, Erro
             Record::Fork { topic, .. } | Record::PolicyChanges { topic, .. } => {
                 *topic == recover.create.id
             }
+            // Without its link, a topic could never be promoted.
+            Record::Link { topic, .. } => is_whole && *topic == recover.create.id,
             _ => false,
         });
         created.extend(history.cloned());
@@ -213,6 +215,7 @@ const fn belongs_to_topic(record: &Record) -> bool {
             | Record::Partition(_)
             | Record::TopicConfig(_)
             | Record::Fork { .. }
+            | Record::Link { .. }
             | Record::PolicyChanges { .. }
             | Record::FixedReplication { .. }
             | Record::WantedReplicas { .. }

@@ -10,7 +10,7 @@ pub use self::import::{Import, Mode, SetMode, import, mode, set_mode};
 
 use self::import::check_mode;
 use crate::record::{SchemaRecord, SchemaReference};
-use crate::{Decision, Error, Image, Record, Schema, Subject};
+use crate::{Decision, Error, Image, Record, Schema, Subject, links};
 use serde::{Deserialize, Serialize};
 
 /// Compatibility levels under the registry's names.
@@ -123,6 +123,7 @@ pub fn register(image: &Image, request: &Register) -> Result<Decision<Registered
         }));
     }
     check_mode(image, &request.subject, &[Mode::ReadWrite])?;
+    links::check_subject(image, &request.subject, false)?;
     let latest = subject
         .and_then(|subject| subject.latest())
         .map(|(version, _)| version);
@@ -163,6 +164,7 @@ pub fn delete_version(
 ) -> Result<Decision<i32>, Error> {
     let stored = find(image, subject)?;
     check_mode(image, subject, &[Mode::ReadWrite, Mode::Import])?;
+    links::check_subject(image, subject, true)?;
     let latest = || {
         stored
             .latest()
@@ -215,6 +217,7 @@ pub fn delete_subject(
 ) -> Result<Decision<Vec<i32>>, Error> {
     let stored = find(image, subject)?;
     check_mode(image, subject, &[Mode::ReadWrite, Mode::Import])?;
+    links::check_subject(image, subject, true)?;
     let name = || subject.to_owned();
     let numbers: Vec<i32> = match permanent {
         true if stored.latest().is_some() => {

@@ -7,6 +7,7 @@ mod commands;
 mod configs;
 mod deployments;
 mod history;
+mod links;
 mod quotas;
 mod records;
 mod replication;

@@ -88,6 +88,9 @@ table! {
     ReadIntact = 140 on Reads,
     ListProblems = 141 on Control,
     ConditionalAppend = 130 on Appends,
+    AppendAt = 150 on Appends,
+    RaiseLogStart = 151 on Control,
+    CopyOffsets = 152 on Control,
 
     // Backup and restore.
     Pause = 200 on Control,

@@ -101,7 +101,7 @@ impl From<millstream_metadata::Error> for Failure {
     fn from(error: millstream_metadata::Error) -> Self {
         use millstream_metadata::Error as E;
         let code = match &error {
-            E::InvalidTopicName { .. } | E::TopicNameCollision { .. } => {
+            E::InvalidTopicName { .. } | E::TopicNameCollision { .. } | E::Linked { .. } => {
                 ResponseError::InvalidTopicException
             }
             E::TopicExists { .. } => ResponseError::TopicAlreadyExists,

@@ -31,4 +31,4 @@ pub use config_views::{OptionInEffect, node_options, topic_options};
 pub use error::Error;
 pub use replication::LeaderClient;
 pub use service::{Deps, Service};
-pub use topics::view_refusal;
+pub use topics::write_refusal;

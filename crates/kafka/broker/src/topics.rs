@@ -4,7 +4,7 @@ use crate::codes::Failure;
 use crate::service::{Broker, Call};
 use millstream_metadata::access::Resource;
 use millstream_metadata::topics::{Create, Created, Layout};
-use millstream_metadata::{Command, DeploymentKey, Image, Topic};
+use millstream_metadata::{Command, DeploymentKey, Image, Topic, links};
 use millstream_partition::PartitionHandle;
 use millstream_protocol::ResponseError;
 use millstream_types::internal_topics::{
@@ -34,8 +34,7 @@ pub(crate) fn check_not_reserved(name: &str) -> Result<(), Failure> {
 /// Returns the reason why only the node may write to a topic or delete it, if the topic holds the
 /// rows of a materialized view. A view is a stream with the name of its topic, whose spec has the
 /// member `view`.
-#[must_use]
-pub fn view_refusal(image: &Image, name: &str) -> Option<String> {
+fn view_refusal(image: &Image, name: &str) -> Option<String> {
     thread_local! {
         /// Reused, because every produce request comes here.
         static KEY: RefCell<DeploymentKey> = RefCell::new(DeploymentKey { kind: "stream".to_owned(), name: String::new() });
@@ -50,18 +49,29 @@ pub fn view_refusal(image: &Image, name: &str) -> Option<String> {
     })
 }
 
+/// Returns the reason why only a view or a link may write to a topic, if that is so.
+#[must_use]
+pub fn write_refusal(image: &Image, name: &str) -> Option<String> {
+    view_refusal(image, name).or_else(|| links::refusal(image.topic_named(name)?))
+}
+
 /// Refuses to change the records of a topic that only the node writes.
 pub(crate) fn check_writable(image: &Image, name: &str) -> Result<(), Failure> {
     check_not_reserved(name)?;
-    view_refusal(image, name).map_or(Ok(()), |message| {
+    refuse(write_refusal(image, name))
+}
+
+fn refuse(reason: Option<String>) -> Result<(), Failure> {
+    reason.map_or(Ok(()), |message| {
         Err(Failure::new(ResponseError::InvalidTopicException, message))
     })
 }
 
-/// Refuses to delete a topic that only the node writes, or one with the progress of a running
+/// Refuses to delete a topic of the node or of a view, or one with the progress of a running
 /// deployment.
 pub(crate) fn check_deletable(image: &Image, name: &str) -> Result<(), Failure> {
-    check_writable(image, name)?;
+    check_not_reserved(name)?;
+    refuse(view_refusal(image, name))?;
     if ![OFFSETS_TOPIC, TRANSACTIONS_TOPIC].contains(&name) {
         return Ok(());
     }

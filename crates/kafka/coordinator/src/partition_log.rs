@@ -111,7 +111,9 @@ impl Participants for Partitions {
         version: Version,
     ) -> Result<Marking, MarkerError> {
         let named = self.named(&partition.topic, PartitionIndex(partition.index));
-        let Some(handle) = named.map_err(marker_error)? else {
+        // A linked topic has no transactions, and a marker would take the offset of a record.
+        let named = named.map_err(marker_error)?;
+        let Some(handle) = named.filter(|_| !self.is_linked(&partition.topic)) else {
             return Ok(Box::pin(async { Ok(()) }));
         };
         let queued = handle

@@ -251,6 +251,16 @@ impl PartitionHandle {
                 name: partition.name.clone(),
             });
         }
+        self.raise_log_start(before).await
+    }
+
+    /// Like [`Self::delete_records`], but also in a topic that is only compacted.
+    ///
+    /// # Errors
+    /// `Replica` for leadership and an offset out of range; `Storage`.
+    pub async fn raise_log_start(&self, before: Offset) -> Result<Offset, Error> {
+        let partition = &self.0;
+        self.check_leads(LeaderEpoch::NONE)?;
         let Bounds {
             log_start: start,
             high_watermark: end,

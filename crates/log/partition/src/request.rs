@@ -22,6 +22,10 @@ pub enum Origin {
     /// A task or connector of this node. The checks are those of a client, but the batches are
     /// trusted to be well formed.
     Internal,
+    /// A link, with batches of another cluster that have no producers and no gaps. They keep their
+    /// timestamps and skip the check on produce. Unless the log ends at the first batch, nothing is
+    /// written, and the answer has the log end.
+    Link,
 }
 
 #[derive(Debug, Clone, Copy)]

@@ -213,6 +213,14 @@ impl Partitions {
             .transpose()
     }
 
+    /// Returns whether a link still copies the topic of this name.
+    #[must_use]
+    pub fn is_linked(&self, topic: &str) -> bool {
+        let image = self.0.image.borrow();
+        let link = image.topic_named(topic).and_then(|one| one.link.as_ref());
+        link.is_some_and(millstream_metadata::links::Link::is_copying)
+    }
+
     /// Returns a partition and waits up to `limit` until it is open.
     ///
     /// # Errors

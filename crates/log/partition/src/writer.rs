@@ -45,6 +45,7 @@ pub(crate) struct Entry {
     pub(crate) batches: Vec<Batch>,
     pub(crate) bytes: usize,
     acks: Acks,
+    origin: Origin,
     /// Epoch that the caller considers current, or `NONE`.
     pub(crate) leader_epoch: LeaderEpoch,
     pub(crate) guard: Option<Guard>,
@@ -77,11 +78,11 @@ impl Appending {
     ) -> Result<Self, Error> {
         let AppendOptions {
             acks,
+            origin,
             leader_epoch,
             guard,
             version,
             timeout,
-            ..
         } = *options;
         let (answer, answered) = oneshot::channel();
         let bytes = batches.iter().map(Batch::size).sum();
@@ -89,19 +90,20 @@ impl Appending {
             batches,
             bytes,
             acks,
+            origin,
             leader_epoch,
             guard,
             version,
             duplicate: None,
             answer,
         };
-        let has_turn =
-            if options.origin != Origin::Coordinator && record_check::is_needed(partition) {
-                record_check::enqueue(partition, entry)?;
-                false
-            } else {
-                enqueue(partition, entry)?
-            };
+        let is_checked = matches!(origin, Origin::Client | Origin::Internal);
+        let has_turn = if is_checked && record_check::is_needed(partition) {
+            record_check::enqueue(partition, entry)?;
+            false
+        } else {
+            enqueue(partition, entry)?
+        };
         Ok(Self {
             turn: has_turn.then(|| Turn(Some(partition.clone()))),
             partition: partition.clone(),
@@ -307,6 +309,10 @@ fn take(partition: &Arc<Partition>) -> Option<VecDeque<Entry>> {
 /// Writes appends in order, with as few writes as possible.
 async fn write(partition: &Arc<Partition>, mut entries: VecDeque<Entry>) {
     while !entries.is_empty() {
+        if let Some(entry) = entries.pop_front_if(|entry| entry.origin == Origin::Link) {
+            Box::pin(write_copy(partition, entry)).await;
+            continue;
+        }
         let Accepted {
             epoch,
             new,
@@ -317,6 +323,19 @@ async fn write(partition: &Arc<Partition>, mut entries: VecDeque<Entry>) {
             // Boxed because it is rare, to keep the future of every append small.
             Box::pin(answer_duplicates(partition, duplicates)).await;
         }
+    }
+}
+
+/// Writes the append of a link if its batches get the offsets that they have in the source.
+async fn write_copy(partition: &Arc<Partition>, entry: Entry) {
+    let epoch = match check_replica(partition, &entry) {
+        Ok(epoch) => epoch,
+        Err(error) => return drop(entry.answer.send(Err(error))),
+    };
+    if entry.batches.first().map(Batch::base_offset) == Some(partition.log.log_end()) {
+        write_accepted(partition, epoch, vec![entry]).await;
+    } else {
+        answer_duplicates(partition, vec![entry]).await;
     }
 }
 
@@ -386,7 +405,10 @@ impl Run {
     /// The flag is set if it directly continues the sequence of an append in the run, so that it is
     /// valid if that one is.
     fn next(&self, entries: &mut VecDeque<Entry>) -> Option<(Entry, bool)> {
-        let batches = &entries.front()?.batches;
+        let front = entries
+            .front()
+            .filter(|entry| entry.origin != Origin::Link)?;
+        let batches = &front.batches;
         let is_independent = self.0.is_empty()
             || !batches
                 .iter()
@@ -567,7 +589,12 @@ async fn try_write(
             .flat_map(|entry| entry.batches.iter().cloned())
             .collect(),
     };
-    let placed = match partition.log.append(&batches, epoch).await {
+    let is_copy = entries[0].origin == Origin::Link;
+    let placed = match partition
+        .log
+        .append_as_leader(&batches, epoch, is_copy)
+        .await
+    {
         Ok(placed) => placed,
         Err(error) => return Err((error, entries)),
     };

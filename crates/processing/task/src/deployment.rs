@@ -158,6 +158,12 @@ pub trait DeploymentStore: Send + Sync + 'static {
     /// previous one, which means that a concurrent deploy won.
     async fn put(&self, deployment: Deployment) -> Result<(), Error>;
 
+    /// Returns the error with which [`Self::delete`] would refuse, before any state is removed.
+    fn check_deletable(&self, key: &DeploymentKey) -> Result<(), Error> {
+        let _ = key;
+        Ok(())
+    }
+
     /// Deletes a deployment. Returns `NotFound` if it does not exist.
     async fn delete(&self, key: &DeploymentKey) -> Result<(), Error>;
 }

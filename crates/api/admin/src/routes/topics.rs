@@ -9,6 +9,7 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
 use millstream_access::{Caller, Right};
+use millstream_metadata::links;
 use millstream_operations::{AlterTopic, EffectiveOption, NewTopic, TopicDetail, TopicRow};
 use millstream_task::check_not_internal;
 use millstream_types::{ADMIN_OPTIONS, TOPIC_CONFIGS};
@@ -173,7 +174,15 @@ async fn alter(
 }
 
 async fn delete(State(node): State<Arc<Node>>, Path(name): Path<String>) -> ApiResult<StatusCode> {
-    node.topics.check_writable(&name)?;
+    // A copy is read-only, but its deletion is the way to start it again.
+    let image = node.schemas.image();
+    if image
+        .topic_named(&name)
+        .and_then(|topic| links::refusal(topic))
+        .is_none()
+    {
+        node.topics.check_writable(&name)?;
+    }
     node.cluster.delete_topic(&name).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -228,6 +228,12 @@ fn describe(node: &Node, topic: &Value) -> Result<(), Error> {
             topic["id"].as_str().unwrap_or(""),
             counted(&topic["partitions"], "partition")
         );
+        if let Some(link) = topic["link"]["name"].as_str() {
+            match topic["link"]["state"].as_str() {
+                Some("copying") => println!("  read-only copy of the link {link}"),
+                _ => println!("  promoted from the link {link}"),
+            }
+        }
         let options = topic["options"].as_array().into_iter().flatten();
         for option in options.filter(|option| option["source"] != "default") {
             let text = |field: &str| option[field].as_str().unwrap_or("");

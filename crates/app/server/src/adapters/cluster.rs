@@ -13,7 +13,7 @@ use millstream_metadata::topics::{Delete, TopicRef};
 use millstream_metadata::{AUTOMATIC, Topic, automatic_factor};
 use millstream_operations::{
     AlterTopic, BrokerRow, Cluster, EffectiveOption, MoveStatus, NewTopic, NodeStatus,
-    PartitionDetail, TopicDetail, TopicRow, TopicTotals, UncleanElection,
+    PartitionDetail, TopicDetail, TopicLink, TopicRow, TopicTotals, UncleanElection,
 };
 use millstream_peer::Identity;
 use millstream_quorum::Error as QuorumError;
@@ -100,6 +100,19 @@ impl QuorumCluster {
             configs: topic.overrides.clone(),
             options: effective(options),
             partition_details: partitions,
+            link: topic.link.as_ref().map(|link| TopicLink {
+                name: link.name.clone(),
+                state: if link.is_copying() {
+                    "copying"
+                } else {
+                    "promoted"
+                }
+                .to_owned(),
+                promoted_at: link
+                    .promoted_at
+                    .as_ref()
+                    .map(|ends| ends.iter().map(|end| end.0).collect()),
+            }),
         }
     }
 

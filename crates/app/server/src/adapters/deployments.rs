@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 use millstream_metadata::deployments::{Delete, Put, has_tasks};
-use millstream_metadata::{DeploymentKey as StoredKey, DeploymentRecord, Image};
+use millstream_metadata::{DeploymentKey as StoredKey, DeploymentRecord, Image, links};
 use millstream_quorum::{Error as QuorumError, Handle as Quorum};
 use millstream_runtime::Tasks;
 use millstream_task::{Deployment, DeploymentKey, DeploymentStore, Error};
@@ -108,6 +108,11 @@ impl DeploymentStore for QuorumDeployments {
             .map_err(|error| quorum_error(&error))?;
         self.refresh();
         Ok(())
+    }
+
+    fn check_deletable(&self, key: &DeploymentKey) -> Result<(), Error> {
+        links::check_deletable(&self.quorum.image(), key.kind.as_str(), &key.name)
+            .map_err(|error| Error::new(error.kind(), error.to_string()))
     }
 
     async fn delete(&self, key: &DeploymentKey) -> Result<(), Error> {

@@ -111,6 +111,8 @@ impl Image {
                 is_restoring,
             } => self.topic_mut(*topic)?.is_restoring = *is_restoring,
             Record::Fork { topic, fork } => self.topic_mut(*topic)?.forks.push(fork.clone()),
+            Record::Link { topic, link } => self.topic_mut(*topic)?.link.clone_from(link),
+            Record::LinkedSubject { subject, link } => self.link_subject(subject, link.as_deref()),
             Record::PolicyChanges { topic, count } => {
                 self.topic_mut(*topic)?.policy_changes = *count
             }
@@ -213,6 +215,7 @@ impl Image {
             manual_assignment: false,
             is_restoring: false,
             forks: Vec::new(),
+            link: None,
             policy_changes: 0,
             overrides,
             config,
@@ -483,6 +486,14 @@ impl Image {
             self.schema_modes.insert(subject, mode);
         } else {
             self.schema_modes.remove(&subject);
+        }
+    }
+
+    fn link_subject(&mut self, subject: &str, link: Option<&str>) {
+        if let Some(link) = link {
+            self.linked_subjects.insert(subject.into(), link.to_owned());
+        } else {
+            self.linked_subjects.remove(subject);
         }
     }
 

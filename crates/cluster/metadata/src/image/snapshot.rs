@@ -156,6 +156,10 @@ impl Image {
                 topic: topic.id,
                 fork: fork.clone(),
             });
+            let link = topic.link.is_some().then(|| Record::Link {
+                topic: topic.id,
+                link: topic.link.clone(),
+            });
             let partitions = partition_records(topic)
                 .chain(eligible_records(topic))
                 .chain(adding_records(topic))
@@ -168,6 +172,7 @@ impl Image {
                 .chain(manual)
                 .chain(restoring)
                 .chain(forks)
+                .chain(link)
                 .chain(partitions)
                 .chain(config_records(topic))
                 .chain(policy_changes(topic))
@@ -233,7 +238,12 @@ impl Image {
                 subject: subject.clone(),
                 mode: Some(*mode),
             });
-        versions.chain(levels).chain(modes)
+        let linked = self.linked_subjects.iter();
+        let linked = linked.map(|(subject, link)| Record::LinkedSubject {
+            subject: subject.to_string(),
+            link: Some(link.clone()),
+        });
+        versions.chain(levels).chain(modes).chain(linked)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Modes of the registry, and the import of schemas with the ids and versions of another registry.
 
 use super::{Registered, check_content, deleted, next_version, version_record};
-use crate::{Decision, Error, Image, Record, Schema};
+use crate::{Decision, Error, Image, Record, Schema, links};
 use serde::{Deserialize, Serialize};
 
 /// Highest id of an import. It leaves room for new schemas.
@@ -43,6 +43,8 @@ pub struct Import {
     pub deleted: bool,
     /// Imports in every mode.
     pub force: bool,
+    /// Link that imports the version. The subject is then read-only for others.
+    pub link: Option<String>,
 }
 
 /// Returns the mode that applies to a subject, or the global one.
@@ -106,11 +108,17 @@ pub fn import(image: &Image, request: &Import) -> Result<Decision<Registered>, E
             other.id
         )));
     }
-    if existing.is_some_and(|state| state.deleted == request.deleted) {
-        return Ok(Decision::unchanged(registered));
+    let mut records = match &request.link {
+        Some(link) => links::claim_subject(image, link, subject, id)?,
+        None => Vec::new(),
+    };
+    if existing.is_none_or(|state| state.deleted != request.deleted) {
+        if request.link.is_none() {
+            links::check_subject(image, subject, false)?;
+        }
+        records.push(version_record(subject, schema, registered));
+        records.extend(request.deleted.then(|| deleted(subject, version, false)));
     }
-    let mut records = vec![version_record(subject, schema, registered)];
-    records.extend(request.deleted.then(|| deleted(subject, version, false)));
     Ok(Decision::new(records, registered))
 }
 

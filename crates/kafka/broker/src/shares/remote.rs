@@ -84,6 +84,9 @@ impl Registry {
             let _ = self.quorum.catch_up().await;
         }
         let log = self.partitions.ready(target, OPEN_TIMEOUT).await?;
+        if let Some(reason) = crate::write_refusal(&self.quorum.image(), log.topic()) {
+            return Ok(Err(reason));
+        }
         let batches = match millstream_record::check(batch, &log.validation_rules()) {
             Ok(batches) => batches,
             Err(refused) => return Ok(Err(refused.to_string())),

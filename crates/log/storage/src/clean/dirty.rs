@@ -126,7 +126,11 @@ fn floor(segments: &[SegmentSummary], offset: Offset) -> usize {
 fn overdue(dirty: &[SegmentSummary], max_lag_ms: i64, now: TimestampMs) -> i64 {
     let earliest = dirty
         .iter()
-        .map(|segment| segment.first_timestamp)
+        .map(|segment| match segment.first_timestamp {
+            // The segment begins with a placeholder.
+            -1 => segment.largest_timestamp,
+            first => first,
+        })
         .filter(|first| *first > 0)
         .min();
     earliest.map_or(0, |earliest| {

@@ -52,11 +52,26 @@ impl Log {
     /// [`Error::StaleEpoch`], [`Error::BatchTooLarge`], [`Error::Failed`], [`Error::Deleted`] and
     /// I/O errors.
     pub async fn append(&self, batches: &[Batch], epoch: LeaderEpoch) -> Result<Appended, Error> {
+        self.append_as_leader(batches, epoch, false).await
+    }
+
+    /// Like [`Log::append`]. With `keeps_timestamps`, also a topic with LogAppendTime keeps those of
+    /// the batches.
+    ///
+    /// # Errors
+    /// As [`Log::append`].
+    pub async fn append_as_leader(
+        &self,
+        batches: &[Batch],
+        epoch: LeaderEpoch,
+        keeps_timestamps: bool,
+    ) -> Result<Appended, Error> {
         let _writer = self.0.writer.lock().await;
         self.0.writable()?;
         check_epoch(self.latest_epoch(), epoch)?;
         let config = self.config();
-        let append_time = config.log_append_time.then(|| self.0.runtime.clock.now());
+        let stamps = config.log_append_time && !keeps_timestamps;
+        let append_time = stamps.then(|| self.0.runtime.clock.now());
         let base = self.log_end();
         let mut next = base;
         let mut placed = Vec::with_capacity(batches.len());

@@ -466,6 +466,7 @@ impl Host {
     pub(super) async fn remove(&self, key: &DeploymentKey, is_forced: bool) -> Result<(), Error> {
         let current = self.existing(key)?;
         self.check_unused(key)?;
+        self.inner.store.check_deletable(key)?;
         let entry = self.entry(&current)?;
         let mut slot = self.inner.lock_owned(&entry).await?;
         self.inner.stop_locked(&mut slot).await;

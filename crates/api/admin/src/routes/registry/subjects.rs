@@ -521,6 +521,7 @@ async fn register(
             version: body.version.filter(|version| *version > 0),
             deleted: body.deleted == Some(true),
             force: flags.force,
+            link: None,
         };
         node.schemas.import(request).await?;
         return Ok(RegistryJson(json!({"id": id})));
