@@ -59,10 +59,16 @@ pub fn remote_start(
         ms: config.retention_ms,
         bytes: config.retention_bytes,
     };
-    let segments = manifest
-        .segments
-        .iter()
-        .map(|segment| (segment.end, segment.bytes(), segment.max_timestamp));
+    let segments = manifest.segments.iter().map(|segment| {
+        // As on the local disk, records without timestamps expire by the time of their write.
+        let is_undated = segment.max_timestamp.0 < 0 && segment.records > 0;
+        let time = if is_undated {
+            segment.uploaded
+        } else {
+            segment.max_timestamp
+        };
+        (segment.end, segment.bytes(), time)
+    });
     limits.end_beyond_limits(segments, manifest.bytes().saturating_add(local_only), now)
 }
 
@@ -93,7 +99,8 @@ struct Limits {
 
 impl Limits {
     /// End of the last segment that exceeds a limit. `segments` are (end, bytes, largest
-    /// timestamp), oldest first.
+    /// timestamp), oldest first. One without a timestamp, such as one with only placeholders,
+    /// goes with the next one.
     fn end_beyond_limits(
         &self,
         segments: impl Iterator<Item = (Offset, u64, TimestampMs)>,
@@ -107,11 +114,12 @@ impl Limits {
                 && max_timestamp.0 >= 0
                 && now.0.saturating_sub(max_timestamp.0) > self.ms;
             let is_excess = bytes > 0 && excess >= bytes;
-            if !is_old && !is_excess {
+            if is_old || is_excess {
+                end = Some(segment_end);
+            } else if max_timestamp.0 >= 0 || self.ms < 0 {
                 break;
             }
             excess = excess.saturating_sub(bytes);
-            end = Some(segment_end);
         }
         end
     }

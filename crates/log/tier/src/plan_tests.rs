@@ -177,3 +177,27 @@ fn local_only_bytes_exclude_uploaded_segments() {
     assert_eq!(local_only(&closed, Offset(10), 250), 150);
     assert_eq!(local_only(&closed, Offset(0), 250), 250);
 }
+
+#[test]
+fn a_segment_without_timestamps_does_not_stop_retention() {
+    let config = config(&[("retention.ms", "100")]);
+    let mut closed = [local(0, 10), local(10, 20), local(20, 30)];
+    closed[1].max_timestamp = TimestampMs::NONE;
+    let mut cold = manifest(&[(0, 10), (10, 20), (20, 30)]);
+    cold.segments[1].max_timestamp = TimestampMs::NONE;
+    cold.segments[1].uploaded = TimestampMs(50);
+    for (now, records, local_to, remote_to) in [
+        (125, 0, 10, 10),
+        (131, 0, 30, 30),
+        (131, 1, 30, 10),
+        (151, 1, 30, 30),
+    ] {
+        let at = (&config, TimestampMs(now));
+        cold.segments[1].records = records;
+        assert_eq!(
+            local_end(&closed, Offset(30), 300, at),
+            Some(Offset(local_to))
+        );
+        assert_eq!(remote_start(&cold, 0, at), Some(Offset(remote_to)));
+    }
+}

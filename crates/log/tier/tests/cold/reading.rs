@@ -1,6 +1,7 @@
 //! Reads return the uploaded data and transfer little else.
 
 use crate::harness::{Harness, first_offset, id, open, read_all};
+use millstream_record::gapless;
 use millstream_runtime::Runtime;
 use millstream_storage::{AbortedTxn, Recovery};
 use millstream_tier::{LogSource, TimestampMatch};
@@ -309,4 +310,30 @@ async fn a_topic_that_was_never_copied_is_not_found() {
             .starts_with("the test's store has no manifest of topic \"nothing\""),
         "{error}"
     );
+}
+
+#[tokio::test]
+async fn placeholders_of_a_linked_topic_are_read_back() {
+    let harness = Harness::new(&[]).await;
+    let log = &harness.source.log;
+    let skip = async |offsets: i64| {
+        let holes = gapless(Vec::new(), log.log_end(), log.log_end() + offsets).unwrap();
+        log.append(&holes, LeaderEpoch(0)).await.unwrap();
+    };
+    skip(5_000_000_000).await;
+    for _ in 0..100 {
+        skip(1).await;
+    }
+    let first = log.log_end();
+    harness.append(2, 0).await;
+    skip(7).await;
+    log.roll().await.unwrap();
+    let local = harness.local().await;
+    harness.offload().await;
+    assert_eq!(harness.tier.log_end(id()), Some(first + 13));
+    for max_bytes in [1, 1 << 20] {
+        assert_eq!(read_all(&harness.tier, Offset(0), max_bytes).await, local);
+    }
+    let found = harness.tier.offset_for_time(id(), TimestampMs(0)).await;
+    assert_eq!(found.unwrap().map(|found| found.offset), Some(first));
 }
