@@ -98,7 +98,7 @@ impl Dialer {
                 let message = "the login with IAM needs TLS, because its token works like a password: set `tls`";
                 return Err(Error::new(ErrorKind::Invalid, message));
             }
-            Some(Login::MskIam { region }) => Some(Credentials::Iam(Iam::new(region)?)),
+            Some(Login::MskIam { region }) => Some(Credentials::Iam(Iam::new(region, &[])?)),
         };
         Ok(Self {
             tls,
@@ -329,4 +329,79 @@ async fn sasl_step(connection: &mut Connection, message: String) -> Result<Strin
         connection.limit_session(Duration::from_millis(lifetime_ms));
     }
     Ok(String::from_utf8_lossy(&response.auth_bytes).into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+    use kafka_protocol::messages::api_versions_response::ApiVersion;
+    use kafka_protocol::messages::{
+        ApiVersionsResponse, SaslAuthenticateResponse, SaslHandshakeResponse,
+    };
+    use kafka_protocol::protocol::Encodable;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpListener;
+
+    /// Answers one request, and returns it as text.
+    async fn answer(socket: &mut TcpStream, response: impl Encodable, version: i16) -> String {
+        let mut request = vec![0; socket.read_u32().await.unwrap() as usize];
+        socket.read_exact(&mut request).await.unwrap();
+        let mut frame = request[4..8].to_vec();
+        response.encode(&mut frame, version).unwrap();
+        socket.write_u32(frame.len() as u32).await.unwrap();
+        socket.write_all(&frame).await.unwrap();
+        String::from_utf8_lossy(&request).into_owned()
+    }
+
+    /// Logs in to a broker that gives `response`. Returns the outcome and the SASL request.
+    async fn log_in(response: SaslAuthenticateResponse) -> (Result<Connection, Error>, String) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let keys = [("access_key_id", "KEY"), ("secret_access_key", "secret")];
+        let iam = Iam::new(Some("eu-west-1".into()), &keys).unwrap();
+        let dialer = Dialer {
+            tls: None,
+            credentials: Some(Credentials::Iam(iam)),
+            wording: Wording::Settings,
+            accepted: OnceLock::new(),
+        };
+        let broker = async {
+            let socket = &mut listener.accept().await.unwrap().0;
+            let api = |key| ApiVersion::default().with_api_key(key).with_max_version(1);
+            let versions = ApiVersionsResponse::default().with_api_keys(vec![api(17), api(36)]);
+            answer(socket, versions, 0).await;
+            let handshake = answer(socket, SaslHandshakeResponse::default(), 1).await;
+            assert!(handshake.ends_with("OAUTHBEARER"), "{handshake}");
+            answer(socket, response, 1).await
+        };
+        tokio::join!(dialer.connect(&address), broker)
+    }
+
+    #[tokio::test]
+    async fn an_iam_login_sends_a_signed_url_and_expires_early() {
+        let accepted = SaslAuthenticateResponse::default().with_session_lifetime_ms(100_000);
+        let (connection, request) = log_in(accepted).await;
+        let token = request.split_once("n,,\x01auth=Bearer ").unwrap().1;
+        let url = URL_SAFE_NO_PAD.decode(token.strip_suffix("\x01\x01").unwrap());
+        let url = String::from_utf8(url.unwrap()).unwrap();
+        assert!(url.starts_with("https://kafka.eu-west-1."), "{url}");
+        assert!(url.contains("Credential=KEY%2F"), "{url}");
+        let connection = connection.unwrap();
+        assert!(!connection.is_expiring());
+        tokio::time::pause();
+        tokio::time::advance(Duration::from_secs(81)).await;
+        assert!(connection.is_expiring());
+    }
+
+    #[tokio::test]
+    async fn a_challenge_refuses_an_iam_login() {
+        let refused = SaslAuthenticateResponse::default().with_auth_bytes("invalid_token".into());
+        let error = log_in(refused).await.0.err().unwrap();
+        assert_eq!(error.kind, ErrorKind::Unauthorized);
+        assert!(
+            error.message.contains("eu-west-1: invalid_token"),
+            "{error}"
+        );
+    }
 }

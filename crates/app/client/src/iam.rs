@@ -24,8 +24,9 @@ pub struct Iam {
 }
 
 impl Iam {
-    pub fn new(region: Option<String>) -> Result<Self, Error> {
-        let client = Environment::of_process().s3("unused", []);
+    /// `options` replace the AWS settings of the process.
+    pub fn new(region: Option<String>, options: &[(&str, &str)]) -> Result<Self, Error> {
+        let client = Environment::of_process().s3("unused", options.iter().copied());
         let client = client.map_err(|error| no_credentials(ErrorKind::Invalid, &error))?;
         let signer = Signer::new(client, SERVICE);
         let signer = signer.map_err(|error| no_credentials(ErrorKind::Invalid, &error))?;
@@ -85,7 +86,7 @@ fn presigned_url(credential: &AwsCredential, region: &str, now: DateTime<Utc>) -
     let secret = format!("AWS4{}", credential.secret_key).into_bytes();
     let key = scope.split('/').fold(secret, |key, part| sign(&key, part));
     let signature = hex::encode(sign(&key, &signed));
-    format!("https://{host}/?{query}&X-Amz-Signature={signature}")
+    format!("https://{host}?{query}&X-Amz-Signature={signature}")
 }
 
 fn sha256(text: &str) -> String {
@@ -100,6 +101,24 @@ fn sign(key: &[u8], text: &str) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::collections::BTreeSet;
+
+    /// The URL is from a token of `aws-msk-iam-auth` 2.4.0, without its `User-Agent`.
+    #[test]
+    fn the_url_is_that_of_amazons_library() {
+        let expected = "https://kafka.eu-west-1.amazonaws.com?Action=kafka-cluster%3AConnect&X-Amz-Security-Token=a%2Fb%2Bc%3D&X-Amz-Algorithm=AWS4-HMAC-SHA256&X-Amz-Date=20261229T143758Z&X-Amz-SignedHeaders=host&X-Amz-Expires=900&X-Amz-Credential=AKIDEXAMPLE%2F20261229%2Feu-west-1%2Fkafka-cluster%2Faws4_request&X-Amz-Signature=c0286927b356c5b01a31993c2f19c94c61d2df3ba91b32abe1b2c2885c6adfa8";
+        let credential = AwsCredential {
+            key_id: "AKIDEXAMPLE".into(),
+            secret_key: "wJalr/example+key".into(),
+            token: Some("a/b+c=".into()),
+        };
+        let now = "2026-12-29T14:37:58Z".parse().unwrap();
+        let url = presigned_url(&credential, "eu-west-1", now);
+        assert_eq!(
+            BTreeSet::from_iter(url.split('&')),
+            BTreeSet::from_iter(expected.split('&'))
+        );
+    }
 
     #[test]
     fn host_names_of_msk_have_the_region() {

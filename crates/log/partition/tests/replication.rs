@@ -6,6 +6,7 @@ mod cold_fetcher;
 mod compaction;
 mod healing;
 mod history;
+mod links;
 mod moves;
 mod restarts;
 mod stuck_disk;
