@@ -1,6 +1,7 @@
 //! `millstream apply`, `diff` and `export` against real nodes.
 
 mod interruptions;
+mod preview;
 mod traps;
 
 use crate::bad_input::harness::assert_contains;

@@ -59,7 +59,10 @@ fn every_command_and_option_is_run() {
             machine::project_test(&line, &of("tested"));
             machine::cluster(&line, &first);
             machine::help_command_matches_help_option(&line);
-            with_node(&line, &of("projects"), &[], projects::all);
+            with_node(&line, &of("projects"), &[], |shell| {
+                projects::all(shell);
+                projects::preview(shell);
+            });
         });
         scope.spawn(|| {
             with_node(&line, &second, &[], |shell| {

@@ -1,21 +1,15 @@
-//! Durations as people write them: `500ms`, `30s`, `5m`, `24h`, `2d`.
+//! Durations as people write them, such as `30s` or `1h30m`.
 
+use millstream_types::TimestampMs;
 use std::time::Duration;
 
-/// Parses a whole number with its unit.
+/// Parses a duration as an age before the time 0.
 pub fn parse(text: &str) -> Result<Duration, String> {
-    let digits = text.bytes().take_while(u8::is_ascii_digit).count();
-    let (number, unit) = text.split_at(digits);
-    let unit_ms = match unit {
-        "ms" => Some(1),
-        "s" => Some(1_000),
-        "m" => Some(60_000),
-        "h" => Some(3_600_000),
-        "d" => Some(86_400_000),
-        _ => None,
-    };
-    let number = number.parse::<u32>().ok().zip(unit_ms);
-    let (number, unit_ms) = number
-        .ok_or_else(|| format!("expected a duration such as 30s, 5m, 24h or 2d, found {text:?}"))?;
-    Ok(Duration::from_millis(u64::from(number) * unit_ms))
+    let is_age = text.starts_with(|letter: char| letter.is_ascii_digit())
+        && text.ends_with(|letter: char| letter.is_ascii_lowercase())
+        && !text.contains('-');
+    let before = millstream_operations::parse_time(text, TimestampMs(0)).ok();
+    let age_ms = before.filter(|_| is_age).map(|time| time.0.unsigned_abs());
+    let duration = age_ms.map(Duration::from_millis);
+    duration.ok_or_else(|| "expected a duration such as 500ms, 30s, 1h30m or 2d".to_owned())
 }

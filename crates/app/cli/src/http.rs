@@ -184,6 +184,19 @@ impl Client {
         self.url(self.current.load(Ordering::Relaxed))
     }
 
+    /// Returns the credentials, with the URL of the node that has answered last.
+    pub fn current_profile(&self) -> Profile {
+        Profile {
+            url: self.current_url().to_owned(),
+            ..self.profile.clone()
+        }
+    }
+
+    /// Returns the HTTP client with the profile's certificates.
+    pub fn transport(&self) -> reqwest::Client {
+        self.inner.clone()
+    }
+
     fn address(&self) -> &str {
         self.current_url().trim_start_matches("http://")
     }

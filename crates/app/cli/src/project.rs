@@ -1,7 +1,8 @@
 //! Projects: a folder that declares a pipeline, and the steps that make a cluster equal to it.
 //!
 //! `load` reads the folder, `survey` compares each object with the cluster, `plan` checks and orders
-//! the changes, and `apply` makes them. `export` goes the other way.
+//! the changes, and `apply` makes them. `export` goes the other way, and `preview` tries a plan on a
+//! copy of the history.
 
 mod apply;
 mod code;
@@ -11,6 +12,7 @@ mod keys;
 mod lease;
 mod load;
 mod plan;
+mod preview;
 mod report;
 mod statements;
 mod survey;
@@ -19,6 +21,7 @@ mod variables;
 
 pub use apply::{Options, apply, diff, find_problems};
 pub use export::{export, write_files};
+pub use preview::{Preview, preview};
 pub use survey::graph;
 
 use crate::error::Error;

@@ -101,6 +101,12 @@ impl Source {
         })
     }
 
+    /// Replaces the HTTP client, for example by one with a client certificate.
+    #[must_use]
+    pub fn with_client(self, client: Client) -> Self {
+        Self { client, ..self }
+    }
+
     /// Lists the subjects, including soft-deleted ones.
     ///
     /// # Errors

@@ -6,7 +6,7 @@ use crate::args::Node;
 use crate::error::Error;
 use crate::http::Client;
 use crate::output::{counted, print_result};
-use crate::project::{self, Files, MANIFEST_SCHEMA, Options, Project};
+use crate::project::{self, Files, MANIFEST_SCHEMA, Options, Preview, Project};
 use clap::Args;
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -17,6 +17,7 @@ const DIFF_EXAMPLES: &str = r"Examples:
   millstream diff --project shop --vars prod.toml --prune --exit-code";
 const APPLY_EXAMPLES: &str = r"Examples:
   millstream apply
+  millstream apply --preview --since 24h
   millstream apply --vars prod.toml --prune --allow-loss topic/orders,connector/crm";
 const EXPORT_EXAMPLES: &str = r"Examples:
   millstream export everything
@@ -112,6 +113,16 @@ pub struct Apply {
     /// The longest wait for records. The command fails after it, and the objects keep running.
     #[arg(long, value_name = "SECONDS", default_value_t = 300, value_parser = clap::value_parser!(u64).range(1..))]
     timeout: u64,
+    /// Change nothing. Run the deployed and the declared pipeline on a copy of the inputs, on this
+    /// machine, and print the rows, dead letters and requests that differ.
+    #[arg(long)]
+    preview: bool,
+    /// The start of the inputs for the preview: an age, or a time such as 2026-01-31T12:00:00Z.
+    #[arg(long, value_name = "TIME", default_value = "24h", requires = "preview", value_parser = time)]
+    since: String,
+    /// Leave both nodes of the preview running for queries, until Ctrl-C.
+    #[arg(long, requires = "preview")]
+    keep: bool,
 }
 
 /// Write the objects of the cluster to a folder, as a project.
@@ -145,6 +156,13 @@ pub async fn apply(command: Apply) -> Result<(), Error> {
         timeout: Some(Duration::from_secs(command.timeout)),
         ..command.scope.options(&command.node)
     };
+    if command.preview {
+        let preview = Preview {
+            since: command.since,
+            keep: command.keep,
+        };
+        return project::preview(&client, &project, &options, &preview).await;
+    }
     project::apply(&client, &project, &options).await
 }
 
@@ -185,6 +203,13 @@ async fn existing(client: &Client, name: &str) -> Result<String, Error> {
     Err(Error::Node(format!(
         "the project {name:?} does not exist; the cluster has {names:?}"
     )))
+}
+
+fn time(text: &str) -> Result<String, String> {
+    let parsed = millstream_operations::parse_time(text, millstream_types::TimestampMs(0));
+    parsed
+        .map(|_| text.to_owned())
+        .map_err(|error| error.message)
 }
 
 fn require_empty(folder: &Path) -> Result<(), Error> {

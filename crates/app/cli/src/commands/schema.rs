@@ -1,7 +1,7 @@
 //! `millstream schema`: the schema registry.
 
 mod functions;
-mod import;
+pub mod import;
 mod infer;
 
 pub use functions::ValueArgs;

@@ -37,14 +37,23 @@ pub struct Options {
 
 /// Prints the changes that [`apply`] would make, and returns whether there are any.
 pub async fn diff(client: &Client, project: &Project, options: &Options) -> Result<bool, Error> {
-    let projects = lease::projects(client).await?;
-    let survey = Survey::new(client).await?;
-    let (plan, _) = prepare(&survey, project, &projects, options, Components::Build).await?;
-    check(&plan, options)?;
+    let plan = checked_plan(client, project, options).await?;
     if let Some(format) = options.report {
         Report::new(format, &plan).plan(&plan, &options.allow_loss)?;
     }
     Ok(plan.changes().next().is_some())
+}
+
+/// Returns the plan of an apply, or its problems, and changes nothing.
+pub async fn checked_plan(
+    client: &Client,
+    project: &Project,
+    options: &Options,
+) -> Result<Plan, Error> {
+    let projects = lease::projects(client).await?;
+    let survey = Survey::new(client).await?;
+    let (plan, _) = prepare(&survey, project, &projects, options, Components::Build).await?;
+    check(&plan, options).map(|()| plan)
 }
 
 /// Returns the problems that the node finds in a part of a project.

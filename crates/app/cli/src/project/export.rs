@@ -78,6 +78,14 @@ pub fn write_files(folder: &Path, files: &Files) -> Result<(), Error> {
     Ok(())
 }
 
+/// Downloads a function's component.
+pub async fn component(client: &Client, hash: &str) -> Result<Vec<u8>, Error> {
+    let request = client.request(Method::GET, &format!("/v1/components/{hash}"));
+    let content = client.send(request).await?.bytes().await;
+    let cut_off = |error| Error::Node(format!("the component {hash} was cut off: {error}"));
+    Ok(content.map_err(cut_off)?.to_vec())
+}
+
 struct Exporter<'a> {
     survey: Survey<'a>,
     /// The objects to export, or `None` for all that no other object makes.
@@ -188,7 +196,8 @@ impl<'a> Exporter<'a> {
             if let (Kind::Function, Some(fields)) = (kind, spec.as_object_mut()) {
                 let hash = fields.remove("component").unwrap_or_default();
                 let source = format!("functions/{name}.wasm");
-                let content = self.component(hash.as_str().unwrap_or_default()).await?;
+                let content =
+                    component(self.survey.client, hash.as_str().unwrap_or_default()).await?;
                 fields.insert("source".to_owned(), json!(source));
                 self.files.insert(source, content);
             }
@@ -206,14 +215,6 @@ impl<'a> Exporter<'a> {
             }
         }
         Ok(())
-    }
-
-    async fn component(&self, hash: &str) -> Result<Vec<u8>, Error> {
-        let client = self.survey.client;
-        let request = client.request(Method::GET, &format!("/v1/components/{hash}"));
-        let content = client.send(request).await?.bytes().await;
-        let cut_off = |error| Error::Node(format!("the component {hash} was cut off: {error}"));
-        Ok(content.map_err(cut_off)?.to_vec())
     }
 
     /// Adds a spec to the manifest, or as JSON if TOML can't hold it.

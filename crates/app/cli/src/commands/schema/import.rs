@@ -25,7 +25,32 @@ pub(super) struct Import {
 }
 
 pub(super) async fn run(import: Import, node: &Client, output: Format) -> Result<(), Error> {
-    let source = source(import)?;
+    let (subjects, count) = copy_from(&source(import)?, node).await?;
+    print_result(
+        output,
+        &format!("imported with their ids: subjects {subjects}, versions {count}"),
+        &json!({"subjects": subjects, "versions": count}),
+    )
+}
+
+/// Copies the registry of one node to another.
+pub async fn copy(from: &Client, to: &Client) -> Result<(), Error> {
+    let profile = from.current_profile();
+    let address = Address {
+        url: profile.url,
+        user: profile.user,
+        password: profile.password,
+        token: profile.token,
+        ca_file: None,
+    };
+    let source = Source::new(address).map_err(source_error)?;
+    copy_from(&source.with_client(from.transport()), to)
+        .await
+        .map(drop)
+}
+
+/// Returns the numbers of subjects and versions.
+async fn copy_from(source: &Source, node: &Client) -> Result<(usize, usize), Error> {
     let subjects = source.subjects().await.map_err(source_error)?;
     let versions = source.versions(&subjects).await.map_err(source_error)?;
     let count = versions.len();
@@ -48,7 +73,7 @@ pub(super) async fn run(import: Import, node: &Client, output: Format) -> Result
         }
     }
     let refused = refusals.len();
-    let levels = copy_levels(&source, node, &subjects).await;
+    let levels = copy_levels(source, node, &subjects).await;
     if refused > 0 {
         refusals.truncate(REFUSALS_SHOWN_MAX);
         return Err(Error::Node(format!(
@@ -57,15 +82,7 @@ pub(super) async fn run(import: Import, node: &Client, output: Format) -> Result
             refusals.join("\n")
         )));
     }
-    levels?;
-    print_result(
-        output,
-        &format!(
-            "imported with their ids: subjects {}, versions {count}",
-            subjects.len()
-        ),
-        &json!({"subjects": subjects.len(), "versions": count}),
-    )
+    levels.map(|()| (subjects.len(), count))
 }
 
 async fn copy_levels(source: &Source, node: &Client, subjects: &[String]) -> Result<(), Error> {

@@ -342,16 +342,8 @@ fn object(datum: Datum) -> Result<Datum, String> {
     }
 }
 
-/// Parses a duration as an age before the time 0.
 fn duration(text: &str) -> Result<Duration, String> {
-    let is_age = text.starts_with(|letter: char| letter.is_ascii_digit())
-        && text.ends_with(|letter: char| letter.is_ascii_lowercase())
-        && !text.contains('-');
-    let before = millstream_operations::parse_time(text, TimestampMs(0)).ok();
-    let age_ms = before.filter(|_| is_age).map(|time| time.0.unsigned_abs());
-    age_ms.map(Duration::from_millis).ok_or_else(|| {
-        format!("`advance` is {text:?}: expected a duration such as 500ms, 30s, 1h30m or 2d")
-    })
+    crate::duration::parse(text).map_err(|expected| format!("`advance` is {text:?}: {expected}"))
 }
 
 #[cfg(test)]
