@@ -130,6 +130,10 @@ impl Client {
         state.coordinators.clear();
     }
 
+    pub(crate) fn forget_coordinator(&self, group: &str) {
+        self.state.lock().coordinators.remove(group);
+    }
+
     async fn send<R: Request + Sync>(
         &self,
         address: &str,
@@ -149,6 +153,8 @@ impl Client {
                 .or_default()
                 .push(connection);
         } else {
+            // The other connections of a broker that has restarted are closed too.
+            state.idle.remove(address);
             // A paused broker would delay the search for its successor by another timeout.
             state
                 .candidates
@@ -157,19 +163,26 @@ impl Client {
         response
     }
 
+    fn address_of(&self, broker: i32) -> Result<String, Error> {
+        let address = self.state.lock().brokers.get(&broker).cloned();
+        address.ok_or_else(|| {
+            let message = format!("broker {broker} is offline");
+            Error::new(ErrorKind::Unavailable, message)
+        })
+    }
+
+    /// Opens a connection that the caller keeps.
+    pub(crate) async fn dial(&self, broker: i32) -> Result<Connection, Error> {
+        self.dialer.connect(&self.address_of(broker)?).await
+    }
+
     /// Sends a request to the broker with this node id.
     pub(crate) async fn call<R: Request + Sync>(
         &self,
         broker: i32,
         request: &R,
     ) -> Result<R::Response, Error> {
-        let address = self.state.lock().brokers.get(&broker).cloned();
-        let address = address.ok_or_else(|| {
-            Error::new(
-                ErrorKind::Unavailable,
-                format!("broker {broker} is offline"),
-            )
-        })?;
+        let address = self.address_of(broker)?;
         self.send(&address, request)
             .await
             .map_err(|error| match error.kind {

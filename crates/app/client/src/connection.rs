@@ -1,6 +1,6 @@
 //! One connection to a broker: frames, one request at a time, and the versions of the APIs.
 
-use crate::Error;
+use crate::{Error, Wording};
 use bytes::Bytes;
 use kafka_protocol::messages::{ApiKey, ApiVersionsRequest};
 use kafka_protocol::protocol::{Request, StrBytes};
@@ -30,6 +30,7 @@ pub struct Connection {
     /// Lowest and highest version of the broker, by API key.
     versions: BTreeMap<i16, (i16, i16)>,
     correlation_id: i32,
+    wording: Wording,
     /// Time from which the broker may soon end the login session (KIP-368).
     session_end: Option<tokio::time::Instant>,
 }
@@ -37,30 +38,29 @@ pub struct Connection {
 impl Connection {
     /// Asks for the broker's versions. Errors name the probable cause if the server is no Kafka
     /// listener of this kind.
-    pub async fn open(address: &str, stream: Box<dyn Stream>, is_tls: bool) -> Result<Self, Error> {
+    pub async fn open(
+        address: &str,
+        stream: Box<dyn Stream>,
+        is_tls: bool,
+        wording: Wording,
+    ) -> Result<Self, Error> {
         let mut connection = Self {
             address: address.to_owned(),
             stream,
             versions: BTreeMap::new(),
             correlation_id: 0,
+            wording,
             session_end: None,
         };
         let request = connection.encode(&ApiVersionsRequest::default(), 0)?;
         let frame = connection
             .exchange(&request, FIRST_RESPONSE_BYTES_MAX)
             .await;
-        let frame = frame.map_err(|error| api_versions_failed(address, &error, is_tls))?;
-        // The decoder trusts counts. Version 0 has 10 bytes up to the count, and 6 bytes for each
-        // API.
-        let count = frame
-            .get(6..10)
-            .and_then(|bytes| bytes.try_into().ok())
-            .map(u32::from_be_bytes);
-        let response = count
-            .filter(|count| 10 + 6 * u64::from(*count) == frame.len() as u64)
-            .and_then(|_| decode_response::<ApiVersionsRequest>(frame, 0).ok());
-        let (_, response) =
-            response.ok_or_else(|| api_versions_failed(address, &wrong_protocol(&[]), is_tls))?;
+        let frame = frame.map_err(|error| api_versions_failed(address, &error, is_tls, wording))?;
+        let response = decode_response::<ApiVersionsRequest>(frame, 0).ok();
+        let (_, response) = response.ok_or_else(|| {
+            api_versions_failed(address, &wrong_protocol(&[], wording), is_tls, wording)
+        })?;
         crate::codes::check(
             response.error_code,
             None,
@@ -99,6 +99,21 @@ impl Connection {
         let version = self
             .version::<R>()
             .ok_or_else(|| unsupported::<R>(&self.address))?;
+        self.call_version(request, version).await
+    }
+
+    /// Returns whether the broker knows this version of a request.
+    pub fn serves<R: Request>(&self, version: i16) -> bool {
+        let range = self.versions.get(&R::KEY);
+        range.is_some_and(|(min, max)| (*min..=*max).contains(&version))
+    }
+
+    /// Like [`Self::call`], with a version that the caller has chosen.
+    pub async fn call_version<R: Request + Sync>(
+        &mut self,
+        request: &R,
+        version: i16,
+    ) -> Result<R::Response, Error> {
         let request = self.encode(request, version)?;
         let frame = self.exchange(&request, RESPONSE_BYTES_MAX).await;
         let address = &self.address;
@@ -140,12 +155,18 @@ impl Connection {
             self.stream.read_exact(&mut length).await?;
             let bytes = u32::from_be_bytes(length) as usize;
             if bytes > bytes_max {
-                return Err(wrong_protocol(&length));
+                return Err(wrong_protocol(&length, self.wording));
             }
-            let mut frame = vec![0; bytes];
-            self.stream.read_exact(&mut frame).await?;
+            // The buffer is not zeroed, because all records of a link pass through it.
+            let mut frame = Vec::with_capacity(bytes);
+            let mut body = (&mut self.stream).take(bytes as u64);
+            while frame.len() < bytes {
+                if body.read_buf(&mut frame).await? == 0 {
+                    return Err(io::ErrorKind::UnexpectedEof.into());
+                }
+            }
             if !frame.starts_with(&self.correlation_id.to_be_bytes()) {
-                return Err(wrong_protocol(&[]));
+                return Err(wrong_protocol(&[], self.wording));
             }
             Ok(Bytes::from(frame))
         };
@@ -182,14 +203,10 @@ fn unsupported<R: Request>(address: &str) -> Error {
 }
 
 /// Error for a response in another protocol, which starts with these bytes.
-fn wrong_protocol(start: &[u8]) -> io::Error {
+fn wrong_protocol(start: &[u8], wording: Wording) -> io::Error {
     let reason = match start {
-        b"HTTP" => {
-            "it speaks HTTP; name the port of a Kafka listener, or use --http for a Millstream node"
-        }
-        [0x15 | 0x16, 3, ..] => {
-            "it speaks TLS; add --tls, or --ca-file FILE for a private authority"
-        }
+        b"HTTP" => wording.pick("it speaks HTTP; name the port of a Kafka listener, or use --http for a Millstream node", "it speaks HTTP; name the port of a Kafka listener"),
+        [0x15 | 0x16, 3, ..] => wording.pick("it speaks TLS; add --tls, or --ca-file FILE for a private authority", "it speaks TLS; set `tls`, or `ca_file` for a private authority"),
         _ => "its answer is not in Kafka's protocol, or is too large; check the port",
     };
     io::Error::new(io::ErrorKind::Unsupported, reason)
@@ -204,14 +221,12 @@ pub fn reason(error: &io::Error) -> String {
     }
 }
 
-fn api_versions_failed(address: &str, error: &io::Error, is_tls: bool) -> Error {
+fn api_versions_failed(address: &str, error: &io::Error, is_tls: bool, wording: Wording) -> Error {
     let advice = match error.kind() {
         io::ErrorKind::Unsupported => "",
         // TLS 1.3 reports a refused client certificate at the first read.
-        _ if is_tls => {
-            "; check the port, and name a client certificate with --certificate if the listener needs one"
-        }
-        _ => "; check that this is the port of a Kafka listener, and add --tls if it uses TLS",
+        _ if is_tls => wording.pick("; check the port, and name a client certificate with --certificate if the listener needs one", "; check the port, and set `certificate` if the listener needs one"),
+        _ => wording.pick("; check that this is the port of a Kafka listener, and add --tls if it uses TLS", "; check that this is the port of a Kafka listener, and set `tls` if it uses TLS"),
     };
     Error::new(
         ErrorKind::Unavailable,
@@ -228,7 +243,7 @@ mod tests {
         let (client, mut server) = tokio::io::duplex(1024);
         server.write_all(response).await.unwrap();
         server.shutdown().await.unwrap();
-        Connection::open("host:1", Box::new(client), false).await
+        Connection::open("host:1", Box::new(client), false, Wording::Flags).await
     }
 
     #[tokio::test]

@@ -245,7 +245,7 @@ impl Dialer {
     async fn open(&self, address: &str) -> Result<Connection, Error> {
         let stream = tokio::time::timeout(CONNECT_TIMEOUT, self.stream(address)).await;
         let stream = stream.map_err(|_| unreachable(address, "timed out"))??;
-        Connection::open(address, stream, self.tls.is_some()).await
+        Connection::open(address, stream, self.tls.is_some(), self.wording).await
     }
 
     async fn stream(&self, address: &str) -> Result<Box<dyn Stream>, Error> {

@@ -6,14 +6,15 @@ use crate::{Error, codes, wire_string};
 use bytes::Bytes;
 use kafka_protocol::messages::FetchRequest;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
-use millstream_record::split;
+use kafka_protocol::messages::fetch_response::AbortedTransaction;
+use millstream_record::{Batch, split};
 use millstream_types::{ErrorKind, Offset};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Time that a broker may wait for records, for example from tiered storage.
 const WAIT_MS: i32 = 5_000;
-const READ_COMMITTED: i8 = 1;
+pub const READ_COMMITTED: i8 = 1;
 
 impl Client {
     /// Fetches at least one batch. `from` must be below the last stable offset.
@@ -51,11 +52,7 @@ impl Client {
                 .and_then(|topic| topic.partitions.into_iter().next());
             let found = found.unwrap_or_default();
             codes::check(found.error_code, None, &action)?;
-            let aborted = found.aborted_transactions.unwrap_or_default();
-            let aborted = aborted
-                .into_iter()
-                .map(|one| (one.first_offset, one.producer_id.0))
-                .collect();
+            let aborted = Aborted::new(&found.aborted_transactions.unwrap_or_default());
             let batches = committed_batches(found.records.unwrap_or_default(), aborted, &action)?;
             if !batches.is_empty() {
                 return Ok(batches);
@@ -72,17 +69,47 @@ impl Client {
     }
 }
 
+/// The aborted transactions of one response.
+pub struct Aborted {
+    /// First offsets and producer ids of the transactions that have not begun yet.
+    ahead: BTreeSet<(i64, i64)>,
+    open: BTreeSet<i64>,
+}
+
+impl Aborted {
+    pub fn new(transactions: &[AbortedTransaction]) -> Self {
+        let start = |one: &AbortedTransaction| (one.first_offset, one.producer_id.0);
+        Self {
+            ahead: transactions.iter().map(start).collect(),
+            open: BTreeSet::new(),
+        }
+    }
+
+    /// Returns whether a batch is aborted. It must see all batches of the response in order.
+    pub fn contains(&mut self, batch: &Batch) -> bool {
+        let last = batch.last_offset().0;
+        while self.ahead.first().is_some_and(|(first, _)| *first <= last) {
+            let producer = self.ahead.pop_first().map(|(_, producer)| producer);
+            self.open.extend(producer);
+        }
+        // A producer has one transaction at a time, so its next marker ends the aborted one.
+        if batch.is_control() {
+            self.open.remove(&batch.producer_id().0);
+        }
+        batch.is_transactional() && self.open.contains(&batch.producer_id().0)
+    }
+}
+
 /// Returns the batches up to the first damaged one, those of aborted transactions without their
-/// records. `aborted` has the first offset and the producer id of each such transaction.
+/// records.
 fn committed_batches(
     records: Bytes,
-    mut aborted: BTreeSet<(i64, i64)>,
+    mut aborted: Aborted,
     action: &str,
 ) -> Result<Vec<Bytes>, Error> {
     let batches = split(records)
         .map_err(|error| Error::new(ErrorKind::Corrupt, format!("can't {action}: {error}")))?;
     let mut kept = Vec::new();
-    let mut aborting = BTreeSet::new();
     for batch in batches {
         if let Err(error) = batch.check_crc() {
             if !kept.is_empty() {
@@ -93,19 +120,8 @@ fn committed_batches(
                 format!("can't {action}: {error}"),
             ));
         }
-        while aborted
-            .first()
-            .is_some_and(|(first, _)| *first <= batch.last_offset().0)
-        {
-            aborting.extend(aborted.pop_first().map(|(_, producer)| producer));
-        }
-        // A producer has one transaction at a time, so its next marker ends the aborted one.
-        if batch.is_control() {
-            aborting.remove(&batch.producer_id().0);
-        }
-        let is_aborted = batch.is_transactional() && aborting.contains(&batch.producer_id().0);
         kept.push(
-            if is_aborted {
+            if aborted.contains(&batch) {
                 batch.without_records()
             } else {
                 batch
@@ -151,7 +167,9 @@ mod tests {
     fn only_aborted_transactions_lose_their_records() {
         let kept = committed_batches(
             log(&[1, -1, 1, 2, 1, -1, 1]).into(),
-            BTreeSet::from([(2, 1)]),
+            Aborted::new(&[AbortedTransaction::default()
+                .with_first_offset(2)
+                .with_producer_id(1.into())]),
             "read",
         )
         .unwrap();
@@ -168,13 +186,13 @@ mod tests {
         *bytes.last_mut().unwrap() ^= 1;
         let bytes = Bytes::from(bytes);
         assert_eq!(
-            committed_batches(bytes.clone(), BTreeSet::new(), "read")
+            committed_batches(bytes.clone(), Aborted::new(&[]), "read")
                 .unwrap()
                 .len(),
             1
         );
-        let error =
-            committed_batches(bytes.slice(bytes.len() / 2..), BTreeSet::new(), "read").unwrap_err();
+        let error = committed_batches(bytes.slice(bytes.len() / 2..), Aborted::new(&[]), "read")
+            .unwrap_err();
         assert_eq!(error.damaged, Some(Offset(1)..Offset(2)));
     }
 }

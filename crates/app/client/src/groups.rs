@@ -42,7 +42,81 @@ struct GroupDescription {
     owners: BTreeMap<Partition, String>,
 }
 
+/// The groups of a cluster by name.
+#[derive(Default)]
+pub struct GroupList {
+    pub groups: BTreeMap<String, GroupListing>,
+    /// Error of a broker whose groups are missing.
+    pub error: Option<Error>,
+}
+
+/// A group in the list of its coordinator.
+pub struct GroupListing(ListedGroup);
+
+impl GroupListing {
+    #[must_use]
+    pub fn is_share_group(&self) -> bool {
+        self.0.group_type.eq_ignore_ascii_case("share")
+    }
+}
+
+/// The members and commits of a group.
+pub struct GroupProgress {
+    /// At least 1 if the group is not empty, also if this client can't read its members.
+    pub members: usize,
+    /// Offsets with their metadata, by topic and partition.
+    pub offsets: BTreeMap<(String, i32), (i64, String)>,
+}
+
 impl Client {
+    /// Lists the groups that the user may describe, as far as their brokers answer.
+    ///
+    /// # Errors
+    /// No broker answers.
+    pub async fn list_groups(&self) -> Result<GroupList, Error> {
+        let brokers = self.metadata(Some(&[])).await?.brokers;
+        let calls: Vec<_> = brokers
+            .iter()
+            .map(|one| self.groups_of_broker(one.node_id.0))
+            .collect();
+        let mut list = GroupList::default();
+        for outcome in futures::future::join_all(calls).await {
+            match outcome {
+                Ok(groups) => {
+                    for one in groups {
+                        list.groups
+                            .insert(one.group_id.as_str().to_owned(), GroupListing(one));
+                    }
+                }
+                Err(error) => list.error = Some(error),
+            }
+        }
+        Ok(list)
+    }
+
+    /// Reads the members and then the offsets, so that those of an empty group are its last.
+    ///
+    /// # Errors
+    /// The coordinator refuses or does not answer, or an empty group has offsets in an open
+    /// transaction.
+    pub async fn group_progress(&self, listing: &GroupListing) -> Result<GroupProgress, Error> {
+        let name = listing.0.group_id.as_str();
+        let read = async {
+            let mut members = 0;
+            if listing.0.group_state.as_str() != "Empty" {
+                let group = self.describe(name, Some(&listing.0)).await?;
+                members = group.members.len().max(usize::from(group.state != "Empty"));
+            }
+            let offsets = match self.commits(name, members == 0).await {
+                // Kafka 2.4 can't wait for transactions.
+                Err(error) if error.kind == ErrorKind::Invalid => self.commits(name, false).await?,
+                offsets => offsets?,
+            };
+            Ok::<_, Error>(GroupProgress { members, offsets })
+        };
+        read.await.inspect_err(|_| self.forget_coordinator(name))
+    }
+
     /// Lists the groups that the user may see, as `GET /v1/groups` does.
     ///
     /// # Errors
@@ -140,8 +214,20 @@ impl Client {
     }
 
     pub(crate) async fn committed(&self, group: &str) -> Result<BTreeMap<Partition, i64>, Error> {
+        let commits = self.commits(group, false).await?.into_iter();
+        Ok(commits.map(|(one, (offset, _))| (one, offset)).collect())
+    }
+
+    /// Returns the offsets with their metadata. With `is_stable`, it fails while a transaction has
+    /// offsets of the group (KIP-447).
+    async fn commits(
+        &self,
+        group: &str,
+        is_stable: bool,
+    ) -> Result<BTreeMap<Partition, (i64, String)>, Error> {
         let request = OffsetFetchRequest::default()
             .with_group_id(wire_string(group))
+            .with_require_stable(is_stable)
             .with_topics(None);
         let response = self.call(self.coordinator(group).await?, &request).await?;
         let mut found = BTreeMap::new();
@@ -155,7 +241,10 @@ impl Client {
                 if one.committed_offset >= 0 {
                     found.insert(
                         (topic.name.as_str().to_owned(), one.partition_index),
-                        one.committed_offset,
+                        (
+                            one.committed_offset,
+                            one.metadata.as_deref().unwrap_or_default().to_owned(),
+                        ),
                     );
                 }
             }

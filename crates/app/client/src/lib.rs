@@ -1,5 +1,5 @@
-//! The Kafka client behind `--brokers`: topics, records and groups of any cluster from Kafka 2.4
-//! on.
+//! The Kafka client behind `--brokers` and links: topics, records and groups of any cluster from
+//! Kafka 2.4 on.
 //!
 //! [`Client`] answers with the JSON of the node's HTTP API, with null for figures that the cluster
 //! withholds. [`Log`] implements the port `Topics`, so that the code of `admin` selects and appends
@@ -18,18 +18,24 @@ mod groups;
 mod iam;
 mod log;
 mod offsets;
+mod poller;
 mod producer;
 mod scram;
+mod survey;
 mod tls;
 mod topic_changes;
 mod topics;
 
 pub use client::Client;
 pub use dialer::{Login, Security, Wording};
+pub use groups::{GroupList, GroupListing, GroupProgress};
 pub use log::Log;
 pub use millstream_sasl::Mechanism;
 pub use millstream_task::Error;
+pub use poller::{Cursor, POLL_BYTES_MAX, Polled, Poller};
+pub use survey::{Leader, ListedAcl, ListedTopic, Survey};
 pub use tls::TlsFiles;
+pub use topics::Options;
 
 use kafka_protocol::protocol::StrBytes;
 

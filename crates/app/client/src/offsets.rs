@@ -96,7 +96,7 @@ impl Client {
         found
     }
 
-    async fn offsets_from_leader(
+    pub(crate) async fn offsets_from_leader(
         &self,
         leader: i32,
         topics: ByTopic,
