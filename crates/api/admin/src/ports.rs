@@ -45,6 +45,8 @@ pub struct Node {
     pub connector_types: Arc<ConnectorTypes>,
     /// Checks of connectors against their external systems.
     pub connectors: Arc<ConnectorHost>,
+    /// Copies of other clusters.
+    pub links: Arc<dyn millstream_operations::Links>,
     /// Event buses and rule tests.
     pub buses: Arc<dyn Buses>,
     /// Traces of events and repeated deliveries.

@@ -14,6 +14,7 @@ mod groups;
 pub mod health;
 pub mod iceberg;
 mod lake;
+mod links;
 pub mod oidc;
 mod permissions;
 mod projects;
@@ -49,6 +50,7 @@ pub fn all() -> Api {
         .merge(wait::routes())
         .merge(functions::routes())
         .merge(connectors::routes())
+        .merge(links::routes())
         .merge(sql::routes())
         .merge(buses::routes())
         .merge(rules::routes())

@@ -8,6 +8,7 @@
 mod cluster;
 mod deployments;
 mod groups;
+mod links;
 mod options;
 mod position;
 mod problems;
@@ -24,6 +25,10 @@ pub use cluster::{
 };
 pub use deployments::{Buses, Components, DryRun, FunctionState};
 pub use groups::{GroupDetail, GroupMember, GroupOffset, GroupRow, Groups};
+pub use links::{
+    AclCopy, AclState, LinkAcl, LinkGroup, LinkGroupState, LinkReport, LinkTopic, LinkTopicState,
+    Links, PromotedTopic, Promotion, PromotionRequest,
+};
 pub use options::{EffectiveOption, OptionSource};
 pub use position::TopicPosition;
 pub use problems::{Problem, ProblemKind, Problems, Severity};

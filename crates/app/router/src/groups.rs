@@ -59,6 +59,24 @@ impl Groups for Router {
 }
 
 impl Router {
+    /// Returns the number of a group's members, and its offsets by topic and partition. A group
+    /// that does not exist has none.
+    ///
+    /// # Errors
+    /// The coordinator does not answer.
+    pub async fn group_progress(
+        &self,
+        group: &str,
+    ) -> Result<(usize, BTreeMap<(String, i32), Offset>), Error> {
+        let call = DescribeGroup(group.to_owned());
+        let Some(found) = self.at_coordinator(group, &call).await? else {
+            return Ok((0, BTreeMap::new()));
+        };
+        let positions = found.positions.into_iter();
+        let offsets = positions.filter_map(|(partition, at)| Some((partition, Offset(at.offset?))));
+        Ok((found.members.len(), offsets.collect()))
+    }
+
     /// Describes the groups that this node coordinates.
     ///
     /// # Errors

@@ -15,7 +15,9 @@ mod terms;
 pub use acl::{Acl, AclFilter, Resource};
 pub use audit::{AuditEvent, AuditLog, Outcome};
 pub use authorizer::{Authorizer, Policy};
-pub use commands::{CreateAcls, CreateToken, DeleteAcls, DeleteToken, DeleteUser, SetRole};
+pub use commands::{
+    CreateAcls, CreateToken, DeleteAcls, DeleteToken, DeleteUser, SetRole, check_acl,
+};
 pub use permissions::{Caller, Denied, Permissions};
 pub use state::{AccessState, Token};
 pub use terms::{Operation, PatternType, Permission, ResourceType, Role};

@@ -1,5 +1,6 @@
 //! Passes on the few requests that one certain node must handle: actions and logs of a deployment,
-//! and events for a bus, whose duplicates one node detects. Every node answers all others itself.
+//! requests to a link, and events for a bus, whose duplicates one node detects. Every node answers
+//! all others itself.
 
 use crate::middleware::authentication;
 use crate::ports::Node;
@@ -118,6 +119,12 @@ pub async fn forward(
 /// The names of deployments and buses have no characters that a path escapes.
 fn destination(node: &Node, method: &Method, path: &str) -> Destination {
     let segments: Vec<&str> = path.splitn(6, '/').collect();
+    if let ["", "v1", "links", name, ..] = segments[..] {
+        return Destination::Owner(DeploymentKey {
+            kind: DeploymentKind::Connector,
+            name: name.to_owned(),
+        });
+    }
     let ["", "v1", resource, name, action] = segments[..] else {
         return Destination::Any;
     };

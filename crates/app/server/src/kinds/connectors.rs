@@ -4,7 +4,8 @@ use millstream_connect::ConnectorTypes;
 use millstream_schema::SchemaLookup;
 use std::sync::Arc;
 
-/// Creates the registry of all connector types.
+/// Creates the registry of all connector types. A node replaces the type `link` by one that has its
+/// log.
 pub fn types(schemas: Arc<dyn SchemaLookup>) -> ConnectorTypes {
     let types = ConnectorTypes::default();
     #[cfg(feature = "sql")]
@@ -17,6 +18,7 @@ pub fn types(schemas: Arc<dyn SchemaLookup>) -> ConnectorTypes {
         .with_source(millstream_connector_http::HttpSource)
         .with_source(millstream_connector_postgres::PostgresSource)
         .with_source(millstream_connector_mysql::MysqlSource)
+        .with_source(millstream_link::LinkSource::default())
         .with_sink(millstream_connector_http::HttpSink)
         .with_sink(millstream_connector_mysql::MysqlSink::new(schemas.clone()))
         .with_sink(millstream_connector_postgres::PostgresSink::new(

@@ -21,6 +21,7 @@ use millstream_coordinator::{
     Config as CoordinatorConfig, Handle as Coordinator, Ports as CoordinatorPorts,
     Service as CoordinatorService,
 };
+use millstream_link::{LinkSource, NodeLinks};
 use millstream_metadata::Listener as Advertised;
 use millstream_metadata::access::{AuditLog, Authorizer};
 use millstream_offload::{ColdStorage, Deletions};
@@ -53,6 +54,7 @@ pub struct Core {
     pub deletions: Deletions,
     pub authorizer: Authorizer,
     pub connector_types: Arc<ConnectorTypes>,
+    pub cluster_links: Arc<NodeLinks>,
     /// Validates bearer tokens, if the node has an identity provider.
     pub tokens: Option<Arc<dyn Verifier>>,
     audit: Option<Arc<Audit>>,
@@ -156,7 +158,13 @@ impl Core {
     ) -> Self {
         let authorizer = Authorizer::new(settings.access.policy.clone(), None);
         let schemas = Arc::new(QuorumSchemas(router.quorum.clone()));
-        let connector_types = Arc::new(crate::kinds::connectors::types(schemas));
+        let cluster_links = Arc::new(NodeLinks::new(
+            router.clone(),
+            schemas.clone(),
+            schemas.clone(),
+        ));
+        let link = LinkSource(Some(cluster_links.clone()));
+        let connector_types = Arc::new(crate::kinds::connectors::types(schemas).with_source(link));
         Self {
             quorum: router.quorum.clone(),
             partitions: router.partitions.clone(),
@@ -166,6 +174,7 @@ impl Core {
             deletions,
             authorizer,
             connector_types,
+            cluster_links,
             tokens,
             audit: None,
         }

@@ -319,6 +319,7 @@ pub fn start(runtime: &Runtime, parts: &Parts, links: &Links) -> Result<Processi
         host: host.clone(),
         connector_types: core.connector_types.clone(),
         connectors,
+        links: core.cluster_links.clone(),
         buses,
         rules: parts.rules(runtime, &host, functions.clone(), sender),
         tier: Arc::new(core.backup.clone()),

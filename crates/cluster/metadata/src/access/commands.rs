@@ -240,7 +240,10 @@ fn deletion(records: Vec<Record>) -> Decision<bool> {
 
 /// Unlike Kafka, this also refuses principals and hosts that no client can have: such an ACL would
 /// never be enforced.
-fn check_acl(acl: &Acl) -> Result<(), Error> {
+///
+/// # Errors
+/// Names the invalid part.
+pub fn check_acl(acl: &Acl) -> Result<(), Error> {
     let Acl {
         name,
         principal,

@@ -136,6 +136,12 @@ impl TombstoneWatch {
         }
     }
 
+    /// Returns the time before which no unread tombstone was compacted.
+    #[must_use]
+    pub const fn since(&self) -> TimestampMs {
+        TimestampMs(self.since_ms)
+    }
+
     /// Notes a read at `position` from a partition that ends at `end`.
     pub fn observe(&mut self, now: TimestampMs, position: Offset, end: Offset) {
         if position >= end {

@@ -1,0 +1,216 @@
+//! The end of a move: waits for the last records, and makes linked topics writable.
+
+use crate::NodeLinks;
+use crate::drain::{Drain, Ends};
+use crate::link::Link;
+use crate::report::stop_reason;
+use crate::state::Presence;
+use millstream_metadata::links;
+use millstream_operations::{LinkGroupState, PromotedTopic, Promotion, PromotionRequest};
+use millstream_task::Error;
+use millstream_types::{ErrorKind, TopicId};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+const TIMEOUT_SECONDS: u64 = 60;
+const TIMEOUT_SECONDS_MAX: u64 = 600;
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Linked topics by name.
+type Chosen = BTreeMap<String, TopicId>;
+
+impl NodeLinks {
+    pub(crate) async fn promote_topics(
+        &self,
+        name: &str,
+        request: &PromotionRequest,
+    ) -> Result<Promotion, Error> {
+        let seconds = request.timeout_seconds.unwrap_or(TIMEOUT_SECONDS);
+        if seconds > TIMEOUT_SECONDS_MAX {
+            let message =
+                format!("the timeout is {seconds} seconds, expected at most {TIMEOUT_SECONDS_MAX}");
+            return Err(Error::new(ErrorKind::Invalid, message));
+        }
+        let mut cause = "the source has not answered".to_owned();
+        let chosen = match request.force {
+            true => Some(self.choose(name, &request.topics)?),
+            false => tokio::select! {
+                biased;
+                drained = self.drain(name, &request.topics, &mut cause) => Some(drained?),
+                () = self.router.runtime.clock.sleep(Duration::from_secs(seconds)) => None,
+            },
+        };
+        let chosen = chosen.ok_or_else(|| {
+            let message = format!(
+                "nothing was promoted within {seconds} seconds: {cause}. With --force, the promotion does not wait, and the records that are not copied stay behind"
+            );
+            Error::new(ErrorKind::Conflict, message)
+        })?;
+        let warnings = self.promotion_warnings(name, &chosen, request.force);
+        let ids: Vec<TopicId> = chosen.values().copied().collect();
+        let ends = self.router.promote(name, &ids).await?;
+        let promoted = chosen
+            .into_keys()
+            .zip(ends)
+            .map(|(topic, ends)| PromotedTopic {
+                topic,
+                end_offsets: ends.iter().map(|end| end.0).collect(),
+            });
+        Ok(Promotion {
+            name: name.to_owned(),
+            promoted: promoted.collect(),
+            warnings,
+        })
+    }
+
+    /// Returns those of `topics` that are not promoted yet, or all such topics of the link.
+    fn choose(&self, name: &str, topics: &[String]) -> Result<Chosen, Error> {
+        let image = self.router.quorum.image();
+        let mut chosen = Chosen::new();
+        let mut unknown: Vec<&String> = topics.iter().collect();
+        for (topic, link) in links::topics(&image, name) {
+            let count = unknown.len();
+            unknown.retain(|one| one.as_str() != &*topic.name);
+            if link.is_copying() && (topics.is_empty() || unknown.len() < count) {
+                chosen.insert(topic.name.to_string(), topic.id);
+            }
+        }
+        match unknown.first() {
+            None => Ok(chosen),
+            Some(topic) => {
+                let message = format!(
+                    "the link {name:?} has no copy of the topic {topic:?}; `millstream link describe {name}` shows its topics"
+                );
+                Err(Error::new(ErrorKind::NotFound, message))
+            }
+        }
+    }
+
+    /// Returns once the topics have all records. `cause` always has the reason to wait.
+    async fn drain(
+        &self,
+        name: &str,
+        topics: &[String],
+        cause: &mut String,
+    ) -> Result<Chosen, Error> {
+        // A topic that is new in the source must not stay behind.
+        while let Err(error) = self.until_running(name).await?.follow_topics().await {
+            *cause = error.message;
+            self.router.runtime.clock.sleep(CHECK_INTERVAL).await;
+        }
+        let chosen = self.choose(name, topics)?;
+        let names: Vec<String> = chosen.keys().cloned().collect();
+        let mut drain = Drain::default();
+        let mut has_rest = false;
+        while !names.is_empty() {
+            let link = self.until_running(name).await?;
+            let mut outcome = match link.ends(&names).await {
+                Ok(ends) => drain.observe(&ends, link.elapsed()),
+                Err(error) => Err(error.message),
+            };
+            link.check_not_stopped(&names)?;
+            if outcome.is_ok() && has_rest {
+                break;
+            }
+            // The ends are compared once more afterwards, because this can take long.
+            if outcome.is_ok() {
+                "the last offsets and schemas are being copied".clone_into(cause);
+                link.raise_log_starts().await;
+                link.copy_groups().await;
+                outcome = link.copy_schemas().await.map_err(|error| error.message);
+            }
+            has_rest = outcome.is_ok();
+            if let Err(reason) = outcome {
+                *cause = reason;
+                link.sleep(CHECK_INTERVAL).await;
+            }
+        }
+        Ok(chosen)
+    }
+
+    fn promotion_warnings(&self, name: &str, chosen: &Chosen, is_forced: bool) -> Vec<String> {
+        let report = self.describe(name);
+        let mut warnings = Vec::new();
+        let forced = report
+            .topics
+            .iter()
+            .filter(|one| is_forced && chosen.contains_key(&one.topic));
+        for one in forced.filter(|one| one.lag != Some(0)) {
+            let missing = one
+                .lag
+                .map_or("an unknown number of".to_owned(), |lag| lag.to_string());
+            warnings.push(format!(
+                "topic {:?} lacks {missing} offsets of the source",
+                one.topic
+            ));
+        }
+        for one in &report.groups {
+            if matches!(one.state, LinkGroupState::Active | LinkGroupState::Both) {
+                warnings.push(format!(
+                    "group {:?} still runs in the source, where it gets no records that are written here",
+                    one.group
+                ));
+            }
+        }
+        if let Some(link) = self.running(name) {
+            let state = link.state.lock();
+            warnings.extend(
+                state
+                    .schema_warnings
+                    .iter()
+                    .chain(&state.group_warning)
+                    .cloned(),
+            );
+        }
+        warnings
+    }
+}
+
+impl Link {
+    /// Reads the ends of all partitions that the topics have in the source now.
+    async fn ends(self: &Arc<Self>, names: &[String]) -> Result<Vec<Ends>, Error> {
+        self.observe_topics(names).await?;
+        let mut partitions = Vec::new();
+        for name in names {
+            let presence = self
+                .state
+                .lock()
+                .topics
+                .get(name.as_str())
+                .map(|one| one.presence);
+            let Some(Presence::Same(count)) = presence else {
+                let message = format!("topic {name:?} is missing in one of the clusters");
+                return Err(Error::new(ErrorKind::Unavailable, message));
+            };
+            partitions.extend((0..).take(count).map(|index: i32| (name.clone(), index)));
+        }
+        let found = self.source.ends(&partitions).await;
+        let state = self.state.lock();
+        let mut all = Vec::new();
+        for ((topic, partition), ends) in partitions.into_iter().zip(found) {
+            let (last_stable, high_watermark) = ends?;
+            let copy = state.topics.get(topic.as_str());
+            let copy = copy.and_then(|copy| copy.partitions.get(partition.unsigned_abs() as usize));
+            all.push(Ends {
+                copied: copy.and_then(|one| one.verified_end()),
+                topic,
+                partition,
+                last_stable,
+                high_watermark,
+            });
+        }
+        Ok(all)
+    }
+
+    fn check_not_stopped(&self, names: &[String]) -> Result<(), Error> {
+        let state = self.state.lock();
+        let reason = names
+            .iter()
+            .find_map(|name| stop_reason(&self.name, name, state.topics.get(name.as_str())?));
+        reason.map_or(Ok(()), |reason| {
+            let message = format!("nothing was promoted: {reason}");
+            Err(Error::new(ErrorKind::Conflict, message))
+        })
+    }
+}

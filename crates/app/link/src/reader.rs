@@ -1,0 +1,162 @@
+//! The link as the reader of a source: it starts and stops the link, and hands its position and
+//! status to the task runtime.
+
+use crate::link::{Link, Signals};
+use crate::position::Position;
+use crate::state::State;
+use crate::{NodeLinks, Settings};
+use async_trait::async_trait;
+use millstream_client::Client;
+use millstream_connect::{
+    Lag, OperatorError, Phase, SourceBatch, SourceHandle, SourceProgress, SourceReader,
+};
+use millstream_runtime::Backoff;
+use millstream_schema_import::Mirror;
+use millstream_task::Error;
+use millstream_types::ErrorKind;
+use parking_lot::Mutex;
+use std::sync::Arc;
+use std::time::Duration;
+
+const STATUS_INTERVAL: Duration = Duration::from_millis(500);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
+/// Number of errors in a row from which the source counts as down. A connection that it has closed
+/// causes one.
+const OUTAGE_ERRORS: u32 = 2;
+
+pub struct Reader {
+    pub name: String,
+    pub settings: Arc<Settings>,
+    pub links: Arc<NodeLinks>,
+    pub handle: SourceHandle,
+    /// The position that was last returned, or the stored one.
+    pub position: Position,
+    pub link: Option<Arc<Link>>,
+}
+
+#[async_trait]
+impl SourceReader for Reader {
+    async fn poll(&mut self) -> Result<SourceBatch, OperatorError> {
+        let link = match self.link.clone() {
+            Some(link) => link,
+            None => self.start().await?,
+        };
+        tokio::select! {
+            biased;
+            () = link.signals.position.notified() => {}
+            () = link.sleep(STATUS_INTERVAL) => {}
+        }
+        Ok(self.batch(&link))
+    }
+}
+
+impl Reader {
+    async fn start(&mut self) -> Result<Arc<Link>, Error> {
+        let links = &self.links;
+        let mirror = self.settings.registry()?.map(|source| {
+            Mirror::new(
+                &self.name,
+                source,
+                links.schemas.clone(),
+                links.lookup.clone(),
+            )
+        });
+        let source = self.connect().await?;
+        let link = Arc::new(Link {
+            name: self.name.clone(),
+            settings: self.settings.clone(),
+            router: links.router.clone(),
+            source,
+            mirror,
+            tasks: links.router.runtime.tasks.child(),
+            state: Mutex::new(State::new(self.position.clone())),
+            signals: Signals::default(),
+        });
+        link.start(self.handle.committed());
+        links.add(link.clone());
+        self.link = Some(link.clone());
+        Ok(link)
+    }
+
+    /// Waits for the source. A refused login or an unusable file ends the wait.
+    async fn connect(&self) -> Result<Client, Error> {
+        let mut backoff = BACKOFF;
+        self.handle.report(SourceProgress::default());
+        loop {
+            match self.settings.connect().await {
+                Err(error) if error.kind.is_retriable() || error.kind == ErrorKind::Corrupt => {
+                    self.show_outage(Some(&error));
+                }
+                outcome => {
+                    self.show_outage(None);
+                    return outcome;
+                }
+            }
+            self.links
+                .router
+                .runtime
+                .clock
+                .sleep(backoff.next_delay())
+                .await;
+        }
+    }
+
+    fn show_outage(&self, cause: Option<&Error>) {
+        let error = cause.map(|cause| {
+            let message = format!(
+                "can't read the source: {cause}. The link tries again, and continues where its copies end; if the source is lost for good, run `millstream link promote {} --force`",
+                self.name
+            );
+            Error::new(cause.kind, message)
+        });
+        self.handle.show_error(error.as_ref());
+    }
+
+    fn batch(&mut self, link: &Link) -> SourceBatch {
+        let report = link.report();
+        let mut state = link.state.lock();
+        let position = state.position();
+        let outage = state
+            .outage
+            .clone()
+            .filter(|(_, count)| *count >= OUTAGE_ERRORS);
+        let notice = state.notice.take();
+        let mut copying = state.topics.values().filter(|one| one.is_copying());
+        let is_loading = copying.any(|one| one.partitions.iter().any(|one| !one.is_loaded));
+        let phase = match (state.has_topics, is_loading) {
+            (false, _) => Phase::Waiting,
+            (true, true) => Phase::Snapshot,
+            (true, false) => Phase::Streaming,
+        };
+        drop(state);
+        self.show_outage(outage.as_ref().map(|(error, _)| error));
+        self.handle.report(SourceProgress {
+            origin: Some(self.settings.url.clone()),
+            phase,
+            differences: report.warnings.len(),
+            warnings: report.warnings,
+            ..SourceProgress::default()
+        });
+        let changed = (position != self.position).then(|| serde_json::json!(position));
+        self.position = position;
+        SourceBatch {
+            position: changed,
+            lag: report.lag.map(|amount| Lag {
+                amount,
+                unit: "offsets".to_owned(),
+            }),
+            notice,
+            ..SourceBatch::default()
+        }
+    }
+}
+
+impl Drop for Reader {
+    fn drop(&mut self) {
+        self.show_outage(None);
+        if let Some(link) = self.link.take() {
+            link.tasks.stop();
+            self.links.remove(&link);
+        }
+    }
+}
