@@ -29,6 +29,7 @@ mod kafka_cli;
 mod kafka_format;
 mod kcat;
 mod lake;
+mod link;
 mod listeners;
 mod migration;
 mod numbers;

@@ -106,6 +106,10 @@ const LONG: &[Check] = &[
          cargo test --workspace --test e2e backup:: -- --include-ignored --nocapture",
     ),
     Check(
+        "all-link-kills",
+        "MILLSTREAM_SCALE=30 cargo test --workspace --test e2e link::from_kafka -- --ignored",
+    ),
+    Check(
         "all-alerts",
         "MILLSTREAM_TEST_PROMETHEUS={prometheus} cargo test --workspace --test e2e alerts:: -- --ignored",
     ),

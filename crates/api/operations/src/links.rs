@@ -1,6 +1,7 @@
 //! The port to links, which copy other clusters, with its types.
 
 use async_trait::async_trait;
+use millstream_metadata::access::Acl;
 use millstream_task::Error;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -148,6 +149,7 @@ pub trait Links: Send + Sync + 'static {
     /// Describes a link. Of one that does not run here, it knows only the topics.
     fn report(&self, link: &str) -> LinkReport;
     async fn promote(&self, link: &str, request: PromotionRequest) -> Result<Promotion, Error>;
-    /// Compares the ACLs of the source with ours, and adds the new ones if `apply` is set.
-    async fn copy_acls(&self, link: &str, apply: bool) -> Result<AclCopy, Error>;
+    /// Compares the ACLs of the source with ours. Returns the preview and the new ACLs, of which
+    /// those that deny come first.
+    async fn compare_acls(&self, link: &str) -> Result<(AclCopy, Vec<Acl>), Error>;
 }

@@ -1,21 +1,17 @@
-//! The copy of ACLs. It only adds.
+//! Compares the ACLs of the source with ours. A link only adds ACLs.
 
 use crate::link::Link;
 use millstream_client::ListedAcl;
 use millstream_metadata::access::{
-    ANONYMOUS, Acl, CreateAcls, Operation, PatternType, Permission, ResourceType, WILDCARD,
-    check_acl,
+    ANONYMOUS, Acl, Operation, PatternType, Permission, ResourceType, WILDCARD, check_acl,
 };
 use millstream_operations::{AclCopy, AclState, LinkAcl};
 use millstream_sasl::Scram;
 use millstream_task::Error;
 use std::collections::BTreeSet;
 
-/// Number of ACLs in one request to the controller.
-const ACLS_PER_REQUEST: usize = 5_000;
-
 impl Link {
-    pub async fn copy_acls(&self, apply: bool) -> Result<AclCopy, Error> {
+    pub async fn compare_acls(&self) -> Result<(AclCopy, Vec<Acl>), Error> {
         let listed = self.source.list_acls().await?;
         let image = self.router.quorum.image();
         let ours: BTreeSet<&Acl> = image.access().acls().collect();
@@ -43,21 +39,13 @@ impl Link {
         {
             warnings.push("an unsupported ACL denies something, which the other ACLs may allow here; deny it to each user".to_owned());
         }
-        if apply {
-            for part in new.chunks(ACLS_PER_REQUEST) {
-                let answer = self.router.quorum.ask(CreateAcls(part.to_vec())).await;
-                let outcomes =
-                    answer.map_err(|error| Error::new(error.kind(), error.to_string()))?;
-                let created: Result<(), _> = outcomes.into_iter().collect();
-                created.map_err(|error| Error::new(error.kind(), error.to_string()))?;
-            }
-        }
-        Ok(AclCopy {
-            applied: apply,
+        let copy = AclCopy {
+            applied: false,
             acls,
             users_to_create,
             warnings,
-        })
+        };
+        Ok((copy, new))
     }
 }
 

@@ -4,6 +4,7 @@ use crate::link::Link;
 use crate::report::report;
 use crate::state::State;
 use async_trait::async_trait;
+use millstream_metadata::access::Acl;
 use millstream_operations::{AclCopy, LinkReport, Links, Promotion, PromotionRequest, Schemas};
 use millstream_router::Router;
 use millstream_schema::SchemaLookup;
@@ -84,7 +85,7 @@ impl Links for NodeLinks {
         self.promote_topics(link, &request).await
     }
 
-    async fn copy_acls(&self, link: &str, apply: bool) -> Result<AclCopy, Error> {
-        self.until_running(link).await?.copy_acls(apply).await
+    async fn compare_acls(&self, link: &str) -> Result<(AclCopy, Vec<Acl>), Error> {
+        self.until_running(link).await?.compare_acls().await
     }
 }

@@ -7,6 +7,7 @@ use crate::ports::Node;
 use crate::response::{ApiResult, JsonBody, not_found};
 use crate::route_doc::RouteDoc;
 use crate::routes::deployments::audit;
+use crate::routes::permissions::add_acls;
 use axum::extract::{Path, State};
 use axum::{Extension, Json};
 use millstream_access::Caller;
@@ -16,6 +17,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::sync::Arc;
 use utoipa::ToSchema;
+
+/// Number of ACLs in one request to the controller.
+const ACLS_PER_REQUEST: usize = 5_000;
 
 pub fn routes() -> Api {
     let row = json!({"name": "old", "state": "running", "url": "kafka1:9092", "topics": 1, "lag": 12, "error": null});
@@ -130,9 +134,12 @@ async fn copy_acls(
     JsonBody(request): JsonBody<AclRequest>,
 ) -> ApiResult<Json<AclCopy>> {
     let key = stored_link(&node, &caller, name)?.key;
-    let copy = node.links.copy_acls(&key.name, request.apply).await?;
-    if copy.applied {
-        audit(&caller, "copy-acls", &key);
+    let (mut copy, new) = node.links.compare_acls(&key.name).await?;
+    if request.apply {
+        for part in new.chunks(ACLS_PER_REQUEST) {
+            add_acls(&node, &caller, part).await?;
+        }
+        copy.applied = true;
     }
     Ok(Json(copy))
 }

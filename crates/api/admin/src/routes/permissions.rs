@@ -5,6 +5,8 @@ mod quotas;
 mod tokens;
 mod users;
 
+pub use acls::add_acls;
+
 use crate::api::Api;
 use crate::response::{ApiError, ApiResult};
 use millstream_access::{Access, Caller};

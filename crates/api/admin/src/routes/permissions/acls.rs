@@ -50,7 +50,13 @@ async fn create(
     JsonBody(acls): JsonBody<Vec<Acl>>,
 ) -> ApiResult<(StatusCode, Json<Vec<Acl>>)> {
     check_count(&acls)?;
-    let command = CreateAcls(acls.clone());
+    add_acls(&node, &caller, &acls).await?;
+    Ok((StatusCode::CREATED, Json(acls)))
+}
+
+/// Stores all of the ACLs or none, and audits each.
+pub async fn add_acls(node: &Node, caller: &Caller, acls: &[Acl]) -> ApiResult<()> {
+    let command = CreateAcls(acls.to_vec());
     // The controller would store the valid ACLs of a partly invalid list. This dry run refuses the
     // whole request instead.
     command
@@ -58,12 +64,12 @@ async fn create(
         .answer
         .into_iter()
         .collect::<Result<(), _>>()?;
-    prevent_lockout(&node.access, &caller).await?;
+    prevent_lockout(&node.access, caller).await?;
     for (acl, outcome) in acls.iter().zip(node.access.ask(command).await?) {
         outcome?;
         caller.audit_change("create ACL", &acl.to_string());
     }
-    Ok((StatusCode::CREATED, Json(acls)))
+    Ok(())
 }
 
 async fn delete(
