@@ -382,6 +382,12 @@ mod tests {
             "= function/f <top",
         ];
         assert_eq!(order(&steps), "plain ?top");
+        let steps = [
+            "~ view/top <plain >top error",
+            "= view/plain <t >plain",
+            "~ schema/t-value >t",
+        ];
+        assert_eq!(order(&steps), "t-value ?top");
     }
 
     #[test]
@@ -404,6 +410,10 @@ mod tests {
             (
                 &["+ view/a ?ordrs >a error", "+ topic/orders >orders"],
                 "did you mean \"topic/orders\"?",
+            ),
+            (
+                &["~ view/a <t >a error", "~ function/f <s >t"],
+                "view/a: it fails",
             ),
             (&["+ function/f ?x"], "it reads topic/x, which neither"),
             (

@@ -78,13 +78,12 @@ fn follow(step: &mut Step, other: &Step) {
         return;
     }
     step.follows.push(other.id.clone());
-    let decodes = |step: &Step| {
-        step.object
-            .as_ref()
-            .is_some_and(|one| one.spec["values"] == "decoded")
-    };
     let is_unknown = match (&step.change.error, other.id.kind, step.id.kind) {
-        (Some(_), ..) => step.change.may_resolve || other.is_deletion(),
+        (Some(_), ..) if other.is_deletion() => true,
+        // An unchanged view passes on the new columns of its input.
+        (Some(_), Kind::View, _) => step.change.may_resolve,
+        _ if !is_active => false,
+        (Some(_), ..) => step.change.may_resolve && can_resolve(other, step),
         _ if step.change.action != Action::None => false,
         // These kinds keep a copy of what they use.
         (None, Kind::View | Kind::SqlFunction, Kind::View | Kind::Stream) => true,
@@ -92,9 +91,28 @@ fn follow(step: &mut Step, other: &Step) {
         (None, Kind::Schema, Kind::Function) => decodes(step),
         _ => false,
     };
-    if is_active && is_unknown {
+    if is_unknown {
         step.pending.push(other.id.clone());
     }
+}
+
+/// Returns whether a change can end the error of a step that needs it.
+fn can_resolve(other: &Step, step: &Step) -> bool {
+    let mut fields = other.change.fields.iter();
+    match other.id.kind {
+        _ if meet(&step.change.missing, &other.change.writes) => true,
+        Kind::Topic if other.change.action == Action::Update => {
+            fields.any(|field| !field.path.starts_with("retention."))
+        }
+        Kind::Function => decodes(other) || step.change.reads.contains(&other.id.to_string()),
+        _ => true,
+    }
+}
+
+/// Returns whether a function reads and registers schemas.
+fn decodes(function: &Step) -> bool {
+    let object = function.object.as_ref();
+    object.is_some_and(|one| one.spec["values"] == "decoded")
 }
 
 /// Reports the cycle that the step `at` waits for, and removes one of its needs.
