@@ -49,8 +49,8 @@ struct Waiter<'a> {
     is_lenient: bool,
     /// Id of the barriers. Each source is asked until it has passed the one that it has got.
     id: u64,
-    /// Topics that the finished steps write.
-    outputs: BTreeSet<String>,
+    /// Topics that the finished steps write, each with whether messages may name it.
+    outputs: BTreeMap<String, bool>,
     /// Description of the work that was left at the last look.
     left: String,
 }
@@ -72,7 +72,7 @@ impl Host {
             host: self,
             is_lenient: wait.is_lenient,
             id: runtime.random.next_u64(),
-            outputs: BTreeSet::new(),
+            outputs: BTreeMap::new(),
             left: "the nodes that run the deployments have not answered".to_owned(),
         };
         let passed = tokio::select! {
@@ -110,20 +110,27 @@ impl Waiter<'_> {
             self.check_running(&later).await?;
         }
         for stage in stages {
-            let mut before = self.pass(&stage.steps).await?;
-            while stage.is_cycle {
-                let after = self.pass(&stage.steps).await?;
-                if !has_written(stage, &before, &after) {
-                    break;
-                }
-                let name = stage.steps[0].subject();
-                self.left = format!("{name} is part of a cycle in which records still move");
-                before = after;
-                self.pause(Duration::ZERO).await;
+            let ends = self.pass(&stage.steps).await?;
+            if stage.is_cycle {
+                self.pass_until_quiet(stage, ends).await?;
             }
         }
         self.settle_outputs().await;
         Ok(())
+    }
+
+    /// Repeats the steps of a cycle until they have written nothing since the pass before.
+    async fn pass_until_quiet(&mut self, cycle: &Stage<'_>, mut before: Ends) -> Result<(), Error> {
+        loop {
+            let after = self.pass(&cycle.steps).await?;
+            if !has_written(cycle, &before, &after) {
+                return Ok(());
+            }
+            let name = cycle.steps[0].subject();
+            self.left = format!("{name} is part of a cycle in which records still move");
+            before = after;
+            self.pause(Duration::ZERO).await;
+        }
     }
 
     async fn check_running(&self, steps: &[&Step]) -> Result<(), Error> {
@@ -141,7 +148,7 @@ impl Waiter<'_> {
         let began = clock.elapsed();
         let mut open = steps.to_vec();
         let mut ends = Ends::new();
-        let mut outputs = BTreeSet::new();
+        let mut outputs = BTreeMap::new();
         loop {
             let statuses = self.statuses(&open).await;
             for step in std::mem::take(&mut open) {
@@ -155,8 +162,9 @@ impl Waiter<'_> {
                     }
                     open.push(step);
                 } else if let Some(status) = status {
-                    outputs.extend(status.outputs.iter().cloned());
-                    outputs.extend(status.dead_letter_topic.clone());
+                    for name in status.outputs.iter().chain(&step.writes) {
+                        outputs.insert(name.clone(), step.name.is_some());
+                    }
                 }
             }
             if open.is_empty() {
@@ -166,7 +174,9 @@ impl Waiter<'_> {
         }
         // Another node may have created an output a moment ago.
         if let Some(owners) = self.host.inner.owners.get()
-            && outputs.iter().any(|name| self.topic(name).is_none())
+            && outputs
+                .keys()
+                .any(|name| !is_pattern(name) && self.topic(name).is_none())
         {
             owners.catch_up().await;
         }
@@ -248,15 +258,19 @@ impl Waiter<'_> {
     /// Waits for the markers of the last commits, and for the open transactions that hide them.
     async fn settle_outputs(&mut self) {
         let topics = self.host.inner.context.topics.clone();
-        for name in std::mem::take(&mut self.outputs) {
-            self.left =
-                "an open transaction hides the newest records of an output topic".to_owned();
+        for (name, is_shown) in std::mem::take(&mut self.outputs) {
+            let output = if is_shown {
+                format!("topic {name:?}")
+            } else {
+                "a topic upstream".to_owned()
+            };
+            self.left = format!("an open transaction hides the newest records of {output}");
             while let Some(topic) = self.topic(&name) {
                 let all = topic.topic_partitions();
                 match try_join_all(all.map(|one| topics.settled_offsets(one))).await {
                     Ok(_) => break,
                     Err(_) if self.is_lenient => break,
-                    Err(_) => self.left = "a partition of an output topic is offline".to_owned(),
+                    Err(_) => self.left = format!("a partition of {output} is offline"),
                 }
                 self.pause(Duration::MAX).await;
             }

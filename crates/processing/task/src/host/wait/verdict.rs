@@ -22,7 +22,8 @@ pub(super) fn current<'a>(
             let reason = reason.map_or_else(String::new, |reason| format!(": {reason}"));
             let kind = step.key.kind.as_str();
             let name = &step.key.name;
-            message += &format!("{reason}; `millstream {kind} resume {name}` continues it");
+            message +=
+                &format!("{reason}; see `millstream {kind} describe {name}`, then resume it");
         }
         Err(Error::new(ErrorKind::Conflict, message))
     };
