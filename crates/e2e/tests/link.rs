@@ -1,6 +1,7 @@
 //! Links: the move from Apache Kafka with the same offsets, and sources that misbehave.
 
 mod bad_input;
+mod copies;
 mod from_kafka;
 
 use millstream_e2e::{Node, eventually, run_script};

@@ -118,7 +118,9 @@ impl Link {
         }
         // No reader may meet a record before its schema.
         if let Some(mirror) = &self.mirror {
-            mirror.prepare(&write.topic, &batches).await?;
+            mirror
+                .prepare(&write.topic, &batches, &self.router.runtime)
+                .await?;
         }
         self.router
             .append_at(&self.name, write.partition, batches)

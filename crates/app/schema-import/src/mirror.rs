@@ -8,6 +8,7 @@ use millstream_metadata::schemas::Import;
 use millstream_metadata::{Schema as StoredSchema, SchemaReference, SchemaType as StoredType};
 use millstream_operations::{Schemas, SchemasError};
 use millstream_record::{Batch, Limits};
+use millstream_runtime::Runtime;
 use millstream_schema::{Schema, SchemaLookup, SchemaType, wire};
 use millstream_task::Error;
 use millstream_types::ErrorKind;
@@ -97,8 +98,18 @@ impl Mirror {
     /// # Errors
     /// A registry is unavailable, or an id belongs to another schema here. The batches must not be
     /// appended then.
-    pub async fn prepare(&self, topic: &str, batches: &[Batch]) -> Result<(), Error> {
-        let used = schema_ids(batches);
+    pub async fn prepare(
+        &self,
+        topic: &str,
+        batches: &[Batch],
+        runtime: &Runtime,
+    ) -> Result<(), Error> {
+        let batches = batches.to_vec();
+        let used = runtime
+            .compute
+            .run(async move { schema_ids(&batches) })
+            .await;
+        let used = used.map_err(|lost| Error::new(ErrorKind::Unavailable, lost.to_string()))?;
         let unknown = self.ids.lock().unknown(topic, &used);
         for id in unknown {
             if self.has_seen(id) {

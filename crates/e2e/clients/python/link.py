@@ -4,6 +4,7 @@
     link.py load BOOTSTRAP                       writes to them through all faults until standard input ends
     link.py hang BOOTSTRAP                       leaves a transaction open in mixed, with a plain record after it
     link.py fence BOOTSTRAP                      aborts the open transactions of load and hang
+    link.py intrude BOOTSTRAP TOPIC              tries to write in a transaction, prints the error, and aborts
     link.py compact BOOTSTRAP TOPIC              overwrites keys until compaction has left a gap
     link.py produce BOOTSTRAP TOPIC HEX...       writes these values to partition 0 with a new idempotent producer
     link.py dump BOOTSTRAP TOPIC...              prints the log starts and the committed records; of the topic
@@ -99,6 +100,16 @@ def hang(bootstrap):
     os._exit(0)
 
 
+def intrude(bootstrap, topic):
+    writer = transactional(bootstrap)
+    writer.begin_transaction()
+    writer.produce(topic, "intruder", partition=0, on_delivery=lambda error, _: write(error=error and error.name()))
+    writer.flush(30)
+    writer.abort_transaction(30)
+    # This waits for the markers of the abort.
+    transactional(bootstrap)
+
+
 def compact(bootstrap, topic):
     writer = producer(bootstrap)
     first = reader(bootstrap).get_watermark_offsets(TopicPartition(topic, 0), 30)[1]
@@ -181,5 +192,5 @@ def consume(bootstrap, group, topic, count):
 
 
 COMMANDS = {"fill": fill, "load": load, "hang": hang, "fence": transactional, "compact": compact,
-            "produce": produce, "dump": dump, "consume": consume}
+            "intrude": intrude, "produce": produce, "dump": dump, "consume": consume}
 COMMANDS[sys.argv[1]](*sys.argv[2:])
