@@ -232,7 +232,9 @@ impl State {
     /// Returns the topics whose leaders may have changed.
     pub fn unrouted(&self) -> Vec<String> {
         let unrouted = self.topics.iter().filter(|(_, copy)| {
-            copy.is_copying() && copy.partitions.iter().any(|one| one.step != Step::Fetch)
+            // A broker that has just started may not know the topic yet.
+            (copy.is_linked() && copy.presence == Presence::Missing)
+                || (copy.is_copying() && copy.partitions.iter().any(|one| one.step != Step::Fetch))
         });
         unrouted.map(|(name, _)| name.to_string()).collect()
     }
