@@ -11,6 +11,9 @@ use millstream_task::{CommittedOffset, Error, is_pattern};
 use millstream_types::{LeaderEpoch, Offset, PartitionIndex, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// Reason of a group that the link does not concern.
+pub const UNRELATED: &str = "it has no offsets in the topics of the link";
+
 /// The writes for one group, and its state after them.
 struct GroupPlan {
     writes: Vec<CommittedOffset>,
@@ -149,7 +152,7 @@ impl Link {
         }
         if group.reason.is_none() && group.memos.is_empty() {
             group.state = LinkGroupState::NotCopied;
-            group.reason = Some("it has no offsets in the topics of the link".to_owned());
+            group.reason = Some(UNRELATED.to_owned());
         } else if group.reason.is_none() && !unlinked.is_empty() {
             let topics = Vec::from_iter(unlinked).join(", ");
             group.reason = Some(format!(

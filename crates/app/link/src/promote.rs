@@ -2,11 +2,14 @@
 
 use crate::NodeLinks;
 use crate::drain::{Drain, Ends};
+use crate::groups::UNRELATED;
 use crate::link::Link;
 use crate::report::stop_reason;
 use crate::state::Presence;
 use millstream_metadata::links;
-use millstream_operations::{LinkGroupState, PromotedTopic, Promotion, PromotionRequest};
+use millstream_operations::{
+    LinkGroupState, LinkTopicState, PromotedTopic, Promotion, PromotionRequest,
+};
 use millstream_task::Error;
 use millstream_types::{ErrorKind, TopicId};
 use std::collections::BTreeMap;
@@ -47,7 +50,7 @@ impl NodeLinks {
             );
             Error::new(ErrorKind::Conflict, message)
         })?;
-        let warnings = self.promotion_warnings(name, &chosen, request.force);
+        let warnings = self.promotion_warnings(name, &chosen, request);
         let ids: Vec<TopicId> = chosen.values().copied().collect();
         let ends = self.router.promote(name, &ids).await?;
         let promoted = chosen
@@ -129,13 +132,18 @@ impl NodeLinks {
         Ok(chosen)
     }
 
-    fn promotion_warnings(&self, name: &str, chosen: &Chosen, is_forced: bool) -> Vec<String> {
+    fn promotion_warnings(
+        &self,
+        name: &str,
+        chosen: &Chosen,
+        request: &PromotionRequest,
+    ) -> Vec<String> {
         let report = self.describe(name);
         let mut warnings = Vec::new();
         let forced = report
             .topics
             .iter()
-            .filter(|one| is_forced && chosen.contains_key(&one.topic));
+            .filter(|one| request.force && chosen.contains_key(&one.topic));
         for one in forced.filter(|one| one.lag != Some(0)) {
             let missing = one
                 .lag
@@ -145,13 +153,30 @@ impl NodeLinks {
                 one.topic
             ));
         }
+        let left_out = report
+            .topics
+            .iter()
+            .filter(|one| one.state == LinkTopicState::NotCopied);
+        warnings.extend(
+            left_out
+                .filter_map(|one| one.reason.clone())
+                .filter(|_| request.topics.is_empty()),
+        );
         for one in &report.groups {
-            if matches!(one.state, LinkGroupState::Active | LinkGroupState::Both) {
-                warnings.push(format!(
-                    "group {:?} still runs in the source, where it gets no records that are written here",
-                    one.group
-                ));
-            }
+            let fact = match (one.state, one.reason.as_deref()) {
+                (LinkGroupState::Ready | LinkGroupState::Moved, _) | (_, Some(UNRELATED)) => {
+                    continue;
+                }
+                (LinkGroupState::Active | LinkGroupState::Both, _) => {
+                    "still runs in the source, where it gets no records that are written here"
+                        .to_owned()
+                }
+                (LinkGroupState::Behind, _) => "does not have its last offsets yet".to_owned(),
+                (LinkGroupState::NotCopied, reason) => {
+                    format!("is not copied: {}", reason.unwrap_or_default())
+                }
+            };
+            warnings.push(format!("group {:?} {fact}", one.group));
         }
         if let Some(link) = self.running(name) {
             let state = link.state.lock();

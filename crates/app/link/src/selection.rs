@@ -2,9 +2,11 @@
 
 use crate::Settings;
 use millstream_client::Options;
-use millstream_task::matches_pattern;
+use millstream_task::{DeploymentKind, matches_pattern};
 use millstream_types::TopicConfig;
 use millstream_types::internal_topics::is_hidden;
+use serde::Deserialize;
+use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// Options that decide which records a topic keeps. No copy is made without them.
@@ -25,14 +27,6 @@ const OWN: [&str; 4] = [
     "min.cleanable.dirty.ratio",
     "segment.bytes",
     "segment.ms",
-];
-const DEPLOYMENT_KINDS: [&str; 6] = [
-    "function",
-    "stream",
-    "connector",
-    "rule",
-    "schedule",
-    "lake",
 ];
 
 /// The options of a copy.
@@ -59,7 +53,7 @@ pub fn selects_group(settings: &Settings, group: &str) -> bool {
         .strip_prefix("millstream-")
         .and_then(|rest| rest.split_once('-'));
     matches_any(&settings.groups, group)
-        && !kind.is_some_and(|(kind, _)| DEPLOYMENT_KINDS.contains(&kind))
+        && !kind.is_some_and(|(kind, _)| DeploymentKind::deserialize(Value::from(kind)).is_ok())
 }
 
 /// Returns the group of the stream or view that would write a topic in a Millstream source.
