@@ -161,6 +161,7 @@ export interface Option {
 }
 
 export interface TopicDetail extends Topic {
+  link?: { name: string; state: 'copying' | 'promoted' }
   options: Option[]
   partition_details: {
     partition: number

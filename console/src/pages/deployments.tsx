@@ -19,6 +19,7 @@ import { Failure } from './failure'
 import { KeyedState, Uses } from './function-cards'
 import FunctionForm from './function-form'
 import { LastHour } from './last-hour'
+import { LinkStatus } from './link'
 import { Rows } from './rows'
 import { Deliveries, TraceCard } from './rule-deliveries'
 import RuleForm from './rule-form'
@@ -214,6 +215,7 @@ function Detail({ kind, name }: { kind: Kind; name: string }) {
             {sqlCard}
           </SimpleGrid>
         )}
+        {kind === 'connectors' && data.spec.type === 'link' && <LinkStatus name={name} mayChange={data.may_change} />}
         {data.status.progress && <SourceProgress name={name} progress={data.status.progress} mayChange={data.may_change} changed={() => void one.mutate()} />}
         <SimpleGrid cols={{ base: 2, md: 4 }}>
           <Figure label="Records in" value={count(data.records_in)} note={data.inputs.length > 0 ? <>since the last start, from <Topics names={data.inputs} /></> : 'since the last start'} />

@@ -145,6 +145,7 @@ export default function Topic({ name }: { name: string }) {
     <>
       <Heading title={name} parent={['Topics', '#/topics']} about={data && `${many(data.records, 'record', data.records_estimated)}, ${bytes(data.bytes)} on disk, ${many(data.partitions, 'partition')}, cleanup policy: ${data.cleanup_policy}${data.cold ? ', cold storage' : ''}`}>
         <ViewLink topic={name} />
+        {data?.link?.state === 'copying' && <Button size="xs" variant="default" component="a" href={link(['connectors', data.link.name])}>Read-only copy of link {data.link.name}</Button>}
         {data && !data.internal && data.records > 0 && <InferSchema topic={name} />}
         {!data?.internal && <Button size="xs" variant="default" component="a" leftSection={<IconBinaryTree2 size={14} />} href={link(['flow'], { focus: `topics/${name}` })}>Flow</Button>}
         <Button size="xs" variant="default" onClick={() => go(link(['sql'], { q: `SELECT * FROM ${identifier(name)} LIMIT 100` }))}>Query with SQL</Button>

@@ -30,6 +30,7 @@ mod kafka_format;
 mod kcat;
 mod lake;
 mod link;
+mod link_clients;
 mod listeners;
 mod migration;
 mod numbers;

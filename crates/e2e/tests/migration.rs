@@ -1,12 +1,13 @@
-//! Kafka's MirrorMaker migrates a topic and a group from Apache Kafka to Millstream. The topic has
+//! Kafka's MirrorMaker migrates a topic and a group from Millstream to Apache Kafka. The topic has
 //! the same name and options, contains each record once although the node is killed during the
 //! migration, and the group resumes at a translated offset.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use millstream_e2e::{Family, JavaProgram, Kafka, Node, eventually, kafka_tool, run_script};
+use millstream_e2e::{Family, JavaProgram, Kafka, Node, binary, eventually, run_script};
 use serde_json::{Value, json};
 use std::ops::Range;
+use std::process::Command;
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -16,7 +17,7 @@ const PARTITIONS: u64 = 2;
 /// Returns the MirrorMaker settings of the example with the addresses of this test and a shorter
 /// refresh interval.
 fn settings(kafka: &Kafka, node: &Node) -> String {
-    let example = include_str!("../../../examples/from-kafka/mirror.properties");
+    let example = include_str!("../../../examples/to-kafka/mirror.properties");
     let addressed = example
         .replace("kafka:9092", &kafka.bootstrap)
         .replace("127.0.0.1:9092", &node.kafka);
@@ -50,94 +51,66 @@ fn read(bootstrap: &str) -> Vec<Vec<u64>> {
 #[test]
 fn mirrormaker_migrates_a_topic_and_a_group() {
     let kafka = Kafka::start();
-    let mut node = Node::start(&["group.initial.rebalance.delay.ms=0"]);
-    let of_kafka = |tool: &str, args: &[&str]| {
-        let class = format!("org.apache.kafka.tools.{tool}");
-        kafka_tool(
-            &class,
-            &[&["--bootstrap-server", &kafka.bootstrap], args].concat(),
-        )
-    };
-    let options = [
-        "--partitions",
-        "2",
-        "--config",
-        "retention.ms=-1",
-        "--config",
-        "cleanup.policy=compact",
-    ];
-    let _ = of_kafka(
-        "TopicCommand",
-        &[&["--create", "--topic", "orders"], &options[..]].concat(),
+    let mut node = Node::start(&[]);
+    let ok = |node: &Node, line: &str| node.ok(&line.split(' ').collect::<Vec<_>>());
+    let commit = "group reset billing --topic orders --create --yes --to";
+    ok(
+        &node,
+        "topic create orders -p 2 -c retention.ms=-1 -c cleanup.policy=compact",
     );
-    let send = |numbers| produce(&kafka, numbers);
-    let commit = |offset: u64| {
-        let group = [
-            "--group",
-            "billing",
-            "--topic",
-            "orders",
-            "--reset-offsets",
-            "--execute",
-        ];
-        let _ = of_kafka(
-            "consumer.group.ConsumerGroupCommand",
-            &[&group[..], &["--to-offset", &offset.to_string()]].concat(),
-        );
-    };
-    send(0..1_000);
-    commit(100);
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("mirror.properties");
+    produce(&node, 0..1_000);
+    ok(&node, &format!("{commit} 100"));
+    let path = node.folder().join("mirror.properties");
     std::fs::write(&path, settings(&kafka, &node)).unwrap();
     let mirror = JavaProgram::start(
         "org.apache.kafka.connect.mirror.MirrorMaker",
         &[path.to_str().unwrap()],
     );
-    eventually("the topic is there", TIMEOUT, || {
-        node.ok(&["topic", "list"])
-            .contains("\norders ")
-            .then_some(())
+    let topic = eventually("the topic is there", TIMEOUT, || {
+        describe(&kafka, "topic", "orders")
     });
-    send(1_000..2_000);
+    produce(&node, 1_000..2_000);
     node.kill_and_restart();
-    send(2_000..3_000);
-    commit(1_400);
-    let whole = read(&kafka.bootstrap);
+    produce(&node, 2_000..3_000);
+    ok(&node, &format!("{commit} 1400"));
+    let whole = read(&node.kafka);
     eventually("every record is there once", TIMEOUT, || {
-        (read(&node.kafka) == whole).then_some(())
+        (read(&kafka.bootstrap) == whole).then_some(())
     });
-    let offsets = wait_for_group_offsets(&node, whole.len());
+    let offsets = eventually("the group is there", TIMEOUT, || {
+        let offsets = describe(&kafka, "group", "billing")?["offsets"]
+            .as_array()
+            .cloned();
+        offsets.filter(|offsets| offsets.len() == whole.len())
+    });
     drop(mirror);
-    assert_offsets_are_translated(&node, &offsets);
-    let topic: Value =
-        serde_json::from_str(&node.ok(&["topic", "describe", "orders", "-o", "json"])).unwrap();
+    assert_offsets_are_translated(&kafka, &offsets);
     assert_eq!(
         topic["configs"],
         json!({"cleanup.policy": "compact", "retention.ms": "-1"})
     );
-    assert_eq!(
-        of_kafka("TopicCommand", &["--list"]),
-        "__consumer_offsets\norders\n",
-        "nothing is written to Kafka"
-    );
+    let topics = ok(&node, "topic list -o json");
+    assert_eq!(topics.lines().count(), 1, "nothing is written: {topics}");
 }
 
-/// Waits until the group has an offset for each of the partitions.
-fn wait_for_group_offsets(node: &Node, partitions: usize) -> Vec<Value> {
-    eventually("the group is there", TIMEOUT, || {
-        let group = node.run(&["group", "describe", "billing", "-o", "json"]);
-        let group: Value = serde_json::from_slice(&group.stdout).ok()?;
-        group["offsets"]
-            .as_array()
-            .filter(|offsets| offsets.len() == partitions)
-            .cloned()
-    })
+/// Describes a topic or a group of Kafka, if it exists.
+fn describe(kafka: &Kafka, kind: &str, name: &str) -> Option<Value> {
+    let args = [
+        kind,
+        "describe",
+        name,
+        "-o",
+        "json",
+        "--brokers",
+        &kafka.bootstrap,
+    ];
+    let output = Command::new(binary()).args(args).output().unwrap();
+    serde_json::from_slice(&output.stdout).ok()
 }
 
 /// Checks that the translated `offsets` skip no record that the group has not read.
-fn assert_offsets_are_translated(node: &Node, offsets: &[Value]) {
-    let records = Family::Librdkafka.consume(&node.kafka, "orders", 3_000);
+fn assert_offsets_are_translated(kafka: &Kafka, offsets: &[Value]) {
+    let records = Family::Librdkafka.consume(&kafka.bootstrap, "orders", 3_000);
     for position in offsets {
         let is_next = |record: &&Value| {
             record["partition"] == position["partition"]
@@ -159,14 +132,14 @@ fn assert_offsets_are_translated(node: &Node, offsets: &[Value]) {
     }
 }
 
-fn produce(kafka: &Kafka, numbers: Range<u64>) {
+fn produce(node: &Node, numbers: Range<u64>) {
     let record = |number: u64| {
         let text = STANDARD.encode(number.to_string());
         // All keys are different because the topic is compacted.
         json!({"partition": number % PARTITIONS, "key": text, "value": text, "headers": [], "timestamp": 1_700_000_000_000_i64})
     };
     Family::Librdkafka.produce(
-        &kafka.bootstrap,
+        &node.kafka,
         "orders",
         "none",
         &numbers.map(record).collect::<Vec<_>>(),

@@ -11,7 +11,7 @@ mod terminal;
 
 use markdown::{Block, blocks, commands};
 use millstream_e2e::clients_folder;
-use terminal::{DEMO, SERVE, Terminal};
+use terminal::{DEMO, SECOND_NODE, SERVE, Terminal};
 
 const README: &str = "README.md";
 const TUTORIAL: &str = "docs/tutorial.md";
@@ -50,7 +50,7 @@ const NOT_RUN: &[(&str, &str)] = &[
         "`cargo xtask test` has installed it; the next command starts it",
     ),
     (
-        "connect-mirror-maker.sh examples/from-kafka/mirror.properties",
+        "connect-mirror-maker.sh examples/to-kafka/mirror.properties",
         "tests/migration.rs runs it, with a Kafka beside it",
     ),
     ("examples/kafka-connect/install-plugins.sh", IN_CONNECT),
@@ -247,7 +247,10 @@ fn run_page(page: &str) {
 fn paste_page(page: &str) -> Terminal {
     let blocks = blocks(&markdown::read(page));
     let mut terminal = Terminal::open();
-    let starts_node = |block: &Block| block.text.contains(SERVE) || block.text.trim() == DEMO;
+    let starts_node = |block: &Block| {
+        block.text.contains(SERVE) && !block.text.starts_with(SECOND_NODE)
+            || block.text.trim() == DEMO
+    };
     if !blocks.iter().any(starts_node) {
         terminal.start_node(SERVE, None);
     }

@@ -124,7 +124,7 @@ fn java_clients_copy_exactly_once() {
     assert!(described.contains("CompleteCommit"), "{described}");
 }
 
-const LINES: u64 = 200;
+pub const LINES: u64 = 200;
 
 /// Returns the words of a line.
 fn words(line: u64) -> [String; 3] {
@@ -136,11 +136,11 @@ fn words(line: u64) -> [String; 3] {
 }
 
 /// Returns the counts of each word in order. All counts of a word are in one partition.
-fn counts(node: &Node) -> BTreeMap<String, Vec<u64>> {
+pub fn counts(bootstrap: &str) -> BTreeMap<String, Vec<u64>> {
     let mut counts: BTreeMap<String, Vec<u64>> = BTreeMap::new();
     for line in run_script(
         PROGRAM,
-        &["read", &node.kafka, "counts", "read_committed", "2"],
+        &["read", bootstrap, "counts", "read_committed", "2"],
         &[],
     ) {
         let word = line["key"].as_str().unwrap();
@@ -173,32 +173,35 @@ fn kafka_streams_counts_exactly_once_across_kills() {
             ],
         )
     };
-    let send = |lines: std::ops::Range<u64>| {
-        let record = |line: u64| {
-            let text = STANDARD.encode(words(line).join(" "));
-            json!({"partition": line % 2, "key": null, "value": text, "headers": [], "timestamp": 1_700_000_000_000_i64})
-        };
-        Family::Librdkafka.produce(
-            &node.kafka,
-            "lines",
-            "none",
-            &lines.map(record).collect::<Vec<_>>(),
-        );
-    };
+    let send = |lines| send_lines(&node.kafka, lines);
     let mut counter = start();
     for round in 0..kills {
         send(round * LINES..(round + 1) * LINES);
         let seen =
             |counts: &BTreeMap<String, Vec<u64>>| counts.get("every").map_or(0, Vec::len) as u64;
         eventually("something is counted", Duration::from_secs(120), || {
-            (seen(&counts(&node)) > round * LINES).then_some(())
+            (seen(&counts(&node.kafka)) > round * LINES).then_some(())
         });
         // More input, so that the kill interrupts the processing.
         drop(std::mem::replace(&mut counter, start()));
     }
     send(kills * LINES..(kills + 1) * LINES);
+    assert_counted_once(&node.kafka, (kills + 1) * LINES);
+}
+
+pub fn send_lines(bootstrap: &str, lines: std::ops::Range<u64>) {
+    let record = |line: u64| {
+        let text = STANDARD.encode(words(line).join(" "));
+        json!({"partition": line % 2, "key": null, "value": text, "headers": [], "timestamp": 1_700_000_000_000_i64})
+    };
+    let records: Vec<_> = lines.map(record).collect();
+    Family::Librdkafka.produce(bootstrap, "lines", "none", &records);
+}
+
+/// Waits until `WordCount` has counted the words of this many lines, one by one.
+pub fn assert_counted_once(bootstrap: &str, lines: u64) {
     let mut expected: BTreeMap<String, Vec<u64>> = BTreeMap::new();
-    for word in (0..(kills + 1) * LINES).flat_map(words) {
+    for word in (0..lines).flat_map(words) {
         let counted = expected.entry(word).or_default();
         counted.push(counted.len() as u64 + 1);
     }
@@ -206,7 +209,7 @@ fn kafka_streams_counts_exactly_once_across_kills() {
         "every word is counted once",
         Duration::from_secs(180),
         || {
-            let found = counts(&node);
+            let found = counts(bootstrap);
             for (word, found) in &found {
                 let one_by_one = found
                     .iter()

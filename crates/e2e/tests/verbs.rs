@@ -9,6 +9,7 @@ mod databases;
 mod deployments;
 mod events;
 mod function_state;
+mod links;
 mod machine;
 mod produce_consume;
 mod projects;
@@ -75,6 +76,14 @@ fn every_command_and_option_is_run() {
                 deployments::failures(shell);
             });
             machine::logs(&line, &second);
+            let files = of("links");
+            let readable = format!("connector.folders={}", files.display());
+            with_node(
+                &line,
+                &files,
+                &["super.users=User:ANONYMOUS", &readable],
+                links::all,
+            );
         });
         scope.spawn(|| {
             repairs::all(&line);

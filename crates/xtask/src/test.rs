@@ -131,6 +131,10 @@ const LONG: &[Check] = &[
          cargo test --workspace --test e2e tour::connect:: -- --ignored",
     ),
     Check(
+        "all-link-clients",
+        "MILLSTREAM_SCALE=5 cargo test --workspace --test e2e link_clients:: -- --ignored --test-threads=1",
+    ),
+    Check(
         "all-sql-tools",
         "MILLSTREAM_TEST_SQL_TOOLS={sql-tools} cargo test --workspace --test e2e pandas_polars_and_dbt -- --ignored",
     ),

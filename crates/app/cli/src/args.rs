@@ -41,6 +41,7 @@ pub enum Command {
     Group(commands::group::Group),
     Function(commands::function::Function),
     Connector(commands::connector::Connector),
+    Link(commands::link::Link),
     Stream(commands::stream::Stream),
     Sql(commands::sql::Sql),
     Bus(commands::bus::Bus),

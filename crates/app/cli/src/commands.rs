@@ -17,6 +17,7 @@ mod documents;
 pub mod function;
 pub mod group;
 pub mod lake;
+pub mod link;
 pub mod log;
 pub mod profile;
 pub mod project;

@@ -84,6 +84,7 @@ async fn dispatch(command: Command) -> Result<(), Error> {
         Command::Group(command) => commands::group::run(command).await,
         Command::Function(command) => commands::function::run(command).await,
         Command::Connector(command) => commands::connector::run(command).await,
+        Command::Link(command) => commands::link::run(command).await,
         Command::Stream(command) => commands::stream::run(command).await,
         Command::Sql(command) => commands::sql::run(command).await,
         Command::Bus(command) => commands::bus::run(command).await,

@@ -462,6 +462,20 @@ async function main() {
     await see('1 record does not fit the schema')
     assert.equal(await page.locator('tbody tr').count(), 1)
   })
+  await job('watch a link and promote a topic', async () => {
+    const demo = base
+    base = `http://${address}/`
+    const [source] = await api('GET', 'cluster')
+    await api('POST', 'topics', { name: 'linked', partitions: 1 })
+    await write('linked', [{ value: 'copied' }])
+    base = demo
+    await api('POST', 'connectors', { name: 'old', type: 'link', settings: { url: source.address, topics: ['linked'] } })
+    await open('connectors/old')
+    await row('linked').filter({ hasText: 'copying' }).waitFor()
+    await click('Promote linked')
+    await click('Promote')
+    await see('1 of 1 topic')
+  })
   await browser.close()
   if (problems.length > 0) throw new Error(`errors in the page:\n${problems.join('\n')}`)
 }

@@ -5,7 +5,7 @@
                                                               {"committed": N, "aborted": M}.
     transactional.py leave BOOTSTRAP OUT ID [N]               writes ten records to N partitions (1 by default) in a
                                                               transaction and leaves it open
-    transactional.py abort BOOTSTRAP OUT ID                   writes ten records in a transaction and aborts it
+    transactional.py abort BOOTSTRAP OUT ID [N]               writes ten records in a transaction and aborts it, N times
     transactional.py reuse BOOTSTRAP OUT ID                   aborts a record whose response is lost, and then tries
                                                               until it has committed the record "new"
     transactional.py read BOOTSTRAP TOPIC ISOLATION [N]       prints all values of N partitions (1 by default) that are
@@ -79,8 +79,7 @@ def copy(bootstrap, source, target, group, name, count):
     write(committed=committed, aborted=aborted)
 
 
-def opened(bootstrap, target, name, partitions=1):
-    producer = begin(bootstrap, name)
+def opened(producer, target, partitions=1):
     producer.begin_transaction()
     for number in range(RECORDS):
         producer.produce(target, f"left {number}", partition=number % partitions)
@@ -89,13 +88,17 @@ def opened(bootstrap, target, name, partitions=1):
     return producer
 
 
-def abort(bootstrap, target, name):
-    opened(bootstrap, target, name).abort_transaction(30)
+def abort(bootstrap, target, name, times="1"):
+    producer = begin(bootstrap, name)
+    for _ in range(int(times)):
+        opened(producer, target).abort_transaction(30)
+        # A reader that follows the topic gets each transaction in a fetch of its own.
+        time.sleep(0.02)
     write(aborted=RECORDS)
 
 
 def leave(bootstrap, target, name, partitions="1"):
-    opened(bootstrap, target, name, int(partitions))
+    opened(begin(bootstrap, name), target, int(partitions))
     write(left=RECORDS)
     sys.stdout.flush()
     # A regular exit of the client would abort the transaction.

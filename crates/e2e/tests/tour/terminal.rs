@@ -17,6 +17,9 @@ use std::time::Duration;
 /// Command that runs a node until it is stopped.
 pub const SERVE: &str = "millstream serve";
 
+/// Start of the command that runs a node beside the first one.
+pub const SECOND_NODE: &str = "millstream serve --data-dir old --kafka";
+
 /// Command that runs the demo and keeps its node. Its last line starts with `DEMO_END`.
 pub const DEMO: &str = "millstream demo --keep";
 const DEMO_END: &str = "    kafka-console-consumer";
@@ -166,6 +169,12 @@ exec '{python}/bin/duckdb' "$@"
     /// was pasted.
     pub fn paste(&mut self, place: &str, commands: &[String], expected: Option<&str>) {
         match commands {
+            [command] if command.starts_with(SECOND_NODE) => {
+                let first = self.node.take();
+                self.start_node(command, expected);
+                self.others.extend(self.node.take());
+                return self.node = first;
+            }
             [command] if command.contains(SERVE) => return self.start_node(command, expected),
             [command] if command.starts_with(MOTO) => return self.start(command),
             [command] if command == DEMO => {

@@ -45,7 +45,7 @@ pub struct Deployed<'a> {
 
 /// Progress of a deployment at one moment.
 #[derive(Debug, PartialEq, Eq)]
-enum Progress {
+pub enum Progress {
     /// All records that existed at the start are processed.
     Done,
     /// The deployment makes progress; the text says how much is left.
@@ -62,6 +62,16 @@ impl Wait {
     /// # Errors
     /// Fails with the deployment's own error if the deployment failed.
     pub async fn run(&self, client: &Client, deployed: &Deployed<'_>) -> Result<(), Error> {
+        self.run_until(client, deployed, progress).await
+    }
+
+    /// Like [`Self::run`], for a status of another form. `progress` gets it and the generation.
+    pub async fn run_until(
+        &self,
+        client: &Client,
+        deployed: &Deployed<'_>,
+        progress: fn(&Value, &Value) -> Progress,
+    ) -> Result<(), Error> {
         if self.no_wait {
             return Ok(());
         }
@@ -71,7 +81,7 @@ impl Wait {
             format!("it continues in the background: `millstream {kind} list` shows its state");
         let mut line = StatusLine::new(name);
         let gave_up = tokio::select! {
-            gave_up = self.watch(client, deployed, &mut line) => gave_up?,
+            gave_up = self.watch(client, deployed, progress, &mut line) => gave_up?,
             _ = tokio::signal::ctrl_c() => Some("interrupted".to_owned()),
         };
         line.clear();
@@ -86,6 +96,7 @@ impl Wait {
         &self,
         client: &Client,
         deployed: &Deployed<'_>,
+        progress: fn(&Value, &Value) -> Progress,
         line: &mut StatusLine<'_>,
     ) -> Result<Option<String>, Error> {
         let started_at = Instant::now();

@@ -1,6 +1,6 @@
 //! `millstream connector`: sources and sinks.
 
-mod findings;
+pub mod findings;
 mod import;
 mod settings;
 

@@ -175,7 +175,8 @@ pub async fn run(node: &Node, path: &str, verb: Verb<impl Deletion>) -> Result<(
     }
 }
 
-async fn post_action(
+/// Posts `verb`, such as `pause`, to the deployment at `path`.
+pub async fn post_action(
     client: &Client,
     node: &Node,
     name: &str,
