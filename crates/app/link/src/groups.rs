@@ -25,6 +25,7 @@ struct GroupPlan {
 impl Link {
     pub async fn copy_groups(&self) {
         if self.settings.groups.is_empty() {
+            self.state.lock().has_groups = true;
             return;
         }
         let _round = self.signals.groups_round.lock().await;
@@ -47,6 +48,7 @@ impl Link {
             let missing = named.filter(|name| !groups.contains_key(*name));
             rows.extend(missing.map(|name| not_copied(name, reason)));
         }
+        state.has_groups = true;
         state.groups = rows;
         state.group_warning = error.map(|error| format!("some groups are not copied now: {error}"));
     }

@@ -13,7 +13,7 @@ const WARNINGS_MAX: usize = 100;
 
 pub fn report(state: &State, link: &str, now: Duration) -> LinkReport {
     let mut report = LinkReport {
-        lag: state.has_topics.then_some(0),
+        lag: (state.has_topics && state.has_groups).then_some(0),
         groups: state.groups.clone(),
         subjects: state.subjects,
         ..LinkReport::default()

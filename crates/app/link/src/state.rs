@@ -25,6 +25,8 @@ pub struct State {
     pub refusals: BTreeMap<String, Refusal>,
     /// Set once the topics of the source were compared with ours.
     pub has_topics: bool,
+    /// Set after the first round of the groups.
+    pub has_groups: bool,
     pub groups: Vec<LinkGroup>,
     pub memos: Memos,
     pub subjects: Option<usize>,
