@@ -28,6 +28,8 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_sec
 const OUTBOX_MAX: usize = 20;
 /// Maximum number of rows that a message names.
 const LINES_MAX: usize = 10;
+/// Statuses that refuse the content of one message, which must not hold up the later ones.
+const CONTENT_STATUSES: [u16; 3] = [400, 413, 422];
 /// Longest sleep. The wall clock can jump during it.
 const SLEEP_MS_MAX: i64 = 10_000;
 
@@ -55,6 +57,12 @@ pub struct Reader {
     delivery_error: Option<String>,
     query_error: Option<String>,
     heartbeat_error: Option<String>,
+}
+
+/// A request that the receiver has not taken.
+struct Failure {
+    reason: String,
+    is_content_refused: bool,
 }
 
 impl Reader {
@@ -118,12 +126,12 @@ impl Reader {
         Ok(output)
     }
 
-    /// Posts the oldest message, and returns whether the receiver has taken it.
+    /// Posts the oldest message, and returns whether it has left the outbox.
     async fn deliver(&mut self, to: &Address) -> Result<bool, OperatorError> {
         let mut text = self.position.outbox.front().cloned().unwrap_or_default();
         if self.position.dropped > 0 {
             let dropped = self.position.dropped;
-            text += &format!("\n({dropped} earlier messages were not sent; bus.system has them)");
+            text += &format!("\n(not sent: {dropped} earlier; bus.system has all events)");
         }
         let Some(failure) = self.post(to, &text).await? else {
             self.position.outbox.pop_front();
@@ -132,13 +140,19 @@ impl Reader {
             self.backoff.reset();
             return Ok(true);
         };
-        self.delivery_error = Some(format!("its messages can't be delivered: {failure}"));
+        let reason = failure.reason;
+        self.delivery_error = Some(format!("its messages can't be delivered: {reason}"));
+        if failure.is_content_refused && self.position.outbox.len() > 1 {
+            self.position.outbox.pop_front();
+            self.position.dropped += 1;
+            return Ok(true);
+        }
         self.retry_at = self.alert.ports.clock.elapsed() + self.backoff.next_delay();
         Ok(false)
     }
 
-    /// Posts a text once the last batch is committed. Returns the reason if that fails.
-    async fn post(&self, to: &Address, text: &str) -> Result<Option<String>, OperatorError> {
+    /// Posts a text once the last batch is committed. Returns `None` if the receiver takes it.
+    async fn post(&self, to: &Address, text: &str) -> Result<Option<Failure>, OperatorError> {
         let mut committed = self.handle.committed();
         let is_stopped = committed.wait_for(|at| *at == self.written).await.is_err();
         if is_stopped {
@@ -149,19 +163,20 @@ impl Reader {
         let sent = async {
             let mut request = sender.request(Method::POST, to.url.clone(), REQUEST_TIME_MAX)?;
             request.set_header("content-type", "application/json")?;
+            // Slack would take `<!channel>` in a row for a mention.
+            let text = text.replace('<', "&lt;");
             request.set_body(json!({"text": text}).to_string().into());
             sender.send(request).await
         };
-        let failure = match sent.await {
+        let (status, reason) = match sent.await {
             Ok(response) if response.status().is_success() => return Ok(None),
-            Ok(response) => response.describe().await,
-            Err(error) => format!("can't be reached: {error}"),
+            Ok(response) => (Some(response.status().as_u16()), response.describe().await),
+            Err(error) => (None, format!("can't be reached: {error}")),
         };
-        Ok(Some(format!(
-            "{} {}",
-            to.host,
-            to.secrets.mask_in(&failure)
-        )))
+        Ok(Some(Failure {
+            reason: format!("{} {}", to.host, to.secrets.mask_in(&reason)),
+            is_content_refused: status.is_some_and(|status| CONTENT_STATUSES.contains(&status)),
+        }))
     }
 
     fn show_errors(&self) {
@@ -205,7 +220,8 @@ impl SourceReader for Reader {
             {
                 let text = format!("alert {} runs", alert.key.name);
                 let failure = self.post(heartbeat, &text).await?;
-                self.heartbeat_error = failure.map(|why| format!("its heartbeat fails: {why}"));
+                self.heartbeat_error =
+                    failure.map(|one| format!("its heartbeat fails: {}", one.reason));
                 self.show_errors();
             }
             let now_ms = clock.now().0;

@@ -88,6 +88,27 @@ async fn messages_wait_for_their_receiver_and_stop_the_heartbeat() {
     assert_eq!((error(), harness.values("bus.system").len()), (None, 2));
 }
 
+#[tokio::test]
+async fn a_refused_message_gives_way_to_the_next() {
+    let harness = Harness::new().await;
+    let to = Endpoint::start(&harness.runtime.tasks, &[]).await;
+    to.is_busy_for(Some("text"));
+    let script = Arc::new(Script(Mutex::new(Some("{\"sku\":\"<!tea>\"}\n"))));
+    let spec =
+        json!({"to": to.url, "every_seconds": 1, "for_seconds": 0, "resolve_after_seconds": 0});
+    deploy(&harness, &script, spec).await;
+    until("an attempt", || !to.requests().is_empty()).await;
+    *script.0.lock() = Some("");
+    until("both events", || harness.values("bus.system").len() == 2).await;
+    let other = Endpoint::start(&harness.runtime.tasks, &[413]).await;
+    deploy(&harness, &script, json!({"to": other.url})).await;
+    until("both attempts", || other.requests().len() == 2).await;
+    assert_eq!(
+        other.requests()[1].body,
+        r#"{"text":"alert low is resolved:\n- &lt;!tea>\n(not sent: 1 earlier; bus.system has all events)"}"#
+    );
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_slow_query_fires_the_key_error() {
     let harness = Harness::new().await;
