@@ -142,7 +142,8 @@ fn objects_are_created_and_then_unchanged(api: &Api, objects: &Value) {
 }
 
 fn wait_for_state(api: &Api) {
-    Shop(api.node).produce("raw", "k|{}\n");
+    let record = r#"POST /v1/topics/raw/records {"records": [{"key": "k", "value": {}}]}"#;
+    api.root.expect(200, record);
     eventually("the function has a state", TIMEOUT, || {
         let (status, _) = api.root.send("GET /v1/functions/count/state?key=k");
         (status == 200).then_some(())
@@ -364,7 +365,7 @@ fn readers_block_or_follow(api: &Api) {
         ))
     };
     api.apply(&counted("", "count(*)"), &json!({}));
-    api.node.ok(&["topic", "empty", "raw"]);
+    api.node.ok(&["topic", "empty", "raw", "--yes"]);
     api.expect(
         &counted("", "count(*) + 1"),
         &json!({"error": "allow_history_loss"}),

@@ -354,7 +354,7 @@ impl Statements {
         Ok(())
     }
 
-    /// A stream's own topic goes with it, because it would refuse the same statement afterwards.
+    /// A stream's own topics go with it, because they would refuse the same statement afterwards.
     async fn try_drop_continuous(
         &self,
         client: &Client,
@@ -372,6 +372,12 @@ impl Statements {
             drops_topic = (existing.await?.topic).is_some_and(|topic| topic.writers.is_empty());
             if drops_topic {
                 statement += &format!("; DROP TOPIC {name}");
+            }
+        }
+        if let Some(topic) = &old.late_topic {
+            change.losses.push(format!("the late rows in {topic}"));
+            if old.view.is_none() {
+                statement += &format!("; DROP TOPIC IF EXISTS {}", quoted(topic));
             }
         }
         change.statements.push(statement);
