@@ -158,6 +158,7 @@ impl SinkSettings {
         // The URL may contain a secret that is not resolved yet. Only the part before it is
         // checked.
         match millstream_sender::Url::parse(&self.url) {
+            _ if self.url.starts_with("${env:") || self.url.starts_with("${file:") => {}
             Ok(url) if matches!(url.scheme(), "http" | "https") && url.has_host() => {}
             Ok(_) => wrong(
                 "url".to_owned(),

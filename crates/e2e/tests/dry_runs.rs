@@ -405,6 +405,18 @@ fn the_export_has_no_secret(api: &Api, hash: &Value) {
             "{change}"
         );
     }
+    // The deploy of a connector, a rule or an alert does not need its variables yet.
+    for object in objects.iter().filter(|object| {
+        ["out", "big", "low"]
+            .iter()
+            .any(|name| object["name"] == *name)
+    }) {
+        api.store(
+            object["kind"].as_str().unwrap(),
+            "exported",
+            &object["spec"],
+        );
+    }
     let path = format!("GET /v1/components/{}", hash.as_str().unwrap());
     let download = api.root.command(&path).output().unwrap().stdout;
     assert!(download == [std::fs::read(GUEST).unwrap(), b"\n200\n".to_vec()].concat());
