@@ -276,6 +276,7 @@ fn traps_and_bad_input_are_handled() {
     traps::no_secret_is_shown(&Folder::new(&node, "secrets"));
     traps::projects_keep_apart(&Folder::new(&node, "one"), &Folder::new(&node, "two"));
     traps::a_rename_is_a_loss(&Folder::new(&node, "rename"));
+    traps::a_failing_change_fails_the_apply(&Folder::new(&node, "failing"));
     traps::readers_follow_a_changed_view(&Folder::new(&node, "readers"));
     traps::all_problems_precede_the_first_change(&Folder::new(&node, "problems"));
     interruptions::a_second_apply_is_refused(&Folder::new(&node, "second"));

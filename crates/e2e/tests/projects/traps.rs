@@ -77,6 +77,8 @@ pub fn schemas_are_compared_by_meaning(folder: &Folder<'_>) {
     write(incompatible.to_string()).expect("diff", 1, &["not compatible"]);
     write(second.to_string()).converge("apply");
     write(first.to_string()).expect("apply", 1, &["it equals version 1, but the latest is 2"]);
+    std::fs::remove_dir_all(folder.path.join("schemas")).unwrap();
+    folder.expect("apply --prune", 1, &["--allow-loss schema/users-value"]);
 }
 
 pub fn no_secret_is_shown(folder: &Folder<'_>) {
@@ -152,6 +154,21 @@ pub fn a_rename_is_a_loss(folder: &Folder<'_>) {
         .declare(&format!("{}\non_error = 'skip'", named("new")))
         .converge("apply");
     assert_eq!(folder.get("/v1/functions/new")["state"], "paused");
+}
+
+pub fn a_failing_change_fails_the_apply(folder: &Folder<'_>) {
+    folder
+        .declare("[topic.bad]")
+        .with_filter()
+        .converge("apply");
+    folder.produce("bad", "k|not JSON\n");
+    folder.declare("[topic.bad]\n[function.strict]\nsource = 'filter.wasm'\ninputs = ['bad']\noutputs = ['checked']");
+    folder.expect("apply", 1, &["all changes are made", "strict"]);
+    folder.expect(
+        "apply",
+        0,
+        &["no changes", "warning: function/strict has failed"],
+    );
 }
 
 pub fn readers_follow_a_changed_view(folder: &Folder<'_>) {

@@ -118,11 +118,15 @@ pub async fn apply(client: &Client, project: &Project, options: &Options) -> Res
             })?;
         }
     }
+    let Some(report) = report else {
+        return Ok(());
+    };
+    wait::warn_of_failures(client, &plan).await?;
     let summary = match changed.len() {
         0 => format!("{}: no changes", project.name),
         count => format!("{}: {} applied", project.name, counted(count, "change")),
     };
-    report.map_or(Ok(()), |report| report.finish(&summary))
+    report.finish(&summary)
 }
 
 /// The work that a plan does for the code of functions.

@@ -5,6 +5,7 @@ mod order;
 
 use super::{Id, Kind, Object, did_you_mean};
 use millstream_operations::{Action, Change, Project as Stored};
+use millstream_task::matches_pattern;
 use std::collections::BTreeMap;
 
 /// An object with its change. A reader that has to be created again has two steps.
@@ -244,17 +245,15 @@ pub fn displaced_readers(step: &Step, steps: &[Step]) -> Vec<Id> {
         .collect()
 }
 
-/// Returns whether two names can be the same. A name that ends with `*` is a prefix.
+/// Returns whether two names can be the same. In one of them, `*` may stand for any text.
 pub fn is_same(one: &str, other: &str) -> bool {
-    let covers = |pattern: &str, name: &str| {
-        pattern
-            .strip_suffix('*')
-            .is_some_and(|prefix| name.starts_with(prefix))
-    };
+    let covers =
+        |pattern: &str, name: &str| pattern.contains('*') && matches_pattern(pattern, name);
     one == other || covers(one, other) || covers(other, one)
 }
 
-fn meet(some: &[String], others: &[String]) -> bool {
+/// Returns whether two lists can have the same name.
+pub fn meet(some: &[String], others: &[String]) -> bool {
     some.iter()
         .any(|one| others.iter().any(|other| is_same(one, other)))
 }

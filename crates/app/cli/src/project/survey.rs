@@ -138,8 +138,10 @@ impl<'a> Survey<'a> {
             }
         };
         let mut change = with_action(if exists { Action::Delete } else { Action::None });
-        if exists && id.kind == Kind::Topic {
-            change.losses.push("its records".to_owned());
+        match id.kind {
+            Kind::Topic if exists => change.losses.push("its records".to_owned()),
+            Kind::Schema if exists => change.losses.push("all its versions".to_owned()),
+            _ => {}
         }
         Ok(named(id, change))
     }
