@@ -120,11 +120,12 @@ fn pay(source: &str, registry: &Node, fields: &[&str], avro: &str) {
 fn a_view_follows_a_new_schema(source: &str, registry: &Node, node: &Node) {
     node.ok(&[
         "sql",
+        "-c",
         "CREATE MATERIALIZED VIEW paid AS SELECT sum(amount) AS total FROM payments",
     ]);
     pay(source, registry, &["fee", "amount"], "020e");
     eventually("the view has both amounts", TIMEOUT, || {
-        let rows = node.run_if_alive(&["sql", "SELECT total FROM paid", "-o", "csv"])?;
+        let rows = node.run_if_alive(&["sql", "-c", "SELECT total FROM paid", "-o", "csv"])?;
         (rows == "total\n12\n").then_some(())
     });
 }
