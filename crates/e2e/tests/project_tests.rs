@@ -108,6 +108,10 @@ fn failures_name_their_place_and_cause() {
         ),
         ("tests/skipped.toml", &ask("{ status = 404 }", "")),
         ("tests/stopped.toml", &ask("{ text = '!reject' }", "")),
+        (
+            "tests/text.toml",
+            &ask("{ status = 404 }", "failed.ask = ['status 400']"),
+        ),
         ("tests/topic.toml", &ask("{}", "expect.cheked = []")),
     ]);
     let (code, printed) = test(folder.path(), &["--junit", "junit.xml"]);
@@ -123,16 +127,17 @@ fn failures_name_their_place_and_cause() {
             "failed records in ask: found 1, and `failed.ask` lists 0",
         ),
         ("+ ", "status 404"),
+        ("- ", "status 400"),
         ("tests/stopped.toml:3: step 1: ", "rejected on request"),
         ("tests/topic.toml:4: step 1: ", "no topic \"cheked\""),
-        ("error: ", "5 of 5 tests failed"),
+        ("error: ", "6 of 6 tests failed"),
     ] {
         let is_it = |line: &str| line.trim().starts_with(start) && line.contains(cause);
         assert!(printed.lines().any(is_it), "{start}{cause}\n{printed}");
     }
     let report = std::fs::read_to_string(folder.path().join("junit.xml")).unwrap();
     for part in [
-        r#"<testsuite name="shop" tests="5" failures="5""#,
+        r#"<testsuite name="shop" tests="6" failures="6""#,
         "<failure message=\"tests/rows.toml:4: step 1 (a &lt; b): the rows differ",
         "\n+ {&quot;amount&quot;:1}\n",
     ] {

@@ -23,8 +23,8 @@ struct Run<'a> {
     node: &'a TestNode,
     /// Partition and offset of the records that were compared, by topic.
     compared: BTreeMap<String, BTreeSet<(String, String)>>,
-    /// Number of failed records after the last step, by deployment.
-    failed: BTreeMap<DeploymentKey, u64>,
+    /// Numbers of failed records and of a view's failing rows after the last step, by deployment.
+    failed: BTreeMap<DeploymentKey, (u64, u64)>,
     /// Errors that earlier steps have expected, with their deployment and time.
     errors: BTreeSet<(DeploymentKey, i64, String)>,
     events: usize,
@@ -156,7 +156,9 @@ impl Run<'_> {
             let difference =
                 Difference::in_any_order(texts, &errors, |text, error| error.contains(text));
             // The node logs only the first failure of a batch.
-            if count != texts.len() || !difference.unexpected.is_empty() {
+            let is_explained =
+                difference.unexpected.is_empty() && errors.is_empty() == (count == 0);
+            if count != texts.len() || !is_explained {
                 let what = format!(
                     "failed records in {name}: found {count}, and `failed.{name}` lists {}",
                     texts.len()
@@ -171,19 +173,22 @@ impl Run<'_> {
     /// Returns the number of records that have failed since the last call, and their known errors.
     fn new_failures(&mut self, status: &DeploymentStatus) -> (usize, Vec<String>) {
         let query = status.query.clone().unwrap_or_default();
-        let total = status.counts.records_failed + query.failed_rows;
-        let before = self.failed.insert(status.key.clone(), total);
-        let count = total.saturating_sub(before.unwrap_or(0)) as usize;
+        let now = (status.counts.records_failed, query.failed_rows);
+        let before = self
+            .failed
+            .insert(status.key.clone(), now)
+            .unwrap_or_default();
+        let records = now.0.saturating_sub(before.0);
+        // A later record can repair a row.
+        let rows = now.1.saturating_sub(before.1);
         let logged = self.node.host().errors(&status.key).into_iter();
         let mut errors: Vec<String> = logged
             .map(|logged| (status.key.clone(), logged.error.at.0, logged.error.message))
             .filter(|error| error.2.contains(FAILED_RECORD) && self.errors.insert(error.clone()))
             .map(|(.., message)| message)
             .collect();
-        if errors.len() < count {
-            errors.extend(query.row_error);
-        }
-        (count, errors)
+        errors.extend(query.row_error.filter(|_| rows > 0));
+        ((records + rows) as usize, errors)
     }
 
     /// Compares the records that a topic has got since the last comparison.
