@@ -43,7 +43,8 @@ const VISITS_SQL: &str = "
 CREATE STREAM numbers WITH (on_error = 'dead-letter') AS
   SELECT (_value->>'n')::bigint AS n FROM visits WHERE _value->>'n' <> 'x';
 CREATE STREAM dice AS SELECT random() AS r FROM visits;
-CREATE STREAM stamps AS SELECT now() AS seen FROM visits;
+CREATE MATERIALIZED VIEW minutes WITH (lateness = '1 second') AS
+  SELECT date_bin(INTERVAL '1 minute', _timestamp) AS minute, count(*) AS n FROM visits GROUP BY 1;
 ";
 
 pub fn preview(shell: &Shell<'_>) {
@@ -74,12 +75,12 @@ pub fn preview(shell: &Shell<'_>) {
         "0 dead letters removed, 1 added (0 before, 1 after)\n    + {\"n\":\"x\"}",
         "1 request removed, 1 added (1 before, 1 after)\n    - {\"n\":\"1\"}\n    + {\"n\":\"2\"}",
         "topic/dice: it differs from run to run",
-        "stream/stamps: its result depends on the time",
+        "view/minutes: it has a lateness",
     ] {
         assert!(printed.contains(part), "{part}\n{printed}");
     }
     let address = kept.after("before: millstream sql --http");
-    let rows = shell.rows(&["sql", "--http", &address, "SELECT n FROM numbers"]);
+    let rows = shell.rows(&["sql", "--http", &address, "-e", "SELECT n FROM numbers"]);
     assert_eq!(rows.len(), 2);
     kept.stop();
 

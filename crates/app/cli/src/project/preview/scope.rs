@@ -8,14 +8,6 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
 const BOTH: [Side; 2] = [Side::Before, Side::After];
-/// Words of SQL that read the clock.
-const CLOCK_WORDS: [&str; 5] = [
-    "now",
-    "current_date",
-    "current_time",
-    "current_timestamp",
-    "localtimestamp",
-];
 
 /// The steps of both sides that give true results on a copy of the history.
 #[derive(Clone)]
@@ -195,11 +187,6 @@ impl<'a> Scope<'a> {
         let mut parts = vec![step];
         let mut read = BTreeSet::new();
         while let Some(part) = parts.pop() {
-            let words = words(part);
-            let mut terms = words.iter().flat_map(|word| word.split('-'));
-            if terms.any(|term| CLOCK_WORDS.contains(&term)) {
-                return Some("its result depends on the time at which it runs".to_owned());
-            }
             for name in topics(&part.reads) {
                 let mut steps = self.sides.steps(side).iter();
                 let view = steps.find(|one| one.id().kind == Kind::View && one.id().name == name);
@@ -378,7 +365,7 @@ mod tests {
 
     #[test]
     fn steps_without_a_true_result_are_left_out_with_their_readers() {
-        let view = "CREATE MATERIALIZED VIEW v AS SELECT now()";
+        let view = "CREATE MATERIALIZED VIEW v AS";
         for (id, reads, spec, reason) in [
             ("function/x", "in", json!({"http": ["h"]}), "sends HTTP"),
             ("function/x", "in", json!({"state": {}}), "timers"),
@@ -395,7 +382,6 @@ mod tests {
                 "joins topic/s",
             ),
             ("view/x", "in", json!("WITH (LATENESS='1s')"), "lateness"),
-            ("stream/x", "in", json!("WHERE t > now()"), "the time"),
             ("stream/x", "in s", json!(""), "joins topic/s"),
             ("stream/x", "plain", json!(""), "changes of view/v"),
             ("view/x", "foreign", json!(""), "not in the project"),
