@@ -32,11 +32,11 @@ fn create_alert(node: &Node, resolve_after: &str) {
 
 /// Lets a stream fail and flap, and returns the index of the alert's node.
 fn fail_and_flap(node: &Node) -> usize {
-    node.ok(&["sql", "-e", "CREATE TABLE orders (n text)"]);
+    node.ok(&["sql", "-c", "CREATE TABLE orders (n text)"]);
     let stream = "CREATE STREAM amounts AS SELECT n::bigint AS n FROM orders";
     node.ok(&["stream", "create", stream]);
     create_alert(node, "10m");
-    node.ok(&["sql", "-e", "INSERT INTO orders VALUES ('x')"]);
+    node.ok(&["sql", "-c", "INSERT INTO orders VALUES ('x')"]);
     until_firing(node, false);
     node.ok(&["stream", "pause", "amounts"]);
     until_firing(node, true);

@@ -117,7 +117,7 @@ pub fn alerts(shell: &Shell<'_>) {
         "CREATE STREAM part_numbers WITH (on_error = 'dead-letter') AS SELECT n::bigint AS n FROM parts",
         "CREATE MATERIALIZED VIEW part_count AS SELECT count(*) AS n FROM parts",
     ] {
-        shell.ok(&["sql", "-e", sql]);
+        shell.ok(&["sql", "-c", sql]);
     }
     shell.ok(&words("stream pause part_count"));
     let create = "alert create --replace --every 1s --for 0s --resolve-after 1h";

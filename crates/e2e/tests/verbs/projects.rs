@@ -80,7 +80,7 @@ pub fn preview(shell: &Shell<'_>) {
         assert!(printed.contains(part), "{part}\n{printed}");
     }
     let address = kept.after("before: millstream sql --http");
-    let rows = shell.rows(&["sql", "--http", &address, "-e", "SELECT n FROM numbers"]);
+    let rows = shell.rows(&["sql", "--http", &address, "-c", "SELECT n FROM numbers"]);
     assert_eq!(rows.len(), 2);
     kept.stop();
 

@@ -140,7 +140,8 @@ impl Trial {
             let (Some(step), Some(cause), Ok(())) = (step, failed.error, deleted) else {
                 return Err(error);
             };
-            self.failed_steps.insert(step.id().clone(), cause.message);
+            let cause = format!("{} (offsets are those of the copy)", cause.message);
+            self.failed_steps.insert(step.id().clone(), cause);
         }
         Ok(())
     }
