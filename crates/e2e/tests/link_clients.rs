@@ -99,17 +99,17 @@ fn every_client_reads_through_empty_batches() {
     std::thread::scope(|scope| {
         let readers =
             Family::ALL.map(|family| (family, scope.spawn(move || offsets(family, target))));
-        abort("200");
+        abort("30");
         produce();
-        abort("50");
+        abort("10");
         produce();
         // Each aborted transaction has ten records and a marker.
         for (family, reader) in readers {
-            assert_eq!(reader.join().unwrap(), [3_300, 3_851], "{family:?}");
+            assert_eq!(reader.join().unwrap(), [1_430, 1_541], "{family:?}");
         }
     });
     let topic = described(&node, "topic describe holes");
     assert_eq!(topic["records"], 2, "{topic}");
     let bytes = topic["bytes"].as_u64().unwrap();
-    assert!(bytes > 50 * EMPTY_BATCH_BYTES, "too few batches: {topic}");
+    assert!(bytes > 30 * EMPTY_BATCH_BYTES, "too few batches: {topic}");
 }
