@@ -5,7 +5,7 @@ use super::variables::Variables;
 use super::{Code, Files, Kind, MANIFEST, Object, Project, check_name, keys, refuse, statements};
 use crate::error::Error;
 use bytes::Bytes;
-use millstream_metadata::access::Acl;
+use millstream_metadata::access::{Acl, check_acl};
 use percent_encoding::percent_decode_str;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -201,6 +201,7 @@ impl<'a> Loader<'a> {
             fields.entry("host").or_insert(json!("*"));
             fields.entry("pattern_type").or_insert(json!("literal"));
             let acl = Acl::deserialize(&object.spec).map_err(|error| format!("acl: {error}"))?;
+            check_acl(&acl).map_err(|error| format!("acl: {error}"))?;
             object.id.name = acl.to_string();
         }
         if let (Kind::Function, Some(fields)) = (kind, object.spec.as_object_mut()) {
@@ -332,11 +333,15 @@ targets = [{ id = "x", http = { url = "u", heders = {} } }]
             ("specs/a.json", "{\"bus\": {\n\"f\": {\n\"partition\": 1}}}"),
             ("specs/b.toml", "[bus.g]\npassword = hunter2"),
             ("specs/c.toml", "name = 'b'\nbus.partitions = 1"),
+            (
+                "specs/d.toml",
+                "[[acl]]\nprincipal = 'ann'\npermission = 'allow'\noperation = 'read'\nresource_type = 'topic'\nname = 'a'",
+            ),
             ("sql/a.sq", ""),
         ];
         let error = load(&files, &json!({})).err().unwrap();
         for expected in [
-            "has 13 problems",
+            "has 14 problems",
             "project.toml:2: unknown key topics: did you mean \"topic\"?",
             "project.toml:4: unknown key topic.b.partitons: did you mean \"partitions\"?",
             "project.toml:5: unknown key topic.b.configs.retention.sm: did you mean \"retention.ms\"?",
@@ -349,6 +354,7 @@ targets = [{ id = "x", http = { url = "u", heders = {} } }]
             "specs/b.toml, line 2: ",
             "specs/c.toml:1: name belongs in project.toml",
             "specs/c.toml:2: expected [bus.NAME]",
+            "specs/d.toml:1: acl: invalid principal",
             "sql/a.sq: expected NAME.sql",
         ] {
             assert!(error.contains(expected), "{expected}\nis not in\n{error}");
