@@ -41,6 +41,26 @@ fn with_node(line: &CommandLine, folder: &Path, settings: &[&str], work: impl Fn
     node.stop();
 }
 
+fn topics_and_records(shell: &Shell<'_>) {
+    records::topics(shell);
+    shell.ok(&["topic", "create", "moved"]);
+    shell.ok(&["topic", "alter", "moved", "--replicas", "auto"]);
+    shell.ok(&["topic", "delete", "moved"]);
+    produce_consume::reading(shell);
+    produce_consume::conditions(shell);
+    produce_consume::writing(shell);
+    produce_consume::schemas(shell);
+    produce_consume::copies_are_exact(shell);
+    records::groups(
+        shell,
+        shell.rows(&["cluster", "status"])[0]["address"]
+            .as_str()
+            .unwrap(),
+    );
+    records::schemas(shell);
+    records::sql(shell);
+}
+
 #[test]
 fn every_command_and_option_is_run() {
     let line = CommandLine::walk();
@@ -102,25 +122,7 @@ fn every_command_and_option_is_run() {
         access::users(&line, &of("access"));
         brokers::logins(&line, &of("brokers"));
         records::cold(&line, &third);
-        machine::serve_takes_its_options(&line, &third, |shell| {
-            records::topics(shell);
-            shell.ok(&["topic", "create", "moved"]);
-            shell.ok(&["topic", "alter", "moved", "--replicas", "auto"]);
-            shell.ok(&["topic", "delete", "moved"]);
-            produce_consume::reading(shell);
-            produce_consume::conditions(shell);
-            produce_consume::writing(shell);
-            produce_consume::schemas(shell);
-            produce_consume::copies_are_exact(shell);
-            records::groups(
-                shell,
-                shell.rows(&["cluster", "status"])[0]["address"]
-                    .as_str()
-                    .unwrap(),
-            );
-            records::schemas(shell);
-            records::sql(shell);
-        });
+        machine::serve_takes_its_options(&line, &third, topics_and_records);
     });
     let missing = line.missing();
     assert!(
