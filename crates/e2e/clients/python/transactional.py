@@ -16,7 +16,7 @@ import os
 import sys
 import time
 
-from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
+from confluent_kafka import OFFSET_BEGINNING, OFFSET_STORED, Consumer, KafkaError, KafkaException, Producer, TopicPartition
 
 from lines import write
 
@@ -29,10 +29,10 @@ def begin(bootstrap, name):
     return producer
 
 
-def reader(bootstrap, group, topic, isolation, partitions=1):
+def reader(bootstrap, group, topic, isolation, partitions=1, start=OFFSET_STORED):
     consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": group, "enable.auto.commit": False,
                          "auto.offset.reset": "earliest", "isolation.level": isolation, "enable.partition.eof": True})
-    consumer.assign([TopicPartition(topic, partition) for partition in range(partitions)])
+    consumer.assign([TopicPartition(topic, partition, start) for partition in range(partitions)])
     return consumer
 
 
@@ -139,7 +139,7 @@ def reuse(bootstrap, target, name):
 
 
 def read(bootstrap, topic, isolation, partitions="1"):
-    consumer = reader(bootstrap, "unused", topic, isolation, int(partitions))
+    consumer = reader(bootstrap, "unused", topic, isolation, int(partitions), OFFSET_BEGINNING)
     ended = set()
     while len(ended) < int(partitions):
         message = consumer.poll(30)
