@@ -107,7 +107,7 @@ impl Link {
             let copy = state.topics.get(partition.0.as_str());
             by_topic.entry(&partition.0).or_default().push(Commit {
                 partition: partition.1,
-                source: Offset(*offset),
+                source: before_hole(copy, partition.1, Offset(*offset)),
                 metadata: metadata.clone(),
                 limit: copy.and_then(|copy| limit(copy, partition.1)),
                 here: here.get(partition).copied(),
@@ -162,6 +162,16 @@ impl Link {
             ));
         }
         group
+    }
+}
+
+/// Moves an offset back to the end of the copy if no record lies between them.
+fn before_hole(copy: Option<&TopicCopy>, partition: i32, offset: Offset) -> Offset {
+    let linked = copy.filter(|copy| copy.is_linked());
+    let one = linked.and_then(|copy| copy.partitions.get(usize::try_from(partition).ok()?));
+    match one.and_then(|one| one.verified_end().zip(one.complete_to())) {
+        Some((end, complete_to)) if offset <= complete_to => offset.min(end),
+        _ => offset,
     }
 }
 

@@ -211,14 +211,19 @@ impl Link {
             partitions.extend((0..).take(count).map(|index: i32| (name.clone(), index)));
         }
         let found = self.source.ends(&partitions).await;
-        let state = self.state.lock();
+        let mut state = self.state.lock();
         let mut all = Vec::new();
         for ((topic, partition), ends) in partitions.into_iter().zip(found) {
             let (last_stable, high_watermark) = ends?;
-            let copy = state.topics.get(topic.as_str());
-            let copy = copy.and_then(|copy| copy.partitions.get(partition.unsigned_abs() as usize));
+            let copy = state.topics.get_mut(topic.as_str());
+            let copy =
+                copy.and_then(|copy| copy.partitions.get_mut(partition.unsigned_abs() as usize));
+            let copied = copy.and_then(|one| {
+                one.close_hole();
+                one.verified_end()
+            });
             all.push(Ends {
-                copied: copy.and_then(|one| one.verified_end()),
+                copied,
                 topic,
                 partition,
                 last_stable,
