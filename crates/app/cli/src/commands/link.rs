@@ -7,7 +7,7 @@ use crate::commands::backlog::{Deployed, Wait};
 use crate::commands::{connector::findings, deployments};
 use crate::error::Error;
 use crate::http::{Client, rows, segment};
-use crate::output::{Format, print, print_result};
+use crate::output::{Format, counted, print, print_result};
 use crate::prompt;
 use clap::{Args, Subcommand};
 use reqwest::Method;
@@ -30,7 +30,7 @@ const ACL_COLUMNS: [&str; 9] = [
 ];
 
 const STEPS: &str = r"A move has four steps:
-  millstream link create old --url kafka1:9092 --topics '*'   # read-only copies; the source stays as it is
+  millstream link create old --url kafka1:9092 --topics '*'
   millstream link describe old        # move each group of consumers that is ready
   millstream link promote old orders  # after its producers have stopped; start them here
   millstream link delete old";
@@ -306,10 +306,13 @@ async fn acls(client: &Client, output: Format, name: &str, apply: bool) -> Resul
     for user in users.iter().filter_map(Value::as_str) {
         eprintln!("note: Kafka shows no passwords, so run `millstream user create {user}`");
     }
-    let new = acls.iter().filter(|acl| acl["state"] == "new").count();
+    let new = counted(
+        acls.iter().filter(|acl| acl["state"] == "new").count(),
+        "ACL",
+    );
     match apply {
         true => eprintln!("{name}: {new} added"),
-        false => eprintln!("{name}: nothing was changed; --apply adds the {new} new ones"),
+        false => eprintln!("{name}: nothing was changed; --apply adds {new}"),
     }
     Ok(())
 }
