@@ -73,22 +73,7 @@ fn a_topic_that_differs_stops_and_the_others_go_on() {
     create(&node, &settings);
     pause(&node);
 
-    source.ok(&[
-        "topic",
-        "alter",
-        "keys",
-        "--config",
-        "delete.retention.ms=100",
-    ]);
-    script(&["compact", &source.kafka, "keys"]);
-    produce(&source, "overtaken", 2);
-    call(&source, "DELETE", "/v1/topics/gone", &Value::Null);
-    call(&source, "DELETE", "/v1/topics/recreated", &Value::Null);
-    source.ok(&["topic", "empty", "overtaken", "--yes"]);
-    create_topic(&source, "recreated", &[]);
-    produce(&source, "recreated", 5);
-    source.ok(&["topic", "alter", "kept", "--partitions", "2"]);
-    produce(&source, "kept", 4);
+    change_topics(&source);
     node.ok(&["connector", "resume", "old"]);
 
     let link = until(&node, "four topics stop", |link| {
@@ -122,31 +107,53 @@ fn a_topic_that_differs_stops_and_the_others_go_on() {
     ] {
         until_end(&node, topic, end);
     }
-    until_problem(&node, "is stopped");
+    stops_end_only_by_their_remedies(&node);
+}
+
+fn change_topics(source: &Node) {
+    source.ok(&[
+        "topic",
+        "alter",
+        "keys",
+        "--config",
+        "delete.retention.ms=100",
+    ]);
+    script(&["compact", &source.kafka, "keys"]);
+    produce(source, "overtaken", 2);
+    call(source, "DELETE", "/v1/topics/gone", &Value::Null);
+    call(source, "DELETE", "/v1/topics/recreated", &Value::Null);
+    source.ok(&["topic", "empty", "overtaken", "--yes"]);
+    create_topic(source, "recreated", &[]);
+    produce(source, "recreated", 5);
+    source.ok(&["topic", "alter", "kept", "--partitions", "2"]);
+    produce(source, "kept", 4);
+}
+
+fn stops_end_only_by_their_remedies(node: &Node) {
+    until_problem(node, "is stopped");
     assert_has(
-        &promote(&node, &json!({})),
+        &promote(node, &json!({})),
         &["nothing was promoted", "is stopped"],
     );
     assert_has(
-        &promote(&node, &json!({"topics": ["taken"]})),
+        &promote(node, &json!({"topics": ["taken"]})),
         &["has no copy"],
     );
     let reset = call(
-        &node,
+        node,
         "POST",
         "/v1/connectors/old/reset",
         &json!({"to": "earliest"}),
     );
     assert_has(&reset, &["still copies"]);
 
-    // Both remedies work.
-    let forced = promote(&node, &json!({"topics": ["overtaken"], "force": true}));
+    let forced = promote(node, &json!({"topics": ["overtaken"], "force": true}));
     assert_eq!(forced["promoted"][0]["end_offsets"], json!([3]), "{forced}");
-    produce(&node, "overtaken", 1);
-    call(&node, "DELETE", "/v1/topics/recreated", &Value::Null);
+    produce(node, "overtaken", 1);
+    call(node, "DELETE", "/v1/topics/recreated", &Value::Null);
     node.ok(&["connector", "restart", "old"]);
-    until_end(&node, "recreated", 5);
-    until(&node, "the stop outlasts the restart", |link| {
+    until_end(node, "recreated", 5);
+    until(node, "the stop outlasts the restart", |link| {
         row(link, "topic", "keys")["state"] == "stopped"
     });
 }

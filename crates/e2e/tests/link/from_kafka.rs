@@ -79,7 +79,11 @@ fn topics_a_group_and_schemas_move_with_their_offsets() {
     let mixed = records.into_iter().filter(|line| line["topic"] == "mixed");
     assert_eq!(places(consumed), places(mixed.collect()));
 
-    // This cluster gives out the producer ids that the source's batches had.
+    new_producers_lose_nothing(&node);
+}
+
+/// This cluster gives out the producer ids that the source's batches had.
+fn new_producers_lose_nothing(node: &Node) {
     for offset in (80..92).step_by(2) {
         let sent = script(&["produce", &node.kafka, "mixed", "01", "02"]);
         assert_eq!(
@@ -88,7 +92,7 @@ fn topics_a_group_and_schemas_move_with_their_offsets() {
         );
     }
     assert_eq!(
-        get(&node, "/v1/topics/mixed")["partition_details"][0]["high_watermark"],
+        get(node, "/v1/topics/mixed")["partition_details"][0]["high_watermark"],
         92
     );
 }
