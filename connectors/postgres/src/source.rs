@@ -62,7 +62,8 @@ impl Connector for PostgresSource {
         let findings = async {
             let sql = Sql::connect(settings, &context.runtime).await?;
             probe::check_primary(&sql).await?;
-            probe::findings(&sql, settings, &slot::name(&context.connector)).await
+            let slot = Slot::new(&sql.server, &context.connector, context.cluster);
+            probe::findings(&sql, settings, &slot).await
         };
         findings
             .await
@@ -90,7 +91,7 @@ impl Connector for PostgresSource {
         let mut progress = source::stored_progress(settings, &context.connector, position);
         let status = async {
             let sql = Sql::connect(settings, &context.runtime).await?;
-            Slot::new(&sql.server, &context.connector)
+            Slot::new(&sql.server, &context.connector, context.cluster)
                 .status(&sql)
                 .await
         };
@@ -110,7 +111,7 @@ impl Connector for PostgresSource {
     async fn cleanup(&self, settings: &Settings, context: &SetupContext) -> Result<(), Error> {
         let removed = match Sql::connect(settings, &context.runtime).await {
             Ok(sql) => {
-                Slot::new(&sql.server, &context.connector)
+                Slot::new(&sql.server, &context.connector, context.cluster)
                     .remove(&sql)
                     .await
             }
@@ -119,9 +120,10 @@ impl Connector for PostgresSource {
             Err(error) => Err(error),
         };
         removed.map_err(|OperatorError { kind, message }| {
-            let name = slot::name(&context.connector);
+            let name = slot::name(&context.connector, context.cluster);
+            let publication = slot::publication_name(&context.connector);
             let message = format!(
-                "{message}. The slot retains WAL until it is dropped; by hand: SELECT pg_drop_replication_slot('{name}'); DROP PUBLICATION IF EXISTS {name};"
+                "{message}. The slot retains WAL until it is dropped; by hand: SELECT pg_drop_replication_slot('{name}'); DROP PUBLICATION IF EXISTS {publication}; (keep the publication if another cluster has a connector of this name)"
             );
             Error::external(kind, message)
         })

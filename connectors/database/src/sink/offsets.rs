@@ -1,7 +1,7 @@
 //! The table of offsets in the target: one row for each connector, topic id and partition.
 
 use super::{Lines, Session, Settings, TableName, definition};
-use millstream_connect::{History, OperatorError, SinkContext};
+use millstream_connect::{History, OperatorError, SetupContext, SinkContext};
 use millstream_record::Columns;
 use millstream_types::{ErrorKind, LeaderEpoch, Offset};
 
@@ -179,6 +179,13 @@ impl OffsetRow {
 pub(super) fn rows_of<S: Session>(table: &TableName, connector: &str) -> String {
     let table = table.quoted::<S>();
     format!("{table} WHERE connector = {}", S::literal(connector))
+}
+
+/// Like [`rows_of`], without the rows of another cluster's connector of the same name.
+pub(super) fn own_rows<S: Session>(table: &TableName, context: &SetupContext) -> String {
+    let ids = context.topic_ids.iter().map(|id| format!(", '{id}'"));
+    let rows = rows_of::<S>(table, &context.connector);
+    format!("{rows} AND topic_id IN (''{})", String::from_iter(ids))
 }
 
 fn offset_in(lines: &Lines) -> Option<Offset> {

@@ -32,7 +32,7 @@ pub async fn probe<S: Session>(
                 tables.push(table);
             }
         }
-        let own_offsets = offsets::rows_of::<S>(&offsets, &context.connector);
+        let own_offsets = offsets::own_rows::<S>(&offsets, context);
         let is_new = !has_rows(&mut session, &own_offsets).await;
         for name in &tables {
             let Some(table) = session.describe(name).await? else {
@@ -69,10 +69,7 @@ pub async fn cleanup<S: Session>(
     context: &SetupContext,
 ) -> Result<(), Error> {
     let table = settings.offsets_table();
-    let sql = format!(
-        "DELETE FROM {}",
-        offsets::rows_of::<S>(&table, &context.connector)
-    );
+    let sql = format!("DELETE FROM {}", offsets::own_rows::<S>(&table, context));
     let deleted = async {
         let mut session = S::open(server).await?;
         if session.describe(&table).await?.is_some() {
@@ -86,7 +83,10 @@ pub async fn cleanup<S: Session>(
         // A database that does not exist has no offsets.
         Err(error) if error.kind != ErrorKind::NotFound => Err(Error::external(
             error.kind,
-            format!("{error}; this statement deletes the connector's offsets: {sql};"),
+            format!(
+                "{error}; this statement deletes the connector's offsets, and those of its namesakes in other clusters: DELETE FROM {};",
+                offsets::rows_of::<S>(&table, &context.connector)
+            ),
         )),
         _ => Ok(()),
     }

@@ -236,7 +236,7 @@ impl<S: Session> Writer<S> {
             connector, topic, ..
         } = &self.target.context;
         let message = format!(
-            "table {} no longer has the offset of topic {topic}, so the sink cannot tell which rows table {} has. It goes on when a restore brings the offset back. Otherwise `millstream connector snapshot {connector}` empties the tables and writes them again, and `millstream connector reset {connector}` continues at a position of your choice",
+            "table {} no longer has the offset of topic {topic}, so the sink cannot tell which rows table {} has. It goes on when a restore brings the offset back, or when `url` leads to the earlier database again. Otherwise `millstream connector snapshot {connector}` empties the tables and writes them again, and `millstream connector reset {connector}` continues at a position of your choice",
             self.target.settings.offsets_table(),
             self.target.name
         );

@@ -4,6 +4,7 @@ use super::{Row, Scope, Settings, Table, TableName};
 use async_trait::async_trait;
 use millstream_connect::OperatorError;
 use millstream_runtime::Runtime;
+use millstream_types::ClusterId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
@@ -95,6 +96,7 @@ pub trait Database: Sized + Send + Sync + 'static {
 
 /// Parameters of a session.
 pub struct Context {
+    pub cluster: ClusterId,
     pub runtime: Runtime,
     /// Name of the connector.
     pub connector: String,

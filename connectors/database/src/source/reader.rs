@@ -124,6 +124,7 @@ impl<D: Database> Session<D> {
         };
         let limited = positions.iter().filter(|(_, table)| table.is_limited);
         let parameters = Context {
+            cluster: context.cluster,
             runtime: context.runtime.clone(),
             connector: context.connector.clone(),
             settings: settings.clone(),

@@ -134,8 +134,12 @@ async fn the_offset_of_the_target_wins_and_a_reset_changes_it() {
         .unwrap();
     rig.settle("t").await;
     assert_eq!(rig.sql(COUNTS), "7|5");
+    rig.sql("INSERT INTO millstream_offsets VALUES ('c', 'other-cluster', 0, 't', 1, '', 't')");
     rig.host.delete(&key()).await.unwrap();
-    assert_eq!(rig.sql("SELECT count(*) FROM millstream_offsets"), "0");
+    assert_eq!(
+        rig.sql("SELECT topic_id FROM millstream_offsets"),
+        "other-cluster"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -3,7 +3,7 @@
 
 use super::catalog::{Catalog, Relation, tables};
 use super::session::Session;
-use super::slot::create_publication;
+use super::slot::{Slot, create_publication};
 use super::sql::{Sql, get, qualified};
 use crate::connection::quote;
 use millstream_connect::{Finding, OperatorError, Severity, Table, TableColumn};
@@ -47,15 +47,21 @@ pub(super) async fn check_primary(sql: &Sql) -> Result<(), OperatorError> {
         .failure(ErrorKind::Unavailable, "capture changes", reason))
 }
 
-/// Returns all missing prerequisites and risks. `slot` is the name of the slot and publication.
+/// Returns all missing prerequisites and risks.
 pub(super) async fn findings(
     sql: &Sql,
     settings: &Settings,
-    slot: &str,
+    slot: &Slot,
 ) -> Result<Vec<Finding>, OperatorError> {
-    let row = sql.row(ACTION, SERVER, &[&slot]).await?;
-    let mut findings = server_errors(&row, slot, &quote(sql.server.address.user()))?;
-    let mut catalog = Catalog::new(slot, settings.scope::<Session>());
+    if let Some(rival) = slot.rival(sql).await? {
+        return Ok(vec![Finding::error(format!(
+            "another cluster's connector of this name reads database {:?}, through replication slot {rival}: correct `url`, or give this connector another name (`prefix` keeps its topics). Only if that cluster is gone for good, run SELECT pg_drop_replication_slot('{rival}')",
+            sql.server.address.database()
+        ))]);
+    }
+    let row = sql.row(ACTION, SERVER, &[&slot.name]).await?;
+    let mut findings = server_errors(&row, &slot.name, &quote(sql.server.address.user()))?;
+    let mut catalog = Catalog::new(&slot.publication, settings.scope::<Session>());
     let relations = catalog.selected(sql).await?;
     let named = &catalog.scope.names;
     for name in named {
@@ -84,7 +90,7 @@ pub(super) async fn findings(
         }
         findings.extend(table_warnings(relation, settings.format));
     }
-    findings.extend(publication(sql, slot, &publishable, owns_all).await?);
+    findings.extend(publication(sql, &slot.publication, &publishable, owns_all).await?);
     findings.extend(server_warnings(&row)?);
     Ok(findings)
 }

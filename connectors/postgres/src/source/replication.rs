@@ -43,8 +43,9 @@ impl Replication {
     ) -> Result<Self, OperatorError> {
         let server = &slot.server;
         let name = &slot.name;
+        let publication = &slot.publication;
         let command = format!(
-            "START_REPLICATION SLOT {name} LOGICAL {start} (proto_version '1', publication_names '{name}', messages 'true')"
+            "START_REPLICATION SLOT {name} LOGICAL {start} (proto_version '1', publication_names '{publication}', messages 'true')"
         );
         let started = server
             .limited(CONNECT_LIMIT, ACTION, wire.query(&command))

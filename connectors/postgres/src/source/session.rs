@@ -87,12 +87,9 @@ impl Database for Session {
     ) -> Result<(Self, Position), OperatorError> {
         let sql = Sql::connect(&context.settings, &context.runtime).await?;
         probe::check_primary(&sql).await?;
-        let slot = Slot::new(&sql.server, &context.connector);
+        let slot = Slot::new(&sql.server, &context.connector, context.cluster);
         if stored.is_none() {
-            refuse(
-                &sql,
-                probe::findings(&sql, &context.settings, &slot.name).await?,
-            )?;
+            refuse(&sql, probe::findings(&sql, &context.settings, &slot).await?)?;
         }
         let mut wire = Wire::connect(&sql.server).await?;
         let position = match stored {
@@ -101,7 +98,7 @@ impl Database for Session {
         };
         let replication =
             Replication::start(wire, &slot, position.lsn, context.committed.clone()).await?;
-        let mut catalog = Catalog::new(&slot.name, context.scope.clone());
+        let mut catalog = Catalog::new(&slot.publication, context.scope.clone());
         let relations = catalog.selected(&sql).await?;
         let exists = |name: &TableName| relations.iter().any(|other| other.table.name == *name);
         // A misspelled name must not end the capture of the table that was meant.
@@ -143,7 +140,7 @@ impl Database for Session {
 
     async fn tables(&mut self) -> Result<Vec<Result<Table, Refused>>, OperatorError> {
         let mut relations = self.read_catalog().await?;
-        let common = probe::publication_problem(&self.sql, &self.slot.name).await?;
+        let common = probe::publication_problem(&self.sql, &self.slot.publication).await?;
         let mut reasons = HashMap::new();
         for relation in &relations {
             let reason = match &common {
@@ -157,7 +154,7 @@ impl Database for Session {
             relations = self.read_catalog().await?;
         }
         (self.outlines)
-            .add(&self.sql, &self.slot.name, &mut relations)
+            .add(&self.sql, &self.slot.publication, &mut relations)
             .await?;
         // A table that has appeared between the two reads is left for the next call.
         let found = |Relation { oid, table, .. }: Relation| {
@@ -290,7 +287,7 @@ impl Session {
             .await?;
         let statement = format!(
             "ALTER PUBLICATION {} ADD TABLE {}",
-            self.slot.name,
+            self.slot.publication,
             relation.source()
         );
         if self.limited.contains(name) {

@@ -6,13 +6,15 @@ use super::wire::Wire;
 use crate::connection::{CONNECT_LIMIT, Server};
 use millstream_connect::OperatorError;
 use millstream_connector_database::source::Status;
-use millstream_types::ErrorKind;
+use millstream_types::{ClusterId, ErrorKind};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::time::Duration;
 
 /// Maximum length of a name in PostgreSQL.
 const NAME_BYTES_MAX: usize = 63;
+/// Length of the result of [`suffix`].
+const SUFFIX_BYTES: usize = 9;
 /// Time that the process of a slot gets to end, in milliseconds.
 const TERMINATE_MS: i64 = 5000;
 const CREATE_LIMIT: Duration = Duration::from_secs(20);
@@ -61,29 +63,39 @@ pub(super) struct Position {
     publication: u32,
 }
 
-/// The slot and the publication of a connector, which have the same name.
+/// The slot and the publication of a connector.
 pub(super) struct Slot {
     pub server: Server,
     pub name: String,
+    pub publication: String,
     connector: String,
 }
 
-/// Returns the name of a connector's slot and publication, which needs no quotes.
-pub(super) fn name(connector: &str) -> String {
+/// Returns the name of a connector's slot. It has the cluster in it, so that no other cluster drops
+/// or advances the slot.
+pub(super) fn name(connector: &str, cluster: ClusterId) -> String {
+    publication_name(connector) + &suffix(&cluster.to_string())
+}
+
+/// Returns the name of a connector's publication, which needs no quotes. An administrator can know
+/// it without the cluster.
+pub(super) fn publication_name(connector: &str) -> String {
     let is_legal = |letter: char| matches!(letter, 'a'..='z' | '0'..='9' | '_');
     let exact = format!("millstream_{connector}");
-    if exact.len() <= NAME_BYTES_MAX && exact.chars().all(is_legal) {
+    if exact.len() <= NAME_BYTES_MAX - SUFFIX_BYTES && exact.chars().all(is_legal) {
         return exact;
     }
-    let hash = ring::digest::digest(&ring::digest::SHA256, connector.as_bytes());
-    let hash: String = hash.as_ref()[..4]
-        .iter()
-        .map(|byte| format!("{byte:02x}"))
-        .collect();
     let similar = exact
         .to_ascii_lowercase()
         .replace(|letter| !is_legal(letter), "_");
-    format!("{similar:.*}_{hash}", NAME_BYTES_MAX - hash.len() - 1)
+    let hash = suffix(connector);
+    format!("{similar:.*}{hash}", NAME_BYTES_MAX - 2 * SUFFIX_BYTES)
+}
+
+fn suffix(text: &str) -> String {
+    let hash = ring::digest::digest(&ring::digest::SHA256, text.as_bytes());
+    let digits = hash.as_ref()[..4].iter().map(|byte| format!("{byte:02x}"));
+    format!("_{}", String::from_iter(digits))
 }
 
 /// Returns the statement that creates a publication for tables, each as [`Relation::source`].
@@ -96,22 +108,40 @@ pub(super) fn create_publication(name: &str, tables: &[String]) -> String {
 }
 
 impl Slot {
-    pub fn new(server: &Server, connector: &str) -> Self {
+    pub fn new(server: &Server, connector: &str, cluster: ClusterId) -> Self {
         Self {
             server: server.clone(),
-            name: name(connector),
+            name: name(connector, cluster),
+            publication: publication_name(connector),
             connector: connector.to_owned(),
         }
+    }
+
+    /// Returns the slot of another cluster's connector that uses the same publication.
+    pub async fn rival(&self, sql: &Sql) -> Result<Option<String>, OperatorError> {
+        const RIVALS: &str = "
+            SELECT slot_name::text FROM pg_replication_slots
+            WHERE slot_name::text ~ ('^' || $2::text || '_[0-9a-f]{8}$') AND slot_name <> $1::text
+                AND database = current_database()";
+        let rows = sql
+            .query(
+                "list the replication slots",
+                RIVALS,
+                &[&self.name, &self.publication],
+            )
+            .await?;
+        rows.first().map(|row| get(row, 0)).transpose()
     }
 
     /// Creates the publication if it is missing, and then a new slot. Returns the slot's position.
     pub async fn create(&self, sql: &Sql, wire: &mut Wire) -> Result<Position, OperatorError> {
         let name = &self.name;
         if self.publication(sql).await?.is_none() {
-            let action = format!("create publication {name}");
-            sql.execute(&action, &create_publication(name, &[])).await?;
+            let action = format!("create publication {}", self.publication);
+            sql.execute(&action, &create_publication(&self.publication, &[]))
+                .await?;
         }
-        // A slot without a position is from a start that ended before its first commit.
+        // A slot without a position is from before a reset, or from a start without a commit.
         self.drop_slot(sql).await?;
         let failover = if sql.connection.version >= 170_000 {
             ", failover => true"
@@ -184,7 +214,7 @@ impl Slot {
         if self.publication(sql).await? == Some(position.publication) {
             return Ok(());
         }
-        Err(self.gap(&format!("publication {} was dropped", self.name)))
+        Err(self.gap(&format!("publication {} was dropped", self.publication)))
     }
 
     /// Returns the size of the WAL that the slot retains, and warns if that is too much.
@@ -225,7 +255,7 @@ impl Slot {
     ) -> Result<(), OperatorError> {
         let statement = format!(
             "ALTER PUBLICATION {} {verb} TABLE {}",
-            self.name,
+            self.publication,
             table.source()
         );
         sql.execute(&format!("run {statement}"), &statement).await
@@ -242,28 +272,33 @@ impl Slot {
                 AND coalesce(to_jsonb(r) ->> 'prattrs', to_jsonb(r) ->> 'prqual') IS NULL";
         let oids: Vec<u32> = selected.iter().map(|relation| relation.oid).collect();
         for row in sql
-            .query("read the publication", OTHERS, &[&self.name, &oids])
+            .query("read the publication", OTHERS, &[&self.publication, &oids])
             .await?
         {
             let table: &str = get(&row, 0)?;
-            let statement = format!("ALTER PUBLICATION {} DROP TABLE ONLY {table}", self.name);
+            let statement = format!(
+                "ALTER PUBLICATION {} DROP TABLE ONLY {table}",
+                self.publication
+            );
             sql.execute(&format!("run {statement}"), &statement).await?;
         }
         Ok(())
     }
 
-    /// Drops the slot, and the publication unless another user has provided it.
+    /// Drops the slot, and the publication unless another user has provided it, or another cluster
+    /// reads it.
     pub async fn remove(&self, sql: &Sql) -> Result<(), OperatorError> {
         const TERMINATE: &str = "
             SELECT pg_terminate_backend(active_pid, $2) FROM pg_replication_slots
             WHERE slot_name = $1::text AND database = current_database()";
         const OWN: &str = "SELECT FROM pg_publication WHERE pubname = $1::text AND pg_has_role(pubowner, 'USAGE')";
-        let name = &self.name;
-        let action = format!("drop replication slot and publication {name}");
-        sql.query(&action, TERMINATE, &[name, &TERMINATE_MS])
+        let name = &self.publication;
+        let action = format!("drop publication {name} and its replication slot");
+        sql.query(&action, TERMINATE, &[&self.name, &TERMINATE_MS])
             .await?;
         self.drop_slot(sql).await?;
-        if !sql.query(&action, OWN, &[name]).await?.is_empty() {
+        let is_own = !sql.query(&action, OWN, &[name]).await?.is_empty();
+        if is_own && self.rival(sql).await?.is_none() {
             sql.execute(&action, &format!("DROP PUBLICATION {name}"))
                 .await?;
         }
@@ -281,7 +316,7 @@ impl Slot {
     async fn publication(&self, sql: &Sql) -> Result<Option<u32>, OperatorError> {
         const OID: &str = "SELECT oid FROM pg_publication WHERE pubname = $1::text";
         let rows = sql
-            .query("read the publication", OID, &[&self.name])
+            .query("read the publication", OID, &[&self.publication])
             .await?;
         rows.first().map(|row| get(row, 0)).transpose()
     }
@@ -374,8 +409,8 @@ mod tests {
     #[test]
     fn similar_connectors_have_different_slots() {
         let long = "x".repeat(80);
-        let names = ["a_b", "a-b", "A_b", &long, &long[1..]].map(name);
-        assert_eq!(names[0], "millstream_a_b");
+        let names = ["a_b", "a-b", "A_b", &long, &long[1..]].map(|one| name(one, ClusterId::ZERO));
+        assert!(names[0].starts_with("millstream_a_b_"));
         assert!(names.iter().all(|name| name.len() <= NAME_BYTES_MAX));
         assert_eq!(std::collections::BTreeSet::from(names).len(), 5);
     }

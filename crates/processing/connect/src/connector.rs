@@ -6,7 +6,7 @@ use crate::{
 use async_trait::async_trait;
 use millstream_runtime::Runtime;
 use millstream_task::{ErrorPolicy, Operator, SourceHandle, SourceProgress, SourceReader, Topics};
-use millstream_types::{ErrorKind, TopicId};
+use millstream_types::{ClusterId, ErrorKind, TopicId};
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -85,6 +85,8 @@ pub struct ConnectorType {
 
 /// Parameters for creating a source's reader.
 pub struct SourceContext {
+    /// Tells this cluster from others that use the same external system.
+    pub cluster: ClusterId,
     /// Clock, random numbers, compute threads and task spawning.
     pub runtime: Runtime,
     /// Name of the connector.

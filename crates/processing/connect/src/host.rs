@@ -21,7 +21,7 @@ use millstream_task::{
     Deployment, DeploymentKind, FunctionReference, FunctionRunner, FunctionUse, Guarantee, Impact,
     Kind, Origin, Plan, SourcePlan, SourceProgress, TopicView, Topics, Work,
 };
-use millstream_types::{ErrorKind, PartitionIndex, TopicPartition};
+use millstream_types::{ClusterId, ErrorKind, PartitionIndex, TopicPartition};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -39,6 +39,8 @@ const SECRET_FILE_BYTES_MAX: u64 = 64 << 10;
 pub struct ConnectorHost {
     /// Clock, random numbers, compute threads and task spawning.
     pub runtime: Runtime,
+    /// Tells this cluster from others that use the same external system.
+    pub cluster: ClusterId,
     /// Port to the log.
     pub topics: Arc<dyn Topics>,
     /// Port to the schema registry.
@@ -96,11 +98,25 @@ impl Kind for ConnectorHost {
         next: Option<&Deployment>,
     ) -> Result<Impact, millstream_task::Error> {
         let kind = &current.spec["type"];
+        let direction = self.types.direction(kind.as_str().unwrap_or_default());
         // A position, and what a connector keeps in its external system, belong to its type.
-        if next.is_some_and(|next| next.spec["type"] == *kind) {
-            return Ok(Impact::default());
+        if let Some(next) = next.filter(|next| next.spec["type"] == *kind) {
+            let name = &current.key.name;
+            let effect = match direction {
+                _ if next.spec["settings"]["url"] == current.spec["settings"]["url"] => None,
+                Some(Direction::Sink) => Some(format!(
+                    "warning: another target lacks the earlier records, and a sink to another database waits for `millstream connector snapshot {name}`"
+                )),
+                _ => self.is_measured(current).then(|| format!(
+                    "warning: with another database it fails until `millstream connector reset {name} --to earliest`"
+                )),
+            };
+            return Ok(Impact {
+                effects: Vec::from_iter(effect),
+                ..Impact::default()
+            });
         }
-        let loss = match self.types.direction(kind.as_str().unwrap_or_default()) {
+        let loss = match direction {
             Some(Direction::Sink) => "its progress",
             _ if self.is_measured(current) => {
                 "its position, and its replication slot if it has one"
@@ -315,6 +331,7 @@ impl ConnectorHost {
         let runtime = self.runtime.clone();
         let dead_letter_topic = spec.dead_letters(&connector);
         let schemas = self.schemas.clone();
+        let cluster = self.cluster;
         let is_transformed = spec.transform.is_some();
         let topics = spec.topics;
         let policy = spec.on_error;
@@ -327,6 +344,7 @@ impl ConnectorHost {
             secrets,
             reader: Box::new(move |task, position, handle| {
                 let context = SourceContext {
+                    cluster,
                     runtime: runtime.clone(),
                     connector: connector.clone(),
                     topics: topics.clone(),

@@ -2,10 +2,15 @@
 
 use crate::Outgoing;
 use millstream_runtime::Runtime;
+use millstream_types::{ClusterId, TopicId};
 use serde::Serialize;
 
 /// Parameters of the calls that reach an external system outside of a task.
 pub struct SetupContext {
+    /// Tells this cluster from others that use the same external system.
+    pub cluster: ClusterId,
+    /// Ids of all topics of this cluster.
+    pub topic_ids: Vec<TopicId>,
     /// Clock, random numbers, compute threads and task spawning.
     pub runtime: Runtime,
     /// Name of the connector.

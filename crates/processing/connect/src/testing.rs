@@ -22,7 +22,7 @@ use millstream_task::{
 };
 use millstream_task_memory::{MemoryDeployments, MemoryTopics};
 use millstream_telemetry::Metrics;
-use millstream_types::{ErrorKind, PartitionIndex, TopicPartition};
+use millstream_types::{ClusterId, ErrorKind, PartitionIndex, TopicPartition};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -37,6 +37,8 @@ const POLLS_MAX: u32 = 6_000;
 
 /// A node that runs connectors. Changes of its fields apply from the next start.
 pub struct TestNode {
+    /// Id of the node's cluster.
+    pub cluster: ClusterId,
     /// The node's log.
     pub topics: Arc<MemoryTopics>,
     /// The node's schema registry.
@@ -61,6 +63,7 @@ impl TestNode {
     #[must_use]
     pub fn new(types: ConnectorTypes) -> Self {
         Self {
+            cluster: ClusterId::ZERO,
             topics: Arc::new(MemoryTopics::new()),
             schemas: Arc::default(),
             config: Config::default(),
@@ -107,6 +110,7 @@ impl TestNode {
         let connections = self.connections.clone();
         let runtime = (self.runtime)();
         ConnectorHost {
+            cluster: self.cluster,
             sender: Arc::new(Sender::new(runtime.clock.clone())),
             connections: Arc::new(move |name| connections.get(name).cloned()),
             runtime,
@@ -240,6 +244,8 @@ pub async fn until_state(host: &Host, state: State) -> DeploymentStatus {
 pub fn setup_context() -> SetupContext {
     let runtime = Runtime::real();
     SetupContext {
+        cluster: ClusterId::ZERO,
+        topic_ids: Vec::new(),
         connector: "c".into(),
         topics: Vec::new(),
         compacted_topics: Vec::new(),

@@ -1,9 +1,12 @@
 //! The slot, and databases and logs that fail.
 
 use super::{Pipeline, shared_server};
+use millstream_connect::testing::TestNode;
+use millstream_connect::{ConnectorTypes, Severity};
+use millstream_connector_postgres::PostgresSource;
 use millstream_task::{ResetTo, State};
 use millstream_task_memory::Operation;
-use millstream_types::ErrorKind;
+use millstream_types::{ClusterId, ErrorKind};
 use serde_json::json;
 
 const TABLE: &str = "CREATE TABLE t (id int PRIMARY KEY, v text); INSERT INTO t VALUES (1), (2)";
@@ -73,6 +76,43 @@ async fn paused_and_failed_sources_measure_their_slot() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn another_cluster_leaves_the_slot_and_the_publication_alone() {
+    const REFUSAL: &str = "another cluster's connector";
+    let first = Pipeline::new("shared", TABLE);
+    first.start(json!({})).await;
+    let mut node = TestNode::new(ConnectorTypes::default().with_source(PostgresSource));
+    node.cluster = "AAAAAAAAAAAAAAAAAAAAAQ".parse::<ClusterId>().unwrap();
+    let second = Pipeline {
+        name: first.name,
+        server: first.server.clone(),
+        host: node.start(),
+        node,
+    };
+    for is_paused in [false, true] {
+        if is_paused {
+            first.release_slot().await;
+        }
+        first.sql("INSERT INTO t SELECT max(id) + 1 FROM t");
+        let finding = second.probe(json!({})).await.remove(0);
+        assert_eq!(finding.severity, Severity::Error);
+        assert!(finding.message.contains(REFUSAL), "{finding:?}");
+        second.deploy(json!({})).await;
+        second.until_error(State::Failed, &[REFUSAL]).await;
+        second.host.delete(&second.key()).await.unwrap();
+    }
+    first.resume().await;
+    first.until_records("t", 4).await;
+
+    // A forced deletion leaves the slot, which the same cluster takes again.
+    first.release_slot().await;
+    first.host.force_delete(&first.key()).await.unwrap();
+    first.start(json!({})).await;
+    first.host.delete(&first.key()).await.unwrap();
+    second.start(json!({})).await;
+    second.until_equal("t").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn deleted_topic_is_filled_again() {
     let pipeline = Pipeline::new("deleted", TABLE);
     pipeline.start(json!({})).await;
@@ -118,11 +158,11 @@ async fn gap_stops_the_connector_until_a_reset_copies_again() {
     pipeline.start(json!({})).await;
     for (damage, reason) in [
         (
-            "SELECT pg_drop_replication_slot('millstream_gap')",
-            "slot millstream_gap no longer exists",
+            "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE database = 'gap'",
+            "no longer exists",
         ),
         (
-            "SELECT pg_replication_slot_advance('millstream_gap', pg_current_wal_lsn())",
+            "SELECT pg_replication_slot_advance(slot_name, pg_current_wal_lsn()) FROM pg_replication_slots WHERE database = 'gap'",
             "ahead of the connector's position",
         ),
         (
@@ -175,7 +215,7 @@ async fn outages_are_retried_but_another_server_or_a_lost_slot_is_not() {
         .unwrap_err()
         .message;
     assert!(
-        refusal.contains("pg_drop_replication_slot('millstream_outage')"),
+        refusal.contains("pg_drop_replication_slot('millstream_outage_"),
         "{refusal}"
     );
     pipeline.own_server().restart();

@@ -120,6 +120,7 @@ impl Parts {
         let types = self.core.connector_types.clone();
         let stored = self.access.clone();
         ConnectorHost {
+            cluster: self.core.quorum.cluster_id(),
             runtime: runtime.clone(),
             topics,
             schemas: Arc::new(QuorumSchemas(self.core.quorum.clone())),

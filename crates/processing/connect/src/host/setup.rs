@@ -143,6 +143,8 @@ impl ConnectorHost {
         }));
         let compacted = self.topics.topics().into_iter().filter(is_compacted);
         SetupContext {
+            cluster: self.cluster,
+            topic_ids: self.topics.topics().iter().map(|topic| topic.id).collect(),
             compacted_topics: compacted
                 .map(|topic| topic.name)
                 .filter(|name| topics.contains(name))
