@@ -166,7 +166,9 @@ impl<'a> Trial<'a> {
             Some(spec) => trial.try_spec(spec).await,
             None => trial.try_deletion().await,
         };
-        trial.change.error = checked.err().map(|ApiError(error)| error.message);
+        trial.change.error = checked
+            .err()
+            .map(|ApiError(error)| error.message.replace(" and then resume", " and try again"));
         if let Some(spec) = &proposal.spec {
             trial.find_secrets(spec);
         }
@@ -327,6 +329,11 @@ impl<'a> Trial<'a> {
         for hidden in (Masked { spec, shown }).hidden() {
             if hidden.is_credential() {
                 self.change.inline_secrets.push(hidden.path.join("."));
+            } else if hidden.is_secret_url() && self.change.action != Action::None {
+                self.change.effects.push(format!(
+                    "warning: everyone who reads the URL in {} can post to it, so write ${{env:MILLSTREAM_SECRET_NAME}}",
+                    hidden.path.join(".")
+                ));
             }
             if let Some(error) = &mut self.change.error
                 && hidden.text.len() >= MASKED_BYTES_MIN

@@ -112,6 +112,14 @@ impl Hidden<'_> {
         }
     }
 
+    /// Returns whether the text is a URL whose path usually is the only credential, as with Slack.
+    pub fn is_secret_url(&self) -> bool {
+        matches!(&self.path[..], [field] if field == "to" || field == "heartbeat")
+            || ["://hooks.", "/api/webhooks/"]
+                .iter()
+                .any(|part| self.text.contains(part))
+    }
+
     /// Returns the JSON pointer of the text.
     pub fn pointer(&self) -> String {
         let step = |key: &String| format!("/{}", key.replace('~', "~0").replace('/', "~1"));
