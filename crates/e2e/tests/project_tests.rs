@@ -146,15 +146,34 @@ fn failures_name_their_place_and_cause() {
 }
 
 #[test]
+fn queries_of_alerts_are_compiled() {
+    let manifest = "name = 'shop'\n[alert.a]\nsql = 'SELECT n FROM foreign_topic'\n\
+                    [alert.b]\nsql = 'SELECT id FROM stock'\n[alert.c]\nsql = 'SELECT nope FROM stock'";
+    let folder = project(&[
+        ("project.toml", manifest),
+        (
+            "sql/stock.sql",
+            "CREATE TABLE stock (id bigint PRIMARY KEY)",
+        ),
+        ("tests/deep/a.toml", "[[step]]\nadvance = '1s'"),
+    ]);
+    let (code, printed) = test(folder.path(), &[]);
+    assert_eq!(code, Some(1), "{printed}");
+    for part in ["FAILED  tests/deep/a.toml", "alert/c: ", "nope"] {
+        assert!(printed.contains(part), "{printed}");
+    }
+}
+
+#[test]
 fn all_files_are_checked_before_the_first_runs() {
     let folder = project(&[
         ("project.toml", "name = 'shop'"),
         ("tests/a.toml", "[[step]]\nadvance = '1s'"),
-        ("tests/b.toml", "[[step]]\nadvnace = '1s'"),
+        ("tests/b/b.toml", "[[step]]\nadvnace = '1s'"),
         ("tests/c.toml", "[[step]]\nsend.t = 'c.jsonl'"),
         ("tests/c.jsonl", "{}\n\n{\"vlue\": 1}"),
     ]);
-    let errors = "error: tests/b.toml:2: unknown key \"advnace\"; did you mean \"advance\"?\n\
+    let errors = "error: tests/b/b.toml:2: unknown key \"advnace\"; did you mean \"advance\"?\n\
                   tests/c.jsonl:3: unknown key \"vlue\"; did you mean \"value\"?\n";
     assert_eq!(test(folder.path(), &[]), (Some(2), errors.to_owned()));
     let (code, printed) = test(folder.path(), &["a.toml", "d.toml"]);

@@ -17,6 +17,7 @@ use junit::Outcome;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use tokio::time::Instant;
+use walkdir::WalkDir;
 
 /// Folder of the test files, inside a project.
 const TESTS: &str = "tests";
@@ -85,9 +86,16 @@ fn load(project: &Path, filter: &[String]) -> Result<Vec<TestFile>, Error> {
     let folder = project.join(TESTS);
     let mut names = Vec::new();
     if folder.exists() {
-        let entries = std::fs::read_dir(&folder).and_then(Iterator::collect::<Result<Vec<_>, _>>);
-        for entry in entries.map_err(|error| Error::file("read", &folder, &error))? {
-            names.push(format!("{TESTS}/{}", entry.file_name().display()));
+        for entry in WalkDir::new(&folder).follow_links(true) {
+            let entry = entry
+                .map_err(|error| Error::file("read", &folder, &std::io::Error::from(error)))?;
+            let path = entry.path();
+            names.push(
+                path.strip_prefix(project)
+                    .unwrap_or(path)
+                    .display()
+                    .to_string(),
+            );
         }
     }
     names.retain(|name| name.ends_with(".toml"));

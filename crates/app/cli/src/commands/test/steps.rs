@@ -6,10 +6,11 @@ use super::file::{Named, Placed, Step, TestFile};
 use super::record::Record;
 use crate::error::Error;
 use crate::http::segment;
-use crate::project::Project;
+use crate::project::{self, Kind, Project};
 use crate::test_node::TestNode;
 use millstream_task::{DeploymentKey, DeploymentStatus};
 use reqwest::Method;
+use serde_json::json;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -46,6 +47,7 @@ pub async fn run(node: &TestNode, project: &Project, file: &TestFile) -> Result<
     }
     let applied = node.apply(&project).await;
     applied.map_err(|error| format!("before the first step: {error}"))?;
+    compile_alerts(node, project).await?;
     let mut run = Run {
         node,
         compared: BTreeMap::new(),
@@ -56,6 +58,28 @@ pub async fn run(node: &TestNode, project: &Project, file: &TestFile) -> Result<
     for step in &file.steps {
         if let Err(Failure { place, item }) = run.step(step).await {
             return Err(format!("{place}: {}: {item}", step.title));
+        }
+    }
+    Ok(())
+}
+
+/// Compiles the queries of the alerts, except those over topics that only the cluster has.
+async fn compile_alerts(node: &TestNode, mut alerts: Project) -> Result<(), String> {
+    (alerts.objects).retain(|one| one.id.kind == Kind::Alert && one.spec["sql"].is_string());
+    for alert in &mut alerts.objects {
+        alert.spec = json!({"sql": alert.spec["sql"]});
+    }
+    let changes = project::graph(node.client(), &alerts).await;
+    let changes = changes.map_err(|error| error.to_string())?;
+    for (alert, change) in alerts.objects.iter().zip(changes) {
+        let mut missing = change
+            .missing
+            .iter()
+            .filter_map(|id| id.strip_prefix("topic/"));
+        if let Some(error) = &change.error
+            && !missing.any(|topic| error.contains(topic))
+        {
+            return Err(format!("{}: {}: {error}", alert.origin, alert.id));
         }
     }
     Ok(())
