@@ -24,6 +24,9 @@ use millstream_types::TimestampMs;
 use serde_json::json;
 use std::collections::BTreeMap;
 
+const HISTORY_STAYS: &str =
+    "After apply, functions, streams and rules treat only new records this way.";
+
 /// Settings of a preview.
 pub struct Preview {
     /// Start of the history, as an age or a time.
@@ -57,6 +60,7 @@ pub async fn preview(
     }
     let sides = Sides::gather(cluster, &project.name, &plan).await?;
     let scope = Scope::of(&sides);
+    eprintln!("preview: copying the inputs");
     let history = History::copy(cluster, scope.inputs(), &preview.since).await?;
     let setup = Setup {
         cluster,
@@ -107,14 +111,20 @@ async fn compare(setup: &Setup<'_>, trials: &mut Vec<Trial>) -> Result<Findings,
     for side in [Side::Before, Side::After] {
         let trial = Trial::run(setup, side, trials).await?;
         for (id, error) in &trial.failed_steps {
-            scope.skip(id, format!("it fails {side}: {error}"));
+            let reason = match side {
+                Side::Before => format!("it fails {side}: {error}"),
+                Side::After => format!("it fails {side}"),
+            };
+            scope.skip(id, reason);
         }
         for (name, error) in &trial.failed_outputs {
             unread.insert(name.clone(), format!("it can't be read {side}: {error}"));
         }
         if side == Side::After {
             for (id, error) in &trial.failed_steps {
-                failures.push(format!("{id} fails {side}: {error}"));
+                failures.push(format!(
+                    "{id} fails {side}: {error}\nCorrect it, or set its on_error in the project"
+                ));
             }
             for (name, error) in &trial.failed_outputs {
                 failures.push(format!("view/{name} fails {side}: {error}"));
@@ -166,7 +176,7 @@ impl Findings {
                 json!({"topic": input.topic, "records": input.records, "whole": input.is_whole}),
             );
         }
-        lines.push("Outputs:".to_owned());
+        lines.extend((!self.outputs.is_empty()).then(|| "Outputs:".to_owned()));
         let mut outputs = Vec::new();
         for (output, difference) in &self.outputs {
             let noun = output.content.noun();
@@ -181,11 +191,15 @@ impl Findings {
             lines.push(format!("  {name}: {reason}"));
         }
         let differing = self.outputs.iter().filter(|(_, one)| !one.is_empty());
-        lines.push(format!(
-            "Differences in {} of {}. Nothing was changed.",
-            differing.count(),
-            counted(self.outputs.len(), "previewed output")
-        ));
+        let differing = differing.count();
+        lines.extend((differing > 0).then(|| HISTORY_STAYS.to_owned()));
+        lines.push(match self.outputs.len() {
+            0 => "No output was previewed. Nothing was changed.".to_owned(),
+            count => format!(
+                "Differences in {differing} of {}. Nothing was changed.",
+                counted(count, "previewed output")
+            ),
+        });
         let answer = json!({"inputs": inputs, "outputs": outputs, "not_previewed": self.left_out});
         print_result(format, &lines.join("\n"), &answer)
     }

@@ -42,6 +42,8 @@ impl Trial {
         trials: &'t mut Vec<Self>,
     ) -> Result<&'t Self, Error> {
         let at = trials.len();
+        let again = if at > 1 { " again" } else { "" };
+        eprintln!("preview: running the pipeline {side}{again}");
         trials.push(Self {
             node: TestNode::start(setup.now).await?,
             failed_steps: BTreeMap::new(),
@@ -140,10 +142,39 @@ impl Trial {
             let (Some(step), Some(cause), Ok(())) = (step, failed.error, deleted) else {
                 return Err(error);
             };
-            let cause = format!("{} (offsets are those of the copy)", cause.message);
+            let cause = self.explain(&cause.message).await;
             self.failed_steps.insert(step.id().clone(), cause);
         }
         Ok(())
+    }
+
+    /// Returns a step's error with the record that it names, and without the advice for a deployment.
+    async fn explain(&self, message: &str) -> String {
+        let cause = message.split("; no later record").next().unwrap_or(message);
+        match self.named_record(cause).await {
+            Some(record) => format!("{cause}\nThat record of the copy is {record:.400}"),
+            None => format!("{cause} (offsets are those of the copy)"),
+        }
+    }
+
+    async fn named_record(&self, cause: &str) -> Option<String> {
+        let (_, place) = cause.split_once("the record at offset ")?;
+        let (offset, place) = place.split_once(" of ")?;
+        let (topic, partition) = place.split(' ').next()?.rsplit_once('-')?;
+        let wanted = [partition, offset].map(|number| number.parse::<i64>().ok());
+        let client = self.node.client();
+        let path = format!("/v1/topics/{}/records?decode=json", segment(topic));
+        let mut found = None;
+        let find = |line: &[u8]| {
+            let record: Value = serde_json::from_slice(line).unwrap_or_default();
+            if ["partition", "offset"].map(|field| record[field].as_i64()) == wanted {
+                found = Some(shown(Record::parse(line)?, Content::Records));
+            }
+            Ok(())
+        };
+        let request = client.request(Method::GET, &path);
+        each_line(client, request, find).await.ok()?;
+        found
     }
 
     /// Writes the rows or records of an output to a file, one per line.
