@@ -164,7 +164,7 @@ fn changes_show_their_fields_and_losses(api: &Api, objects: &Value) {
         ["destination", "/connection", "none", {"error": "does not exist", "may_resolve": true, "missing": ["connection/none"]}],
         ["webhook", "/secret", "hush-new", {"fields": field("secret", "***", "***"), "reads": ["topic/bus.shop"]}],
         ["webhook", "/secret", "${env:MILLSTREAM_SECRET_NONE}", {"error": "is not set", "may_resolve": false}],
-        ["function", "/settings/mode", "dedup", {"fields": field("settings.mode", "count", "dedup"), "effects": ["keeps its state"]}],
+        ["function", "/settings/mode", "dedup", {"fields": field("settings.mode", "count", "dedup"), "effects": ["keeps its state", "continues at its offsets; its earlier results stay"]}],
         ["function", "/state", {"key_by": "user"}, {"recreate": true, "losses": "the state of 1 keys"}],
         ["connector", "/settings/url", "http://127.0.0.1:9/hush-new", {"fields": field("settings.url", url, url)}],
         ["connector", "/settings/url", url, {"action": "none"}],
@@ -173,6 +173,7 @@ fn changes_show_their_fields_and_losses(api: &Api, objects: &Value) {
         ["rule", "/targets/1/id", "other", {"losses": "its target h"}],
         ["rule", "/input", {"topic": "raw"}, {"losses": "its progress in bus.shop"}],
         ["alert", "/to", "http://127.0.0.1:9/hush-new", {"fields": field("to", url, url)}],
+        ["alert", "/sql", "SELECT _key FROM raw LIMIT 0", {"action": "none", "reads": ["topic/raw"], "effects": []}],
         ["alert", "/sql", "SELECT a FROM later", {"error": "later", "may_resolve": true, "missing": ["topic/later"]}],
         ["schedule", "/expression", "rate(2 days)", {"fields": field("expression", "rate(1 day)", "rate(2 days)"), "reads": ["topic/bus.shop"]}],
     ]);

@@ -2,6 +2,7 @@
 
 mod interruptions;
 mod preview;
+mod readers;
 mod traps;
 
 use crate::bad_input::harness::assert_contains;

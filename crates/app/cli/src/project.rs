@@ -1,11 +1,13 @@
 //! Projects: a folder that declares a pipeline, and the steps that make a cluster equal to it.
 //!
 //! `load` reads the folder, `survey` compares each object with the cluster, `plan` checks and orders
-//! the changes, and `apply` makes them. `export` goes the other way, and `preview` tries a plan on a
+//! the changes, `compile` tries the SQL that depends on them, and `apply` makes them.
+//! `export` goes the other way, and `preview` tries a plan on a
 //! copy of the history.
 
 mod apply;
 mod code;
+mod compile;
 mod document;
 mod export;
 mod keys;

@@ -8,6 +8,7 @@ use crate::route_doc::RouteDoc;
 use axum::extract::State;
 use axum::{Extension, Json};
 use millstream_access::{Caller, Right, reads_and_writes};
+use millstream_metadata::deployments::SAVED_VIEW;
 use millstream_task::{Deployment, DeploymentKind, Step, Wait};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -78,8 +79,8 @@ async fn wait(
         timeout: Duration::from_millis(timeout_ms),
         is_lenient: false,
     };
-    for name in &request.names {
-        select(&node, &caller, name, &mut wait)?;
+    for name in without_plain_views(&node, &caller, &request.names).await? {
+        select(&node, &caller, &name, &mut wait)?;
     }
     if request.names.is_empty() {
         let visible = wait.steps.iter().filter(|step| step.name.is_some());
@@ -90,6 +91,39 @@ async fn wait(
     let elapsed = node.runtime.clock.elapsed().saturating_sub(began);
     let elapsed_ms = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
     Ok(Json(json!({"passed": passed, "elapsed_ms": elapsed_ms})))
+}
+
+/// Replaces each plain view by the topics that it reads.
+async fn without_plain_views(
+    node: &Node,
+    caller: &Caller,
+    names: &[String],
+) -> ApiResult<BTreeSet<String>> {
+    let is_plain = |view: &str| node.access.image().deployment(SAVED_VIEW, view).is_some();
+    let mut left = names.to_vec();
+    let mut expanded = BTreeSet::new();
+    let mut found = BTreeSet::new();
+    while let Some(name) = left.pop() {
+        let view = name.strip_prefix("view/").unwrap_or_default().to_owned();
+        let is_visible = is_plain(&view) && caller.may(Right::Describe(&view));
+        let Some(sql) = node.sql.as_ref().filter(|_| is_visible) else {
+            found.insert(name);
+            continue;
+        };
+        if !expanded.insert(name) {
+            continue;
+        }
+        let mut objects = sql.export().await?.objects;
+        objects.retain(|one| one.kind == "view" && one.name == view);
+        for read in objects.iter().flat_map(|one| &one.reads) {
+            match read.strip_prefix("topic/") {
+                Some(input) if is_plain(input) => left.push(format!("view/{input}")),
+                Some(input) if node.topics.topic(input).is_some() => left.push(read.clone()),
+                _ => {}
+            }
+        }
+    }
+    Ok(found)
 }
 
 /// Returns all deployments except the writers of Iceberg tables, on which no other depends.

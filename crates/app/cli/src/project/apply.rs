@@ -4,10 +4,10 @@ mod step;
 mod wait;
 
 use super::lease::{self, Lease};
-use super::plan::{Plan, Step, displaced_readers};
+use super::plan::{Plan, Step, add_orphans, displaced_readers};
 use super::report::{Report, missing_options};
 use super::survey::{NO_COMPONENT, Survey, in_parallel};
-use super::{Id, Kind, Object, Project, code, refuse};
+use super::{Id, Kind, Object, Project, code, compile, refuse};
 use crate::commands::serve::shutdown_signal;
 use crate::error::Error;
 use crate::http::Client;
@@ -184,10 +184,18 @@ async fn prepare(
         }
         at += 1;
     }
+    let is_replaced = |step: &Step| matches!(step.change.action, Action::Update | Action::Delete);
+    if steps.iter().any(is_replaced) {
+        add_orphans(&mut steps, &survey.stored_objects().await?);
+    }
     let mut plan = Plan::new(steps);
     plan.check_owners(&project.name, projects, options.adopt);
     plan.problems.extend(problems);
     plan.warnings.extend(warnings);
+    // An apply without a report is itself on a new node, where a failure costs nothing.
+    if options.report.is_some() && plan.problems.is_empty() && plan.unresolved.is_empty() {
+        Box::pin(compile::check(survey, &mut plan)).await?;
+    }
     let update = ProjectUpdate {
         generation: stored.generation,
         holder: None,

@@ -7,7 +7,7 @@ use crate::http::Client;
 use bytes::Bytes;
 use reqwest::Method;
 use sha2::{Digest, Sha256};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use walkdir::{DirEntry, WalkDir};
 
@@ -15,6 +15,8 @@ use walkdir::{DirEntry, WalkDir};
 const BUILD_FOLDERS: [&str; 3] = ["target", "node_modules", "__pycache__"];
 /// Files that can name other folders with sources.
 const MANIFESTS: [&str; 4] = ["Cargo.toml", "package.json", "go.mod", "requirements.txt"];
+/// Ends of a file's path that an import need not have.
+const IMPORT_ENDINGS: [&str; 7] = ["", ".js", ".mjs", ".ts", ".json", "/index.js", "/index.ts"];
 /// Folder with the last component, which is named by the hash of its sources.
 const CACHE: &str = "target/built";
 
@@ -121,7 +123,24 @@ fn hash_sources(folder: &Path) -> Result<String, Error> {
     hash_files(folder, |_| true)
 }
 
-/// Hashes the selected files of a folder, and of the folders that its manifests name with `../`.
+/// Returns the files that a source names by relative paths, from its own folder or from `root`. An
+/// import can leave out the extension, or `/index.js`.
+fn included_files(root: &Path, source: &Path, text: &str) -> Vec<PathBuf> {
+    let words = text.split(|one: char| one.is_whitespace() || "\"'`()<>,;=".contains(one));
+    let words = words.map(|word| word.trim_start_matches('/'));
+    let mut files = Vec::new();
+    for word in words.filter(|word| word.starts_with("../") || word.starts_with("./")) {
+        for base in source.parent().into_iter().chain([root]) {
+            let endings = IMPORT_ENDINGS.iter();
+            let paths = endings.map(|ending| base.join(format!("{word}{ending}")));
+            files.extend(paths.filter(|path| path.is_file()));
+        }
+    }
+    files
+}
+
+/// Hashes the selected files of a folder, the folders that its manifests name with `../`, and the
+/// files that its sources include.
 fn hash_files(folder: &Path, is_selected: fn(&Path) -> bool) -> Result<String, Error> {
     let is_source = |entry: &DirEntry| {
         let name = entry.file_name().to_string_lossy();
@@ -132,11 +151,12 @@ fn hash_files(folder: &Path, is_selected: fn(&Path) -> bool) -> Result<String, E
         entry.depth() == 0 || !(is_output || name.starts_with('.'))
     };
     let mut hasher = Sha256::new();
-    let mut seen = BTreeSet::new();
+    let mut seen: Vec<PathBuf> = Vec::new();
     let mut pending = vec![folder.to_owned()];
     while let Some(root) = pending.pop() {
-        if !root.canonicalize().is_ok_and(|root| seen.insert(root)) {
-            continue;
+        match root.canonicalize() {
+            Ok(real) if !seen.iter().any(|one| real.starts_with(one)) => seen.push(real),
+            _ => continue,
         }
         let entries = WalkDir::new(&root).follow_links(true).sort_by_file_name();
         for entry in entries.into_iter().filter_entry(is_source) {
@@ -154,6 +174,10 @@ fn hash_files(folder: &Path, is_selected: fn(&Path) -> bool) -> Result<String, E
                 let words = text.split(|one: char| one.is_whitespace() || "\"':".contains(one));
                 let others = words.filter(|word| word.starts_with("../"));
                 pending.extend(others.map(|other| root.join(other)));
+            } else if let Ok(text) = std::str::from_utf8(&content)
+                && path.extension().is_none_or(|extension| extension != "md")
+            {
+                pending.extend(included_files(&root, path, text));
             }
         }
     }
@@ -174,6 +198,10 @@ mod tests {
             ("f/src/target/a.rs", "b", true),
             ("shared/lib.rs", "a", true),
             ("other/lib.rs", "a", false),
+            ("f/src/a.js", "import '../../other/a'; '../../'", true),
+            ("other/a.js", "import './b.js'", true),
+            ("other/b.js", "b", true),
+            ("other/c.js", "c", false),
             ("f/f.wasm", "a", false),
             ("f/target/a", "a", false),
             ("f/src/__pycache__/a", "a", false),

@@ -2,11 +2,14 @@
 //! No I/O.
 
 mod order;
+mod orphans;
+
+pub use orphans::add_orphans;
 
 use super::{Id, Kind, Object, did_you_mean};
 use millstream_operations::{Action, Change, Project as Stored};
 use millstream_task::matches_pattern;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// An object with its change. A reader that has to be created again has two steps.
 pub struct Step {
@@ -62,6 +65,17 @@ impl Step {
         meet(&self.change.reads, &other.change.writes)
     }
 
+    /// Returns whether this step declares the object of `other`, or another that takes over its name.
+    fn succeeds(&self, other: &Self) -> bool {
+        let takes_name = match (self.id.kind, other.id.kind) {
+            (Kind::View, Kind::Stream | Kind::Topic) | (Kind::Stream | Kind::Topic, Kind::View) => {
+                true
+            }
+            (new, old) => new == old,
+        };
+        takes_name && !self.is_deletion() && self.id.name == other.id.name
+    }
+
     fn is_blocked_by(&self, other: &Self) -> bool {
         let blockers = &self.change.blockers;
         !blockers.is_empty() && blockers.contains(&other.id.to_string())
@@ -108,6 +122,7 @@ impl Plan {
 
     /// Checks that the project may change its objects. `projects` are all of the cluster.
     pub fn check_owners(&mut self, name: &str, projects: &[Stored], adopt: bool) {
+        let mut taken: BTreeMap<&str, Vec<&Step>> = BTreeMap::new();
         for step in self.steps.iter_mut().filter(|_| !adopt) {
             let id = step.id.to_string();
             // A view takes over an empty topic with its name.
@@ -118,12 +133,22 @@ impl Plan {
             };
             match projects.iter().find(has) {
                 Some(owner) if owner.name == name => {}
-                Some(owner) => self.problems.push(step.problem(&format!(
-                    "it belongs to the project {:?}: choose another name, or take it from there with --adopt",
-                    owner.name
-                ))),
+                Some(owner) => taken.entry(&owner.name).or_default().push(step),
                 None => step.needs_adoption = step.change.action == Action::Update,
             }
+        }
+        for (owner, mut steps) in taken {
+            // A reader that is created again also has a deletion, which has no place in a file.
+            steps.sort_by_key(|step| step.is_deletion());
+            let mut others = BTreeSet::from_iter(steps.iter().map(|step| step.id.to_string()));
+            others.remove(&steps[0].id.to_string());
+            let others = match others.is_empty() {
+                true => String::new(),
+                false => format!(", like {}", Vec::from_iter(others).join(", ")),
+            };
+            self.problems.push(steps[0].problem(&format!(
+                "it belongs to the project {owner:?}{others}: choose another name, or take it from there with --adopt"
+            )));
         }
     }
 
@@ -168,22 +193,27 @@ impl Plan {
                     )));
                 }
             }
-            if !step.is_deletion() || step.id.kind != Kind::Topic {
+            if !step.is_deletion() || steps.iter().any(|one| one.succeeds(step)) {
                 continue;
             }
-            let name = step.id.to_string();
-            let staying = || {
-                steps
-                    .iter()
-                    .filter(|one| !one.is_deletion() && one.id.kind != Kind::Schema)
+            // The node knows no blockers among new objects and alerts.
+            let name = match step.id.kind {
+                Kind::Topic | Kind::View => format!("topic/{}", step.id.name),
+                Kind::SqlFunction => step.id.to_string(),
+                _ => continue,
             };
-            let is_replaced =
-                staying().any(|one| one.id.kind == Kind::View && one.id.name == step.id.name);
-            let user = staying()
-                .find(|one| one.change.reads.contains(&name) || one.change.writes.contains(&name));
-            if let Some(user) = user.filter(|_| !is_replaced) {
-                self.problems
-                    .push(step.problem(&format!("{} uses it: declare the topic again", user.id)));
+            let uses = |one: &&Step| {
+                let writes = step.id.kind == Kind::Topic && one.change.writes.contains(&name);
+                let reads = one.change.reads.contains(&name);
+                let is_reported = reads && step.is_blocked_by(one);
+                let stays = !one.is_deletion() && one.id.kind != Kind::Schema;
+                stays && (reads || writes) && !is_reported
+            };
+            if let Some(user) = steps.iter().find(uses) {
+                self.problems.push(step.problem(&format!(
+                    "{} uses it: change that, or declare {} again",
+                    user.id, step.id
+                )));
             }
         }
     }
@@ -196,6 +226,10 @@ impl Plan {
         let created = Vec::from_iter(creators.flat_map(|one| &one.change.writes));
         for step in &self.steps {
             let change = &step.change;
+            if !step.is_change() && step.follows.is_empty() {
+                let warnings = change.effects.iter().map(|effect| step.problem(effect));
+                self.warnings.extend(warnings);
+            }
             for path in &change.inline_secrets {
                 self.problems.push(step.problem(&format!(
                     "{path} is a secret in plain text: write ${{env:MILLSTREAM_SECRET_NAME}}, and set that variable for the nodes"
@@ -228,15 +262,12 @@ impl Plan {
 
 /// Returns the project's readers that must be deleted and created again for `step`.
 pub fn displaced_readers(step: &Step, steps: &[Step]) -> Vec<Id> {
-    let has = |id: &Id, is_deletion: bool| {
-        let mut same = steps.iter().filter(|one| one.id == *id);
-        same.any(|one| one.is_deletion() == is_deletion)
-    };
+    let is_deleted = |id: &Id| steps.iter().any(|one| one.id == *id && one.is_deletion());
     let is_displaced = |one: &&Step| {
         step.is_blocked_by(one)
             && one.reads_output_of(step)
-            && !has(&one.id, true)
-            && has(&step.id, false)
+            && !is_deleted(&one.id)
+            && steps.iter().any(|next| next.succeeds(step))
     };
     steps
         .iter()

@@ -8,7 +8,7 @@ use crate::error::Error;
 use crate::http::{Client, segment};
 use futures::{StreamExt as _, TryStreamExt as _};
 use millstream_metadata::access::Acl;
-use millstream_operations::{Action, Change};
+use millstream_operations::{Action, Change, Export, ExportedObject};
 use millstream_schema::{MemorySchemas, Schema, SchemaType};
 use reqwest::Method;
 use serde::de::DeserializeOwned;
@@ -18,6 +18,8 @@ use serde_json::{Value, json};
 const PARALLEL_REQUESTS: usize = 8;
 /// Keywords of a table's schema that decide which records are the same row.
 const KEY_KEYWORDS: [&str; 2] = ["millstream.primaryKey", "millstream.keyPartitions"];
+/// Start of the error for a schema that the registry has replaced.
+const OLD_VERSION: &str = "it equals version";
 /// Stands for a component that is not built.
 pub const NO_COMPONENT: &str = "0000000000000000000000000000000000000000000000000000000000000000";
 
@@ -92,7 +94,15 @@ impl<'a> Survey<'a> {
             let topic = Object::new(Kind::Topic, &change.name, topic);
             for mut part in std::iter::once(topic).chain(schema) {
                 part.origin.clone_from(&object.origin);
-                let change = self.change(&part).await?;
+                let mut change = self.change(&part).await?;
+                if let Some(error) = &mut change.error
+                    && error.starts_with(OLD_VERSION)
+                {
+                    *error = format!(
+                        "the table had these columns before, and the registry never goes back: keep the later columns in CREATE TABLE; `millstream schema show {}` has them",
+                        part.id.name
+                    );
+                }
                 steps.push(Step::declared(part, change));
             }
         }
@@ -110,7 +120,10 @@ impl<'a> Survey<'a> {
             Kind::Topic => self.topic(&id.name, spec).await?,
             Kind::Schema => self.schema(&id.name, spec).await?,
             Kind::Acl if self.acl(&id.name).await?.is_some() => Ok(with_action(Action::None)),
-            Kind::Acl => Ok(with_action(Action::Create)),
+            Kind::Acl => {
+                let proposal = json!({"kind": "acl", "spec": spec});
+                Ok(self.dry_run(&proposal).await?)
+            }
             kind if kind.is_sql() => {
                 return self.dry_run(&json!({"kind": "sql", "spec": spec})).await;
             }
@@ -139,11 +152,24 @@ impl<'a> Survey<'a> {
         };
         let mut change = with_action(if exists { Action::Delete } else { Action::None });
         match id.kind {
-            Kind::Topic if exists => change.losses.push("its records".to_owned()),
+            Kind::Topic if exists => {
+                change.losses.push("its records".to_owned());
+                let name = id.to_string();
+                let mut users = self.stored_objects().await?;
+                users.retain(|one| one.reads.contains(&name) || one.writes.contains(&name));
+                let users = users.iter().map(|one| format!("{}/{}", one.kind, one.name));
+                change.blockers.extend(users);
+            }
             Kind::Schema if exists => change.losses.push("all its versions".to_owned()),
             _ => {}
         }
         Ok(named(id, change))
+    }
+
+    /// Returns the cluster's objects, except topics, schemas and ACLs.
+    pub async fn stored_objects(&self) -> Result<Vec<ExportedObject>, Error> {
+        let export: Export = typed(self.client.get("/v1/export").await?)?;
+        Ok(export.objects)
     }
 
     /// Returns the stored ACL that has this text.
@@ -208,7 +234,7 @@ impl<'a> Survey<'a> {
                 return Ok(Ok(with_action(Action::None)));
             }
             return Ok(Err(format!(
-                "it equals version {version}, but the latest is {newest}, and the registry never goes back: take the latest from `millstream schema show {subject}`, or delete the later versions with `millstream schema delete {subject} --version N`"
+                "{OLD_VERSION} {version}, but the latest is {newest}, and the registry never goes back: take the latest from `millstream schema show {subject}`, or delete the later versions with `millstream schema delete {subject} --version N`"
             )));
         }
         if has_other_key(latest["schema"].as_str().unwrap_or_default(), text) {

@@ -26,6 +26,8 @@ use std::sync::Arc;
 
 /// Kind of a proposal whose spec is a statement.
 const SQL: &str = "sql";
+/// Kind of a proposal that asks whether the node takes ACLs. The caller compares them.
+const ACL: &str = "acl";
 /// Kinds that statements create.
 const SQL_KINDS: [&str; 3] = ["stream", "view", "sql-function"];
 /// Fields of a deployment in which the node resolves no reference to a secret.
@@ -59,6 +61,15 @@ async fn dry_run(
 ) -> ApiResult<Json<Change>> {
     let mut change = match ObjectKind::parse(&proposal.kind) {
         Some(kind) => Trial::run(&node, &caller, kind, proposal).await,
+        None if proposal.kind == ACL => {
+            let refusal = node.access.require_authorizer().err();
+            Change {
+                kind: proposal.kind,
+                action: Action::Create,
+                error: refusal.map(|error| error.to_string()),
+                ..Change::default()
+            }
+        }
         None => try_sql(&node, &caller, &proposal).await?,
     };
     if change.action == Action::Delete {
@@ -171,6 +182,9 @@ impl<'a> Trial<'a> {
             .map(|ApiError(error)| error.message.replace(" and then resume", " and try again"));
         if let Some(spec) = &proposal.spec {
             trial.find_secrets(spec);
+            if spec["type"] == "link" {
+                trial.change.writes = copies(&spec["settings"]["topics"]);
+            }
         }
         trial.change
     }
@@ -240,6 +254,11 @@ impl<'a> Trial<'a> {
             .next_generation(current.as_ref(), key, spec)
             .await?;
         if !self.compare(&next.spec) {
+            // The cause can be a paused view, which must not hold up other changes.
+            if let Err(error) = self.try_query(&next.spec).await {
+                let effect = format!("its query fails: {}", error.message);
+                self.change.effects.push(effect);
+            }
             return Ok(());
         }
         if let Some(current) = &current {
@@ -266,8 +285,15 @@ impl<'a> Trial<'a> {
         if next.key.kind == DeploymentKind::Connector {
             self.probe(&next).await?;
         }
-        if let Some((sql, query)) = node.sql.as_ref().zip(next.spec["sql"].as_str()) {
+        Ok(self.try_query(&next.spec).await?)
+    }
+
+    /// Plans the query of an alert, and notes the names that it reads.
+    async fn try_query(&mut self, spec: &Value) -> Result<(), Error> {
+        let Self { node, caller, .. } = *self;
+        if let Some((sql, query)) = node.sql.as_ref().zip(spec["sql"].as_str()) {
             sql.try_query(caller, query, &mut self.change).await?;
+            self.change.reads.retain(|id| exists(node, id));
         }
         Ok(())
     }
@@ -296,6 +322,14 @@ impl<'a> Trial<'a> {
         self.change.effects = impact.effects;
         self.change.losses = impact.losses;
         self.change.recreate = impact.needs_deletion;
+        let DeploymentKey { kind, name } = &current.key;
+        if next.is_none() || impact.needs_deletion {
+            let image = self.node.access.image();
+            millstream_metadata::links::check_deletable(&image, kind.as_str(), name)?;
+        } else if *kind == DeploymentKind::Function && current.spec["inputs"].get(0).is_some() {
+            let effect = "continues at its offsets; its earlier results stay";
+            self.change.effects.push(effect.to_owned());
+        }
         Ok(())
     }
 
@@ -342,6 +376,18 @@ impl<'a> Trial<'a> {
             }
         }
     }
+}
+
+/// Returns the topics that a link writes, which keep the names of its setting `topics`.
+fn copies(topics: &Value) -> Vec<String> {
+    let lists = topics
+        .as_array()
+        .map_or(std::slice::from_ref(topics), Vec::as_slice);
+    let names = lists
+        .iter()
+        .filter_map(Value::as_str)
+        .flat_map(|list| list.split(','));
+    names.map(|name| topic_id(name.trim())).collect()
 }
 
 /// Checks that the node has the variables of a spec. A rule or a connector would be deployed

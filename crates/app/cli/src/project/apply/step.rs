@@ -73,6 +73,9 @@ impl Runner<'_> {
         };
         self.check(&step.id, &change).map_err(Error::Node)?;
         if change.action == Action::None {
+            for effect in &change.effects {
+                eprintln!("warning: {}: {effect}", step.id);
+            }
             return Ok(());
         }
         let requests = self.requests(step, &change).await?;
