@@ -67,7 +67,7 @@ fn kafka_streams_moves_without_a_lost_or_repeated_record() {
 }
 
 /// Aborted transactions become empty batches. The clients wait at the end of the copy while they
-/// arrive. librdkafka fails if many of its fetches have nothing else, so the link joins them.
+/// arrive, so many of their fetches have nothing else but a marker.
 #[test]
 #[ignore = "runs all clients; `cargo xtask test --all` runs it"]
 fn every_client_reads_through_empty_batches() {
@@ -111,5 +111,5 @@ fn every_client_reads_through_empty_batches() {
     let topic = described(&node, "topic describe holes");
     assert_eq!(topic["records"], 2, "{topic}");
     let bytes = topic["bytes"].as_u64().unwrap();
-    assert!(bytes < 10 * EMPTY_BATCH_BYTES, "too many batches: {topic}");
+    assert!(bytes > 30 * EMPTY_BATCH_BYTES, "too few batches: {topic}");
 }

@@ -124,11 +124,17 @@ impl LinkSource {
         let options = source.topic_options(probed).await?;
         let groups = source.list_groups().await?.groups;
         let groups = groups.keys().filter(|name| selects_group(settings, name));
-        let mut findings = vec![Finding::warning(format!(
-            "the link finds {} topics and {} groups; the source hides those that its user may not describe",
-            topics.len(),
-            groups.count()
-        ))];
+        let mut findings = Vec::new();
+        if settings.user.is_some()
+            || settings.certificate.is_some()
+            || settings.sasl_mechanism.is_some()
+        {
+            findings.push(Finding::warning(format!(
+                "the source hides what the link's user may not describe, so check these numbers: topics {}, groups {}",
+                topics.len(),
+                groups.count()
+            )));
+        }
         let image = self.node()?.router.quorum.image();
         let is_taken = |name: &&String| {
             let here = image.topic_named(name);

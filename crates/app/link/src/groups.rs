@@ -1,18 +1,21 @@
 //! The round in which the offsets of groups follow the source.
 
 use crate::link::{CONCURRENCY, Link};
-use crate::offsets::{Commit, Memo, Situation, plan};
-use crate::selection::selects_group;
-use crate::state::{Presence, TopicCopy};
+use crate::offsets::{Activity, Commit, Memo, Situation, plan};
+use crate::selection::{selects_group, selects_topic};
+use crate::state::{Presence, State, TopicCopy};
 use futures::StreamExt;
 use millstream_client::{GroupList, GroupListing, GroupProgress};
 use millstream_operations::{LinkGroup, LinkGroupState};
+use millstream_record::Crc32c;
 use millstream_task::{CommittedOffset, Error, is_pattern};
 use millstream_types::{LeaderEpoch, Offset, PartitionIndex, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Reason of a group that the link does not concern.
 pub const UNRELATED: &str = "it has no offsets in the topics of the link";
+/// Start of the reason of a group whose consumers could skip records here.
+pub const UNCLEAR: &str = "the link can't tell which offsets are right";
 
 /// The writes for one group, and its state after them.
 struct GroupPlan {
@@ -20,6 +23,16 @@ struct GroupPlan {
     memos: BTreeMap<String, Memo>,
     state: LinkGroupState,
     reason: Option<String>,
+}
+
+impl GroupPlan {
+    /// Keeps the worst state, with its reason.
+    fn note(&mut self, state: LinkGroupState, reason: Option<String>) {
+        if state > self.state || (state == self.state && self.reason.is_none()) {
+            self.state = state;
+            self.reason = reason;
+        }
+    }
 }
 
 impl Link {
@@ -34,18 +47,24 @@ impl Link {
             groups: BTreeMap::new(),
             error: Some(error),
         });
-        let calls: Vec<_> = (groups.iter())
-            .filter(|(name, _)| selects_group(&self.settings, name))
-            .map(|(name, listing)| self.group_row(name, listing))
+        let mut names: BTreeSet<String> = groups.keys().cloned().collect();
+        if error.is_none() {
+            // The offsets of a group that the source has deleted are still here.
+            names.extend(self.state.lock().memos.keys().cloned());
+        }
+        names.retain(|name| selects_group(&self.settings, name));
+        let calls: Vec<_> = (names.iter())
+            .map(|name| self.group_row(name, groups.get(name)))
             .collect();
         let rows = futures::stream::iter(calls).buffered(CONCURRENCY);
         let mut rows: Vec<LinkGroup> = rows.collect().await;
         let mut state = self.state.lock();
         if error.is_none() {
-            state.memos.retain(|group, _| groups.contains_key(group));
+            state.memos.retain(|group, _| names.contains(group));
+            state.activities.retain(|group, _| names.contains(group));
             let named = self.settings.groups.iter().filter(|name| !is_pattern(name));
             let reason = "the source does not list it; check its name, and give the link's user the permission Describe";
-            let missing = named.filter(|name| !groups.contains_key(*name));
+            let missing = named.filter(|name| !names.contains(*name));
             rows.extend(missing.map(|name| not_copied(name, reason)));
         }
         state.has_groups = true;
@@ -53,8 +72,8 @@ impl Link {
         state.group_warning = error.map(|error| format!("some groups are not copied now: {error}"));
     }
 
-    async fn group_row(&self, name: &str, listing: &GroupListing) -> LinkGroup {
-        if listing.is_share_group() {
+    async fn group_row(&self, name: &str, listing: Option<&GroupListing>) -> LinkGroup {
+        if listing.is_some_and(GroupListing::is_share_group) {
             return not_copied(
                 name,
                 "it is a share group; set its start here before its members move",
@@ -64,34 +83,69 @@ impl Link {
         row.unwrap_or_else(|error| not_copied(name, &format!("the link tries again: {error}")))
     }
 
-    async fn copy_group(&self, name: &str, listing: &GroupListing) -> Result<LinkGroup, Error> {
-        let source = self.source.group_progress(listing).await?;
+    async fn copy_group(
+        &self,
+        name: &str,
+        listing: Option<&GroupListing>,
+    ) -> Result<LinkGroup, Error> {
+        let source = match listing {
+            Some(listing) => self.source.group_progress(listing).await?,
+            None => GroupProgress {
+                members: 0,
+                offsets: BTreeMap::new(),
+            },
+        };
         let (members, here) = self.router.group_progress(name).await?;
         let mut plan = self.plan_group(name, &source, &here, members > 0);
         if plan.writes.is_empty() || self.router.copy_offsets(name, &plan.writes).await? {
-            let mut state = self.state.lock();
+            let memos = &mut self.state.lock().memos;
             if !plan.memos.is_empty() {
-                state
-                    .memos
-                    .entry(name.to_owned())
-                    .or_default()
-                    .extend(plan.memos);
+                let own = memos.entry(name.to_owned()).or_default();
+                own.append(&mut plan.memos);
+            } else if listing.is_none() {
+                memos.remove(name);
             }
         } else {
-            plan.state = LinkGroupState::Moved;
+            plan.note(LinkGroupState::Moved, None);
         }
-        let state = match (source.members, members) {
-            (1.., 1..) => LinkGroupState::Both,
-            (1.., 0) => plan.state.max(LinkGroupState::Active),
-            (0, _) => plan.state,
-        };
+        let now = self.elapsed();
+        let activity = self.note_activity(name, &source);
+        if activity.is_running(now) {
+            plan.note(LinkGroupState::Active, None);
+            if members > 0 {
+                plan.state = LinkGroupState::Both;
+            }
+        }
+        let unseen = activity.changed_at.map(|at| {
+            format!(
+                "it has committed in the source without members {} seconds ago, so the link can't see whether its consumers have stopped; check that before they start here",
+                now.saturating_sub(at).as_secs()
+            )
+        });
         Ok(LinkGroup {
             group: name.to_owned(),
-            state,
+            state: plan.state,
             source_members: source.members,
             members,
-            reason: plan.reason,
+            reason: plan
+                .reason
+                .or(unseen.filter(|_| plan.state != LinkGroupState::Moved)),
         })
+    }
+
+    fn note_activity(&self, name: &str, source: &GroupProgress) -> Activity {
+        let mut sum = Crc32c::new();
+        for (offset, _) in source.offsets.values() {
+            sum.update(&offset.to_be_bytes());
+        }
+        let sum = (source.members == 0).then_some(sum.finish());
+        let activities = &mut self.state.lock().activities;
+        let before = activities.get(name).copied();
+        // The deletion of a group is no commit.
+        let before = before.filter(|_| !source.offsets.is_empty());
+        let activity = Activity::after(before, sum, self.elapsed());
+        activities.insert(name.to_owned(), activity);
+        activity
     }
 
     fn plan_group(
@@ -102,34 +156,32 @@ impl Link {
         has_members_here: bool,
     ) -> GroupPlan {
         let state = self.state.lock();
-        let mut by_topic = BTreeMap::<&str, Vec<Commit>>::new();
-        for (partition, (offset, metadata)) in &source.offsets {
-            let copy = state.topics.get(partition.0.as_str());
-            by_topic.entry(&partition.0).or_default().push(Commit {
-                partition: partition.1,
-                source: before_hole(copy, partition.1, Offset(*offset)),
-                metadata: metadata.clone(),
-                limit: copy.and_then(|copy| limit(copy, partition.1)),
-                here: here.get(partition).copied(),
-            });
-        }
         let mut group = GroupPlan {
             writes: Vec::new(),
             memos: BTreeMap::new(),
             state: LinkGroupState::Ready,
             reason: None,
         };
-        let mut unlinked = BTreeSet::new();
-        for (topic, commits) in by_topic {
+        let mut unlinked = Vec::new();
+        for (topic, commits) in commits_by_topic(&state, source, here) {
             let Some(copy) = state.topics.get(topic) else {
-                unlinked.insert(topic);
+                if state.refusals.contains_key(topic) || selects_topic(&self.settings, topic) {
+                    let reason = format!(
+                        "it reads the topic {topic:?}, which has no copy, so its offsets there are missing; have that topic copied, or set them with `millstream group reset`"
+                    );
+                    group.note(LinkGroupState::NotCopied, Some(reason));
+                }
+                unlinked.push(topic);
                 continue;
             };
             if !copy.is_same() && copy.presence != Presence::Unknown {
-                group.state = LinkGroupState::NotCopied;
-                group.reason = Some(format!(
-                    "topic {topic:?} differs from the source, so its offsets can mean other records; set them with `millstream group reset`"
-                ));
+                // Only the offsets that the source has are in doubt.
+                if commits.iter().any(|one| one.source.is_some()) {
+                    let reason = format!(
+                        "topic {topic:?} differs from the source, so its offsets can mean other records; set them with `millstream group reset`"
+                    );
+                    group.note(LinkGroupState::NotCopied, Some(reason));
+                }
                 continue;
             }
             let memo = state.memos.get(name).and_then(|memos| memos.get(topic));
@@ -150,29 +202,61 @@ impl Link {
                     metadata: commits[*index].metadata.clone(),
                 }));
             group.memos.insert(topic.to_owned(), plan.memo);
-            group.state = group.state.max(plan.state);
+            let is_unclear = plan.state == LinkGroupState::NotCopied;
+            let differing = plan.differing.filter(|_| is_unclear || !has_members_here);
+            let reason = differing.map(|at| difference(name, topic, &commits[at], is_unclear));
+            group.note(plan.state, reason);
         }
-        if group.reason.is_none() && group.memos.is_empty() {
-            group.state = LinkGroupState::NotCopied;
-            group.reason = Some(UNRELATED.to_owned());
+        if group.memos.is_empty() {
+            group.note(LinkGroupState::NotCopied, Some(UNRELATED.to_owned()));
         } else if group.reason.is_none() && !unlinked.is_empty() {
-            let topics = Vec::from_iter(unlinked).join(", ");
             group.reason = Some(format!(
-                "it also reads topics that the link does not copy: {topics}"
+                "it also reads topics that the link does not copy: {}",
+                unlinked.join(", ")
             ));
         }
         group
     }
 }
 
-/// Moves an offset back to the end of the copy if no record lies between them.
-fn before_hole(copy: Option<&TopicCopy>, partition: i32, offset: Offset) -> Offset {
-    let linked = copy.filter(|copy| copy.is_linked());
-    let one = linked.and_then(|copy| copy.partitions.get(usize::try_from(partition).ok()?));
-    match one.and_then(|one| one.verified_end().zip(one.complete_to())) {
-        Some((end, complete_to)) if offset <= complete_to => offset.min(end),
-        _ => offset,
+/// Returns the commits of the source, and those that the group has only here in a copy.
+fn commits_by_topic<'a>(
+    state: &State,
+    source: &'a GroupProgress,
+    here: &'a BTreeMap<(String, i32), Offset>,
+) -> BTreeMap<&'a str, Vec<Commit>> {
+    let mut partitions: BTreeSet<&(String, i32)> = here.keys().collect();
+    partitions.retain(|(topic, _)| state.topics.contains_key(topic.as_str()));
+    partitions.extend(source.offsets.keys());
+    let mut by_topic = BTreeMap::<&str, Vec<Commit>>::new();
+    for partition in partitions {
+        let copy = state.topics.get(partition.0.as_str());
+        let commit = source.offsets.get(partition);
+        by_topic.entry(&partition.0).or_default().push(Commit {
+            partition: partition.1,
+            source: commit.map(|(offset, _)| Offset(*offset)),
+            metadata: commit.map(|(_, text)| text.clone()).unwrap_or_default(),
+            limit: copy.and_then(|copy| limit(copy, partition.1)),
+            here: here.get(partition).copied(),
+        });
     }
+    by_topic
+}
+
+/// Explains an offset here that the link leaves different from that of the source.
+fn difference(group: &str, topic: &str, commit: &Commit, is_unclear: bool) -> String {
+    let shown = |offset: Option<Offset>| offset.map_or("none".to_owned(), |at| at.to_string());
+    let fact = if is_unclear {
+        UNCLEAR
+    } else {
+        "it has committed here"
+    };
+    format!(
+        "{fact}: partition {} of topic {topic:?} has the offset {} here and {} in the source. Unless the group has really moved, run `millstream group delete {group}` here before its consumers start, and the link copies the source's offsets again",
+        commit.partition,
+        shown(commit.here),
+        shown(commit.source)
+    )
 }
 
 /// Returns the highest offset that means the same in both clusters, if it is known.

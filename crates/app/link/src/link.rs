@@ -46,6 +46,8 @@ pub struct Signals {
     /// A promotion runs rounds too, and two of one kind must not overlap.
     pub topics_round: tokio::sync::Mutex<()>,
     pub groups_round: tokio::sync::Mutex<()>,
+    /// Appends share this lock. A promotion takes it, so that the ends that it reads are final.
+    pub appends: tokio::sync::RwLock<()>,
 }
 
 impl Link {

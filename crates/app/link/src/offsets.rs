@@ -2,36 +2,54 @@
 //!
 //! Offsets that the link has left here follow the source in both directions. Once somebody else
 //! has committed here, the group has moved: only a newer commit in the source changes its offsets,
-//! and only forward.
+//! and only forward. If they still differ then, the link can't know which ones are right.
 
 use millstream_operations::LinkGroupState;
 use millstream_record::Crc32c;
 use millstream_types::Offset;
 use serde::{Deserialize, Serialize};
+use std::time::Duration;
 
-/// A partition in which the group has committed in the source.
+/// Time after a commit without members for which a group counts as running. Clients commit every
+/// five seconds by default.
+const ACTIVE_FOR: Duration = Duration::from_secs(10);
+
+/// A partition in which the group has committed in one of the clusters.
 #[derive(Debug, Clone)]
 pub struct Commit {
     pub partition: i32,
-    pub source: Offset,
+    pub source: Option<Offset>,
     pub metadata: String,
     /// End of the copied records; `None` while it is unknown.
     pub limit: Option<Offset>,
     pub here: Option<Offset>,
 }
 
-/// Checksums of the source's offsets at the last complete copy, and of those that the link has left
-/// here. Zero stands for none.
+/// Checksums of the source's offsets at the last complete copy and of ours after the last round, and
+/// the origin of ours. Zero stands for none.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Memo(u32, u32);
+pub struct Memo(u32, u32, Origin);
+
+/// The origin of the offsets here.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+enum Origin {
+    #[default]
+    Link,
+    /// The group has committed here after its last commit in the source.
+    Group,
+    /// The commit in the source is the later one, or the order is unknown.
+    Unclear,
+}
 
 #[derive(Debug)]
 pub struct Plan {
     /// Indexes of commits, each with the offset to write.
     pub writes: Vec<(usize, Offset)>,
-    /// The memo and the state after the writes: `Ready`, `Behind` or `Moved`.
+    /// The memo and the state after the writes: `Ready`, `Behind`, `Moved` or `NotCopied`.
     pub memo: Memo,
     pub state: LinkGroupState,
+    /// Index of a commit whose offset here stays different from that of the source.
+    pub differing: Option<usize>,
 }
 
 /// Circumstances of the group and the topic.
@@ -42,78 +60,115 @@ pub struct Situation {
     pub is_promoted: bool,
 }
 
+/// Shows consumers in the source that commit without joining their group, as those of Flink do.
+#[derive(Debug, Clone, Copy)]
+pub struct Activity {
+    /// Checksum of the offsets; `None` while the group has members.
+    sum: Option<u32>,
+    /// Time of the last change without members.
+    pub changed_at: Option<Duration>,
+}
+
+impl Activity {
+    pub fn after(before: Option<Self>, sum: Option<u32>, now: Duration) -> Self {
+        let changed_at = match before.and_then(|before| before.sum).zip(sum) {
+            Some((old, new)) if old != new => Some(now),
+            Some(_) => before.and_then(|before| before.changed_at),
+            None => None,
+        };
+        Self { sum, changed_at }
+    }
+
+    pub fn is_running(self, now: Duration) -> bool {
+        self.sum.is_none() || self.changed_at.is_some_and(|at| now < at + ACTIVE_FOR)
+    }
+}
+
 pub fn plan(commits: &[Commit], memo: Memo, situation: Situation) -> Plan {
-    let source_sum = checksum(commits, |index| Some(commits[index].source), true);
-    let mut after: Vec<Option<Offset>> = commits.iter().map(|one| one.here).collect();
-    let has_moved = after.iter().any(Option::is_some)
-        && checksum(commits, |index| after[index], false) != memo.1;
+    let source_sum = checksum(commits, |index| commits[index].source, true);
+    let here_sum = checksum(commits, |index| commits[index].here, false);
     let has_changed = source_sum != memo.0;
+    let mut origin = match memo.2 {
+        _ if here_sum == 0 => Origin::Link,
+        Origin::Link if here_sum == memo.1 => Origin::Link,
+        _ if has_changed && source_sum != 0 => Origin::Unclear,
+        _ if here_sum != memo.1 => Origin::Group,
+        origin => origin,
+    };
+    let mut after: Vec<Option<Offset>> = commits.iter().map(|one| one.here).collect();
     let mut writes = Vec::new();
+    let mut differing = None;
     let mut is_complete = true;
-    let mut is_equal = true;
     let mut is_known = true;
     for (index, one) in commits.iter().enumerate() {
-        let Some(wanted) = one.limit.map(|limit| limit.min(one.source)) else {
-            is_known = false;
+        let Some((source, limit)) = one.source.zip(one.limit) else {
+            is_known &= one.source.is_none();
+            differing = differing.or(one.source.is_none().then_some(index));
             continue;
         };
+        let wanted = source.min(limit);
         let is_written = match one.here {
             _ if situation.has_members_here => false,
             None => true,
-            Some(here) if has_moved => has_changed && wanted > here,
-            Some(here) => has_changed || wanted != here,
+            Some(here) if origin == Origin::Link => has_changed || wanted != here,
+            Some(here) => origin == Origin::Unclear && wanted > here,
         };
         if is_written {
             writes.push((index, wanted));
             after[index] = Some(wanted);
         }
-        is_complete &= wanted == one.source || situation.is_promoted;
-        is_equal &= after[index] == Some(wanted);
+        is_complete &= wanted == source || situation.is_promoted;
+        differing = differing.or((after[index] != Some(wanted)).then_some(index));
     }
-    let is_seen = (is_complete && is_known) || situation.has_members_here;
-    let is_ours = !has_moved || (is_equal && is_known);
-    let left_sum = checksum(commits, |index| after[index], false);
-    let state = if situation.has_members_here || (has_moved && !is_equal) {
-        LinkGroupState::Moved
-    } else if is_complete && is_known {
-        LinkGroupState::Ready
-    } else {
-        LinkGroupState::Behind
+    if differing.is_none() && is_known {
+        origin = Origin::Link;
+    }
+    let is_copied = is_complete && is_known;
+    let state = match (origin, differing) {
+        (Origin::Unclear, Some(_)) => LinkGroupState::NotCopied,
+        _ if situation.has_members_here => LinkGroupState::Moved,
+        (Origin::Group, _) => LinkGroupState::Moved,
+        // The source has lost an offset that the link has copied.
+        (_, Some(_)) => LinkGroupState::NotCopied,
+        _ if is_copied => LinkGroupState::Ready,
+        _ => LinkGroupState::Behind,
     };
+    let is_seen = is_copied || situation.has_members_here;
+    let left_sum = checksum(commits, |index| after[index], false);
     Plan {
         writes,
-        memo: Memo(
-            if is_seen { source_sum } else { 0 },
-            if is_ours { left_sum } else { 0 },
-        ),
+        memo: Memo(if is_seen { source_sum } else { memo.0 }, left_sum, origin),
         state,
+        differing,
     }
 }
 
-/// Returns a checksum other than zero.
+/// Returns zero only if there is no offset.
 fn checksum(
     commits: &[Commit],
     offset: impl Fn(usize) -> Option<Offset>,
     has_metadata: bool,
 ) -> u32 {
     let mut sum = Crc32c::new();
+    let mut least = 0;
     for (index, one) in commits.iter().enumerate() {
         let Some(offset) = offset(index) else {
             continue;
         };
+        least = 1;
         sum.update(&one.partition.to_be_bytes());
         sum.update(&offset.0.to_be_bytes());
         if has_metadata {
             sum.update(one.metadata.as_bytes());
         }
     }
-    sum.finish().max(1)
+    sum.finish().max(1) * least
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use LinkGroupState::{Behind, Moved, Ready};
+    use LinkGroupState::{Behind, Moved, NotCopied, Ready};
 
     /// A round: the source's offset, our end, a commit here before it, and members here. Then the
     /// offset here and the state after it. -1 stands for none.
@@ -129,7 +184,7 @@ mod tests {
             here = some(*commit).or(here);
             let commit = Commit {
                 partition: 0,
-                source: Offset(*source),
+                source: some(*source),
                 metadata: String::new(),
                 limit: some(*end),
                 here,
@@ -165,9 +220,15 @@ mod tests {
             &[
                 (50, 90, -1, false, 50, Ready),
                 // The link has seen neither the last commit in the source nor the members here.
-                (55, 90, 70, false, 70, Moved),
+                (55, 90, 70, false, 70, NotCopied),
                 (55, 90, 80, true, 80, Moved),
                 (55, 90, -1, false, 80, Moved),
+                // An outage, and the expiry of the group in the source.
+                (55, -1, -1, false, 80, Moved),
+                (55, 90, -1, false, 80, Moved),
+                (-1, 90, -1, false, 80, Moved),
+                (55, 90, 81, true, 81, NotCopied),
+                (55, 90, 82, true, 82, Moved),
                 // A reset here stays.
                 (55, 90, 0, false, 0, Moved),
                 (55, 90, -1, false, 0, Moved),
@@ -180,12 +241,52 @@ mod tests {
         play(
             false,
             &[
+                (50, 90, -1, false, 50, Ready),
                 (50, 90, 70, true, 70, Moved),
-                (60, 90, -1, false, 70, Moved),
+                (60, 90, -1, false, 70, NotCopied),
+                (60, 90, -1, false, 70, NotCopied),
+                (60, 90, -1, true, 70, NotCopied),
                 (80, 90, -1, false, 80, Ready),
                 (20, 90, -1, false, 20, Ready),
             ],
         );
+    }
+
+    #[test]
+    fn a_group_that_is_deleted_in_the_source_is_followed_when_it_returns() {
+        play(
+            false,
+            &[
+                (8, 90, -1, false, 8, Ready),
+                (-1, 90, -1, false, 8, NotCopied),
+                (1, 90, -1, false, 1, Ready),
+            ],
+        );
+    }
+
+    #[test]
+    fn offsets_without_a_memo_are_only_moved_forward() {
+        play(false, &[(1, 90, 8, false, 8, NotCopied)]);
+        play(false, &[(9, 90, 8, false, 9, Ready)]);
+    }
+
+    #[test]
+    fn commits_without_members_show_a_running_group() {
+        let mut before = None;
+        for (second, sum, is_running) in [
+            (0, Some(1), false),
+            (5, Some(2), true),
+            (14, Some(2), true),
+            (15, Some(2), false),
+            (20, None, true),
+            // The last commit of a member.
+            (25, Some(3), false),
+        ] {
+            let now = Duration::from_secs(second);
+            let activity = Activity::after(before, sum, now);
+            assert_eq!(activity.is_running(now), is_running, "{second}");
+            before = Some(activity);
+        }
     }
 
     #[test]

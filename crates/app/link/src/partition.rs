@@ -7,9 +7,6 @@
 //! ```
 //!
 //! Fetches run ahead of the appends, so that a long poll need not leave out a partition.
-//!
-//! Offsets without records at the end, such as an aborted transaction, are appended with the next
-//! record. librdkafka reports an error after ten fetches that have only empty batches.
 
 use crate::stop::Cause;
 use millstream_client::{Leader, Polled, Survey};
@@ -27,9 +24,6 @@ const QUEUE_BYTES_MAX: usize = 4 << 20;
 const QUEUE_CHUNKS_MAX: usize = 8;
 /// Time for which a restarted source may report less than it has, or return no records.
 const PATIENCE: Duration = Duration::from_secs(60);
-
-/// Longest time for which offsets without records wait for the next record.
-const HOLE_WAIT: Duration = Duration::from_secs(600);
 
 /// The monotonic and the wall-clock time.
 #[derive(Debug, Clone, Copy)]
@@ -84,10 +78,6 @@ pub struct PartitionCopy {
     pub served_at: Duration,
     /// End of the fetched offsets.
     next: Offset,
-    /// End of the queued and appended offsets. Those from here to `next` have no records.
-    queued_to: Offset,
-    /// Time from which these offsets are appended alone.
-    hole_due_at: Option<Duration>,
     /// Log start of the source, if it is above `next`.
     skip_to: Offset,
     /// End of the first copy.
@@ -117,8 +107,6 @@ impl PartitionCopy {
             trouble: None,
             served_at: Duration::ZERO,
             next: Offset::ZERO,
-            queued_to: Offset::ZERO,
-            hole_due_at: None,
             skip_to: Offset::ZERO,
             goal: None,
             queue: Vec::new(),
@@ -161,19 +149,9 @@ impl PartitionCopy {
             .filter(|_| self.source.is_some() && self.trouble.is_none())
     }
 
-    /// Returns the offset before which our log has all records of the source.
-    pub fn complete_to(&self) -> Option<Offset> {
-        self.verified_end().map(|end| self.beyond_hole(end))
-    }
-
-    /// Makes the next fetch append the offsets without records.
-    pub fn close_hole(&mut self) {
-        self.hole_due_at = Some(Duration::ZERO);
-    }
-
     /// Counts up to the high watermark, so that a hanging transaction shows.
     pub fn lag(&self) -> Option<u64> {
-        let behind = self.source?.high_watermark - self.complete_to()?;
+        let behind = self.source?.high_watermark - self.verified_end()?;
         Some(u64::try_from(behind).unwrap_or(0))
     }
 
@@ -207,7 +185,6 @@ impl PartitionCopy {
             Ok(end) => {
                 self.end = Some(end);
                 self.next = end;
-                self.queued_to = end;
                 self.restart_at(Step::Survey);
             }
             Err(error) => {
@@ -284,7 +261,7 @@ impl PartitionCopy {
         began: Time,
     ) -> Result<(), Cause> {
         let from = self.fetch_offset();
-        let end = self.beyond_hole(self.end.unwrap_or_default());
+        let end = self.end.unwrap_or_default();
         // A log without records has no key whose tombstone it could miss.
         let mut watch = (self.watch.filter(|_| self.next > Offset::ZERO))
             .unwrap_or(TombstoneWatch::new(began.wall, Offset::ZERO));
@@ -306,27 +283,16 @@ impl PartitionCopy {
             log_start: polled.log_start,
             high_watermark: polled.high_watermark,
         });
-        if from > self.next {
-            self.enqueue(Vec::new(), from);
-        }
+        self.enqueue(Vec::new(), from);
         if let Some(to) = polled.batches.last().map(Batch::next_offset) {
             self.served_at = began.elapsed;
             self.short_since = None;
-            if self.is_loaded && polled.batches.iter().all(is_hole) {
-                self.next = to;
-                self.hole_due_at.get_or_insert(began.elapsed + HOLE_WAIT);
-            } else {
-                self.enqueue(polled.batches, to);
-            }
+            self.enqueue(polled.batches, to);
         } else if from >= polled.last_stable {
             self.short_since = None;
             if end == from {
                 self.recover();
             }
-        }
-        let is_due = self.hole_due_at.is_some_and(|due| began.elapsed >= due);
-        if is_due || polled.log_start > self.queued_to {
-            self.enqueue(Vec::new(), self.next);
         }
         Ok(())
     }
@@ -346,21 +312,11 @@ impl PartitionCopy {
     }
 
     fn enqueue(&mut self, batches: Vec<Batch>, to: Offset) {
-        self.hole_due_at = None;
-        if to > self.queued_to {
+        if to > self.next {
             self.queued_bytes += batches.iter().map(Batch::size).sum::<usize>();
-            let offsets = self.queued_to..to;
+            let offsets = self.next..to;
             self.queue.push(Chunk { batches, offsets });
             self.next = to;
-            self.queued_to = to;
-        }
-    }
-
-    fn beyond_hole(&self, end: Offset) -> Offset {
-        if end == self.queued_to {
-            self.next
-        } else {
-            end
         }
     }
 
@@ -373,14 +329,9 @@ impl PartitionCopy {
     }
 }
 
-fn is_hole(batch: &Batch) -> bool {
-    (batch.is_control() || batch.record_count() == 0) && batch.check_crc().is_ok()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use millstream_record::{BatchBuilder, Codec};
     use millstream_types::LeaderEpoch;
 
     const NOW: Duration = Duration::from_secs(1);
@@ -401,13 +352,10 @@ mod tests {
     }
 
     fn polled(offsets: Range<i64>, end: i64) -> Polled {
-        let mut builder = BatchBuilder::new(Codec::None);
-        for _ in offsets.clone() {
-            builder.push(TimestampMs(1), None, Some(b"x"), []);
-        }
-        let batch = builder.build(Offset(offsets.start), LeaderEpoch(0));
+        let range = Offset(offsets.start)..Offset(offsets.end);
+        let batch = Batch::placeholder(&range, LeaderEpoch(0));
         Polled {
-            batches: Vec::from_iter(batch),
+            batches: Vec::from_iter((!offsets.is_empty()).then_some(batch)),
             last_stable: Offset(end),
             high_watermark: Offset(end),
             ..Polled::default()
@@ -508,27 +456,6 @@ mod tests {
             copy.end_write(outcome, NOW);
             assert_eq!((copy.step, copy.fetch_offset().0), (step, offset));
             assert_eq!(copy.held_bytes() > 0, step == Step::Fetch);
-        }
-    }
-
-    #[test]
-    fn a_hole_at_the_end_waits_for_the_next_record() {
-        for (next, seconds, expected) in [(14..15, 2, (10, 15)), (14..14, 601, (10, 14))] {
-            let mut copy = copy(10, true);
-            copy.surveyed(survey(0, 14, Some(14)), NOW).unwrap();
-            for offsets in [10..12, 12..14] {
-                let mut aborted = polled(offsets, 14);
-                aborted.batches[0] = aborted.batches[0].without_records();
-                copy.fetched(aborted, None, at(1)).unwrap();
-            }
-            assert!(copy.begin_write(NOW).is_none());
-            assert_eq!(
-                (copy.lag(), copy.verified_end()),
-                (Some(0), Some(Offset(10)))
-            );
-            copy.fetched(polled(next, expected.1), None, at(seconds))
-                .unwrap();
-            assert_eq!(written(&mut copy), [expected]);
         }
     }
 

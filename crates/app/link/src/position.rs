@@ -9,10 +9,11 @@ use std::collections::BTreeMap;
 
 /// Maximum number of topics that one link copies at a time.
 pub const TOPICS_MAX: usize = 3_000;
-/// Size limit of the memos. After a restart, a group without one is only moved forward.
+/// Size limit of the memos. After a restart, a group without one is only moved forward, and
+/// gets a warning if it is ahead here.
 const MEMO_BYTES_MAX: usize = 300 << 10;
 /// Size of a memo in JSON, without its name.
-const MEMO_BYTES: usize = 32;
+const MEMO_BYTES: usize = 40;
 
 /// Memos by group and topic.
 pub type Memos = BTreeMap<String, BTreeMap<String, Memo>>;

@@ -8,7 +8,7 @@ use crate::report::stop_reason;
 use crate::state::Presence;
 use millstream_metadata::links;
 use millstream_operations::{
-    LinkGroupState, LinkTopicState, PromotedTopic, Promotion, PromotionRequest,
+    LinkGroup, LinkGroupState, LinkTopicState, PromotedTopic, Promotion, PromotionRequest,
 };
 use millstream_task::Error;
 use millstream_types::{ErrorKind, TopicId};
@@ -50,9 +50,15 @@ impl NodeLinks {
             );
             Error::new(ErrorKind::Conflict, message)
         })?;
+        let link = self.running(name);
+        let pause = match &link {
+            Some(link) => Some(link.signals.appends.write().await),
+            None => None,
+        };
         let warnings = self.promotion_warnings(name, &chosen, request);
         let ids: Vec<TopicId> = chosen.values().copied().collect();
         let ends = self.router.promote(name, &ids).await?;
+        drop(pause);
         let promoted = chosen
             .into_keys()
             .zip(ends)
@@ -162,22 +168,7 @@ impl NodeLinks {
                 .filter_map(|one| one.reason.clone())
                 .filter(|_| request.topics.is_empty()),
         );
-        for one in &report.groups {
-            let fact = match (one.state, one.reason.as_deref()) {
-                (LinkGroupState::Ready | LinkGroupState::Moved, _) | (_, Some(UNRELATED)) => {
-                    continue;
-                }
-                (LinkGroupState::Active | LinkGroupState::Both, _) => {
-                    "still runs in the source, where it gets no records that are written here"
-                        .to_owned()
-                }
-                (LinkGroupState::Behind, _) => "does not have its last offsets yet".to_owned(),
-                (LinkGroupState::NotCopied, reason) => {
-                    format!("is not copied: {}", reason.unwrap_or_default())
-                }
-            };
-            warnings.push(format!("group {:?} {fact}", one.group));
-        }
+        warnings.extend(report.groups.iter().filter_map(group_warning));
         if let Some(link) = self.running(name) {
             let state = link.state.lock();
             warnings.extend(
@@ -187,9 +178,28 @@ impl NodeLinks {
                     .chain(&state.group_warning)
                     .cloned(),
             );
+        } else {
+            warnings.push("the link does not run, so the offsets of groups may be old; check them with `millstream group describe` before their consumers start".to_owned());
         }
         warnings
     }
+}
+
+fn group_warning(row: &LinkGroup) -> Option<String> {
+    let fact = match (row.state, row.reason.as_deref()) {
+        (LinkGroupState::Ready | LinkGroupState::Moved, None) | (_, Some(UNRELATED)) => {
+            return None;
+        }
+        (LinkGroupState::Ready, _) => "is ready",
+        (LinkGroupState::Moved, _) => "counts as moved",
+        (LinkGroupState::Active | LinkGroupState::Both, _) => {
+            "still runs in the source, where it gets no records that are written here"
+        }
+        (LinkGroupState::Behind, _) => "does not have its last offsets yet",
+        (LinkGroupState::NotCopied, _) => "is not copied",
+    };
+    let reason = (row.reason.as_ref()).map_or(String::new(), |reason| format!("; {reason}"));
+    Some(format!("group {:?} {fact}{reason}", row.group))
 }
 
 impl Link {
@@ -211,19 +221,14 @@ impl Link {
             partitions.extend((0..).take(count).map(|index: i32| (name.clone(), index)));
         }
         let found = self.source.ends(&partitions).await;
-        let mut state = self.state.lock();
+        let state = self.state.lock();
         let mut all = Vec::new();
         for ((topic, partition), ends) in partitions.into_iter().zip(found) {
             let (last_stable, high_watermark) = ends?;
-            let copy = state.topics.get_mut(topic.as_str());
-            let copy =
-                copy.and_then(|copy| copy.partitions.get_mut(partition.unsigned_abs() as usize));
-            let copied = copy.and_then(|one| {
-                one.close_hole();
-                one.verified_end()
-            });
+            let copy = state.topics.get(topic.as_str());
+            let copy = copy.and_then(|copy| copy.partitions.get(partition.unsigned_abs() as usize));
             all.push(Ends {
-                copied,
+                copied: copy.and_then(|one| one.verified_end()),
                 topic,
                 partition,
                 last_stable,

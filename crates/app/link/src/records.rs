@@ -6,9 +6,10 @@
 use crate::link::Link;
 use crate::state::{Work, Write};
 use millstream_client::{Cursor, POLL_BYTES_MAX, Poller};
-use millstream_record::gapless;
+use millstream_record::{Batch, BatchBuilder, Codec, Limits, gapless};
+use millstream_schema::wire;
 use millstream_task::Error;
-use millstream_types::{ErrorKind, Offset};
+use millstream_types::{ErrorKind, LeaderEpoch, Offset, TimestampMs};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,6 +21,9 @@ const IDLE_WAIT: Duration = Duration::from_millis(100);
 /// Least duration of a small poll for each of its partitions. Without it, a trickle of records
 /// would keep both sides busy with the lists of thousands of idle partitions.
 const TIME_PER_PARTITION: Duration = Duration::from_micros(20);
+/// Key and value of a commit marker.
+const MARKER_KEY: [u8; 4] = [0, 0, 0, 1];
+const MARKER_VALUE: [u8; 6] = [0; 6];
 
 impl Link {
     /// Copies the partitions that a broker leads, until it leads none.
@@ -121,9 +125,94 @@ impl Link {
             mirror
                 .prepare(&write.topic, &batches, &self.router.runtime)
                 .await?;
+        } else {
+            self.look_for_schema_ids(&write.topic, &batches).await;
         }
+        end_with_marker(&mut batches);
+        let _turn = self.signals.appends.read().await;
         self.router
             .append_at(&self.name, write.partition, batches)
             .await
+    }
+
+    /// Looks at the first batch that this run copies to a topic.
+    async fn look_for_schema_ids(&self, topic: &str, batches: &[Batch]) {
+        let is_new =
+            (self.state.lock().topics.get(topic)).is_some_and(|copy| copy.has_schema_ids.is_none());
+        let first = batches.iter().find(|one| is_new && one.record_count() > 0);
+        let Some(batch) = first.cloned() else { return };
+        let compute = &self.router.runtime.compute;
+        let found = compute.run(async move { has_schema_ids(&batch) }).await;
+        if let Some(copy) = self.state.lock().topics.get_mut(topic) {
+            copy.has_schema_ids = found.ok();
+        }
+    }
+}
+
+fn has_schema_ids(batch: &Batch) -> bool {
+    let mut found = false;
+    // Readers report records that can't be parsed.
+    let _ = batch.for_each_record(&Limits::default(), |record| {
+        // A number of eight bytes often starts with a zero too.
+        let value = record.value.filter(|value| value.len() != 8);
+        found |= value.is_some_and(|value| wire::split(value).id > Some(0));
+    });
+    found
+}
+
+/// Gives the last offset of a trailing placeholder to a commit marker without a producer, which
+/// ends no transaction. librdkafka reports an error after ten fetches that have only empty batches.
+fn end_with_marker(batches: &mut Vec<Batch>) {
+    let Some(hole) = batches.pop_if(|last| last.record_count() == 0) else {
+        return;
+    };
+    let before = hole.base_offset()..hole.last_offset();
+    if !before.is_empty() {
+        batches.push(Batch::placeholder(&before, LeaderEpoch::NONE));
+    }
+    let mut marker = BatchBuilder::new(Codec::None).control();
+    marker.push(TimestampMs(-1), Some(&MARKER_KEY), Some(&MARKER_VALUE), []);
+    let marker = marker.build(before.end, LeaderEpoch::NONE);
+    batches.push(marker.expect("one record of ten bytes fits in a batch"));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn data(offset: i64, value: &[u8]) -> Batch {
+        let mut builder = BatchBuilder::new(Codec::None);
+        builder.push(TimestampMs(1), None, Some(value), []);
+        builder.build(Offset(offset), LeaderEpoch(0)).unwrap()
+    }
+
+    #[test]
+    fn an_append_never_ends_with_an_empty_batch() {
+        let start = [(0, 2, 0, false), (2, 3, 1, false)];
+        for (end, rest) in [
+            (3, vec![]),
+            (4, vec![(3, 4, 1, true)]),
+            (9, vec![(3, 8, 0, false), (8, 9, 1, true)]),
+        ] {
+            let mut batches = gapless(vec![data(2, b"x")], Offset(0), Offset(end)).unwrap();
+            end_with_marker(&mut batches);
+            let shapes = Vec::from_iter(batches.iter().map(|one| {
+                let (from, to) = (one.base_offset().0, one.next_offset().0);
+                (from, to, one.record_count(), one.is_control())
+            }));
+            assert_eq!(shapes, [&start[..], &rest[..]].concat());
+        }
+    }
+
+    #[test]
+    fn schema_ids_are_told_from_text_and_numbers() {
+        for (value, expected) in [
+            (vec![0, 0, 0, 0, 7, 2], true),
+            (vec![0, 0, 0, 0, 0, 2], false),
+            (b"{\"a\": 1}".to_vec(), false),
+            (1_700_000_000_000_i64.to_be_bytes().to_vec(), false),
+        ] {
+            assert_eq!(has_schema_ids(&data(0, &value)), expected, "{value:?}");
+        }
     }
 }

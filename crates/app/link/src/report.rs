@@ -1,5 +1,6 @@
 //! The status of a link, with its warnings.
 
+use crate::groups::UNCLEAR;
 use crate::partition::PartitionCopy;
 use crate::state::{Presence, State, TopicCopy};
 use millstream_operations::{LinkGroupState, LinkReport, LinkTopic, LinkTopicState};
@@ -52,10 +53,15 @@ pub fn report(state: &State, link: &str, now: Duration) -> LinkReport {
         .filter(|one| one.state == LinkGroupState::Both);
     report.warnings.extend(split.map(|one| {
         format!(
-            "group {:?} has members in both clusters, so they process the same records; stop those of one side",
+            "group {:?} runs in both clusters, so its consumers process the same records; stop those of one side",
             one.group
         )
     }));
+    for one in &state.groups {
+        let unclear = (one.reason.as_ref()).filter(|reason| reason.starts_with(UNCLEAR));
+        let warning = unclear.map(|reason| format!("group {:?}: {reason}", one.group));
+        report.warnings.extend(warning);
+    }
     report
         .warnings
         .extend(state.schema_warnings.iter().cloned());
@@ -114,9 +120,13 @@ fn topic_row(link: &str, name: &str, copy: &TopicCopy, now: Duration) -> (LinkTo
             .map(|(_, at)| (at.end - at.start).unsigned_abs())
             .sum();
         row.reason = late.first().map(|(index, offsets)| {
+            let (first, last) = (offsets.start.0, offsets.end.0 - 1);
+            let missing = match row.late_offsets {
+                1 => format!("1 offset that is not here: {first}"),
+                count => format!("{count} offsets that are not here, such as {first} to {last}"),
+            };
             format!(
-                "topic {name:?} is promoted, but the source has {} offsets that are not here, such as {} to {} of partition {index}. Move its producers to this cluster, and send those records again; deleting the source's topic or the link ends this warning",
-                row.late_offsets, offsets.start, offsets.end
+                "topic {name:?} is promoted, but the source has {missing} of partition {index}. Move its producers to this cluster, and send those records again; deleting the source's topic or the link ends this warning"
             )
         });
         return (row, true);
@@ -144,6 +154,12 @@ fn topic_row(link: &str, name: &str, copy: &TopicCopy, now: Duration) -> (LinkTo
         row.reason = Some(format!(
             "partition {index} of topic {name:?} waits{place}, and the link tries again: {}",
             trouble.error
+        ));
+    }
+    if row.reason.is_none() && copy.has_schema_ids == Some(true) {
+        is_warning = false;
+        row.reason = Some(format!(
+            "the records of topic {name:?} seem to have schema ids, and the link copies no schemas; repeat `millstream link create` with --replace and --registry URL"
         ));
     }
     (row, is_warning)

@@ -1,5 +1,6 @@
 //! The state of a running link, and the work that follows from it. It has no I/O.
 
+use crate::offsets::Activity;
 use crate::partition::{Chunk, PartitionCopy, Step, Time};
 use crate::position::{Memos, Position, TopicPosition, storable};
 use crate::stop::{Cause, Stop};
@@ -29,6 +30,7 @@ pub struct State {
     pub has_groups: bool,
     pub groups: Vec<LinkGroup>,
     pub memos: Memos,
+    pub activities: BTreeMap<String, Activity>,
     pub subjects: Option<usize>,
     pub group_warning: Option<String>,
     pub schema_warnings: Vec<String>,
@@ -63,6 +65,8 @@ pub struct TopicCopy {
     pub options_left_out: Vec<String>,
     /// Reason why the options or partitions do not follow the source.
     pub options_error: Option<String>,
+    /// Known only in a link without a registry, after its first records.
+    pub has_schema_ids: Option<bool>,
     is_compacted: bool,
     tombstone_retention_ms: i64,
 }
@@ -422,6 +426,7 @@ fn restore(id: TopicId, source_id: TopicId, stored: &TopicPosition) -> TopicCopy
         late_ends: BTreeMap::new(),
         options_left_out: Vec::new(),
         options_error: None,
+        has_schema_ids: None,
         is_compacted: false,
         tombstone_retention_ms: 0,
     }

@@ -196,7 +196,7 @@ fn a_source_that_is_down_truncated_or_written_to_late_is_reported() {
     });
     assert_has(
         &link["warnings"],
-        &["'late'", "3 to 5 of partition 0", "Move its producers"],
+        &["'late'", "3 to 4 of partition 0", "Move its producers"],
     );
     until_problem(&node, "offsets that are not here");
     until_end(&node, "late", 3);

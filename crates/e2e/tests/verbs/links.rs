@@ -44,6 +44,11 @@ pub fn all(shell: &Shell<'_>) {
         "secret\n",
     );
     assert!(created.status.success(), "{created:?}");
+    let summary = String::from_utf8_lossy(&created.stderr);
+    assert!(
+        summary.contains("follows 1 topic and 0 groups"),
+        "{summary}"
+    );
     assert_eq!(shell.rows(&["link", "list"])[0]["topics"], 1);
     let password = shell.file("password", "secret");
     ok(&format!(

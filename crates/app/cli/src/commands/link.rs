@@ -36,7 +36,7 @@ const STEPS: &str = r"A move has four steps:
   millstream link delete old";
 
 const CREATE_EXAMPLES: &str = r"Examples:
-  millstream link create old --url kafka1:9092,kafka2:9092 --topics 'orders,shop.*'
+  millstream link create old --url kafka1:9092,kafka2:9092 --topics 'orders,shop.*' --registry http://registry:8081
   millstream link create cloud --url cloud.example.com:9092 --topics '*' --tls --user API_KEY --sasl-mechanism PLAIN
   millstream link create msk --url b-1.example.com:9098 --topics '*' --sasl-mechanism AWS_MSK_IAM";
 
@@ -162,11 +162,7 @@ pub async fn run(command: Link) -> Result<(), Error> {
     let client = Client::new(&node.http);
     match command.verb {
         Verb::Create(options) => create(&client, node.output, &options).await,
-        Verb::List => print(
-            node.output,
-            &["name", "state", "url", "topics", "lag", "error"],
-            &rows(client.get("/v1/links").await?),
-        ),
+        Verb::List => list(&client, node.output).await,
         Verb::Describe(Name { name }) => {
             status::describe(node.output, &client.get(&path(&name)).await?)
         }
@@ -181,8 +177,11 @@ pub async fn run(command: Link) -> Result<(), Error> {
             deployments::post_action(&client, node, &name, &path, "resume").await
         }
         Verb::Delete(Name { name }) => {
-            let path = connector_path(&client, &name).await?;
-            let answer = client.delete(&path).await?;
+            let link = client.get(&path(&name)).await?;
+            let connector = format!("/v1/connectors/{}", segment(&name));
+            let answer = client.delete(&connector).await?;
+            // Nothing shows these warnings afterwards.
+            status::warn(&link);
             print_result(node.output, &format!("{name}: deleted"), &answer)
         }
     }
@@ -244,7 +243,24 @@ async fn create(client: &Client, output: Format, options: &Create) -> Result<(),
     (options.wait)
         .run_until(client, &deployed, |link, _| status::progress(link))
         .await?;
-    status::warn(&client.get(&path(name)).await?);
+    let link = client.get(&path(name)).await?;
+    status::warn(&link);
+    for line in status::summary(&link) {
+        eprintln!("{line}");
+    }
+    Ok(())
+}
+
+async fn list(client: &Client, output: Format) -> Result<(), Error> {
+    let links = rows(client.get("/v1/links").await?);
+    let columns = ["name", "state", "url", "topics", "lag", "error"];
+    print(output, &columns, &links)?;
+    for name in links.iter().filter_map(|link| link["name"].as_str()) {
+        // The owner of a link can be down, and the list shows that.
+        if let Ok(link) = client.get(&path(name)).await {
+            status::warn(&link);
+        }
+    }
     Ok(())
 }
 

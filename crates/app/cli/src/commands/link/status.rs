@@ -59,6 +59,29 @@ pub fn warn(answer: &Value) {
     }
 }
 
+/// Returns the last lines of `link create`: remarks that are no warnings, and the outcome of a
+/// complete first copy.
+pub fn summary(link: &Value) -> Vec<String> {
+    let is_copying = |topic: &&Value| topic["state"] == "copying";
+    let copies = Vec::from_iter(list(&link["topics"]).iter().filter(is_copying));
+    let reasons = copies.iter().map(|topic| &topic["reason"]);
+    let mut lines: Vec<String> = reasons
+        .filter(|reason| reason.is_string() && !list(&link["warnings"]).contains(reason))
+        .map(|reason| format!("note: {}", text(reason)))
+        .collect();
+    if link["lag"] == 0 {
+        let groups = list(&link["groups"]).iter();
+        let groups = groups.filter(|group| group["state"] != "not_copied");
+        lines.push(format!(
+            "{}: has caught up, and follows {} and {}",
+            text(&link["name"]),
+            counted(copies.len(), "topic"),
+            counted(groups.count(), "group")
+        ));
+    }
+    lines
+}
+
 /// Returns the progress of the first copy.
 pub fn progress(link: &Value) -> Progress {
     let error = text(&link["error"]).to_owned();
