@@ -162,7 +162,11 @@ pub async fn run(command: Link) -> Result<(), Error> {
     let client = Client::new(&node.http);
     match command.verb {
         Verb::Create(options) => create(&client, node.output, &options).await,
-        Verb::List => list(&client, node.output).await,
+        Verb::List => print(
+            node.output,
+            &["name", "state", "url", "topics", "lag", "error"],
+            &rows(client.get("/v1/links").await?),
+        ),
         Verb::Describe(Name { name }) => {
             status::describe(node.output, &client.get(&path(&name)).await?)
         }
@@ -247,19 +251,6 @@ async fn create(client: &Client, output: Format, options: &Create) -> Result<(),
     status::warn(&link);
     for line in status::summary(&link) {
         eprintln!("{line}");
-    }
-    Ok(())
-}
-
-async fn list(client: &Client, output: Format) -> Result<(), Error> {
-    let links = rows(client.get("/v1/links").await?);
-    let columns = ["name", "state", "url", "topics", "lag", "error"];
-    print(output, &columns, &links)?;
-    for name in links.iter().filter_map(|link| link["name"].as_str()) {
-        // The owner of a link can be down, and the list shows that.
-        if let Ok(link) = client.get(&path(name)).await {
-            status::warn(&link);
-        }
     }
     Ok(())
 }
