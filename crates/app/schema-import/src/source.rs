@@ -9,7 +9,8 @@ use reqwest::{Certificate, Client, RequestBuilder, Response, StatusCode, Url};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use std::collections::{BTreeMap, BTreeSet};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -25,8 +26,8 @@ const SEGMENT_ESCAPES: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'.')
     .remove(b'~');
 
-/// Subject, number, and whether the version is soft-deleted.
-pub(crate) type VersionKey = (String, i32, bool);
+/// Id of each subject and version, and whether the version is soft-deleted.
+pub(crate) type Known = BTreeMap<(String, i32), (i32, bool)>;
 
 /// Address and login of a registry.
 #[derive(Default)]
@@ -70,6 +71,10 @@ impl Source {
     pub fn new(address: Address) -> Result<Self, Error> {
         let invalid = |message: String| Error::new(ErrorKind::Invalid, message);
         let url = Url::parse(&address.url).ok();
+        let has_login = |url: &Url| !url.username().is_empty() || url.password().is_some();
+        if address.url.contains('@') && !url.as_ref().is_some_and(has_login) {
+            return Err(invalid("the login in the address of the registry is malformed: expected https://USER:PASSWORD@HOST, with %2F for each /, %3F for ? and %23 for # in the password".to_owned()));
+        }
         let url = url.filter(|url| ["http", "https"].contains(&url.scheme()));
         let url = url.ok_or_else(|| {
             invalid("the address of the registry is no URL: expected http://HOST:PORT or https://HOST:PORT".to_owned())
@@ -121,7 +126,10 @@ impl Source {
     /// # Errors
     /// See [`Source`].
     pub async fn versions(&self, subjects: &[String]) -> Result<Vec<Version>, Error> {
-        self.versions_except(subjects, &BTreeSet::new()).await
+        let mut versions = self.read_versions(subjects, &Known::new()).await?;
+        // A client that registers meanwhile then gets an id above all imported ones.
+        versions.sort_by_key(|version| Reverse(version.id));
+        Ok(in_order(versions))
     }
 
     /// Reads the compatibility levels that are set, by subject. `None` has the global one.
@@ -139,14 +147,33 @@ impl Source {
         Ok(levels.into_iter().flatten().collect())
     }
 
-    pub(crate) async fn versions_except(
+    /// Reads the versions that are not `known`, oldest first, and adds the subjects that they
+    /// reference to `subjects`.
+    pub(crate) async fn changes(
         &self,
-        subjects: &[String],
-        known: &BTreeSet<VersionKey>,
+        subjects: &mut Vec<String>,
+        known: &Known,
     ) -> Result<Vec<Version>, Error> {
-        let reads = Vec::from_iter(subjects.iter().map(|one| self.versions_of(one, known)));
-        let versions = futures::stream::iter(reads).buffered(PARALLEL_SUBJECTS);
-        Ok(in_order(versions.try_concat().await?))
+        let mut versions = Vec::new();
+        let mut done = 0;
+        while done < subjects.len() {
+            let new = self.read_versions(&subjects[done..], known).await?;
+            done = subjects.len();
+            for reference in new.iter().flat_map(|one| one.references.iter().flatten()) {
+                if !subjects.contains(&reference.subject) {
+                    subjects.push(reference.subject.clone());
+                }
+            }
+            versions.extend(new);
+        }
+        versions.sort_by_key(|version| version.id);
+        Ok(in_order(versions))
+    }
+
+    /// Returns the subjects that have an id, or none if the registry does not tell.
+    pub(crate) async fn subjects_of(&self, id: i32) -> Vec<String> {
+        let path = format!("/schemas/ids/{id}/subjects?deleted=true");
+        self.get(&path).await.unwrap_or_default()
     }
 
     pub(crate) async fn has_id(&self, id: i32) -> Result<bool, Error> {
@@ -167,19 +194,34 @@ impl Source {
         Ok(level.map(|level| (subject.cloned(), level.to_owned())))
     }
 
-    async fn versions_of(
+    async fn read_versions(
         &self,
-        subject: &str,
-        known: &BTreeSet<VersionKey>,
+        subjects: &[String],
+        known: &Known,
     ) -> Result<Vec<Version>, Error> {
+        let reads = Vec::from_iter(subjects.iter().map(|one| self.versions_of(one, known)));
+        let versions = futures::stream::iter(reads).buffered(PARALLEL_SUBJECTS);
+        versions.try_concat().await
+    }
+
+    /// A permanent deletion frees the numbers, so known versions are read too, from the newest
+    /// down to one that has kept its id.
+    async fn versions_of(&self, subject: &str, known: &Known) -> Result<Vec<Version>, Error> {
         let path = format!("/subjects/{}/versions", segment(subject));
-        let all: Vec<i32> = self.get(&format!("{path}?deleted=true")).await?;
+        let all: Option<Vec<i32>> = self.find(&format!("{path}?deleted=true")).await?;
         let live: Vec<i32> = self.find(&path).await?.unwrap_or_default();
         let mut versions = Vec::new();
-        for number in all {
+        let mut is_trusted = false;
+        for number in all.unwrap_or_default().into_iter().rev() {
             let deleted = !live.contains(&number);
-            if !known.contains(&(subject.to_owned(), number, deleted)) {
-                let version: Version = self.get(&format!("{path}/{number}?deleted=true")).await?;
+            let before = known.get(&(subject.to_owned(), number)).copied();
+            if is_trusted && before.is_some_and(|(_, was_deleted)| was_deleted == deleted) {
+                continue;
+            }
+            let version: Version = self.get(&format!("{path}/{number}?deleted=true")).await?;
+            if before == Some((version.id, deleted)) {
+                is_trusted = true;
+            } else {
                 versions.push(Version { deleted, ..version });
             }
         }
@@ -257,16 +299,15 @@ async fn json<T: DeserializeOwned>(response: Response) -> Result<T, String> {
     serde_json::from_slice(&body).map_err(|error| format!("the answer is malformed: {error}"))
 }
 
-/// Orders each version after those that it references. Otherwise the highest id comes first, so that
-/// a client that registers meanwhile gets an id above all imported ones.
-fn in_order(mut versions: Vec<Version>) -> Vec<Version> {
+/// Moves each version behind those that it references.
+fn in_order(versions: Vec<Version>) -> Vec<Version> {
     enum Step {
         Visit((String, i32)),
         Emit(Version),
     }
-    versions.sort_by_key(|version| version.id);
     let key = |version: &Version| (version.subject.clone(), version.version);
     let mut steps = Vec::from_iter(versions.iter().map(|version| Step::Visit(key(version))));
+    steps.reverse();
     let mut waiting = BTreeMap::from_iter(versions.into_iter().map(|one| (key(&one), one)));
     let mut ordered = Vec::new();
     while let Some(step) = steps.pop() {
@@ -282,4 +323,29 @@ fn in_order(mut versions: Vec<Version>) -> Vec<Version> {
         }
     }
     ordered
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_password_with_a_slash_is_refused_with_its_remedy() {
+        for (url, is_refused) in [
+            ("http://KEY:ab/cd+ef@host", true),
+            ("http://KEY:12/cd@host", true),
+            ("http://KEY:12#cd@host", true),
+            ("http://KEY:ab%2Fcd+ef@host", false),
+            ("http://host/registry", false),
+        ] {
+            let address = Address {
+                url: url.to_owned(),
+                ..Address::default()
+            };
+            let names_remedy = Source::new(address)
+                .err()
+                .map(|error| error.message.contains("%2F"));
+            assert_eq!(names_remedy, is_refused.then_some(true), "{url}");
+        }
+    }
 }
