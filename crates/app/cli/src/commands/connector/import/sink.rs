@@ -78,15 +78,39 @@ impl Naming {
         table
     }
 
+    /// Returns topics that stand for a pattern. A pattern with dots is taken for one of a database
+    /// source, whose topics have three parts. The `.*` of `a.b.*` includes the dot before the third.
+    fn samples(&self, topic: &str) -> [String; 2] {
+        let dots = topic.matches('.').count();
+        ["x", "y"].map(|letter| {
+            let sample = |form: &str| topic.replace('*', &form.replace('x', letter));
+            let is_routed = |form: &str| {
+                self.routes
+                    .iter()
+                    .any(|route| route.0.is_match(&sample(form)))
+            };
+            sample(match dots {
+                1 if topic.ends_with(".*") => "x.xx",
+                1 if topic.ends_with('*') && is_routed(".xx") => ".xx",
+                0 if topic != "*" && is_routed(".x.xx") => ".x.xx",
+                _ => "xx",
+            })
+        })
+    }
+
     /// Returns a value of the setting `table` that gives each topic the same table.
     fn template(&self, topics: &[String]) -> Option<String> {
-        let samples: Vec<String> = topics.iter().flat_map(|topic| samples(topic)).collect();
+        let samples: Vec<String> = topics
+            .iter()
+            .flat_map(|topic| self.samples(topic))
+            .collect();
         let parts = ["{topic}", "{table}", "{schema}.{table}", "{schema}_{table}"];
         let templates = parts.map(|part| self.format.replace("${topic}", part));
         let fixed = self.table(samples.first()?);
         templates.into_iter().chain([fixed]).find(|template| {
             let is_same = |topic: &String| filled(template, topic) == self.table(topic);
             template.matches('.').count() < 2
+                && !template.is_empty()
                 && !template.contains('$')
                 && samples.iter().all(is_same)
         })
@@ -248,16 +272,6 @@ fn converters(config: &mut Config) {
             config.refuse_with_keys(&key, &format!("{name}."), reason);
         }
     }
-}
-
-/// Returns topics that stand for a pattern. A pattern with dots is taken for one of a database
-/// source, whose topics have three parts.
-fn samples(topic: &str) -> [String; 2] {
-    let is_short = topic.matches('.').count() == 1 && topic.ends_with(".*");
-    ["x", "y"].map(|letter| match is_short {
-        true => topic.replace('*', &format!("{letter}.{letter}{letter}")),
-        false => topic.replace('*', letter),
-    })
 }
 
 /// Returns the table that the sink gives a topic.

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 const TUNING: Rule = Rule::Dropped("the source chooses its batches, timeouts and driver options");
 const OWN_SLOT: Rule =
     Rule::Dropped("the source creates its own slot and publication, millstream_NAME");
+const UTC: Rule = Rule::Dropped("the source reads TIMESTAMP columns in UTC");
 const NO_HISTORY: Rule = Rule::Dropped(
     "the source needs no server id and no history, and writes no topic of schema changes",
 );
@@ -59,7 +60,12 @@ const RULES: &[(&str, Rule)] = &[
         ),
     ),
     ("plugin.name", OWN_SLOT),
-    ("publication.name", OWN_SLOT),
+    (
+        "publication.name",
+        Rule::Dropped(
+            "the source creates its own publication; if the old one leaves out tables, list the others in table.include.list",
+        ),
+    ),
     ("slot.name", OWN_SLOT),
     ("slot.drop.on.stop", OWN_SLOT),
     ("slot.failover", OWN_SLOT),
@@ -105,8 +111,8 @@ const RULES: &[(&str, Rule)] = &[
     ("snapshot.max.threads", TUNING),
     ("connect.*", TUNING),
     ("database.allowPublicKeyRetrieval", TUNING),
-    ("database.connectionTimeZone", TUNING),
-    ("database.serverTimezone", TUNING),
+    ("database.connectionTimeZone", UTC),
+    ("database.serverTimezone", UTC),
     ("database.tcpKeepAlive", TUNING),
 ];
 

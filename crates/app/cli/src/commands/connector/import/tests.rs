@@ -44,6 +44,8 @@ fn keys_become_settings() {
         (CONFLUENT, "topics=a.b", "/settings/table", json!("{schema}.{table}")),
         (CONFLUENT, "topics=a,b;table.name.format=all", "/settings/table", json!("all")),
         (CONFLUENT, r"topics=;topics.regex=s\\..*;ROUTER;transforms.r.replacement=$2_$3", "/settings/table", json!("{schema}_{table}")),
+        (CONFLUENT, "topics=;topics.regex=p.public.*;ROUTER;transforms.r.regex=p.public.(.*);transforms.r.replacement=$1", "/settings/table", json!("{table}")),
+        (CONFLUENT, "topics=;topics.regex=p.*;ROUTER;transforms.r.replacement=$3", "/settings/table", json!("{table}")),
         (CONFLUENT, "UPSERT;pk.fields=a, b;UNWRAP;delete.enabled=true", "/settings/key", json!(["a", "b"])),
         (CONFLUENT, "errors.tolerance=all;errors.deadletterqueue.topic.name=d", "/dead_letter_topic", json!("d")),
         (CONFLUENT, "consumer.override.auto.offset.reset=latest", "/from", json!("latest")),
@@ -91,6 +93,7 @@ fn keys_that_change_data_are_refused_by_name() {
         (CONFLUENT, "fields.whitelist=a", "fields.whitelist:"),
         (CONFLUENT, "topics=a.b.c", "table.name.format:"),
         (CONFLUENT, "topics=s.a.b,s.a.c;ROUTER;transforms.r.replacement=$3_$2", "table.name.format:"),
+        (CONFLUENT, "ROUTER;transforms.r.regex=orders(.*);transforms.r.replacement=$1", "table.name.format:"),
         (DEBEZIUM, "UPSERT", "delete.enabled:"),
     ];
     for (base, more, expected) in cases {
