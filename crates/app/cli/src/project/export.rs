@@ -107,7 +107,8 @@ impl<'a> Exporter<'a> {
             let Some(topic) = topic else { continue };
             let id = Id::new(Kind::Topic, name);
             let configs = own_options(&topic);
-            let is_managed = self.writers(&id.to_string()).any(manages_topics);
+            let is_copy = topic["link"]["state"] == "copying";
+            let is_managed = is_copy || self.writers(&id.to_string()).any(manages_topics);
             let is_plain_bus = name.starts_with("bus.") && configs.is_empty();
             if self.is_selected(&id, !is_managed && !is_plain_bus) {
                 let mut spec = json!({"partitions": topic["partitions"]});
@@ -138,7 +139,10 @@ impl<'a> Exporter<'a> {
                 let declared = &writer.spec["output_schemas"][topic.trim_start_matches("topic/")];
                 manages_topics(writer) || writer.kind == "stream" || !declared.is_null()
             };
-            let registrar = self.writers(&topic).find(registers);
+            let link = self
+                .writers(&format!("schema/{subject}"))
+                .find(|one| one.spec["type"] == "link");
+            let registrar = link.or_else(|| self.writers(&topic).find(registers));
             // No connector runs in a test.
             let is_foreign = registrar.is_none_or(|one| one.kind == "connector" || !self.has(one));
             let reads = |one: &ExportedObject| one.reads.iter().any(|name| is_same(name, &topic));

@@ -9,6 +9,7 @@ use crate::route_doc::RouteDoc;
 use axum::Json;
 use axum::extract::State;
 use millstream_bus::SYSTEM_BUS;
+use millstream_metadata::{Image, Record, links};
 use millstream_operations::{Export, ExportedObject};
 use millstream_secret::SECRET_PREFIX;
 use millstream_task::DeploymentKind;
@@ -32,7 +33,11 @@ async fn export(State(node): State<Arc<Node>>) -> ApiResult<Json<Export>> {
     let objects = &mut export.objects;
     // Alerts create this bus by themselves.
     objects.retain(|one| one.kind != ObjectKind::Bus.noun() || one.name != SYSTEM_BUS);
+    let image = node.schemas.image();
     for object in objects {
+        if object.kind == links::KIND {
+            object.writes.extend(copied_subjects(&image, &object.name));
+        }
         let Some(kind) = ObjectKind::parse(&object.kind) else {
             continue;
         };
@@ -47,6 +52,20 @@ async fn export(State(node): State<Arc<Node>>) -> ApiResult<Json<Export>> {
         }
     }
     Ok(Json(export))
+}
+
+/// Returns the subjects that a link brings, as long as it copies a topic.
+fn copied_subjects(image: &Image, name: &str) -> Vec<String> {
+    if !links::topics(image, name).any(|(_, link)| link.is_copying()) {
+        return Vec::new();
+    }
+    let subjects = image.records().filter_map(|record| match record {
+        Record::LinkedSubject { subject, link } if link.as_deref() == Some(name) => {
+            Some(format!("schema/{subject}"))
+        }
+        _ => None,
+    });
+    subjects.collect()
 }
 
 /// Returns the masked spec `shown` with a new variable for each text that has a mask.
