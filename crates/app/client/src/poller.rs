@@ -70,7 +70,7 @@ impl Poller {
     }
 
     /// Waits up to `wait` for records, and returns an outcome for each cursor. The first cursors
-    /// have priority if not all records fit.
+    /// have priority if not all records fit. A broker that throttles the client returns no outcome.
     pub async fn poll(&mut self, cursors: &[Cursor], wait: Duration) -> Vec<Result<Polled, Error>> {
         match self.exchange(cursors, wait).await {
             Ok(outcomes) => outcomes,
@@ -101,6 +101,9 @@ impl Poller {
         let throttle_ms = u64::try_from(response.throttle_time_ms).unwrap_or(0);
         self.throttle = Duration::from_millis(throttle_ms).min(THROTTLE_MAX);
         codes::check(response.error_code, None, "fetch")?;
+        if throttle_ms > 0 && response.responses.is_empty() {
+            return Ok(Vec::new());
+        }
         let mut found = HashMap::new();
         for topic in &response.responses {
             for one in &topic.partitions {
@@ -205,7 +208,7 @@ fn polled(answer: &PartitionData, from: Offset) -> Result<Polled, Error> {
 
 fn old_format(magic: u8) -> Error {
     let message = format!(
-        "the records have the message format {magic} of Kafka before 0.11, expected 2; delete the old records in the source, or exclude the topic"
+        "the records have the message format {magic} of Kafka before 0.11, expected 2; delete the old records in the source, or exclude the topic and delete its copy"
     );
     Error::new(ErrorKind::Invalid, message)
 }

@@ -99,13 +99,13 @@ impl Link {
     }
 
     /// Imports the new schemas of the source, while the link has a topic to copy.
-    pub async fn copy_schemas(&self) -> Result<(), Error> {
+    pub async fn copy_schemas(&self, is_complete: bool) -> Result<(), Error> {
         let is_needed = self.state.lock().topics.values().any(|one| one.is_linked());
         let Some(mirror) = self.mirror.as_ref().filter(|_| is_needed) else {
             self.state.lock().schema_warnings.clear();
             return Ok(());
         };
-        let round = mirror.round().await;
+        let round = mirror.round(is_complete).await;
         let mut state = self.state.lock();
         match round {
             Ok(round) => {
@@ -125,7 +125,7 @@ impl Link {
         self.spawn("link: schemas", |link| async move {
             loop {
                 // The status has the error.
-                let _ = link.copy_schemas().await;
+                let _ = link.copy_schemas(false).await;
                 link.sleep(TOPICS_INTERVAL).await;
             }
         });

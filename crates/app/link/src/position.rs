@@ -5,7 +5,7 @@ use crate::offsets::Memo;
 use crate::stop::Stop;
 use millstream_types::{TimestampMs, TopicId};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of topics that one link copies at a time.
 pub const TOPICS_MAX: usize = 3_000;
@@ -25,6 +25,16 @@ pub struct Position {
     /// Topics by their ids in this cluster.
     pub topics: BTreeMap<TopicId, TopicPosition>,
     pub groups: Memos,
+    pub promoted: Promoted,
+}
+
+/// The promotions of a link. They outlast the deletion of their topics.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Promoted {
+    pub names: BTreeSet<String>,
+    /// Set if the last promotion has left no copy. A new one would make the subjects read-only
+    /// again.
+    pub is_complete: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

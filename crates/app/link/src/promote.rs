@@ -59,6 +59,10 @@ impl NodeLinks {
         let ids: Vec<TopicId> = chosen.values().copied().collect();
         let ends = self.router.promote(name, &ids).await?;
         drop(pause);
+        if let Some(link) = self.running(name) {
+            link.follow_image();
+            link.signals.position.notify_one();
+        }
         let promoted = chosen
             .into_keys()
             .zip(ends)
@@ -127,7 +131,7 @@ impl NodeLinks {
                 "the last offsets and schemas are being copied".clone_into(cause);
                 link.raise_log_starts().await;
                 link.copy_groups().await;
-                outcome = link.copy_schemas().await.map_err(|error| error.message);
+                outcome = link.copy_schemas(true).await.map_err(|error| error.message);
             }
             has_rest = outcome.is_ok();
             if let Err(reason) = outcome {

@@ -2,6 +2,7 @@
 
 use crate::Settings;
 use millstream_client::Options;
+use millstream_router::LINKED_OPTIONS;
 use millstream_task::{DeploymentKind, matches_pattern};
 use millstream_types::TopicConfig;
 use millstream_types::internal_topics::is_hidden;
@@ -11,17 +12,8 @@ use std::collections::BTreeMap;
 
 /// Options that decide which records a topic keeps. No copy is made without them.
 const REQUIRED: [&str; 3] = ["cleanup.policy", "retention.ms", "retention.bytes"];
-/// Further options whose effective values are copied, because the source's defaults are not ours.
-const EFFECTIVE: [&str; 7] = [
-    "delete.retention.ms",
-    "min.compaction.lag.ms",
-    "max.compaction.lag.ms",
-    "message.timestamp.type",
-    "message.timestamp.before.max.ms",
-    "message.timestamp.after.max.ms",
-    "max.message.bytes",
-];
-/// Options that are copied if the topic itself sets them.
+/// Options that are copied only if the topic itself sets them. Of the others, the effective values
+/// are copied, because the source's defaults are not ours.
 const OWN: [&str; 4] = [
     "compression.type",
     "min.cleanable.dirty.ratio",
@@ -71,9 +63,8 @@ pub fn choose_options(source: Option<&Options>) -> Result<ChosenOptions, String>
     for (name, value) in &source.effective {
         let is_own = source.own.contains_key(name);
         let is_required = REQUIRED.contains(&name.as_str());
-        let is_wanted = is_required
-            || EFFECTIVE.contains(&name.as_str())
-            || (is_own && OWN.contains(&name.as_str()));
+        let is_wanted =
+            LINKED_OPTIONS.contains(&name.as_str()) && (is_own || !OWN.contains(&name.as_str()));
         let valid = TopicConfig::definition(name).and_then(|known| known.normalize(value));
         match valid {
             Ok(value) if is_wanted => {

@@ -2,7 +2,7 @@
 
 use crate::offsets::Activity;
 use crate::partition::{Chunk, PartitionCopy, Step, Time};
-use crate::position::{Memos, Position, TopicPosition, storable};
+use crate::position::{Memos, Position, Promoted, TopicPosition, storable};
 use crate::stop::{Cause, Stop};
 use millstream_client::{Cursor, ListedTopic, POLL_BYTES_MAX, Polled, Survey};
 use millstream_metadata::{Image, Topic, links};
@@ -31,6 +31,7 @@ pub struct State {
     pub groups: Vec<LinkGroup>,
     pub memos: Memos,
     pub activities: BTreeMap<String, Activity>,
+    pub promoted: Promoted,
     pub subjects: Option<usize>,
     pub group_warning: Option<String>,
     pub schema_warnings: Vec<String>,
@@ -42,6 +43,7 @@ pub struct State {
     pub fetchers: BTreeSet<i32>,
     pub revision: u64,
     pub stored_revision: u64,
+    was_throttled: bool,
     /// Positions of topics that are not in `topics` yet.
     restored: BTreeMap<TopicId, TopicPosition>,
 }
@@ -157,6 +159,7 @@ impl State {
             revision: position.revision,
             stored_revision: position.revision,
             restored: position.topics,
+            promoted: position.promoted,
             memos: position.groups,
             ..Self::default()
         }
@@ -169,6 +172,7 @@ impl State {
             .filter(|one| one.is_linked() || one.stop.is_some());
         Position {
             revision: self.revision,
+            promoted: self.promoted.clone(),
             topics: kept.map(|one| (one.id, one.position())).collect(),
             groups: storable(&self.memos),
         }
@@ -177,8 +181,15 @@ impl State {
     /// Takes the topics of a link from our metadata.
     pub fn follow_image(&mut self, image: &Image, link: &str) {
         self.topics.retain(|_, one| image.topic(one.id).is_some());
-        for (topic, _) in links::topics(image, link) {
+        let count = self.promoted.names.len();
+        for (topic, own) in links::topics(image, link) {
             self.adopt(topic);
+            if !own.is_copying() {
+                self.promoted.names.insert(topic.name.to_string());
+            }
+        }
+        if self.promoted.names.len() > count {
+            self.promoted.is_complete = !self.topics.values().any(TopicCopy::is_linked);
         }
     }
 
@@ -298,7 +309,14 @@ impl State {
         let one = &mut copy.partitions[index];
         let epoch = one.epoch;
         let verdict = match outcome {
-            Ok(survey) => one.surveyed(survey, now),
+            Ok(survey) => {
+                // Kafka Streams deletes these records once it has processed them, so nobody
+                // misses them. The copy starts again behind them.
+                if cursor.topic.ends_with("-repartition") && survey.log_start > cursor.offset {
+                    one.is_loaded = false;
+                }
+                one.surveyed(survey, now)
+            }
             Err(error) => return one.fail(error, now),
         };
         if one.epoch != epoch {
@@ -307,7 +325,7 @@ impl State {
         }
         if let Some(offsets) = one.skipped() {
             self.notice = Some(format!(
-                "the source has deleted the offsets {} to {} of partition {index} of topic {:?} during the first copy, which now starts after them",
+                "the source has deleted the offsets {} to {} of partition {index} of topic {:?} before they were copied; the copy now starts after them",
                 offsets.start, offsets.end, cursor.topic
             ));
         }
@@ -327,6 +345,10 @@ impl State {
         let batches = outcomes.iter().flatten().flat_map(|polled| &polled.batches);
         let bytes: usize = batches.map(Batch::size).sum();
         let has_error = outcomes.iter().any(Result::is_err);
+        if outcomes.is_empty() && !std::mem::replace(&mut self.was_throttled, true) {
+            let notice = "the source throttles the link; if the lag grows, raise the fetch quota of its user";
+            self.notice = Some(notice.to_owned());
+        }
         for (cursor, outcome) in cursors.iter().zip(outcomes) {
             let Some((copy, index)) = at_cursor(&mut self.topics, cursor, Step::Fetch) else {
                 continue;
@@ -487,6 +509,24 @@ mod tests {
         assert_eq!(fetched_topics(&mut state), "");
         state.stored_revision = state.position().revision;
         assert_eq!(fetched_topics(&mut state), "ab");
+    }
+
+    #[test]
+    fn only_a_repartition_topic_goes_on_behind_deleted_records() {
+        for (name, offset) in [("app-repartition", Some(Offset(13))), ("app", None)] {
+            let mut state = state(3);
+            let copy = state.topics.remove("a").unwrap();
+            state.topics = BTreeMap::from([(name.into(), copy)]);
+            let (cursor, _) = state.work(1, NOW).unwrap().surveys.remove(0);
+            let survey = Survey {
+                log_start: Offset(13),
+                high_watermark: Offset(20),
+                epoch_end: Some(Offset(20)),
+            };
+            state.surveyed(&cursor, Ok(survey), NOW);
+            let next = state.work(1, NOW).map(|work| work.fetches[0].offset);
+            assert_eq!(next, offset, "{name}");
+        }
     }
 
     #[test]

@@ -176,14 +176,24 @@ impl Link {
         refusals: &mut BTreeMap<String, Refusal>,
     ) -> Result<Vec<String>, Error> {
         let image = self.router.quorum.image();
+        let promoted = self.state.lock().promoted.clone();
         let mut new = Vec::new();
         for name in listed
             .keys()
             .filter(|name| selects_topic(&self.settings, name))
         {
             match image.topic_named(name).map(|topic| &topic.link) {
-                None => new.push(name.clone()),
                 Some(Some(link)) if link.name == self.name => {}
+                _ if promoted.names.contains(name) => {
+                    let refusal = Refusal {
+                        cause:
+                            "it was promoted, and then deleted here; another link can copy it again"
+                                .to_owned(),
+                        is_warning: false,
+                    };
+                    refusals.insert(name.clone(), refusal);
+                }
+                None => new.push(name.clone()),
                 Some(_) => {
                     let cause = "a topic of this name exists here; delete that one, or add the name to the setting `exclude_topics`";
                     refusals.insert(name.clone(), warning(cause.to_owned()));
@@ -209,6 +219,8 @@ impl Link {
                     cause: "a stream or view of the source writes it; create that here, or name the topic in full in the setting `topics`".to_owned(),
                     is_warning: false,
                 }
+            } else if !is_named && promoted.is_complete {
+                warning("the move has ended with the promotion of all topics; move its producers here, or name it in full in the setting `topics`".to_owned())
             } else if room == 0 {
                 warning(format!("a link copies at most {TOPICS_MAX} topics; create another link"))
             } else {

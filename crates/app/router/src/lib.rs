@@ -32,6 +32,7 @@ mod waits;
 
 pub use error::Failure;
 pub use figures::{Figures, FollowerLag};
+pub use millstream_broker::LINKED_OPTIONS;
 pub use millstream_metadata::links::SourceTopic;
 pub use report::{REPORT_TIMEOUT, partitions_of};
 pub use router::{Deps, Router};

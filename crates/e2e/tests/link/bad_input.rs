@@ -131,6 +131,7 @@ fn change_topics(source: &Node) {
 
 fn stops_end_only_by_their_remedies(node: &Node) {
     until_problem(node, "is stopped");
+    assert_has(&get(node, "/v1/links"), &["is stopped", "\"lag\":null"]);
     assert_has(
         &promote(node, &json!({})),
         &["nothing was promoted", "is stopped"],

@@ -55,6 +55,33 @@ pub fn write_refusal(image: &Image, name: &str) -> Option<String> {
     view_refusal(image, name).or_else(|| links::refusal(image.topic_named(name)?))
 }
 
+/// Options that a copy takes from the source of its link.
+pub const LINKED_OPTIONS: [&str; 14] = [
+    "cleanup.policy",
+    "compression.type",
+    "delete.retention.ms",
+    "max.compaction.lag.ms",
+    "max.message.bytes",
+    "message.timestamp.after.max.ms",
+    "message.timestamp.before.max.ms",
+    "message.timestamp.type",
+    "min.cleanable.dirty.ratio",
+    "min.compaction.lag.ms",
+    "retention.bytes",
+    "retention.ms",
+    "segment.bytes",
+    "segment.ms",
+];
+
+/// Returns the reason why an option of a topic can't be changed, if its link would undo that.
+#[must_use]
+pub fn option_refusal(image: &Image, topic: &str, option: &str) -> Option<String> {
+    let reason = links::refusal(image.topic_named(topic)?)?;
+    LINKED_OPTIONS
+        .contains(&option)
+        .then(|| format!("{option} follows the source: {reason}"))
+}
+
 /// Refuses to change the records of a topic that only the node writes.
 pub(crate) fn check_writable(image: &Image, name: &str) -> Result<(), Failure> {
     check_not_reserved(name)?;

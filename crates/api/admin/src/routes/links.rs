@@ -94,14 +94,14 @@ async fn list(
         .collect();
     let mut rows = Vec::new();
     for stored in links {
-        let (link, lag) = detail(&node, &stored).await;
+        let (link, lag, warning) = detail(&node, &stored).await;
         let linked = link.report.topics.iter().filter(|topic| {
             matches!(
                 topic.state,
                 LinkTopicState::Copying | LinkTopicState::Stopped
             )
         });
-        rows.push(json!({"name": link.name, "state": link.state, "url": link.url, "topics": linked.count(), "lag": lag, "error": link.error}));
+        rows.push(json!({"name": link.name, "state": link.state, "url": link.url, "topics": linked.count(), "lag": lag, "error": link.error.or(warning)}));
     }
     Json(rows)
 }
@@ -144,9 +144,14 @@ async fn copy_acls(
     Ok(Json(copy))
 }
 
-/// Returns a link as this node knows it, and the lag that its owner reports.
-async fn detail(node: &Node, stored: &Deployment) -> (LinkDetail, Option<u64>) {
+/// Returns a link as this node knows it, and the lag and the worst warning that its owner reports.
+async fn detail(node: &Node, stored: &Deployment) -> (LinkDetail, Option<u64>, Option<String>) {
     let status = node.host.cluster_status_of(&stored.key).await;
+    let progress = status.as_ref().and_then(|status| status.progress.as_ref());
+    let warnings = progress.map_or(&[][..], |progress| progress.warnings.as_slice());
+    let stop = warnings.iter().find(|one| one.contains("\" is stopped: "));
+    let has_stop = stop.is_some();
+    let warning = stop.or_else(|| warnings.first()).cloned();
     let (state, error, lag) = match status {
         Some(status) => (status.state, status.error, status.lag),
         None => (RunState::Starting, None, None),
@@ -164,8 +169,9 @@ async fn detail(node: &Node, stored: &Deployment) -> (LinkDetail, Option<u64>) {
         error: error.map(|error| error.message),
         report: node.links.report(&stored.key.name),
     };
-    let lag = lag.filter(|_| state == RunState::Running);
-    (detail, lag.map(|lag| lag.amount))
+    // The lag leaves out stopped topics.
+    let lag = lag.filter(|_| state == RunState::Running && !has_stop);
+    (detail, lag.map(|lag| lag.amount), warning)
 }
 
 fn is_link(deployment: &Deployment) -> bool {

@@ -4,7 +4,7 @@ use super::nodes;
 use super::readiness::Startup;
 use crate::{Settings, SettingsError};
 use async_trait::async_trait;
-use millstream_broker::{NodeOption, OptionInEffect, node_options, topic_options};
+use millstream_broker::{NodeOption, OptionInEffect, node_options, option_refusal, topic_options};
 use millstream_metadata::configs::{Alter, IncrementalAlter, Operation, Resource};
 use millstream_metadata::partitions::Grow;
 use millstream_metadata::reassignment::SetReplicas;
@@ -278,6 +278,12 @@ impl Cluster for QuorumCluster {
     }
 
     async fn alter_topic(&self, name: &str, change: AlterTopic) -> Result<TopicDetail, Error> {
+        let image = self.log.quorum.image();
+        let refusal =
+            (change.configs.keys()).find_map(|option| option_refusal(&image, name, option));
+        if let Some(reason) = refusal {
+            return Err(Error::new(ErrorKind::Invalid, reason));
+        }
         let topic_ref = TopicRef::Name(name.to_owned());
         if let Some(replicas) = change.replicas {
             let topic = topic_ref.clone();

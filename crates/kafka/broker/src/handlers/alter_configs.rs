@@ -5,6 +5,7 @@ use crate::client_metrics::subscription::check_patterns;
 use crate::codes::Failure;
 use crate::handlers::describe_configs::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
 use crate::service::{Broker, Call};
+use crate::topics::{LINKED_OPTIONS, option_refusal};
 use kafka_protocol::messages::alter_configs_request::AlterConfigsRequest;
 use kafka_protocol::messages::alter_configs_response::{
     AlterConfigsResourceResponse as Replaced, AlterConfigsResponse,
@@ -264,6 +265,9 @@ impl Broker {
         }
         let resource = self.resource(kind, name)?;
         check_lists(&resource, &changes)?;
+        for change in &changes {
+            self.check_not_linked(kind, name, &change.name)?;
+        }
         // Unsetting an option that cannot be set is a no-op, as in Kafka.
         let set = configs
             .iter()
@@ -324,6 +328,8 @@ impl Broker {
                 .await;
         }
         let resource = self.resource(kind, name)?;
+        // This request also removes the options that it does not name.
+        self.check_not_linked(kind, name, LINKED_OPTIONS[0])?;
         self.check_named(
             &resource,
             name,
@@ -381,6 +387,15 @@ impl Broker {
             )),
             GROUP => Ok(Resource::Group(name.to_owned())),
             other => Err(unknown_resource_type(other)),
+        }
+    }
+
+    fn check_not_linked(&self, kind: i8, name: &str, option: &str) -> Result<(), Failure> {
+        match option_refusal(&self.image(), name, option) {
+            Some(reason) if kind == TOPIC => {
+                Err(Failure::new(ResponseError::PolicyViolation, reason))
+            }
+            _ => Ok(()),
         }
     }
 
