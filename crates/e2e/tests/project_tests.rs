@@ -44,7 +44,11 @@ fn windows_timers_and_requests_give_equal_rows() {
     let expected = (Some(0), "ok      tests/day.toml\n1 passed\n".to_owned());
     let other = std::thread::scope(|scope| {
         for _ in 0..std::thread::available_parallelism().unwrap().get() {
-            scope.spawn(|| while is_loaded.load(Ordering::Relaxed) {});
+            scope.spawn(|| {
+                while is_loaded.load(Ordering::Relaxed) {
+                    std::hint::spin_loop();
+                }
+            });
         }
         let runs = scope.spawn(|| {
             (0..millstream_testing::scale())

@@ -45,7 +45,7 @@ pub fn selects_group(settings: &Settings, group: &str) -> bool {
         .strip_prefix("millstream-")
         .and_then(|rest| rest.split_once('-'));
     matches_any(&settings.groups, group)
-        && !kind.is_some_and(|(kind, _)| DeploymentKind::deserialize(Value::from(kind)).is_ok())
+        && kind.is_none_or(|(kind, _)| DeploymentKind::deserialize(Value::from(kind)).is_err())
 }
 
 /// Returns the group of the stream or view that would write a topic in a Millstream source.
