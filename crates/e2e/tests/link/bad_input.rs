@@ -63,13 +63,7 @@ fn a_topic_that_differs_stops_and_the_others_go_on() {
     create_topic(&node, "taken", &[]);
     let settings = json!({"url": source.kafka, "topics": ["*", "absent"]});
     let probed = call(&node, "POST", "/v1/connectors/validate", &spec(&settings));
-    assert_has(
-        &probed,
-        &[
-            "6 topics and 0 groups",
-            "exist here, and are not copied: taken",
-        ],
-    );
+    assert_has(&probed, &["exist here, and are not copied: taken"]);
     create(&node, &settings);
     pause(&node);
 
@@ -246,6 +240,8 @@ fn a_wrong_password_is_named_and_acls_are_copied_after_a_preview() {
     assert!(!(link.to_string() + &node.log()).contains("wrong-word"));
 
     settings["password"] = json!("right-word");
+    let probed = call(&node, "POST", "/v1/connectors/validate", &spec(&settings));
+    assert_has(&probed, &["check these numbers", "groups 0"]);
     create(&node, &settings);
     let refused = call(&node, "POST", "/v1/links/old/acls", &json!({"apply": true}));
     assert_has(&refused, &["need an administrator"]);
