@@ -82,6 +82,11 @@ impl Context {
             clock.sleep(FIRST_RESULT_CHECK_INTERVAL).await;
             found = self.findings(name).await;
         }
+        // The findings are about the present topic. The rows of a replaced one have other columns.
+        if self.log.topic_id(name) != Some(topic.id) {
+            let replaced = (name.clone(), Failure::Partial);
+            found.failure.get_or_insert(replaced);
+        }
         let stale = found.stale.iter();
         let mut warnings = Vec::from_iter(stale.map(|(view, why)| why.warning(name, view)));
         let is_partial = found.failure.is_some();
