@@ -18,5 +18,7 @@ pub const GROUP_CONFIGS: &[ConfigDef] = &[
     ConfigDef::new("share.partition.max.record.locks", Int, "2000", "Maximum number of records per partition that the group can have in flight. A higher value keeps more members busy and needs more memory.").min(100).synonym("group.share.partition.max.record.locks"),
     ConfigDef::new("share.record.lock.duration.ms", Int, "30000", "Time in milliseconds that a member holds a record exclusively. With a lower value, other members receive the records of a dead member sooner.").min(1_000).synonym("group.share.record.lock.duration.ms"),
     ConfigDef::new("share.renew.acknowledge.enable", Boolean, "true", "Allows members of a share group to renew their record locks."),
+    ConfigDef::new("share.retry.backoff.max.ms", Int, "600000", "Longest wait in milliseconds that the doubling of share.retry.backoff.ms reaches.").min(0),
+    ConfigDef::new("share.retry.backoff.ms", Int, "0", "Wait in milliseconds before a record is delivered again after a release or an expired lock. It doubles with each delivery. Above 0, share.partition.max.record.locks counts only unfinished records, so one of them does not stop its partition.").min(0),
     ConfigDef::new("share.session.timeout.ms", Int, "45000", "A member of a share group that sends no heartbeat for this many milliseconds is removed. A lower value removes dead members sooner, but also slow ones.").min(1).synonym("group.share.session.timeout.ms"),
 ];
