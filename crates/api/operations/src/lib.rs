@@ -14,6 +14,7 @@ mod position;
 mod problems;
 mod projects;
 mod query;
+mod queues;
 mod records;
 mod reset;
 mod schemas;
@@ -37,6 +38,10 @@ pub use projects::{
     ProjectUpdate, Proposal,
 };
 pub use query::{Condition, CreatedStream, Format, Matches, QueryResult, SkippedRecords};
+pub use queues::{
+    Delivery, MESSAGE_ID_HEADER, MESSAGE_SENT_HEADER, MESSAGE_SOURCE_HEADER, QueueCounts, QueueRef,
+    Queues, Receipt, Receive, Received, Redrive, Settle, Settled,
+};
 pub use records::{
     Appended, Consume, Decode, Decoder, Headers, Produce, ReadPosition, Reader, Records,
     RequestContent, Resend, ResendHistory, ResendOutcome, Sender, SentRanges, bytes_to_json,

@@ -16,6 +16,8 @@ pub(crate) enum LinkKind {
     /// Apart from `Coordinators`, whose calls may wait for markers.
     Markers,
     Shares,
+    Queues,
+    QueueWaits,
     Hosts,
 }
 
@@ -119,6 +121,14 @@ table! {
     DeadLetters = 400 on Shares,
     EndOffset = 401 on Shares,
     CloseGroups = 402 on Shares,
+
+    // Queues.
+    AcquireMessages = 420 on Queues,
+    SettleMessages = 421 on Queues,
+    CountMessages = 422 on Queues,
+    PurgeMessages = 423 on Queues,
+    DeleteQueue = 424 on Queues,
+    AwaitMessages = 425 on QueueWaits,
 
     // Task hosts and SQL engines.
     AskOwner = 500 on Hosts,
