@@ -15,9 +15,10 @@ mod debezium;
 
 pub use debezium::Debezium;
 
+use millstream_connect::testing::reserve_port;
 use std::fs::{self, File};
 use std::io::Write;
-use std::net::{TcpListener, UdpSocket};
+use std::net::UdpSocket;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -29,8 +30,6 @@ const DEADLINE: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// User and group `nobody`, for PostgreSQL, which refuses to run as root.
 const NOBODY: u32 = 65_534;
-/// Ports below the ephemeral range, so that no connection takes the port of a stopped server.
-const PORTS: std::ops::Range<u16> = 12_000..18_000;
 
 const POSTGRES_OPTIONS: &[(&str, &str)] = &[
     ("listen_addresses", "127.0.0.1"),
@@ -438,21 +437,6 @@ fn programs(engine: Engine) -> Option<PathBuf> {
 
 fn is_root() -> bool {
     fs::metadata("/proc/self").is_ok_and(|process| process.uid() == 0)
-}
-
-fn reserve_port() -> UdpSocket {
-    // Another process starts elsewhere, so that its clients do not reach our servers.
-    let skipped = std::process::id() as usize * 16 % PORTS.len();
-    PORTS
-        .cycle()
-        .skip(skipped)
-        .take(PORTS.len())
-        .find_map(|port| {
-            let reservation = UdpSocket::bind(("127.0.0.1", port)).ok()?;
-            TcpListener::bind(("127.0.0.1", port)).ok()?;
-            Some(reservation)
-        })
-        .unwrap()
 }
 
 /// Runs a program with this input, and returns its output or its error messages.

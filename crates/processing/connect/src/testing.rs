@@ -2,12 +2,23 @@
 //! deployments.
 //!
 //! A [`TestNode`] keeps its topics and deployments when its host stops, so a second
-//! [`TestNode::start`] is a restart.
+//! [`TestNode::start`] is a restart. [`check_sink`] is the conformance suite of sinks.
 #![expect(
     clippy::unwrap_used,
     clippy::panic,
-    reason = "a failure here is a failure of the test"
+    clippy::disallowed_methods,
+    reason = "a failure here is a failure of the test, and servers run on the real clock"
 )]
+
+mod process;
+mod relay;
+mod server;
+mod sinks;
+
+pub use process::Process;
+pub use relay::Relay;
+pub use server::{Server, reserve_port};
+pub use sinks::{Compacted, Guarantees, Row, Target, check_sink};
 
 use crate::{
     About, AllowedFolders, Connector, ConnectorHost, ConnectorTypes, Error, LocalPath, Outgoing,
@@ -27,13 +38,20 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// The topic that [`TestNode`] writes and reads.
 pub const TOPIC: &str = "t";
+/// The dead-letter topic of the connector [`key`].
+pub const DEAD_LETTERS: &str = "c-dead-letters";
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 const POLLS_MAX: u32 = 6_000;
+/// Time limit of a wait that blocks. It allows for the start of a Java server on a busy machine.
+const BLOCKING_WAIT_MAX: Duration = Duration::from_secs(120);
+
+/// Key and value of a record. A record without a value is a tombstone.
+pub type KeyValue<'a> = (Option<&'a [u8]>, Option<&'a [u8]>);
 
 /// A node that runs connectors. Changes of its fields apply from the next start.
 pub struct TestNode {
@@ -129,22 +147,58 @@ impl TestNode {
     /// Appends one batch of timestamps and values, all with the key `k`, to [`TOPIC`]. Creates the
     /// topic if it is missing.
     pub async fn produce(&self, records: &[(i64, &[u8])]) {
-        let topic = match self.topics.topic(TOPIC) {
-            Some(topic) => topic,
-            None => self
-                .topics
-                .create(TOPIC, 1, &BTreeMap::new())
-                .await
-                .unwrap(),
-        };
         let mut columns = Columns::default();
-        records
-            .iter()
-            .for_each(|(time, value)| columns.push(*time, Some(b"k"), Some(value), []));
+        for (time, value) in records {
+            columns.push(*time, Some(b"k"), Some(value), []);
+        }
+        self.append(TOPIC, 0, &columns).await;
+    }
+
+    /// Appends one batch to a partition. Creates the topic if it is missing.
+    pub async fn produce_to(&self, topic: &str, partition: i32, records: &[KeyValue<'_>]) {
+        let mut columns = Columns::default();
+        for (key, value) in records {
+            columns.push(0, *key, *value, []);
+        }
+        self.append(topic, partition, &columns).await;
+    }
+
+    /// Creates a topic.
+    pub async fn create_topic(&self, topic: &str, partitions: i32, is_compacted: bool) {
+        let policy = is_compacted.then(|| ("cleanup.policy".to_owned(), "compact".to_owned()));
+        let configs = BTreeMap::from_iter(policy);
         self.topics
-            .append(TopicPartition::new(topic.id, PartitionIndex(0)), &columns)
+            .create(topic, partitions, &configs)
             .await
             .unwrap();
+    }
+
+    async fn append(&self, topic: &str, partition: i32, records: &Columns) {
+        if self.topics.topic(topic).is_none() {
+            self.create_topic(topic, 1, false).await;
+        }
+        let id = self.topics.topic(topic).unwrap().id;
+        let partition = TopicPartition::new(id, PartitionIndex(partition));
+        self.topics.append(partition, records).await.unwrap();
+    }
+
+    /// Returns the offset and the reason of each dead letter of the sink [`key`].
+    #[must_use]
+    pub fn dead_letters(&self) -> Vec<(i64, String)> {
+        let topic = self.topics.topic(DEAD_LETTERS);
+        let mut letters = Vec::new();
+        for partition in 0..topic.map_or(0, |topic| topic.partitions) {
+            let records = self.topics.records(DEAD_LETTERS, partition);
+            let header = |at, wanted: &str| {
+                let found = records.headers.get(at).find(|(name, _)| *name == wanted);
+                String::from_utf8(found.unwrap().1.unwrap().to_vec()).unwrap()
+            };
+            for at in 0..records.len() {
+                let offset = header(at, "millstream.source.offset").parse().unwrap();
+                letters.push((offset, header(at, "millstream.error")));
+            }
+        }
+        letters
     }
 
     /// Returns the values in partition 0 of [`TOPIC`] as text.
@@ -228,6 +282,18 @@ pub async fn until(description: &str, mut condition: impl FnMut() -> bool) {
         "timed out after {:?}: {description}",
         POLL_INTERVAL * POLLS_MAX
     );
+}
+
+/// Blocks until a condition holds, and returns whether it did in time.
+fn wait_for(mut condition: impl FnMut() -> bool) -> bool {
+    let began = Instant::now();
+    while !condition() {
+        if began.elapsed() > BLOCKING_WAIT_MAX {
+            return false;
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    true
 }
 
 /// Waits until the connector [`key`] has a state, and returns its status.
