@@ -1,6 +1,5 @@
 //! The parts that the database connectors share.
 
-pub mod changes;
 pub mod sink;
 pub mod source;
 pub mod testing;

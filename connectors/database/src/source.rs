@@ -26,7 +26,6 @@ mod table;
 pub use database::{
     Change, Chunk, ChunkRequest, Committed, Context, Database, Event, Operation, Refused, Status,
 };
-pub(crate) use encoder::{OPERATION_HEADER, SNAPSHOT_HEADER};
 pub use millstream_schema::Comparison;
 pub use outline::Part;
 pub use position::{accept, snapshot, stored_progress};

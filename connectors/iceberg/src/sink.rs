@@ -10,7 +10,6 @@ use millstream_connect::{
     About, Connector, Error, Finding, LocalPath, Operator, SetupContext, Sink, SinkContext,
 };
 use millstream_lake::{Catalog, TableId};
-use millstream_schema::SchemaLookup;
 use millstream_types::{ErrorKind, TopicId};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -20,9 +19,7 @@ use std::sync::{Arc, Weak};
 const PROBED_TABLES_MAX: usize = 20;
 
 /// Sink connector that appends topics to the tables of an Iceberg REST catalog.
-pub struct IcebergSink {
-    schemas: Arc<dyn SchemaLookup>,
-}
+pub struct IcebergSink;
 
 /// The state that the tasks of a connector share.
 struct Shared {
@@ -30,15 +27,9 @@ struct Shared {
     buffers: Mutex<BTreeMap<TopicId, Weak<tokio::sync::Mutex<Buffer>>>>,
 }
 
-impl IcebergSink {
-    /// Creates a sink that takes the columns from registered schemas.
-    #[must_use]
-    pub fn new(schemas: Arc<dyn SchemaLookup>) -> Self {
-        Self { schemas }
-    }
-
-    fn buffer(&self, shared: &Shared, context: &SinkContext) -> Arc<tokio::sync::Mutex<Buffer>> {
-        let mut buffers = shared.buffers.lock();
+impl Shared {
+    fn buffer(&self, context: &SinkContext) -> Arc<tokio::sync::Mutex<Buffer>> {
+        let mut buffers = self.buffers.lock();
         if let Some(buffer) = buffers.get(&context.topic_id).and_then(Weak::upgrade) {
             return buffer;
         }
@@ -46,12 +37,12 @@ impl IcebergSink {
             topic: context.topic.clone(),
             topic_id: context.topic_id,
         };
-        let catalog = RestTable::new(shared.client.clone(), &context.topic);
+        let catalog = RestTable::new(self.client.clone(), &context.topic);
         let buffer = Buffer::new(
             context.runtime.clone(),
             catalog,
             table,
-            self.schemas.clone(),
+            context.schemas.clone(),
         );
         let buffer = Arc::new(tokio::sync::Mutex::new(buffer));
         buffers.retain(|_, other| other.strong_count() > 0);
@@ -132,8 +123,8 @@ impl Sink for IcebergSink {
             client: Arc::new(Client::new(settings.clone(), context.outgoing.clone())),
             buffers: Mutex::default(),
         });
-        let buffer = self.buffer(&shared, &context);
-        let schemas = self.schemas.clone();
+        let buffer = shared.buffer(&context);
+        let schemas = context.schemas.clone();
         Ok(Box::new(Writer::new(
             settings.clone(),
             context,

@@ -14,22 +14,11 @@ use millstream_connect::{
 };
 use millstream_connector_database::sink::{self, Settings};
 use millstream_runtime::Runtime;
-use millstream_schema::SchemaLookup;
 use session::MysqlSession;
 use std::sync::Arc;
 
 /// The connector type `mysql`.
-pub struct MysqlSink {
-    schemas: Arc<dyn SchemaLookup>,
-}
-
-impl MysqlSink {
-    /// Creates the type. The schemas of the topics give the columns their types.
-    #[must_use]
-    pub fn new(schemas: Arc<dyn SchemaLookup>) -> Self {
-        Self { schemas }
-    }
-}
+pub struct MysqlSink;
 
 #[async_trait]
 impl Connector for MysqlSink {
@@ -89,12 +78,7 @@ impl Sink for MysqlSink {
         context: SinkContext,
     ) -> Result<Box<dyn Operator>, Error> {
         let server = server(settings, &context.runtime)?;
-        Ok(sink::writer::<MysqlSession>(
-            server,
-            settings,
-            &self.schemas,
-            context,
-        ))
+        Ok(sink::writer::<MysqlSession>(server, settings, context))
     }
 }
 

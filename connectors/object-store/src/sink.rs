@@ -15,7 +15,7 @@ use millstream_connect::{
     Sink, SinkContext,
 };
 use millstream_record::Columns;
-use millstream_schema::{SchemaLookup, value_subject};
+use millstream_schema::value_subject;
 use millstream_types::{ErrorKind, Offset};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,17 +24,7 @@ use std::sync::Arc;
 const FOLDERS_MAX: usize = 1024;
 
 /// Sink connector that writes topics to S3 or a folder.
-pub struct ObjectStoreSink {
-    lookup: Arc<dyn SchemaLookup>,
-}
-
-impl ObjectStoreSink {
-    /// Creates a sink that uses registered schemas for the Parquet columns.
-    #[must_use]
-    pub fn new(lookup: Arc<dyn SchemaLookup>) -> Self {
-        Self { lookup }
-    }
-}
+pub struct ObjectStoreSink;
 
 impl Connector for ObjectStoreSink {
     type Settings = Settings;
@@ -76,7 +66,6 @@ impl Sink for ObjectStoreSink {
         })?;
         Ok(Box::new(ObjectWriter {
             settings: settings.clone(),
-            lookup: self.lookup.clone(),
             context,
             template,
             destination: None,
@@ -105,7 +94,6 @@ struct ExistingObject {
 
 struct ObjectWriter {
     settings: Arc<Settings>,
-    lookup: Arc<dyn SchemaLookup>,
     context: SinkContext,
     template: Template,
     destination: Option<Arc<Destination>>,
@@ -210,7 +198,10 @@ impl ObjectWriter {
 
     /// Returns the id of the schema that gives a new object its columns.
     fn schema_id(&self) -> Option<i32> {
-        let latest = self.lookup.latest(&value_subject(&self.context.topic));
+        let latest = self
+            .context
+            .schemas
+            .latest(&value_subject(&self.context.topic));
         latest
             .filter(|_| self.settings.format == Format::Parquet)
             .map(|registered| registered.id)
@@ -318,7 +309,7 @@ impl ObjectWriter {
         run: &Columns,
         at: usize,
     ) -> Result<usize, OperatorError> {
-        let mut encoding = Encoding::begin(&self.settings, &self.context, &self.lookup)?;
+        let mut encoding = Encoding::begin(&self.settings, &self.context, &self.context.schemas)?;
         let rejected = encoding.add(run, false)?;
         if let Some(object) = encoding.finish()? {
             let part = Content::read(self.settings.format, object).map_err(|error| {
@@ -376,7 +367,8 @@ impl ObjectWriter {
         let open = match &mut self.open {
             Some(open) => open,
             None => {
-                let encoding = Encoding::begin(&self.settings, &self.context, &self.lookup)?;
+                let encoding =
+                    Encoding::begin(&self.settings, &self.context, &self.context.schemas)?;
                 self.open.insert(OpenObject {
                     folder,
                     schema_id,

@@ -10,7 +10,7 @@ use arrow::datatypes::{Int64Type, SchemaRef};
 use millstream_connect::ConnectorTypes;
 use millstream_connect::testing::{TestNode, key, merged, until, until_state};
 use millstream_connector_object_store::ObjectStoreSink;
-use millstream_schema::{MemorySchemas, SchemaType};
+use millstream_schema::SchemaType;
 use millstream_task::{Host, State, Topics};
 use millstream_task_memory::Operation;
 use millstream_types::ErrorKind;
@@ -20,7 +20,6 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
 use tempfile::TempDir;
 
@@ -29,7 +28,6 @@ const DAY: i64 = 86_400_000;
 
 struct Node {
     node: TestNode,
-    schemas: Arc<MemorySchemas>,
     folder: TempDir,
 }
 
@@ -43,15 +41,11 @@ impl Deref for Node {
 
 impl Node {
     async fn new() -> Self {
-        let schemas = Arc::new(MemorySchemas::new());
-        let mut node = TestNode::new(
-            ConnectorTypes::default().with_sink(ObjectStoreSink::new(schemas.clone())),
-        );
+        let mut node = TestNode::new(ConnectorTypes::default().with_sink(ObjectStoreSink));
         node.config.retry_max = Duration::from_millis(100);
         node.topics.create("t", 1, &BTreeMap::new()).await.unwrap();
         Self {
             node,
-            schemas,
             folder: TempDir::new().unwrap(),
         }
     }

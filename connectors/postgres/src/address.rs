@@ -1,9 +1,8 @@
 //! The URL of a PostgreSQL database, with libpq's parameters for TLS.
 
-use millstream_connect::LocalPath;
+use millstream_connect::{LocalPath, Tls};
 use percent_encoding::percent_decode_str;
 use std::fmt;
-use std::path::{Path, PathBuf};
 
 const FORM: &str = "a URL such as postgres://USER:PASSWORD@HOST:5432/DATABASE";
 const DEFAULT_PORT: u16 = 5432;
@@ -28,9 +27,7 @@ pub struct Address {
     pub(crate) password: Option<String>,
     database: String,
     pub(crate) ssl_mode: SslMode,
-    ca_file: Option<PathBuf>,
-    pub(crate) certificate_file: Option<PathBuf>,
-    pub(crate) key_file: Option<PathBuf>,
+    pub(crate) tls: Tls,
     pub(crate) needs_channel_binding: bool,
     /// Command-line options for the server process.
     pub(crate) options: Option<String>,
@@ -90,21 +87,14 @@ impl Address {
         &self.database
     }
 
-    /// Returns the file of `sslrootcert`.
-    #[must_use]
-    pub fn ca_file(&self) -> Option<&Path> {
-        self.ca_file.as_deref()
-    }
-
     /// Returns all files that the URL names.
     #[must_use]
     pub fn local_paths(&self) -> Vec<LocalPath> {
-        [&self.ca_file, &self.certificate_file, &self.key_file]
-            .into_iter()
-            .flatten()
-            .map(|path| LocalPath {
+        let files = self.tls.local_paths().into_iter();
+        files
+            .map(|file| LocalPath {
                 field: "url",
-                path: path.clone(),
+                ..file
             })
             .collect()
     }
@@ -122,9 +112,9 @@ impl Address {
                 "application_name" => self.application_name = value,
                 "sslmode" => self.ssl_mode = ssl_mode(&value)?,
                 "sslrootcert" if value == "system" => uses_system_roots = true,
-                "sslrootcert" => self.ca_file = Some(value.into()),
-                "sslcert" => self.certificate_file = Some(value.into()),
-                "sslkey" => self.key_file = Some(value.into()),
+                "sslrootcert" => self.tls.ca_file = Some(value.into()),
+                "sslcert" => self.tls.certificate_file = Some(value.into()),
+                "sslkey" => self.tls.key_file = Some(value.into()),
                 "channel_binding" => self.needs_channel_binding = value == "require",
                 // Hosted databases put it into their URLs. The connectors have their own limit.
                 "connect_timeout" => {}
@@ -133,7 +123,7 @@ impl Address {
                 }
             }
         }
-        if self.certificate_file.is_some() != self.key_file.is_some() {
+        if self.tls.certificate_file.is_some() != self.tls.key_file.is_some() {
             return Err("both sslcert and sslkey, or neither".to_owned());
         }
         if uses_system_roots {

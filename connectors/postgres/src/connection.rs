@@ -169,7 +169,7 @@ impl Server {
 
     pub(crate) fn tls_config(&self) -> Result<rustls::ClientConfig, OperatorError> {
         tls::config(&self.address)
-            .map_err(|reason| self.failure(ErrorKind::Invalid, "connect", &reason))
+            .map_err(|error| self.failure(error.kind, "connect", &error.message))
     }
 
     fn config(&self) -> Config {

@@ -14,22 +14,11 @@ use millstream_connect::{
 };
 use millstream_connector_database::sink::{self, Settings};
 use millstream_runtime::Runtime;
-use millstream_schema::SchemaLookup;
 use session::PostgresSession;
 use std::sync::Arc;
 
 /// The connector type `postgres`.
-pub struct PostgresSink {
-    schemas: Arc<dyn SchemaLookup>,
-}
-
-impl PostgresSink {
-    /// Creates the type. The schemas of the topics give the columns their types.
-    #[must_use]
-    pub fn new(schemas: Arc<dyn SchemaLookup>) -> Self {
-        Self { schemas }
-    }
-}
+pub struct PostgresSink;
 
 #[async_trait]
 impl Connector for PostgresSink {
@@ -84,12 +73,7 @@ impl Sink for PostgresSink {
         context: SinkContext,
     ) -> Result<Box<dyn Operator>, Error> {
         let server = server(settings, &context.runtime)?;
-        Ok(sink::writer::<PostgresSession>(
-            server,
-            settings,
-            &self.schemas,
-            context,
-        ))
+        Ok(sink::writer::<PostgresSession>(server, settings, context))
     }
 }
 
@@ -103,14 +87,12 @@ fn server(settings: &Settings, runtime: &Runtime) -> Result<Server, Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use millstream_schema::MemorySchemas;
 
     #[test]
     fn all_files_of_the_url_are_local_paths() {
         let url = "postgres://ada@db/shop?sslrootcert=/ca&sslcert=/cert&sslkey=/key";
         let settings = serde_json::from_value(serde_json::json!({"url": url})).unwrap();
-        let sink = PostgresSink::new(Arc::new(MemorySchemas::default()));
-        let paths = sink.local_paths(&settings);
+        let paths = PostgresSink.local_paths(&settings);
         let paths: Vec<_> = paths.iter().filter_map(|it| it.path.to_str()).collect();
         assert_eq!(paths, ["/ca", "/cert", "/key"]);
     }

@@ -2,8 +2,8 @@
 
 use super::mapping::{Layout, Source};
 use super::{Session, Table, TableName};
-use crate::changes::{ColumnType, Field};
 use millstream_connect::OperatorError;
+use millstream_connect::changes::{ColumnType, Field};
 use millstream_types::ErrorKind;
 
 /// Returns the SQL type for a field. Between databases of one kind it is the source's own type.

@@ -1,7 +1,7 @@
 //! Decides which field goes into which column, and which columns are the key, without I/O.
 
 use super::{Column, Mode, Session, Settings, Table, definition};
-use crate::changes::{Changes, ColumnType, Field, KEY};
+use millstream_connect::changes::{Changes, ColumnType, Field, KEY};
 
 /// Facts about a task that decide between upserts and appends.
 pub(super) struct Intent<'a> {

@@ -2,8 +2,8 @@
 //! such a record for good, because its parent row is gone or its column has another type by now.
 //! Compaction could have removed it too.
 
-use super::rows::UNAVAILABLE;
 use millstream_connect::SinkContext;
+use millstream_connect::changes::UNAVAILABLE;
 use millstream_record::{Columns, Limits, split};
 use millstream_types::{Offset, PartitionIndex, TopicPartition};
 use std::collections::HashMap;

@@ -2,17 +2,11 @@
 
 use super::mapping::{Layout, Source};
 use super::{Column, Table};
-use crate::changes::{Change, Changes, Entry, Form};
 use millstream_connect::Failure;
+use millstream_connect::changes::{Change, Changes, Entry, Form, UNAVAILABLE};
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, HashSet};
 
-/// Debezium's replacement for a value that has not changed: as text, as bytes, and in an array.
-pub(super) const UNAVAILABLE: [&[u8]; 3] = [
-    br#""__debezium_unavailable_value""#,
-    br#""X19kZWJleml1bV91bmF2YWlsYWJsZV92YWx1ZQ==""#,
-    br#"["__debezium_unavailable_value"]"#,
-];
 /// Maximum number of bytes of a value in a message.
 const SHOWN_BYTES_MAX: usize = 60;
 

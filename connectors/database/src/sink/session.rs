@@ -1,9 +1,9 @@
 //! Port to a target database: its SQL dialect, its catalog, and bulk writes.
 
 use super::Statement;
-use crate::changes::ColumnType;
 use async_trait::async_trait;
 use millstream_connect::OperatorError;
+use millstream_connect::changes::ColumnType;
 use std::fmt;
 use std::time::Duration;
 

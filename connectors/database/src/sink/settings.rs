@@ -1,7 +1,7 @@
 //! Settings of the database sinks, and the names of their tables.
 
 use super::TableName;
-use millstream_connect::{Error, Problem};
+use millstream_connect::{Error, Problem, target_name};
 use millstream_secret::has_reference;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -124,15 +124,7 @@ impl Settings {
 
     /// Returns the table of a topic.
     pub(super) fn table_name(&self, topic: &str) -> TableName {
-        let mut parts = topic.rsplit('.');
-        let table = parts.next().unwrap_or_default();
-        let schema = parts.next().unwrap_or_default();
-        let fill = |template: &str| {
-            template
-                .replace("{topic}", &topic.replace(['.', '-'], "_"))
-                .replace("{schema}", schema)
-                .replace("{table}", table)
-        };
+        let fill = |template: &str| target_name(template, topic);
         let (schema, name) = match self.table.split_once('.') {
             Some((schema, name)) => (Some(fill(schema)), name),
             None => (None, self.table.as_str()),

@@ -6,7 +6,7 @@ use super::pool::Pool;
 use super::rows::Rows;
 use super::setup::has_rows;
 use super::{Mode, Session, Settings, Table, TableName, definition};
-use crate::changes::{Changes, ColumnType};
+use millstream_connect::changes::{Changes, ColumnType};
 use millstream_connect::{OperatorError, Report, SinkContext};
 use millstream_types::{ErrorKind, Offset};
 use std::collections::BTreeSet;

@@ -7,14 +7,13 @@ use super::replaced::Replaced;
 use super::rows::Rows;
 use super::target::{Mapped, Target};
 use super::{Mode, Refusal, Session, Settings, Violation, foreign_keys};
-use crate::changes::{Changes, Reader};
 use async_trait::async_trait;
+use millstream_connect::changes::{Changes, Reader, SCHEMA_DELAY_MAX};
 use millstream_connect::{
     ErrorPolicy, Failure, Operator, OperatorError, Outcome, Report, SinkContext,
 };
 use millstream_record::Columns;
 use millstream_runtime::Backoff;
-use millstream_schema::SchemaLookup;
 use millstream_types::{ErrorKind, LeaderEpoch, Offset};
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,8 +22,6 @@ use std::time::Duration;
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Time until a check that has found a difference is repeated. A restore may be under way.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// Age until which a record of a source may be ahead of its schema in this node's registry.
-const SCHEMA_DELAY_MAX: Duration = Duration::from_secs(6);
 /// Wait for a related row after which the task looks whether later records replace the waiting ones.
 const LOOK_AHEAD_WAIT: Duration = Duration::from_millis(500);
 /// Wait for a related row after which the status shows it.
@@ -38,14 +35,13 @@ const ORPHAN_WAIT_MAX: Duration = Duration::from_secs(30);
 pub fn writer<S: Session>(
     server: S::Server,
     settings: &Arc<Settings>,
-    registry: &Arc<dyn SchemaLookup>,
     context: SinkContext,
 ) -> Box<dyn Operator> {
     let pool = context
         .shared
         .get_or_init(|| Pool::<S>::new(server, settings.connections));
     Box::new(Writer {
-        reader: Reader::new(&context.topic, registry),
+        reader: Reader::new(&context.topic, &context.schemas),
         offset_row: OffsetRow::new::<S>(settings, &context),
         stored: Offset(0),
         transaction: None,

@@ -2,13 +2,9 @@
 
 use super::layout::{BadValue, Layout};
 use super::{Database, Format, Operation, Row, json};
+use millstream_connect::changes::{OPERATION_HEADER, SNAPSHOT_HEADER};
 use millstream_record::Columns;
 
-/// Header with the operation in the format `row`: `r`, `c`, `u` or `d`, as in Debezium.
-pub(crate) const OPERATION_HEADER: &str = "millstream.op";
-/// Header with the id of a snapshot that must find the keys that it has not written. Every row of
-/// a snapshot whose key the topic may have already has it, if necessary with an empty value.
-pub(crate) const SNAPSHOT_HEADER: &str = "millstream.snapshot";
 /// Timestamp of a record that gets the time of its append.
 const APPEND_TIME: i64 = -1;
 /// Size above which a buffer is released after its record.

@@ -3,7 +3,7 @@
 //! The log is not followed meanwhile. A sweep can be repeated at any point, because the next one
 //! reads the tombstones of the first.
 
-use super::encoder::SNAPSHOT_HEADER;
+use millstream_connect::changes::SNAPSHOT_HEADER;
 use millstream_connect::{OperatorError, SourceHandle};
 use millstream_record::Columns;
 use std::collections::HashSet;

@@ -48,8 +48,8 @@ pub fn node(schemas: &Arc<MemorySchemas>) -> TestNode {
     let types = ConnectorTypes::default()
         .with_source(PostgresSource)
         .with_source(MysqlSource)
-        .with_sink(PostgresSink::new(schemas.clone()))
-        .with_sink(MysqlSink::new(schemas.clone()));
+        .with_sink(PostgresSink)
+        .with_sink(MysqlSink);
     let mut node = TestNode::new(types);
     node.schemas = schemas.clone();
     node.config.retry_min = Duration::from_millis(10);

@@ -4,7 +4,7 @@ use super::session::MysqlSession;
 use super::types;
 use crate::connection::{Flavor, quote};
 use millstream_connect::OperatorError;
-use millstream_connector_database::changes::ColumnType;
+use millstream_connect::changes::ColumnType;
 use millstream_connector_database::sink::{Column, Session, Table, TableName};
 
 /// Gives one line for the table, and one for each column, column of a unique index, foreign

@@ -5,7 +5,7 @@ use super::{catalog, types};
 use crate::connection::{Connection, Flavor, Server, quote};
 use async_trait::async_trait;
 use millstream_connect::OperatorError;
-use millstream_connector_database::changes::ColumnType;
+use millstream_connect::changes::ColumnType;
 use millstream_connector_database::sink::{
     Lines, Refusal, Session, Statement, Table, TableName, Violation, time_limit,
 };

@@ -1,6 +1,6 @@
 //! MySQL's names of column types.
 
-use millstream_connector_database::changes::{ColumnType, type_arguments};
+use millstream_connect::changes::{ColumnType, type_arguments};
 
 /// Longest `varchar` that a sink creates. All columns of a row share 65,535 bytes, four for each
 /// character, unless they are `text`.

@@ -2,7 +2,7 @@
 
 use super::session::MysqlSession;
 use crate::connection::quote;
-use millstream_connector_database::changes::Form;
+use millstream_connect::changes::Form;
 use millstream_connector_database::sink::{Operation, Refusal, Statement, Value, Violation};
 
 /// The largest integer. Adding 1 to it raises error 1690.

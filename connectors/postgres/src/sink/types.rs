@@ -1,6 +1,6 @@
 //! PostgreSQL's names of column types.
 
-use millstream_connector_database::changes::{ColumnType, type_arguments};
+use millstream_connect::changes::{ColumnType, type_arguments};
 
 /// Largest precision that a `numeric` column can declare.
 const PRECISION_MAX: u32 = 1000;

@@ -5,7 +5,7 @@ use super::session::PostgresSession;
 use crate::connection::quote;
 use bytes::{Bytes, BytesMut};
 use futures::SinkExt;
-use millstream_connector_database::changes::Form;
+use millstream_connect::changes::Form;
 use millstream_connector_database::sink::{Operation, Statement, Value};
 use tokio_postgres::types::{IsNull, ToSql, Type, to_sql_checked};
 use tokio_postgres::{Client, Error};

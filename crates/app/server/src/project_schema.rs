@@ -3,11 +3,9 @@
 use crate::connector_types;
 use millstream_bus::{AlertSpec, Connection, Destination, RuleSpec, ScheduleSpec, Webhook};
 use millstream_metadata::access::{Operation, PatternType, Permission, ResourceType};
-use millstream_schema::MemorySchemas;
 use millstream_types::TOPIC_CONFIGS;
 use schemars::JsonSchema;
 use serde_json::{Map, Value, json};
-use std::sync::Arc;
 
 /// A text that is only a variable, which takes the variable's type.
 const VARIABLE_PATTERN: &str = r"^\$\{var:[^}]+\}$";
@@ -74,7 +72,7 @@ fn function() -> Value {
 }
 
 fn connector() -> Value {
-    let types = connector_types(Arc::new(MemorySchemas::new())).list();
+    let types = connector_types().list();
     let mut schema = of::<millstream_connect::Spec>();
     schema["properties"]["type"]["enum"] = types.iter().map(|kind| kind.name.as_str()).collect();
     schema["allOf"] = Value::from_iter(types.iter().map(|kind| {

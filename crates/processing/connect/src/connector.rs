@@ -5,6 +5,7 @@ use crate::{
 };
 use async_trait::async_trait;
 use millstream_runtime::Runtime;
+use millstream_schema::SchemaLookup;
 use millstream_task::{ErrorPolicy, Operator, SourceHandle, SourceProgress, SourceReader, Topics};
 use millstream_types::{ClusterId, ErrorKind, TopicId};
 use schemars::JsonSchema;
@@ -127,6 +128,8 @@ pub struct SinkContext {
     pub is_compacted: bool,
     /// Port to the log, for a sink that looks ahead in its partition.
     pub topics: Arc<dyn Topics>,
+    /// The schema registry.
+    pub schemas: Arc<dyn SchemaLookup>,
     /// State of all tasks of the connector.
     pub shared: SharedState,
     /// The HTTP sender and the stored connections.

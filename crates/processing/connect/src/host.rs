@@ -378,6 +378,7 @@ impl ConnectorHost {
         let runtime = self.runtime.clone();
         let topics = self.topics.clone();
         let policy = spec.on_error;
+        let schemas = self.schemas.clone();
         let shared = SharedState::default();
         let outgoing = self.outgoing();
         Plan {
@@ -403,6 +404,7 @@ impl ConnectorHost {
                 let context = SinkContext {
                     is_compacted: is_compacted(&topic),
                     topics: topics.clone(),
+                    schemas: schemas.clone(),
                     shared: shared.clone(),
                     outgoing: outgoing.clone(),
                     runtime: runtime.clone(),

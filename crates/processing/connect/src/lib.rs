@@ -10,6 +10,7 @@
 //! [`ConnectorTypes`].
 #![warn(missing_docs)]
 
+pub mod changes;
 mod connector;
 mod error;
 mod history;
@@ -22,8 +23,10 @@ mod setup;
 mod shared_state;
 mod spec;
 pub mod testing;
+mod tls;
 mod types;
 
+pub use changes::{Row, RowField, RowTarget, Rows, row_writer, target_name};
 pub use connector::{
     About, Connector, ConnectorType, Direction, LocalPath, Sink, SinkContext, Source, SourceContext,
 };
@@ -37,6 +40,7 @@ pub use schemas::{Registration, SchemaRegistry, Subject};
 pub use setup::{Finding, SetupContext, Severity, SinkTopic, Table, TableColumn};
 pub use shared_state::SharedState;
 pub use spec::Spec;
+pub use tls::{Tls, Verification};
 pub use types::{ConnectorTypes, Resources};
 
 pub use millstream_secret::{Environment, SECRET_PREFIX};

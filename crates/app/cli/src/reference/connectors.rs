@@ -1,9 +1,7 @@
 //! `connectors.md`: the connector types, with the settings in their JSON Schemas.
 
 use super::page::{Page, code_list, prose, range};
-use millstream_schema::MemorySchemas;
 use serde_json::Value;
-use std::sync::Arc;
 
 pub fn page() -> Page {
     let mut page = Page::new("Connectors", "the `Settings` of each type in `connectors/`");
@@ -21,7 +19,7 @@ pub fn page() -> Page {
         "The node never shows a setting marked *secret*. To keep it out of the cluster's metadata too, write
          `${env:MILLSTREAM_SECRET_NAME}`, and set that environment variable on every node.",
     );
-    for kind in millstream_server::connector_types(Arc::new(MemorySchemas::new())).list() {
+    for kind in millstream_server::connector_types().list() {
         let summary = prose(&kind.summary);
         let direction = kind.direction.as_str();
         page.section(

@@ -1,17 +1,13 @@
 //! Connector types of this binary.
 
 use millstream_connect::ConnectorTypes;
-use millstream_schema::SchemaLookup;
-use std::sync::Arc;
 
 /// Creates the registry of all connector types. A node replaces the type `link` by one that has its
 /// log.
-pub fn types(schemas: Arc<dyn SchemaLookup>) -> ConnectorTypes {
+pub fn types() -> ConnectorTypes {
     let types = ConnectorTypes::default();
     #[cfg(feature = "sql")]
-    let types = types.with_sink(millstream_connector_iceberg::IcebergSink::new(
-        schemas.clone(),
-    ));
+    let types = types.with_sink(millstream_connector_iceberg::IcebergSink);
     types
         .with_source(millstream_connector_file::FileSource)
         .with_source(millstream_connector_generator::GeneratorSource)
@@ -20,11 +16,7 @@ pub fn types(schemas: Arc<dyn SchemaLookup>) -> ConnectorTypes {
         .with_source(millstream_connector_mysql::MysqlSource)
         .with_source(millstream_link::LinkSource::default())
         .with_sink(millstream_connector_http::HttpSink)
-        .with_sink(millstream_connector_mysql::MysqlSink::new(schemas.clone()))
-        .with_sink(millstream_connector_postgres::PostgresSink::new(
-            schemas.clone(),
-        ))
-        .with_sink(millstream_connector_object_store::ObjectStoreSink::new(
-            schemas,
-        ))
+        .with_sink(millstream_connector_mysql::MysqlSink)
+        .with_sink(millstream_connector_postgres::PostgresSink)
+        .with_sink(millstream_connector_object_store::ObjectStoreSink)
 }

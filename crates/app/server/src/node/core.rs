@@ -158,13 +158,9 @@ impl Core {
     ) -> Self {
         let authorizer = Authorizer::new(settings.access.policy.clone(), None);
         let schemas = Arc::new(QuorumSchemas(router.quorum.clone()));
-        let cluster_links = Arc::new(NodeLinks::new(
-            router.clone(),
-            schemas.clone(),
-            schemas.clone(),
-        ));
+        let cluster_links = Arc::new(NodeLinks::new(router.clone(), schemas.clone(), schemas));
         let link = LinkSource(Some(cluster_links.clone()));
-        let connector_types = Arc::new(crate::kinds::connectors::types(schemas).with_source(link));
+        let connector_types = Arc::new(crate::kinds::connectors::types().with_source(link));
         Self {
             quorum: router.quorum.clone(),
             partitions: router.partitions.clone(),

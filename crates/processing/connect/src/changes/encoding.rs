@@ -1,6 +1,6 @@
 //! Converts the JSON text of a field to the text that a database reads for a column.
 
-use super::members::{for_each_item, members, unquote};
+use super::members::{for_each_item, is_json, members, unquote};
 use super::{ColumnType, Field};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -14,7 +14,7 @@ const DECIMAL_BYTES_MAX: usize = 16 << 10;
 
 /// The way in which a value, or each item of an array, is written in JSON.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Encoding {
+pub(super) enum Encoding {
     /// A string stands for its content, and any other value for its JSON text.
     Plain,
     /// Like `Plain`, but a JSON column gets a string with its quotes.
@@ -65,7 +65,7 @@ pub enum Form {
 
 impl Field {
     /// Appends the value for a column of this type. The error says what is wrong with the value.
-    pub(crate) fn convert(
+    pub fn convert(
         &self,
         json: &[u8],
         column: &ColumnType,
@@ -80,6 +80,29 @@ impl Field {
             }
             _ => self.scalar(json, column, out),
         }
+    }
+
+    /// Appends the value as a document has it: without an encoding, and a JSON column as JSON.
+    pub(super) fn write_json(&self, json: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
+        match (&self.kind, self.encoding) {
+            (ColumnType::Json, Encoding::Plain) => {
+                let start = out.len();
+                unquote(json, out)?;
+                // The column may have had another type when the record was written.
+                if !is_json(&out[start..]) {
+                    out.truncate(start);
+                    out.extend_from_slice(json);
+                }
+            }
+            (_, Encoding::Plain | Encoding::Document | Encoding::Base64) => {
+                out.extend_from_slice(json);
+            }
+            (ColumnType::Array(_), _) if json.starts_with(b"[") => {
+                self.json_array(json, out)?;
+            }
+            (kind, _) => self.decode_to_json(json, kind, out)?,
+        }
+        Ok(())
     }
 
     fn scalar(&self, json: &[u8], column: &ColumnType, out: &mut Vec<u8>) -> Result<Form, String> {
@@ -176,21 +199,40 @@ impl Field {
 
     /// Appends a JSON array with decoded items.
     fn json_array(&self, json: &[u8], out: &mut Vec<u8>) -> Result<Form, String> {
-        let has_numbers = matches!(&self.kind, ColumnType::Array(item) if item.is_number());
-        let mut text = Vec::new();
+        let kind = match &self.kind {
+            ColumnType::Array(item) => item.as_ref(),
+            kind => kind,
+        };
         list(json, *b"[]", out, |json, out| {
-            text.clear();
-            if json == b"null" {
-                out.extend_from_slice(json);
-            } else if self.decode(json, &mut text)? == Form::Bytes {
-                show(format_args!("\"{}\"", BASE64_STANDARD.encode(&text)), out);
-            } else if has_numbers && is_number(&text) {
-                out.extend_from_slice(&text);
-            } else {
-                show(serde_json::Value::from(String::from_utf8_lossy(&text)), out);
-            }
-            Ok(())
+            self.decode_to_json(json, kind, out)
         })
+    }
+
+    /// Appends a decoded value of this type as JSON. Timestamps get the form of RFC 3339.
+    fn decode_to_json(
+        &self,
+        json: &[u8],
+        kind: &ColumnType,
+        out: &mut Vec<u8>,
+    ) -> Result<(), String> {
+        let mut text = Vec::new();
+        if json == b"null" {
+            out.extend_from_slice(json);
+        } else if self.decode(json, &mut text)? == Form::Bytes {
+            show(format_args!("\"{}\"", BASE64_STANDARD.encode(&text)), out);
+        } else if kind.is_number() && is_number(&text) && is_json(&text) {
+            out.extend_from_slice(&text);
+        } else {
+            let mut text = String::from_utf8_lossy(&text).into_owned();
+            let is_count = !json.starts_with(b"\"");
+            if is_count && matches!(self.encoding, Encoding::Timestamp { .. }) && text.contains(' ')
+            {
+                text = text.replace(' ', "T");
+                text.extend(matches!(kind, ColumnType::TimestampTz(_)).then_some('Z'));
+            }
+            show(serde_json::Value::from(text), out);
+        }
+        Ok(())
     }
 
     /// Appends a bit string in the form of the field's type.
@@ -484,6 +526,28 @@ mod tests {
             ),
         ] {
             assert_eq!(convert(encoding, json, &column).as_deref(), Ok(expected));
+        }
+    }
+
+    #[test]
+    fn documents_have_values_without_their_encodings() {
+        let millis = E::Timestamp { digits: 3 };
+        let days = T::Array(Box::new(T::Date));
+        for (encoding, kind, json, expected) in [
+            (E::Decimal { scale: 2 }, T::Numeric, r#""BNI=""#, "12.34"),
+            (E::Decimal { scale: 2 }, T::Numeric, "null", "null"),
+            (millis, T::Timestamp(3), "1", r#""1970-01-01T00:00:00.001""#),
+            (millis, T::TimestampTz(3), "0", r#""1970-01-01T00:00:00Z""#),
+            (E::Days, days, "[1,null]", r#"["1970-01-02",null]"#),
+            (E::Latin1, T::Bytes, r#""\u00ff""#, r#""/w==""#),
+            (E::Plain, T::Json, r#""{\"a\": 1}""#, r#"{"a": 1}"#),
+            (E::Plain, T::Json, r#""a text""#, r#""a text""#),
+            (E::Plain, T::Text, r#""1""#, r#""1""#),
+        ] {
+            let mut out = Vec::new();
+            let field = Field::new("f", kind, encoding);
+            field.write_json(json.as_bytes(), &mut out).unwrap();
+            assert_eq!(String::from_utf8(out).unwrap(), expected);
         }
     }
 

@@ -40,13 +40,13 @@ pub struct Field {
     pub kind: ColumnType,
     /// Type of the column that the field was read from.
     pub native: Option<Native>,
-    pub(crate) encoding: Encoding,
+    pub(super) encoding: Encoding,
     /// Set if the schema of a key allows null.
-    pub(crate) is_nullable: bool,
+    pub is_nullable: bool,
     /// Cleared for a column that the source has dropped, and while all values are null.
-    pub(crate) needs_column: bool,
+    pub needs_column: bool,
     /// Set for a column that the source has captured, and excludes now.
-    pub(crate) is_excluded: bool,
+    pub is_excluded: bool,
 }
 
 /// An SQL type of one kind of database.
@@ -59,7 +59,7 @@ pub struct Native {
 }
 
 impl Field {
-    pub(crate) fn new(name: &str, kind: ColumnType, encoding: Encoding) -> Self {
+    pub(super) fn new(name: &str, kind: ColumnType, encoding: Encoding) -> Self {
         Self {
             name: name.to_owned(),
             kind,
@@ -74,7 +74,7 @@ impl Field {
 
 /// Fields of the keys or of the rows of a topic. The default has none, and is inferred.
 #[derive(Default)]
-pub(crate) struct RecordSchema {
+pub struct RecordSchema {
     pub fields: Vec<Field>,
     /// Cleared if the fields were inferred from records.
     pub is_declared: bool,

@@ -66,7 +66,7 @@ fn add(schema: &mut RecordSchema, field: Result<usize, String>, kind: Option<Col
     }
 }
 
-fn type_of(json: &[u8]) -> Option<ColumnType> {
+pub(super) fn type_of(json: &[u8]) -> Option<ColumnType> {
     let fits = || std::str::from_utf8(json).is_ok_and(|digits| digits.parse::<i64>().is_ok());
     Some(match json.first()? {
         b'n' => return None,

@@ -1,9 +1,8 @@
 //! Finds the schema of each key and value, converts them to JSON, and unwraps envelopes.
 
 use super::members::{is_json, members};
-use super::{Changes, Entry, KEY, RecordSchema};
-use crate::source::{OPERATION_HEADER, SNAPSHOT_HEADER};
-use millstream_connect::Failure;
+use super::{Changes, Entry, KEY, OPERATION_HEADER, RecordSchema, SNAPSHOT_HEADER};
+use crate::Failure;
 use millstream_record::Columns;
 use millstream_schema::{Registered, SchemaLookup, TableSchema, key_subject, value_subject, wire};
 use std::borrow::Cow;
@@ -17,7 +16,7 @@ const SCHEMAS_MAX: usize = 64;
 type Parsed = Result<Arc<RecordSchema>, String>;
 
 /// A record whose key and value are JSON text.
-pub(crate) struct Record<'a> {
+pub struct Record<'a> {
     pub(super) entry: Entry,
     pub(super) key: Option<Part<'a>>,
     /// For a delete: the old row, if the record has it.
@@ -61,7 +60,7 @@ impl<'a> Part<'a> {
 }
 
 /// Reads the records of one topic.
-pub(crate) struct Reader {
+pub struct Reader {
     keys: Subject,
     values: Subject,
 }

@@ -41,12 +41,12 @@ impl ColumnType {
         )
     }
 
-    pub(crate) const fn is_text(&self) -> bool {
+    pub const fn is_text(&self) -> bool {
         matches!(self, Self::Char(_) | Self::VarChar(_) | Self::Text)
     }
 
     /// Returns whether a column of this type stores the meaning of a text, and not its letters.
-    pub(crate) const fn parses_text(&self) -> bool {
+    pub const fn parses_text(&self) -> bool {
         !self.is_text()
             && !matches!(
                 self,
@@ -55,7 +55,7 @@ impl ColumnType {
     }
 
     /// Returns whether every value of `other` is a value of this type.
-    pub(crate) fn holds(&self, other: &Self) -> bool {
+    pub fn holds(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Text | Self::Json | Self::Other, _) | (Self::Integer(_), Self::Boolean) => true,
             (Self::Timestamp(_) | Self::TimestampTz(_), Self::Date) => true,
@@ -78,7 +78,7 @@ impl ColumnType {
     }
 
     /// Returns whether a column of this type drops digits of a value of `other` without an error.
-    pub(crate) fn rounds(&self, other: &Self) -> bool {
+    pub fn rounds(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Decimal { scale, .. }, _) if other.is_number() => {
                 other.digits().is_none_or(|(_, wanted)| wanted > *scale)
@@ -98,7 +98,7 @@ impl ColumnType {
 
     /// Returns a type of the same family that holds the values of this type and of `wanted`, if
     /// this type is too narrow and there is one.
-    pub(crate) fn widened(&self, wanted: &Self) -> Option<Self> {
+    pub fn widened(&self, wanted: &Self) -> Option<Self> {
         match (self, wanted) {
             _ if self.holds(wanted) => None,
             (Self::Array(own), Self::Array(wanted)) => {

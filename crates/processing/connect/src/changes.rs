@@ -3,29 +3,52 @@
 //! JSON and Avro, with and without a registered schema, and Debezium's envelopes all become JSON
 //! text. A field's value stays a slice of that text until it is converted for its column, so a row
 //! of JSON costs one scan and no allocation, and numbers keep all their digits.
+//!
+//! A sink that stores whole rows implements [`RowTarget`]. One that converts each field for a column
+//! uses [`Reader`] and [`Changes`].
+#![expect(missing_docs, reason = "the names of the types of columns say it")]
 
 mod column_type;
+mod document;
 mod encoding;
 mod inference;
+mod key;
 mod members;
 mod reader;
 mod record_schema;
+mod rows;
+mod writer;
 
 pub use column_type::{ColumnType, type_arguments};
 pub use encoding::Form;
-pub(crate) use reader::{Reader, Record};
-pub use record_schema::{Field, Native};
+pub use reader::{Reader, Record};
+pub use record_schema::{Field, Native, RecordSchema};
+pub use rows::{Row, RowField, Rows};
+pub use writer::{RowTarget, row_writer, target_name};
 
-use millstream_connect::Failure;
+use crate::Failure;
 use reader::Part;
-use record_schema::RecordSchema;
 use std::sync::Arc;
+use std::time::Duration;
 
+/// Header with the operation in the format `row`: `r`, `c`, `u` or `d`, as in Debezium.
+pub const OPERATION_HEADER: &str = "millstream.op";
+/// Header with the id of a snapshot that must find the keys that it has not written. Every row of
+/// a snapshot whose key the topic may have already has it, if necessary with an empty value.
+pub const SNAPSHOT_HEADER: &str = "millstream.snapshot";
+/// Debezium's replacement for a value that has not changed: as text, as bytes, and in an array.
+pub const UNAVAILABLE: [&[u8]; 3] = [
+    br#""__debezium_unavailable_value""#,
+    br#""X19kZWJleml1bV91bmF2YWlsYWJsZV92YWx1ZQ==""#,
+    br#"["__debezium_unavailable_value"]"#,
+];
+/// Age until which a record of a source may be ahead of its schema in this node's registry.
+pub const SCHEMA_DELAY_MAX: Duration = Duration::from_secs(6);
 /// Name of the field that a key without fields of its own becomes.
-pub(crate) const KEY: &str = "_key";
+pub const KEY: &str = "_key";
 
 /// Consecutive records with the same schemas.
-pub(crate) struct Changes<'a> {
+pub struct Changes<'a> {
     pub key: Arc<RecordSchema>,
     pub value: Arc<RecordSchema>,
     /// Set if a record has Debezium's envelope.
@@ -39,7 +62,7 @@ pub(crate) struct Changes<'a> {
 
 /// Origin and operation of a change.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Entry {
+pub struct Entry {
     /// Index of the record in its batch.
     pub input: u32,
     pub is_delete: bool,
@@ -50,7 +73,7 @@ pub(crate) struct Entry {
 }
 
 /// One change. A field that its record lacks has no text.
-pub(crate) struct Change<'a> {
+pub struct Change<'a> {
     pub entry: Entry,
     pub key: &'a [Option<&'a [u8]>],
     pub value: &'a [Option<&'a [u8]>],

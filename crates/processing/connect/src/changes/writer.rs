@@ -1,0 +1,311 @@
+//! The operator of a sink that stores whole rows by their ids.
+//!
+//! Writes are idempotent, so a batch that is repeated after a crash changes nothing.
+
+use super::document::Documents;
+use super::key::{Key, KeyForm};
+use super::{Reader, Record, RecordSchema, Row, Rows, SCHEMA_DELAY_MAX};
+use crate::{ErrorPolicy, Failure, Operator, OperatorError, Outcome, Report, SinkContext};
+use async_trait::async_trait;
+use millstream_record::Columns;
+use millstream_runtime::{Backoff, Clock};
+use millstream_types::{LeaderEpoch, Offset};
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Name of the fact with the id of the compacted topic that the target has rows of.
+const TOPIC_FACT: &str = "topic of the rows";
+
+/// A store of rows by id, for one partition. The optional methods are those of [`Operator`].
+#[async_trait]
+pub trait RowTarget: Send + 'static {
+    /// Stores and deletes at least one row, in any order. Returns the rows that the store refuses.
+    ///
+    /// # Errors
+    /// After a retriable kind the rows come again. Any other kind stops the task.
+    async fn write(&mut self, rows: &Rows<'_>) -> Result<Vec<Failure>, OperatorError>;
+
+    fn report_to(&mut self, report: Report) {
+        drop(report);
+    }
+
+    async fn start_at(&mut self, committed: Offset) -> Result<Option<Offset>, OperatorError> {
+        let _ = committed;
+        Ok(None)
+    }
+
+    async fn commit(&mut self, next: Offset) -> Result<(), OperatorError> {
+        let _ = next;
+        Ok(())
+    }
+
+    async fn tick(&mut self) -> Result<(), OperatorError> {
+        Ok(())
+    }
+}
+
+/// Creates the operator that keeps a target equal to the latest rows of a compacted topic, or gives
+/// it a row for each record of another topic.
+pub fn row_writer(context: &SinkContext, target: impl RowTarget) -> Box<dyn Operator> {
+    Box::new(RowWriter {
+        target: Box::new(target),
+        reader: Reader::new(&context.topic, &context.schemas),
+        clock: context.runtime.clock.clone(),
+        report: None,
+        connector: context.connector.clone(),
+        topic: context.topic.clone(),
+        topic_id: context.topic_id.to_string(),
+        partition: context.partition,
+        is_compacted: context.is_compacted,
+        stops: context.policy == ErrorPolicy::Fail,
+        form: KeyForm::default(),
+        learning: context.shared.get_or_init(Learning::default),
+    })
+}
+
+/// Fills the placeholders of a name. For the topic `shop.public.orders`, `{topic}` is
+/// `shop_public_orders`, `{schema}` is `public` and `{table}` is `orders`.
+pub fn target_name(template: &str, topic: &str) -> String {
+    let mut parts = topic.rsplit('.');
+    let table = parts.next().unwrap_or_default();
+    let schema = parts.next().unwrap_or_default();
+    template
+        .replace("{topic}", &topic.replace(['.', '-'], "_"))
+        .replace("{schema}", schema)
+        .replace("{table}", table)
+}
+
+struct RowWriter {
+    target: Box<dyn RowTarget>,
+    reader: Reader,
+    clock: Arc<dyn Clock>,
+    report: Option<Report>,
+    connector: String,
+    topic: String,
+    topic_id: String,
+    partition: i32,
+    is_compacted: bool,
+    /// Set if the task stops at the first failure.
+    stops: bool,
+    form: KeyForm,
+    learning: Arc<Learning>,
+}
+
+/// Lets one task of a connector at a time change the stored form of a topic's keys.
+#[derive(Default)]
+struct Learning(tokio::sync::Mutex<()>);
+
+/// The records of a batch as rows. Those of a compacted topic lack their ids and keys.
+#[derive(Default)]
+struct Decoded {
+    rows: Vec<Row>,
+    /// One key for each row of a compacted topic.
+    keys: Vec<Key>,
+    failures: Vec<Failure>,
+    documents: Documents,
+}
+
+#[async_trait]
+impl Operator for RowWriter {
+    fn report_to(&mut self, report: Report) {
+        self.report = Some(report.clone());
+        self.target.report_to(report);
+    }
+
+    async fn start_at(&mut self, committed: Offset) -> Result<Option<Offset>, OperatorError> {
+        if let Some(report) = &self.report {
+            report.show_warnings().await?;
+        }
+        if let Some(report) = self.report.as_ref().filter(|_| self.is_compacted) {
+            let earlier: Option<String> = report.load_fact(TOPIC_FACT).await?;
+            if earlier.as_ref().is_some_and(|id| *id != self.topic_id) {
+                report.warn(format!(
+                    "topic {} was deleted and created again, and the target keeps the rows of the earlier one; for an exact copy, empty the target and run `millstream connector reset {} --to earliest`",
+                    self.topic, self.connector
+                )).await?;
+            }
+            if earlier.as_ref() != Some(&self.topic_id) {
+                report.store_fact(TOPIC_FACT, self.topic_id.clone()).await?;
+            }
+        }
+        self.target.start_at(committed).await
+    }
+
+    async fn process(&mut self, input: &Columns) -> Result<Outcome, OperatorError> {
+        let Decoded {
+            mut rows,
+            keys,
+            mut failures,
+            ..
+        } = self.decode_with_schema(input).await;
+        self.assign_ids(&mut rows, keys).await?;
+        let stop = failures.iter().map(|failure| failure.input).min();
+        if let Some(stop) = stop.filter(|_| self.stops) {
+            rows.retain(|row| row.input < stop);
+        }
+        failures.extend(write_latest(self.target.as_mut(), &rows).await?);
+        failures.sort_by_key(|failure| failure.input);
+        let outputs = Vec::new();
+        Ok(Outcome { outputs, failures })
+    }
+
+    async fn commit(&mut self, next: Offset, _: LeaderEpoch) -> Result<(), OperatorError> {
+        self.target.commit(next).await
+    }
+
+    async fn tick(&mut self) -> Result<(), OperatorError> {
+        self.target.tick().await
+    }
+}
+
+impl RowWriter {
+    /// Decodes a batch. Waits for the schema of new columns, which may still be on its way.
+    async fn decode_with_schema(&mut self, input: &Columns) -> Decoded {
+        let clock = self.clock.clone();
+        let newest_ms = input.timestamps.iter().copied().max().unwrap_or(0);
+        let age_ms = u64::try_from(clock.now().0.saturating_sub(newest_ms)).unwrap_or(0);
+        let until =
+            clock.elapsed() + SCHEMA_DELAY_MAX.saturating_sub(Duration::from_millis(age_ms));
+        let mut backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
+        loop {
+            let decoded = self.decode(input);
+            if !decoded.documents.is_ahead_of_schema || clock.elapsed() >= until {
+                return decoded;
+            }
+            clock.sleep(backoff.next_delay()).await;
+        }
+    }
+
+    fn decode(&mut self, input: &Columns) -> Decoded {
+        let mut decoded = Decoded::default();
+        let mut has_left_out = false;
+        for record in self.reader.read(input, &mut decoded.failures) {
+            if record.entry.is_delete && !self.is_compacted {
+                has_left_out = true;
+            } else if let Err(message) = self.add(&record, input, &mut decoded) {
+                let input = record.entry.input;
+                decoded.failures.push(Failure { input, message });
+            }
+        }
+        if let Some(report) = self.report.as_ref().filter(|_| has_left_out) {
+            report.notice(format!(
+                "topic {} is not compacted, so each record is a row of its own and its deletes are left out; with cleanup.policy=compact the target has the latest row of each key",
+                self.topic
+            ));
+        }
+        decoded
+    }
+
+    fn add(
+        &self,
+        record: &Record<'_>,
+        input: &Columns,
+        decoded: &mut Decoded,
+    ) -> Result<(), String> {
+        let value = record.value.as_ref().filter(|_| !record.entry.is_delete);
+        let document = value.map(|part| decoded.documents.write(part, record.is_envelope));
+        let mut row = Row {
+            input: record.entry.input,
+            id: String::new(),
+            key: String::new(),
+            document: document
+                .transpose()
+                .map_err(|reason| format!("its value is no row: {reason}"))?,
+            key_schema: None,
+            value_schema: value.and_then(|part| part.schema.clone()),
+        };
+        if self.is_compacted {
+            let key = record
+                .key
+                .as_ref()
+                .ok_or("it has no key, which a row of a compacted topic needs")?;
+            decoded.keys.push(Key::read(key, &mut decoded.documents));
+            row.key_schema = key.schema.clone();
+        } else {
+            let at = row.input as usize;
+            let offset = input.offsets[at];
+            row.id = format!("{}-{}-{offset}", self.topic_id, self.partition);
+            row.key.push_str("{}");
+            // The results of a transform have the offset of their input.
+            let earlier = at - input.offsets[..at].partition_point(|other| *other < offset);
+            if earlier > 0 {
+                row.id = format!("{}-{earlier}", row.id);
+            }
+        }
+        decoded.rows.push(row);
+        Ok(())
+    }
+
+    async fn assign_ids(&mut self, rows: &mut [Row], keys: Vec<Key>) -> Result<(), OperatorError> {
+        if learned(self.form.clone(), rows, &keys) != self.form {
+            let _guard = self.learning.0.lock().await;
+            let fact = format!("form of the keys of {}", self.topic_id);
+            let mut stored = self.form.clone();
+            if let Some(report) = &self.report {
+                stored = report.load_fact(&fact).await?.unwrap_or(stored);
+            }
+            let form = learned(stored.clone(), rows, &keys);
+            if let Some(report) = self.report.as_ref().filter(|_| form != stored) {
+                report.store_fact(&fact, form.clone()).await?;
+            }
+            self.form = form;
+        }
+        let mut has_others = false;
+        for (row, key) in rows.iter_mut().zip(keys) {
+            let short = self.form.id(&key);
+            has_others |= short.is_none();
+            row.id = short.unwrap_or_else(|| format!("%{}", key.json));
+            row.key = key.json;
+        }
+        if let Some(report) = self.report.as_ref().filter(|_| has_others) {
+            report.warn(format!(
+                "the keys of topic {} differ in their fields or types. Only one form has short ids, and the others have `%` and the whole key. If the key has changed for good, empty the target and run `millstream connector reset {} --to earliest`",
+                self.topic, self.connector
+            )).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Completes a form from these keys. A key that its source has replaced cannot be the first.
+fn learned(mut form: KeyForm, rows: &[Row], keys: &[Key]) -> KeyForm {
+    for (row, key) in rows.iter().zip(keys) {
+        let is_former = |schema: &RecordSchema| {
+            schema.is_of_source() && !key.has_names(schema.fields.iter().map(|field| &field.name))
+        };
+        if form.is_known() || !row.key_schema.as_deref().is_some_and(is_former) {
+            form.learn(key);
+        }
+    }
+    form
+}
+
+/// Writes the last change of each id. If the target refuses it, the change before it is written, as
+/// it would have been in a batch of its own.
+async fn write_latest(
+    target: &mut dyn RowTarget,
+    rows: &[Row],
+) -> Result<Vec<Failure>, OperatorError> {
+    let mut last = HashMap::with_capacity(rows.len());
+    let mut earlier = HashMap::new();
+    for row in rows {
+        if let Some(replaced) = last.insert(row.id.as_str(), row) {
+            earlier.insert(row.input, replaced);
+        }
+    }
+    let mut pending = Rows {
+        rows: last.into_values().collect(),
+    };
+    let mut failures = Vec::new();
+    while !pending.rows.is_empty() {
+        pending.rows.sort_unstable_by_key(|row| row.input);
+        let refused = target.write(&pending).await?;
+        pending.rows.clear();
+        for failure in refused {
+            pending.rows.extend(earlier.remove(&failure.input));
+            failures.push(failure);
+        }
+    }
+    Ok(failures)
+}
