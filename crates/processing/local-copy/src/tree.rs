@@ -32,6 +32,13 @@ const LEVEL_0_RUNS_DUE: u8 = 2;
 const LEVEL_RATIO: f32 = 16.0;
 const BLOCK_BYTES: u32 = 2 << 10;
 const RESTART_INTERVAL: u8 = 8;
+/// Compression by level; the last entry applies to all deeper ones. The first two levels are small,
+/// and most compactions rewrite them.
+const COMPRESSION: [CompressionType; 3] = [
+    CompressionType::None,
+    CompressionType::None,
+    CompressionType::Lz4,
+];
 const OPEN_FILES_MAX: usize = 256;
 /// More than any table has.
 const SECTIONS_MAX: u32 = 1000;
@@ -87,7 +94,7 @@ impl TreeFiles {
             .use_descriptor_table(Some(Arc::new(DescriptorTable::new(OPEN_FILES_MAX))))
             .data_block_size_policy(BlockSizePolicy::all(BLOCK_BYTES))
             .data_block_restart_interval_policy(RestartIntervalPolicy::all(RESTART_INTERVAL))
-            .data_block_compression_policy(CompressionPolicy::all(CompressionType::Lz4))
+            .data_block_compression_policy(CompressionPolicy::new(COMPRESSION))
             .filter_block_partitioning_policy(PinningPolicy::all(true))
             .index_block_partitioning_policy(PinningPolicy::all(true))
             .filter_block_pinning_policy(PinningPolicy::all(false))
