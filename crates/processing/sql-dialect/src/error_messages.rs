@@ -367,18 +367,8 @@ fn hint(name: &str, candidates: &[String], what: &str) -> String {
 
 /// Levenshtein distance of two names, ignoring case.
 fn edit_distance(a: &str, b: &str) -> usize {
-    let a: Vec<char> = a.to_lowercase().chars().take(64).collect();
-    let b: Vec<char> = b.to_lowercase().chars().take(64).collect();
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, x) in a.iter().enumerate() {
-        let mut diagonal = std::mem::replace(&mut row[0], i + 1);
-        for (j, y) in b.iter().enumerate() {
-            let replaced = diagonal + usize::from(x != y);
-            diagonal = row[j + 1];
-            row[j + 1] = replaced.min(diagonal + 1).min(row[j] + 1);
-        }
-    }
-    row[b.len()]
+    let start = |name: &str| String::from_iter(name.to_lowercase().chars().take(64));
+    strsim::levenshtein(&start(a), &start(b))
 }
 
 #[cfg(test)]
