@@ -397,7 +397,7 @@ pub fn cold(line: &CommandLine, folder: &Path) {
             assert!(
                 shell
                     .ok(&["tier", "offload", "kept", "--drop-local"])
-                    .contains("segments copied")
+                    .contains(" copied, ")
             );
             assert!(
                 shell

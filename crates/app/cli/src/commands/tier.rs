@@ -103,8 +103,10 @@ pub async fn run(command: Tier) -> Result<(), Error> {
                 .call(Method::POST, "/v1/tier/offload", &request)
                 .await?;
             let mut sentence = format!(
-                "{topic}: {} segments copied, {} bytes; {} bytes dropped locally",
-                answer["segments"], answer["bytes"], answer["dropped_bytes"]
+                "{topic}: {} copied, {} bytes; {} bytes dropped locally",
+                counted(&answer["segments"], "segment"),
+                answer["bytes"],
+                answer["dropped_bytes"]
             );
             if accept_loss {
                 sentence = format!("{sentence}; {} offsets given up", answer["lost_offsets"]);
