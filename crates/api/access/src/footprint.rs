@@ -2,7 +2,7 @@
 //! needs an administrator.
 
 use crate::Right;
-use millstream_bus::RuleSpec;
+use millstream_bus::{Delay, RuleSpec};
 use millstream_connect::{ConnectorTypes, Resources};
 use millstream_secret as secret;
 use millstream_task::{DeploymentKey, DeploymentKind, ErrorPolicy};
@@ -14,6 +14,8 @@ use serde_json::Value;
 pub struct Footprint {
     pub reads: Vec<String>,
     writes: Vec<String>,
+    /// Input that is created and deleted with the deployment.
+    own_input: Option<String>,
     group: String,
     /// Set if the deployment uses nothing but topics: no files, no network and no secrets of the
     /// node.
@@ -32,6 +34,7 @@ impl Footprint {
                 writes: vec![millstream_bus::Buses::topic(millstream_bus::SYSTEM_BUS)],
                 ..Self::default()
             },
+            DeploymentKind::Delay => Self::of_delay(&key.name, spec),
             DeploymentKind::Lake => Self {
                 reads: vec![key.name.clone()],
                 ..Self::default()
@@ -53,9 +56,11 @@ impl Footprint {
         rights.extend(
             self.writes
                 .iter()
+                .chain(&self.own_input)
                 .filter(|topic| !exists(topic))
                 .map(|topic| Right::Create(topic)),
         );
+        rights.extend(self.own_input.as_deref().map(Right::Delete));
         // Without this, every reader could deploy and delete functions that have no output.
         rights.extend(
             (self.is_contained && self.writes.is_empty())
@@ -106,6 +111,18 @@ impl Footprint {
         Self {
             is_contained: topic.is_some(),
             writes: Vec::from_iter(topic),
+            ..Self::default()
+        }
+    }
+
+    fn of_delay(target: &str, spec: &Value) -> Self {
+        let named = spec["dead_letter_topic"].as_str().map(str::to_owned);
+        let dead_letters = named.unwrap_or_else(|| Delay::dead_letter_topic(target));
+        Self {
+            reads: vec![Delay::topic(target)],
+            writes: vec![target.to_owned(), dead_letters],
+            own_input: Some(Delay::topic(target)),
+            is_contained: true,
             ..Self::default()
         }
     }
@@ -241,6 +258,21 @@ mod tests {
             assert_eq!(of(&json!({field: value})).to_see(), [right]);
         }
         assert_eq!(of(&json!({})).to_run(|_| true), [Admin]);
+    }
+
+    #[test]
+    fn a_delay_needs_the_rights_to_create_and_delete_its_topic() {
+        let spec = json!({"dead_letter_topic": "d"});
+        let footprint = Footprint::of(&Delay::key("x"), &spec, &ConnectorTypes::default());
+        let own = "x.delayed";
+        let expected = [
+            Read(own),
+            Write("x"),
+            Write("d"),
+            Create(own),
+            Right::Delete(own),
+        ];
+        assert_eq!(footprint.to_run(|topic| topic != own), expected);
     }
 
     #[test]

@@ -5,6 +5,7 @@ pub mod buses;
 mod cluster;
 mod connections;
 mod connectors;
+mod delays;
 pub mod demo;
 mod deployments;
 mod documents;
@@ -58,6 +59,7 @@ pub fn all() -> Api {
         .merge(webhooks::routes())
         .merge(schedules::routes())
         .merge(alerts::routes())
+        .merge(delays::routes())
         .merge(projects::routes())
         .merge(eventbridge::routes())
         .merge(tier::routes())

@@ -15,7 +15,7 @@ pub const LEASE_MS: u64 = 30_000;
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Proposal {
-    /// `function`, `connector`, `rule`, `schedule`, `alert`, `bus`, `webhook`, `connection`,
+    /// `function`, `connector`, `rule`, `schedule`, `alert`, `delay`, `bus`, `webhook`, `connection`,
     /// `destination` or `sql`. A deletion has `stream`, `view` or `sql-function` instead of `sql`.
     pub kind: String,
     /// Name of the object. A statement has its own.

@@ -174,7 +174,10 @@ impl System {
         let lag = status.lag.map(|lag| lag.amount);
         let last_error = status.last_error.map(|error| error.message);
         Some(match status.key.kind {
-            DeploymentKind::Schedule | DeploymentKind::Alert | DeploymentKind::Lake => return None,
+            DeploymentKind::Schedule
+            | DeploymentKind::Alert
+            | DeploymentKind::Delay
+            | DeploymentKind::Lake => return None,
             DeploymentKind::Function => FunctionRow {
                 name,
                 generation,

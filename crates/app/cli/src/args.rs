@@ -47,6 +47,7 @@ pub enum Command {
     Bus(commands::bus::Bus),
     Rule(commands::rule::Rule),
     Schedule(commands::schedule::Schedule),
+    Delay(commands::delay::Delay),
     Alert(commands::alert::Alert),
     Webhook(commands::webhook::Webhook),
     Connection(commands::connection::Connection),

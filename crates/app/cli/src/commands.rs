@@ -9,6 +9,7 @@ pub mod completions;
 pub mod config;
 pub mod connection;
 pub mod connector;
+pub mod delay;
 pub mod demo;
 pub mod deployments;
 pub mod destination;

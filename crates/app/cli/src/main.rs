@@ -90,6 +90,7 @@ async fn dispatch(command: Command) -> Result<(), Error> {
         Command::Bus(command) => commands::bus::run(command).await,
         Command::Rule(command) => commands::rule::run(command).await,
         Command::Schedule(command) => commands::schedule::run(command).await,
+        Command::Delay(command) => commands::delay::run(command).await,
         Command::Alert(command) => commands::alert::run(command).await,
         Command::Webhook(command) => commands::webhook::run(command).await,
         Command::Connection(command) => commands::connection::run(command).await,

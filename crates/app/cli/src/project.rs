@@ -92,6 +92,7 @@ pub enum Kind {
     Schema,
     Connection,
     Destination,
+    Delay,
     Function,
     /// A statement, until the node has told its kind and name.
     Sql,
@@ -108,13 +109,14 @@ pub enum Kind {
 
 impl Kind {
     /// Names of the kinds, in the order of their declaration.
-    const NAMES: [(Self, &'static str); 16] = [
+    const NAMES: [(Self, &'static str); 17] = [
         (Self::Acl, "acl"),
         (Self::Topic, "topic"),
         (Self::Bus, "bus"),
         (Self::Schema, "schema"),
         (Self::Connection, "connection"),
         (Self::Destination, "destination"),
+        (Self::Delay, "delay"),
         (Self::Function, "function"),
         (Self::Sql, "sql"),
         (Self::SqlFunction, "sql-function"),

@@ -1,7 +1,9 @@
 //! The JSON Schema of `project.toml`, put together from the specs of all kinds.
 
 use crate::connector_types;
-use millstream_bus::{AlertSpec, Connection, Destination, RuleSpec, ScheduleSpec, Webhook};
+use millstream_bus::{
+    AlertSpec, Connection, DelaySpec, Destination, RuleSpec, ScheduleSpec, Webhook,
+};
 use millstream_metadata::access::{Operation, PatternType, Permission, ResourceType};
 use millstream_types::TOPIC_CONFIGS;
 use schemars::JsonSchema;
@@ -22,6 +24,7 @@ pub fn project_schema() -> Value {
         ("rule", of::<RuleSpec>()),
         ("schedule", of::<ScheduleSpec>()),
         ("alert", of::<AlertSpec>()),
+        ("delay", of::<DelaySpec>()),
         ("webhook", of::<Webhook>()),
         ("connection", of::<Connection>()),
         ("destination", of::<Destination>()),

@@ -117,6 +117,8 @@ catalogue! {
     CounterDef TASK_RESTARTS = "millstream_task_restarts_total", Count, ["kind", "name"], "Retries of tasks after an error.";
     GaugeDef TASK_LAST_ERROR = "millstream_task_last_error_time_seconds", Seconds, ["kind", "name"], "Unix time of a deployment's last error, including failed records that were skipped.";
     HistogramDef TASK_BATCH_TIME = "millstream_task_batch_ms", Milliseconds, ["kind", "name"], "Time to process one batch.";
+    GaugeDef DELAY_WAITING = "millstream_delay_waiting_records", Count, ["name"], "Records that a delay has read and holds until they are due, at its last commit.";
+    GaugeDef DELAY_NEXT_DUE = "millstream_delay_next_due_time_seconds", Seconds, ["name"], "Unix time at which the next record of a delay is due. Absent while none waits.";
     GaugeDef SOURCE_BEHIND = "millstream_source_behind_ms", Milliseconds, ["name"], "Age of the last change that a database source has read, or 0 if none waits. Absent while the source does not read.";
     GaugeDef SOURCE_RETAINED = "millstream_source_retained_bytes", Bytes, ["name"], "Size of the log that the database keeps for a source, also while that is paused or has failed. Absent while the database cannot be reached, and for MySQL, which keeps nothing for a reader.";
     GaugeDef SOURCE_WARNINGS = "millstream_source_warnings", Count, ["name"], "Warnings in the status of a database source.";

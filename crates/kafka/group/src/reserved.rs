@@ -1,6 +1,6 @@
 //! Group ids and transactional ids that belong to the node's deployments.
 
-const KINDS: [&str; 5] = ["function", "stream", "view", "connector", "rule"];
+const KINDS: [&str; 6] = ["function", "stream", "view", "connector", "rule", "delay"];
 
 /// Returns the kind and the name of the deployment that owns an id of the form
 /// `millstream-KIND-NAME`. Only the node changes such a group, and its offsets never expire.

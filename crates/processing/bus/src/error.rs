@@ -60,7 +60,7 @@ pub enum Error {
     #[error("schedule {schedule:?}: {problem}")]
     Schedule { schedule: String, problem: String },
     #[error(
-        "the schedule expression {expression:?} is invalid ({problem}); expected a form such as \"rate(5 minutes)\", \"0 6 * * MON-FRI\" or \"cron(0 6 ? * MON-FRI *)\""
+        "the schedule expression {expression:?} is invalid ({problem}); expected a form such as \"rate(5 minutes)\", \"0 6 * * MON-FRI\", \"cron(0 6 ? * MON-FRI *)\" or \"at(2027-03-01T09:00:00)\""
     )]
     Expression { expression: String, problem: String },
     #[error("the time zone {zone:?} is unknown: expected an IANA name such as Europe/Berlin")]

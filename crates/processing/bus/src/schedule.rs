@@ -32,7 +32,7 @@ const SLEEP_MS_MAX: i64 = 10_000;
 pub struct ScheduleSpec {
     /// Bus that gets the events.
     bus: String,
-    /// Times of the events, such as `rate(1 hour)` or `0 6 * * MON-FRI`.
+    /// Times of the events, such as `rate(1 hour)`, `0 6 * * MON-FRI` or `at(2027-03-01T09:00:00)`.
     expression: String,
     /// Time zone of the expression; UTC by default.
     time_zone: Option<String>,
@@ -78,7 +78,8 @@ impl Schedule {
     #[must_use]
     pub fn next_time(&self, position: Option<&Value>, now: TimestampMs) -> Option<String> {
         let last = position.and_then(|position| self.last_in(position));
-        format_time(self.timetable.next(last.unwrap_or(now.0 / 1_000))?)
+        let last = last.unwrap_or(self.timetable.start(now.0 / 1_000));
+        format_time(self.timetable.next(last)?)
     }
 
     /// Describes the firings of the next year whose local time occurs twice or never.
@@ -154,6 +155,14 @@ impl Kind for Schedules {
 
     async fn validate(&self, deployment: &Deployment) -> Result<(), TaskError> {
         let schedule = self.checked(deployment)?;
+        let is_same = |(_, earlier): &(u32, Value)| {
+            let mut fields = ["expression", "time_zone"].into_iter();
+            fields.all(|field| earlier[field] == deployment.spec[field])
+        };
+        // The other fields can change after the last firing.
+        if deployment.history.last().is_some_and(is_same) {
+            return Ok(());
+        }
         let never = Error::Expression {
             expression: schedule.spec.expression,
             problem: "no time in the future matches it".to_owned(),
@@ -221,7 +230,8 @@ impl SourceReader for Timer {
     async fn poll(&mut self) -> Result<SourceBatch, OperatorError> {
         let mut now_ms = self.clock.now().0;
         let Some(last) = self.last else {
-            return Ok(self.advance(now_ms / 1_000, Vec::new()));
+            let start = self.schedule.timetable.start(now_ms / 1_000);
+            return Ok(self.advance(start, Vec::new()));
         };
         let Some(due) = self.schedule.timetable.next(last) else {
             return Ok(SourceBatch {

@@ -8,20 +8,19 @@
 //! | `d`, then a kind of deadline, its time and a key | empty; only for a function on disk |
 
 mod clock;
-mod disk;
 mod keys;
 mod operator;
 mod results;
 mod schedule;
-mod store;
 mod tables;
 
 pub use keys::state_key;
+pub use millstream_task::keyed::KeyState;
 pub(crate) use operator::StatefulFunction;
-pub use store::KeyState;
 
 use crate::{Caller, FunctionSpec, Ports, Time};
 use clock::Clock;
+use millstream_task::keyed::unreadable;
 use millstream_task::{
     Deployment, DeploymentKey, Error, StatefulInput, StatefulMode, StatefulOutput, StatefulPlan,
     Topics, committed_state,
@@ -36,7 +35,6 @@ use tables::TableId;
 const SUMMARY: &[u8] = b"m";
 const STATE: &[u8] = b"s";
 const TABLE: &[u8] = b"t";
-const DEADLINE: &[u8] = b"d";
 /// Version of the entries. Neither the component nor the spec is part of it.
 const FINGERPRINT: &str = "function 3";
 /// Time without records after which a partition no longer holds the watermark back.
@@ -174,11 +172,4 @@ pub(crate) async fn unusable_keys(
     let summary = summary.unwrap_or_default();
     let fits = keying == Some((summary.key_by, summary.time));
     Ok(if fits { 0 } else { summary.keys })
-}
-
-fn unreadable() -> Error {
-    Error::new(
-        ErrorKind::Corrupt,
-        "the stored state is malformed: reset the function to compute it again",
-    )
 }

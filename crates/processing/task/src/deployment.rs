@@ -26,6 +26,8 @@ pub enum DeploymentKind {
     Schedule,
     /// Source of events about the rows of a query.
     Alert,
+    /// Holder of records that reach a topic when they are due. It has the name of that topic.
+    Delay,
     /// Writer of a topic's Iceberg table, which exists while the topic has `lake.enable`.
     Lake,
 }
@@ -41,6 +43,7 @@ impl DeploymentKind {
             Self::Rule => "rule",
             Self::Schedule => "schedule",
             Self::Alert => "alert",
+            Self::Delay => "delay",
             Self::Lake => "lake",
         }
     }

@@ -8,6 +8,7 @@ mod entry;
 mod lag;
 mod lake;
 mod lifecycle;
+mod purge;
 mod sinks;
 mod standbys;
 mod stopped;

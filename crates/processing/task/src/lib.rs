@@ -15,6 +15,7 @@ mod error;
 mod fan_out;
 mod host;
 mod input;
+pub mod keyed;
 mod lake;
 mod notes;
 mod output;
@@ -65,7 +66,7 @@ pub use source::{
 pub use stateful::{
     DiskUsage, InputPartition, MergedBatch, MergedResult, MergedStop, MissingRows, QueryStatus,
     Rejection, StateSink, StatefulInput, StatefulMode, StatefulOperator, StatefulOutput,
-    StatefulPlan, WithTimers, committed_state,
+    StatefulPlan, Waiting, WithTimers, committed_state, committed_waiting,
 };
 pub use status::error_log::LoggedError;
 pub use status::report::Report;

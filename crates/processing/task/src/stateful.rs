@@ -20,11 +20,13 @@ mod skip;
 mod staging;
 mod store;
 mod task;
+mod waiting;
 mod whole;
 
 pub use changelog::{MissingRows, committed_state};
 pub use merged::{MergedBatch, MergedResult, MergedStop, WithTimers};
 pub(crate) use skip::skip_records;
+pub use waiting::{Waiting, committed_waiting};
 
 use crate::commit::pending::{ErrorScope, error_scope};
 use crate::context::Halt;
@@ -173,6 +175,14 @@ pub trait StatefulOperator: Send {
 
     /// Returns the time of the next timer, if the node's clock decides it.
     fn next_timer(&self) -> Option<TimestampMs> {
+        None
+    }
+
+    /// Describes the records that wait for their timers at the last [`Self::flush`], if the operator
+    /// holds back those of its only input partition. Such a timer returns its record, with the
+    /// offset. [`MergedBatch::caught_up_at`] then also covers the records that an open transaction
+    /// hides.
+    fn waiting(&self) -> Option<Waiting> {
         None
     }
 

@@ -286,6 +286,9 @@ pub struct DeploymentStatus {
     /// Status of the table that the deployment writes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lake: Option<Box<crate::LakeStatus>>,
+    /// Records that a delay held at its last commit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub waiting: Option<crate::Waiting>,
     /// Status of each task.
     pub tasks: Vec<TaskStatus>,
 }
@@ -532,6 +535,7 @@ impl StatusBoard {
             partial: false,
             progress: None,
             lake: None,
+            waiting: None,
             tasks: Vec::new(),
         };
         Self {

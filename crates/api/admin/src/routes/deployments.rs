@@ -1,5 +1,5 @@
-//! Actions common to functions, streams, connectors, rules, schedules and alerts, under
-//! `/v1/{functions|streams|connectors|rules|schedules|alerts}`.
+//! Actions common to functions, streams, connectors, rules, schedules, alerts and delays, under
+//! `/v1/{functions|streams|connectors|rules|schedules|alerts|delays}`.
 
 mod cycles;
 
@@ -15,6 +15,7 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
 use millstream_access::{Caller, Right};
+use millstream_bus::Delay;
 use millstream_connect::Direction;
 use millstream_operations::TopicPosition;
 use millstream_task::{
@@ -27,13 +28,14 @@ use std::sync::Arc;
 use utoipa::ToSchema;
 
 /// Path segment of each kind, below `/v1`.
-pub const DEPLOYMENT_PATHS: [(&str, DeploymentKind); 6] = [
+pub const DEPLOYMENT_PATHS: [(&str, DeploymentKind); 7] = [
     ("functions", DeploymentKind::Function),
     ("streams", DeploymentKind::Stream),
     ("connectors", DeploymentKind::Connector),
     ("rules", DeploymentKind::Rule),
     ("schedules", DeploymentKind::Schedule),
     ("alerts", DeploymentKind::Alert),
+    ("delays", DeploymentKind::Delay),
 ];
 
 pub fn routes() -> Api {
@@ -116,10 +118,19 @@ struct KindDocs {
 }
 
 impl KindDocs {
-    fn row() -> Value {
-        json!({"name": "large", "state": "running", "generation": 1, "tasks": 3, "inputs": ["orders"], "outputs": ["large"],
+    fn is_delay(&self) -> bool {
+        self.kind == DeploymentKind::Delay.as_str()
+    }
+
+    fn row(&self) -> Value {
+        let mut row = json!({"name": "large", "state": "running", "generation": 1, "tasks": 3, "inputs": ["orders"], "outputs": ["large"],
             "records_in": 1200, "records_out": 340, "records_failed": 0, "dead_letter_topic": null, "lag": null, "lag_estimated": false, "error": null,
-            "node": 1, "author": null, "pause_reason": null, "warnings": []})
+            "node": 1, "author": null, "pause_reason": null, "warnings": []});
+        if self.is_delay() {
+            row["waiting"] = json!(860);
+            row["next_due"] = json!("2026-01-31T12:00:00.000Z");
+        }
+        row
     }
 
     fn list(&self) -> RouteDoc {
@@ -127,11 +138,11 @@ impl KindDocs {
             "List every {} with its state, record counts and lag.",
             self.kind
         ))
-        .response_like(json!([Self::row()]))
+        .response_like(json!([self.row()]))
     }
 
     fn describe(&self) -> RouteDoc {
-        let mut described = Self::row();
+        let mut described = self.row();
         described["spec"] = json!({});
         described["group"] = json!(format!("millstream-{}-large", self.kind));
         described["last_error"] = json!({"time": "2026-01-31T12:00:00.000Z", "kind": "unavailable", "message": "the receiver responded with 503"});
@@ -151,6 +162,11 @@ impl KindDocs {
     }
 
     fn delete(&self) -> RouteDoc {
+        if self.is_delay() {
+            return RouteDoc::new("Stop and delete a delay with its topic `NAME.delayed`. Waiting records give status 409.")
+                .status(204)
+                .query("force", "`true` drops the waiting records.");
+        }
         let doc = RouteDoc::new(format!(
             "Stop and delete {}. Its topics are not deleted.",
             with_article(self.kind)
@@ -175,8 +191,13 @@ impl KindDocs {
     }
 
     fn run_action(&self) -> RouteDoc {
+        let own = if self.is_delay() {
+            " `purge` drops the waiting records, which a reset keeps."
+        } else {
+            ""
+        };
         RouteDoc::new(format!(
-            "Pause, resume, restart, roll back, reset or take over {}. `take-over` makes the caller, an administrator, its author. A rollback can name a `generation`; a reset needs a position in `to`, and moves only one partition with `partition` (such as `orders:2`), where `skip` passes the next record. `restart-failed` restarts only the failed tasks and lists them in `restarted`. `snapshot` makes a database source copy its `tables` again, or all of them; a database sink empties them and writes their topics again. `accept` ends the lasting warnings of a database source about its `tables` or about all of them, and those of a sink.",
+            "Pause, resume, restart, roll back, reset or take over {}. `take-over` makes the caller, an administrator, its author. A rollback can name a `generation`; a reset needs a position in `to`, and moves only one partition with `partition` (such as `orders:2`), where `skip` passes the next record. `restart-failed` restarts only the failed tasks and lists them in `restarted`. `snapshot` makes a database source copy its `tables` again, or all of them; a database sink empties them and writes their topics again. `accept` ends the lasting warnings of a database source about its `tables` or about all of them, and those of a sink.{own}",
             with_article(self.kind)
         ))
         .untyped_request("application/json", json!({"to": "earliest"}))
@@ -281,6 +302,7 @@ async fn run_action(
             );
         }
         "reset" => reset(node, &key, &parse(body)?).await?,
+        "purge" if key.kind == DeploymentKind::Delay => node.host.purge(&key).await?,
         "snapshot" | "accept" if key.kind == DeploymentKind::Connector => {
             snapshot_or_accept(node, &key, verb == "snapshot", body).await?;
         }
@@ -336,11 +358,15 @@ async fn snapshot_or_accept(
 async fn reset(node: &Node, key: &DeploymentKey, reset: &Reset) -> ApiResult<()> {
     let position = (reset.to != "skip").then(|| TopicPosition::parse(&reset.to));
     let to = position.transpose()?.map(TopicPosition::to_reset_target);
-    if let (None, Some(to)) = (&reset.partition, to) {
+    // The reset of a partition keeps the state, which has the waiting records.
+    let is_delay = key.kind == DeploymentKind::Delay;
+    let only = is_delay.then(|| format!("{}:0", Delay::topic(&key.name)));
+    let partition = reset.partition.as_deref().or(only.as_deref());
+    if let (None, Some(to)) = (partition, to) {
         node.host.reset(key, to).await?;
         return Ok(());
     }
-    let partition = reset.partition.as_deref().and_then(|text| {
+    let partition = partition.and_then(|text| {
         let (topic, index) = text.split_once(':')?;
         Some((topic, index.parse().ok()?))
     });
@@ -368,13 +394,20 @@ async fn rows(node: &Node, caller: &Caller, kind: DeploymentKind) -> Vec<Value> 
         .map(|one| one.key.clone())
         .collect();
     let all = node.host.counted_status_of(keys).await.into_iter();
-    all.filter_map(|status| {
+    let rows = all.filter_map(|status| {
         let stored = node.host.deployment(&status.key)?;
         let mut row = row(&stored, &status);
         super::alerts::extend_row(node, &stored, &status, &mut row);
         Some(super::schedules::extend_row(node, &stored, &status, row))
-    })
-    .collect()
+    });
+    let mut rows: Vec<Value> = rows.collect();
+    if kind == DeploymentKind::Delay {
+        let counts = rows
+            .iter_mut()
+            .map(|row| super::delays::extend_row(node, row));
+        futures::future::join_all(Vec::from_iter(counts)).await;
+    }
+    rows
 }
 
 fn author(stored: &Deployment) -> Option<&str> {
@@ -415,6 +448,9 @@ async fn describe(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResul
         .ok_or_else(missing)?;
     let mut described = row(&stored, &status);
     super::alerts::extend_row(node, &stored, &status, &mut described);
+    if key.kind == DeploymentKind::Delay {
+        super::delays::extend_row(node, &mut described).await;
+    }
     described["spec"] = node.host.masked_spec(key.kind, &stored.spec);
     described["last_error"] = json!(status.last_error.as_ref().map(
         |last| json!({"time": format_time(last.at), "kind": last.kind, "message": last.message})

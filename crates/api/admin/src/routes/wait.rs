@@ -27,7 +27,7 @@ const READ_WAIT_MAX: Duration = Duration::from_secs(1);
 #[serde(deny_unknown_fields)]
 struct WaitRequest {
     /// Deployments and topics, each as NAME or KIND/NAME. The kinds are topic, function, stream,
-    /// view, connector, rule and schedule. Without names, all deployments that the caller may see.
+    /// view, connector, rule, schedule and delay. Without names, all deployments that the caller may see.
     #[serde(default)]
     names: Vec<String>,
     /// Longest wait: 60000 by default, and at most one day.
@@ -169,7 +169,7 @@ fn select(node: &Node, caller: &Caller, name: &str, wait: &mut Wait) -> ApiResul
         && caller.may(Right::Describe(topic));
     if keys.is_empty() && !is_topic {
         return Err(not_found(format!(
-            "there is no deployment or topic {name:?} that you may see: expected NAME or KIND/NAME, with the kind topic, function, stream, view, connector, rule or schedule"
+            "there is no deployment or topic {name:?} that you may see: expected NAME or KIND/NAME, with the kind topic, function, stream, view, connector, rule, schedule or delay"
         )));
     }
     wait.keys.extend(keys);

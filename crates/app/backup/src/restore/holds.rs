@@ -75,7 +75,7 @@ fn used_among(deployment: &DeploymentRecord, spec: &Value, topics: &[&str]) -> O
     };
     let own: &[&str] = match key.kind {
         DeploymentKind::Function => &[COMPONENTS_TOPIC],
-        DeploymentKind::Stream => &[],
+        DeploymentKind::Stream | DeploymentKind::Delay => &[],
         // The writer compares its table with the log.
         DeploymentKind::Lake => return None,
         DeploymentKind::Connector | DeploymentKind::Schedule | DeploymentKind::Alert => {

@@ -52,12 +52,13 @@ enum Verb {
 struct Create {
     #[command(flatten)]
     new: NewName,
-    /// `rate(5 minutes)`, the five fields of a crontab, or EventBridge's `cron(0 6 ? * 2-6 *)`.
+    /// `rate(5 minutes)`, the five fields of a crontab, EventBridge's `cron(0 6 ? * 2-6 *)`, or
+    /// `at(2027-03-01T09:00:00)` for one event.
     expression: String,
     /// The bus that gets the events.
     #[arg(long)]
     bus: String,
-    /// The time zone of a cron expression, such as Europe/Berlin.
+    /// The time zone of a cron expression or of `at`, such as Europe/Berlin.
     #[arg(long, default_value = "UTC")]
     time_zone: String,
     /// The type of the events [default: Scheduled Event].

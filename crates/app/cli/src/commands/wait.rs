@@ -29,7 +29,7 @@ pub struct Wait {
     #[command(flatten)]
     node: Node,
     /// Deployments and topics, as NAME or as KIND/NAME with the kind topic, function, stream, view,
-    /// connector, rule or schedule. Without names, all deployments.
+    /// connector, rule, schedule or delay. Without names, all deployments.
     #[arg(value_name = "NAME")]
     names: Vec<String>,
     /// The longest wait. The error after it names the step that is not done.

@@ -121,7 +121,7 @@ impl<'a> Exporter<'a> {
                     .iter()
                     .filter(|one| configs.contains_key(**one));
                 self.warnings.extend(lost.map(|option| {
-                    format!("{option} of {id} is not exported, because a view or a connector creates that topic: set it with `millstream topic alter`")
+                    format!("{option} of {id} is not exported, because a view, a delay or a connector creates that topic: set it with `millstream topic alter`")
                 }));
             }
         }
@@ -254,7 +254,8 @@ impl<'a> Exporter<'a> {
 /// Returns whether an object sets the options and schemas of its outputs: a view or a database
 /// source.
 fn manages_topics(object: &ExportedObject) -> bool {
-    object.kind == "view" || object.writes.iter().any(|name| name.ends_with('*'))
+    ["view", "delay"].contains(&object.kind.as_str())
+        || object.writes.iter().any(|name| name.ends_with('*'))
 }
 
 /// Escapes a name. A file that begins with a dot would be hidden.

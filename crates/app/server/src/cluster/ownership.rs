@@ -222,7 +222,10 @@ impl Owners for NodeOwners {
         node: BrokerId,
         request: OwnerRequest,
     ) -> Result<Vec<DeploymentStatus>, Error> {
-        if matches!(request, OwnerRequest::Delete { .. }) {
+        if matches!(
+            request,
+            OwnerRequest::Delete { .. } | OwnerRequest::Purge { .. }
+        ) {
             return self.calls.call(node, &DeleteDeployment(request)).await;
         }
         self.calls.call(node, &AskOwner(request)).await

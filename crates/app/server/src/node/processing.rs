@@ -90,6 +90,10 @@ impl Parts {
         let host = Host::new(ports, config);
         let schedules = millstream_bus::Schedules::new(schedule_clock, topics.clone());
         host.register(Arc::new(schedules));
+        host.register(Arc::new(millstream_bus::Delays {
+            topics: topics.clone(),
+            has_test_clock: self.testing.is_some(),
+        }));
         let owners = NodeOwners {
             router: self.core.router.clone(),
             calls: calls.clone(),

@@ -1,7 +1,7 @@
 //! The times at which a schedule fires. All times are seconds since 1970.
 
 use crate::error::Error;
-use chrono::{DateTime, LocalResult, TimeZone};
+use chrono::{DateTime, LocalResult, NaiveDateTime, TimeZone};
 use chrono_tz::Tz;
 use croner::parser::{CronParser, FixedTimeRule};
 use croner::{Cron, JobType};
@@ -18,10 +18,12 @@ pub enum Timetable {
     /// Seconds between two firings.
     Rate(i64),
     Cron(Box<Cron>, Tz),
+    /// The only firing.
+    At(i64),
 }
 
 impl Timetable {
-    /// Parses EventBridge's `rate(...)` or `cron(...)`, or the five fields of a crontab.
+    /// Parses EventBridge's `rate(...)`, `cron(...)` or `at(...)`, or the five fields of a crontab.
     ///
     /// # Errors
     /// [`Error::Expression`], [`Error::TimeZone`].
@@ -31,14 +33,15 @@ impl Timetable {
         })?;
         let within = |opening: &str| expression.trim().strip_prefix(opening)?.strip_suffix(')');
         let in_zone = |cron| Self::Cron(Box::new(cron), zone);
-        let parsed = match (within("rate("), within("cron(")) {
+        let parsed = match (within("rate("), within("cron("), within("at(")) {
             _ if expression.len() > EXPRESSION_BYTES_MAX || !expression.is_ascii() => Err(format!(
                 "it must have at most {EXPRESSION_BYTES_MAX} ASCII characters"
             )),
-            (Some(rate), _) => interval(rate).map(Self::Rate).ok_or_else(|| {
+            (Some(rate), _, _) => interval(rate).map(Self::Rate).ok_or_else(|| {
                 "a rate is a whole number above 0 of seconds, minutes, hours or days".to_owned()
             }),
-            (_, Some(fields)) => cron(fields, true).map(in_zone),
+            (_, Some(fields), _) => cron(fields, true).map(in_zone),
+            (_, _, Some(time)) => instant(time, zone).map(Self::At),
             _ => cron(expression, false).map(in_zone),
         };
         parsed.map_err(|problem| Error::Expression {
@@ -47,11 +50,21 @@ impl Timetable {
         })
     }
 
+    /// Returns the start of a schedule that first runs at `now`. A single firing is made up.
+    #[must_use]
+    pub fn start(&self, now: i64) -> i64 {
+        match self {
+            Self::At(time) => now.min(time - 1),
+            Self::Rate(_) | Self::Cron(..) => now,
+        }
+    }
+
     /// Returns the first firing after `last`, which is a firing or the start of the schedule.
     #[must_use]
     pub fn next(&self, last: i64) -> Option<i64> {
         match self {
             Self::Rate(interval) => last.checked_add(*interval),
+            Self::At(time) => Some(*time).filter(|time| *time > last),
             Self::Cron(cron, zone) => {
                 let last = zone.timestamp_opt(last, 0).single()?;
                 Some(cron.find_next_occurrence(&last, false).ok()?.timestamp())
@@ -64,6 +77,7 @@ impl Timetable {
     pub fn latest(&self, first: i64, now: i64) -> i64 {
         match self {
             Self::Rate(interval) => now - (now - first) % interval,
+            Self::At(_) => first,
             Self::Cron(cron, zone) => {
                 let local = zone.timestamp_opt(now, 0).single();
                 let found = local.and_then(|now| cron.find_previous_occurrence(&now, true).ok());
@@ -116,6 +130,16 @@ fn interval(rate: &str) -> Option<i64> {
     let unit = unit.strip_suffix('s').unwrap_or(unit);
     let (_, seconds) = UNITS.into_iter().find(|(name, _)| *name == unit)?;
     Some(i64::from(count) * seconds)
+}
+
+/// Parses a local time. If it occurs twice, the first one counts.
+fn instant(time: &str, zone: Tz) -> Result<i64, String> {
+    let local = NaiveDateTime::parse_from_str(time, "%Y-%m-%dT%H:%M:%S").map_err(|_| {
+        "the time needs a date and seconds, and the time zone is a separate option".to_owned()
+    })?;
+    let first = zone.from_local_datetime(&local).earliest();
+    let first = first.ok_or_else(|| format!("{local} does not occur in {zone}"))?;
+    Ok(first.timestamp())
 }
 
 /// EventBridge has a sixth field for the year, and counts the days of the week from Sunday = 1.
@@ -215,6 +239,21 @@ mod tests {
     }
 
     #[test]
+    fn a_single_time_fires_once_even_if_it_starts_late() {
+        let due = at("03-01T08:00");
+        let once = berlin("at(2027-03-01T09:00:00)");
+        for now in [due - 5, due, due + 9999] {
+            assert_eq!(once.next(once.start(now)), Some(due));
+        }
+        assert_eq!(once.next(once.latest(due, due + 9999)), None);
+        assert_eq!(
+            berlin("at(2027-10-31T02:30:00)").next(0),
+            Some(at("10-31T00:30"))
+        );
+        assert!(Timetable::parse("at(2027-03-28T02:30:00)", "Europe/Berlin").is_err());
+    }
+
+    #[test]
     fn invalid_expressions_are_refused() {
         for expression in [
             "",
@@ -224,6 +263,9 @@ mod tests {
             "*/0 * * * *",
             "* * * * * *",
             "cron(* * * * *)",
+            "at(2027-03-01)",
+            "at(2027-02-30T09:00:00)",
+            "at(2027-03-01T09:00:00Z)",
         ] {
             assert!(Timetable::parse(expression, "UTC").is_err(), "{expression}");
         }

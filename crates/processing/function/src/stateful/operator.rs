@@ -4,15 +4,14 @@
 mod calls;
 
 use super::clock::Reading;
-use super::disk::{Disk, Entry};
-use super::store::{Index, Store};
 use super::tables::Tables;
-use super::{DEADLINE, KeyState, Layout, STATE, SUMMARY, Summary};
+use super::{KeyState, Layout, STATE, SUMMARY, Summary};
 use crate::{Caller, FunctionSpec, Input, Ports, StateSpec, Time};
 use async_trait::async_trait;
 use calls::Setback;
 use millstream_local_copy::Position;
 use millstream_record::{Columns, Outcome};
+use millstream_task::keyed::{DEADLINE, Disk, Entry, Index, Store, unreadable};
 use millstream_task::{
     Deployment, DiskUsage, Error, InputPartition, MergedBatch, MergedResult, OperatorError,
     Rejection, StateSink, StatefulOperator,
@@ -238,11 +237,7 @@ impl StatefulOperator for StatefulFunction {
         let disk = Disk::open(folder.to_owned(), self.limit()).await?;
         let summary = disk.get(SUMMARY)?;
         self.committed = Summary::decode(summary.as_deref().unwrap_or_default())?;
-        let layout = self
-            .committed
-            .layout
-            .as_ref()
-            .ok_or_else(super::unreadable)?;
+        let layout = self.committed.layout.as_ref().ok_or_else(unreadable)?;
         self.tables.open(&disk, &layout.tables, self.generation);
         self.store.open(disk.clone(), self.committed.keys);
         self.disk = Some(disk);

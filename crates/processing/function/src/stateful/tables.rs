@@ -1,13 +1,12 @@
 //! The tables of a function: the latest value of each key of some topics.
 
-use super::disk::Disk;
 use super::keys::table_key;
-use super::store::Store;
 use super::{KeyState, TABLE};
 use crate::Ports;
 use millstream_local_copy::prefix_end;
 use millstream_record::{BinaryColumn, Columns, Failure};
 use millstream_schema::{JsonForm, Registry, SchemaCache, key_subject, value_subject, wire};
+use millstream_task::keyed::{Disk, Store};
 use millstream_task::{Error, Rejection, StateSink};
 use millstream_telemetry::{Counter, catalogue};
 use millstream_types::TopicId;

@@ -431,7 +431,7 @@ impl Host {
     }
 
     /// Stops the deployment's tasks, and deletes the deployment and its progress, also in external
-    /// systems. Its topics remain.
+    /// systems. Its topics remain, except for [`Kind::own_input`].
     ///
     /// # Errors
     /// `NotFound`, or an error of an external system, the log or the store. After an error, the
@@ -467,12 +467,16 @@ impl Host {
         let current = self.existing(key)?;
         self.check_unused(key)?;
         self.inner.store.check_deletable(key)?;
+        let behavior = self.kind(key.kind).ok();
+        if !is_forced && let Some(kind) = &behavior {
+            kind.check_deletion(&current).await?;
+        }
         let entry = self.entry(&current)?;
         let mut slot = self.inner.lock_owned(&entry).await?;
         self.inner.stop_locked(&mut slot).await;
         let deleted = async {
 entry.shard.stop_others(&current).await?;
-            if !is_forced && let Ok(kind) = self.kind(key.kind) {
+            if !is_forced && let Some(kind) = &behavior {
                 kind.release(&current).await.map_err(|error| {
                     let kind = key.kind.as_str();
                     let name = &key.name;
@@ -481,6 +485,10 @@ entry.shard.stop_others(&current).await?;
                     );
                     Error::new(ErrorKind::Conflict, message)
                 })?;
+            }
+            // Before the progress, without which the records would be processed again.
+            if let Some(input) = behavior.as_ref().and_then(|kind| kind.own_input(key)) {
+                entry.context.topics.delete(&input).await?;
             }
             // A new deployment with this name can take over the entry, and must not appear to have
             // caught up. Its author may lack the right to read the records that the errors quote.

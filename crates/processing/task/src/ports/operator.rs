@@ -3,7 +3,7 @@
 
 use crate::{
     Deployment, DeploymentKey, DeploymentKind, Error, FanOutPlan, FunctionReference, Report,
-    SourcePlan, Span, StatefulPlan,
+    SourcePlan, Span, StatefulPlan, TopicView,
 };
 use async_trait::async_trait;
 use millstream_record::{Columns, Failure, Outcome};
@@ -327,6 +327,18 @@ pub trait Kind: Send + Sync + 'static {
     async fn check_state_unneeded(&self, key: &DeploymentKey) -> Result<(), Error> {
         let _ = key;
         Ok(())
+    }
+
+    /// Called before a deletion that is not forced. An error refuses it.
+    async fn check_deletion(&self, deployment: &Deployment) -> Result<(), Error> {
+        let _ = deployment;
+        Ok(())
+    }
+
+    /// Returns the input topic that exists only for this deployment, and is deleted with it.
+    fn own_input(&self, key: &DeploymentKey) -> Option<TopicView> {
+        let _ = key;
+        None
     }
 
     /// Removes what a stopped deployment keeps in an external system, such as a replication slot.

@@ -39,6 +39,11 @@ pub enum OwnerRequest {
         /// A request with the same id refers to the same barrier.
         id: u64,
     },
+    /// Deletes the records that a delay holds or has not read.
+    Purge {
+        /// The deployment.
+        key: DeploymentKey,
+    },
     /// Deletes a deployment.
     Delete {
         /// The deployment.

@@ -13,7 +13,7 @@ use crate::context::Context;
 use crate::copies::STATE_PURPOSE;
 use crate::input::tombstones::TombstoneWatch;
 use crate::input::{Batch, Input};
-use crate::{CopySource, DeploymentKey, Error, Topics};
+use crate::{CopySource, DeploymentKey, Error, Topics, Waiting};
 use millstream_record::{Columns, Limits, split};
 use millstream_types::internal_topics::changelog_topic;
 use millstream_types::{
@@ -77,6 +77,9 @@ pub(super) struct Checkpoint {
     /// Set if the owner and the standbys keep the state in local copies.
     #[serde(default)]
     pub is_on_disk: bool,
+    /// Records that the operator holds back, if it does that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub waiting: Option<Waiting>,
 }
 
 /// Rows that the topic of a view lacks.
@@ -174,7 +177,7 @@ pub(super) async fn checkpoint_before_barrier(
     })
 }
 
-async fn search_checkpoint(
+pub(super) async fn search_checkpoint(
     topics: &dyn Topics,
     key: &DeploymentKey,
 ) -> Result<Option<Checkpoint>, Error> {

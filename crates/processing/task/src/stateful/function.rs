@@ -5,7 +5,7 @@ use super::task::{StatefulTask, TICK};
 use super::{MergedBatch, MergedResult, MergedStop};
 use crate::context::Halt;
 use crate::output::handle::TaskHandle;
-use crate::{Failure, Outcome};
+use crate::{Failure, Outcome, partition_of};
 use millstream_record::Columns;
 use millstream_types::Offset;
 use std::time::Duration;
@@ -21,7 +21,7 @@ impl StatefulTask<'_> {
 
     /// Advances `caught_up_at` by an idle wait, because a new record would have ended that wait.
     pub(super) fn note_wait(&mut self, waited: Duration) {
-        if !self.has_backlog() {
+        if !self.has_backlog() && !self.holds_records {
             self.caught_up_at.0 += i64::try_from(waited.as_millis()).unwrap_or(0);
         }
     }
@@ -46,7 +46,8 @@ impl StatefulTask<'_> {
         Ok(parts.iter().any(|(at, _)| self.cursors[*at].needs_read()))
     }
 
-    /// Fires due timers for up to one commit interval. Returns whether there were any.
+    /// Fires due timers for up to one commit interval. Returns whether the task must go on without
+    /// a wait.
     pub(super) async fn fire_timers(&mut self) -> Result<bool, Halt> {
         let Some(progress) = self.timers.as_ref().map(|handle| handle.progress.clone()) else {
             return Ok(false);
@@ -54,15 +55,19 @@ impl StatefulTask<'_> {
         let clock = self.job.context.runtime.clock.clone();
         let deadline = clock.elapsed() + self.job.commit_interval.min(TICK);
         let mut has_moved = false;
+        if self.holds_records {
+            self.pass_horizon().await?;
+        }
         loop {
-            if !self.has_backlog() {
+            if !self.has_backlog() && !self.holds_records {
                 let read_at = self.streams().map(|cursor| cursor.read_started_at).min();
                 self.caught_up_at = read_at.unwrap_or_else(|| clock.now());
             }
             let empty = MergedBatch::empty(self.caught_up_at);
             if !self.process_merged(empty, &[]).await?.has_fired {
                 progress.update(|task| task.caught_up = true);
-                return Ok(has_moved);
+                // The next held records are worth a wait, after which they share an append.
+                return Ok(has_moved && !self.holds_records);
             }
             has_moved = true;
             if clock.elapsed() >= deadline {
@@ -131,10 +136,13 @@ impl StatefulTask<'_> {
         }
     }
 
-    /// Returns the handle of each part, and then that of the timers.
+    /// Returns the handle of each part, and then that of the timers. Held records keep the handle
+    /// of their input.
     fn handles(&self, parts: &[Part]) -> Vec<&TaskHandle> {
         let of_parts = parts.iter().map(|(at, _)| &self.cursors[*at].handle);
-        of_parts.chain(&self.timers).collect()
+        let input = self.cursors.first().filter(|_| self.holds_records);
+        let timers = input.map(|cursor| &cursor.handle).or(self.timers.as_ref());
+        of_parts.chain(timers).collect()
     }
 
     /// Writes the outputs of all partitions and timers together, so that they keep their order.
@@ -156,12 +164,24 @@ impl StatefulTask<'_> {
             None => (&batch.records, batch.origins[..result.taken].to_vec()),
         };
         let origin = |input: u32| origins[input as usize] as usize;
-        self.count(&handles, &origins, &result.outcome);
+        if self.holds_records {
+            let taken = result.taken as u64;
+            self.job.instruments.records_in.add(taken);
+            let progress = &handles[0].progress;
+            progress.update(|task| task.counts.records_in += taken);
+        } else {
+            self.count(&handles, &origins, &result.outcome);
+        }
         let Outcome {
             outputs,
             mut failures,
         } = result.outcome;
-        let partition = |input| handles[origin(input)].input.partition.partition.0;
+        let is_spread = self.holds_records;
+        let partition = |input: u32| match is_spread {
+            // Otherwise all records without a key would keep the only partition of the input.
+            true => partition_of(&records.offsets[input as usize].to_le_bytes(), i32::MAX),
+            false => handles[origin(input)].input.partition.partition.0,
+        };
         for output in &outputs {
             failures.extend(handles[0].write(records, output, &partition).await?);
         }

@@ -186,6 +186,7 @@ impl Runner {
         )
         .await
         .map_err(halt)?;
+        let holds_records = store.waiting().await.is_some();
         StatefulTask {
             runner: self,
             plan,
@@ -197,6 +198,8 @@ impl Runner {
             cursors: Vec::new(),
             timers: None,
             caught_up_at: TimestampMs(i64::MIN),
+            holds_records,
+            horizon: None,
             is_dirty: false,
             results,
         }

@@ -1,4 +1,4 @@
-//! Moves a stopped function forward in one partition, and keeps its state.
+//! Moves a stopped function or delay in one partition, and keeps its state.
 
 use super::changelog::{self, CHECKPOINT, Changes};
 use crate::context::Context;
@@ -18,6 +18,10 @@ pub(crate) async fn skip_records(
     topics.abort(&group).await?;
     let (changelog, mut checkpoint) = changelog::last_checkpoint(context, key).await?;
     let index = usize::try_from(partition.partition.0).unwrap_or(usize::MAX);
+    // A held record that is read again replaces itself.
+    let may_go_back = checkpoint
+        .as_ref()
+        .is_some_and(|last| last.waiting.is_some());
     let stored = checkpoint.as_mut().and_then(|checkpoint| {
         let input = (0..checkpoint.inputs.len()).find(|at| {
             checkpoint.inputs[*at].0 == partition.topic && !checkpoint.tables.contains(at)
@@ -25,11 +29,12 @@ pub(crate) async fn skip_records(
         let offset = checkpoint.inputs[input].1.get_mut(index)?;
         Some((offset, checkpoint.epochs.get_mut(input)?.get_mut(index)?))
     });
+    let kind = key.kind.as_str();
     let name = &key.name;
     let place = format!("{topic}-{}", partition.partition);
     let Some((position, epoch)) = stored else {
         let message = format!(
-            "function {name:?} has not read {place} yet, so its state has no position there: resume it first"
+            "{kind} {name:?} has not read {place} yet, so its state has no position there: resume it first"
         );
         return Err(Error::new(ErrorKind::Conflict, message));
     };
@@ -37,7 +42,7 @@ pub(crate) async fn skip_records(
         Some(to) => start::resolve(topics, (topic, partition), to).await?,
         None => start::after_next_record(topics, (topic, partition), Some(*position)).await?,
     };
-    if offset < *position {
+    if offset < *position && !may_go_back {
         let message = format!(
             "the state of function {name:?} contains the records of {place} before offset {position}, so it can't go back to {offset}: name a later position, or reset all of it, which deletes the state"
         );

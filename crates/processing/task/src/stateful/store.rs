@@ -6,7 +6,7 @@ use super::changelog::{self, CHECKPOINT, Changes, Checkpoint, ENTRY, HEADER, Hea
 use super::on_disk::OnDisk;
 use super::{
     DiskUsage, InputPartition, MergedBatch, MergedResult, QueryStatus, StatefulOperator,
-    StatefulPlan, halt,
+    StatefulPlan, Waiting, halt,
 };
 use crate::commit::transaction::Transaction;
 use crate::context::{Context, Halt};
@@ -204,6 +204,10 @@ impl Store {
 
     pub async fn next_timer(&self) -> Option<TimestampMs> {
         self.operator.lock().await.next_timer()
+    }
+
+    pub async fn waiting(&self) -> Option<Waiting> {
+        self.operator.lock().await.waiting()
     }
 
     /// Returns the pending output and the changelog records of the operator.

@@ -6,7 +6,8 @@ use super::changelog::{Changes, Checkpoint};
 use super::cursors::{Cursor, oldest, reset_idle_timers, take_oldest};
 use super::outputs::{Results, check_results};
 use super::store::Store;
-use super::{InputPartition, StatefulMode, StatefulPlan, halt, staging};
+use super::waiting::Horizon;
+use super::{InputPartition, StatefulMode, StatefulPlan, Waiting, halt, staging};
 use crate::commit::transaction::Transaction;
 use crate::context::Halt;
 use crate::input::start;
@@ -29,6 +30,8 @@ use std::time::Duration;
 /// Interval of flushes without input. It is also the commit interval during a backlog, where a
 /// longer interval saves writes of keys that change again.
 pub(super) const TICK: Duration = Duration::from_secs(1);
+/// Shortest wait for a held record, so that those of several milliseconds share one append.
+const RELEASE_INTERVAL_MS: i64 = 20;
 /// Total size of the read buffers of an input's partitions. The next two constants bound the size
 /// for one partition.
 const BUFFERS_BYTES: usize = 32 << 20;
@@ -51,6 +54,10 @@ pub(super) struct StatefulTask<'a> {
     pub timers: Option<TaskHandle>,
     /// All records of streams that were readable before this time are processed.
     pub caught_up_at: TimestampMs,
+    /// Set if the operator holds records back until their timers.
+    pub holds_records: bool,
+    /// End of the input that the next held records wait for.
+    pub horizon: Option<Horizon>,
     /// Set if records or timers were processed since the last commit.
     pub is_dirty: bool,
     pub results: Results,
@@ -442,7 +449,8 @@ impl StatefulTask<'_> {
     /// Commits the open transaction with these changes of the state.
     async fn commit_changes(&mut self, changes: Changes) -> Result<(), Halt> {
         let query = self.store.query_status().await;
-        let checkpoint = self.checkpoint(query.map_or(0, |query| query.failed_rows));
+        let waiting = self.store.waiting().await;
+        let checkpoint = self.checkpoint(query.map_or(0, |query| query.failed_rows), waiting);
         // If a topic is read twice, the group offset comes from the non-table cursor in a stream,
         // and from the slower cursor in a view.
         let is_stream = self.plan.mode != StatefulMode::View;
@@ -474,6 +482,7 @@ impl StatefulTask<'_> {
             head.state_bytes = Some(state_bytes as u64);
             head.disk_bytes = disk.map(|disk| disk.bytes);
             head.disk_reads = disk.map(|disk| disk.reads);
+            head.waiting = waiting;
             self.results.report(head);
         });
         self.is_dirty = false;
@@ -481,7 +490,7 @@ impl StatefulTask<'_> {
         Ok(())
     }
 
-    fn checkpoint(&self, failed_rows: u64) -> Checkpoint {
+    fn checkpoint(&self, failed_rows: u64, waiting: Option<Waiting>) -> Checkpoint {
         let mut inputs: Vec<_> = self
             .inputs
             .iter()
@@ -508,6 +517,7 @@ impl StatefulTask<'_> {
             is_partial: self.results == Results::Partial,
             failed_rows,
             is_on_disk: self.store.is_on_disk(),
+            waiting,
         }
     }
 
@@ -553,9 +563,18 @@ impl StatefulTask<'_> {
         let context = &self.job.context;
         // With a backlog, the records decide when a timer is due.
         if !self.has_backlog()
+            && self.horizon.is_none()
             && let Some(due) = self.store.next_timer().await
         {
-            let left_ms = due.0.saturating_sub(context.runtime.clock.now().0).max(1);
+            let least_ms = if self.holds_records {
+                RELEASE_INTERVAL_MS
+            } else {
+                1
+            };
+            let left_ms = due
+                .0
+                .saturating_sub(context.runtime.clock.now().0)
+                .max(least_ms);
             limit = limit.min(Duration::from_millis(left_ms.unsigned_abs()));
         }
         let mut waits = FuturesUnordered::new();

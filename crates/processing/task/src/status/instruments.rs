@@ -1,6 +1,6 @@
 //! Metrics of one deployment's tasks.
 
-use crate::{DeploymentKey, DeploymentStatus, ErrorPolicy, State};
+use crate::{DeploymentKey, DeploymentKind, DeploymentStatus, ErrorPolicy, State};
 use millstream_telemetry::{Counter, Histogram, Metrics, catalogue};
 
 /// Counters of one deployment. The handles are created once.
@@ -58,6 +58,17 @@ pub(crate) fn update_gauges(metrics: &Metrics, status: &DeploymentStatus) {
             .gauge(&catalogue::TASK_LAST_ERROR, &[kind, name])
             .set(last.at.0 / 1000);
     }
+    if let Some(waiting) = status.waiting {
+        metrics
+            .gauge(&catalogue::DELAY_WAITING, &[name])
+            .set(i64::try_from(waiting.records).unwrap_or(i64::MAX));
+        match waiting.next_due {
+            Some(due) => metrics
+                .gauge(&catalogue::DELAY_NEXT_DUE, &[name])
+                .set(due.0 / 1000),
+            None => metrics.forget(catalogue::DELAY_NEXT_DUE.definition(), &[name]),
+        }
+    }
     for task in &status.tasks {
         let (topic, partition) = task.task.rsplit_once('-').unwrap_or((&task.task, ""));
         if let Some(lag) = &task.lag {
@@ -88,6 +99,10 @@ pub(crate) fn forget(metrics: &Metrics, status: &DeploymentStatus) {
     metrics.forget(catalogue::TASK_LAG_ESTIMATED.definition(), &[kind, name]);
     metrics.forget(catalogue::TASK_RESTARTS.definition(), &[kind, name]);
     metrics.forget(catalogue::TASK_BATCH_TIME.definition(), &[kind, name]);
+    if status.key.kind == DeploymentKind::Delay {
+        metrics.forget(catalogue::DELAY_WAITING.definition(), &[name]);
+        metrics.forget(catalogue::DELAY_NEXT_DUE.definition(), &[name]);
+    }
     for task in &status.tasks {
         forget_task(metrics, &status.key, &task.task);
     }

@@ -159,6 +159,10 @@ fn deployment_names(node: &Node, key: &DeploymentKey, spec: &Value) -> (Vec<Stri
         // They create missing topics, but no buses.
         inputs.extend(outputs.extract_if(.., |topic| Buses::bus_of(topic).is_some()));
     }
+    if key.kind == DeploymentKind::Delay {
+        // It needs its target, and creates its input.
+        std::mem::swap(&mut inputs[0], &mut outputs[0]);
+    }
     let mut reads = Vec::from_iter(inputs.iter().map(topic_id));
     let mut writes = Vec::from_iter(outputs.iter().map(topic_id));
     match key.kind {

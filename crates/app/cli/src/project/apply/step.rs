@@ -175,6 +175,8 @@ impl Runner<'_> {
                     format!("{all}/delete"),
                     json!([self.survey.acl(name).await?]),
                 ),
+                // The plan has shown the waiting records as a loss.
+                Kind::Delay => (Method::DELETE, format!("{one}?force=true"), Value::Null),
                 _ => deletion,
             }]);
         };

@@ -10,12 +10,13 @@ use millstream_operations::{Export, ExportedObject};
 use serde_json::Value;
 use std::collections::BTreeSet;
 
-const KINDS: [Kind; 5] = [
+const KINDS: [Kind; 6] = [
     Kind::Function,
     Kind::Stream,
     Kind::Connector,
     Kind::Rule,
     Kind::Schedule,
+    Kind::Delay,
 ];
 
 /// Waits until the deployments among `objects` have processed their inputs. Leaves out those that

@@ -173,6 +173,10 @@ fn need(step: &Step, other: &Step, all: &[Step]) -> Option<Need> {
                 !step.id.kind.is_storage() && (shares_output || step.reads_output_of(other));
             is_user.then_some(Need::Required)
         }
+        // The step would create the delay topic with other options.
+        (false, false) if other.id.kind == Kind::Delay && writes_delayed(step, other) => {
+            Some(Need::Required)
+        }
         (false, false) => {
             let is_written =
                 |name: &&String| other.change.writes.iter().any(|one| is_same(one, name));
@@ -182,6 +186,11 @@ fn need(step: &Step, other: &Step, all: &[Step]) -> Option<Need> {
                 .min()
         }
     }
+}
+
+fn writes_delayed(step: &Step, delay: &Step) -> bool {
+    let topic = format!("topic/{}.delayed", delay.id.name);
+    !step.id.kind.is_storage() && step.change.writes.contains(&topic)
 }
 
 /// Decides whether a step follows the writer of one of its inputs.

@@ -5,11 +5,10 @@
 //! Each deadline is also an entry, in the order of time. One from an earlier TTL is deleted when it
 //! is due, and the state's own deadline counts.
 
-use super::{Index, KeyState, Store};
-use crate::stateful::DEADLINE;
-use crate::stateful::disk::{Disk, READ_BYTES_MAX};
+use super::disk::{Disk, READ_BYTES_MAX};
+use super::{DEADLINE, Index, KeyState, Store};
+use crate::{Error, StateSink};
 use millstream_local_copy::prefix_end;
-use millstream_task::{Error, StateSink};
 use std::borrow::Cow;
 
 /// Time beyond the due deadlines in which a read looks for the next one.
@@ -46,11 +45,15 @@ impl Store {
     }
 
     /// Returns the memory that the next commit frees, or the whole size of a store in memory.
+    #[must_use]
     pub fn held_bytes(&self) -> usize {
         self.bytes + self.on_disk.as_ref().map_or(0, |own| own.loaded_bytes)
     }
 
     /// Returns the value of a key, which need not be loaded. It may wait for the disk.
+    ///
+    /// # Errors
+    /// The copy cannot be read, or a state is malformed.
     pub fn find(&self, key: &[u8]) -> Result<Option<Cow<'_, [u8]>>, Error> {
         Ok(match self.read(key)? {
             Some(state) => state.value.map(Cow::Owned),
@@ -61,6 +64,9 @@ impl Store {
     }
 
     /// Loads one state on the caller's thread.
+    ///
+    /// # Errors
+    /// The copy cannot be read, or a state is malformed.
     pub fn load_now(&mut self, key: &[u8]) -> Result<(), Error> {
         if let Some(state) = self.read(key)? {
             self.add_loaded(key, state);
@@ -70,6 +76,9 @@ impl Store {
 
     /// Loads the states of the first keys, and returns their number: all, unless they have more
     /// than `bytes_max`.
+    ///
+    /// # Errors
+    /// The copy cannot be read, or a state is malformed.
     pub async fn load(&mut self, keys: &[Cow<'_, [u8]>], bytes_max: usize) -> Result<usize, Error> {
         let Some(on_disk) = &self.on_disk else {
             return Ok(keys.len());
@@ -90,6 +99,9 @@ impl Store {
 
     /// Loads the first `count` states whose deadline in `index` is due at `time`, or fewer if they
     /// are large.
+    ///
+    /// # Errors
+    /// The copy cannot be read, or a state is malformed.
     pub async fn load_due(&mut self, index: Index, time: i64, count: usize) -> Result<(), Error> {
         let Some(on_disk) = &self.on_disk else {
             return Ok(());
@@ -120,8 +132,35 @@ impl Store {
         Ok(())
     }
 
+    /// Returns the first timer with its key, if it is due at `time`. If that needs a read, it loads
+    /// up to `count` states.
+    ///
+    /// # Errors
+    /// The copy cannot be read, or a state is malformed.
+    pub async fn first_due(
+        &mut self,
+        time: i64,
+        count: usize,
+    ) -> Result<Option<(i64, Vec<u8>)>, Error> {
+        while self.next_timer().is_some_and(|next| next <= time) {
+            let unread = self.on_disk.as_ref();
+            let unread = unread.map(|own| &own.unread[Index::Timers as usize]);
+            let first = self.timers().next();
+            if let Some((at, key)) = first
+                && unread.is_none_or(|unread| entry(Index::Timers, at, key) < *unread)
+            {
+                return Ok(Some((at, key.to_vec())));
+            }
+            self.load_due(Index::Timers, time, count).await?;
+        }
+        Ok(None)
+    }
+
     /// Adds the deadlines of a new TTL to `count` states, starting at the key `from`. Returns the key
     /// to continue at.
+    ///
+    /// # Errors
+    /// The copy cannot be read, or a state is malformed.
     pub async fn index_ttl(&mut self, from: &[u8], count: usize) -> Result<Option<Vec<u8>>, Error> {
         let (Some(on_disk), Some(end)) = (&self.on_disk, prefix_end(&self.prefix)) else {
             return Ok(Some(from.to_vec()));
@@ -140,6 +179,7 @@ impl Store {
     }
 
     /// Returns a time before which no timer is due.
+    #[must_use]
     pub fn next_timer(&self) -> Option<i64> {
         let unread = |on_disk: &OnDisk| time_of(&on_disk.unread[Index::Timers as usize]);
         let first = self.timers().next().map(|(time, _)| time);
@@ -270,9 +310,10 @@ fn time_of(entry: &[u8]) -> i64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::stateful::STATE;
     use millstream_local_copy::{Limits, LocalCopy, Position};
     use millstream_testing::Rng;
+
+    const STATE: &[u8] = b"s";
 
     fn commit(store: &mut Store, disk: &Disk) {
         let mut entries = Vec::new();
@@ -342,6 +383,10 @@ mod tests {
                 if rng.index(3) == 0 {
                     let fired = advance(&mut store, now).await;
                     assert_eq!(fired, advance(&mut model, now).await, "seed {seed}");
+                }
+                if rng.index(4) == 0 {
+                    let first = model.first_due(now + 3000, 1).await.unwrap();
+                    assert_eq!(store.first_due(now + 3000, 1).await.unwrap(), first);
                 }
                 assert_eq!(store.keys(), model.keys(), "seed {seed} at {now}");
                 assert!(store.next_timer().unwrap() <= model.next_timer().unwrap_or(i64::MAX));

@@ -1,7 +1,7 @@
-//! The local copy of a function whose state has outgrown its memory.
+//! The local copy of an operator whose state has outgrown its memory.
 
+use crate::{DiskUsage, Error};
 use millstream_local_copy::{Bytes, Limits, LocalCopy, Position};
-use millstream_task::{DiskUsage, Error};
 use millstream_types::ErrorKind;
 use parking_lot::RwLock;
 use std::ops::Range;
@@ -14,11 +14,11 @@ pub(super) const READ_BYTES_MAX: usize = 16 << 20;
 const SHARE_BYTES_MIN: usize = 64 << 10;
 
 /// A key with its value, or with `None` if the entry was deleted.
-pub(super) type Entry = (Vec<u8>, Option<Vec<u8>>);
+pub type Entry = (Vec<u8>, Option<Vec<u8>>);
 
 /// The committed entries. Clones share them, and the async methods run off the compute threads.
 #[derive(Clone)]
-pub(super) struct Disk(Arc<RwLock<Locked>>);
+pub struct Disk(Arc<RwLock<Locked>>);
 
 struct Locked {
     copy: LocalCopy,
@@ -28,7 +28,8 @@ struct Locked {
 
 /// The first entries of a range.
 #[derive(Default)]
-pub(super) struct Page {
+pub struct Page {
+    /// Keys with their values.
     pub entries: Vec<(Bytes, Bytes)>,
     /// Key of the next entry, if the range has more.
     pub next: Option<Vec<u8>>,
@@ -36,6 +37,9 @@ pub(super) struct Page {
 
 impl Disk {
     /// Opens a copy whose cache and buffer need about half of `memory_bytes`.
+    ///
+    /// # Errors
+    /// `Unavailable` if the files of the copy cannot be used.
     pub async fn open(folder: PathBuf, memory_bytes: usize) -> Result<Self, Error> {
         let limits = Limits {
             cache_bytes: (memory_bytes / 4).max(SHARE_BYTES_MIN),
@@ -45,18 +49,21 @@ impl Disk {
         Ok(Self::new(copy))
     }
 
-    pub fn new(copy: LocalCopy) -> Self {
+    pub(super) fn new(copy: LocalCopy) -> Self {
         let position = None;
         Self(Arc::new(RwLock::new(Locked { copy, position })))
     }
 
     /// Reads one entry on the caller's thread.
+    ///
+    /// # Errors
+    /// `Unavailable` if the files of the copy cannot be used.
     pub fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
         Ok(self.0.read().copy.get(key)?)
     }
 
     /// Returns the values of the first keys: all, or at least `bytes_max` of them.
-    pub async fn get_many(
+    pub(super) async fn get_many(
         &self,
         keys: Vec<Vec<u8>>,
         bytes_max: usize,
@@ -76,6 +83,9 @@ impl Disk {
     }
 
     /// Returns at most `count` entries.
+    ///
+    /// # Errors
+    /// `Unavailable` if the files of the copy cannot be used.
     pub async fn page(&self, range: Range<Vec<u8>>, count: usize) -> Result<Page, Error> {
         let disk = self.clone();
         blocking(move || {
@@ -106,6 +116,9 @@ impl Disk {
     }
 
     /// Writes the buffer to the files if it is full, or if the task stops.
+    ///
+    /// # Errors
+    /// `Unavailable` if the files of the copy cannot be used.
     pub async fn write(&self, is_stopping: bool) -> Result<(), Error> {
         let disk = self.clone();
         blocking(move || {
@@ -122,10 +135,14 @@ impl Disk {
         .await
     }
 
+    /// Returns the size of its cache and its buffer.
+    #[must_use]
     pub fn memory_bytes(&self) -> usize {
         self.0.read().copy.memory_bytes()
     }
 
+    /// Returns the size of its files and the number of reads.
+    #[must_use]
     pub fn usage(&self) -> DiskUsage {
         let locked = self.0.read();
         DiskUsage {

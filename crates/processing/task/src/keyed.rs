@@ -1,26 +1,33 @@
-//! States by key in memory, with their deadlines and the undo log of the open transaction.
+//! Keyed state of functions and delays: states by key, with their deadlines and the undo log of the
+//! open transaction.
 
+mod disk;
 mod on_disk;
 
-use super::unreadable;
-use millstream_task::{Error, StateSink};
+pub use disk::{Disk, Entry, Page};
+pub use millstream_local_copy::Position;
+
+use crate::{Error, StateSink};
+use millstream_types::ErrorKind;
 use on_disk::OnDisk;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
+/// Start of the entries of deadlines, which only a store on disk has.
+pub const DEADLINE: &[u8] = b"d";
 /// Estimated memory of a state in addition to its key and value.
 const OVERHEAD_BYTES: usize = 160;
 
 type Key = Arc<[u8]>;
 
-/// State of one key. Times are milliseconds since the Unix epoch, in the function's kind of time.
+/// State of one key. Times are milliseconds since the Unix epoch, in the operator's kind of time.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct KeyState {
-    /// Value that the function has stored.
+    /// Value that the operator has stored.
     pub value: Option<Vec<u8>>,
     /// Time at which the timer is due.
     pub timer: Option<i64>,
-    /// Expiry that the function has set.
+    /// Expiry that the operator has set.
     pub expiry: Option<i64>,
     /// Time of the last change.
     pub changed_at: i64,
@@ -35,7 +42,11 @@ impl KeyState {
             .or(ttl_ms.map(|ttl_ms| self.changed_at.saturating_add_unsigned(ttl_ms)))
     }
 
-    pub(super) fn decode(bytes: &[u8]) -> Result<Self, Error> {
+    /// Parses the value of an entry.
+    ///
+    /// # Errors
+    /// `Corrupt` if it is malformed.
+    pub fn decode(bytes: &[u8]) -> Result<Self, Error> {
         let (times, rest) = bytes.split_at_checked(24).ok_or_else(unreadable)?;
         let (times, _) = times.as_chunks::<8>();
         let time = |at: usize| i64::from_le_bytes(times[at]);
@@ -58,12 +69,15 @@ impl KeyState {
         }
     }
 
-    pub(super) fn exists(&self) -> bool {
+    /// Returns whether it has a value, a timer or an expiry.
+    #[must_use]
+    pub fn exists(&self) -> bool {
         self.value.is_some() || self.timer.is_some() || self.expiry.is_some()
     }
 
     /// Returns the earlier of timer and expiry, and whether it is the timer.
-    pub(super) fn deadline(&self, ttl_ms: Option<u64>) -> Option<(i64, bool)> {
+    #[must_use]
+    pub fn deadline(&self, ttl_ms: Option<u64>) -> Option<(i64, bool)> {
         let expiry = self.expires_at(ttl_ms).filter(|_| self.exists());
         match self.timer {
             Some(timer) if expiry.is_none_or(|expiry| timer <= expiry) => Some((timer, true)),
@@ -79,8 +93,10 @@ impl KeyState {
 
 /// The kinds of deadlines.
 #[derive(Clone, Copy)]
-pub(super) enum Index {
+pub enum Index {
+    /// Times at which the operator acts.
     Timers,
+    /// Times at which states are deleted.
     Expiries,
 }
 
@@ -88,8 +104,9 @@ impl Index {
     const ALL: [Self; 2] = [Self::Timers, Self::Expiries];
 }
 
+/// States by key, in memory until [`Self::open`].
 #[derive(Default)]
-pub(super) struct Store {
+pub struct Store {
     /// Start of the keys of its entries.
     pub prefix: Vec<u8>,
     ttl_ms: Option<u64>,
@@ -103,6 +120,8 @@ pub(super) struct Store {
 }
 
 impl Store {
+    /// Creates an empty store.
+    #[must_use]
     pub fn new(prefix: Vec<u8>, ttl_ms: Option<u64>) -> Self {
         Self {
             prefix,
@@ -111,14 +130,20 @@ impl Store {
         }
     }
 
+    /// Returns a state that is in memory.
+    #[must_use]
     pub fn get(&self, key: &[u8]) -> Option<&KeyState> {
         self.states.get(key)
     }
 
+    /// Returns the number of states.
+    #[must_use]
     pub fn keys(&self) -> usize {
         self.states.len() + self.on_disk.as_ref().map_or(0, |own| own.unloaded)
     }
 
+    /// Returns whether a state was set since the last commit.
+    #[must_use]
     pub fn has_changes(&self) -> bool {
         !self.undo.is_empty()
     }
@@ -129,6 +154,10 @@ impl Store {
         self.undo.entry(key).or_insert(old);
     }
 
+    /// Applies an entry of the changelog, whose key is without the prefix.
+    ///
+    /// # Errors
+    /// `Corrupt` if it is malformed.
     pub fn restore(&mut self, key: &[u8], stored: Option<&[u8]>) -> Result<(), Error> {
         let state = stored.map(KeyState::decode).transpose()?;
         self.replace(key, state.unwrap_or_default());
@@ -170,11 +199,13 @@ impl Store {
         }
     }
 
+    /// Keeps the changes since the last commit.
     pub fn commit(&mut self) {
         self.undo = HashMap::with_capacity(self.undo.len());
         self.unload(true);
     }
 
+    /// Returns to the last commit.
     pub fn abort(&mut self) {
         for (key, old) in std::mem::take(&mut self.undo) {
             self.replace(&key, old);
@@ -208,6 +239,15 @@ impl Store {
             (time, false) => (Index::Expiries, time),
         })
     }
+}
+
+/// Returns the error for a stored state that cannot be parsed.
+#[must_use]
+pub fn unreadable() -> Error {
+    Error::new(
+        ErrorKind::Corrupt,
+        "the stored state is malformed: reset a function to compute it again, or purge a delay",
+    )
 }
 
 #[cfg(test)]

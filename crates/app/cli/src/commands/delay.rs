@@ -1,0 +1,139 @@
+//! `millstream delay`: records that reach a topic when they are due.
+
+use crate::args::Node;
+use crate::commands::deployments::{self, Deletion, NameArgument, Reset};
+use crate::commands::documents;
+use crate::error::Error;
+use crate::http::{Client, segment};
+use crate::output::print_result;
+use clap::{Args, Subcommand};
+use reqwest::Method;
+use serde_json::{Value, json};
+
+const PATH: &str = "/v1/delays";
+const COLUMNS: &[&str] = &[
+    "name",
+    "state",
+    "waiting",
+    "next_due",
+    "records_out",
+    "records_failed",
+    "error",
+];
+const CREATE_EXAMPLES: &str = r"Examples:
+  millstream delay create orders
+  echo later | millstream topic produce orders.delayed --header millstream.deliver.after=30000";
+
+/// Delays, which pass records from TOPIC.delayed on to TOPIC when they are due: create and operate.
+#[derive(Args)]
+pub struct Delay {
+    #[command(flatten)]
+    node: Node,
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Subcommand)]
+enum Verb {
+    /// Create the delay of a topic, with the topic TOPIC.delayed.
+    #[command(after_help = CREATE_EXAMPLES)]
+    Create(Create),
+    /// List all, with their waiting records and the next due time.
+    List,
+    /// Show the settings, the waiting records and the last error.
+    Describe(NameArgument),
+    /// Stop delivering. The records keep waiting.
+    Pause(NameArgument),
+    /// Continue after a pause or a failure.
+    Resume(NameArgument),
+    /// Restart the task.
+    Restart(deployments::Restart),
+    /// Move the position in TOPIC.delayed, and keep the waiting records. Records that are read again
+    /// are delivered again.
+    Reset(Reset),
+    /// Drop all waiting records.
+    Purge {
+        /// The name, as `list` shows it.
+        name: String,
+    },
+    /// Become the author, whose rights it needs to run. For administrators.
+    TakeOver(NameArgument),
+    /// Delete the delay and TOPIC.delayed, if no record waits.
+    Delete(Delete),
+}
+
+#[derive(Args)]
+struct Create {
+    /// The topic that gets the records. It is also the name of the delay.
+    topic: String,
+    /// The topic for records that are not delivered [default: TOPIC.delayed.dead-letters].
+    #[arg(long, value_name = "TOPIC")]
+    dead_letter_topic: Option<String>,
+    /// Memory for waiting records, beyond which they move to disk [default: 256 MiB].
+    #[arg(long, value_name = "BYTES")]
+    state_bytes: Option<u64>,
+    /// Size of all waiting records, beyond which new ones become dead letters [default: 1 GiB].
+    #[arg(long, value_name = "BYTES")]
+    waiting_bytes: Option<u64>,
+    /// Replace the settings if the delay exists. The records keep waiting.
+    #[arg(long)]
+    replace: bool,
+}
+
+#[derive(Args)]
+struct Delete {
+    /// The name, as `list` shows it.
+    name: String,
+    /// Also drop the waiting records.
+    #[arg(long)]
+    force: bool,
+}
+
+impl Deletion for Delete {
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    fn query(&self) -> &'static str {
+        if self.force { "?force=true" } else { "" }
+    }
+}
+
+/// Runs the command.
+pub async fn run(command: Delay) -> Result<(), Error> {
+    let node = &command.node;
+    let shared = match command.verb {
+        Verb::Create(options) => return create(node, options).await,
+        Verb::List => return documents::run(node, PATH, COLUMNS, documents::Verb::List).await,
+        Verb::Purge { name } => return purge(node, &name).await,
+        Verb::Describe(name) => deployments::Verb::Describe(name),
+        Verb::Pause(name) => deployments::Verb::Pause(name),
+        Verb::Resume(name) => deployments::Verb::Resume(name),
+        Verb::Restart(restart) => deployments::Verb::Restart(restart),
+        Verb::Reset(reset) => deployments::Verb::Reset(reset),
+        Verb::TakeOver(name) => deployments::Verb::TakeOver(name),
+        Verb::Delete(deletion) => deployments::Verb::Delete(deletion),
+    };
+    deployments::run(node, "delays", shared).await
+}
+
+async fn create(node: &Node, options: Create) -> Result<(), Error> {
+    let topic = &options.topic;
+    let mut spec = json!({"dead_letter_topic": options.dead_letter_topic,
+        "state_bytes": options.state_bytes, "waiting_bytes": options.waiting_bytes});
+    if let Some(fields) = spec.as_object_mut() {
+        fields.retain(|_, value| !value.is_null());
+    }
+    let body = json!({"name": topic, "spec": spec, "replace": options.replace});
+    let client = Client::new(&node.http);
+    let answer = client.call(Method::POST, PATH, &body).await?;
+    let sentence = format!("{topic}: created; write delayed records to {topic}.delayed");
+    print_result(node.output, &sentence, &answer)
+}
+
+async fn purge(node: &Node, name: &str) -> Result<(), Error> {
+    let path = format!("{PATH}/{}/purge", segment(name));
+    let client = Client::new(&node.http);
+    let answer = client.call(Method::POST, &path, &Value::Null).await?;
+    print_result(node.output, &format!("{name}: purged"), &answer)
+}

@@ -1,0 +1,46 @@
+//! Drops the records that wait in a deployment with an input of its own, which is a delay.
+
+use super::Host;
+use crate::input::start;
+use crate::{DeploymentKey, Error, OwnerRequest, Waiting};
+use millstream_types::{ErrorKind, PartitionIndex, TopicPartition};
+
+impl Host {
+    /// Drops all records that were written to a delay before this call and are not delivered. It
+    /// waits for the open transactions of the delay's topic.
+    ///
+    /// # Errors
+    /// `NotFound`, or an error of the log or the store. Some records may then be dropped.
+    pub async fn purge(&self, key: &DeploymentKey) -> Result<(), Error> {
+        let node = self.inner.node_of(key);
+        let key = key.clone();
+        self.ask(node, OwnerRequest::Purge { key }).await.map(drop)
+    }
+
+    pub(super) async fn purge_here(&self, key: &DeploymentKey) -> Result<(), Error> {
+        let current = self.existing(key)?;
+        let entry = self.entry(&current)?;
+        let topics = entry.context.topics.as_ref();
+        let input = self.kind(key.kind)?.own_input(key).ok_or_else(|| {
+            let kind = key.kind.as_str();
+            let message = format!("{kind} {:?} has no delay topic: create it again", key.name);
+            Error::new(ErrorKind::Conflict, message)
+        })?;
+        let partition = TopicPartition::new(input.id, PartitionIndex(0));
+        let written = topics.settled_offsets(partition).await?.end;
+        let purge = async {
+            let group = key.group();
+            topics.abort(&group).await?;
+            // The task has stopped, so it has delivered nothing beyond these bounds.
+            let bounds = topics.bounds(partition).await?;
+            let end = bounds.high_watermark.max(written);
+            let end = start::progress(partition, end, bounds.leader_epoch);
+            topics.commit(&group, &[end]).await?;
+            self.inner.forget_state(&entry).await?;
+            let board = entry.board();
+            board.update(|head| head.waiting = Some(Waiting::default()));
+            Ok::<(), Error>(())
+        };
+        self.restart_after(&current, purge).await.map(drop)
+    }
+}

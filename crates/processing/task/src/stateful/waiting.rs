@@ -1,0 +1,89 @@
+//! Operators that hold records back until they are due: the number of these records, and the time
+//! up to which they may leave.
+
+use super::changelog::search_checkpoint;
+use super::halt;
+use super::task::StatefulTask;
+use crate::context::Halt;
+use crate::{DeploymentKey, Error, RecordCount, Topics};
+use millstream_types::{Offset, TimestampMs, TopicPartition};
+use serde::{Deserialize, Serialize};
+
+/// The records that an operator holds back.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Waiting {
+    /// Number of records.
+    pub records: u64,
+    /// Time at which the first of them is due.
+    pub next_due: Option<TimestampMs>,
+}
+
+/// The end of the input at some time, including the records of open transactions.
+#[derive(Clone, Copy)]
+pub(super) struct Horizon {
+    time: TimestampMs,
+    end: Offset,
+}
+
+/// Returns the waiting records at the last commit of a deployment, together with those that it has
+/// not read from `input`. It works on every node, and also while the deployment is paused or failed.
+///
+/// # Errors
+/// Errors of the log.
+pub async fn committed_waiting(
+    topics: &dyn Topics,
+    deployment: &DeploymentKey,
+    input: Option<TopicPartition>,
+) -> Result<Waiting, Error> {
+    let last = search_checkpoint(topics, deployment).await?;
+    let mut waiting = last
+        .as_ref()
+        .and_then(|last| last.waiting)
+        .unwrap_or_default();
+    let Some(input) = input else {
+        return Ok(waiting);
+    };
+    let inputs = last.map(|last| last.inputs).unwrap_or_default();
+    let position = match inputs.first().filter(|(topic, _)| *topic == input.topic) {
+        Some((_, offsets)) => offsets.first().copied(),
+        None => topics
+            .committed(&deployment.group(), &[input])
+            .await?
+            .pop()
+            .flatten(),
+    };
+    let end = topics.log_end(input).await?;
+    let bounds = topics.bounds(input).await?;
+    let unread = position.unwrap_or(bounds.log_start)..bounds.high_watermark;
+    if !unread.is_empty() {
+        waiting.records += topics.count(input, unread).await?.records;
+    }
+    // An open transaction also hides the committed records after it.
+    waiting.records += RecordCount::of_offsets(bounds.high_watermark..end).records;
+    Ok(waiting)
+}
+
+impl StatefulTask<'_> {
+    /// Advances `caught_up_at` to the time of a due timer once all records that were acknowledged by
+    /// then are processed. The end of the readable records is not enough: an open transaction can
+    /// hide a committed record that cancels the timer.
+    pub(super) async fn pass_horizon(&mut self) -> Result<(), Halt> {
+        let Some(cursor) = self.cursors.first() else {
+            return Ok(());
+        };
+        let partition = cursor.handle.input.partition;
+        let position = cursor.position.offset;
+        let time = self.job.context.runtime.clock.now();
+        let next = self.store.next_timer().await;
+        let caught_up_at = self.caught_up_at;
+        if self.horizon.is_none() && next.is_some_and(|due| caught_up_at < due && due <= time) {
+            let end = self.job.context.topics.log_end(partition).await;
+            let end = end.map_err(halt)?;
+            self.horizon = Some(Horizon { time, end });
+        }
+        if let Some(passed) = self.horizon.take_if(|horizon| horizon.end <= position) {
+            self.caught_up_at = passed.time;
+        }
+        Ok(())
+    }
+}
