@@ -13,6 +13,7 @@ mod links;
 mod machine;
 mod produce_consume;
 mod projects;
+mod queues;
 mod records;
 mod repairs;
 mod schemas;
@@ -111,6 +112,7 @@ fn every_command_and_option_is_run() {
                 schemas::all(shell);
                 schemas::lake(shell);
                 wait::all(shell);
+                queues::all(shell);
             });
             with_node(&line, &of("databases"), &[], databases::source);
             with_node(&line, &of("functions"), &[], |shell| {

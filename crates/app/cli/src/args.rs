@@ -39,6 +39,7 @@ pub enum Command {
     Export(commands::project::Export),
     Topic(commands::topic::Topic),
     Group(commands::group::Group),
+    Queue(commands::queue::Queue),
     Function(commands::function::Function),
     Connector(commands::connector::Connector),
     Link(commands::link::Link),

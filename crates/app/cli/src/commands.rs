@@ -22,6 +22,7 @@ pub mod link;
 pub mod log;
 pub mod profile;
 pub mod project;
+pub mod queue;
 pub mod quota;
 pub mod rule;
 pub mod schedule;

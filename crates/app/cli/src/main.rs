@@ -82,6 +82,7 @@ async fn dispatch(command: Command) -> Result<(), Error> {
         Command::Export(command) => commands::project::export(command).await,
         Command::Topic(command) => commands::topic::run(command).await,
         Command::Group(command) => commands::group::run(command).await,
+        Command::Queue(command) => commands::queue::run(command).await,
         Command::Function(command) => commands::function::run(command).await,
         Command::Connector(command) => commands::connector::run(command).await,
         Command::Link(command) => commands::link::run(command).await,

@@ -27,8 +27,8 @@ pub struct Rule {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Create a rule, which forwards the events that match a pattern to topics, buses and HTTP
-    /// endpoints.
+    /// Create a rule, which forwards the events that match a pattern to topics, buses, queues and
+    /// HTTP endpoints.
     #[command(after_help = CREATE_EXAMPLES)]
     Create(Box<Create>),
     /// Show which rules match an event, and for each field why the others do not.
@@ -104,6 +104,9 @@ struct Create {
     /// The target bus.
     #[arg(long, group = "to")]
     to_bus: Option<String>,
+    /// The target queue.
+    #[arg(long, group = "to")]
+    to_queue: Option<String>,
     /// The target API destination.
     #[arg(long, group = "to")]
     to_destination: Option<String>,
@@ -282,6 +285,9 @@ fn spec(create: &Create) -> Result<Map<String, Value>, Error> {
     if let Some(bus) = &create.to_bus {
         spec.insert("target".into(), json!({"bus": bus}));
     }
+    if let Some(queue) = &create.to_queue {
+        spec.insert("target".into(), json!({"queue": queue}));
+    }
     if let Some(name) = &create.to_destination {
         spec.insert("target".into(), json!({"destination": {"name": name}}));
     }
@@ -289,7 +295,7 @@ fn spec(create: &Create) -> Result<Map<String, Value>, Error> {
         spec.insert("from".into(), json!(from));
     }
     if !spec.contains_key("target") && !spec.contains_key("targets") {
-        let message = "the rule has no target: add --to-topic, --to-bus, --to-url or --to-destination, or list targets in a --file";
+        let message = "the rule has no target: add --to-topic, --to-bus, --to-queue, --to-url or --to-destination, or list targets in a --file";
         return Err(Error::Usage(message.to_owned()));
     }
     Ok(spec)
