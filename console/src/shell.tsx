@@ -6,7 +6,7 @@ import {
 } from '@mantine/core'
 import { useDisclosure, useHotkeys } from '@mantine/hooks'
 import {
-  IconArrowsSplit2, IconBinaryTree2, IconBolt, IconBraces, IconDatabaseSearch, IconFunction, IconGauge, IconMoon, IconPlugConnected,
+  IconArrowsSplit2, IconBinaryTree2, IconBolt, IconBraces, IconDatabaseSearch, IconFunction, IconGauge, IconListCheck, IconMoon, IconPlugConnected,
   IconSearch, IconServer2, IconShieldLock, IconStack2, IconSun, IconUsersGroup, IconWaveSine,
 } from '@tabler/icons-react'
 import { Suspense, lazy, useEffect, type ComponentType } from 'react'
@@ -18,6 +18,7 @@ import Cluster from './pages/cluster'
 import Deployments from './pages/deployments'
 import Groups from './pages/groups'
 import { Overview } from './pages/overview'
+import Queues from './pages/queues'
 import Schemas from './pages/schemas'
 import Topic from './pages/topic'
 import Topics from './pages/topics'
@@ -35,6 +36,7 @@ const PAGES: { path: string; label: string; icon: ComponentType<{ size?: number;
   { path: 'flow', label: 'Flow', icon: IconBinaryTree2 },
   { path: 'topics', label: 'Topics', icon: IconStack2, section: 'Data' },
   { path: 'groups', label: 'Consumer groups', icon: IconUsersGroup },
+  { path: 'queues', label: 'Queues', icon: IconListCheck },
   { path: 'schemas', label: 'Schemas', icon: IconBraces },
   { path: 'sql', label: 'SQL', icon: IconDatabaseSearch },
   { path: 'functions', label: 'Functions', icon: IconFunction, section: 'Processing' },
@@ -53,6 +55,7 @@ function Page() {
   if (page === 'flow') return <Flow />
   if (page === 'topics') return name ? <Topic key={name} name={name} /> : <Topics />
   if (page === 'groups') return <Groups name={name} />
+  if (page === 'queues') return <Queues />
   if (page === 'buses') return <Buses />
   if (page === 'sql') return <Sql />
   if ((KINDS as readonly string[]).includes(page)) return <Deployments key={page} kind={page as Kind} name={name} />

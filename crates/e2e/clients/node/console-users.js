@@ -17,7 +17,7 @@ const PAGES = {
   'topics/flights?tab=partitions': 'End offset', 'topics/flights?tab=options': 'remote.storage.enable', groups: 'billing', 'groups/billing': 'Committed',
   'sql?q=SELECT origin, count(*) AS flights FROM flights GROUP BY origin': 'JFK', functions: 'enrich', 'functions/enrich': 'Specification',
   streams: 'long_delays', 'streams/long_delays': 'STREAM long_delays AS', connectors: 'lake', 'connectors/lake': 'object-store', rules: 'very-late',
-  'rules/very-late': 'numeric', schemas: 'flights-value', 'schemas/flights-value': 'properties', access: 'You are', cluster: 'controller',
+  'rules/very-late': 'numeric', schemas: 'flights-value', 'schemas/flights-value': 'properties', queues: 'No queues yet', access: 'You are', cluster: 'controller',
 }
 /** Buttons that change something. Every user may create tokens. */
 const CHANGES = /^(New (?!token)|Write|Delete|More|Pause|Restart|Move|Send|Take|Keep this|Set$|Restore|Add |Edit)/

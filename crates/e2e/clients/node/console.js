@@ -150,6 +150,20 @@ async function main() {
     await page.getByRole('button', { name: 'Create rule' }).click()
     await see('large-orders')
   })
+  await job('watch a queue', async () => {
+    const sqs = async (operation, body) => {
+      const headers = { 'content-type': 'application/x-amz-json-1.0', 'x-amz-target': `AmazonSQS.${operation}` }
+      const response = await fetch(base, { method: 'POST', headers, body: JSON.stringify(body) })
+      assert(response.ok, await response.text())
+    }
+    await open('queues')
+    await see('No queues yet')
+    await sqs('CreateQueue', { QueueName: 'jobs' })
+    for (const MessageBody of ['a', 'b', 'c']) await sqs('SendMessage', { QueueUrl: 'jobs', MessageBody })
+    await sqs('ReceiveMessage', { QueueUrl: 'jobs', VisibilityTimeout: 600 })
+    await row(/^jobs\s*2\s*1\s*0\s*–/).getByRole('link', { name: 'queue.jobs' }).waitFor()
+    await sqs('DeleteQueue', { QueueUrl: 'jobs' })
+  })
   await job('set up an event bus', async () => {
     await open('buses')
     for (const [tab, noun, fields, shown] of [

@@ -1,0 +1,46 @@
+// Work queues with the numbers of their messages.
+
+import { Text } from '@mantine/core'
+import { useApi } from '../api'
+import { Card, DataTable, Empty, Heading, Problem, type Column } from '../components'
+import { exact } from '../format'
+import { link } from '../route'
+
+/** The counts are null if `problem` says why they cannot be read. `dead` is also null without a dead-letter queue. */
+interface Queue {
+  name: string
+  topic: string
+  waiting: number | null
+  running: number | null
+  delayed: number | null
+  dead: number | null
+  dead_letter_queue: string | null
+  max_receives: number | null
+  visibility_seconds: number
+  problem: string | null
+}
+
+const counter = (title: string, field: 'waiting' | 'running' | 'delayed' | 'dead'): Column<Queue> => ({ title, cell: (queue) => exact(queue[field]), by: (queue) => queue[field] ?? -1, right: true })
+
+export default function Queues() {
+  const { data, error } = useApi<Queue[]>('/v1/queues')
+  if (error && !data) return <Problem title="The queues cannot be loaded" error={error} />
+  return (
+    <>
+      <Heading title="Queues" about="Jobs for workers that use SQS's API, such as Celery." />
+      {data?.map(({ name, problem }) => problem && <Problem key={name} title={`The queue ${name} needs attention`} error={problem} />)}
+      <Card p={0}>
+        <DataTable rows={data} id={(queue) => queue.name} filter={(queue) => queue.name} empty={<Empty title="No queues yet">Create one with <code>millstream queue create</code>, or point a client of SQS at this node.</Empty>} columns={[
+          { title: 'Queue', cell: (queue) => <Text size="sm" fw={600}>{queue.name}</Text>, by: (queue) => queue.name },
+          counter('Waiting', 'waiting'),
+          counter('Running', 'running'),
+          counter('Delayed', 'delayed'),
+          counter('Dead', 'dead'),
+          { title: 'Dead-letter queue', cell: (queue) => queue.dead_letter_queue && `${queue.dead_letter_queue}, after delivery ${queue.max_receives}`, optional: true },
+          { title: 'Visibility', cell: (queue) => `${exact(queue.visibility_seconds)} s`, by: (queue) => queue.visibility_seconds, right: true, optional: true },
+          { title: 'Topic', cell: (queue) => <a className="name-link" href={link(['topics', queue.topic])}>{queue.topic}</a>, by: (queue) => queue.topic, optional: true },
+        ]} />
+      </Card>
+    </>
+  )
+}
