@@ -50,6 +50,10 @@ const NOT_RUN: &[(&str, &str)] = &[
         "`cargo xtask test` has installed it; the next command starts it",
     ),
     (
+        "pip install 'celery[sqs]'",
+        "`cargo xtask test` has installed it",
+    ),
+    (
         "connect-mirror-maker.sh examples/to-kafka/mirror.properties",
         "tests/migration.rs runs it, with a Kafka beside it",
     ),
@@ -218,8 +222,8 @@ fn blocks_are_commands_or_their_output() {
     }
     let installed = include_str!("../clients/python/requirements.txt");
     assert!(
-        installed.contains("moto[server]"),
-        "requirements.txt must list the package that the tutorial installs"
+        installed.contains("moto[server]") && installed.contains("celery[sqs]"),
+        "requirements.txt must list the packages that the pages install"
     );
 }
 

@@ -4,7 +4,7 @@
 //! programs, they run in their own network namespace, since other ports would change the printed
 //! output. Commands that install or build (`function build`) run outside the namespace, because
 //! they may need to download. Apache Kafka's scripts are replaced by the Java classes that they
-//! start, and `moto_server` is the copy that the other tests use.
+//! start, and `moto_server` and `celery` are the copies that the other tests use.
 
 use super::network::Network;
 use millstream_e2e::{binary, clients_folder, eventually};
@@ -26,6 +26,9 @@ const DEMO_END: &str = "    kafka-console-consumer";
 
 /// Command that runs an S3 server until it is stopped.
 const MOTO: &str = "moto_server";
+
+/// Command that runs a worker until it is stopped.
+const CELERY: &str = "celery";
 
 /// Command that runs a database until it is stopped. It prints a line when it is ready.
 const DATABASE: &str = "examples/postgres-to-postgres/database.sh";
@@ -72,11 +75,10 @@ impl Terminal {
         std::fs::create_dir_all(folder.path().join("tour")).unwrap();
         std::fs::create_dir(&tools).unwrap();
         std::os::unix::fs::symlink(binary(), tools.join("millstream")).unwrap();
-        std::os::unix::fs::symlink(
-            clients_folder().join("python/bin/moto_server"),
-            tools.join("moto_server"),
-        )
-        .unwrap();
+        for name in [MOTO, CELERY] {
+            let program = clients_folder().join("python/bin").join(name);
+            std::os::unix::fs::symlink(program, tools.join(name)).unwrap();
+        }
         let examples = super::markdown::root().join("examples");
         std::os::unix::fs::symlink(examples, folder.path().join("tour/examples")).unwrap();
         let java = clients_folder().join("java/libs");
@@ -177,6 +179,9 @@ exec '{python}/bin/duckdb' "$@"
             }
             [command] if command.contains(SERVE) => return self.start_node(command, expected),
             [command] if command.starts_with(MOTO) => return self.start(command),
+            [command] if command.starts_with(CELERY) => {
+                return self.start(&format!("exec {command} >&2"));
+            }
             [command] if command == DEMO => {
                 let mut process = self.spawn(command);
                 let output = BufReader::new(process.stdout.as_mut().unwrap());
