@@ -44,6 +44,7 @@ mod sdks;
 mod serializers;
 mod share_groups;
 mod sql_forms;
+mod sqs_workers;
 mod suites;
 mod tools;
 mod tour;

@@ -1,5 +1,6 @@
 //! Runs the test suites of other projects against a node: Apache Kafka's tests, which start a
-//! Millstream node in place of a broker (`clients/java/kafka-tests`), and those of franz-go.
+//! Millstream node in place of a broker (`clients/java/kafka-tests`), those of franz-go, and
+//! moto's tests of SQS.
 //!
 //! `MILLSTREAM_SCALE` above 1 includes the slow tests. `MILLSTREAM_SUITES=cluster` selects those
 //! with several brokers, and any other value the runs of Kafka's tests that have a class whose name
@@ -7,7 +8,7 @@
 //! nodes. The suites have short timeouts, which a busy machine may miss, so a failed run is repeated
 //! once.
 
-use millstream_e2e::{Node, binary, clients_folder};
+use millstream_e2e::{Node, binary, clients_folder, run_script};
 use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -355,6 +356,17 @@ fn franz_gos_own_tests_pass() {
         })
     });
     assert_eq!(failure, None);
+}
+
+/// Minimum number of moto's tests that pass. `moto_sqs.py` lists the others, with the reasons.
+const MOTO_PASSES: u64 = 60;
+
+#[test]
+fn motos_own_tests_of_sqs_pass() {
+    let node = Node::start(&[]);
+    let tests = clients_folder().join("moto-tests");
+    let passed = run_script("moto_sqs.py", &[&node.http, tests.to_str().unwrap()], &[]);
+    assert!(passed[0].as_u64() >= Some(MOTO_PASSES), "{passed:?}");
 }
 
 fn suite_filter() -> String {

@@ -15,11 +15,12 @@ const KCAT: [&str; 3] = ["kcat", "librdkafka1", "libyajl2"];
 
 /// Installs all clients into [`folder`], which then contains `python/bin/python`,
 /// `node/node_modules`, `go/client`, `go/franz-go.test`, `java/libs`, `java/programs.jar`,
-/// `java/kafka-tests`, `java/event-ruler`, `java/jdbc` and `kcat/usr`.
+/// `java/kafka-tests`, `java/event-ruler`, `java/jdbc`, `moto-tests` and `kcat/usr`.
 pub fn install(root: &Path) -> Result<(), String> {
     let sources = root.join("crates/e2e/clients");
     let cache = folder()?;
     install_python(root, "python", "python")?;
+    install_moto_tests(&cache, &sources)?;
     step(
         &cache,
         "node",
@@ -69,6 +70,33 @@ pub fn install_python(root: &Path, name: &str, source: &str) -> Result<PathBuf, 
         )
     })?;
     Ok(python)
+}
+
+/// Unpacks moto's tests of SQS, which only its source package has.
+fn install_moto_tests(cache: &Path, sources: &Path) -> Result<(), String> {
+    let requirements = read(&sources.join("python/requirements.txt"))?;
+    let version = requirements
+        .lines()
+        .find_map(|line| line.strip_prefix("moto[server]=="))
+        .ok_or("requirements.txt names no version of moto[server]")?;
+    step(cache, "moto-tests", version, || {
+        let folder = cache.join("moto-tests");
+        // Removes the tests of another version.
+        let _ = fs::remove_dir_all(&folder);
+        passes(
+            Command::new(cache.join("python/bin/pip"))
+                .args(["download", "-q", "--no-deps", "--no-binary=moto", "-d"])
+                .arg(&folder)
+                .arg(format!("moto=={version}")),
+        )?;
+        let package = format!("moto-{version}");
+        passes(
+            Command::new("tar")
+                .args(["xzf", &format!("{package}.tar.gz"), "--strip-components=1"])
+                .args(["__init__.py", "test_sqs"].map(|name| format!("{package}/tests/{name}")))
+                .current_dir(&folder),
+        )
+    })
 }
 
 fn install_pgx(cache: &Path, source: &Path) -> Result<(), String> {

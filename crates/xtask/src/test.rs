@@ -22,7 +22,11 @@ const SERVERS: [(&str, &[&str]); 6] = [
 ];
 
 /// Programs in `crates/e2e/clients/java` that are installed in the same way, with their classes.
-const JAVA_PROGRAMS: [(&str, &str); 2] = [("debezium", "Embedded"), ("flink", "Job")];
+const JAVA_PROGRAMS: [(&str, &str); 3] = [
+    ("debezium", "Embedded"),
+    ("flink", "Job"),
+    ("spring", "Listener"),
+];
 
 /// The checks of `cargo xtask lint`, with the fastest first.
 const LINTS: &[Check] = &[
@@ -124,6 +128,10 @@ const LONG: &[Check] = &[
     Check(
         "all-flink",
         "MILLSTREAM_TEST_FLINK={flink} cargo test --workspace --test e2e tour::flink:: -- --ignored",
+    ),
+    Check(
+        "all-sqs-workers",
+        "MILLSTREAM_TEST_SPRING={spring} cargo test --workspace --test e2e sqs_workers:: -- --ignored",
     ),
     Check(
         "all-kafka-connect",
@@ -259,7 +267,7 @@ const LONG: &[Check] = &[
     ),
     Check(
         "all-rolling-restarts",
-        "MILLSTREAM_SCALE=10 cargo test --workspace --test e2e cluster::rolling_restart::",
+        "MILLSTREAM_SCALE=10 cargo test --workspace --test e2e cluster::rolling_restart:: -- --include-ignored",
     ),
     Check(
         "all-planner",

@@ -1,4 +1,5 @@
-//! All nodes restart in turn, paced only by `/readyz`, while clients and a sink work.
+//! All nodes restart in turn, paced only by `/readyz`, while clients, a sink and the workers of a
+//! queue work.
 
 use crate::cluster::PATIENCE;
 use crate::cluster::faults::{FAMILIES, PAUSE_MS};
@@ -8,6 +9,7 @@ use crate::cluster::pipeline::Receiver;
 use crate::cluster::recovery::probe;
 use crate::cluster::workload::{Workload, check_histories, until_progress};
 use millstream_e2e::{Cluster, Interactive, eventually};
+use serde_json::json;
 use std::process::Command;
 
 #[test]
@@ -33,15 +35,7 @@ fn clients_and_a_sink_notice_no_rolling_restart() {
     eventually("the sink works", PATIENCE, || receiver.values().pop());
 
     for index in (0..3).cycle().take(3 * rounds) {
-        let node = &mut cluster.nodes[index];
-        assert!(node.stop(), "{}", node.log());
-        node.restart();
-        eventually("the node is ready", PATIENCE, || {
-            probe(&node.http, "/readyz")
-                .contains(" 200 OK")
-                .then_some(())
-        });
-        assert_eq!(cluster.status(index)[index]["out_of_sync"], 0);
+        restart(&mut cluster, index);
     }
     until_even(&cluster.nodes[0], "numbers");
     until_progress(&mut workloads);
@@ -54,4 +48,46 @@ fn clients_and_a_sink_notice_no_rolling_restart() {
     delivered.sort_by_key(serde_json::Value::as_u64);
     assert_eq!(delivered.len(), stored.len(), "the sink repeated records");
     assert_eq!(delivered, stored);
+}
+
+#[test]
+#[ignore = "a second rolling restart; `cargo xtask test --all` runs it"]
+fn queue_loses_and_repeats_no_job() {
+    let rounds = millstream_testing::scale() as usize;
+    let mut cluster = Cluster::start(3, &[]);
+    cluster.nodes[0].ok(&["queue", "create", "jobs"]);
+    let addresses = Vec::from_iter(cluster.nodes.iter().map(|node| node.http.as_str())).join(",");
+    let mut workers = Interactive::script("queue_jobs.py", &[&addresses, "jobs"]);
+    let until_more_jobs_end = || {
+        let before = workers.seen().len();
+        eventually("20 more jobs end", PATIENCE, || {
+            (workers.seen().len() >= before + 20).then_some(())
+        });
+    };
+    until_more_jobs_end();
+    for index in (0..3).cycle().take(3 * rounds) {
+        restart(&mut cluster, index);
+        until_more_jobs_end();
+    }
+    workers.end_input();
+    let outcome = eventually("the workers end", PATIENCE, || {
+        let mut lines = workers.seen().into_iter();
+        lines.find(|line| line.get("lost").is_some())
+    });
+    assert_eq!(
+        outcome,
+        json!({"lost": [], "repeated": [], "is_empty": true})
+    );
+}
+
+fn restart(cluster: &mut Cluster, index: usize) {
+    let node = &mut cluster.nodes[index];
+    assert!(node.stop(), "{}", node.log());
+    node.restart();
+    eventually("the node is ready", PATIENCE, || {
+        probe(&node.http, "/readyz")
+            .contains(" 200 OK")
+            .then_some(())
+    });
+    assert_eq!(cluster.status(index)[index]["out_of_sync"], 0);
 }
