@@ -28,6 +28,7 @@ pub enum Right<'a> {
     /// Deleting a group or moving its offsets. Read is not enough, because read-only users have it
     /// for their consumers.
     ChangeGroup(&'a str),
+    AlterGroupConfigs(&'a str),
     DescribeCluster,
     Admin,
 }
@@ -52,6 +53,7 @@ impl<'a> Right<'a> {
             Self::AlterConfigs(topic) => (Operation::AlterConfigs, Resource::topic(topic)),
             Self::DescribeGroup(group) => (Operation::Describe, Resource::group(group)),
             Self::ChangeGroup(group) => (Operation::Delete, Resource::group(group)),
+            Self::AlterGroupConfigs(group) => (Operation::AlterConfigs, Resource::group(group)),
             Self::DescribeCluster => (Operation::Describe, Resource::CLUSTER),
             Self::Admin => (Operation::Alter, Resource::CLUSTER),
         }

@@ -95,11 +95,21 @@ pub struct GroupOffset {
     pub member: Option<String>,
 }
 
+/// Options of a group.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct GroupOptions {
+    /// Values by Kafka's names. In a request, null restores the default.
+    pub configs: BTreeMap<String, Option<String>>,
+}
+
 #[async_trait]
 pub trait Groups: Send + Sync + 'static {
     /// Describes all groups, sorted by id.
     async fn describe_all(&self) -> Result<Vec<GroupDetail>, Error>;
     async fn describe(&self, group: &str) -> Result<GroupDetail, Error>;
+    /// Changes options of a group, which need not exist. Returns all options that are set.
+    async fn alter(&self, group: &str, change: GroupOptions) -> Result<GroupOptions, Error>;
     /// Deletes a group, which must have no members.
     async fn delete(&self, group: &str) -> Result<(), Error>;
 }

@@ -25,7 +25,7 @@ pub use cluster::{
     PartitionDetail, TopicDetail, TopicLink, TopicRow, TopicTotals, UncleanElection,
 };
 pub use deployments::{Buses, Components, DryRun, FunctionState};
-pub use groups::{GroupDetail, GroupMember, GroupOffset, GroupRow, Groups};
+pub use groups::{GroupDetail, GroupMember, GroupOffset, GroupOptions, GroupRow, Groups};
 pub use links::{
     AclCopy, AclState, LinkAcl, LinkGroup, LinkGroupState, LinkReport, LinkTopic, LinkTopicState,
     Links, PromotedTopic, Promotion, PromotionRequest,

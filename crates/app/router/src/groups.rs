@@ -9,7 +9,8 @@ use crate::{Failure, Figures, Router};
 use async_trait::async_trait;
 use futures::future::try_join_all;
 use millstream_coordinator::group::ListFilter;
-use millstream_operations::{GroupDetail, GroupOffset, Groups};
+use millstream_metadata::configs::{Alter, IncrementalAlter, Operation, Resource};
+use millstream_operations::{GroupDetail, GroupOffset, GroupOptions, Groups};
 use millstream_peer::{Api, Call};
 use millstream_task::Error;
 use millstream_types::internal_topics::OFFSETS_TOPIC;
@@ -47,6 +48,27 @@ impl Groups for Router {
             .await
             .pop()
             .ok_or_else(|| no_group(group))
+    }
+
+    async fn alter(&self, group: &str, change: GroupOptions) -> Result<GroupOptions, Error> {
+        let changes = change.configs.into_iter().map(|(name, value)| Alter {
+            name,
+            operation: value.map_or(Operation::Delete, Operation::Set),
+        });
+        let alter = IncrementalAlter {
+            resource: Resource::Group(group.to_owned()),
+            changes: changes.collect(),
+            validate_only: false,
+        };
+        let altered = self.quorum.ask(alter).await;
+        altered.map_err(|error| Error::new(error.kind(), error.to_string()))?;
+        let image = self.quorum.image();
+        let set = image.group_config(group).into_iter();
+        let configs = set
+            .flat_map(|set| set.iter())
+            .map(|(name, value)| (name.clone(), Some(value.clone())))
+            .collect();
+        Ok(GroupOptions { configs })
     }
 
     async fn delete(&self, group: &str) -> Result<(), Error> {

@@ -173,6 +173,7 @@ pub fn groups(shell: &Shell<'_>, kafka: &str) {
     shell.ok(&[&reset[..], &["--yes"]].concat());
     lag(4);
     reset_creates_a_group_on_request(shell);
+    group_options_are_set_and_unset(shell);
     assert!(
         shell
             .rows(&["topic", "list", "--internal"])
@@ -444,4 +445,16 @@ pub fn cold(line: &CommandLine, folder: &Path) {
         assert!(restored.ends_with("restored 1 topic\n"), "{restored}");
         assert_eq!(shell.lines_of("kept", 2), ["one", "two"]);
     });
+}
+
+fn group_options_are_set_and_unset(shell: &Shell<'_>) {
+    let alter = |flag: &'static str, word: &'static str| ["group", "alter", "jobs", flag, word];
+    assert_eq!(
+        shell.rows(&alter("--config", "share.retry.backoff.ms=250")),
+        [serde_json::json!({"name": "share.retry.backoff.ms", "value": "250"})]
+    );
+    let refused = shell.fails(&alter("--unset", "backoff"));
+    assert!(refused.contains("groups have no option"), "{refused}");
+    let left = shell.ok(&alter("--unset", "share.retry.backoff.ms"));
+    assert!(!left.contains("backoff"), "{left}");
 }

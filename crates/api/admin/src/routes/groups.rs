@@ -3,15 +3,17 @@
 use crate::api::Api;
 use crate::middleware::authorization::Permission;
 use crate::ports::Node;
-use crate::response::{ApiResult, JsonBody};
+use crate::response::{ApiResult, JsonBody, invalid};
 use crate::route_doc::RouteDoc;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
 use millstream_access::{Caller, Right};
-use millstream_operations::{GroupDetail, GroupRow, Reset, ResetOutcome, check_group_empty};
+use millstream_operations::{
+    GroupDetail, GroupOptions, GroupRow, Reset, ResetOutcome, check_group_empty,
+};
 use millstream_task::Error;
-use millstream_types::ErrorKind;
+use millstream_types::{ErrorKind, GROUP_CONFIGS};
 use serde_json::json;
 use std::sync::Arc;
 
@@ -28,6 +30,7 @@ pub fn routes() -> Api {
         RouteDoc::new("Reset the committed offsets of a group without members. With `dry_run`, only return the plan.")
             .needs(Permission::OnResource(|name| Right::ChangeGroup(name)))
             .unaudited();
+    let options = json!({"configs": {"share.retry.backoff.ms": "1000"}});
     Api::default()
         .get(
             "/v1/groups",
@@ -42,6 +45,18 @@ pub fn routes() -> Api {
             RouteDoc::new("Show a group.")
                 .needs(Permission::OnResource(|name| Right::DescribeGroup(name)))
                 .response::<GroupDetail>(detail),
+        )
+        .patch(
+            "/v1/groups/{name}",
+            alter,
+            RouteDoc::new(
+                "Set options of a group, which need not exist. Returns all that are set.",
+            )
+            .needs(Permission::OnResource(|name| {
+                Right::AlterGroupConfigs(name)
+            }))
+            .request::<GroupOptions>(options.clone())
+            .response::<GroupOptions>(options),
         )
         .delete(
             "/v1/groups/{name}",
@@ -76,6 +91,23 @@ async fn describe(
 ) -> ApiResult<Json<GroupDetail>> {
     let group = node.groups.describe(&name).await?;
     Ok(Json(hide_topics(&caller, group)))
+}
+
+async fn alter(
+    State(node): State<Arc<Node>>,
+    Path(name): Path<String>,
+    JsonBody(change): JsonBody<GroupOptions>,
+) -> ApiResult<Json<GroupOptions>> {
+    let known = Vec::from_iter(GROUP_CONFIGS.iter().map(|option| option.name));
+    for option in change.configs.keys() {
+        if !known.contains(&option.as_str()) {
+            let known = known.join(", ");
+            return Err(invalid(format!(
+                "groups have no option {option:?}: expected one of {known}"
+            )));
+        }
+    }
+    Ok(Json(node.groups.alter(&name, change).await?))
 }
 
 async fn delete(State(node): State<Arc<Node>>, Path(name): Path<String>) -> ApiResult<StatusCode> {

@@ -1,19 +1,25 @@
 //! `millstream group`: consumer groups, their offsets and lag.
 
+use super::topic::pairs;
 use crate::args::Node;
 use crate::backend::Backend;
 use crate::error::Error;
+use crate::http::segment;
 use crate::output::{Format, confirm, counted, print, print_result};
 use crate::target::Target;
 use clap::{Args, Subcommand};
 use millstream_types::internal_topics::OFFSETS_TOPIC;
+use reqwest::Method;
 use serde_json::{Value, json};
+
+const ALTER_EXAMPLE: &str = r"Example:
+  millstream group alter workers --config share.retry.backoff.ms=1000";
 
 const RESET_EXAMPLES: &str = r"Examples:
   millstream group reset billing --all-topics --to earliest
   millstream group reset billing --topic orders:0,2 --shift-by -10 --yes";
 
-/// Consumer groups: list, describe, reset, delete.
+/// Consumer groups: list, describe, alter, reset, delete.
 #[derive(Args)]
 pub struct Group {
     #[command(flatten)]
@@ -31,6 +37,9 @@ enum Verb {
         /// The group.
         name: String,
     },
+    /// Change options of a group, which need not exist yet, and print those that are set.
+    #[command(after_help = ALTER_EXAMPLE)]
+    Alter(Alter),
     /// Move the offsets of a group that has no members. Prints the plan and asks for confirmation.
     #[command(after_help = RESET_EXAMPLES)]
     Reset(Reset),
@@ -39,6 +48,18 @@ enum Verb {
         /// The group.
         name: String,
     },
+}
+
+#[derive(Args)]
+struct Alter {
+    /// The group.
+    name: String,
+    /// Set a group option. Can be repeated.
+    #[arg(long = "config", short, value_name = "NAME=VALUE")]
+    configs: Vec<String>,
+    /// Reset a group option to its default. Can be repeated.
+    #[arg(long, value_name = "NAME")]
+    unset: Vec<String>,
 }
 
 #[derive(Args)]
@@ -128,12 +149,25 @@ pub async fn run(command: Group) -> Result<(), Error> {
                 offsets,
             )
         }
+        Verb::Alter(alter) => set_options(node, &backend, &alter).await,
         Verb::Reset(reset) => move_offsets(node, &backend, &reset).await,
         Verb::Delete { name } => {
             backend.delete_group(&name).await?;
             print_result(node.output, &format!("{name}: deleted"), &Value::Null)
         }
     }
+}
+
+async fn set_options(node: &Node, backend: &Backend, alter: &Alter) -> Result<(), Error> {
+    let mut configs = pairs(&alter.configs)?;
+    configs.extend(alter.unset.iter().map(|name| (name.clone(), Value::Null)));
+    let path = format!("/v1/groups/{}", segment(&alter.name));
+    let body = json!({"configs": configs});
+    let client = backend.node("group alter")?;
+    let answer = client.call(Method::PATCH, &path, &body).await?;
+    let set = answer["configs"].as_object().into_iter().flatten();
+    let rows = set.map(|(name, value)| json!({"name": name, "value": value}));
+    print(node.output, &["name", "value"], &Vec::from_iter(rows))
 }
 
 /// Names the damaged partitions of the offsets topic, whose groups are not listed.

@@ -208,7 +208,7 @@ fn with_replicas(mut body: Value, replicas: Option<i16>) -> Value {
 }
 
 /// Parses `NAME=VALUE` options into a JSON object.
-fn pairs(configs: &[String]) -> Result<Map<String, Value>, Error> {
+pub(super) fn pairs(configs: &[String]) -> Result<Map<String, Value>, Error> {
     configs
         .iter()
         .map(|text| match text.split_once('=') {
