@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use millstream_e2e::{Family, Interactive, Node, eventually, kafka_tool};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const TOPIC: &str = "orders";
 const DEAD_LETTER_TOPIC: &str = "dlq.orders";
@@ -139,6 +139,8 @@ fn acknowledged_share_records_are_never_redelivered() {
         (is_settled && deliveries(&[&second]).contains_key(&held)).then_some(())
     });
 
+    let backoff = "share.retry.backoff.ms=1000";
+    node.ok(&["group", "alter", GROUP, "--config", backoff]);
     node.kill_and_restart();
     produce(&node, &["after"]);
     wait_for_deliveries(&[&second], &[("after", &[1])]);
@@ -147,6 +149,7 @@ fn acknowledged_share_records_are_never_redelivered() {
         1,
         "what was acknowledged before the kill was not given out again"
     );
+    released_records_wait(&node, &second);
     second.leave();
 
     let third = member(&node, "implicit", &[]);
@@ -160,6 +163,18 @@ fn acknowledged_share_records_are_never_redelivered() {
     );
     third.leave();
     administrators_see_and_set_offsets(&node);
+}
+
+/// The group has a backoff of one second, so the third delivery comes after three.
+fn released_records_wait(node: &Node, member: &Interactive) {
+    produce(node, &["release-late"]);
+    eventually("its first delivery", TIMEOUT, || {
+        deliveries(&[member]).remove("release-late")
+    });
+    let first = Instant::now();
+    wait_for_deliveries(&[member], &[("release-late", &[1, 2, 3])]);
+    let waited = first.elapsed();
+    assert!(waited > Duration::from_secs(2), "{waited:?}");
 }
 
 fn assert_dead_letters(node: &Node) {

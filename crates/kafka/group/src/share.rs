@@ -13,7 +13,10 @@
 //!
 //! Every transition out of `Acquired` is stored before it takes effect. Until then no other member
 //! gets the record, and after a failed write its member holds it again. `Acquired` itself is not
-//! stored: after a crash the record is available again.
+//! stored: after a crash the record is available again. In a group with a retry backoff, a record
+//! waits before it is available again.
+//!
+//! The partitions of work queues have simpler rules ([`QueuePartition`]), and the same stored state.
 
 mod acknowledgement;
 mod acquire;
@@ -21,6 +24,7 @@ mod assignor;
 mod batch;
 mod delivery_ranges;
 mod partition;
+mod queue;
 mod run;
 mod settle;
 mod shard;
@@ -29,8 +33,9 @@ mod stored;
 pub use acknowledgement::{Acknowledgement, Kind};
 pub use acquire::{AcquireRequest, Acquired, Read};
 pub use assignor::{ShareGroupSpec, assign};
-pub use batch::{Delivery, StateBatch};
+pub use batch::{Delivery, StateBatch, StoredLock};
 pub use partition::{Limits, SharePartition};
+pub use queue::{Message, QUEUE_GROUP_PREFIX, QueuePartition, QueueWrite, Refusal};
 pub use settle::{Cause, DeadLetterRange, StateWrite};
 pub use shard::{StateConfig, StateEffects, StateReply, StateShard};
 pub use stored::{

@@ -33,6 +33,8 @@ fn limits() -> Limits {
         deliveries_max: 3,
         lock_ms: 1_000,
         has_dead_letter_queue: false,
+        backoff_ms: 0,
+        backoff_max_ms: 0,
     }
 }
 

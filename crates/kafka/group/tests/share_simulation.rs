@@ -74,6 +74,8 @@ fn limits() -> Limits {
         deliveries_max: DELIVERIES_MAX,
         lock_ms: LOCK_MS,
         has_dead_letter_queue: true,
+        backoff_ms: 0,
+        backoff_max_ms: 0,
     }
 }
 

@@ -137,10 +137,13 @@ impl OpenPartition {
         Some(state.queue.push(write))
     }
 
-    /// Releases records with expired locks. Returns the next expiry and whether there is something
-    /// to write.
+    /// Releases records with expired locks, and ends backoffs. Returns the next expiry and whether
+    /// there is something to write.
     pub(super) fn expire(&self, now_ms: u64) -> (u64, bool) {
         let mut state = self.state.lock();
+        if state.partition.end_backoffs(now_ms) {
+            self.notify_readers();
+        }
         let write = state.partition.expire(now_ms);
         let writes = write.is_some();
         // No request waits for this write.

@@ -96,6 +96,12 @@ impl Registry {
                 )
                 .unwrap_or(defaults.lock_ms),
             has_dead_letter_queue: dead_letters.is_some(),
+            backoff_ms: options
+                .number("share.retry.backoff.ms", None)
+                .unwrap_or(defaults.backoff_ms),
+            backoff_max_ms: options
+                .number("share.retry.backoff.max.ms", None)
+                .unwrap_or(defaults.backoff_max_ms),
         };
         let isolation = match options.text("share.isolation.level", None) {
             Some("read_committed") => Isolation::ReadCommitted,

@@ -95,6 +95,8 @@ impl Registry {
             match cell.get_or_try_init(|| self.load(key, log, options)).await {
                 Ok(opened) if opened.is_of(log) => {
                     opened.touch(self.now_ms());
+                    // The task may have looked before the loaded backoffs were registered.
+                    self.note_lock_expiry(opened.state.lock().partition.next_deadline());
                     return Ok(opened.clone());
                 }
                 Ok(opened) => self.close(opened),
@@ -221,6 +223,7 @@ impl Registry {
         };
         let mut partition = SharePartition::loaded(start, &state.batches, options.limits)?;
         partition.update_log_start(log.bounds().log_start.0);
+        partition.restart_backoffs(self.now_ms());
         let epochs = (leader_epoch, state.state_epoch);
         let opened = OpenPartition::new(
             key.clone(),

@@ -4,13 +4,16 @@
 //! key    0|1 group, topic id, partition i32         0: a snapshot, 1: an update
 //! value  0  snapshot epoch i32 | state epoch i32 | leader epoch i32 | start i64 | created i64 | written i64 | [batch] | tag 0: completed i32
 //!        1  snapshot epoch i32 | leader epoch i32 | start i64 | [batch] | tag 0: completed i32
-//! batch  first i64 | last i64 | state i8 | delivery count i16
+//! batch  first i64 | last i64 | state i8 | delivery count i16 | tag 10000: lock
+//! lock   first received i64 | until i64 | duration u32      only in queues, not in Kafka
 //! ```
 //!
 //! Every value has the flexible version 0.
 
 use crate::Error;
-use crate::share::{Delivery, ShareKey, ShareState, StateBatch, StateChange, StateUpdate};
+use crate::share::{
+    Delivery, ShareKey, ShareState, StateBatch, StateChange, StateUpdate, StoredLock,
+};
 use bytes::Bytes;
 use millstream_record::{Malformed, StoredReader, StoredRecord, StoredWriter};
 use millstream_types::{TimestampMs, TopicId};
@@ -23,6 +26,8 @@ const UPDATE: i16 = 1;
 const VERSION: i16 = 0;
 /// Default when the number of completed offsets is missing.
 const COMPLETE_COUNT_UNKNOWN: i32 = -1;
+/// Far above the tags that Kafka assigns.
+const LOCK_TAG: usize = 10_000;
 
 impl StateChange {
     /// Decodes a record written at `timestamp`.
@@ -117,12 +122,21 @@ fn read_batch(value: &mut StoredReader<'_>) -> Result<StateBatch, Malformed> {
     let first = value.i64("first offset")?;
     let last = value.i64("last offset")?;
     let field = "delivery state";
-    let delivery = Delivery::of_id(value.i8(field)?).ok_or(Malformed {
+    let mut delivery = Delivery::of_id(value.i8(field)?).ok_or(Malformed {
         field,
         why: "there is no such state",
     })?;
     let count = value.i16("delivery count")?;
-    value.skip_tags()?;
+    value.for_each_tag(|tag, mut lock| {
+        if tag == LOCK_TAG {
+            delivery = Delivery::Locked(StoredLock {
+                first_received_at: TimestampMs(lock.i64("time of the first delivery")?),
+                until: TimestampMs(lock.i64("end of the lock")?),
+                duration_ms: u32::from_be_bytes(lock.array("duration of the lock")?),
+            });
+        }
+        Ok(())
+    })?;
     Ok(StateBatch {
         first,
         last,
@@ -170,7 +184,15 @@ fn batch(out: &mut StoredWriter, batch: &StateBatch) {
     out.i64(batch.last);
     out.i8(batch.delivery.id());
     out.i16(batch.count);
-    out.tags(&[]);
+    let Delivery::Locked(lock) = batch.delivery else {
+        return out.tags(&[]);
+    };
+    let fields: [&[u8]; 3] = [
+        &lock.first_received_at.0.to_be_bytes(),
+        &lock.until.0.to_be_bytes(),
+        &lock.duration_ms.to_be_bytes(),
+    ];
+    out.tags(&[(LOCK_TAG, &fields.concat())]);
 }
 
 fn write_complete_count(out: &mut StoredWriter, count: i32) {

@@ -123,6 +123,7 @@ impl SharePartition {
         for aborted in read.aborted {
             acquired = self.archive_aborted(acquired, aborted);
         }
+        self.forget_completed(&(read.from..limit));
         self.advance_start();
         acquired
     }
@@ -130,7 +131,7 @@ impl SharePartition {
     /// Limits of the acquisition: number of records and end offset. At the limit of records in
     /// flight, a member can acquire only records that are already in flight.
     fn bounds(&self, request: &AcquireRequest, from: i64, read_end: i64) -> Option<(i64, i64)> {
-        let room = self.limits.in_flight_max - (self.end - self.start);
+        let room = self.limits.in_flight_max - self.occupied();
         let (left, limit) = if room > 0 {
             (request.records_max.min(room), read_end)
         } else {
@@ -242,10 +243,7 @@ impl SharePartition {
         if range.start >= range.end {
             return Vec::new();
         }
-        let runs = self
-            .runs
-            .from(range.start)
-            .take_while(|(first, _)| *first < range.end);
+        let runs = self.runs.within(range);
         let available =
             runs.filter(|(_, run)| run.phase == Phase::Available && run.end > range.start);
         available

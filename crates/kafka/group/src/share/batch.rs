@@ -1,5 +1,6 @@
 //! Adjacent records with the same delivery state, as stored and sent.
 
+use millstream_types::TimestampMs;
 use serde::{Deserialize, Serialize};
 
 /// Delivery state of a record. Stored and sent: never renumber.
@@ -13,6 +14,17 @@ pub enum Delivery {
     Acknowledged,
     /// The record was rejected, reached the delivery count limit, or does not exist.
     Archived,
+    /// A queue has delivered the record. It is stored as `Acquired` with a tagged field.
+    Locked(StoredLock),
+}
+
+/// Lock on a message of a queue.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct StoredLock {
+    pub first_received_at: TimestampMs,
+    pub until: TimestampMs,
+    /// Whole duration. It limits the lock on a node whose clock is behind.
+    pub duration_ms: u32,
 }
 
 impl Delivery {
@@ -21,7 +33,7 @@ impl Delivery {
     pub const fn id(self) -> i8 {
         match self {
             Self::Available => 0,
-            Self::Acquired => 1,
+            Self::Acquired | Self::Locked(_) => 1,
             Self::Acknowledged => 2,
             Self::Archived => 4,
         }
@@ -82,22 +94,19 @@ pub(super) fn merge_adjacent(batches: impl IntoIterator<Item = StateBatch>) -> V
 pub(super) fn overlay(batches: &[StateBatch], newer: &[StateBatch], start: i64) -> Vec<StateBatch> {
     let mut kept: Vec<StateBatch> = batches.to_vec();
     for new in newer {
-        let cut = kept.into_iter().flat_map(|old| {
-            let before = StateBatch {
-                last: old.last.min(new.first - 1),
-                ..old
-            };
-            let after = StateBatch {
-                first: old.first.max(new.last + 1),
-                ..old
-            };
-            [before, after]
-                .into_iter()
-                .filter(|part| part.first <= part.last)
+        let from = kept.partition_point(|old| old.last < new.first);
+        let to = from + kept[from..].partition_point(|old| old.first <= new.last);
+        let before = kept[from..to].first().filter(|old| old.first < new.first);
+        let before = before.map(|old| StateBatch {
+            last: new.first - 1,
+            ..*old
         });
-        kept = cut.collect();
-        let at = kept.partition_point(|old| old.first < new.first);
-        kept.insert(at, *new);
+        let after = kept[from..to].last().filter(|old| old.last > new.last);
+        let after = after.map(|old| StateBatch {
+            first: new.last + 1,
+            ..*old
+        });
+        kept.splice(from..to, [before, Some(*new), after].into_iter().flatten());
     }
     let above = kept.into_iter().filter(|batch| batch.last >= start);
     merge_adjacent(above.map(|batch| StateBatch {

@@ -32,6 +32,14 @@ impl DeliveryRanges {
             .collect()
     }
 
+    pub(super) fn remove(&mut self, range: &Range<i64>) {
+        self.0.remove(&range.start);
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
+    }
+
     /// Removes ranges below `start`.
     pub(super) fn forget_below(&mut self, start: i64) {
         while let Some(entry) = self.0.first_entry()

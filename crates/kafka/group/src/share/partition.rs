@@ -24,6 +24,11 @@ pub struct Limits {
     pub lock_ms: u64,
     /// Set if the group has a dead-letter topic.
     pub has_dead_letter_queue: bool,
+    /// Wait before the second delivery (`share.retry.backoff.ms`). Above 0, only uncompleted
+    /// records count as in flight.
+    pub backoff_ms: u64,
+    /// Limit of the doubling waits (`share.retry.backoff.max.ms`).
+    pub backoff_max_ms: u64,
 }
 
 impl Default for Limits {
@@ -33,6 +38,8 @@ impl Default for Limits {
             deliveries_max: 5,
             lock_ms: 30_000,
             has_dead_letter_queue: false,
+            backoff_ms: 0,
+            backoff_max_ms: 600_000,
         }
     }
 }
@@ -42,6 +49,21 @@ impl Limits {
     /// not affect others.
     pub(super) fn throttle_threshold(&self) -> i16 {
         (self.deliveries_max / 2 + self.deliveries_max % 2).max(2)
+    }
+
+    pub(super) const fn has_backoff(&self) -> bool {
+        self.backoff_ms > 0
+    }
+
+    /// End of the wait after delivery number `count`, or `None` if there is no wait.
+    pub(super) fn backoff_end(&self, count: i16, now_ms: u64) -> Option<u64> {
+        let doublings = u32::try_from(count).ok()?.checked_sub(1)?;
+        let factor = 2_u64.saturating_pow(doublings);
+        let wait_ms = self
+            .backoff_ms
+            .saturating_mul(factor)
+            .min(self.backoff_max_ms);
+        (wait_ms > 0).then(|| now_ms.saturating_add(wait_ms))
     }
 }
 
@@ -58,7 +80,7 @@ pub struct SharePartition {
     pub(super) tickets: u64,
     /// No run below this offset is available.
     pub(super) search_from: i64,
-    /// No lock expires before this time.
+    /// No lock or backoff ends before this time.
     pub(super) next_lock_expiry: u64,
 }
 
@@ -66,9 +88,11 @@ impl SharePartition {
     /// Creates a partition without records in flight that is read from `start`.
     #[must_use]
     pub fn new(start: i64, limits: Limits) -> Self {
+        let mut runs = Runs::default();
+        runs.merges_completed = limits.has_backoff();
         Self {
             limits,
-            runs: Runs::default(),
+            runs,
             delivery_ranges: DeliveryRanges::default(),
             start,
             end: start,
@@ -107,13 +131,47 @@ impl SharePartition {
             partition.delivery_ranges.add(&(batch.first..end));
             partition.end = end;
         }
+        partition.forget_completed(&(start..partition.end));
         partition.advance_start();
         Ok(partition)
+    }
+
+    /// Starts the backoff of the released records of a loaded partition, whose rest is not stored.
+    pub fn restart_backoffs(&mut self, now_ms: u64) {
+        for (_, run) in self.runs.cut(&(self.start..self.end)) {
+            if run.phase == Phase::Available
+                && let Some(until) = self.limits.backoff_end(run.count, now_ms)
+            {
+                run.phase = Phase::Waiting(until);
+                self.next_lock_expiry = self.next_lock_expiry.min(until);
+            }
+        }
+    }
+
+    /// Ends the backoffs that are over, before [`Self::expire`]. Returns whether there were any.
+    pub fn end_backoffs(&mut self, now_ms: u64) -> bool {
+        if now_ms < self.next_lock_expiry {
+            return false;
+        }
+        let all = self.start..self.end;
+        let mut has_ended = false;
+        for (first, run) in self.runs.cut(&all) {
+            if matches!(run.phase, Phase::Waiting(until) if until <= now_ms) {
+                run.phase = Phase::Available;
+                self.search_from = self.search_from.min(first);
+                has_ended = true;
+            }
+        }
+        if has_ended {
+            self.runs.join(&all);
+        }
+        has_ended
     }
 
     /// Changes the limits. Existing locks keep their duration.
     pub const fn limit(&mut self, limits: Limits) {
         self.limits = limits;
+        self.runs.merges_completed = limits.has_backoff();
     }
 
     /// First offset that is not completed.
@@ -140,17 +198,21 @@ impl SharePartition {
 
     /// Returns whether a record can be acquired now.
     pub fn has_room(&mut self) -> bool {
-        self.end - self.start < self.limits.in_flight_max || self.next_fetch_offset() < self.end
+        self.occupied() < self.limits.in_flight_max || self.next_fetch_offset() < self.end
     }
 
-    /// Returns whether no record is locked and no write is in progress, so that the stored state is
-    /// complete.
+    /// Returns whether no record is locked or in its backoff and no write is in progress, so that the
+    /// stored state is complete.
     #[must_use]
     pub fn is_idle(&self) -> bool {
-        !self
-            .runs
-            .iter()
-            .any(|(_, run)| matches!(run.phase, Phase::Acquired(_) | Phase::Settling { .. }))
+        let mut runs = self.runs.iter();
+        runs.all(|(_, run)| run.phase == Phase::Available || run.phase.is_final())
+    }
+
+    /// Number of runs and delivery ranges in memory.
+    #[must_use]
+    pub fn entries(&self) -> usize {
+        self.runs.iter().count() + self.delivery_ranges.len()
     }
 
     /// Time of the next [`Self::expire`], in elapsed milliseconds.
@@ -182,6 +244,32 @@ impl SharePartition {
         settled.map(|(first, run)| run.end - first).sum()
     }
 
+    /// Number of offsets that count against the limit of records in flight. Kafka counts all from
+    /// the start, so that one record in its backoff would stop the partition.
+    pub(super) fn occupied(&self) -> i64 {
+        if !self.limits.has_backoff() {
+            return self.end - self.start;
+        }
+        let open = self.runs.iter().filter(|(_, run)| !run.phase.is_final());
+        open.map(|(first, run)| run.end - first).sum()
+    }
+
+    /// Drops the completed delivery ranges in `offsets`, whose number only Kafka's window limits.
+    pub(super) fn forget_completed(&mut self, offsets: &Range<i64>) {
+        if !self.limits.has_backoff() {
+            return;
+        }
+        for range in self.delivery_ranges.overlapping(offsets) {
+            if self
+                .runs
+                .within(&range)
+                .all(|(_, run)| run.phase.is_final())
+            {
+                self.delivery_ranges.remove(&range);
+            }
+        }
+    }
+
     /// Moves the start past completed records.
     pub(super) fn advance_start(&mut self) {
         while let Some(run) = self.runs.pop_first_if(|_, run| run.phase.is_final()) {
@@ -198,7 +286,7 @@ impl SharePartition {
     #[must_use]
     pub fn in_flight(&self) -> Vec<StateBatch> {
         let delivery = |phase: &Phase| match phase {
-            Phase::Available => Delivery::Available,
+            Phase::Available | Phase::Waiting(_) => Delivery::Available,
             Phase::Acquired(_) | Phase::Settling { .. } => Delivery::Acquired,
             Phase::Acknowledged => Delivery::Acknowledged,
             Phase::Archived | Phase::Missing => Delivery::Archived,

@@ -25,7 +25,11 @@ pub(super) enum Phase {
         to: Delivery,
         count: i16,
         lock: Lock,
+        /// Set if the retry backoff follows.
+        backs_off: bool,
     },
+    /// The retry backoff, until this time in elapsed milliseconds. It is stored as available.
+    Waiting(u64),
     Acknowledged,
     Archived,
     /// The log had no records at these offsets when their neighbours were read.
@@ -36,7 +40,7 @@ impl Phase {
     /// Phase of a stored delivery state.
     pub(super) const fn settled(to: Delivery) -> Self {
         match to {
-            Delivery::Available | Delivery::Acquired => Self::Available,
+            Delivery::Available | Delivery::Acquired | Delivery::Locked(_) => Self::Available,
             Delivery::Acknowledged => Self::Acknowledged,
             Delivery::Archived => Self::Archived,
         }
@@ -59,32 +63,45 @@ pub(super) struct Run {
 
 /// Runs by their first offset.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Runs(BTreeMap<i64, Run>);
+pub(super) struct Runs {
+    by_first: BTreeMap<i64, Run>,
+    /// Set if completed neighbours merge whatever their outcome and delivery count.
+    pub(super) merges_completed: bool,
+}
 
 impl Runs {
     pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.by_first.is_empty()
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (i64, &Run)> {
-        self.0.iter().map(|(first, run)| (*first, run))
+        self.by_first.iter().map(|(first, run)| (*first, run))
     }
 
     /// Run that contains `offset`.
     pub(super) fn at(&self, offset: i64) -> Option<(i64, &Run)> {
-        let (first, run) = self.0.range(..=offset).next_back()?;
+        let (first, run) = self.by_first.range(..=offset).next_back()?;
         (offset < run.end).then_some((*first, run))
     }
 
     /// Runs from the one that contains `offset`.
     pub(super) fn from(&self, offset: i64) -> impl Iterator<Item = (i64, &Run)> {
         let first = self.at(offset).map_or(offset, |(first, _)| first);
-        self.0.range(first..).map(|(first, run)| (*first, run))
+        self.by_first
+            .range(first..)
+            .map(|(first, run)| (*first, run))
+    }
+
+    /// Runs that overlap `range`.
+    pub(super) fn within(&self, range: &Range<i64>) -> impl Iterator<Item = (i64, &Run)> + use<'_> {
+        let end = range.end;
+        self.from(range.start)
+            .take_while(move |(first, _)| *first < end)
     }
 
     /// Removes the first run if `is_done` returns true for it.
     pub(super) fn pop_first_if(&mut self, is_done: impl FnOnce(i64, &Run) -> bool) -> Option<Run> {
-        let entry = self.0.first_entry()?;
+        let entry = self.by_first.first_entry()?;
         if is_done(*entry.key(), entry.get()) {
             Some(entry.remove())
         } else {
@@ -95,7 +112,7 @@ impl Runs {
     /// Appends a run.
     pub(super) fn push(&mut self, range: Range<i64>, count: i16, phase: Phase) {
         if range.start < range.end {
-            self.0.insert(
+            self.by_first.insert(
                 range.start,
                 Run {
                     end: range.end,
@@ -117,45 +134,57 @@ impl Runs {
         self.split_at(range.end);
         // BTreeMap::range panics if the start is above the end.
         let range = range.start..range.end.max(range.start);
-        self.0.range_mut(range).map(|(first, run)| (*first, run))
+        self.by_first
+            .range_mut(range)
+            .map(|(first, run)| (*first, run))
     }
 
     /// Merges equal neighbours in and next to `range`.
     pub(super) fn join(&mut self, range: &Range<i64>) {
         let inside = range.start..range.end.max(range.start).saturating_add(1);
-        let firsts: Vec<i64> = self.0.range(inside).map(|(first, _)| *first).collect();
+        let firsts: Vec<i64> = self
+            .by_first
+            .range(inside)
+            .map(|(first, _)| *first)
+            .collect();
         firsts.into_iter().for_each(|first| self.join_at(first));
     }
 
     fn split_at(&mut self, offset: i64) {
-        let Some((first, run)) = self.0.range_mut(..offset).next_back() else {
+        let Some((first, run)) = self.by_first.range_mut(..offset).next_back() else {
             return;
         };
         if *first < offset && offset < run.end {
             let rest = run.clone();
             run.end = offset;
-            self.0.insert(offset, rest);
+            self.by_first.insert(offset, rest);
         }
     }
 
     /// Merges the run that starts at `first` with the previous one if they are equal.
     fn join_at(&mut self, first: i64) {
-        let Some(run) = self.0.get(&first) else {
+        let Some(run) = self.by_first.get(&first) else {
             return;
         };
         let end = run.end;
         let count = run.count;
         let phase = &run.phase;
-        let before = self.0.range(..first).next_back();
+        let is_forgotten = self.merges_completed && phase.is_final();
+        let before = self.by_first.range(..first).next_back();
         let alike = before.filter(|(_, before)| {
-            before.end == first && before.count == count && before.phase == *phase
+            let is_equal = before.count == count && before.phase == *phase;
+            before.end == first && (is_equal || (is_forgotten && before.phase.is_final()))
         });
         let Some(before) = alike.map(|(before, _)| *before) else {
             return;
         };
-        if let Some(run) = self.0.get_mut(&before) {
+        if let Some(run) = self.by_first.get_mut(&before) {
             run.end = end;
-            self.0.remove(&first);
+            if is_forgotten {
+                run.count = 0;
+                run.phase = Phase::Archived;
+            }
+            self.by_first.remove(&first);
         }
     }
 }

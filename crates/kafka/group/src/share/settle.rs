@@ -57,6 +57,8 @@ enum Verdict {
     Missing,
     /// Deliver again, up to the limit.
     Released,
+    /// Like `Released`, without the backoff: the session has ended.
+    Returned,
 }
 
 impl Verdict {
@@ -66,12 +68,12 @@ impl Verdict {
             Self::Accepted => (Delivery::Acknowledged, count, None),
             Self::Rejected => (Delivery::Archived, count, Some(Cause::Rejected)),
             Self::Missing => (Delivery::Archived, count, None),
-            Self::Released if count >= limits.deliveries_max => (
+            Self::Released | Self::Returned if count >= limits.deliveries_max => (
                 Delivery::Archived,
                 count,
                 Some(Cause::DeliveryCountExceeded),
             ),
-            Self::Released => (Delivery::Available, count, None),
+            Self::Released | Self::Returned => (Delivery::Available, count, None),
         }
     }
 }
@@ -113,7 +115,7 @@ impl SharePartition {
     /// increased delivery count, so that a record that crashes its consumers is archived
     /// eventually.
     pub fn release(&mut self, member: &str) -> Option<StateWrite> {
-        self.release_matching(|lock| &*lock.member == member)
+        self.release_matching(Verdict::Returned, |lock| &*lock.member == member)
     }
 
     /// Releases records with expired locks.
@@ -121,9 +123,10 @@ impl SharePartition {
         if now_ms < self.next_lock_expiry {
             return None;
         }
-        let write = self.release_matching(|lock| lock.until <= now_ms);
+        let write = self.release_matching(Verdict::Released, |lock| lock.until <= now_ms);
         let locks = self.runs.iter().filter_map(|(_, run)| match &run.phase {
             Phase::Acquired(lock) => Some(lock.until),
+            Phase::Waiting(until) => Some(*until),
             _ => None,
         });
         self.next_lock_expiry = locks.min().unwrap_or(u64::MAX);
@@ -136,9 +139,15 @@ impl SharePartition {
             return false;
         };
         let start_before = self.start;
-        let is_available =
-            self.complete_write(ticket, &ranges, is_stored, now_ms.saturating_add(RETRY_MS));
-        is_available || self.start > start_before
+        let was_full = self.occupied() >= self.limits.in_flight_max;
+        let from_ms = if is_stored {
+            now_ms
+        } else {
+            now_ms.saturating_add(RETRY_MS)
+        };
+        let is_available = self.complete_write(ticket, &ranges, is_stored, from_ms);
+        let has_new_room = was_full && self.occupied() < self.limits.in_flight_max;
+        is_available || has_new_room || self.start > start_before
     }
 
     fn begin(&mut self) -> Settling {
@@ -151,7 +160,11 @@ impl SharePartition {
         }
     }
 
-    fn release_matching(&mut self, is_selected: impl Fn(&Lock) -> bool) -> Option<StateWrite> {
+    fn release_matching(
+        &mut self,
+        verdict: Verdict,
+        is_selected: impl Fn(&Lock) -> bool,
+    ) -> Option<StateWrite> {
         let selected = self
             .runs
             .iter()
@@ -159,7 +172,7 @@ impl SharePartition {
         let selected: Vec<Range<i64>> = selected.map(|(first, run)| first..run.end).collect();
         let mut settling = self.begin();
         for range in selected {
-            self.settle(range, Verdict::Released, &mut settling);
+            self.settle(range, verdict, &mut settling);
         }
         self.write(settling)
     }
@@ -236,9 +249,11 @@ impl SharePartition {
             Phase::Settling { .. } => Err(invalid_state(format!(
                 "an earlier acknowledgement of record {offset} is still being written"
             ))),
-            Phase::Available | Phase::Acknowledged | Phase::Archived => Err(invalid_state(
-                format!("the lock of member {member:?} on record {offset} has expired"),
-            )),
+            Phase::Available | Phase::Waiting(_) | Phase::Acknowledged | Phase::Archived => {
+                Err(invalid_state(format!(
+                    "the lock of member {member:?} on record {offset} has expired"
+                )))
+            }
         }
     }
 
@@ -273,6 +288,7 @@ impl SharePartition {
                 to,
                 count,
                 lock: lock.clone(),
+                backs_off: verdict == Verdict::Released && !to.is_final() && limits.has_backoff(),
             };
         }
         self.runs.join(&range);
@@ -291,24 +307,24 @@ impl SharePartition {
         }
         ranges.sort_unstable_by_key(|range| range.start);
         let parts = ranges.iter().flat_map(|range| {
-            self.runs
-                .from(range.start)
-                .take_while(|(first, _)| *first < range.end)
-                .filter_map(|(first, run)| {
-                    let Phase::Settling { to, count, .. } = run.phase else {
-                        return None;
-                    };
-                    let first = first.max(range.start);
-                    let last = run.end.min(range.end) - 1;
-                    Some(StateBatch {
-                        first,
-                        last,
-                        delivery: to,
-                        count,
-                    })
+            self.runs.within(range).filter_map(|(first, run)| {
+                let Phase::Settling { to, count, .. } = run.phase else {
+                    return None;
+                };
+                let first = first.max(range.start);
+                let last = run.end.min(range.end) - 1;
+                Some(StateBatch {
+                    first,
+                    last,
+                    delivery: to,
+                    count,
                 })
+            })
         });
-        let batches = merge_adjacent(parts);
+        let mut batches = merge_adjacent(parts);
+        if self.limits.has_backoff() {
+            batches = self.with_completed_neighbours(batches);
+        }
         let start = self.start;
         let complete = self.complete();
         self.pending.insert(ticket, ranges);
@@ -321,14 +337,35 @@ impl SharePartition {
         })
     }
 
-    /// Ends a write. After a failure the member holds the records until at least `locked_until`.
-    /// Returns whether a record is available.
+    /// Extends completed batches over their completed neighbours, and gives all the same state. The
+    /// stored state then has no gaps for aborted records, and merges like the runs.
+    fn with_completed_neighbours(&self, batches: Vec<StateBatch>) -> Vec<StateBatch> {
+        let completed = |offset| self.runs.at(offset).filter(|(_, run)| run.phase.is_final());
+        let mut end = self.start;
+        merge_adjacent(batches.into_iter().map(|mut batch| {
+            if batch.delivery.is_final() {
+                let before = completed(batch.first - 1);
+                let after = completed(batch.last + 1);
+                batch = StateBatch {
+                    first: before.map_or(batch.first, |(first, _)| first.max(end)),
+                    last: after.map_or(batch.last, |(_, run)| run.end - 1),
+                    delivery: Delivery::Archived,
+                    count: 0,
+                };
+            }
+            end = batch.last + 1;
+            batch
+        }))
+    }
+
+    /// Ends a write. Backoffs start at `from_ms`; after a failure the member holds the records at
+    /// least until then. Returns whether a record is available.
     fn complete_write(
         &mut self,
         ticket: Ticket,
         ranges: &[Range<i64>],
         is_stored: bool,
-        locked_until: u64,
+        from_ms: u64,
     ) -> bool {
         let mut is_available = false;
         for range in ranges {
@@ -338,6 +375,7 @@ impl SharePartition {
                     to,
                     count,
                     lock,
+                    backs_off,
                 } = &run.phase
                 else {
                     continue;
@@ -347,14 +385,18 @@ impl SharePartition {
                 }
                 let to = *to;
                 let count = *count;
-                if is_stored {
+                let backoff_end = self.limits.backoff_end(count, from_ms);
+                if let Some(until) = backoff_end.filter(|_| is_stored && *backs_off) {
+                    self.next_lock_expiry = self.next_lock_expiry.min(until);
+                    run.phase = Phase::Waiting(until);
+                } else if is_stored {
                     if !to.is_final() {
                         is_available = true;
                         self.search_from = self.search_from.min(first);
                     }
                     (run.count, run.phase) = (count, Phase::settled(to));
                 } else {
-                    let until = lock.until.max(locked_until);
+                    let until = lock.until.max(from_ms);
                     self.next_lock_expiry = self.next_lock_expiry.min(until);
                     run.phase = Phase::Acquired(Lock {
                         member: Arc::clone(&lock.member),
@@ -363,6 +405,7 @@ impl SharePartition {
                 }
             }
             self.runs.join(range);
+            self.forget_completed(range);
         }
         self.advance_start();
         is_available

@@ -388,7 +388,7 @@ impl ShareState {
             start,
             complete: update.complete,
             batches: overlay(&self.batches, &update.batches, start),
-            ..self.clone()
+            ..*self
         }
     }
 }

@@ -18,6 +18,8 @@ const LIMITS: Limits = Limits {
     deliveries_max: DELIVERIES_MAX,
     lock_ms: LOCK_MS,
     has_dead_letter_queue: true,
+    backoff_ms: 0,
+    backoff_max_ms: 0,
 };
 
 /// Records by offset. Reads return whole batches.

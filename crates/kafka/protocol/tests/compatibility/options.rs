@@ -187,6 +187,13 @@ pub const OPTIONS: &[Difference] = &[
     Difference {
         api: "DescribeConfigs",
         versions: "all",
+        field: "Results[32].Configs[share.retry.backoff.*]",
+        behavior: "additional options",
+        reason: "a released or expired record waits before its next delivery. In such a group the limit of record locks counts only unfinished records, and finished ones are stored as archived",
+    },
+    Difference {
+        api: "DescribeConfigs",
+        versions: "all",
         field: "Results[32].Configs[streams.*]",
         behavior: "no such options",
         reason: STREAMS,
