@@ -20,6 +20,7 @@ mod links;
 mod moves;
 mod offsets;
 mod producer;
+mod queues;
 mod reads;
 mod report;
 mod retention;

@@ -260,7 +260,10 @@ impl Router {
 
     /// After a failover the high watermark is only a lower bound until the followers have fetched
     /// (KIP-207), so a query or a restore that ended there would miss acknowledged records.
-    async fn wait_for_high_watermark(&self, handle: &PartitionHandle) -> Result<(), Failure> {
+    pub(crate) async fn wait_for_high_watermark(
+        &self,
+        handle: &PartitionHandle,
+    ) -> Result<(), Failure> {
         if handle.check_high_watermark().is_ok() {
             return Ok(());
         }

@@ -3,6 +3,7 @@
 use crate::Failure;
 use crate::conditional_appends::LastAppends;
 use crate::error::{partition_error, unavailable};
+use crate::queues::OpenQueues;
 use crate::waits::Waits;
 use futures::future::BoxFuture;
 use millstream_coordinator::Handle as Coordinator;
@@ -47,6 +48,7 @@ pub(crate) struct Shared {
     links: Arc<Links>,
     pub waits: Waits,
     pub last_appends: LastAppends,
+    pub queues: OpenQueues,
 }
 
 impl Deref for Router {
@@ -65,6 +67,7 @@ impl Router {
                 links,
                 waits: Waits::default(),
                 last_appends: LastAppends::default(),
+                queues: OpenQueues::default(),
                 deps,
             }),
             None,

@@ -9,6 +9,7 @@ use crate::healing::ReadIntact;
 use crate::links::{AppendAt, CopyOffsets, RaiseLogStart};
 use crate::moves::CatchUp;
 use crate::offsets::{Commit, Committed, DeleteOffsets};
+use crate::queues::{Acquire, CountMessages, DeleteQueue, PurgeMessages, SettleMessages};
 use crate::reads::{GetBounds, GetCompaction, GetEpochEnd, OffsetForTime, OffsetsAfter, Read};
 use crate::report::Batched;
 use crate::segments::ListSegments;
@@ -59,6 +60,11 @@ impl Router {
         handlers.add::<Traffic>(node);
         handlers.add::<Offload>(node);
         handlers.add::<AcceptLoss>(node);
+        handlers.add::<Acquire>(node);
+        handlers.add::<SettleMessages>(node);
+        handlers.add::<CountMessages>(node);
+        handlers.add::<PurgeMessages>(node);
+        handlers.add::<DeleteQueue>(node);
     }
 }
 

@@ -105,6 +105,7 @@ catalogue! {
     GaugeDef EXPORTER_BROKERS = "kafka_brokers", Count, [], "Registered brokers of the cluster.";
 
     GaugeDef SHARE_PARTITIONS = "millstream_share_partitions", Count, [], "Share partitions in memory. Unused ones are unloaded after a while.";
+    CounterDef QUEUE_EXPIRED = "millstream_queue_expired_total", Count, ["queue"], "Messages that retention removed before a worker deleted them, counted at the next use of the queue. For unread messages it counts offsets, which can include transaction markers.";
     GaugeDef FETCH_SESSIONS = "kafka_server_fetchsessioncache_numincrementalfetchsessions", Count, [], "Cached fetch sessions.";
     CounterDef FETCH_SESSION_EVICTIONS = "kafka_server_fetchsessioncache_incrementalfetchsessionevictions_total", Count, [], "Fetch sessions evicted from a full cache.";
 

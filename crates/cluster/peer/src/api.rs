@@ -17,7 +17,6 @@ pub(crate) enum LinkKind {
     Markers,
     Shares,
     Queues,
-    QueueWaits,
     Hosts,
 }
 
@@ -128,7 +127,6 @@ table! {
     CountMessages = 422 on Queues,
     PurgeMessages = 423 on Queues,
     DeleteQueue = 424 on Queues,
-    AwaitMessages = 425 on QueueWaits,
 
     // Task hosts and SQL engines.
     AskOwner = 500 on Hosts,

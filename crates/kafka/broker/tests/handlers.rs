@@ -28,6 +28,8 @@ mod log_dirs;
 mod node;
 #[path = "handlers/producing.rs"]
 mod producing;
+#[path = "handlers/queues.rs"]
+mod queues;
 #[path = "handlers/replicating.rs"]
 mod replicating;
 #[path = "handlers/share_client.rs"]

@@ -3,10 +3,13 @@
 
 use crate::error::Error;
 use millstream_group::deployment_of;
+use millstream_group::share::QUEUE_GROUP_PREFIX;
 
 pub(crate) fn check_group(group: &str) -> Result<(), Error> {
-    let Some((kind, _)) = deployment_of(group) else {
-        return Ok(());
+    let kind = match deployment_of(group) {
+        Some((kind, _)) => kind,
+        None if group.starts_with(QUEUE_GROUP_PREFIX) => "queue",
+        None => return Ok(()),
     };
     Err(Error::ReservedGroup {
         group: group.to_owned(),

@@ -72,6 +72,28 @@ impl Handle {
             .await
     }
 
+    /// Like [`Self::initialize_share`], with the share coordinator on any node.
+    ///
+    /// # Errors
+    /// As [`Self::initialize_share`].
+    pub async fn create_share(
+        &self,
+        key: &ShareKey,
+        state_epoch: i32,
+        start: i64,
+    ) -> Result<(), Error> {
+        let change = ShareRequest::Initialize { state_epoch, start };
+        self.inner.shares.change(key, change).await
+    }
+
+    /// Like [`Self::delete_share`], with the share coordinator on any node.
+    ///
+    /// # Errors
+    /// As [`Self::delete_share`].
+    pub async fn remove_share(&self, key: &ShareKey) -> Result<(), Error> {
+        self.inner.shares.change(key, ShareRequest::Delete).await
+    }
+
     /// Like [`Self::share_summary`], with the share coordinator on any node.
     ///
     /// # Errors
