@@ -145,7 +145,7 @@ pub async fn run(command: Queue) -> Result<(), Error> {
         }
         Verb::Alter { name, settings } => {
             let attributes = settings.attributes(&client).await?;
-            if attributes.is_null() {
+            if attributes == json!({}) {
                 let message = "nothing to change: add an option such as --visibility 5m";
                 return Err(Error::Usage(message.to_owned()));
             }
@@ -174,9 +174,9 @@ pub async fn run(command: Queue) -> Result<(), Error> {
 }
 
 impl Settings {
-    /// Returns the given options as SQS's attributes, or null if there are none.
+    /// Returns the given options as SQS's attributes.
     async fn attributes(&self, client: &Client) -> Result<Value, Error> {
-        let mut attributes = Value::Null;
+        let mut attributes = json!({});
         for (name, seconds) in [
             ("VisibilityTimeout", self.visibility),
             ("DelaySeconds", self.delay),
