@@ -51,9 +51,7 @@ impl Error {
     }
 
     pub(crate) fn nothing_to_accept(kind: &str) -> Self {
-        let message = format!(
-            "connector type {kind:?} has no warnings to accept: only database connectors have them"
-        );
+        let message = format!("connector type {kind:?} has no warnings to accept");
         Self::external(ErrorKind::Invalid, message)
     }
 

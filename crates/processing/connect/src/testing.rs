@@ -2,7 +2,7 @@
 //! deployments.
 //!
 //! A [`TestNode`] keeps its topics and deployments when its host stops, so a second
-//! [`TestNode::start`] is a restart. [`check_sink`] is the conformance suite of sinks.
+//! [`TestNode::start`] is a restart. [`check_sink`] and [`check_queue`] are the conformance suites.
 #![expect(
     clippy::unwrap_used,
     clippy::panic,
@@ -11,11 +11,13 @@
 )]
 
 mod process;
+mod queues;
 mod relay;
 mod server;
 mod sinks;
 
 pub use process::Process;
+pub use queues::{Queue, check_queue};
 pub use relay::Relay;
 pub use server::{Server, reserve_port};
 pub use sinks::{Compacted, Guarantees, Row, Target, check_sink};

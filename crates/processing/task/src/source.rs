@@ -116,9 +116,16 @@ pub trait SourceReader: Send {
         false
     }
 
-    /// Called when all records of the last poll are in the log, except for `refused`, so that the
-    /// reader can acknowledge them to their sender. Records with a position are not committed yet:
-    /// see [`SourceHandle::committed`].
+    /// Returns whether the input is a queue: it has no position, but repeats every message that
+    /// [`Self::appended`] has not acknowledged. The error policy then applies to refused records.
+    /// Other readers without a position report them to their sender.
+    fn is_queue(&self) -> bool {
+        false
+    }
+
+    /// Called when the records and dead letters of the last poll are in the log, except for
+    /// `refused`, so that the reader can acknowledge them to their sender. Records with a position
+    /// are not committed yet: see [`SourceHandle::committed`].
     async fn appended(&mut self, refused: &[RejectedRecord]) {
         let _ = refused;
     }

@@ -105,6 +105,17 @@ impl SourceHandle {
         self.job.board.update(|head| head.progress = Some(progress));
     }
 
+    /// Replaces the lasting warnings of a source without tables, which keeps them in its position.
+    pub fn show_warnings(&self, warnings: &[String]) {
+        let secrets = &self.job.plan.secrets;
+        let masked = Vec::from_iter(warnings.iter().map(|warning| secrets.mask_in(warning)));
+        let now = self.job.context.runtime.clock.now();
+        for warning in &masked {
+            self.progress.notice_once(warning.clone(), now);
+        }
+        self.progress.update(|task| task.warnings = masked);
+    }
+
     /// Shows an error in the source's status while the reader goes on. `None` removes it.
     pub fn show_error(&self, error: Option<&Error>) {
         let now = self.job.context.runtime.clock.now();
@@ -188,7 +199,11 @@ impl SourceHandle {
         Ok(keys)
     }
 
-    async fn commit(&self) -> Result<(), OperatorError> {
+    /// Commits the batches that the reader has returned. It returns only while the reader is polled.
+    ///
+    /// # Errors
+    /// The reader was replaced.
+    pub async fn commit(&self) -> Result<(), OperatorError> {
         let (request, committed) = oneshot::channel();
         if self.commit_requests.send(request).await.is_err() || committed.await.is_err() {
             let message = "the task has stopped this reader";

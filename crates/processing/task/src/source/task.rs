@@ -21,7 +21,6 @@ use futures::future::try_join_all;
 use millstream_record::Columns;
 use millstream_runtime::{Backoff, Shutdown};
 use millstream_types::{ErrorKind, TopicId};
-use serde_json::Value;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -314,8 +313,9 @@ impl SourceTask {
         let policy = self.job.plan.policy;
         self.commit.expect(batch.boundary);
         let has_position = batch.position.is_some();
-        // A batch has one position, so under this policy it is written completely or not at all.
-        let is_atomic = has_position && policy == ErrorPolicy::Fail;
+        let is_repeatable = has_position || reader.is_queue();
+        // A batch is repeated as a whole, so under this policy it is written completely or not at all.
+        let is_atomic = is_repeatable && policy == ErrorPolicy::Fail;
         if is_atomic && let Some(refused) = self.first_refusal(&batch).await? {
             return self.apply_policy(&[self.explain(&batch, &refused)?]).await;
         }
@@ -333,9 +333,7 @@ impl SourceTask {
         if is_atomic && let Some(refused) = refused.first() {
             return self.apply_policy(&[self.explain(&batch, refused)?]).await;
         }
-        reader.appended(&refused).await;
-        // A reader without a position has reported the refused records to their sender.
-        for refused in refused.iter().filter(|_| has_position) {
+        for refused in refused.iter().filter(|_| is_repeatable) {
             failures.push(self.explain(&batch, refused)?);
         }
         for failure in &mut failures {
@@ -347,6 +345,7 @@ impl SourceTask {
             Err(halt) if policy != ErrorPolicy::Fail => return Err(halt),
             applied => applied,
         };
+        reader.appended(&refused).await;
         if let Some(position) = batch.position.take() {
             self.commit.advance(position, &batch, has_records);
         }
@@ -456,12 +455,14 @@ impl SourceTask {
         let output = &batch.outputs[refused.output];
         let topic = self.job.output(output.topic)?;
         let key = output.records.keys.get(refused.record);
-        let position = batch.position.as_ref().unwrap_or(&Value::Null);
-        let mut place = format!(
-            "record {} of the batch that ends at {}",
-            refused.record + 1,
-            shortened(&position.to_string())
-        );
+        let mut place = match &batch.position {
+            Some(position) => format!(
+                "record {} of the batch that ends at {}",
+                refused.record + 1,
+                shortened(&position.to_string())
+            ),
+            None => "a message".to_owned(),
+        };
         if let Some(key) = key {
             let key = String::from_utf8_lossy(key).replace(char::is_control, "");
             place = format!("{place}, with the key {}", shortened(&key));

@@ -50,8 +50,8 @@ impl SourceReader for TransformedSource {
     async fn poll(&mut self) -> Result<SourceBatch, OperatorError> {
         let mut batch = self.inner.poll().await?;
         let fails = self.transform.policy == ErrorPolicy::Fail;
-        // A source without a position reports failures to their sender, and continues.
-        let stops = fails && batch.position.is_some();
+        // Any other source reports failures to their sender, and continues.
+        let stops = fails && (batch.position.is_some() || self.inner.is_queue());
         self.inputs.clear();
         self.rejected.clear();
         for (index, output) in batch.outputs.iter_mut().enumerate() {
@@ -66,7 +66,7 @@ impl SourceReader for TransformedSource {
                 let place = place(record, &topic, batch.position.as_ref());
                 let message = failure.message.clone();
                 if stops {
-                    // The batch has one position, so none of its records may be written.
+                    // The batch is repeated as a whole, so none of its records may be written.
                     let message = format!(
                         "{place}: {message}; no later record is read. Correct the function and resume the connector, or set its error policy to skip or dead-letter"
                     );
@@ -94,6 +94,10 @@ impl SourceReader for TransformedSource {
 
     fn has_end(&self) -> bool {
         self.inner.has_end()
+    }
+
+    fn is_queue(&self) -> bool {
+        self.inner.is_queue()
     }
 
     async fn appended(&mut self, refused: &[RejectedRecord]) {
