@@ -3,6 +3,8 @@
 
 #![cfg(test)]
 
+#[path = "sinks/conformance.rs"]
+mod conformance;
 #[path = "sinks/copies.rs"]
 mod copies;
 #[path = "sinks/differences.rs"]

@@ -1,8 +1,10 @@
 //! Runs the object-store sink with a folder through the task host: each record is in exactly one
-//! object, even after crashes; completion of objects; Parquet columns; records that do not fit; an
-//! unavailable store.
+//! object, even after crashes; completion of objects; Parquet columns; records that do not fit.
 
 #![cfg(test)]
+
+#[path = "object_store/conformance.rs"]
+mod conformance;
 
 use arrow::array::{Array, AsArray, RecordBatch};
 use arrow::compute::concat_batches;
@@ -223,37 +225,6 @@ async fn bytes_time_and_path_end_an_object() {
 }
 
 #[tokio::test]
-async fn after_a_crash_between_object_and_commit_no_record_is_in_two_objects() {
-    let node = Node::new().await;
-    let mut written = 0;
-    for round in 0..6 {
-        node.numbers(written, written + 35).await;
-        written += 35;
-        let host = node.start();
-        if round == 0 {
-            host.deploy(key(), node.spec(json!({"roll_records": 20}), "fail"))
-                .await
-                .unwrap();
-            until("its start is committed", || node.node.committed().is_some()).await;
-        }
-        node.topics
-            .fail_next(Operation::Commit, 1_000, ErrorKind::Unavailable);
-        let expected = written as i64;
-        until("all is in objects", || {
-            node.offsets().len() as i64 == expected
-        })
-        .await;
-        assert!(host.stop().await);
-        assert!(node.committed() < expected, "the commits failed");
-        node.topics.clear_faults();
-    }
-    let host = node.start();
-    until("all is committed", || node.committed() == written as i64).await;
-    assert_eq!(node.offsets(), (0..written as i64).collect::<Vec<_>>());
-    assert!(host.stop().await);
-}
-
-#[tokio::test]
 async fn a_schema_defines_the_columns_and_mismatches_are_dead_letters() {
     let node = Node::new().await;
     let schema = r#"{"type": "object", "properties": {"n": {"type": "integer"}, "s": {"type": "string"}}, "required": ["n"]}"#;
@@ -373,53 +344,6 @@ async fn json_lines_hold_one_value_a_line() {
         std::fs::read_to_string(node.folder.path().join(&objects[0])).unwrap(),
         "{\"a\": 1}\n2\n"
     );
-    assert!(host.stop().await);
-}
-
-#[tokio::test]
-async fn a_recreated_topic_conflicts_with_old_objects() {
-    for format in ["parquet", "json-lines"] {
-        let node = Node::new().await;
-        let host = node.start();
-        let settings = json!({"format": format, "path": "all", "roll_records": 2});
-        node.produce(&[(NEW_YEAR, b"1"), (NEW_YEAR, b"2")]).await;
-        host.deploy(key(), node.spec(settings.clone(), "fail"))
-            .await
-            .unwrap();
-        until("the object is there", || {
-            node.objects().len() == 1 && node.committed() == 2
-        })
-        .await;
-        host.delete(&key()).await.unwrap();
-        node.topics.delete_topic("t");
-        node.topics.create("t", 1, &BTreeMap::new()).await.unwrap();
-        node.produce(&[(NEW_YEAR, b"1"), (NEW_YEAR, b"3")]).await;
-        host.deploy(key(), node.spec(settings, "fail"))
-            .await
-            .unwrap();
-        let message = error_in_state(&host, State::Failed).await;
-        assert!(
-            message.contains("already exists with other records than those of topic \"t\""),
-            "{message}"
-        );
-        assert!(host.stop().await);
-    }
-}
-
-#[tokio::test]
-async fn an_unavailable_store_is_retried_without_loss() {
-    let node = Node::new().await;
-    let blocked = node.folder.path().join("blocked");
-    std::fs::write(&blocked, b"a file where a folder should be").unwrap();
-    node.numbers(0, 50).await;
-    let host = node.start();
-    let url = json!({"url": format!("file://{}", blocked.display()), "roll_records": 20});
-    host.deploy(key(), node.spec(url, "fail")).await.unwrap();
-    let message = error_in_state(&host, State::Retrying).await;
-    assert!(message.contains("could not use the folder"), "{message}");
-    std::fs::remove_file(&blocked).unwrap();
-    until("all is committed", || node.committed() == 50).await;
-    assert_eq!(node.offsets(), (0..50).collect::<Vec<_>>());
     assert!(host.stop().await);
 }
 

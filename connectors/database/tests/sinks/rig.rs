@@ -44,13 +44,16 @@ pub fn shared_server() -> Arc<Database> {
     server
 }
 
-pub fn node(schemas: &Arc<MemorySchemas>) -> TestNode {
-    let types = ConnectorTypes::default()
+pub fn types() -> ConnectorTypes {
+    ConnectorTypes::default()
         .with_source(PostgresSource)
         .with_source(MysqlSource)
         .with_sink(PostgresSink)
-        .with_sink(MysqlSink);
-    let mut node = TestNode::new(types);
+        .with_sink(MysqlSink)
+}
+
+pub fn node(schemas: &Arc<MemorySchemas>) -> TestNode {
+    let mut node = TestNode::new(types());
     node.schemas = schemas.clone();
     node.config.retry_min = Duration::from_millis(10);
     node.config.retry_max = Duration::from_millis(200);
@@ -101,8 +104,7 @@ impl Rig {
     }
 
     pub async fn compacted(&self, topic: &str) {
-        let configs = [("cleanup.policy".to_owned(), "compact".to_owned())].into();
-        self.node.topics.create(topic, 1, &configs).await.unwrap();
+        self.node.create_topic(topic, 1, true).await;
     }
 
     pub fn register(&self, subject: &str, schema: &str) {
@@ -222,18 +224,7 @@ impl Rig {
 
     /// Returns the offset and the reason of each dead letter.
     pub fn dead_letters(&self) -> Vec<(i64, String)> {
-        let records = self.node.topics.records("c-dead-letters", 0);
-        let header = |at, wanted: &str| {
-            let found = records.headers.get(at).find(|(name, _)| *name == wanted);
-            String::from_utf8(found.unwrap().1.unwrap().to_vec()).unwrap()
-        };
-        let letter = |at| {
-            (
-                header(at, "millstream.source.offset").parse().unwrap(),
-                header(at, "millstream.error"),
-            )
-        };
-        (0..records.len()).map(letter).collect()
+        self.node.dead_letters()
     }
 
     /// Runs statements. `|` separates the columns of the result, and `;` its rows.

@@ -7,7 +7,11 @@ use axum::extract::State as Shared;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
-use millstream_connect::testing::{key, merged, until, until_state};
+use millstream_connect::ConnectorTypes;
+use millstream_connect::testing::{
+    Compacted, Guarantees, Relay, Row, Target, check_sink, key, merged, until, until_state,
+};
+use millstream_connector_http::HttpSink;
 use millstream_record::Columns;
 use millstream_runtime::Runtime;
 use millstream_task::{ResetTo, State, Topics};
@@ -139,6 +143,56 @@ async fn sink(node: &Node, url: &str, settings: Value, errors: &str) {
     node.host.deploy(key(), spec).await.unwrap();
 }
 
+/// A receiver that drops requests with a known idempotency key.
+struct Relayed {
+    receiver: Receiver,
+    relay: Relay,
+}
+
+impl Target for Relayed {
+    fn spec(&self, _: &str) -> Value {
+        let url = format!("http://127.0.0.1:{}/", self.relay.port());
+        json!({"type": "http-sink", "settings": {"url": url}})
+    }
+
+    fn rows(&self, topic: &str) -> Vec<Row> {
+        let mut requests = self.receiver.accepted.lock().clone();
+        requests.retain(|(key, _)| key.starts_with(&format!("{topic}-")));
+        let bodies = requests.iter().map(|(_, body)| body);
+        let values = bodies.flat_map(|body| serde_json::from_str::<Vec<Value>>(body).unwrap());
+        let rows = values.filter(|value| !value.is_null());
+        rows.map(|row| Row::from_json(&row)).collect()
+    }
+
+    fn set_available(&mut self, is_available: bool) {
+        self.relay.set_open(is_available);
+    }
+
+    fn refused_value(&self, _: &str) -> Vec<u8> {
+        *self.receiver.rejected_text.lock() = Some("bad".to_owned());
+        br#""bad""#.to_vec()
+    }
+
+    fn guarantees(&self) -> Guarantees {
+        Guarantees {
+            compacted: Compacted::EveryRecord,
+            may_repeat: true,
+            ..Guarantees::default()
+        }
+    }
+}
+
+#[test]
+fn the_sink_conforms() {
+    let threads = tokio::runtime::Runtime::new().unwrap();
+    let receiver = Receiver::default();
+    *receiver.strict.lock() = true;
+    let url = threads.block_on(receiver.start(&Runtime::real()));
+    let relay = Relay::to(reqwest::Url::parse(&url).unwrap().port().unwrap());
+    let types = || ConnectorTypes::default().with_sink(HttpSink);
+    check_sink(types, &mut Relayed { receiver, relay });
+}
+
 #[tokio::test]
 async fn batches_arrive_in_order_with_idempotency_keys() {
     let node = Node::new();
@@ -184,31 +238,6 @@ async fn only_unaccepted_requests_are_retried() {
     assert_eq!(
         (status.state, *receiver.requests.lock()),
         (State::Running, 5)
-    );
-}
-
-#[tokio::test]
-async fn a_rejected_record_is_isolated_as_a_dead_letter() {
-    let node = Node::new();
-    let receiver = Receiver::default();
-    let url = receiver.start(&node.runtime).await;
-    *receiver.rejected_text.lock() = Some("bad".to_owned());
-    produce(&node, &["1", "2", "\"bad\"", "4", "not json", "5"]).await;
-    sink(&node, &url, json!({}), "dead-letter").await;
-    until("all is committed", || node.committed() == Some(6)).await;
-    assert_eq!(numbers(&receiver), [1, 2, 4, 5]);
-    let letters = node.topics.records("c-dead-letters", 0);
-    assert_eq!(node.values_of("c-dead-letters"), ["\"bad\"", "not json"]);
-    let cause = letters
-        .headers
-        .get(0)
-        .find(|(name, _)| *name == "millstream.error")
-        .unwrap()
-        .1
-        .unwrap();
-    assert_eq!(
-        cause,
-        b"the receiver responded with 422 Unprocessable Entity: I don't want it"
     );
 }
 
@@ -459,7 +488,11 @@ async fn single_requests_carry_values_unchanged() {
     .await;
     until("all is committed", || node.committed() == Some(3)).await;
     assert_eq!(receiver.bodies(), ["a b", "c"]);
-    assert_eq!(node.status().counts.records_failed, 1);
+    let status = node.status();
+    assert_eq!(status.counts.records_failed, 1);
+    let message = status.last_error.unwrap().message;
+    let reason = "the receiver responded with 422 Unprocessable Entity: I don't want it";
+    assert!(message.contains(reason), "{message}");
 }
 
 #[tokio::test]

@@ -1,6 +1,9 @@
 //! The `iceberg` sink against outside REST catalogs.
 
 use super::harness::{Lake, Reader, TIMEOUT};
+use millstream_connect::ConnectorTypes;
+use millstream_connect::testing::{Compacted, Guarantees, Relay, Row, Target, check_sink};
+use millstream_connector_iceberg::IcebergSink;
 use millstream_e2e::{Interactive, binary, clients_folder, eventually, run_program};
 use serde_json::{Value, json};
 use std::ops::Range;
@@ -63,6 +66,61 @@ fn assert_each_once(rows: &[Value]) {
     );
 }
 
+/// A catalog behind a relay.
+struct Tables<'a> {
+    lake: &'a Lake,
+    catalog: Value,
+    relay: Relay,
+}
+
+impl Target for Tables<'_> {
+    fn spec(&self, _: &str) -> Value {
+        let url = format!("http://127.0.0.1:{}", self.relay.port());
+        let settings = json!({"url": url, "namespace": "streams", "bearer_token": "fixed-token", "commit_ms": 20});
+        json!({"type": "iceberg", "settings": settings})
+    }
+
+    fn rows(&self, topic: &str) -> Vec<Row> {
+        let table = ["streams", topic];
+        let rows = self.lake.read_from(Reader::PyIceberg, &self.catalog, table);
+        rows.unwrap().iter().map(Row::from_json).collect()
+    }
+
+    fn set_available(&mut self, is_available: bool) {
+        self.relay.set_open(is_available);
+    }
+
+    fn needs_schema(&self) -> bool {
+        true
+    }
+
+    fn guarantees(&self) -> Guarantees {
+        Guarantees {
+            compacted: Compacted::Refused,
+            ..Guarantees::default()
+        }
+    }
+}
+
+#[test]
+fn the_sink_conforms() {
+    let lake = Lake::shared();
+    let server = Interactive::script("rest_catalog.py", &[&lake.s3().unwrap()]);
+    let mut catalog = started(&lake, &server);
+    catalog["token"] = json!("fixed-token");
+    let (_, port) = catalog["uri"].as_str().unwrap().rsplit_once(':').unwrap();
+    let relay = Relay::to(port.parse().unwrap());
+    let mut tables = Tables {
+        lake: &lake,
+        catalog,
+        relay,
+    };
+    check_sink(
+        || ConnectorTypes::default().with_sink(IcebergSink),
+        &mut tables,
+    );
+}
+
 #[test]
 fn each_record_arrives_once_with_every_login() {
     let mut lake = Lake::on_s3(&["task.commit.interval.ms=20"]);
@@ -85,7 +143,7 @@ fn each_record_arrives_once_with_every_login() {
         (
             "oauth",
             "oauth",
-            "--set connection=login --set commit_ms=50 --on-error dead-letter",
+            "--set connection=login --set commit_ms=50",
         ),
         (
             "flaky",
@@ -111,11 +169,10 @@ fn each_record_arrives_once_with_every_login() {
             round * 10 + 10,
         ));
     }
-    bad_records_and_new_columns(&lake, &catalog);
+    new_columns_arrive(&lake, &catalog);
 }
 
-fn bad_records_and_new_columns(lake: &Lake, catalog: &Value) {
-    lake.produce_with("oauth", &["--raw"], "{\"n\": \"text\"}\n");
+fn new_columns_arrive(lake: &Lake, catalog: &Value) {
     let wider = SCHEMA.replace(r#""n":"#, r#""added": {"type": "boolean"}, "n":"#);
     lake.register("oauth", "json", &wider);
     lake.produce(
@@ -129,12 +186,6 @@ fn bad_records_and_new_columns(lake: &Lake, catalog: &Value) {
             .all(|row| row["added"].as_bool() == (row["n"] == 10).then_some(true)),
         "{rows:?}"
     );
-    eventually("the bad record is a dead letter", TIMEOUT, || {
-        let letters = lake
-            .node
-            .run_if_alive(&["topic", "consume", "oauth-dead-letters"])?;
-        letters.contains("text").then_some(())
-    });
     let taken = "--set bearer_token=fixed-token --set table=oauth";
     let refusal = validation(lake, "flaky", catalog, taken);
     assert!(
