@@ -33,6 +33,7 @@ mod link;
 mod link_clients;
 mod listeners;
 mod migration;
+mod mqtt;
 mod numbers;
 mod opentofu;
 mod operations;

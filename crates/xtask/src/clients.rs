@@ -4,6 +4,8 @@
 use crate::command::passes;
 use crate::times;
 use std::fs;
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -46,6 +48,7 @@ pub fn install(root: &Path) -> Result<(), String> {
     install_java_program(&cache, &sources, "jdbc", "Jdbc")?;
     install_psql()?;
     install_databases()?;
+    install_brokers()?;
     install_kcat(&cache)?;
     install_iproute()?;
     install_chromium()
@@ -457,6 +460,39 @@ fn install_databases() -> Result<(), String> {
         install_package(package).map_err(|error| {
             format!("{error}\nthe tests of the database connectors need {package}: install it, or set {variable} to the folder with its `bin`")
         })?;
+    }
+    Ok(())
+}
+
+/// Installs Debian's Redis and Mosquitto. The tests start their own servers, so the services of the
+/// packages are neither started nor enabled.
+fn install_brokers() -> Result<(), String> {
+    const POLICY: &str = "/usr/sbin/policy-rc.d";
+    for (package, program, is_service) in [
+        ("redis-server", "redis-server", true),
+        ("mosquitto", "mosquitto", true),
+        ("mosquitto-clients", "mosquitto_pub", false),
+    ] {
+        let is_there = |name: PathBuf| Command::new(name).arg("--help").output().is_ok();
+        if is_there(program.into()) || is_there(Path::new("/usr/sbin").join(program)) {
+            continue;
+        }
+        // A machine that has a policy of its own keeps it.
+        let mut options = fs::File::options();
+        let created = options
+            .write(true)
+            .create_new(true)
+            .mode(0o755)
+            .open(POLICY);
+        let policy = created.and_then(|mut file| file.write_all(b"#!/bin/sh\nexit 101\n"));
+        let installed = install_package(package);
+        if policy.is_ok() {
+            fs::remove_file(POLICY).map_err(|error| format!("{POLICY}: {error}"))?;
+        }
+        installed.map_err(|error| format!("{error}\nthe tests need {package}: install it"))?;
+        if is_service {
+            passes(Command::new("/usr/sbin/update-rc.d").args([package, "disable"]))?;
+        }
     }
     Ok(())
 }

@@ -231,6 +231,11 @@ const LONG: &[Check] = &[
         "MILLSTREAM_SCALE=9 cargo test --workspace --test e2e crash::",
     ),
     Check(
+        "all-mqtt-kills",
+        "MILLSTREAM_SCALE=10 cargo test --workspace --test e2e -- --ignored --exact \
+         mqtt::no_acknowledged_message_is_lost_in_kills",
+    ),
+    Check(
         "all-mariadb-sink",
         "MILLSTREAM_SINK=mysql cargo test --workspace --test sinks",
     ),

@@ -30,6 +30,11 @@ const MOTO: &str = "moto_server";
 /// Command that runs a worker until it is stopped.
 const CELERY: &str = "celery";
 
+/// Command that runs an MQTT broker until it is stopped.
+const MOSQUITTO: &str = "mosquitto";
+/// Start of the command that reads its messages, which arrive a moment after they are published.
+const MQTT_QUERY: &str = "millstream topic consume readings";
+
 /// Command that runs a database until it is stopped. It prints a line when it is ready.
 const DATABASE: &str = "examples/postgres-to-postgres/database.sh";
 
@@ -40,7 +45,7 @@ const BUILDS: [&str; 2] = [
 ];
 
 /// Start of the queries of a sink's target. Rows arrive there a moment after their change, so these
-/// are the only commands that run again until their output matches.
+/// commands run again until their output matches.
 const TARGET_QUERY: &str = "psql postgres://app@localhost:5433/reports";
 const TARGET_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -108,13 +113,16 @@ exec '{python}/bin/duckdb' "$@"
             python = clients_folder().join("python").display()
         );
         write_script(&tools.join("duckdb"), &script);
+        // The root of a user namespace cannot become the user `mosquitto`.
+        let script = "#!/bin/bash\nPATH=/usr/sbin:${PATH#*:} exec mosquitto -c <(echo user root)\n";
+        write_script(&tools.join(MOSQUITTO), script);
         if std::env::var_os(crate::opentofu::VARIABLE).is_some() {
             crate::opentofu::write_command(&tools);
         }
         let path = format!("{}:{}", tools.display(), std::env::var("PATH").unwrap());
         let ports = std::fs::File::create(PORTS).unwrap();
         ports.lock().unwrap();
-        let network = Network::with_free(&[9092, 9080, 5432, 5433, 9000]);
+        let network = Network::with_free(&[9092, 9080, 5432, 5433, 9000, 1883]);
         let ports = matches!(network, Network::Host).then_some(ports);
         Self {
             network,
@@ -182,6 +190,11 @@ exec '{python}/bin/duckdb' "$@"
             [command] if command.starts_with(CELERY) => {
                 return self.start(&format!("exec {command} >&2"));
             }
+            [command] if command == MOSQUITTO => {
+                self.start(command);
+                let ready = "mosquitto_pub -t ready -n && echo ready";
+                return self.until_prints(ready, "ready", TARGET_TIMEOUT);
+            }
             [command] if command == DEMO => {
                 let mut process = self.spawn(command);
                 let output = BufReader::new(process.stdout.as_mut().unwrap());
@@ -198,7 +211,7 @@ exec '{python}/bin/duckdb' "$@"
                 assert!(ready.is_some(), "{place}: {}", self.log());
                 return self.others.push(process);
             }
-            [command] if command.starts_with(TARGET_QUERY) => {
+            [command] if command.starts_with(TARGET_QUERY) || command.starts_with(MQTT_QUERY) => {
                 return self.until_prints(command, expected.unwrap(), TARGET_TIMEOUT);
             }
             _ => {}

@@ -86,7 +86,7 @@ enum Verb {
         #[command(flatten)]
         wait: Wait,
     },
-    /// End the warnings that a database connector's tables and topics may differ, without a
+    /// End a connector's lasting warnings, such as that its tables and topics may differ, without a
     /// snapshot.
     Accept {
         /// The connector's name.

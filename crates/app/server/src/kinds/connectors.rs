@@ -14,6 +14,7 @@ pub fn types() -> ConnectorTypes {
         .with_source(millstream_connector_http::HttpSource)
         .with_source(millstream_connector_postgres::PostgresSource)
         .with_source(millstream_connector_mysql::MysqlSource)
+        .with_source(millstream_connector_mqtt::MqttSource)
         .with_source(millstream_link::LinkSource::default())
         .with_sink(millstream_connector_http::HttpSink)
         .with_sink(millstream_connector_mysql::MysqlSink)
