@@ -45,6 +45,7 @@ mod sdks;
 mod serializers;
 mod share_groups;
 mod sql_forms;
+mod sqs_api;
 mod sqs_workers;
 mod suites;
 mod tools;

@@ -19,6 +19,7 @@ pub const ACCESS_KEY_PREFIX: &str = "MSAK";
 /// Scheme in the header `Authorization` of a signed request.
 pub const SIGV4_SCHEME: &str = "AWS4-HMAC-SHA256";
 const ROOT_KEY_NAME: &str = "access-keys";
+const SERVICES: [&str; 2] = ["events", "sqs"];
 const CLOCK_SKEW_SECONDS_MAX: u64 = 300;
 /// Headers without whose signature a captured request could be used for something else.
 const REQUIRED_HEADERS: [&str; 2] = ["host", "x-amz-target"];
@@ -40,7 +41,7 @@ impl RootKey {
 #[derive(Debug, thiserror::Error)]
 pub enum SignatureError {
     #[error(
-        "the signature is incomplete: expected X-Amz-Date, and Authorization with a Credential for the service events, a Signature, and SignedHeaders that include host and x-amz-target"
+        "the signature is incomplete: expected X-Amz-Date, and Authorization with a Credential for the service events or sqs, a Signature, and SignedHeaders that include host and x-amz-target"
     )]
     Incomplete,
     #[error(
@@ -57,8 +58,10 @@ pub enum SignatureError {
     Mismatch,
 }
 
-/// A signed request `POST /`.
+/// A signed POST request without a query.
 pub struct SignedRequest<'a> {
+    /// A path without characters that need escaping.
+    pub path: &'a str,
     /// Headers with lower-case names.
     pub headers: &'a [(String, String)],
     pub body: &'a [u8],
@@ -67,7 +70,7 @@ pub struct SignedRequest<'a> {
 /// The parts of a signature, before it is verified.
 struct Claim {
     id: String,
-    /// `DATE/REGION/events/aws4_request`.
+    /// `DATE/REGION/SERVICE/aws4_request`.
     scope: String,
     date: String,
     seconds: i64,
@@ -148,12 +151,13 @@ impl SignedRequest<'_> {
         let names: Vec<&str> = signed.split(';').collect();
         let date = self.header("x-amz-date");
         let time = NaiveDateTime::parse_from_str(&date, "%Y%m%dT%H%M%SZ").ok()?;
-        let region = scope
+        let (_region, service) = scope
             .strip_prefix(date.get(..8)?)?
             .strip_prefix('/')?
-            .strip_suffix("/events/aws4_request")?;
+            .strip_suffix("/aws4_request")?
+            .split_once('/')?;
         // Repeated names would make the canonical request much larger than the request.
-        let is_complete = !region.contains('/')
+        let is_complete = SERVICES.contains(&service)
             && names.is_sorted_by(|a, b| a < b)
             && REQUIRED_HEADERS.iter().all(|name| names.contains(name));
         if !is_complete {
@@ -164,7 +168,8 @@ impl SignedRequest<'_> {
             .map(|name| format!("{name}:{}\n", self.header(name)))
             .collect();
         let canonical = format!(
-            "POST\n/\n\n{lines}\n{signed}\n{}",
+            "POST\n{}\n\n{lines}\n{signed}\n{}",
+            self.path,
             hex::encode(Sha256::digest(self.body))
         );
         Some(Claim {

@@ -1,7 +1,7 @@
 //! Named settings in the cluster's metadata that have no tasks, such as connections and webhooks.
 
 use crate::{Access, Caller};
-use millstream_bus::{Connection, Connections, Destination, Webhook};
+use millstream_bus::{Connection, Connections, Destination, Webhook, WorkQueue};
 use millstream_metadata::deployments::{DOCUMENT_PREFIX, Delete, Put};
 use millstream_metadata::{DeploymentKey, DeploymentRecord};
 use millstream_task::{Author, Error};
@@ -29,6 +29,10 @@ impl DocumentKind for Destination {
 
 impl DocumentKind for Webhook {
     const NOUN: &'static str = "webhook";
+}
+
+impl DocumentKind for WorkQueue {
+    const NOUN: &'static str = "queue";
 }
 
 /// A named spec. Stored: never rename its fields.
@@ -185,6 +189,10 @@ impl Connections for Access {
 
     fn destination(&self, name: &str) -> Option<Destination> {
         Some(self.document::<Destination>(name).ok()?.spec)
+    }
+
+    fn queue(&self, name: &str) -> Option<WorkQueue> {
+        Some(self.document::<WorkQueue>(name).ok()?.spec)
     }
 }
 

@@ -16,7 +16,7 @@ use utoipa::openapi::{
 const PARAMETERS: [(&str, &str); 8] = [
     (
         "name",
-        "Name of the topic, group, bus, user, token, connector type, project or deployment.",
+        "Name of the topic, group, bus, queue, user, token, connector type, project or deployment.",
     ),
     (
         "verb",

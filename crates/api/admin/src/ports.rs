@@ -7,7 +7,7 @@ use millstream_access::{Access, Caller};
 use millstream_connect::{ConnectorHost, ConnectorTypes};
 use millstream_operations::{
     Buses, Change, Cluster, Components, ComputedGauges, Condition, CreatedStream, Export, Format,
-    Groups, Problems, Proposal, QueryResult, Records, ResendHistory, Schemas, Tiering,
+    Groups, Problems, Proposal, QueryResult, Queues, Records, ResendHistory, Schemas, Tiering,
 };
 use millstream_runtime::Runtime;
 use millstream_schema::SchemaLookup;
@@ -36,6 +36,8 @@ pub struct Node {
     /// Dead letters that were sent again.
     pub resends: ResendHistory,
     pub groups: Arc<dyn Groups>,
+    /// Delivery state of work queues.
+    pub queues: Arc<dyn Queues>,
     /// Schema registry.
     pub schemas: Arc<dyn Schemas>,
     /// Schemas by subject and id, for the encoding of records.

@@ -1,7 +1,7 @@
 //! Conversion of results to HTTP responses. Only this file maps error kinds to the statuses of
 //! Millstream's own API.
 
-use crate::routes::eventbridge::{self, AwsError};
+use crate::routes::aws::{self, AwsError};
 use crate::routes::iceberg::{self, CatalogError};
 use axum::Json;
 use axum::body::{Body, Bytes, to_bytes};
@@ -58,7 +58,7 @@ pub fn error_response(path: &str, error: Error) -> Response {
     if crate::openapi::is_registry(path) {
         return crate::routes::registry::error_response(error);
     }
-    if path == eventbridge::PATH {
+    if aws::has_path(path) {
         return AwsError::from(error).into_response();
     }
     if iceberg::is_catalog(path) {

@@ -1,6 +1,7 @@
 //! The route handlers, one module per resource.
 
 mod alerts;
+pub mod aws;
 pub mod buses;
 mod cluster;
 mod connections;
@@ -9,7 +10,6 @@ mod delays;
 pub mod demo;
 mod deployments;
 mod documents;
-pub mod eventbridge;
 mod functions;
 mod groups;
 pub mod health;
@@ -19,6 +19,7 @@ mod links;
 pub mod oidc;
 mod permissions;
 mod projects;
+mod queues;
 mod records;
 pub mod registry;
 mod resend;
@@ -61,7 +62,8 @@ pub fn all() -> Api {
         .merge(alerts::routes())
         .merge(delays::routes())
         .merge(projects::routes())
-        .merge(eventbridge::routes())
+        .merge(queues::routes())
+        .merge(aws::routes())
         .merge(tier::routes())
         .merge(lake::routes())
         .merge(cluster::routes())

@@ -206,7 +206,8 @@ def bad_input():
     assert events.list_rules()["Rules"] == []
     events.put_rule(Name="r", EventPattern=PATTERN)
     for code, words, target in [
-        (invalid, "arn:aws:sqs", {"Arn": "arn:aws:sqs:eu-west-1:123456789012:q", "SqsParameters": {"MessageGroupId": "g"}}),
+        (invalid, "arn:aws:sns", {"Arn": "arn:aws:sns:eu-west-1:123456789012:t"}),
+        (invalid, "SqsParameters", {"Arn": "arn:aws:sqs:eu-west-1:123456789012:q", "SqsParameters": {"MessageGroupId": "g"}}),
         (invalid, "colour", {"Arn": TOPIC + "t", "InputTransformer": {"InputTemplate": '{"a": <colour>}'}}),
     ]:
         refused(code, words, events.put_targets, Rule="r", Targets=[{"Id": "a", **target}])

@@ -1,16 +1,21 @@
 //! Connections and API destinations, which the HTTP targets of many rules share.
 
+use crate::WorkQueue;
 use millstream_sender::Connection;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Port to the stored connections and destinations. It is called for each attempt of a delivery.
+/// Port to the stored connections, destinations and queues. It is called for each attempt of a
+/// delivery.
 pub trait Connections: Send + Sync + 'static {
     /// Returns a connection with its secrets.
     fn connection(&self, name: &str) -> Option<Connection>;
 
     /// Returns an API destination.
     fn destination(&self, name: &str) -> Option<Destination>;
+
+    /// Returns a work queue.
+    fn queue(&self, name: &str) -> Option<WorkQueue>;
 }
 
 /// An HTTP endpoint with a name.

@@ -44,6 +44,8 @@ pub enum Error {
     },
     #[error("bus {bus:?} does not exist; `millstream bus create {bus}` creates it")]
     NoBus { bus: String },
+    #[error("queue {queue:?} can't be a target: {reason}")]
+    Queue { queue: String, reason: &'static str },
     /// An entry of `PutEvents` lacks a field.
     #[error("{field} is required and must not be empty")]
     Required { field: &'static str },
@@ -132,6 +134,7 @@ impl Error {
             | Self::TooLarge { .. }
             | Self::Spec { .. }
             | Self::Field { .. }
+            | Self::Queue { .. }
             | Self::Loop { .. } => ErrorKind::Invalid,
             Self::NoBus { .. } => ErrorKind::NotFound,
             Self::Undelivered { .. } => ErrorKind::Conflict,

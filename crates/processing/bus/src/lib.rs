@@ -32,6 +32,7 @@ mod selector;
 mod spec;
 mod transform;
 mod webhook;
+mod work_queue;
 
 pub use alert::{AlertQueries, AlertRows, AlertSpec, Alerts, SYSTEM_BUS};
 pub use buses::{Accepted, Buses, Config};
@@ -48,3 +49,4 @@ pub use spec::{
 };
 pub use transform::Transform;
 pub use webhook::{SignatureScheme, Webhook, WebhookRequest};
+pub use work_queue::{RedrivePolicy, WorkQueue};

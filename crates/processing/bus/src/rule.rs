@@ -186,7 +186,7 @@ impl Rule {
         let [to] = <[Target; 1]>::try_from(spec.receivers()).map_err(|all| {
             self.invalid(
                 "target",
-                "one of topic, bus, http and destination",
+                "one of topic, bus, queue, http and destination",
                 all.len(),
             )
         })?;
@@ -200,7 +200,8 @@ impl Rule {
         match (&target.to, &self.input, &target.content) {
             (Target::Http(http), ..) => http.check(&self.name)?,
             (Target::Destination(call), ..) => Http::check_headers(&self.name, &call.headers)?,
-            (Target::Topic(_), ..) | (Target::Bus(_), Input::Bus(_), Content::Event) => {}
+            (Target::Topic(_) | Target::Queue(_), ..)
+            | (Target::Bus(_), Input::Bus(_), Content::Event) => {}
             (Target::Bus(bus), ..) => {
                 let expected = "another kind of target, because a bus takes only the unchanged events of a bus";
                 return Err(self.invalid("target.bus", expected, bus));

@@ -136,6 +136,7 @@ impl Rules {
             match &target.to {
                 Target::Topic(_) => {}
                 Target::Bus(bus) => drop(self.bus(bus)?),
+                Target::Queue(queue) => self.check_queue(queue)?,
                 to => drop(Endpoint::look_up(ports, to)?),
             }
             if let Content::Function(name) = &target.content {
@@ -146,6 +147,17 @@ impl Rules {
             }
         }
         Ok(())
+    }
+
+    fn check_queue(&self, name: &str) -> Result<(), Error> {
+        let queue = self.0.ports.connections.queue(name);
+        match crate::WorkQueue::refusal_of_rules(queue.as_ref()) {
+            None => Ok(()),
+            Some(reason) => Err(Error::Queue {
+                queue: name.to_owned(),
+                reason,
+            }),
+        }
     }
 
     fn bus(&self, bus: &str) -> Result<TopicView, Error> {

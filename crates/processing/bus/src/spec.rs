@@ -4,6 +4,7 @@ use crate::buses::Buses;
 use crate::connection::Destination;
 use crate::error::Error;
 use crate::transform::Transform;
+use crate::work_queue::WorkQueue;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use millstream_secret as secret;
 use millstream_task::StartAt;
@@ -71,7 +72,7 @@ pub enum Envelope {
     EventBridge,
 }
 
-/// A target: one of `topic`, `bus`, `http` and `destination`, with at most one of `input`,
+/// A target: one of `topic`, `bus`, `queue`, `http` and `destination`, with at most one of `input`,
 /// `input_path`, `transform` and `function`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -80,6 +81,7 @@ pub struct TargetSpec {
     pub id: String,
     pub topic: Option<String>,
     pub bus: Option<String>,
+    pub queue: Option<String>,
     pub http: Option<Http>,
     pub destination: Option<DestinationCall>,
     /// JSON text to send instead of the event.
@@ -134,6 +136,8 @@ pub enum Target {
     Http(Http),
     /// Another bus, unless the event has come from there.
     Bus(String),
+    /// A work queue, which must exist.
+    Queue(String),
     /// An API destination.
     Destination(DestinationCall),
 }
@@ -217,6 +221,7 @@ impl Target {
         match self {
             Self::Topic(topic) => Some(topic.clone()),
             Self::Bus(bus) => Some(Buses::topic(bus)),
+            Self::Queue(queue) => Some(WorkQueue::own_topic(queue)),
             Self::Http(_) | Self::Destination(_) => None,
         }
     }
@@ -229,6 +234,7 @@ impl TargetSpec {
         let all = [
             self.topic.clone().map(Target::Topic),
             self.bus.clone().map(Target::Bus),
+            self.queue.clone().map(Target::Queue),
             self.http.clone().map(Target::Http),
             self.destination.clone().map(Target::Destination),
         ];
@@ -249,6 +255,7 @@ impl RuleSpec {
             None => return self.targets.clone(),
             Some(Target::Topic(topic)) => short.topic = Some(topic),
             Some(Target::Bus(bus)) => short.bus = Some(bus),
+            Some(Target::Queue(queue)) => short.queue = Some(queue),
             Some(Target::Http(http)) => short.http = Some(http),
             Some(Target::Destination(call)) => short.destination = Some(call),
         }

@@ -5,8 +5,8 @@
 use crate::middleware::authorization::{Permission, Policies};
 use crate::ports::Node;
 use crate::response::{error_response, read_body};
+use crate::routes::aws::{self, AwsError};
 use crate::routes::buses::header_texts;
-use crate::routes::eventbridge::{self, AwsError};
 use crate::routes::iceberg::{self, CatalogError};
 use axum::Extension;
 use axum::body::Body;
@@ -17,7 +17,8 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use millstream_access::{Access, Caller, Identity, SIGV4_SCHEME, SignedRequest};
+use millstream_access::{Access, Caller, Identity, SIGV4_SCHEME, SignatureError, SignedRequest};
+use millstream_runtime::Slot;
 use millstream_task::Error;
 use millstream_types::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr};
@@ -44,6 +45,12 @@ pub trait ClientConnection: Send + Sync + 'static {
     /// # Errors
     /// `Throttled` if the user has its share of the connections.
     fn assign(&self, caller: &Caller) -> Result<(), Error>;
+
+    /// Takes one of the slots for requests that wait long, unless the caller has its share.
+    fn long_poll(&self, caller: &Caller) -> Option<Slot>;
+
+    /// Returns whether the server stops, and waits for the current response.
+    fn is_ending(&self) -> bool;
 }
 
 /// Authenticates the request of a client. Public routes ignore wrong credentials, such as an
@@ -56,7 +63,7 @@ pub async fn authenticate_client(
 ) -> Response {
     let (mut parts, mut body) = request.into_parts();
     let is_public = matches!(policies.of(&parts).permission, Permission::Public);
-    let identified = match check_signature(&node.access, &peer, &parts, &mut body).await {
+    let identified = match check_signature(&node, &peer, &parts, &mut body).await {
         Ok(Some(caller)) => Ok(caller),
         Ok(None) => identify(&node.access, &peer, &parts).await,
         Err(error) => return error.into_response(),
@@ -68,7 +75,10 @@ pub async fn authenticate_client(
     };
     // Health checks and logins do not count against a share.
     if !is_public && let Err(error) = peer.connection.assign(&caller) {
-        let mut response = error_response(parts.uri.path(), error);
+        let mut response = match aws::is_message_request(&parts.headers) {
+            true => aws::sqs_error_response(error.into()),
+            false => error_response(parts.uri.path(), error),
+        };
         response
             .headers_mut()
             .insert(header::CONNECTION, HeaderValue::from_static("close"));
@@ -140,26 +150,34 @@ pub fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
         .find_map(|pair| pair.trim().strip_prefix(name)?.strip_prefix('='))
 }
 
-/// Authenticates a signed request to EventBridge's API. Returns `None` for all other requests.
+/// Authenticates a signed request to AWS's APIs. Returns `None` for all other requests.
 async fn check_signature(
-    access: &Arc<Access>,
+    node: &Node,
     peer: &Peer,
     request: &Parts,
     body: &mut Body,
 ) -> Result<Option<Caller>, AwsError> {
+    let access = &node.access;
     let authorization = request.headers.get(header::AUTHORIZATION);
     let is_signed =
         authorization.is_some_and(|value| value.as_bytes().starts_with(SIGV4_SCHEME.as_bytes()));
-    if !is_signed || request.uri.path() != eventbridge::PATH || !access.needs_login() {
+    if !is_signed || !aws::has_path(request.uri.path()) || !access.needs_login() {
         return Ok(None);
     }
-    let bytes = read_body(std::mem::take(body), eventbridge::BODY_BYTES_MAX).await?;
+    let bytes = read_body(std::mem::take(body), aws::BODY_BYTES_MAX).await?;
     let headers = header_texts(&request.headers)?;
     let signed = SignedRequest {
+        path: request.uri.path(),
         headers: &headers,
         body: &bytes,
     };
-    let caller = access.check_signature(&signed, peer.address)?;
+    let mut checked = access.check_signature(&signed, peer.address);
+    let is_unknown = matches!(checked, Err(SignatureError::UnknownKey));
+    if is_unknown && aws::is_message_request(&request.headers) {
+        node.forwarding.catch_up().await;
+        checked = access.check_signature(&signed, peer.address);
+    }
+    let caller = checked?;
     *body = Body::from(bytes);
     Ok(Some(caller))
 }

@@ -11,6 +11,7 @@ use crate::api::MediaTypes;
 use crate::hosts::{Hosts, host_of};
 use crate::ports::Node;
 use crate::response::error_response;
+use crate::routes::aws::refuse_xml_protocol;
 use axum::body::HttpBody;
 use axum::extract::{MatchedPath, Request, State};
 use axum::http::{HeaderMap, Method, Uri, header};
@@ -49,7 +50,8 @@ pub async fn refuse_cross_site(
     };
     match origin.check(&node.hosts, expected) {
         Ok(()) => next.run(request).await,
-        Err(error) => error_response(request.uri().path(), error),
+        Err(error) => refuse_xml_protocol(request.headers())
+            .unwrap_or_else(|| error_response(request.uri().path(), error)),
     }
 }
 

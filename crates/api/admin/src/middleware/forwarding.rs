@@ -5,7 +5,7 @@
 use crate::middleware::authentication;
 use crate::ports::Node;
 use crate::response::error_response;
-use crate::routes::{DEPLOYMENT_PATHS, session};
+use crate::routes::{DEPLOYMENT_PATHS, aws, session};
 use async_trait::async_trait;
 use axum::Extension;
 use axum::extract::{Request, State};
@@ -84,7 +84,9 @@ pub trait Connection: Send {
 
 /// Brings the metadata up to date before the request reads them.
 pub async fn catch_up(State(node): State<Arc<Node>>, request: Request, next: Next) -> Response {
-    if !LOCAL_PATHS.contains(&request.uri().path()) {
+    let path = request.uri().path();
+    let is_deferred = aws::has_path(path) && aws::is_message_request(request.headers());
+    if !is_deferred && !LOCAL_PATHS.contains(&path) {
         node.forwarding.catch_up().await;
     }
     next.run(request).await

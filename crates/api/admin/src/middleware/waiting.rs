@@ -3,6 +3,7 @@
 
 use crate::ports::Node;
 use crate::response::ApiError;
+use crate::routes::aws;
 use axum::extract::{Request, State};
 use axum::http::{Method, StatusCode};
 use axum::middleware::Next;
@@ -13,12 +14,12 @@ use std::sync::Arc;
 pub async fn postpone(State(node): State<Arc<Node>>, request: Request, next: Next) -> Response {
     let path = request.uri().path();
     let is_write = request.method() == Method::POST && !path.starts_with("/v1/tier/");
-    // EventBridge's API has no status 404.
-    let is_eventbridge = path == "/";
+    // AWS's APIs report a missing resource with another status.
+    let is_aws = aws::has_path(path);
     let Some(error) = node.tier.check_not_waiting().err().filter(|_| is_write) else {
         return next.run(request).await;
     };
-    if !is_eventbridge {
+    if !is_aws {
         let response = next.run(request).await;
         if response.status() != StatusCode::NOT_FOUND {
             return response;

@@ -73,6 +73,17 @@ impl Decoder {
         json!({"key": key, "value": value, "headers": headers})
     }
 
+    /// Returns a key as JSON if it has a schema, and otherwise as it is stored.
+    pub fn readable_key<'a>(&mut self, key: &'a [u8]) -> Cow<'a, [u8]> {
+        self.form_of_key(key).map_or(key.into(), |form| form.json)
+    }
+
+    /// Like [`Self::readable_key`], for a value.
+    pub fn readable_value<'a>(&mut self, value: &'a [u8]) -> Cow<'a, [u8]> {
+        self.form_of_value(value)
+            .map_or(value.into(), |form| form.json)
+    }
+
     /// Decodes a key. Only keys with the registry's prefix have a schema.
     pub(super) fn key<'a>(&mut self, key: Option<&'a [u8]>) -> ResponseContent<'a> {
         self.decode_content(key, None)

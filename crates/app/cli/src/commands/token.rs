@@ -30,7 +30,7 @@ enum Verb {
         /// The lifetime in days [default: unlimited].
         #[arg(long)]
         days: Option<u16>,
-        /// Create an access key for AWS's SDKs, which is valid only for EventBridge's API.
+        /// Create an access key for AWS's SDKs, which is valid only for the APIs of EventBridge and SQS.
         #[arg(long)]
         aws: bool,
     },

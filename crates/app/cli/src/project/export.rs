@@ -97,10 +97,28 @@ struct Exporter<'a> {
 }
 
 impl<'a> Exporter<'a> {
+    /// A queue could not be created where a project has made its topic.
+    async fn leave_out_queues(&mut self, topics: &mut Vec<&str>) -> Result<(), Error> {
+        for queue in rows(self.survey.client.get("/v1/queues").await?) {
+            self.warnings.push(format!(
+                "queue {} is not exported, because projects have no queues: create it with `millstream queue create`",
+                queue["name"]
+            ));
+            if let (Some(own), true) = (queue["topic"].as_str(), queue["own_topic"] == true) {
+                let delayed = format!("{own}.delayed");
+                topics.retain(|name| *name != own && !name.starts_with(&delayed));
+            }
+        }
+        Ok(())
+    }
+
     async fn topics(&mut self) -> Result<(), Error> {
         let listed = rows(self.survey.client.get("/v1/topics").await?);
         let mut names = Vec::from_iter(listed.iter().filter_map(|row| row["name"].as_str()));
         names.retain(|name| !internal_topics::is_hidden(name));
+        if self.members.is_none() {
+            self.leave_out_queues(&mut names).await?;
+        }
         let requests = names.iter().map(|name| self.survey.stored_topic(name));
         let topics = in_parallel(requests.collect()).await?;
         for (name, topic) in names.into_iter().zip(topics) {

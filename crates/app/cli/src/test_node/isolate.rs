@@ -84,8 +84,23 @@ fn for_one_node(topic: &mut Value) {
     }
 }
 
-/// Replaces each HTTP target of a rule by the topic `sent.RULE.TARGET`.
+/// Replaces a target that is a queue by the topic of that queue.
+fn write_to_queue_topic(target: &mut Value) {
+    if let Some(fields) = target.as_object_mut()
+        && let Some(Value::String(queue)) = fields.remove("queue")
+    {
+        fields.insert("topic".to_owned(), format!("queue.{queue}").into());
+    }
+}
+
+/// Replaces each HTTP target of a rule by the topic `sent.RULE.TARGET`, and each queue by its
+/// topic.
 fn send_to_topics(rule: &str, spec: &mut Value) {
+    spec.get_mut("target")
+        .into_iter()
+        .for_each(write_to_queue_topic);
+    let targets = spec.get_mut("targets").and_then(Value::as_array_mut);
+    targets.into_iter().flatten().for_each(write_to_queue_topic);
     let is_http = |target: &Value| HTTP_FIELDS.iter().any(|field| !target[field].is_null());
     if is_http(&spec["target"]) {
         spec["target"] = json!({"topic": format!("sent.{rule}.default")});

@@ -2,7 +2,7 @@
 
 use super::address_quota::{AddressLimit, AddressQuota};
 use super::admission::{Admission, Ticket};
-use super::http_client::HttpClient;
+use super::http_client::{HttpClient, Shares};
 use super::http_listeners::HttpListeners;
 use crate::Settings;
 use arc_swap::ArcSwap;
@@ -17,7 +17,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use millstream_admin::{Hosts, Node as Api, Peer};
 use millstream_net::Tls;
-use millstream_runtime::{Clock, Runtime, Slots, Tasks};
+use millstream_runtime::{Clock, Runtime, Tasks};
 use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::Arc;
@@ -230,11 +230,7 @@ fn serve_router(
     let server = Arc::new(Server {
         service,
         tls,
-        // The last quarter is for the reserve of administrators, logins and health checks.
-        slots: Slots::new(
-            connections_max - connections_max / 4,
-            "HTTP connections of users",
-        ),
+        shares: Shares::new(connections_max),
         addresses: AddressQuota::new("http.max.connections.per.ip", limit, runtime.clock.clone()),
         tasks: tasks.clone(),
         clock: runtime.clock.clone(),
@@ -251,7 +247,7 @@ fn serve_router(
 struct Server {
     service: SwappableRouter,
     tls: Option<Arc<Tls>>,
-    slots: Slots,
+    shares: Shares,
     addresses: AddressQuota,
     tasks: Tasks,
     clock: Arc<dyn Clock>,
@@ -296,7 +292,11 @@ impl Server {
         // Send small responses immediately. If setting the option fails, the connection is already
         // closed, and the first read reports it.
         let _ = stream.set_nodelay(true);
-        let client = Arc::new(HttpClient::new(ticket, self.slots.clone()));
+        let client = Arc::new(HttpClient::new(
+            ticket,
+            self.shares.clone(),
+            self.tasks.shutdown(),
+        ));
         let service = |principal| {
             SwappableRouter(
                 self.service.0.clone(),

@@ -3,16 +3,37 @@
 use super::admission::Ticket;
 use millstream_access::Caller;
 use millstream_admin::ClientConnection;
-use millstream_runtime::{Slot, Slots};
+use millstream_runtime::{Shutdown, Slot, Slots};
 use millstream_task::Error;
 use millstream_types::ErrorKind;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use tokio::sync::watch;
 
+/// The limits of a listener that its users share.
+#[derive(Clone)]
+pub struct Shares {
+    connections: Slots,
+    long_polls: Slots,
+}
+
+impl Shares {
+    pub fn new(connections_max: usize) -> Self {
+        Self {
+            // The last quarter is for the reserve of administrators, logins and health checks.
+            connections: Slots::new(
+                connections_max - connections_max / 4,
+                "HTTP connections of users",
+            ),
+            long_polls: Slots::new(connections_max / 2, "long polls"),
+        }
+    }
+}
+
 pub struct HttpClient {
     ticket: Arc<Ticket>,
-    slots: Slots,
+    shares: Shares,
+    shutdown: Shutdown,
     /// Name and slot of the user.
     slot: Mutex<Option<(String, Slot)>>,
     /// Caller of the last request. A proxy sends the requests of many users over one connection.
@@ -20,10 +41,11 @@ pub struct HttpClient {
 }
 
 impl HttpClient {
-    pub fn new(ticket: Arc<Ticket>, slots: Slots) -> Self {
+    pub fn new(ticket: Arc<Ticket>, shares: Shares, shutdown: Shutdown) -> Self {
         Self {
             ticket,
-            slots,
+            shares,
+            shutdown,
             slot: Mutex::default(),
             caller: watch::Sender::new(None),
         }
@@ -50,16 +72,28 @@ impl ClientConnection for HttpClient {
         if slot.is_none()
             && let Some(claimant) = caller.claimant()
         {
-            let taken = self.slots.take(Some(&claimant)).map_err(|refusal| {
-                Error::new(
-                    ErrorKind::Throttled,
-                    format!("{refusal}; close some, or use them for several requests"),
-                )
-            })?;
+            let taken = self
+                .shares
+                .connections
+                .take(Some(&claimant))
+                .map_err(|refusal| {
+                    Error::new(
+                        ErrorKind::Throttled,
+                        format!("{refusal}; close some, or use them for several requests"),
+                    )
+                })?;
             *slot = Some((claimant.user, taken));
         }
         self.ticket.logged_in();
         self.caller.send_replace(Some(caller.clone()));
         Ok(())
+    }
+
+    fn long_poll(&self, caller: &Caller) -> Option<Slot> {
+        self.shares.long_polls.take(caller.claimant().as_ref()).ok()
+    }
+
+    fn is_ending(&self) -> bool {
+        self.shutdown.is_requested()
     }
 }

@@ -318,6 +318,7 @@ pub fn start(runtime: &Runtime, parts: &Parts, links: &Links) -> Result<Processi
         cluster,
         topics,
         groups: Arc::new(log.clone()),
+        queues: Arc::new(log.clone()),
         resends: Default::default(),
         lookup: schemas.clone(),
         schemas,

@@ -59,7 +59,9 @@ impl Endpoint {
                     ..Self::of(found.into())
                 }
             }
-            Target::Topic(name) | Target::Bus(name) => return Err(missing("endpoint", name)),
+            Target::Topic(name) | Target::Bus(name) | Target::Queue(name) => {
+                return Err(missing("endpoint", name));
+            }
         };
         if let Some(name) = &endpoint.http.connection {
             let found = ports.connections.connection(name);

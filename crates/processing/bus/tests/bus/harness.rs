@@ -41,6 +41,10 @@ impl Connections for Named {
     fn destination(&self, name: &str) -> Option<Destination> {
         serde_json::from_value(self.0.lock()[name].clone()).ok()
     }
+
+    fn queue(&self, _name: &str) -> Option<millstream_bus::WorkQueue> {
+        None
+    }
 }
 
 #[async_trait::async_trait]

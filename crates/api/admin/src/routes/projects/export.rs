@@ -8,7 +8,7 @@ use crate::response::ApiResult;
 use crate::route_doc::RouteDoc;
 use axum::Json;
 use axum::extract::State;
-use millstream_bus::SYSTEM_BUS;
+use millstream_bus::{SYSTEM_BUS, WorkQueue};
 use millstream_metadata::{Image, Record, links};
 use millstream_operations::{Export, ExportedObject};
 use millstream_secret::SECRET_PREFIX;
@@ -33,6 +33,10 @@ async fn export(State(node): State<Arc<Node>>) -> ApiResult<Json<Export>> {
     let objects = &mut export.objects;
     // Alerts create this bus by themselves.
     objects.retain(|one| one.kind != ObjectKind::Bus.noun() || one.name != SYSTEM_BUS);
+    // Projects have no queues, and a queue creates its delay.
+    let queues = node.access.document_names::<WorkQueue>();
+    let topics = Vec::from_iter(queues.iter().map(|name| WorkQueue::own_topic(name)));
+    objects.retain(|one| one.kind != DeploymentKind::Delay.as_str() || !topics.contains(&one.name));
     let image = node.schemas.image();
     for object in objects {
         if object.kind == links::KIND {

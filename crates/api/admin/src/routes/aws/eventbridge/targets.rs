@@ -4,8 +4,9 @@
 use super::arn::{Arn, unsupported};
 use super::paging::Listing;
 use super::{Answer, AwsError, Call, items, remove_nulls};
+use crate::routes::queues::Queue;
 use millstream_access::Right;
-use millstream_bus::Buses;
+use millstream_bus::{Buses, WorkQueue};
 use millstream_task::Deployment;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -55,6 +56,7 @@ impl Call {
                 self.caller.require(Right::Write(&Buses::topic(bus)))?;
                 self.create_if_default(bus).await?;
             }
+            self.check_dead_letter_queue(&target["labels"]["DeadLetterConfig"])?;
         }
         let mut targets = items(&rule.spec["targets"]).to_vec();
         targets.retain(|old| added.iter().all(|new| new["id"] != old["id"]));
@@ -96,6 +98,22 @@ impl Call {
         )
     }
 
+    /// The rule knows its dead-letter queue only as a topic, which it would create.
+    fn check_dead_letter_queue(&self, config: &Value) -> Answer<()> {
+        let Some(Arn::Queue(name)) = config["Arn"].as_str().and_then(Arn::parse) else {
+            return Ok(());
+        };
+        self.caller
+            .require(Right::Write(&WorkQueue::own_topic(name)))?;
+        let spec = Queue::find(&self.node, name).map(|queue| queue.document.spec);
+        match WorkQueue::refusal_of_rules(spec.as_ref()) {
+            None => Ok(()),
+            Some(reason) => Err(AwsError::invalid(format!(
+                "queue {name:?} can't take dead letters: {reason}"
+            ))),
+        }
+    }
+
     async fn set_targets(&self, rule: &Deployment, mut targets: Vec<Value>) -> Answer {
         targets.sort_by(|a, b| a["id"].as_str().cmp(&b["id"].as_str()));
         let mut spec = rule.spec.clone();
@@ -114,6 +132,7 @@ fn spec_of(given: &Value) -> Answer {
     let (kind, receiver) = match Arn::parse(arn) {
         Some(Arn::Topic(name)) => ("topic", json!(name)),
         Some(Arn::Bus(name)) => ("bus", json!(name)),
+        Some(Arn::Queue(name)) => ("queue", json!(name)),
         Some(Arn::Destination(name)) => (
             "destination",
             json!({"name": name, "headers": http["HeaderParameters"],
@@ -125,6 +144,7 @@ fn spec_of(given: &Value) -> Answer {
                 &[
                     Arn::Topic("NAME"),
                     Arn::Bus("NAME"),
+                    Arn::Queue("NAME"),
                     Arn::Destination("NAME"),
                 ],
             ));
@@ -161,10 +181,11 @@ fn spec_of(given: &Value) -> Answer {
     Ok(spec)
 }
 
-fn topic_name(arn: &str) -> Answer<&str> {
+fn topic_name(arn: &str) -> Answer<String> {
     match Arn::parse(arn) {
-        Some(Arn::Topic(name)) => Ok(name),
-        _ => Err(unsupported(arn, &[Arn::Topic("NAME")])),
+        Some(Arn::Topic(name)) => Ok(name.to_owned()),
+        Some(Arn::Queue(name)) => Ok(WorkQueue::own_topic(name)),
+        _ => Err(unsupported(arn, &[Arn::Topic("NAME"), Arn::Queue("NAME")])),
     }
 }
 

@@ -5,7 +5,8 @@ use super::{Answer, AwsError};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-const LIMIT_MAX: usize = 100;
+/// Name, given value and maximum of the parameter that limits a page.
+type Limit = (&'static str, Option<usize>, usize);
 
 /// Input of all operations that list.
 #[derive(Default, Deserialize)]
@@ -16,9 +17,11 @@ pub struct Listing {
     pub target_arn: String,
     pub connection_arn: Option<String>,
     pub connection_state: Option<String>,
+    #[serde(alias = "QueueNamePrefix")]
     name_prefix: String,
     next_token: String,
     limit: Option<usize>,
+    max_results: Option<usize>,
 }
 
 impl Listing {
@@ -30,10 +33,30 @@ impl Listing {
         all: impl Iterator<Item = (&'a str, T)>,
         row: impl Fn(T) -> Option<Value>,
     ) -> Answer {
-        let limit = self.limit.unwrap_or(LIMIT_MAX);
-        if !(1..=LIMIT_MAX).contains(&limit) {
+        self.limited_page(("Limit", self.limit, 100), field, all, row)
+    }
+
+    /// Like [`Self::page`], with SQS's limit.
+    pub fn page_of_queues<'a, T>(
+        &self,
+        field: &str,
+        all: impl Iterator<Item = (&'a str, T)>,
+        row: impl Fn(T) -> Option<Value>,
+    ) -> Answer {
+        self.limited_page(("MaxResults", self.max_results, 1_000), field, all, row)
+    }
+
+    fn limited_page<'a, T>(
+        &self,
+        (parameter, given, most): Limit,
+        field: &str,
+        all: impl Iterator<Item = (&'a str, T)>,
+        row: impl Fn(T) -> Option<Value>,
+    ) -> Answer {
+        let limit = given.unwrap_or(most);
+        if !(1..=most).contains(&limit) {
             return Err(AwsError::invalid(format!(
-                "Limit is {limit}: expected 1 to {LIMIT_MAX}"
+                "{parameter} is {limit}: expected 1 to {most}"
             )));
         }
         let after = hex::decode(&self.next_token).map_err(|_| {

@@ -16,6 +16,7 @@ pub enum Arn<'a> {
     Connection(&'a str),
     Destination(&'a str),
     Topic(&'a str),
+    Queue(&'a str),
 }
 
 impl<'a> Arn<'a> {
@@ -24,6 +25,9 @@ impl<'a> Arn<'a> {
         let ["arn", _, service, _, _, resource] = parts[..] else {
             return None;
         };
+        if service == "sqs" {
+            return Some(Self::Queue(resource));
+        }
         let (kind, path) = resource.split_once('/')?;
         match (service, kind) {
             ("events", "event-bus") => Some(Self::Bus(path)),
@@ -56,6 +60,7 @@ impl<'a> Arn<'a> {
                 format!("arn:aws:events:{REGION}:{ACCOUNT}:api-destination/{name}/{ID}")
             }
             Self::Topic(name) => format!("arn:aws:kafka:{REGION}:{ACCOUNT}:topic/{name}"),
+            Self::Queue(name) => format!("arn:aws:sqs:{REGION}:{ACCOUNT}:{name}"),
         }
     }
 }

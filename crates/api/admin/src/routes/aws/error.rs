@@ -1,6 +1,6 @@
-//! Errors with EventBridge's names and statuses.
+//! Errors of AWS's APIs. They have EventBridge's names and statuses, which `sqs` translates.
 
-use super::CONTENT_TYPE;
+use super::eventbridge::CONTENT_TYPE;
 use crate::response::ApiError;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -9,9 +9,13 @@ use millstream_task::Error;
 use millstream_types::ErrorKind;
 use serde_json::json;
 
-const CONFLICT: &str = "ConcurrentModificationException";
+pub const CONFLICT: &str = "ConcurrentModificationException";
+pub const DENIED: &str = "AccessDeniedException";
+pub const INTERNAL: &str = "InternalException";
+pub const NOT_FOUND: &str = "ResourceNotFoundException";
+pub const THROTTLED: &str = "ThrottlingException";
+pub const VALIDATION: &str = "ValidationException";
 const UNKNOWN_OPERATION: &str = "UnknownOperationException";
-const VALIDATION: &str = "ValidationException";
 const SUPPORTED: &str = "it has those that put events, test patterns, and manage buses, rules, targets, tags, connections and API destinations";
 /// Advice for the missing operations, by a part of their names.
 const REPLACEMENTS: [(&str, &str); 7] = [
@@ -80,7 +84,7 @@ impl AwsError {
 
     pub(super) fn unknown_service(target: &str) -> Self {
         let message = format!(
-            "the header X-Amz-Target is {target:?}: expected an operation of EventBridge, such as AWSEvents.PutEvents"
+            "the header X-Amz-Target is {target:?}: expected an operation of EventBridge or SQS, such as AWSEvents.PutEvents or AmazonSQS.SendMessage"
         );
         Self {
             status: StatusCode::NOT_FOUND,
@@ -97,16 +101,16 @@ impl From<Error> for AwsError {
     fn from(error: Error) -> Self {
         let (status, code) = match error.kind {
             ErrorKind::Invalid | ErrorKind::Guest => (StatusCode::BAD_REQUEST, VALIDATION),
-            ErrorKind::Unauthorized => (StatusCode::FORBIDDEN, "AccessDeniedException"),
-            ErrorKind::NotFound => (StatusCode::BAD_REQUEST, "ResourceNotFoundException"),
+            ErrorKind::Unauthorized => (StatusCode::FORBIDDEN, DENIED),
+            ErrorKind::NotFound => (StatusCode::BAD_REQUEST, NOT_FOUND),
             ErrorKind::Conflict | ErrorKind::Fenced => (StatusCode::BAD_REQUEST, CONFLICT),
-            ErrorKind::Throttled => (StatusCode::BAD_REQUEST, "ThrottlingException"),
+            ErrorKind::Throttled => (StatusCode::BAD_REQUEST, THROTTLED),
             ErrorKind::NotLeader
             | ErrorKind::Exhausted
             | ErrorKind::Unavailable
             | ErrorKind::Timeout
             | ErrorKind::Corrupt
-            | ErrorKind::Internal => (StatusCode::INTERNAL_SERVER_ERROR, "InternalException"),
+            | ErrorKind::Internal => (StatusCode::INTERNAL_SERVER_ERROR, INTERNAL),
         };
         Self {
             status,

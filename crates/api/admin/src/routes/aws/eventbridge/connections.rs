@@ -49,7 +49,7 @@ impl Call {
             .authorization_type
             .as_deref()
             .unwrap_or(type_of(&document.spec));
-        let kept = json!((!self.is_declarative).then_some(&document.spec));
+        let kept = json!((!self.is_declarative()).then_some(&document.spec));
         document.spec = apply(&kept, kind, &input.auth_parameters)?;
         self.store_connection(document, input).await
     }

@@ -1,0 +1,225 @@
+"""Uses SQS's API with boto3 and signatures, for the cases that moto's tests do not have.
+
+sqs_api.py HTTP SCENARIO...: prints the name of each scenario that has passed.
+"""
+
+import json
+import select
+import socket
+import sys
+import time
+import uuid
+from concurrent.futures import ThreadPoolExecutor
+
+import boto3
+import requests
+from botocore.config import Config
+from botocore.exceptions import ClientError
+
+HOST, PORT = sys.argv[1].split(":")
+URL = f"http://{sys.argv[1]}"
+ARN = "arn:aws:sqs:eu-west-1:123456789012:"
+MISSING = "AWS.SimpleQueueService.NonExistentQueue"
+UNSUPPORTED = "AWS.SimpleQueueService.UnsupportedOperation"
+INVALID = "InvalidParameterValue"
+HTTP = requests.Session()
+HTTP.trust_env = False
+HTTP.auth = ("root", "root-password")
+
+
+def native(method, path, body=None):
+    answer = HTTP.request(method, f"{URL}/{path}", json=body)
+    assert answer.ok, f"{path}: {answer.text}"
+    return answer.json() if answer.content else None
+
+
+def client(service="sqs", user="root"):
+    key = native("POST", "v1/tokens", {"name": str(uuid.uuid4()), "user": user, "aws": True})
+    config = Config(retries={"total_max_attempts": 1}, proxies={})
+    return boto3.client(service, "eu-west-1", endpoint_url=URL, aws_access_key_id=key["access_key_id"], aws_secret_access_key=key["token"], config=config)
+
+
+SQS = client()
+
+
+def create(name, **attributes):
+    return SQS.create_queue(QueueName=name, Attributes=attributes)["QueueUrl"]
+
+
+def receive(queue, count=0, **options):
+    """Waits for `count` messages."""
+    messages = []
+    while True:
+        answer = SQS.receive_message(QueueUrl=queue, MaxNumberOfMessages=10, WaitTimeSeconds=20 if count else 0, AttributeNames=["All"], MessageAttributeNames=["All"], **options)
+        assert "Messages" in answer or not count, messages
+        messages += answer.get("Messages", [])
+        if len(messages) >= count:
+            return messages
+
+
+def counts(name):
+    row = native("GET", f"v1/queues/{name}")
+    return [row[field] for field in ("waiting", "running", "delayed", "dead")]
+
+
+def refused(code, words, call, *arguments, **options):
+    try:
+        answer = call(*arguments, **options)
+    except ClientError as error:
+        answer = error.response["Error"]
+    assert isinstance(answer, dict) and answer.get("Code") == code and words in answer["Message"], (arguments, options, answer)
+
+
+def start_polls(queue, count):
+    token = native("POST", "v1/tokens", {"name": str(uuid.uuid4()), "user": "root"})["token"]
+    body = json.dumps({"QueueUrl": queue, "WaitTimeSeconds": 20})
+    head = f"POST / HTTP/1.1\r\nhost: localhost\r\nauthorization: Bearer {token}\r\ncontent-type: application/x-amz-json-1.0\r\nx-amz-target: AmazonSQS.ReceiveMessage"
+    polls = [socket.create_connection((HOST, int(PORT)), timeout=15) for _ in range(count)]
+    for poll in polls:
+        poll.sendall(f"{head}\r\ncontent-length: {len(body)}\r\n\r\n{body}".encode())
+    return polls
+
+
+def bad_input():
+    refused(INVALID, "consumer group", create, "a.fifo", FifoQueue="true")
+    refused(INVALID, "1 to 80", create, "a.b")
+    refused(UNSUPPORTED, "acl create", SQS.add_permission, QueueUrl="a", Label="l", AWSAccountIds=["1"], Actions=["*"])
+    refused(INVALID, "does not exist", create, "a", RedrivePolicy=json.dumps({"deadLetterTargetArn": ARN + "none"}))
+    refused(MISSING, "does not exist", receive, "a")
+    native("POST", "v1/topics", {"name": "queue.taken"})
+    refused("QueueAlreadyExists", "belongs to no queue", create, "taken")
+    refused(MISSING, "does not exist", SQS.delete_queue, QueueUrl="taken")
+    native("GET", "v1/topics/queue.taken")
+    with ThreadPoolExecutor(6) as pool:
+        [queue] = set(pool.map(create, ["a"] * 6))
+    refused(INVALID, "<= 900", SQS.send_message, QueueUrl=queue, MessageBody="x", DelaySeconds=1000 * 365 * 86400)
+    refused("InvalidMessageContents", "#x0", SQS.send_message, QueueUrl=queue, MessageBody="\0")
+    assert counts("a") == [0, 0, 0, None]
+    old = HTTP.post(queue, data={"Action": "SendMessage"}, headers={"X-Amz-Date": "20260101T000000Z"})
+    assert old.status_code == 400 and "upgrade its AWS SDK" in old.text, old.text
+    # Ruby's SDK sends its requests to the queue's URL.
+    ruby = client()
+    ruby.meta.events.register("before-sign", lambda request, **_: setattr(request, "url", queue))
+    ruby.send_message(QueueUrl=queue, MessageBody="x")
+    assert counts("a") == [1, 0, 0, None]
+
+
+def receipts():
+    queue, other = create("receipts"), create("other")
+    SQS.send_message_batch(QueueUrl=queue, Entries=[{"Id": body, "MessageBody": body} for body in "ab"])
+    first, second = [message["ReceiptHandle"] for message in receive(queue, 2)]
+    delete = lambda url, handle: SQS.delete_message(QueueUrl=url, ReceiptHandle=handle)
+    refused("ReceiptHandleIsInvalid", "invalid", delete, queue, second[:-16] + first[-16:])
+    refused("ReceiptHandleIsInvalid", "invalid", delete, other, first)
+    delete(queue, first)
+    refused(INVALID, "does not exist", SQS.change_message_visibility, QueueUrl=queue, ReceiptHandle=first, VisibilityTimeout=0)
+    assert counts("receipts") == [0, 1, 0, None]
+    SQS.delete_queue(QueueUrl=queue)
+    refused("ReceiptHandleIsInvalid", "invalid", delete, create("receipts"), second)
+    assert counts("receipts") == [0, 0, 0, None]
+
+
+def existing_topic():
+    native("POST", "v1/topics", {"name": "orders", "partitions": 2})
+    schema = {"type": "record", "name": "order", "fields": [{"name": "n", "type": "int"}]}
+    native("POST", "subjects/orders-value/versions", {"schema": json.dumps(schema)})
+    records = [{"key": "a", "value": {"n": 1}, "partition": 0, "headers": {"h": "v"}}, {"key": "b", "partition": 1}]
+    native("POST", "v1/topics/orders/records", {"records": records, "schema": "json"})
+    queue = create("changes", Topic="orders")
+    messages = receive(queue, 2, VisibilityTimeout=60)
+    shown = {one["Body"].replace(" ", ""): {name: value["StringValue"] for name, value in one["MessageAttributes"].items()} for one in messages}
+    assert shown == {'{"n":1}': {"millstream.key": "a", "h": "v"}, "null": {"millstream.key": "b", "millstream.tombstone": "true"}}, shown
+    SQS.change_message_visibility(QueueUrl=queue, ReceiptHandle=messages[0]["ReceiptHandle"], VisibilityTimeout=0)
+    assert uuid.UUID(receive(queue, 1)[0]["MessageId"]) == uuid.UUID(messages[0]["MessageId"])
+    refused(UNSUPPORTED, "write to that topic", SQS.send_message, QueueUrl=queue, MessageBody="x")
+    SQS.delete_queue(QueueUrl=queue)
+    assert native("GET", "v1/topics/orders")["records"] == 2
+
+
+def delay_and_dead_letters():
+    dead = create("dead")
+    queue = create("jobs", RedrivePolicy=json.dumps({"deadLetterTargetArn": ARN + "dead", "maxReceiveCount": 1}))
+    SQS.delete_queue(QueueUrl=dead)
+    attributes = {"n": {"DataType": "Number", "StringValue": "1"}}
+    body = "x" * ((1 << 20) - 8)
+    start = time.time()
+    sent = SQS.send_message(QueueUrl=queue, MessageBody=body, MessageAttributes=attributes, DelaySeconds=1)
+    for count in "12":
+        [message] = receive(queue, 1, VisibilityTimeout=0)
+        assert message["Attributes"]["ApproximateReceiveCount"] == count and time.time() >= start + 1
+    assert "does not exist" in native("GET", "v1/queues/jobs")["problem"]
+    create("dead")
+    assert receive(queue) == []
+    [moved] = receive(dead, 1)
+    assert [moved["MessageId"], moved["MessageAttributes"], moved["Body"] == body] == [sent["MessageId"], attributes, True]
+    assert moved["Attributes"]["DeadLetterQueueSourceArn"].endswith(":jobs") and moved["Attributes"]["SenderId"] == "root"
+    SQS.send_message(QueueUrl=queue, MessageBody="late", DelaySeconds=900)
+    assert counts("jobs") == [0, 0, 1, 1], counts("jobs")
+    SQS.purge_queue(QueueUrl=queue)
+    assert counts("jobs") == [0, 0, 0, 1], counts("jobs")
+    SQS.delete_queue(QueueUrl=queue)
+    left = [one["name"] for one in native("GET", "v1/topics") if "queue.jobs" in one["name"]]
+    assert not left and native("GET", "v1/delays") == [], left
+
+
+def rule_target():
+    events = client("events")
+    events.put_rule(Name="r", EventPattern='{"source": ["shop"]}')
+    put = lambda **target: events.put_targets(Rule="r", Targets=[{"Id": "q", **target}])
+    refused("ValidationException", "does not exist", put, Arn=ARN + "events")
+    queue = create("events")
+    refused("ValidationException", "does not exist", put, Arn=ARN + "events", DeadLetterConfig={"Arn": ARN + "none"})
+    put(Arn=ARN + "events")
+    events.put_events(Entries=[{"Source": "shop", "DetailType": "order", "Detail": '{"n": 1}'}])
+    assert json.loads(receive(queue, 1)[0]["Body"])["detail"] == {"n": 1}
+    refused(INVALID, "remove the target", SQS.delete_queue, QueueUrl=queue)
+    refused(INVALID, "remove the target", SQS.set_queue_attributes, QueueUrl=queue, Attributes={"DelaySeconds": "1"})
+
+
+def rights():
+    queue = create("private")
+    native("POST", "v1/acls", [{"principal": "User:one", "permission": "allow", "operation": "write", "resource_type": "topic", "pattern_type": "literal", "name": "queue.private", "host": "*"}])
+    one = client(user="one")
+    one.send_message(QueueUrl=queue, MessageBody="x")
+    assert one.list_queues()["QueueUrls"] == [queue]
+    for call in (one.receive_message, one.purge_queue, one.delete_queue):
+        refused("AccessDenied", "queue.private", call, QueueUrl=queue)
+    refused("AccessDenied", "queue.new", one.create_queue, QueueName="new")
+
+
+def long_polls():
+    """More polls than one user's share wait, and their clients go."""
+    queue = create("polled")
+    polls = start_polls(queue, 300)
+    answered, _, _ = select.select(polls, [], [], 15)
+    assert 0 < len(answered) < 100, len(answered)
+    answer = answered[0].recv(4096)
+    assert answer.startswith(b"HTTP/1.1 200") and b"connection: close" in answer, answer
+    for poll in polls:
+        poll.shutdown(socket.SHUT_WR)
+    for poll in polls:
+        while poll.recv(4096):
+            pass
+    SQS.send_message(QueueUrl=queue, MessageBody="x")
+    assert receive(queue, 1)[0]["Attributes"]["ApproximateReceiveCount"] == "1"
+
+
+def hold():
+    queue = create("held", VisibilityTimeout="600")
+    for body in ("done", "running"):
+        SQS.send_message(QueueUrl=queue, MessageBody=body)
+    done, running = receive(queue, 2)
+    SQS.delete_message(QueueUrl=queue, ReceiptHandle=done["ReceiptHandle"])
+    SQS.send_message(QueueUrl=queue, MessageBody=running["ReceiptHandle"])
+
+
+def finish():
+    """Follows `hold` and a crash."""
+    [message] = receive("held", 1)
+    SQS.delete_message(QueueUrl="held", ReceiptHandle=message["Body"])
+    assert counts("held") == [0, 1, 0, None], counts("held")
+
+
+for scenario in sys.argv[2:]:
+    globals()[scenario]()
+    print(json.dumps(scenario))

@@ -1,0 +1,29 @@
+//! SQS's API with boto3 and signatures, for the cases that moto's tests do not have.
+
+use millstream_e2e::{Node, run_script};
+
+/// Runs scenarios of `sqs_api.py`, which prints the name of each that has passed.
+fn run(node: &Node, scenarios: &[&str]) {
+    let arguments = [&[node.http.as_str()], scenarios].concat();
+    assert_eq!(run_script("sqs_api.py", &arguments, &[]), scenarios);
+}
+
+#[test]
+fn queues_survive_bad_input_and_a_crash() {
+    let mut node = Node::start(&["sasl.users=root:root-password,one:one-password"]);
+    run(
+        &node,
+        &[
+            "bad_input",
+            "receipts",
+            "existing_topic",
+            "delay_and_dead_letters",
+            "rule_target",
+            "rights",
+            "long_polls",
+            "hold",
+        ],
+    );
+    node.kill_and_restart();
+    run(&node, &["finish"]);
+}
