@@ -19,7 +19,7 @@ mod time_slice;
 
 pub use backoff::Backoff;
 pub use clock::{Clock, SimClock, SystemClock};
-pub use compute::Compute;
+pub use compute::{Compute, ComputeError};
 pub use disk::{Disk, DiskFile, DiskWork, EntryKind, FileRange, OpenMode};
 pub use folder_lock::{LOCK_FILE, lock_folder};
 pub use random::{Random, SeededRandom, SystemRandom};

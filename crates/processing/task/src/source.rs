@@ -80,6 +80,9 @@ pub struct SourceBatch {
     /// with the records. `None` for sources without a position, which receive records instead of
     /// reading them and are at least once.
     pub position: Option<serde_json::Value>,
+    /// Changes of the entries that do not fit into a position, which are committed with it. A
+    /// tombstone removes its entry. See [`SourceHandle::state`].
+    pub state: Columns,
     /// Place of `position` among the input's transactions.
     pub boundary: Boundary,
     /// Remaining work, if known.

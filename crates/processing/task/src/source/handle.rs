@@ -5,6 +5,7 @@ use crate::context::Context;
 use crate::input::Input;
 use crate::input::start;
 use crate::source::task::SourceJob;
+use crate::stateful::changelog;
 use crate::status::Progress;
 use crate::{Barrier, Error, OperatorError, SourceProgress};
 use millstream_record::Columns;
@@ -163,21 +164,23 @@ impl SourceHandle {
     /// # Errors
     /// The log cannot be read, or the reader was replaced.
     pub async fn read(&self, topic: usize) -> Result<OutputReader, OperatorError> {
-        self.commit().await?;
-        let name = self.job.output(topic)?;
-        let context = self.job.context.clone();
-        let topic = context.topics.topic(&name);
-        let mut unread = VecDeque::new();
-        for partition in topic.iter().flat_map(|topic| topic.topic_partitions()) {
-            let offsets = context.topics.settled_offsets(partition).await?;
-            let input = Input {
-                topic: name.clone(),
-                partition,
-                bytes_max: READ_BYTES_MAX,
-            };
-            unread.push_back((input, offsets));
-        }
-        Ok(OutputReader { context, unread })
+        self.read_named(&self.job.output(topic)?).await
+    }
+
+    /// Starts to read the changes that [`SourceBatch::state`] has stored, and returns the name of
+    /// their compacted topic. The first call creates it. It is deleted with the source, but outlasts
+    /// a reset, so a reader without a position must remove its entries.
+    ///
+    /// # Errors
+    /// See [`Self::read`].
+    ///
+    /// [`SourceBatch::state`]: crate::SourceBatch::state
+    pub async fn state(&self) -> Result<(String, OutputReader), OperatorError> {
+        let name = changelog::topic_name(&self.job.key);
+        let configs = changelog::CONFIGS.map(|(name, value)| (name.to_owned(), value.to_owned()));
+        start::create_topic(self.job.context.topics.as_ref(), &name, 1, &configs.into()).await?;
+        let reader = self.read_named(&name).await?;
+        Ok((name, reader))
     }
 
     /// Returns the keys of an output topic whose last record is not a tombstone.
@@ -210,6 +213,23 @@ impl SourceHandle {
             return Err(OperatorError::new(ErrorKind::Unavailable, message));
         }
         Ok(())
+    }
+
+    async fn read_named(&self, name: &str) -> Result<OutputReader, OperatorError> {
+        self.commit().await?;
+        let context = self.job.context.clone();
+        let topic = context.topics.topic(name);
+        let mut unread = VecDeque::new();
+        for partition in topic.iter().flat_map(|topic| topic.topic_partitions()) {
+            let offsets = context.topics.settled_offsets(partition).await?;
+            let input = Input {
+                topic: name.to_owned(),
+                partition,
+                bytes_max: READ_BYTES_MAX,
+            };
+            unread.push_back((input, offsets));
+        }
+        Ok(OutputReader { context, unread })
     }
 }
 

@@ -10,6 +10,7 @@ use crate::source::barriers::Barrier;
 use crate::source::commit::SourceCommit;
 use crate::source::handle::CommitRequest;
 use crate::source::positions::Positions;
+use crate::stateful::changelog;
 use crate::status::instruments::TaskMetrics;
 use crate::status::{Progress, StatusBoard};
 use crate::{
@@ -321,6 +322,7 @@ impl SourceTask {
         }
         let mut failures = std::mem::take(&mut batch.failures);
         let has_records = batch.outputs.iter().any(|one| !one.records.is_empty())
+            || !batch.state.is_empty()
             || (policy == ErrorPolicy::DeadLetter && !failures.is_empty());
         if has_records && has_position {
             self.commit.begin().await?;
@@ -333,6 +335,7 @@ impl SourceTask {
         if is_atomic && let Some(refused) = refused.first() {
             return self.apply_policy(&[self.explain(&batch, refused)?]).await;
         }
+        self.write_state(&batch.state).await?;
         for refused in refused.iter().filter(|_| is_repeatable) {
             failures.push(self.explain(&batch, refused)?);
         }
@@ -436,6 +439,26 @@ impl SourceTask {
             }));
         }
         Ok(all)
+    }
+
+    async fn write_state(&self, records: &Columns) -> Result<(), Halt> {
+        if records.is_empty() {
+            return Ok(());
+        }
+        let now = self.job.context.runtime.clock.now().0;
+        let topic = changelog::topic_name(&self.job.key);
+        let write = Write {
+            topic: &topic,
+            records,
+            keyless_partition: &|_| 0,
+            timestamp: &|_| now,
+        };
+        let refused = self.writer().write(&write).await?;
+        let Some((_, reason)) = refused.first() else {
+            return Ok(());
+        };
+        let message = format!("topic {topic:?} refused the state of the source: {reason}");
+        Err(Error::new(ErrorKind::Invalid, message).into())
     }
 
     fn writer(&self) -> Writer<'_> {

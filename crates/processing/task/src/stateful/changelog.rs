@@ -31,7 +31,7 @@ const BARRIER: &[u8] = b"b";
 
 /// Only sealed segments are compacted, so the segment size limits the superseded entries that a
 /// restore reads.
-const CONFIGS: [(&str, &str); 4] = [
+pub(crate) const CONFIGS: [(&str, &str); 4] = [
     ("cleanup.policy", "compact"),
     ("compression.type", "lz4"),
     ("segment.bytes", "67108864"),
