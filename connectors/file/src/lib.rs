@@ -14,6 +14,7 @@ mod folder;
 mod history;
 mod open_file;
 mod position;
+mod row_reader;
 mod rows;
 mod settings;
 mod source;
@@ -22,5 +23,9 @@ mod stream;
 mod timestamp;
 mod tracker;
 
-pub use settings::{ColumnType, Compression, Format, Settings, TimestampColumn, TimestampFormat};
+pub use row_reader::{Place, RowReader};
+pub use rows::Parsed;
+pub use settings::{
+    ColumnType, Compression, Format, RowSettings, Settings, TimestampColumn, TimestampFormat,
+};
 pub use source::FileSource;

@@ -1,7 +1,7 @@
 //! Converts whole rows to records.
 
 use crate::cell;
-use crate::settings::{ColumnType, Format, Settings, TimestampFormat};
+use crate::settings::{ColumnType, Format, RowSettings, TimestampFormat};
 use crate::splitter::{LineEnd, Splitter};
 use crate::timestamp;
 use bytes::Bytes;
@@ -9,7 +9,6 @@ use millstream_connect::{ErrorPolicy, OperatorError, SourceFailure, field_text};
 use millstream_record::Columns;
 use millstream_types::{ErrorKind, TimestampMs};
 use serde_json::Value;
-use std::sync::Arc;
 
 /// Size of records and error messages at which a batch ends. Each of them repeats the column names,
 /// so short rows under a long header can grow by a factor of thousands.
@@ -18,7 +17,10 @@ const STRAY_QUOTE: &str = "text follows a closing quote; is an earlier quote not
 
 /// Parser of rows.
 pub(crate) struct Rows {
-    settings: Arc<Settings>,
+    pub settings: RowSettings,
+    pub format: Format,
+    /// Name of the file in messages.
+    pub name: String,
     /// Set if parsing stops at the first failure.
     stops_at_failure: bool,
     columns: Option<CsvColumns>,
@@ -36,24 +38,33 @@ struct CsvColumns {
 
 /// Result of parsing some rows.
 #[derive(Default)]
-pub(crate) struct Parsed {
+pub struct Parsed {
+    /// Records of the valid rows.
     pub records: Columns,
+    /// Invalid rows.
     pub failures: Vec<SourceFailure>,
     /// Start of the row at which parsing stopped.
-    pub stopped_at: Option<usize>,
+    pub(crate) stopped_at: Option<usize>,
 }
 
 /// Result of one row: the record was added, or the reason why the row is invalid.
 type Row = Result<(), String>;
 
 impl Rows {
-    pub fn new(settings: Arc<Settings>, policy: ErrorPolicy) -> Result<Self, OperatorError> {
+    pub fn new(
+        settings: &RowSettings,
+        format: Format,
+        name: String,
+        policy: ErrorPolicy,
+    ) -> Result<Self, OperatorError> {
         let mut rows = Self {
-            settings,
+            settings: settings.clone(),
+            format,
+            name,
             stops_at_failure: policy == ErrorPolicy::Fail,
             columns: None,
         };
-        if rows.settings.format == Format::Csv && !rows.settings.header {
+        if rows.format == Format::Csv && !rows.settings.header {
             let names = rows.settings.columns.clone();
             rows.columns = Some(rows.columns_of(names)?);
         }
@@ -62,14 +73,14 @@ impl Rows {
 
     /// Returns whether the column names must still be read from the first row.
     pub fn needs_header(&self) -> bool {
-        self.settings.format == Format::Csv && self.columns.is_none()
+        self.format == Format::Csv && self.columns.is_none()
     }
 
     /// Reads the column names from a row. Returns false if the row is an empty line.
     pub fn take_header(&mut self, row: &[u8]) -> Result<bool, OperatorError> {
         let mut reader = self.reader(row);
         let mut names = csv::StringRecord::new();
-        let path = self.settings.path.display();
+        let path = &self.name;
         if row.starts_with(b"{") || row.starts_with(b"[{") {
             return Err(invalid(format!(
                 "{path} contains JSON, expected CSV: set `format` to json-lines and resume"
@@ -91,7 +102,7 @@ impl Rows {
 
     fn columns_of(&self, names: Vec<String>) -> Result<CsvColumns, OperatorError> {
         let settings = &self.settings;
-        let path = settings.path.display();
+        let path = &self.name;
         if let Some((at, twice)) = names
             .iter()
             .enumerate()
@@ -157,7 +168,7 @@ impl Rows {
 
     /// Parses whole rows. `line` is the number of the first line.
     pub fn parse(&self, rows: &[u8], line: u64, line_end: LineEnd) -> Parsed {
-        match self.settings.format {
+        match self.format {
             Format::Csv => self.parse_csv(rows, line),
             Format::JsonLines | Format::Lines => self.parse_lines(rows, line, line_end),
         }
@@ -274,13 +285,15 @@ impl Rows {
             let whole = &whole[..line_end.first(whole).unwrap_or(whole.len())];
             let text = whole.strip_suffix(b"\n").unwrap_or(whole);
             let text = text.strip_suffix(b"\r").unwrap_or(text);
-            let outcome = match self.settings.format {
+            let outcome = match self.format {
                 _ if whole.len() > self.settings.row_bytes_max => Err(self.too_long()),
                 Format::Lines => {
                     parsed.records.push(-1, None, Some(text), []);
                     Ok(())
                 }
-                Format::Csv | Format::JsonLines => self.push_json_line(text, &mut parsed.records),
+                Format::Csv | Format::JsonLines => {
+                    self.settings.push_json(text, &mut parsed.records)
+                }
             };
             if let Err(message) = outcome {
                 parsed.failures.push(self.failure(line, message, text));
@@ -295,40 +308,6 @@ impl Rows {
         parsed
     }
 
-    fn push_json_line(&self, text: &[u8], records: &mut Columns) -> Row {
-        let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
-        if text.trim_ascii().is_empty() {
-            return Ok(());
-        }
-        let settings = &self.settings;
-        if settings.key.is_none() && settings.timestamp.is_none() {
-            serde_json::from_slice::<serde::de::IgnoredAny>(text)
-                .map_err(|error| format!("it is not JSON: {error}"))?;
-            records.push(-1, None, Some(text), []);
-            return Ok(());
-        }
-        let value: Value =
-            serde_json::from_slice(text).map_err(|error| format!("it is not JSON: {error}"))?;
-        let key = settings
-            .key
-            .as_ref()
-            .and_then(|name| field_text(&value, text, name));
-        let mut time = TimestampMs::NONE.0;
-        if let Some(setting) = &settings.timestamp
-            && let Some(text) = value.get(&setting.column).and_then(plain)
-        {
-            let wrong = |expected| {
-                format!(
-                    "field {:?} is {text:?}, expected {expected}",
-                    setting.column
-                )
-            };
-            time = timestamp::parse(&text, setting.format).map_err(wrong)?;
-        }
-        records.push(time, key.as_deref().map(str::as_bytes), Some(text), []);
-        Ok(())
-    }
-
     /// Error message for a row above the size limit.
     pub fn too_long(&self) -> String {
         format!(
@@ -341,10 +320,49 @@ impl Rows {
     pub fn failure(&self, line: u64, message: String, raw: &[u8]) -> SourceFailure {
         let raw = Bytes::copy_from_slice(raw);
         SourceFailure {
-            place: format!("line {line} of {}", self.settings.path.display()),
+            place: format!("line {line} of {}", self.name),
             message,
             raw,
         }
+    }
+}
+
+impl RowSettings {
+    /// Adds a JSON value as a record, with its key and timestamp. An empty line adds nothing.
+    ///
+    /// # Errors
+    /// The reason why the row is invalid.
+    pub fn push_json(&self, text: &[u8], records: &mut Columns) -> Result<(), String> {
+        let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
+        if text.trim_ascii().is_empty() {
+            return Ok(());
+        }
+        if self.key.is_none() && self.timestamp.is_none() {
+            serde_json::from_slice::<serde::de::IgnoredAny>(text)
+                .map_err(|error| format!("it is not JSON: {error}"))?;
+            records.push(-1, None, Some(text), []);
+            return Ok(());
+        }
+        let value: Value =
+            serde_json::from_slice(text).map_err(|error| format!("it is not JSON: {error}"))?;
+        let key = self
+            .key
+            .as_ref()
+            .and_then(|name| field_text(&value, text, name));
+        let mut time = TimestampMs::NONE.0;
+        if let Some(setting) = &self.timestamp
+            && let Some(text) = value.get(&setting.column).and_then(plain)
+        {
+            let wrong = |expected| {
+                format!(
+                    "field {:?} is {text:?}, expected {expected}",
+                    setting.column
+                )
+            };
+            time = timestamp::parse(&text, setting.format).map_err(wrong)?;
+        }
+        records.push(time, key.as_deref().map(str::as_bytes), Some(text), []);
+        Ok(())
     }
 }
 
@@ -367,8 +385,9 @@ mod tests {
 
     #[test]
     fn short_rows_under_a_long_header_give_batches_of_limited_size() {
-        let settings: Settings = serde_json::from_str(r#"{"path": "/f.csv"}"#).unwrap();
-        let mut rows = Rows::new(Arc::new(settings), ErrorPolicy::Skip).unwrap();
+        let settings: RowSettings = serde_json::from_str("{}").unwrap();
+        let mut rows =
+            Rows::new(&settings, Format::Csv, "f".to_owned(), ErrorPolicy::Skip).unwrap();
         rows.take_header(&vec![b'a'; BATCH_BYTES / 4]).unwrap();
         for row in ["1\r\n", "1,2\n"] {
             let parsed = rows.parse(row.repeat(9).as_bytes(), 2, LineEnd::Any);

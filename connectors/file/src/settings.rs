@@ -18,6 +18,24 @@ pub struct Settings {
     /// Compression; "auto" detects it from the extension (.gz, .zst) and the first bytes.
     #[serde(default)]
     pub compression: Compression,
+    /// Conversion of rows to records.
+    #[serde(flatten)]
+    pub rows: RowSettings,
+    /// Wait for new data at the end of the file, like `tail -F`. After a rotation, rotated files in
+    /// the same folder are read to their end first (app.log.1, app.log-20260131, app.log.1.gz),
+    /// including those that were rotated while the node was stopped. The file at the path itself
+    /// cannot be compressed.
+    #[serde(default)]
+    pub follow: bool,
+    /// Milliseconds between checks for new data in a followed file.
+    #[serde(default = "half_a_second")]
+    #[schemars(range(min = 10, max = 3_600_000))]
+    pub poll_interval_ms: u64,
+}
+
+/// Settings that convert the rows of a file or an object to records.
+#[derive(Debug, Clone, Deserialize, JsonSchema)]
+pub struct RowSettings {
     /// Read the column names from the first row of a CSV file.
     #[serde(default = "yes")]
     pub header: bool,
@@ -38,22 +56,12 @@ pub struct Settings {
     #[serde(default = "comma")]
     #[schemars(length(equal = 1))]
     pub delimiter: String,
-    /// Column (CSV) or field (JSON lines) that contains the record key.
+    /// Column or field that contains the record key.
     #[serde(default)]
     pub key: Option<String>,
     /// Column or field that contains the record timestamp; by default the time of reading.
     #[serde(default)]
     pub timestamp: Option<TimestampColumn>,
-    /// Wait for new data at the end of the file, like `tail -F`. After a rotation, rotated files in
-    /// the same folder are read to their end first (app.log.1, app.log-20260131, app.log.1.gz),
-    /// including those that were rotated while the node was stopped. The file at the path itself
-    /// cannot be compressed.
-    #[serde(default)]
-    pub follow: bool,
-    /// Milliseconds between checks for new data in a followed file.
-    #[serde(default = "half_a_second")]
-    #[schemars(range(min = 10, max = 3_600_000))]
-    pub poll_interval_ms: u64,
     /// Maximum size of a row in bytes. A longer row, or one with an unclosed quote, is an error of
     /// its line.
     #[serde(default = "one_mebibyte")]
@@ -150,11 +158,22 @@ const fn one_mebibyte() -> usize {
 
 impl Compression {
     /// Detects the compression from the extension of a file name.
-    pub(crate) fn of_name(path: &Path) -> Option<Self> {
+    #[must_use]
+    pub fn of_name(path: &Path) -> Option<Self> {
         match path.extension()?.to_str()? {
             "gz" => Some(Self::Gzip),
             "zst" | "zstd" => Some(Self::Zstd),
             _ => None,
+        }
+    }
+
+    /// Detects the compression from the first bytes of a file.
+    #[must_use]
+    pub const fn of_content(head: &[u8]) -> Self {
+        match head {
+            [0x1f, 0x8b, 8, _, ..] => Self::Gzip,
+            [0x28, 0xb5, 0x2f, 0xfd, ..] => Self::Zstd,
+            _ => Self::None,
         }
     }
 }
@@ -166,10 +185,6 @@ impl Settings {
             Compression::Auto => Compression::of_name(&self.path).unwrap_or(Compression::None),
             given => given,
         }
-    }
-
-    pub(crate) fn delimiter(&self) -> u8 {
-        self.delimiter.as_bytes().first().copied().unwrap_or(b',')
     }
 
     /// Checks rules that the JSON schema cannot express.
@@ -189,13 +204,6 @@ impl Settings {
                 "an absolute path, because the node has another working folder than you",
             );
         }
-        if !self.delimiter.is_ascii() || matches!(self.delimiter(), b'"' | b'\n' | b'\r') {
-            wrong(
-                "delimiter",
-                Some(format!("{:?}", self.delimiter)),
-                "one ASCII character other than a quote or a line break",
-            );
-        }
         if self.follow && self.compression() != Compression::None {
             wrong(
                 "follow",
@@ -203,27 +211,57 @@ impl Settings {
                 "false for a compressed file, because appended data can't be detected",
             );
         }
-        if self.format == Format::Csv && self.header != self.columns.is_empty() {
+        problems.extend(self.rows.problems(Some(self.format)));
+        if problems.is_empty() {
+            Ok(())
+        } else {
+            Err(Error::Spec(problems))
+        }
+    }
+}
+
+impl RowSettings {
+    pub(crate) fn delimiter(&self) -> u8 {
+        self.delimiter.as_bytes().first().copied().unwrap_or(b',')
+    }
+
+    /// Returns the violations of rules that the JSON schema cannot express. Without a format, the
+    /// rows can have any.
+    #[must_use]
+    pub fn problems(&self, format: Option<Format>) -> Vec<Problem> {
+        let mut problems = Vec::new();
+        let mut wrong = |field: &str, value: Option<String>, expected: &str| {
+            problems.push(Problem {
+                field: format!("settings.{field}"),
+                value,
+                expected: expected.to_owned(),
+            });
+        };
+        let may_be_csv = format.is_none_or(|format| format == Format::Csv);
+        if !self.delimiter.is_ascii() || matches!(self.delimiter(), b'"' | b'\n' | b'\r') {
+            wrong(
+                "delimiter",
+                Some(format!("{:?}", self.delimiter)),
+                "one ASCII character other than a quote or a line break",
+            );
+        }
+        if may_be_csv && self.header != self.columns.is_empty() {
             wrong(
                 "columns",
                 Some(format!("{:?}", self.columns)),
                 "column names if `header` is false, and none if the file has a header",
             );
         }
-        if self.format != Format::Csv && !self.types.is_empty() {
+        if !may_be_csv && !self.types.is_empty() {
             wrong("types", None, "no types: only CSV columns need them");
         }
-        if self.format == Format::Lines && (self.key.is_some() || self.timestamp.is_some()) {
+        if format == Some(Format::Lines) && (self.key.is_some() || self.timestamp.is_some()) {
             wrong(
                 "format",
                 Some("\"lines\"".to_owned()),
                 "csv or json-lines, because a key or a timestamp is taken from a column",
             );
         }
-        if problems.is_empty() {
-            Ok(())
-        } else {
-            Err(Error::Spec(problems))
-        }
+        problems
     }
 }

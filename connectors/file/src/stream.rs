@@ -170,9 +170,5 @@ fn read_at(file: &File, offset: u64, bytes_max: usize) -> io::Result<Vec<u8>> {
 
 /// Detects the compression from the first bytes of a file.
 fn of_content(file: &File) -> io::Result<Compression> {
-    Ok(match read_at(file, 0, 4)?[..] {
-        [0x1f, 0x8b, 8, _] => Compression::Gzip,
-        [0x28, 0xb5, 0x2f, 0xfd] => Compression::Zstd,
-        _ => Compression::None,
-    })
+    Ok(Compression::of_content(&read_at(file, 0, 4)?))
 }

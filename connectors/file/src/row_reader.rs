@@ -1,0 +1,281 @@
+//! Converts text that arrives in blocks to records, without I/O. The sources of files and of objects
+//! share it.
+
+use crate::position::{Consumed, WINDOW_BYTES};
+use crate::rows::{Parsed, Rows, invalid};
+use crate::settings::{Format, RowSettings};
+use crate::splitter::{LineEnd, Splitter};
+use millstream_connect::{ErrorPolicy, OperatorError};
+use serde::{Deserialize, Serialize};
+
+/// Size limit of the dead-letter record for a line that is longer than `row_bytes_max`.
+const RAW_BYTES_MAX: usize = 1024;
+const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
+
+/// Reader of the rows of one text. In its methods, `is_complete` means that the buffer has the end
+/// of the text, so that a last row needs no line end.
+pub struct RowReader {
+    /// Uncompressed bytes that are not consumed yet. The owner appends to them.
+    pub buffer: Vec<u8>,
+    pub(crate) consumed: Consumed,
+    /// Set after the start of the text was found.
+    pub(crate) has_begun: bool,
+    /// Set while the rest of an overlong line is skipped.
+    pub(crate) discarding: bool,
+    /// Set for a file that is followed.
+    pub(crate) may_grow: bool,
+    rows: Rows,
+    policy: ErrorPolicy,
+    /// Offset after the header of a CSV file, or 0.
+    header_end: u64,
+    splitter: Splitter,
+}
+
+/// A place between two rows. Stored.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Place {
+    /// Offset of the next byte in the uncompressed text.
+    pub offset: u64,
+    /// Number of lines before the offset.
+    pub lines: u64,
+    /// Set if the rest of the line belongs to a skipped row.
+    pub discarding: bool,
+}
+
+impl RowReader {
+    /// Creates a reader at the start of a text. Messages call it `name`.
+    ///
+    /// # Errors
+    /// The settings name a column that is not among `columns`.
+    pub fn new(
+        settings: &RowSettings,
+        format: Format,
+        name: String,
+        policy: ErrorPolicy,
+    ) -> Result<Self, OperatorError> {
+        let rows = Rows::new(settings, format, name, policy)?;
+        Ok(Self {
+            buffer: Vec::new(),
+            consumed: Consumed::default(),
+            has_begun: false,
+            discarding: false,
+            may_grow: false,
+            splitter: splitter(&rows, &[]),
+            rows,
+            policy,
+            header_end: 0,
+        })
+    }
+
+    /// Consumes a byte order mark and the header. Returns false while they are incomplete.
+    ///
+    /// # Errors
+    /// The text is UTF-16, or its header is invalid.
+    pub fn open(&mut self, is_complete: bool) -> Result<bool, OperatorError> {
+        if !self.has_begun && !self.buffer.is_empty() {
+            self.begin()?;
+        }
+        while self.needs_header() {
+            let Some(end) = self.first_row_end(is_complete)? else {
+                return Ok(false);
+            };
+            let is_header = self.rows.take_header(&self.buffer[..end])?;
+            self.advance(end);
+            if is_header {
+                self.header_end = self.consumed.offset;
+            }
+        }
+        Ok(self.has_begun)
+    }
+
+    /// Consumes whole rows. Returns `None` if the buffer has none. Under [`ErrorPolicy::Fail`] the
+    /// reader stays before an invalid row.
+    ///
+    /// # Errors
+    /// See [`Self::open`].
+    pub fn next_rows(&mut self, is_complete: bool) -> Result<Option<Parsed>, OperatorError> {
+        if !self.open(is_complete)? || self.discarding && !self.discard(is_complete) {
+            return Ok(None);
+        }
+        let end = self.splitter.scan(&self.buffer);
+        Ok(if end > 0 {
+            Some(self.parse_rows(end))
+        } else if self.buffer.len() >= self.rows.settings.row_bytes_max {
+            Some(self.fail_row(self.rows.too_long()))
+        } else if self.buffer.is_empty() || !is_complete {
+            None
+        } else if self.splitter.is_quoted() {
+            Some(self.fail_row("it has an opening quote without a closing quote".to_owned()))
+        } else {
+            Some(self.parse_rows(self.buffer.len()))
+        })
+    }
+
+    /// Returns the place after the consumed rows. Before the first row it is the start of the text,
+    /// because other settings may take the header for a row.
+    #[must_use]
+    pub fn place(&self) -> Place {
+        if !self.has_rows() {
+            return Place::default();
+        }
+        Place {
+            offset: self.consumed.offset,
+            lines: self.consumed.lines,
+            discarding: self.discarding,
+        }
+    }
+
+    /// Moves an open reader forward. Returns the number of bytes after the buffer that the owner
+    /// must leave out.
+    pub fn jump(&mut self, place: Place) -> u64 {
+        let distance = place.offset.saturating_sub(self.consumed.offset);
+        if distance == 0 {
+            return 0;
+        }
+        let buffered = distance.min(self.buffer.len() as u64);
+        self.advance(buffered as usize);
+        self.consumed.offset = place.offset;
+        self.consumed.lines = place.lines;
+        self.discarding = place.discarding;
+        distance - buffered
+    }
+
+    /// Empties the buffer, and continues after the content that an earlier reader has consumed.
+    pub(crate) fn resume(&mut self, consumed: Consumed, discarding: bool) {
+        self.buffer.clear();
+        self.splitter = self.splitter_for(&consumed.head);
+        self.has_begun = consumed.tail.iter().any(|byte| *byte != 0);
+        self.discarding = discarding;
+        self.consumed = consumed;
+    }
+
+    pub(crate) fn needs_header(&self) -> bool {
+        self.rows.needs_header()
+    }
+
+    /// Returns whether the reader is after the header.
+    pub(crate) fn has_rows(&self) -> bool {
+        !self.needs_header() && self.consumed.offset > self.header_end
+    }
+
+    pub(crate) fn advance(&mut self, len: usize) {
+        self.consumed
+            .advance(&self.buffer[..len], self.splitter.line_end());
+        self.buffer.drain(..len);
+        // The next scan starts at the start of a row again. Only the start of a row is scanned
+        // twice.
+        self.splitter.restart();
+    }
+
+    fn begin(&mut self) -> Result<(), OperatorError> {
+        let head = &self.buffer[..self.buffer.len().min(WINDOW_BYTES)];
+        if is_utf16(head) {
+            let path = &self.rows.name;
+            let message = format!(
+                "{path} is UTF-16 text, expected UTF-8: convert it (`iconv -f UTF-16 -t UTF-8 {path}`) and resume"
+            );
+            return Err(invalid(message));
+        }
+        self.splitter = self.splitter_for(head);
+        if head.starts_with(BYTE_ORDER_MARK) {
+            self.advance(BYTE_ORDER_MARK.len());
+        }
+        self.has_begun = true;
+        Ok(())
+    }
+
+    /// Returns the end of the row that should be the header, or `None` while it is incomplete.
+    fn first_row_end(&mut self, is_complete: bool) -> Result<Option<usize>, OperatorError> {
+        let Rows { settings, name, .. } = &self.rows;
+        if let Some(end) = Splitter::first(settings.delimiter(), &self.buffer) {
+            return Ok(Some(end));
+        }
+        if self.buffer.len() >= settings.row_bytes_max {
+            return Err(invalid(format!(
+                "the header of {name} has more than {} bytes (row_bytes_max); is a quote not closed?",
+                settings.row_bytes_max
+            )));
+        }
+        if self.buffer.is_empty() || !is_complete {
+            return Ok(None);
+        }
+        self.splitter.scan(&self.buffer);
+        if self.splitter.is_quoted() {
+            return Err(invalid(format!(
+                "the header of {name} has an opening quote without a closing quote: correct it and resume"
+            )));
+        }
+        Ok(Some(self.buffer.len()))
+    }
+
+    /// Parses whole rows up to `end`.
+    fn parse_rows(&mut self, end: usize) -> Parsed {
+        let parsed = self.rows.parse(
+            &self.buffer[..end],
+            self.consumed.lines + 1,
+            self.splitter.line_end(),
+        );
+        self.advance(parsed.stopped_at.unwrap_or(end));
+        parsed
+    }
+
+    /// Reports the row at the start of the buffer as a failure and skips its first line.
+    fn fail_row(&mut self, mut message: String) -> Parsed {
+        let line_len = self
+            .splitter
+            .line_end()
+            .first(&self.buffer)
+            .unwrap_or(self.buffer.len());
+        let is_cut = line_len >= self.rows.settings.row_bytes_max.max(RAW_BYTES_MAX);
+        if is_cut && self.policy == ErrorPolicy::DeadLetter {
+            message += &format!(" The dead letter has only its first {RAW_BYTES_MAX} bytes");
+        }
+        let raw = self.buffer[..if is_cut { RAW_BYTES_MAX } else { line_len }].trim_ascii_end();
+        let failure = self.rows.failure(self.consumed.lines + 1, message, raw);
+        if self.policy != ErrorPolicy::Fail {
+            self.discard(false);
+        }
+        Parsed {
+            failures: vec![failure],
+            stopped_at: Some(0),
+            ..Parsed::default()
+        }
+    }
+
+    /// Discards bytes up to the next line end. Returns false if there is none yet.
+    fn discard(&mut self, is_complete: bool) -> bool {
+        // A CR at the end may be the first half of a CRLF.
+        let has_return = self.buffer.ends_with(b"\r");
+        let last = (has_return && is_complete).then_some(self.buffer.len());
+        let end = self.splitter.line_end().first(&self.buffer).or(last);
+        self.advance(end.unwrap_or(self.buffer.len() - usize::from(has_return)));
+        self.discarding = end.is_none();
+        end.is_some()
+    }
+
+    /// Creates the splitter for a text that starts with `head`.
+    fn splitter_for(&self, head: &[u8]) -> Splitter {
+        splitter(&self.rows, if self.may_grow { &[] } else { head })
+    }
+}
+
+fn splitter(rows: &Rows, head: &[u8]) -> Splitter {
+    match rows.format {
+        Format::Csv => Splitter::rows(rows.settings.delimiter()),
+        Format::JsonLines => Splitter::lines(LineEnd::Any),
+        // A CR within a line is common in logs (progress bars), while text with CR as its only line
+        // end is rare.
+        Format::Lines if head.contains(&b'\r') && !head.contains(&b'\n') => {
+            Splitter::lines(LineEnd::Any)
+        }
+        Format::Lines => Splitter::lines(LineEnd::LineFeed),
+    }
+}
+
+/// Returns whether the text starts with a UTF-16 byte order mark, or every second byte is NUL.
+fn is_utf16(head: &[u8]) -> bool {
+    let pairs = || head.chunks_exact(2);
+    head.starts_with(&[0xff, 0xfe])
+        || head.starts_with(&[0xfe, 0xff])
+        || head.len() >= 4 && (pairs().all(|pair| pair[0] == 0) || pairs().all(|pair| pair[1] == 0))
+}
