@@ -175,10 +175,9 @@ impl Client {
 
     fn signer(&self, service: &str) -> Result<Signer, Error> {
         let invalid = |error: &dyn Display| failure(ErrorKind::Invalid, error.to_string());
-        let keys = self.settings.keys();
-        let region = self.settings.region.as_deref().unwrap_or_default();
-        let options = keys.iter().map(|(name, value)| (*name, value.as_str()));
-        let client = Environment::of_process().s3("unused", options.chain([("region", region)]));
+        let options = self.settings.s3.given();
+        let client =
+            Environment::of_process().s3("unused", options.filter(|(name, _)| *name != "endpoint"));
         Signer::new(client.map_err(|error| invalid(&error))?, service)
             .map_err(|error| invalid(&error))
     }

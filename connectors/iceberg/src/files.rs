@@ -15,12 +15,6 @@ use std::time::Duration;
 
 /// Retries within one request. Afterwards the task retries, and reports the error in its status.
 const RETRIES_MAX: usize = 2;
-/// Options of the S3 client, and the catalog's names for them.
-const VENDED_KEYS: [(&str, &str); 3] = [
-    ("access_key_id", "s3.access-key-id"),
-    ("secret_access_key", "s3.secret-access-key"),
-    ("session_token", "s3.session-token"),
-];
 
 /// The bucket of a table, and the options of its client. They contain secrets.
 #[derive(PartialEq, Eq)]
@@ -54,50 +48,35 @@ impl Access {
                 .flatten()
                 .find_map(|one| one.get(name).cloned())
         };
-        let settings = &client.settings;
-        let endpoint = settings.endpoint.clone().or_else(|| named("s3.endpoint"));
-        let endpoint = endpoint.unwrap_or_default();
+        let mut s3 = client.settings.s3.clone();
+        s3.endpoint = s3.endpoint.or_else(|| named("s3.endpoint"));
+        s3.region = (s3.region)
+            .or_else(|| named("client.region"))
+            .or_else(|| named("s3.region"));
+        // The parts of a credential are valid only together.
+        let has_keys = |one: &&&Properties| one.contains_key("s3.access-key-id");
+        if s3.access_key_id.is_none()
+            && let Some(source) = sources.iter().flatten().find(has_keys)
+        {
+            s3.access_key_id = source.get("s3.access-key-id").cloned();
+            s3.secret_access_key = source.get("s3.secret-access-key").cloned();
+            s3.session_token = source.get("s3.session-token").cloned();
+        }
+        if let Some((name, expected)) = s3.problem() {
+            let message = format!("the {name} for {location} is invalid: expected {expected}");
+            return Err(failure(ErrorKind::Invalid, message));
+        }
         // The catalog must not direct the node to an address that rules cannot reach either.
-        if let Ok(url) = Url::parse(&endpoint) {
+        if let Ok(url) = Url::parse(s3.endpoint.as_deref().unwrap_or_default()) {
             let request = client
                 .outgoing
                 .sender
                 .request(Method::GET, url, Duration::ZERO);
             request.map_err(|error| failure(error.kind(), format!("the S3 endpoint: {error}")))?;
         }
-        let region = (settings.region.clone())
-            .or_else(|| named("client.region"))
-            .or_else(|| named("s3.region"));
-        let allow_http = if endpoint.starts_with("http://") {
-            "true"
-        } else {
-            ""
-        };
-        let mut options = vec![
-            ("allow_http", allow_http.to_owned()),
-            ("endpoint", endpoint.trim_end_matches('/').to_owned()),
-            ("region", region.unwrap_or_default()),
-        ];
-        // The parts of a credential are valid only together.
-        let has_keys = |one: &&&Properties| one.contains_key("s3.access-key-id");
-        match sources.iter().flatten().find(has_keys) {
-            Some(source) if settings.access_key_id.is_none() => options.extend(
-                VENDED_KEYS
-                    .map(|(option, name)| (option, source.get(name).cloned().unwrap_or_default())),
-            ),
-            _ => options.extend(settings.keys()),
-        }
-        // The S3 client panics on a value that no header can have.
-        if let Some((name, _)) = options
-            .iter()
-            .find(|(_, value)| value.contains(char::is_control))
-        {
-            let message = format!("the {name} for {location} contains a control character");
-            return Err(failure(ErrorKind::Invalid, message));
-        }
         Ok(Self {
             bucket: bucket.to_owned(),
-            options,
+            options: s3.options(),
         })
     }
 }

@@ -1,5 +1,6 @@
 //! Settings of the Iceberg sink.
 
+use millstream_aws::S3Settings;
 use millstream_connect::{Error, Problem};
 use millstream_sender::Url;
 use schemars::JsonSchema;
@@ -32,7 +33,7 @@ pub struct Settings {
     #[serde(default)]
     pub signing_name: Option<String>,
     /// Ask the catalog for the credentials of the table's files. They are used unless
-    /// `access_key_id` is set.
+    /// `access_key_id` is set. The catalog's endpoint and region apply likewise.
     #[serde(default = "yes")]
     pub vended_credentials: bool,
     /// Milliseconds after which collected rows are committed. The records that exist at a start do
@@ -44,23 +45,9 @@ pub struct Settings {
     #[serde(default = "sixty_four_mebibytes")]
     #[schemars(range(min = 1, max = 1_073_741_824))]
     pub commit_bytes: usize,
-    /// Endpoint of an S3-compatible service. The default is the one that the catalog names.
-    #[serde(default)]
-    pub endpoint: Option<String>,
-    /// AWS region. The default is the one that the catalog names, or that of the node's AWS
-    /// variables or profile.
-    #[serde(default)]
-    pub region: Option<String>,
-    /// AWS access key, for the files and for signatures. Without keys from here or from the
-    /// catalog, the connector uses the node's AWS variables, profile or role.
-    #[serde(default)]
-    pub access_key_id: Option<String>,
-    /// AWS secret key. Refer to a secret: `${env:MILLSTREAM_SECRET_...}`.
-    #[serde(default)]
-    pub secret_access_key: Option<String>,
-    /// Session token of temporary AWS credentials.
-    #[serde(default)]
-    pub session_token: Option<String>,
+    /// Access to the files, and the keys for signatures. The catalog's values fill the gaps.
+    #[serde(flatten)]
+    pub s3: S3Settings,
 }
 
 fn topic_name() -> String {
@@ -85,16 +72,6 @@ impl Settings {
         self.table.replace(TOPIC_PLACEHOLDER, &name)
     }
 
-    /// Returns the keys as options of an S3 client, in which an empty value counts as unset.
-    pub(crate) fn keys(&self) -> [(&'static str, String); 3] {
-        [
-            ("access_key_id", &self.access_key_id),
-            ("secret_access_key", &self.secret_access_key),
-            ("session_token", &self.session_token),
-        ]
-        .map(|(name, value)| (name, value.clone().unwrap_or_default()))
-    }
-
     /// Checks rules that the JSON schema cannot express.
     pub(crate) fn check(&self) -> Result<(), Error> {
         let logins = [&self.connection, &self.bearer_token, &self.signing_name];
@@ -103,11 +80,6 @@ impl Settings {
             (
                 "url",
                 is_http(&self.url),
-                "a URL that begins with http:// or https://, without a query",
-            ),
-            (
-                "endpoint",
-                self.endpoint.as_deref().is_none_or(is_http),
                 "a URL that begins with http:// or https://, without a query",
             ),
             (
@@ -125,15 +97,12 @@ impl Settings {
                 logins.into_iter().flatten().count() <= 1,
                 "at most one of connection, bearer_token and signing_name",
             ),
-            (
-                "secret_access_key",
-                self.access_key_id.is_some() == self.secret_access_key.is_some(),
-                "both keys or none",
-            ),
         ];
         let broken = rules.into_iter().filter(|(_, holds, _)| !holds);
         let problems: Vec<Problem> = broken
-            .map(|(field, _, expected)| Problem {
+            .map(|(field, _, expected)| (field, expected))
+            .chain(self.s3.problem())
+            .map(|(field, expected)| Problem {
                 field: format!("settings.{field}"),
                 value: None,
                 expected: expected.to_owned(),

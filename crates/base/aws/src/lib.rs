@@ -7,10 +7,12 @@
 
 mod environment;
 mod profile;
+mod settings;
 mod signer;
 
 pub use environment::Environment;
 pub use object_store::aws::AwsCredential;
+pub use settings::S3Settings;
 pub use signer::{Signer, Unsigned};
 
 /// A setting that cannot be used. No message contains a secret.

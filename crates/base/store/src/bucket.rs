@@ -18,7 +18,7 @@ const FURTHER_OPTIONS: &str = "options";
 type Problem = Box<dyn std::error::Error>;
 
 /// A store that can also abort an upload by its id.
-pub(crate) trait Bucket: ObjectStore + MultipartStore {}
+pub trait Bucket: ObjectStore + MultipartStore {}
 
 impl<T: ObjectStore + MultipartStore> Bucket for T {}
 
@@ -34,7 +34,10 @@ pub fn signer(options: &BTreeMap<String, String>, service: &str) -> Result<Signe
 }
 
 /// Opens `bucket` of the store that `scheme` names: `gs`, `az`, or otherwise S3.
-pub(crate) fn open(
+///
+/// # Errors
+/// The reason why the options are invalid.
+pub fn open(
     scheme: &str,
     bucket: &str,
     options: &BTreeMap<String, String>,

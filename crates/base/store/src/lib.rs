@@ -9,7 +9,7 @@ mod multipart;
 mod stats;
 mod store;
 
-pub use bucket::signer;
+pub use bucket::{Bucket, open as open_bucket, signer};
 pub use cache::{Cache, Key};
 pub use error::Error;
 pub use lru::Lru;
