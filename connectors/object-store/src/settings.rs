@@ -1,17 +1,19 @@
 //! Settings of the object-store sink.
 
-use crate::destination::Location;
+use crate::bucket::Address;
 use crate::template::Template;
 use millstream_connect::{Error, Problem};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Settings of the object-store sink.
+// Serde cannot refuse unknown fields beside a nested `flatten`.
 #[derive(Clone, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
+#[schemars(deny_unknown_fields)]
 pub struct Settings {
-    /// Destination: `s3://bucket/prefix`, or `file:///folder` for a folder on the node.
-    pub url: String,
+    /// Place of the objects.
+    #[serde(flatten)]
+    pub address: Address,
     /// Format of the objects.
     #[serde(default)]
     pub format: Format,
@@ -37,22 +39,6 @@ pub struct Settings {
     /// is not UTF-8 is then an error.
     #[serde(default = "yes")]
     pub text: bool,
-    /// Endpoint of an S3-compatible service other than Amazon S3.
-    #[serde(default)]
-    pub endpoint: Option<String>,
-    /// S3 region. The default is that of the node's AWS variables or profile, or `us-east-1`.
-    #[serde(default)]
-    pub region: Option<String>,
-    /// S3 access key. Refer to a secret: `${env:MILLSTREAM_SECRET_...}`. Without keys, the
-    /// connector uses the node's AWS variables, profile or role.
-    #[serde(default)]
-    pub access_key_id: Option<String>,
-    /// S3 secret key. Refer to a secret: `${env:MILLSTREAM_SECRET_...}`.
-    #[serde(default)]
-    pub secret_access_key: Option<String>,
-    /// Session token of temporary S3 credentials.
-    #[serde(default)]
-    pub session_token: Option<String>,
 }
 
 /// Format of objects.
@@ -100,34 +86,13 @@ const fn yes() -> bool {
 impl Settings {
     /// Checks rules that the JSON schema cannot express.
     pub(crate) fn check(&self) -> Result<(), Error> {
-        let mut problems = Vec::new();
-        let mut wrong = |field: &str, value: &str, expected: String| {
+        let mut problems = self.address.problems();
+        if let Err(expected) = Template::parse(&self.path) {
             problems.push(Problem {
-                field: format!("settings.{field}"),
-                value: Some(format!("{value:?}")),
+                field: "settings.path".to_owned(),
+                value: Some(format!("{:?}", self.path)),
                 expected,
             });
-        };
-        match Location::parse(&self.url) {
-            Ok(Location::Folder(_)) => {
-                let s3 = [
-                    ("endpoint", &self.endpoint),
-                    ("access_key_id", &self.access_key_id),
-                    ("secret_access_key", &self.secret_access_key),
-                ];
-                for (field, _) in s3.iter().filter(|(_, given)| given.is_some()) {
-                    wrong(field, "...", "nothing if the url is a folder".to_owned());
-                }
-            }
-            Ok(Location::S3 { .. }) => {
-                if self.access_key_id.is_some() != self.secret_access_key.is_some() {
-                    wrong("secret_access_key", "...", "both keys or none".to_owned());
-                }
-            }
-            Err(expected) => wrong("url", &self.url, expected),
-        }
-        if let Err(expected) = Template::parse(&self.path) {
-            wrong("path", &self.path, expected);
         }
         if problems.is_empty() {
             Ok(())

@@ -1,8 +1,9 @@
 //! The object-store sink connector, and its writer, which collects the records of one partition
 //! into objects.
 
+use crate::bucket::SECRET_FIELDS;
 use crate::content::Content;
-use crate::destination::{Destination, Location};
+use crate::destination::Destination;
 use crate::encoding::Encoding;
 use crate::name::Range;
 use crate::object::OpenObject;
@@ -11,8 +12,8 @@ use crate::template::Template;
 use async_trait::async_trait;
 use bytes::Bytes;
 use millstream_connect::{
-    About, Connector, Error, ErrorPolicy, Failure, LocalPath, Operator, OperatorError, Outcome,
-    Sink, SinkContext,
+    About, Connector, Error, ErrorPolicy, Failure, Finding, LocalPath, Operator, OperatorError,
+    Outcome, SetupContext, Sink, SinkContext,
 };
 use millstream_record::Columns;
 use millstream_schema::value_subject;
@@ -23,9 +24,10 @@ use std::sync::Arc;
 /// Maximum number of folders whose listing is kept.
 const FOLDERS_MAX: usize = 1024;
 
-/// Sink connector that writes topics to S3 or a folder.
+/// Sink connector that writes topics to a bucket or a folder.
 pub struct ObjectStoreSink;
 
+#[async_trait]
 impl Connector for ObjectStoreSink {
     type Settings = Settings;
 
@@ -33,22 +35,24 @@ impl Connector for ObjectStoreSink {
         About {
             name: "object-store",
             version: env!("CARGO_PKG_VERSION"),
-            summary: "Writes records as Parquet or JSON-lines objects under partitioned paths, to S3 or to a folder. The names of objects contain the offsets, and no record is written twice.",
+            summary: "Writes records as Parquet or JSON-lines objects under partitioned paths, to S3, Google Cloud Storage, Azure or a folder. The names of objects contain the offsets, and no record is written twice.",
             one_topic: false,
             needs_admin: true,
-            secret_fields: &["secret_access_key", "session_token"],
+            secret_fields: SECRET_FIELDS,
         }
     }
 
     fn local_paths(&self, settings: &Settings) -> Vec<LocalPath> {
-        match Location::parse(&settings.url) {
-            Ok(Location::Folder(path)) => vec![LocalPath { field: "url", path }],
-            Ok(Location::S3 { .. }) | Err(_) => Vec::new(),
-        }
+        settings.address.local_paths()
     }
 
     fn check(&self, settings: &Settings) -> Result<(), Error> {
         settings.check()
+    }
+
+    async fn probe(&self, settings: &Settings, _: &SetupContext) -> Vec<Finding> {
+        let error = Destination::probe(&settings.address).await.err();
+        Vec::from_iter(error.map(|error| Finding::error(error.message)))
     }
 }
 
@@ -349,7 +353,7 @@ impl ObjectWriter {
         let topic = &self.context.topic;
         let message = format!(
             "{name} in {}/{folder} already exists with other records than those of topic {topic:?} ({why}). Was the topic deleted and created again, has it lost records, or does another topic or cluster write there? Set another `url` or `path`, or move the old objects away, and resume",
-            self.settings.url.trim_end_matches('/')
+            self.settings.address.url.trim_end_matches('/')
         );
         OperatorError::new(ErrorKind::Conflict, message)
     }
@@ -448,8 +452,9 @@ impl ObjectWriter {
         if let Some(destination) = &self.destination {
             return Ok(destination.clone());
         }
-        let opened =
-            Arc::new(Destination::open(&self.settings, self.context.runtime.disk.clone()).await?);
+        let opened = Arc::new(
+            Destination::open(&self.settings.address, self.context.runtime.disk.clone()).await?,
+        );
         self.destination = Some(opened.clone());
         Ok(opened)
     }

@@ -385,7 +385,7 @@ fn invalid_connector_settings_are_refused(node: &Node) {
             "--set",
             "format=json-lines",
         ],
-        &["settings.url is \"ftp://x\"", "s3:// or file://"],
+        &["settings.url is \"ftp://x\"", "az:// or file://"],
     );
     let path = file(
         node,

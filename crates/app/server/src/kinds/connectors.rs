@@ -12,6 +12,7 @@ pub fn types() -> ConnectorTypes {
         .with_source(millstream_connector_file::FileSource)
         .with_source(millstream_connector_generator::GeneratorSource)
         .with_source(millstream_connector_http::HttpSource)
+        .with_source(millstream_connector_object_store::ObjectStoreSource)
         .with_source(millstream_connector_postgres::PostgresSource)
         .with_source(millstream_connector_mysql::MysqlSource)
         .with_source(millstream_connector_mqtt::MqttSource)

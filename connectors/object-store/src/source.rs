@@ -1,0 +1,75 @@
+//! The object-store source connector.
+//!
+//! ```text
+//! list the whole prefix -> leave out the objects that were read -> ranges with If-Match -> rows -> log
+//! ```
+//!
+//! The position has the progress in the open object. The progress in all others is in the source's
+//! state, which is committed in the same transaction.
+
+mod json;
+mod listing;
+mod open_object;
+mod progress;
+mod reader;
+mod row_groups;
+mod settings;
+mod text;
+
+use crate::bucket::{Bucket, SECRET_FIELDS};
+use async_trait::async_trait;
+use millstream_connect::{
+    About, Connector, Error, Finding, LocalPath, SetupContext, Source, SourceContext, SourceReader,
+};
+use reader::ObjectReader;
+use settings::Settings;
+use std::sync::Arc;
+
+/// Source connector that reads the objects of a bucket or a folder into a topic.
+pub struct ObjectStoreSource;
+
+#[async_trait]
+impl Connector for ObjectStoreSource {
+    type Settings = Settings;
+
+    fn about(&self) -> About {
+        About {
+            name: "object-store-source",
+            version: env!("CARGO_PKG_VERSION"),
+            summary: "Reads CSV, JSON-lines and Parquet objects from S3, Google Cloud Storage, Azure or a folder into a topic. It picks up new objects, and writes each row once.",
+            one_topic: true,
+            needs_admin: true,
+            secret_fields: SECRET_FIELDS,
+        }
+    }
+
+    fn local_paths(&self, settings: &Settings) -> Vec<LocalPath> {
+        settings.address.local_paths()
+    }
+
+    fn check(&self, settings: &Settings) -> Result<(), Error> {
+        settings.check()
+    }
+
+    async fn probe(&self, settings: &Settings, _: &SetupContext) -> Vec<Finding> {
+        let probed = async { listing::probe(&Bucket::open(&settings.address)?, settings).await };
+        let findings = probed.await;
+        findings.unwrap_or_else(|error| vec![Finding::error(error.message)])
+    }
+}
+
+impl Source for ObjectStoreSource {
+    fn reader(
+        &self,
+        settings: &Arc<Settings>,
+        context: SourceContext,
+    ) -> Result<Box<dyn SourceReader>, Error> {
+        let bucket = Bucket::open(&settings.address)
+            .map_err(|error| Error::external(error.kind, error.message))?;
+        Ok(Box::new(ObjectReader::new(
+            settings.clone(),
+            context,
+            bucket,
+        )))
+    }
+}

@@ -1,0 +1,259 @@
+//! Decodes an object with CSV or lines, which may be compressed.
+
+use super::open_object::{Decoder, Input, Step};
+use bytes::{Buf, Bytes};
+use flate2::bufread::MultiGzDecoder;
+use millstream_connector_file::{Compression, Format, Place, RowReader};
+use std::io::{self, BufRead, Read};
+
+/// Bytes per request.
+const FETCH_BYTES: u64 = 8 << 20;
+/// Uncompressed bytes per step.
+const BLOCK_BYTES: u64 = 256 << 10;
+
+pub(super) struct Text {
+    input: Input,
+    rows: RowReader,
+    /// Created with the first bytes, which tell the compression.
+    stream: Option<Stream>,
+    /// Offset of the next byte to fetch.
+    next: u64,
+    /// Set until the header is read, after which the reader moves to the start.
+    is_opening: bool,
+    /// Number of uncompressed bytes that are left before the start.
+    skipped: u64,
+    is_complete: bool,
+}
+
+enum Stream {
+    Plain(Feed),
+    Gzip(Box<MultiGzDecoder<Feed>>),
+    Zstd(Box<zstd::stream::read::Decoder<'static, Feed>>),
+}
+
+/// Fetched bytes. A read that needs more fails with `WouldBlock`, after which the decompressors can
+/// continue.
+#[derive(Default)]
+struct Feed {
+    bytes: Bytes,
+    is_last: bool,
+}
+
+impl Text {
+    pub fn new(input: Input, format: Format) -> Result<Self, String> {
+        let rows = RowReader::new(
+            &input.settings.rows,
+            format,
+            input.url.clone(),
+            input.policy,
+        );
+        Ok(Self {
+            rows: rows.map_err(|error| error.message)?,
+            input,
+            stream: None,
+            next: 0,
+            is_opening: true,
+            skipped: 0,
+            is_complete: false,
+        })
+    }
+
+    fn feed(&mut self, bytes: Bytes) -> io::Result<()> {
+        if self.stream.is_none() {
+            let named = Compression::of_name(std::path::Path::new(&self.input.url));
+            let feed = Feed::default();
+            self.stream = Some(match named.unwrap_or(Compression::of_content(&bytes)) {
+                Compression::Auto | Compression::None => Stream::Plain(feed),
+                Compression::Gzip => Stream::Gzip(Box::new(MultiGzDecoder::new(feed))),
+                Compression::Zstd => {
+                    Stream::Zstd(Box::new(zstd::stream::read::Decoder::with_buffer(feed)?))
+                }
+            });
+        }
+        self.next += bytes.len() as u64;
+        let is_last = self.next >= self.input.bytes;
+        if let Some(stream) = &mut self.stream {
+            *stream.feed() = Feed { bytes, is_last };
+        }
+        Ok(())
+    }
+
+    /// Moves to the start. Plain text before it is not fetched.
+    fn jump(&mut self) {
+        self.is_opening = false;
+        self.skipped = self.rows.jump(self.input.start);
+        if let Some(Stream::Plain(feed)) = &mut self.stream
+            && self.skipped > feed.bytes.len() as u64
+        {
+            self.next += std::mem::take(&mut self.skipped) - feed.bytes.len() as u64;
+            feed.bytes.clear();
+            feed.is_last = self.next >= self.input.bytes;
+        }
+    }
+
+    /// Appends a block to the buffer of the rows.
+    fn read_block(&mut self) -> io::Result<()> {
+        let stream: &mut dyn Read = match &mut self.stream {
+            None => return Err(io::ErrorKind::WouldBlock.into()),
+            Some(Stream::Plain(feed)) => feed,
+            Some(Stream::Gzip(decoder)) => decoder,
+            Some(Stream::Zstd(decoder)) => decoder,
+        };
+        let buffer = &mut self.rows.buffer;
+        let read = Read::take(stream, BLOCK_BYTES).read_to_end(buffer);
+        let skipped = self.skipped.min(buffer.len() as u64);
+        buffer.drain(..skipped as usize);
+        self.skipped -= skipped;
+        self.is_complete = (read? as u64) < BLOCK_BYTES;
+        Ok(())
+    }
+}
+
+impl Decoder for Text {
+    fn step(&mut self, fetched: Option<Bytes>) -> Result<Step, String> {
+        if let Some(bytes) = fetched {
+            self.feed(bytes).map_err(|error| error.to_string())?;
+        }
+        if self.is_opening
+            && self
+                .rows
+                .open(self.is_complete)
+                .map_err(|error| error.message)?
+        {
+            self.jump();
+        }
+        let rows = self.rows.next_rows(self.is_complete);
+        if let Some(parsed) = rows.map_err(|error| error.message)? {
+            return Ok(Step::Rows(Box::new(parsed)));
+        }
+        if self.is_complete {
+            return Ok(Step::End);
+        }
+        match self.read_block() {
+            Ok(()) => Ok(Step::Continue),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(Step::Fetch(
+                self.next..self.input.bytes.min(self.next + FETCH_BYTES),
+            )),
+            Err(error) => Err(format!(
+                "it is damaged, cut off, or not compressed as its name says ({error})"
+            )),
+        }
+    }
+
+    fn place(&self) -> Place {
+        self.rows.place()
+    }
+}
+
+impl Stream {
+    fn feed(&mut self) -> &mut Feed {
+        match self {
+            Self::Plain(feed) => feed,
+            Self::Gzip(decoder) => decoder.get_mut(),
+            Self::Zstd(decoder) => decoder.get_mut(),
+        }
+    }
+}
+
+impl Read for Feed {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.fill_buf()?.len().min(buffer.len());
+        self.bytes.copy_to_slice(&mut buffer[..count]);
+        Ok(count)
+    }
+}
+
+impl BufRead for Feed {
+    fn fill_buf(&mut self) -> io::Result<&[u8]> {
+        if self.bytes.is_empty() && !self.is_last {
+            return Err(io::ErrorKind::WouldBlock.into());
+        }
+        Ok(&self.bytes)
+    }
+
+    fn consume(&mut self, count: usize) {
+        self.bytes.advance(count);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use millstream_connect::ErrorPolicy;
+    use std::io::Write;
+    use std::sync::Arc;
+
+    /// Returns the values after `start`, each with the place after its batch. A fetch gets only
+    /// `piece` bytes.
+    fn read(object: &[u8], start: Place, piece: usize) -> Vec<(String, Place)> {
+        let input = Input {
+            settings: Arc::new(serde_json::from_str(r#"{"url": "s3://b"}"#).unwrap()),
+            policy: ErrorPolicy::Fail,
+            url: "s3://b/a.csv".to_owned(),
+            bytes: object.len() as u64,
+            start,
+        };
+        let mut text = Text::new(input, Format::Csv).unwrap();
+        let mut values = Vec::new();
+        let mut fetched = None;
+        loop {
+            match text.step(fetched.take()).unwrap() {
+                Step::Fetch(range) => {
+                    let bytes = &object[range.start as usize..range.end as usize];
+                    fetched = Some(Bytes::copy_from_slice(&bytes[..bytes.len().min(piece)]));
+                }
+                Step::Continue => {}
+                Step::Rows(parsed) => {
+                    assert_eq!(parsed.failures, []);
+                    let texts = parsed
+                        .records
+                        .values
+                        .iter()
+                        .flatten()
+                        .map(String::from_utf8_lossy);
+                    values.extend(texts.map(|value| (value.into_owned(), text.place())));
+                }
+                Step::End => return values,
+            }
+        }
+    }
+
+    #[test]
+    fn every_cut_and_every_start_gives_each_row_once() {
+        let parts = ["n,t\r\n0,\"a\nb\"\r\n1,", "c\r\n2,d\r\n3,e"];
+        let gzip = |part: &str| {
+            let mut encoder =
+                flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::none());
+            encoder.write_all(part.as_bytes()).unwrap();
+            encoder.finish().unwrap()
+        };
+        let zstd = |part: &str| zstd::encode_all(part.as_bytes(), 1).unwrap();
+        let expected = [
+            r#"{"n":0,"t":"a\nb"}"#,
+            r#"{"n":1,"t":"c"}"#,
+            r#"{"n":2,"t":"d"}"#,
+            r#"{"n":3,"t":"e"}"#,
+        ];
+        for object in [
+            parts.concat().into_bytes(),
+            parts.map(gzip).concat(),
+            parts.map(zstd).concat(),
+        ] {
+            for piece in 4..object.len() {
+                let all = read(&object, Place::default(), piece);
+                assert_eq!(
+                    Vec::from_iter(all.iter().map(|row| row.0.as_str())),
+                    expected
+                );
+                for (_, start) in &all {
+                    let later = all.iter().filter(|row| row.1.offset > start.offset);
+                    let resumed = read(&object, *start, piece);
+                    assert!(
+                        later.map(|row| &row.0).eq(resumed.iter().map(|row| &row.0)),
+                        "{piece} {start:?} {resumed:?}"
+                    );
+                }
+            }
+        }
+    }
+}
