@@ -14,7 +14,16 @@ const STORAGE_SCHEMES: [&str; 9] = [
     "file", "s3", "s3a", "gs", "az", "azure", "adl", "abfs", "abfss",
 ];
 /// Schemes of databases.
-const DATABASE_SCHEMES: [&str; 4] = ["postgres", "postgresql", "mysql", "mariadb"];
+const DATABASE_SCHEMES: [&str; 8] = [
+    "postgres",
+    "postgresql",
+    "mysql",
+    "mariadb",
+    "redis",
+    "rediss",
+    "valkey",
+    "valkeys",
+];
 
 /// Parts of a URL.
 #[derive(Debug, Clone, PartialEq, Eq)]

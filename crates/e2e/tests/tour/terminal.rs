@@ -1,6 +1,6 @@
 //! A terminal of a new user, which runs the commands of a page and compares their output.
 //!
-//! The commands use the default ports (9092, 9080, 5432, 5433, 9000). To avoid conflicts with other
+//! The commands use the default ports (9092, 9080, 5432, 5433 and others). To avoid conflicts with other
 //! programs, they run in their own network namespace, since other ports would change the printed
 //! output. Commands that install or build (`function build`) run outside the namespace, because
 //! they may need to download. Apache Kafka's scripts are replaced by the Java classes that they
@@ -37,6 +37,9 @@ const MQTT_QUERY: &str = "millstream topic consume readings";
 
 /// Command that runs a database until it is stopped. It prints a line when it is ready.
 const DATABASE: &str = "examples/postgres-to-postgres/database.sh";
+
+/// Command that runs Redis until it is stopped. It prints its log.
+const REDIS: &str = "redis-server";
 
 /// Start of the commands that may download packages. A test of an example builds its functions.
 const BUILDS: [&str; 2] = [
@@ -122,7 +125,7 @@ exec '{python}/bin/duckdb' "$@"
         let path = format!("{}:{}", tools.display(), std::env::var("PATH").unwrap());
         let ports = std::fs::File::create(PORTS).unwrap();
         ports.lock().unwrap();
-        let network = Network::with_free(&[9092, 9080, 5432, 5433, 9000, 1883]);
+        let network = Network::with_free(&[9092, 9080, 5432, 5433, 6379, 9000, 1883]);
         let ports = matches!(network, Network::Host).then_some(ports);
         Self {
             network,
@@ -209,6 +212,14 @@ exec '{python}/bin/duckdb' "$@"
                     .lines()
                     .next();
                 assert!(ready.is_some(), "{place}: {}", self.log());
+                return self.others.push(process);
+            }
+            [command] if command.starts_with(REDIS) => {
+                let mut process = self.spawn(command);
+                let output = BufReader::new(process.stdout.as_mut().unwrap());
+                let is_ready = (output.lines().map_while(Result::ok))
+                    .any(|line| line.contains("Ready to accept"));
+                assert!(is_ready, "{place}: {}", self.log());
                 return self.others.push(process);
             }
             [command] if command.starts_with(TARGET_QUERY) || command.starts_with(MQTT_QUERY) => {

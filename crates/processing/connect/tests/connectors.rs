@@ -5,12 +5,16 @@
 
 #[path = "connectors/description.rs"]
 mod description;
+#[path = "connectors/folder_sink.rs"]
+mod folder_sink;
 #[path = "connectors/patterns.rs"]
 mod patterns;
 #[path = "connectors/setup.rs"]
 mod setup;
 #[path = "connectors/sources.rs"]
 mod sources;
+#[path = "connectors/walkthrough.rs"]
+mod walkthrough;
 
 use async_trait::async_trait;
 use millstream_connect::testing::{TestNode, until};

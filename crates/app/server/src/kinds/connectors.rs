@@ -20,5 +20,6 @@ pub fn types() -> ConnectorTypes {
         .with_sink(millstream_connector_http::HttpSink)
         .with_sink(millstream_connector_mysql::MysqlSink)
         .with_sink(millstream_connector_postgres::PostgresSink)
+        .with_sink(millstream_connector_redis::RedisSink)
         .with_sink(millstream_connector_object_store::ObjectStoreSink)
 }

@@ -1,0 +1,56 @@
+//! The connector type `redis`, which keeps a key for each row in Redis or Valkey.
+
+mod connection;
+mod probe;
+mod settings;
+mod target;
+pub mod testing;
+
+use async_trait::async_trait;
+use millstream_connect::{
+    About, Connector, Error, Finding, LocalPath, Operator, SetupContext, Sink, SinkContext,
+    row_writer,
+};
+pub use settings::Settings;
+use std::sync::Arc;
+
+/// The connector type `redis`.
+pub struct RedisSink;
+
+#[async_trait]
+impl Connector for RedisSink {
+    type Settings = Settings;
+
+    fn about(&self) -> About {
+        About {
+            name: "redis",
+            version: env!("CARGO_PKG_VERSION"),
+            summary: "Writes each row to a key of Redis or Valkey, as JSON or as a hash. A compacted topic gives the latest row of each key, with deletes. Writes again what the server has lost.",
+            one_topic: false,
+            needs_admin: true,
+            secret_fields: &["password"],
+        }
+    }
+
+    fn local_paths(&self, settings: &Settings) -> Vec<LocalPath> {
+        settings.tls.local_paths()
+    }
+
+    fn check(&self, settings: &Settings) -> Result<(), Error> {
+        settings.check()
+    }
+
+    async fn probe(&self, settings: &Settings, context: &SetupContext) -> Vec<Finding> {
+        probe::findings(settings, context).await
+    }
+}
+
+impl Sink for RedisSink {
+    fn writer(
+        &self,
+        settings: &Arc<Settings>,
+        context: SinkContext,
+    ) -> Result<Box<dyn Operator>, Error> {
+        Ok(row_writer(&context, target::Keys::new(settings, &context)?))
+    }
+}

@@ -1,0 +1,127 @@
+//! Checks a server before the sink writes to it, and changes nothing there.
+
+use crate::connection::{Connection, NO_CLUSTERS, text};
+use crate::settings::{Format, Settings};
+use crate::target::OFFSET_PREFIX;
+use millstream_connect::{Finding, OperatorError, SetupContext};
+use millstream_task::is_pattern;
+use millstream_types::ErrorKind;
+use redis::Value;
+use std::collections::BTreeMap;
+
+/// Number of existing keys that the probe looks at.
+const SAMPLED_KEYS: usize = 1000;
+
+pub(crate) async fn findings(settings: &Settings, context: &SetupContext) -> Vec<Finding> {
+    let address = match settings.address() {
+        Ok(address) => address,
+        Err(problem) => return vec![Finding::error(problem.to_string())],
+    };
+    let mut findings = Vec::new();
+    let mut topics = BTreeMap::new();
+    for topic in context.topics.iter().filter(|topic| !is_pattern(topic)) {
+        let prefix = settings.prefix_of(topic);
+        let other = topics.insert(prefix.clone(), topic);
+        if let Some(other) =
+            other.filter(|other| *other != topic && context.compacted_topics.contains(topic))
+        {
+            findings.push(Finding::warning(format!(
+                "the topics {other} and {topic} both write to the keys {prefix}ID, where rows with equal ids replace and delete each other; put {{topic}} into `prefix`"
+            )));
+        }
+    }
+    let prefixes = Vec::from_iter(topics.into_keys());
+    let mut connection = Connection::new(address, context.runtime.clock.clone());
+    let checked = async {
+        findings.extend(check_server(&mut connection).await?);
+        let other_type = find_other_type(&mut connection, &prefixes, settings.format).await;
+        findings.extend(other_type.ok().flatten());
+        queue_writes(&mut connection, &prefixes, settings).await
+    };
+    if let Err(error) = checked.await {
+        findings.push(Finding::error(error.message));
+    }
+    findings
+}
+
+async fn check_server(connection: &mut Connection) -> Result<Option<Finding>, OperatorError> {
+    let mut commands = redis::pipe();
+    commands.cmd("INFO");
+    let replies = match connection.send(&commands).await {
+        // The sink itself does not need this command.
+        Err(error) if !error.kind.is_retriable() => return Ok(None),
+        replies => replies?,
+    };
+    let info = replies.first().and_then(text).unwrap_or_default();
+    let values = BTreeMap::from_iter(info.lines().filter_map(|line| line.split_once(':')));
+    let value = |name: &str| values.get(name).copied().unwrap_or_default();
+    if value("cluster_enabled") == "1" {
+        return Err(OperatorError::new(ErrorKind::Invalid, NO_CLUSTERS));
+    }
+    let policy = value("maxmemory_policy");
+    let evicts = !matches!(value("maxmemory"), "" | "0") && policy != "noeviction";
+    Ok(evicts.then(|| Finding::warning(format!(
+        "Redis has the maxmemory-policy {policy}, so it may evict rows, which come back only with their next change; for a complete copy run CONFIG SET maxmemory-policy noeviction"
+    ))))
+}
+
+/// Looks for keys that seem to belong to an application.
+async fn find_other_type(
+    connection: &mut Connection,
+    prefixes: &[String],
+    format: Format,
+) -> Result<Option<Finding>, OperatorError> {
+    let mut commands = redis::pipe();
+    commands.cmd("SCAN").arg(0).arg("COUNT").arg(SAMPLED_KEYS);
+    let replies = connection.send(&commands).await?;
+    let page = replies.first().and_then(Value::as_sequence);
+    let keys = page.and_then(|page| page.get(1)?.as_sequence());
+    let keys = keys.unwrap_or_default().iter().filter_map(text);
+    let keys =
+        Vec::from_iter(keys.filter(|key| prefixes.iter().any(|prefix| key.starts_with(prefix))));
+    if keys.is_empty() {
+        return Ok(None);
+    }
+    commands.clear();
+    for key in &keys {
+        commands.cmd("TYPE").arg(*key);
+    }
+    let types = connection.send(&commands).await?;
+    let wanted = format.key_type();
+    let mut found = keys.iter().zip(types.iter().filter_map(text));
+    let other = found.find(|(_, found)| *found != wanted && *found != "none");
+    Ok(other.map(|(key, found)| Finding::warning(format!(
+        "the key {key:?} is a {found}, and the sink replaces it by a {wanted} if a row has that id; if an application uses such keys, choose another `prefix`"
+    ))))
+}
+
+/// Queues the sink's commands in a transaction that never runs. The server checks permissions,
+/// memory and its role at that point.
+async fn queue_writes(
+    connection: &mut Connection,
+    prefixes: &[String],
+    settings: &Settings,
+) -> Result<(), OperatorError> {
+    let offset_key = format!("{OFFSET_PREFIX}0");
+    let mut commands = redis::pipe();
+    commands
+        .cmd("WATCH")
+        .arg(&offset_key)
+        .cmd("GET")
+        .arg(&offset_key)
+        .cmd("MULTI");
+    connection.send(&commands).await?;
+    commands.clear();
+    commands.cmd("SET").arg(&offset_key).arg(0);
+    for key in prefixes.iter().map(|prefix| format!("{prefix}0")) {
+        commands.cmd("DEL").arg(&key);
+        match settings.format {
+            Format::Json => commands.cmd("SET").arg(&key).arg(0),
+            Format::Hash => commands.cmd("HSET").arg(&key).arg(0).arg(0),
+        };
+        if let Some(ttl_ms) = settings.ttl_ms {
+            commands.cmd("PEXPIRE").arg(&key).arg(ttl_ms);
+        }
+    }
+    connection.send(&commands).await.map(drop)
+}

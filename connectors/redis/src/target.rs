@@ -1,0 +1,225 @@
+//! The keys of one partition.
+//!
+//! A Redis that restarts, fails over or is flushed loses keys without an error. So a partition also
+//! has a key with its offset, which every transaction watches. If that key is missing or older, the
+//! task goes back and writes the rows again.
+
+use crate::connection::{Connection, text};
+use crate::settings::{Format, Settings};
+use async_trait::async_trait;
+use millstream_connect::{
+    Error, Failure, OperatorError, Report, Row, RowTarget, Rows, SinkContext,
+};
+use millstream_runtime::Clock;
+use millstream_task::Topics;
+use millstream_types::{ErrorKind, Offset, PartitionIndex, TopicPartition};
+use redis::{Pipeline, Value};
+use std::borrow::Cow;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Start of the keys with offsets.
+pub(crate) const OFFSET_PREFIX: &str = "millstream:offset:";
+/// Interval at which an idle task checks that the server still has its offset.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+pub(crate) struct Keys {
+    settings: Arc<Settings>,
+    prefix: String,
+    connection: Connection,
+    offset_key: String,
+    /// Offset that the server has.
+    stored: Offset,
+    next_check: Duration,
+    report: Option<Report>,
+    clock: Arc<dyn Clock>,
+    topics: Arc<dyn Topics>,
+    topic: String,
+    partition: TopicPartition,
+}
+
+#[async_trait]
+impl RowTarget for Keys {
+    async fn write(&mut self, rows: &Rows<'_>) -> Result<Vec<Failure>, OperatorError> {
+        let mut commands = transaction();
+        let mut failures = Vec::new();
+        for row in &rows.rows {
+            if let Err(reason) = add_row(&self.settings, &self.prefix, row, &mut commands) {
+                failures.push(row.failure(reason));
+            }
+        }
+        self.require_offset().await?;
+        self.execute(commands).await?;
+        Ok(failures)
+    }
+
+    fn report_to(&mut self, report: Report) {
+        self.report = Some(report);
+    }
+
+    async fn start_at(&mut self, committed: Offset) -> Result<Option<Offset>, OperatorError> {
+        let Some(report) = self.report.clone() else {
+            return Ok(None);
+        };
+        // Without this fact the task is new or was reset, and its own offset counts.
+        let fact = format!("offset of {}", self.partition);
+        let mut start = committed;
+        let stored = self.watch_offset().await?.unwrap_or(Offset::ZERO);
+        if report.remembers(&fact).await? {
+            let first = self.topics.bounds(self.partition).await?.log_start;
+            start = stored.max(first).min(committed);
+            if stored < first.min(committed) {
+                report.warn(format!(
+                    "Redis has lost keys, and topic {} no longer has all records that they came from",
+                    self.topic
+                )).await?;
+            } else if start < committed {
+                report.notice(format!(
+                    "Redis lacked rows of topic {}, so the sink has gone back to write them: it was emptied or restarted, or `url`, `prefix` or `format` has changed",
+                    self.topic
+                ));
+            }
+        }
+        self.store_offset(start).await?;
+        report.remember(&fact).await?;
+        Ok(Some(start))
+    }
+
+    async fn commit(&mut self, next: Offset) -> Result<(), OperatorError> {
+        self.require_offset().await?;
+        self.store_offset(next).await
+    }
+
+    async fn tick(&mut self) -> Result<(), OperatorError> {
+        if self.clock.elapsed() < self.next_check {
+            return Ok(());
+        }
+        self.require_offset().await
+    }
+}
+
+impl Keys {
+    pub fn new(settings: &Arc<Settings>, context: &SinkContext) -> Result<Self, Error> {
+        let address = settings
+            .address()
+            .map_err(|problem| Error::Spec(vec![problem]))?;
+        let clock = context.runtime.clock.clone();
+        let prefix = settings.prefix_of(&context.topic);
+        Ok(Self {
+            settings: settings.clone(),
+            connection: Connection::new(address, clock.clone()),
+            offset_key: format!(
+                "{OFFSET_PREFIX}{}:{}:{}:{prefix}",
+                context.connector, context.topic_id, context.partition
+            ),
+            prefix,
+            stored: Offset::ZERO,
+            next_check: Duration::ZERO,
+            report: None,
+            clock,
+            topics: context.topics.clone(),
+            topic: context.topic.clone(),
+            partition: TopicPartition::new(context.topic_id, PartitionIndex(context.partition)),
+        })
+    }
+
+    /// Ends a [`transaction`], which the server applies only if the watched offset is unchanged.
+    async fn execute(&mut self, mut commands: Pipeline) -> Result<(), OperatorError> {
+        commands.cmd("EXEC");
+        match self.connection.send(&commands).await?.last() {
+            Some(Value::Array(_)) => Ok(()),
+            _ => Err(moved()),
+        }
+    }
+
+    async fn require_offset(&mut self) -> Result<(), OperatorError> {
+        if self.watch_offset().await? != Some(self.stored) {
+            return Err(moved());
+        }
+        self.next_check = self.clock.elapsed() + CHECK_INTERVAL;
+        Ok(())
+    }
+
+    /// Returns the server's offset, unless it stands for keys of another type.
+    async fn watch_offset(&mut self) -> Result<Option<Offset>, OperatorError> {
+        let mut commands = redis::pipe();
+        commands.cmd("UNWATCH").cmd("WATCH").arg(&self.offset_key);
+        commands.cmd("GET").arg(&self.offset_key);
+        let replies = self.connection.send(&commands).await?;
+        let value = replies.last().and_then(text);
+        let offset = value.and_then(|value| value.strip_suffix(self.settings.format.key_type()));
+        Ok(offset
+            .and_then(|offset| offset.trim_end().parse().ok())
+            .map(Offset))
+    }
+
+    async fn store_offset(&mut self, offset: Offset) -> Result<(), OperatorError> {
+        let value = format!("{} {}", offset.0, self.settings.format.key_type());
+        let mut commands = transaction();
+        commands.cmd("SET").arg(&self.offset_key).arg(value);
+        self.execute(commands).await?;
+        self.stored = offset;
+        Ok(())
+    }
+}
+
+fn transaction() -> Pipeline {
+    let mut commands = redis::pipe();
+    commands.cmd("MULTI");
+    commands
+}
+
+fn moved() -> OperatorError {
+    let message = "Redis no longer has the sink's last offset, because it has lost keys; the sink writes them again";
+    OperatorError::new(ErrorKind::Fenced, message)
+}
+
+/// Adds the commands that replace the row's key, whatever type it has now.
+fn add_row(
+    settings: &Settings,
+    prefix: &str,
+    row: &Row,
+    commands: &mut Pipeline,
+) -> Result<(), String> {
+    let key = format!("{prefix}{}", row.id);
+    match (&row.document, settings.format) {
+        (None, _) => {
+            commands.cmd("DEL").arg(&key);
+            return Ok(());
+        }
+        (Some(document), Format::Json) => {
+            commands.cmd("SET").arg(&key).arg(document);
+        }
+        (Some(_), Format::Hash) => {
+            let fields = hash_fields(row).map_err(|reason| {
+                format!("it cannot become the hash {key:?}: {reason}; set format=json")
+            })?;
+            commands.cmd("DEL").arg(&key).cmd("HSET").arg(&key);
+            for (name, value) in &fields {
+                commands.arg(name).arg(&**value);
+            }
+        }
+    }
+    if let Some(ttl_ms) = settings.ttl_ms {
+        commands.cmd("PEXPIRE").arg(&key).arg(ttl_ms);
+    }
+    Ok(())
+}
+
+/// Returns the fields that are not null: a string without its quotes, and other values as JSON.
+fn hash_fields(row: &Row) -> Result<Vec<(String, Cow<'_, str>)>, String> {
+    let mut fields = Vec::new();
+    for (name, json) in row.members() {
+        if json.starts_with('"') {
+            let text = serde_json::from_str::<String>(json);
+            let text = text.map_err(|error| format!("field {name:?} is no text ({error})"))?;
+            fields.push((name, Cow::Owned(text)));
+        } else if json != "null" {
+            fields.push((name, Cow::Borrowed(json)));
+        }
+    }
+    if fields.is_empty() {
+        return Err("it has only nulls, and a hash needs a field".to_owned());
+    }
+    Ok(fields)
+}
