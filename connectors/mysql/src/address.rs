@@ -1,9 +1,9 @@
 //! Parses the `url` setting: server, user, database and TLS.
 
-use mysql_async::{OptsBuilder, SslOpts};
+use millstream_connect::{LocalPath, Tls};
+use mysql_async::{ClientIdentity, OptsBuilder, SslOpts};
 use percent_encoding::percent_decode_str;
 use std::fmt;
-use std::path::{Path, PathBuf};
 
 const DEFAULT_PORT: u16 = 3306;
 const FORM: &str = "a URL like mysql://USER:PASSWORD@HOST:3306/DATABASE";
@@ -49,7 +49,7 @@ pub struct Address {
     password: Option<String>,
     database: String,
     ssl_mode: SslMode,
-    ca_file: Option<PathBuf>,
+    tls: Tls,
 }
 
 impl Address {
@@ -58,7 +58,7 @@ impl Address {
     ///
     /// # Errors
     /// The text that follows "expected" in a message. It contains no part of the URL.
-    pub fn parse(url: &str) -> Result<Self, String> {
+    pub fn parse(url: &str, tls: &Tls) -> Result<Self, String> {
         let rest = ["mysql://", "mariadb://"]
             .iter()
             .find_map(|scheme| url.strip_prefix(scheme))
@@ -83,9 +83,9 @@ impl Address {
             password,
             database: decode(database)?,
             ssl_mode: SslMode::Preferred,
-            ca_file: None,
+            tls: Tls::default(),
         };
-        address.apply_query(query)?;
+        address.apply_query(query, tls)?;
         Ok(address)
     }
 
@@ -110,10 +110,24 @@ impl Address {
         &self.user
     }
 
-    /// Returns the file of `ssl-ca`, which a connector must report as a local path.
+    /// Returns the files of the setting `tls`, or else those that the URL names.
     #[must_use]
-    pub fn ca_file(&self) -> Option<&Path> {
-        self.ca_file.as_deref()
+    pub fn local_paths(url: &str, tls: &Tls) -> Vec<LocalPath> {
+        if tls.is_set() {
+            return tls.local_paths();
+        }
+        let named = Self::parse(url, tls).map(|address| address.tls.local_paths());
+        let named = named.into_iter().flatten();
+        named
+            .map(|file| LocalPath {
+                field: "url",
+                ..file
+            })
+            .collect()
+    }
+
+    pub(crate) fn uses_files(&self) -> bool {
+        self.tls.is_set()
     }
 
     pub(crate) fn ssl_mode(&self) -> SslMode {
@@ -132,16 +146,25 @@ impl Address {
 
     /// Returns the driver's options for TLS, or `None` if it is disabled.
     pub(crate) fn tls_options(&self) -> Option<SslOpts> {
-        let verifying = match &self.ca_file {
-            Some(file) => SslOpts::default()
+        let files = self
+            .tls
+            .certificate_file
+            .clone()
+            .zip(self.tls.key_file.clone());
+        let identity =
+            files.map(|(certificate, key)| ClientIdentity::new(certificate.into(), key.into()));
+        let plain = SslOpts::default().with_client_identity(identity);
+        let verifying = match &self.tls.ca_file {
+            Some(file) => plain
+                .clone()
                 .with_root_certs(vec![file.clone().into()])
                 .with_disable_built_in_roots(true),
-            None => SslOpts::default(),
+            None => plain.clone(),
         };
         match self.ssl_mode {
             SslMode::Disabled => None,
             SslMode::Preferred | SslMode::Required => {
-                Some(SslOpts::default().with_danger_accept_invalid_certs(true))
+                Some(plain.with_danger_accept_invalid_certs(true))
             }
             SslMode::VerifyCa => Some(
                 verifying
@@ -152,18 +175,25 @@ impl Address {
         }
     }
 
-    fn apply_query(&mut self, query: &str) -> Result<(), String> {
+    fn apply_query(&mut self, query: &str, tls: &Tls) -> Result<(), String> {
         let mut mode = None;
         for pair in query.split('&').filter(|pair| !pair.is_empty()) {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
             let value = decode(value)?;
             match name.to_ascii_lowercase().replace(['-', '_'], "").as_str() {
                 "sslmode" => mode = Some(SslMode::parse(&value)?),
-                "sslca" | "sslrootcert" => self.ca_file = Some(value.into()),
+                "sslca" | "sslrootcert" => self.tls.ca_file = Some(value.into()),
                 _ => return Err("no parameters in the URL other than ssl-mode and ssl-ca".into()),
             }
         }
-        self.ssl_mode = match (mode, &self.ca_file) {
+        if tls.is_set() {
+            if self.tls.is_set() || mode == Some(SslMode::Disabled) {
+                return Err("no ssl-ca and no ssl-mode=disabled, because `tls` is set".into());
+            }
+            self.tls = tls.clone();
+            mode = mode.or(Some(SslMode::VerifyIdentity));
+        }
+        self.ssl_mode = match (mode, &self.tls.ca_file) {
             (None | Some(SslMode::Preferred | SslMode::Required), Some(_)) => SslMode::VerifyCa,
             (Some(SslMode::VerifyCa), None) => {
                 return Err("ssl-ca=FILE in the URL beside ssl-mode=verify-ca".into());
@@ -213,22 +243,42 @@ fn decode(text: &str) -> Result<String, String> {
 mod tests {
     use super::*;
 
+    fn parse(url: &str) -> Result<Address, String> {
+        Address::parse(url, &Tls::default())
+    }
+
     #[test]
     fn url_gives_server_account_and_database() {
-        let address = Address::parse("mariadb://a%40b:p%2Fw@d@[::1]:3307/my%20shop").unwrap();
+        let address = parse("mariadb://a%40b:p%2Fw@d@[::1]:3307/my%20shop").unwrap();
         assert_eq!(format!("{address:?}"), "[::1]:3307");
         assert_eq!(address.user(), "a@b");
         assert_eq!(address.password.as_deref(), Some("p/w@d"));
         assert_eq!(address.database(), "my shop");
-        let address = Address::parse("mysql://app@[::1]/shop").unwrap();
+        let address = parse("mysql://app@[::1]/shop").unwrap();
         assert_eq!(address.to_string(), "[::1]:3306");
     }
 
     #[test]
-    fn ca_file_turns_verification_on() {
-        let mode = |query: &str| {
-            Address::parse(&format!("mysql://app@db/shop{query}")).map(|it| it.ssl_mode)
+    fn setting_tls_turns_all_checks_on() {
+        let tls = Tls {
+            ca_file: Some("/ca".into()),
+            ..Tls::default()
         };
+        let mode = |query: &str| {
+            Address::parse(&format!("mysql://app@db/shop{query}"), &tls)
+                .map(|it| it.ssl_mode)
+                .ok()
+        };
+        assert_eq!(mode(""), Some(SslMode::VerifyIdentity));
+        assert_eq!(mode("?ssl-mode=verify-ca"), Some(SslMode::VerifyCa));
+        assert_eq!(mode("?ssl-mode=disabled"), None);
+        assert_eq!(mode("?ssl-ca=/other"), None);
+    }
+
+    #[test]
+    fn ca_file_turns_verification_on() {
+        let mode =
+            |query: &str| parse(&format!("mysql://app@db/shop{query}")).map(|it| it.ssl_mode);
         assert_eq!(mode(""), Ok(SslMode::Preferred));
         assert_eq!(mode("?ssl-mode=REQUIRED"), Ok(SslMode::Required));
         assert_eq!(mode("?ssl-ca=/ca.pem"), Ok(SslMode::VerifyCa));
@@ -246,7 +296,7 @@ mod tests {
             "mysql://app@db/shop?hunter2",
             "mysql://app@db/shop?ssl-mode=hunter2",
         ] {
-            assert!(!Address::parse(url).unwrap_err().contains("ter2"), "{url}");
+            assert!(!parse(url).unwrap_err().contains("ter2"), "{url}");
         }
     }
 }

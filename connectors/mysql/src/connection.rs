@@ -164,11 +164,11 @@ impl Server {
         let is_tls = error
             .get_ref()
             .is_some_and(|inner| inner.is::<rustls::Error>());
-        match (error.kind(), self.address.ca_file()) {
+        match (error.kind(), self.address.uses_files()) {
             _ if is_tls => (ErrorKind::Invalid, tls_reason(error)),
-            (io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied, Some(file)) => (
+            (io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied, true) => (
                 ErrorKind::Invalid,
-                format!("{error}; check that the node can read {}", file.display()),
+                format!("{error}; check that the node can read the files of ssl-ca or `tls`"),
             ),
             (io::ErrorKind::TimedOut, _) => (ErrorKind::Timeout, error.to_string()),
             _ => (

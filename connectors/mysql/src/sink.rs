@@ -36,16 +36,11 @@ impl Connector for MysqlSink {
     }
 
     fn local_paths(&self, settings: &Settings) -> Vec<LocalPath> {
-        let address = Address::parse(&settings.url).ok();
-        let file = address.as_ref().and_then(Address::ca_file);
-        Vec::from_iter(file.map(|file| LocalPath {
-            field: "url",
-            path: file.to_owned(),
-        }))
+        Address::local_paths(&settings.url, &settings.tls)
     }
 
     fn check(&self, settings: &Settings) -> Result<(), Error> {
-        settings.check(Address::parse(&settings.url).err())
+        settings.check(Address::parse(&settings.url, &settings.tls).err())
     }
 
     async fn probe(&self, settings: &Settings, context: &SetupContext) -> Vec<Finding> {
@@ -83,8 +78,8 @@ impl Sink for MysqlSink {
 }
 
 fn server(settings: &Settings, runtime: &Runtime) -> Result<Server, Error> {
-    let address =
-        Address::parse(&settings.url).map_err(|expected| Settings::url_error(&expected))?;
+    let address = Address::parse(&settings.url, &settings.tls)
+        .map_err(|expected| Settings::url_error(&expected))?;
     let address = address.with_password(settings.password.as_deref());
     Ok(Server::new(address, runtime.clock.clone()))
 }

@@ -63,16 +63,11 @@ impl Connector for MysqlSource {
     }
 
     fn local_paths(&self, settings: &Settings) -> Vec<LocalPath> {
-        let address = Address::parse(&settings.url).ok();
-        let path = address.as_ref().and_then(Address::ca_file);
-        Vec::from_iter(path.map(|path| LocalPath {
-            field: "url",
-            path: path.to_owned(),
-        }))
+        Address::local_paths(&settings.url, &settings.tls)
     }
 
     fn check(&self, settings: &Settings) -> Result<(), Error> {
-        settings.check(Address::parse(&settings.url).err())
+        settings.check(Address::parse(&settings.url, &settings.tls).err())
     }
 
     async fn probe(&self, settings: &Settings, context: &SetupContext) -> Vec<Finding> {
@@ -145,7 +140,7 @@ impl Source for MysqlSource {
 }
 
 async fn connect(settings: &Settings, runtime: &Runtime) -> Result<Client, OperatorError> {
-    let address = Address::parse(&settings.url).map_err(|expected| {
+    let address = Address::parse(&settings.url, &settings.tls).map_err(|expected| {
         OperatorError::new(
             ErrorKind::Invalid,
             format!("settings.url: expected {expected}"),

@@ -35,11 +35,11 @@ pub struct Address {
 }
 
 impl Address {
-    /// Parses a URL.
+    /// Parses a URL, and adds the setting `tls`.
     ///
     /// # Errors
     /// A text that follows the word "expected". It never quotes the URL.
-    pub fn parse(url: &str) -> Result<Self, String> {
+    pub fn parse(url: &str, tls: &Tls) -> Result<Self, String> {
         let rest = ["postgres://", "postgresql://"]
             .iter()
             .find_map(|scheme| url.strip_prefix(scheme))
@@ -60,7 +60,7 @@ impl Address {
             application_name: "millstream".to_owned(),
             ..Self::default()
         };
-        address.apply_query(query)?;
+        address.apply_query(query, tls)?;
         if address.user.is_empty() {
             return Err(format!("{FORM}, with a user"));
         }
@@ -87,11 +87,15 @@ impl Address {
         &self.database
     }
 
-    /// Returns all files that the URL names.
+    /// Returns the files of the setting `tls`, or else those that the URL names.
     #[must_use]
-    pub fn local_paths(&self) -> Vec<LocalPath> {
-        let files = self.tls.local_paths().into_iter();
-        files
+    pub fn local_paths(url: &str, tls: &Tls) -> Vec<LocalPath> {
+        if tls.is_set() {
+            return tls.local_paths();
+        }
+        let named = Self::parse(url, tls).map(|address| address.tls.local_paths());
+        let named = named.into_iter().flatten();
+        named
             .map(|file| LocalPath {
                 field: "url",
                 ..file
@@ -99,8 +103,11 @@ impl Address {
             .collect()
     }
 
-    fn apply_query(&mut self, query: &str) -> Result<(), String> {
+    fn apply_query(&mut self, query: &str, tls: &Tls) -> Result<(), String> {
         let mut uses_system_roots = false;
+        if tls.is_set() {
+            self.ssl_mode = SslMode::VerifyFull;
+        }
         for pair in query.split('&').filter(|pair| !pair.is_empty()) {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
             let value = decode(value)?;
@@ -125,6 +132,14 @@ impl Address {
         }
         if self.tls.certificate_file.is_some() != self.tls.key_file.is_some() {
             return Err("both sslcert and sslkey, or neither".to_owned());
+        }
+        if tls.is_set() {
+            if self.tls.is_set() || uses_system_roots || self.ssl_mode == SslMode::Disable {
+                return Err(
+                    "no certificates and no sslmode=disable, because `tls` is set".to_owned(),
+                );
+            }
+            self.tls = tls.clone();
         }
         if uses_system_roots {
             self.ssl_mode = SslMode::VerifyFull;
@@ -178,10 +193,13 @@ fn decode(text: &str) -> Result<String, &'static str> {
 mod tests {
     use super::*;
 
+    fn parse(url: &str) -> Result<Address, String> {
+        Address::parse(url, &Tls::default())
+    }
+
     #[test]
     fn url_gives_login_and_server() {
-        let address =
-            Address::parse("postgresql://a%40b:p@ss%2F@[::1]:6/d?sslmode=require").unwrap();
+        let address = parse("postgresql://a%40b:p@ss%2F@[::1]:6/d?sslmode=require").unwrap();
         assert_eq!(address.user(), "a@b");
         assert_eq!(address.password.as_deref(), Some("p@ss/"));
         assert_eq!(address.to_string(), "[::1]:6");
@@ -200,10 +218,7 @@ mod tests {
             "postgres://app@db/shop?sslmode=hunter2",
             "postgres://:hunter2@db/shop",
         ] {
-            assert!(
-                !Address::parse(url).err().unwrap().contains("hunter2"),
-                "{url}"
-            );
+            assert!(!parse(url).err().unwrap().contains("hunter2"), "{url}");
         }
     }
 }

@@ -137,7 +137,7 @@ impl Server {
         let tls = error.get_ref().and_then(|cause| cause.downcast_ref());
         if let Some(rustls::Error::InvalidCertificate(_)) = tls {
             let reason = format!(
-                "{error}; sslrootcert in `url` must name the authority of the server's certificate, and for sslmode=verify-full the host must be one of its alternative names"
+                "{error}; tls.ca_file, or sslrootcert in `url`, must name the authority of the server's certificate, and for sslmode=verify-full the host must be one of its alternative names"
             );
             return self.failure(ErrorKind::Invalid, action, &reason);
         }

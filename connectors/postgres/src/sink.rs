@@ -36,11 +36,11 @@ impl Connector for PostgresSink {
     }
 
     fn local_paths(&self, settings: &Settings) -> Vec<LocalPath> {
-        Address::parse(&settings.url).map_or_else(|_| Vec::new(), |address| address.local_paths())
+        Address::local_paths(&settings.url, &settings.tls)
     }
 
     fn check(&self, settings: &Settings) -> Result<(), Error> {
-        settings.check(Address::parse(&settings.url).err())
+        settings.check(Address::parse(&settings.url, &settings.tls).err())
     }
 
     async fn probe(&self, settings: &Settings, context: &SetupContext) -> Vec<Finding> {
@@ -78,8 +78,8 @@ impl Sink for PostgresSink {
 }
 
 fn server(settings: &Settings, runtime: &Runtime) -> Result<Server, Error> {
-    let address =
-        Address::parse(&settings.url).map_err(|expected| Settings::url_error(&expected))?;
+    let address = Address::parse(&settings.url, &settings.tls)
+        .map_err(|expected| Settings::url_error(&expected))?;
     let address = address.with_password(settings.password.as_deref());
     Ok(Server::new(address, runtime.clone()))
 }

@@ -51,11 +51,11 @@ impl Connector for PostgresSource {
     }
 
     fn local_paths(&self, settings: &Settings) -> Vec<LocalPath> {
-        Address::parse(&settings.url).map_or_else(|_| Vec::new(), |address| address.local_paths())
+        Address::local_paths(&settings.url, &settings.tls)
     }
 
     fn check(&self, settings: &Settings) -> Result<(), Error> {
-        settings.check(Address::parse(&settings.url).err())
+        settings.check(Address::parse(&settings.url, &settings.tls).err())
     }
 
     async fn probe(&self, settings: &Settings, context: &SetupContext) -> Vec<Finding> {

@@ -1,7 +1,7 @@
 //! Settings of the database sinks, and the names of their tables.
 
 use super::TableName;
-use millstream_connect::{Error, Problem, target_name};
+use millstream_connect::{Error, Problem, Tls, target_name};
 use millstream_secret::has_reference;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -19,6 +19,10 @@ pub struct Settings {
     /// Password, if the URL has none. Refer to a secret: `${env:MILLSTREAM_SECRET_...}`.
     #[serde(default)]
     pub password: Option<String>,
+    /// Certificates, in place of those in the URL. With them the connector demands TLS and checks the
+    /// host's name, unless the URL has another mode.
+    #[serde(default)]
+    pub tls: Tls,
     /// Table of each topic, as `TABLE` or `SCHEMA.TABLE`. For the topic `shop.public.orders`,
     /// `{topic}` is `shop_public_orders`, `{schema}` is `public` and `{table}` is `orders`.
     #[serde(default = "default_table")]
@@ -81,7 +85,7 @@ impl Settings {
     /// # Errors
     /// All invalid fields.
     pub fn check(&self, url_problem: Option<String>) -> Result<(), Error> {
-        let mut problems = Vec::new();
+        let mut problems = self.tls.problems(true);
         if let Some(expected) = url_problem.filter(|_| !has_reference(&self.url)) {
             problems.push(problem("url", None, &expected));
         }

@@ -2,7 +2,7 @@
 
 use super::table::{split_unquoted, unquote};
 use super::{Database, Scope, TableName};
-use millstream_connect::{Error, Problem};
+use millstream_connect::{Error, Problem, Tls};
 use millstream_secret::has_reference;
 use millstream_types::internal_topics::is_hidden;
 use schemars::JsonSchema;
@@ -19,6 +19,10 @@ pub struct Settings {
     /// Password, if the URL has none. Refer to a secret: `${env:MILLSTREAM_SECRET_...}`.
     #[serde(default)]
     pub password: Option<String>,
+    /// Certificates, in place of those in the URL. With them the connector demands TLS and checks the
+    /// host's name, unless the URL has another mode.
+    #[serde(default)]
+    pub tls: Tls,
     /// Tables to capture, as a list or separated by commas: `orders,sales.customers`. `*` stands for
     /// all tables of the database and `sales.*` for those of a schema, including later ones. Each
     /// gets the topic `PREFIX.schema.table`.
@@ -172,7 +176,7 @@ impl Settings {
 
     fn exclusion_problems(&self) -> Vec<Problem> {
         let scope = self.scope_in("");
-        let mut problems = Vec::new();
+        let mut problems = self.tls.problems(true);
         for text in self.exclude_tables.texts() {
             if TableName::parse(text, "").is_none() || scope.wildcards.is_empty() {
                 let expected = "TABLE or SCHEMA.TABLE, and a * in `tables`";

@@ -79,7 +79,8 @@ impl Database for Session {
     const HAS_SCHEMAS: bool = false;
 
     fn default_schema(settings: &Settings) -> String {
-        Address::parse(&settings.url).map_or_else(|_| String::new(), |it| it.database().to_owned())
+        Address::parse(&settings.url, &settings.tls)
+            .map_or_else(|_| String::new(), |it| it.database().to_owned())
     }
 
     async fn open(

@@ -30,7 +30,7 @@ pub(super) struct Sql {
 
 impl Sql {
     pub async fn connect(settings: &Settings, runtime: &Runtime) -> Result<Self, OperatorError> {
-        let address = Address::parse(&settings.url).map_err(|expected| {
+        let address = Address::parse(&settings.url, &settings.tls).map_err(|expected| {
             OperatorError::new(
                 ErrorKind::Invalid,
                 format!("settings.url: expected {expected}"),

@@ -146,7 +146,16 @@ async fn every_login_method_works_over_tls() {
         pipeline.sql(&format!("INSERT INTO t VALUES ({id})"));
         pipeline.until_equal("t").await;
     }
+    let with_tls = |host: &str| {
+        let mut settings = settings("scram", host, "");
+        settings["tls"] = json!({"ca_file": certificate});
+        settings
+    };
+    pipeline.deploy(with_tls("localhost")).await;
+    pipeline.sql("INSERT INTO t VALUES (100)");
+    pipeline.until_equal("t").await;
     for (settings, part) in [
+        (with_tls("127.0.0.1"), "alternative names"),
         (
             settings("scram", "127.0.0.1", &verified),
             "alternative names",
