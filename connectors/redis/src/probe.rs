@@ -17,20 +17,11 @@ pub(crate) async fn findings(settings: &Settings, context: &SetupContext) -> Vec
         Ok(address) => address,
         Err(problem) => return vec![Finding::error(problem.to_string())],
     };
-    let mut findings = Vec::new();
-    let mut topics = BTreeMap::new();
-    for topic in context.topics.iter().filter(|topic| !is_pattern(topic)) {
-        let prefix = settings.prefix_of(topic);
-        let other = topics.insert(prefix.clone(), topic);
-        if let Some(other) =
-            other.filter(|other| *other != topic && context.compacted_topics.contains(topic))
-        {
-            findings.push(Finding::warning(format!(
-                "the topics {other} and {topic} both write to the keys {prefix}ID, where rows with equal ids replace and delete each other; put {{topic}} into `prefix`"
-            )));
-        }
-    }
-    let prefixes = Vec::from_iter(topics.into_keys());
+    let mut findings = context.shared_targets("prefix", |topic| {
+        format!("the keys {}ID", settings.prefix_of(topic))
+    });
+    let topics = context.topics.iter().filter(|topic| !is_pattern(topic));
+    let prefixes = Vec::from_iter(topics.map(|topic| settings.prefix_of(topic)));
     let mut connection = Connection::new(address, context.runtime.clock.clone());
     let checked = async {
         findings.extend(check_server(&mut connection).await?);

@@ -264,6 +264,20 @@ fn probe_names_the_remedy_and_changes_nothing() {
 }
 
 #[test]
+fn probe_warns_of_topics_with_one_prefix() {
+    let Rig { process, redis } = Rig::new(&[]);
+    process.block_on(process.node.create_topic("t2", 1, true));
+    let settings = json!({"url": redis.url(), "prefix": "row:"});
+    let spec = json!({"type": "redis", "topics": ["t*"], "settings": settings});
+    let probe = async { process.node.connectors().probe("c", &spec).await };
+    let findings = process.block_on(probe).unwrap();
+    assert_has(
+        &findings[0].message,
+        &["t2", "both write to the keys row:ID"],
+    );
+}
+
+#[test]
 fn a_cluster_is_refused() {
     let bus = reserve_port();
     let bus_port = bus.local_addr().unwrap().port().to_string();

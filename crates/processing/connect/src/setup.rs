@@ -4,6 +4,7 @@ use crate::Outgoing;
 use millstream_runtime::Runtime;
 use millstream_types::{ClusterId, TopicId};
 use serde::Serialize;
+use std::collections::BTreeMap;
 
 /// Parameters of the calls that reach an external system outside of a task.
 pub struct SetupContext {
@@ -21,6 +22,26 @@ pub struct SetupContext {
     pub compacted_topics: Vec<String>,
     /// The HTTP sender and the stored connections.
     pub outgoing: Outgoing,
+}
+
+impl SetupContext {
+    /// Warns of compacted topics that get the same target, whose name `target_of` derives from this
+    /// setting.
+    pub fn shared_targets(
+        &self,
+        setting: &str,
+        target_of: impl Fn(&str) -> String,
+    ) -> Vec<Finding> {
+        let mut topics = BTreeMap::new();
+        let collision = |topic: &String| {
+            let target = target_of(topic);
+            let other = topics.insert(target.clone(), topic.clone())?;
+            Some(Finding::warning(format!(
+                "the topics {other} and {topic} both write to {target}, where rows with equal ids replace and delete each other; put {{topic}} into `{setting}`, or give each topic a connector"
+            )))
+        };
+        self.compacted_topics.iter().filter_map(collision).collect()
+    }
 }
 
 /// A topic of a sink, with what a new reader would miss.
