@@ -18,7 +18,7 @@ const REPLACEMENTS: [(&str, &str); 3] = [
     ),
     (
         "MoveTask",
-        "receive the messages of the dead-letter queue, send them to their queue, and delete them",
+        "`millstream topic resend queue.DEAD --all --to queue.NAME` sends dead letters back to their queue",
     ),
     ("agQueue", "queues have no tags"),
 ];

@@ -99,6 +99,11 @@ impl Call {
                 self.build_queue(Document::new(name, spec), input).await?;
             }
         }
+        if let Some(queue) = Queue::find(&self.node, name) {
+            // The first use stores the start, so that messages that expire before any receive are
+            // counted too.
+            self.node.queues.counts(&queue.reference()).await?;
+        }
         Ok(json!({"QueueUrl": self.queue_url(name)}))
     }
 
