@@ -3,9 +3,10 @@
 use crate::settings::{PostFormat, SinkSettings};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
 use millstream_connect::Failure;
 use millstream_record::Columns;
-use millstream_types::{ErrorKind, TopicId};
+use millstream_types::TopicId;
 use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
@@ -17,7 +18,7 @@ pub(crate) struct Post {
     pub key: String,
     /// Offset of the last record.
     pub last: i64,
-    pub body: Vec<u8>,
+    pub body: Bytes,
     /// Indexes of the records in the batch.
     pub indexes: Vec<u32>,
 }
@@ -126,7 +127,7 @@ fn post(
     Post {
         key,
         last,
-        body,
+        body: body.into(),
         indexes,
     }
 }
@@ -210,36 +211,6 @@ fn bytes(value: Option<&[u8]>) -> Value {
         .map_or_else(|_| json!({"base64": STANDARD.encode(value)}), Value::from)
 }
 
-/// Meaning of a response status.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum StatusClass {
-    /// The receiver has the records.
-    Accepted,
-    /// The request can be retried.
-    Retry,
-    /// The receiver knows the key from an earlier request, which may still be in progress.
-    Conflict,
-    /// The receiver rejects at least one record.
-    Refused,
-    /// No request will succeed until a user acts.
-    Stop(ErrorKind),
-}
-
-/// Interprets a status. Only 400, 413 and 422 reject records. A receiver responds with 409 to a
-/// known idempotency key (draft-ietf-httpapi-idempotency-key-header, section 2.7). Every other 4xx
-/// and every redirect means that the URL or the settings are wrong.
-pub(crate) fn classify(status: u16) -> StatusClass {
-    match status {
-        200..=299 => StatusClass::Accepted,
-        408 | 423 | 425 | 429 | 499 | 500..=599 => StatusClass::Retry,
-        409 => StatusClass::Conflict,
-        400 | 413 | 422 => StatusClass::Refused,
-        401 | 403 | 407 => StatusClass::Stop(ErrorKind::Unauthorized),
-        404 | 405 | 410 => StatusClass::Stop(ErrorKind::NotFound),
-        _ => StatusClass::Stop(ErrorKind::Invalid),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -283,7 +254,7 @@ mod tests {
         let (posts, failures) = posts(&settings(more), &origin(), &input(values), progress);
         let posts = posts
             .into_iter()
-            .map(|post| (String::from_utf8(post.body).unwrap(), post.last))
+            .map(|post| (String::from_utf8(post.body.to_vec()).unwrap(), post.last))
             .collect();
         (
             posts,
@@ -387,26 +358,5 @@ mod tests {
         assert_eq!(key(&origin(), "1"), key(&origin(), "1"));
         assert_ne!(key(&origin(), "1"), key(&origin(), "2"));
         assert_ne!(key(&origin(), "1"), key(&again, "1"));
-    }
-
-    #[test]
-    fn statuses_are_classified_by_their_cause() {
-        let cases = [
-            (200, StatusClass::Accepted),
-            (204, StatusClass::Accepted),
-            (400, StatusClass::Refused),
-            (422, StatusClass::Refused),
-            (413, StatusClass::Refused),
-            (409, StatusClass::Conflict),
-            (415, StatusClass::Stop(ErrorKind::Invalid)),
-            (429, StatusClass::Retry),
-            (503, StatusClass::Retry),
-            (401, StatusClass::Stop(ErrorKind::Unauthorized)),
-            (404, StatusClass::Stop(ErrorKind::NotFound)),
-            (302, StatusClass::Stop(ErrorKind::Invalid)),
-        ];
-        for (status, expected) in cases {
-            assert_eq!(classify(status), expected, "{status}");
-        }
     }
 }

@@ -1,6 +1,7 @@
 //! Settings of the http source and the http sink.
 
-use millstream_connect::{Error, Problem};
+use millstream_connect::http::Endpoint;
+use millstream_connect::{Error, Problem, Tls};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -74,6 +75,9 @@ pub struct SinkSettings {
     /// Name of a stored connection (`millstream connection`) with the credentials of the requests.
     #[serde(default)]
     pub connection: Option<String>,
+    /// Certificates for an `https://` URL.
+    #[serde(default)]
+    pub tls: Tls,
     /// Header for the idempotency key (topic, partition, first and last offset, and a hash of the
     /// body). A retry has the same key. Status 409 means that the receiver has the request from an
     /// earlier attempt.
@@ -145,9 +149,22 @@ fn json() -> String {
 }
 
 impl SinkSettings {
+    pub(crate) fn endpoint(&self) -> Endpoint<'_> {
+        Endpoint {
+            name: "the receiver",
+            access_remedy: "correct the credentials in the connector's settings or connection",
+            url: &self.url,
+            user: None,
+            password: None,
+            connection: self.connection.as_deref(),
+            tls: &self.tls,
+            timeout_ms: self.timeout_ms,
+        }
+    }
+
     /// Checks rules that the JSON schema cannot express.
     pub(crate) fn check(&self) -> Result<(), Error> {
-        let mut problems = Vec::new();
+        let mut problems = self.endpoint().problems();
         let mut wrong = |field: String, value: String, expected: &str| {
             problems.push(Problem {
                 field: format!("settings.{field}"),
@@ -155,22 +172,6 @@ impl SinkSettings {
                 expected: expected.to_owned(),
             });
         };
-        // The URL may contain a secret that is not resolved yet. Only the part before it is
-        // checked.
-        match millstream_sender::Url::parse(&self.url) {
-            _ if self.url.starts_with("${env:") || self.url.starts_with("${file:") => {}
-            Ok(url) if matches!(url.scheme(), "http" | "https") && url.has_host() => {}
-            Ok(_) => wrong(
-                "url".to_owned(),
-                format!("{:?}", self.url),
-                "a URL that begins with http:// or https://",
-            ),
-            Err(error) => wrong(
-                "url".to_owned(),
-                format!("{:?}", self.url),
-                &format!("a URL ({error})"),
-            ),
-        }
         if self.envelope && self.format == PostFormat::Single {
             wrong(
                 "envelope".to_owned(),

@@ -1,23 +1,20 @@
 //! The http sink connector, and its writer, which sends the batches of one partition in order.
 
-use crate::post::{Origin, Post, Progress, StatusClass, classify, posts, request_records_max};
+use crate::post::{Origin, Post, Progress, posts, request_records_max};
 use crate::settings::{Method, PostFormat, SinkSettings};
 use async_trait::async_trait;
+use millstream_connect::http::{self, Client, Request, StatusClass};
 use millstream_connect::{
-    About, Connector, Error, ErrorPolicy, Failure, LocalPath, Operator, OperatorError, Outcome,
-    Outgoing, Report, Sink, SinkContext,
+    About, Connector, Error, ErrorPolicy, Failure, Finding, LocalPath, Operator, OperatorError,
+    Outcome, Report, SetupContext, Sink, SinkContext,
 };
 use millstream_record::Columns;
 use millstream_runtime::Clock;
-use millstream_sender::{
-    Connection, Error as SendError, Failures, Response, Sender, Url, Verdict, header,
-};
+use millstream_sender::{Failures, Sender, Verdict};
 use millstream_types::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Upper limit for `retry-after`.
-const RETRY_AFTER_MAX: Duration = Duration::from_secs(900);
 /// Number of batches that the previous writer may have sent without committing their offsets: those
 /// since its last commit, and the one in progress.
 const SENT_BEFORE_MAX: u32 = 2;
@@ -25,6 +22,7 @@ const SENT_BEFORE_MAX: u32 = 2;
 /// Sink connector that posts batches to a URL.
 pub struct HttpSink;
 
+#[async_trait]
 impl Connector for HttpSink {
     type Settings = SinkSettings;
 
@@ -39,12 +37,41 @@ impl Connector for HttpSink {
         }
     }
 
-    fn local_paths(&self, _: &SinkSettings) -> Vec<LocalPath> {
-        Vec::new()
+    fn local_paths(&self, settings: &SinkSettings) -> Vec<LocalPath> {
+        settings.tls.local_paths()
     }
 
     fn check(&self, settings: &SinkSettings) -> Result<(), Error> {
         settings.check()
+    }
+
+    /// Sends OPTIONS, which delivers nothing. A receiver may treat that method differently, and it
+    /// may start later, so its answer is at most a warning.
+    async fn probe(&self, settings: &SinkSettings, context: &SetupContext) -> Vec<Finding> {
+        let mut client = match Client::for_probe(settings.endpoint(), context) {
+            Ok(client) => client,
+            Err(error) => return vec![Finding::error(error.to_string())],
+        };
+        let request = Request {
+            method: http::Method::OPTIONS,
+            headers: headers(settings).collect(),
+            ..Request::default()
+        };
+        let reply = match client.send(request).await {
+            Ok(reply) => reply,
+            Err(failed) if failed.error.kind == ErrorKind::Invalid => {
+                return vec![Finding::error(failed.error.message)];
+            }
+            Err(failed) => return vec![Finding::warning(failed.error.message)],
+        };
+        if !matches!(
+            reply.response.status().as_u16(),
+            300..=399 | 401 | 403 | 407
+        ) {
+            return Vec::new();
+        }
+        let error = reply.error().await;
+        vec![Finding::warning(format!("in a test with OPTIONS, {error}"))]
     }
 }
 
@@ -54,6 +81,7 @@ impl Sink for HttpSink {
         settings: &Arc<SinkSettings>,
         context: SinkContext,
     ) -> Result<Box<dyn Operator>, Error> {
+        let client = Client::new(settings.endpoint(), &context)?;
         let origin = Origin {
             connector: context.connector,
             topic: context.topic,
@@ -69,14 +97,13 @@ impl Sink for HttpSink {
             settings: settings.clone(),
             clock: context.runtime.clock,
             origin,
-            outgoing: context.outgoing,
-            was_token_refused: false,
+            client,
+            sender: context.outgoing.sender,
             progress,
             has_advanced: false,
             attempt: Attempt::default(),
             started,
             sent_before: Some(SentBefore::default()),
-            not_before: Duration::ZERO,
             report: None,
         }))
     }
@@ -86,9 +113,8 @@ struct SinkOperator {
     settings: Arc<SinkSettings>,
     clock: Arc<dyn Clock>,
     origin: Origin,
-    outgoing: Outgoing,
-    /// Set if the last response refused an OAuth token.
-    was_token_refused: bool,
+    client: Client,
+    sender: Arc<Sender>,
     progress: Progress,
     /// Set after the receiver has accepted a request.
     has_advanced: bool,
@@ -97,8 +123,6 @@ struct SinkOperator {
     /// Records that the previous writer may have sent. `None` after the receiver accepted the first
     /// new request.
     sent_before: Option<SentBefore>,
-    /// No request is sent before this time (Retry-After).
-    not_before: Duration,
     report: Option<Report>,
 }
 
@@ -209,94 +233,39 @@ impl SinkOperator {
 
     /// Sends one request. All retries use the same key.
     async fn send(&mut self, post: &Post) -> Result<Delivery, OperatorError> {
-        self.check_retry_after()?;
         if self.attempt.key != post.key {
             self.attempt = Attempt {
                 key: post.key.clone(),
                 ..Attempt::default()
             };
         }
-        let Some(name) = &self.settings.connection else {
-            return self.deliver(post, None).await;
-        };
-        // A changed connection applies to the next request.
-        let (connection, secrets) = self.outgoing.connection(name)?;
-        match self.deliver(post, Some(&connection)).await {
-            Ok(Delivery::Accepted) => Ok(Delivery::Accepted),
-            Ok(Delivery::Refused(message)) => Ok(Delivery::Refused(secrets.mask_in(&message))),
-            Ok(Delivery::AllRefused(message)) => {
-                Ok(Delivery::AllRefused(secrets.mask_in(&message)))
-            }
-            Err(error) => Err(OperatorError::new(
-                error.kind,
-                secrets.mask_in(&error.message),
-            )),
-        }
-    }
-
-    async fn deliver(
-        &mut self,
-        post: &Post,
-        connection: Option<&Connection>,
-    ) -> Result<Delivery, OperatorError> {
         // All partitions of the connector share the health of its receiver.
-        let sender = self.outgoing.sender.clone();
-        let health = sender.health();
-        let ticket = health.ticket(&self.origin.connector);
-        let sent = request(&sender, &self.settings, post, connection).await;
-        let response = sent.map_err(|error| self.explain(&error))?;
-        let status = response.status();
-        // A token can end before its time, so only the refusal of a new one stops the sink.
-        let was_refused =
-            std::mem::replace(&mut self.was_token_refused, response.is_token_refused());
-        let class = if self.was_token_refused && !was_refused {
-            StatusClass::Retry
-        } else {
-            classify(status.as_u16())
-        };
-        match class {
+        let health = self.sender.health();
+        let connector = &self.origin.connector;
+        let ticket = health.ticket(connector);
+        let sent = self.client.send(request(&self.settings, post)).await;
+        let reply =
+            sent.inspect_err(|failed| self.attempt.may_be_accepted |= failed.may_have_arrived)?;
+        match reply.class {
             StatusClass::Accepted => {
                 self.sent_before = None;
-                health.succeeded(&self.origin.connector, ticket, &self.attempt.failures);
+                health.succeeded(connector, ticket, &self.attempt.failures);
                 Ok(Delivery::Accepted)
             }
-            StatusClass::Refused => Ok(Delivery::Refused(describe(response).await)),
-            StatusClass::Conflict => self.handle_conflict(post, describe(response).await),
+            StatusClass::Refused => Ok(Delivery::Refused(reply.describe().await)),
+            StatusClass::Conflict => self.handle_conflict(post, reply.describe().await),
             StatusClass::Retry => {
-                let verdict = health.failed(
-                    &self.origin.connector,
-                    &mut self.attempt.failures,
-                    response.blame(),
-                    self.clock.elapsed(),
-                );
+                let blame = reply.response.blame();
+                let now = self.clock.elapsed();
+                let verdict = health.failed(connector, &mut self.attempt.failures, blame, now);
                 if verdict == Verdict::BadRequest {
                     let note = " (in every attempt, while other requests succeeded)";
-                    return Ok(Delivery::Refused(describe(response).await + note));
+                    return Ok(Delivery::Refused(reply.describe().await + note));
                 }
-                self.attempt.may_be_accepted |= status.is_server_error();
-                let wait = response.retry_after(RETRY_AFTER_MAX).unwrap_or_default();
-                self.not_before = self.clock.elapsed() + wait;
-                let told = if wait.is_zero() {
-                    String::new()
-                } else {
-                    format!(" (Retry-After: {} s)", wait.as_secs())
-                };
-                let message = describe(response).await + &told;
-                Err(OperatorError::new(ErrorKind::Unavailable, message))
+                self.attempt.may_be_accepted |= reply.response.status().is_server_error();
+                Err(reply.error().await)
             }
-            StatusClass::Stop(kind) => {
-                let to = response
-                    .headers()
-                    .get(header::LOCATION)
-                    .and_then(|to| origin_of(to.to_str().ok()?))
-                    .map(|to| format!(" (redirect to {to})"))
-                    .unwrap_or_default();
-                let message = describe(response).await;
-                Err(OperatorError::new(
-                    kind,
-                    format!("{message}{to}; correct the connector's settings and resume"),
-                ))
-            }
+            StatusClass::Stop(_) => Err(reply.error().await),
         }
     }
 
@@ -337,35 +306,6 @@ impl SinkOperator {
         }
         Ok(Delivery::Accepted)
     }
-
-    /// Returns an error until the receiver's `Retry-After` delay has passed. This does not sleep,
-    /// so that the connector can be stopped in the meantime.
-    fn check_retry_after(&self) -> Result<(), OperatorError> {
-        let left = self.not_before.saturating_sub(self.clock.elapsed());
-        if left.is_zero() {
-            return Ok(());
-        }
-        let message = format!(
-            "the receiver accepts the next request in {} s (Retry-After)",
-            left.as_secs() + 1
-        );
-        Err(OperatorError::new(ErrorKind::Unavailable, message))
-    }
-
-    /// Returns the error of a request without a response, and notes whether it may have arrived.
-    fn explain(&mut self, error: &SendError) -> OperatorError {
-        self.attempt.may_be_accepted |=
-            matches!(error, SendError::Timeout | SendError::Interrupted(_));
-        let message = if *error == SendError::Timeout {
-            format!(
-                "the receiver did not respond within {} ms (timeout_ms): the request is retried with the same key",
-                self.settings.timeout_ms
-            )
-        } else {
-            format!("the request failed: {error}")
-        };
-        OperatorError::new(error.kind(), message)
-    }
 }
 
 impl SentBefore {
@@ -378,58 +318,28 @@ impl SentBefore {
     }
 }
 
-/// Returns the scheme, host and port of a URL. All its other parts may be secret.
-fn origin_of(url: &str) -> Option<String> {
-    Some(Url::parse(url).ok()?.origin().ascii_serialization())
+fn headers(settings: &SinkSettings) -> impl Iterator<Item = (&str, &str)> {
+    let headers = settings.headers.iter();
+    headers.map(|(name, value)| (name.as_str(), value.as_str()))
 }
 
-async fn request(
-    sender: &Sender,
-    settings: &SinkSettings,
-    post: &Post,
-    connection: Option<&Connection>,
-) -> Result<Response, SendError> {
-    let method = match settings.method {
-        Method::Post => millstream_sender::Method::POST,
-        Method::Put => millstream_sender::Method::PUT,
-    };
+fn request<'a>(settings: &'a SinkSettings, post: &'a Post) -> Request<'a> {
     let content_type = match settings.format {
         PostFormat::JsonArray => "application/json",
         PostFormat::JsonLines => "application/x-ndjson",
         PostFormat::Single => &settings.content_type,
     };
-    let url = Url::parse(&settings.url)
-        .map_err(|error| SendError::Refused(format!("the URL is invalid: {error}")))?;
-    let mut request = sender.request(method, url, Duration::from_millis(settings.timeout_ms))?;
-    request.set_header("content-type", content_type)?;
-    for (name, value) in &settings.headers {
-        request.set_header(name, value)?;
-    }
-    request.set_header(&settings.idempotency_header, &post.key)?;
-    let extended = connection
-        .filter(|_| settings.format == PostFormat::Single)
-        .and_then(|connection| connection.with_fields(&post.body));
-    request.set_body(extended.unwrap_or_else(|| post.body.clone().into()));
-    if let (Some(name), Some(connection)) = (&settings.connection, connection) {
-        sender.authorize(&mut request, name, connection).await?;
-    }
-    sender.send(request).await
-}
-
-async fn describe(response: Response) -> String {
-    let description = response.describe().await;
-    format!("the receiver {description}")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_redirect_is_shown_without_secrets() {
-        assert_eq!(
-            origin_of("https://me:word@example.com:8443/token?a=b").unwrap(),
-            "https://example.com:8443"
-        );
+    let mut all = vec![("content-type", content_type)];
+    all.extend(headers(settings));
+    all.push((settings.idempotency_header.as_str(), post.key.as_str()));
+    Request {
+        method: match settings.method {
+            Method::Post => http::Method::POST,
+            Method::Put => http::Method::PUT,
+        },
+        headers: all,
+        body: post.body.clone(),
+        takes_fields: settings.format == PostFormat::Single,
+        ..Request::default()
     }
 }

@@ -21,7 +21,11 @@ use reqwest::Client;
 use serde_json::{Value, json};
 use std::collections::VecDeque;
 use std::sync::Arc;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::rustls::ServerConfig;
+use tokio_rustls::rustls::crypto::ring;
+use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 
 /// An HTTP receiver with scripted responses that records its requests.
 #[derive(Clone, Default)]
@@ -609,4 +613,46 @@ async fn a_topic_that_is_named_twice_is_sent_once() {
     node.host.deploy(key(), spec).await.unwrap();
     until("all is committed", || node.committed() == Some(1)).await;
     assert_eq!((node.status().tasks.len(), receiver.bodies().len()), (1, 1));
+}
+
+#[tokio::test]
+async fn a_receiver_with_its_own_authority_needs_the_setting_tls() {
+    let certified = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let ca_file = folder.path().join("ca.pem");
+    std::fs::write(&ca_file, certified.cert.pem()).unwrap();
+    let private = PrivateKeyDer::Pkcs8(certified.signing_key.serialize_der().into());
+    let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth()
+        .with_single_cert(vec![certified.cert.der().clone()], private);
+    let acceptor = TlsAcceptor::from(Arc::new(config.unwrap()));
+    let node = Node::new();
+    let receiver = Receiver::default();
+    let plain = receiver.start(&node.runtime).await;
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("https://{}/", listener.local_addr().unwrap());
+    node.runtime.tasks.spawn("tls", async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            if let Ok(mut outer) = acceptor.accept(stream).await {
+                let address = plain.trim_start_matches("http://").trim_end_matches('/');
+                let mut inner = TcpStream::connect(address).await.unwrap();
+                let _ = tokio::io::copy_bidirectional(&mut outer, &mut inner).await;
+            }
+        }
+    });
+    let tls = json!({"tls": {"ca_file": ca_file}});
+    let probe = async |more: Value| {
+        let settings = merged(json!({"url": url}), more);
+        let spec = json!({"type": "http-sink", "topics": ["t"], "settings": settings});
+        node.connectors().probe("c", &spec).await.unwrap()
+    };
+    let findings = probe(json!({})).await;
+    assert!(findings[0].message.contains("tls.ca_file"), "{findings:?}");
+    assert_eq!(probe(tls.clone()).await, []);
+    produce(&node, &["1"]).await;
+    sink(&node, &url, tls, "fail").await;
+    until("all is committed", || node.committed() == Some(1)).await;
+    assert_eq!(receiver.bodies(), ["[1]"]);
 }

@@ -11,6 +11,9 @@ use serde_json::Value;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
 
+/// Connections with which `connector create` tests a receiver.
+const PROBES: usize = 1;
+
 #[test]
 fn transforms_follow_the_error_policy_and_the_deployed_version() {
     let node = Node::start(&[]);
@@ -82,7 +85,7 @@ fn http_sink_retries_all_results_of_a_record(node: &Node) {
     let address = listener.local_addr().unwrap();
     let receiver = std::thread::spawn(move || {
         let mut accepted = Vec::new();
-        for (request, stream) in listener.incoming().enumerate() {
+        for (request, stream) in listener.incoming().skip(PROBES).enumerate() {
             let mut stream = BufReader::new(stream.unwrap());
             let mut head = String::new();
             while stream.read_line(&mut head).unwrap() > 2 {}
@@ -121,7 +124,7 @@ fn a_sink_gets_the_nodes_headers(node: &Node) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     let receiver = std::thread::spawn(move || {
-        let mut stream = BufReader::new(listener.accept().unwrap().0);
+        let mut stream = BufReader::new(listener.incoming().nth(PROBES).unwrap().unwrap());
         while stream.read_line(&mut String::new()).unwrap() > 2 {}
         let mut values = serde_json::Deserializer::from_reader(stream).into_iter::<Value>();
         values.next().unwrap().unwrap().to_string()

@@ -15,6 +15,8 @@ mod connector;
 mod error;
 mod history;
 mod host;
+pub mod http;
+mod identity;
 mod json_field;
 mod outgoing;
 mod problem;
@@ -33,6 +35,7 @@ pub use connector::{
 pub use error::Error;
 pub use history::{Branch, History};
 pub use host::{AllowedFolders, ConnectorHost};
+pub use identity::TargetIdentity;
 pub use json_field::field_text;
 pub use outgoing::{Connections, Outgoing};
 pub use problem::Problem;

@@ -19,4 +19,4 @@ pub use health::{Blame, Failures, Health, Ticket, Verdict};
 pub use request::Request;
 pub use reqwest::{Method, StatusCode, Url, header};
 pub use response::Response;
-pub use sender::Sender;
+pub use sender::{Sender, TlsClient};

@@ -1,6 +1,6 @@
 //! A request to an allowed address.
 
-use crate::Error;
+use crate::{Error, TlsClient};
 use bytes::Bytes;
 use reqwest::header::{HeaderName, HeaderValue};
 
@@ -10,6 +10,7 @@ pub struct Request {
     pub(crate) inner: reqwest::Request,
     /// Name of the connection, and its OAuth token in this request.
     pub(crate) token: Option<(String, String)>,
+    pub(crate) tls: Option<TlsClient>,
 }
 
 impl Request {
@@ -31,6 +32,11 @@ impl Request {
         let (name, value) = header(name, value)?;
         self.inner.headers_mut().append(name, value);
         Ok(())
+    }
+
+    /// Chooses the certificates. The default is the authorities of the operating system.
+    pub fn set_tls(&mut self, tls: Option<TlsClient>) {
+        self.tls = tls;
     }
 
     pub fn set_body(&mut self, body: Bytes) {

@@ -7,7 +7,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use millstream_runtime::Clock;
 use parking_lot::Mutex;
 use reqwest::header::AUTHORIZATION;
-use reqwest::{Client, Method, RequestBuilder, Url, redirect};
+use reqwest::{Client, ClientBuilder, Method, RequestBuilder, Url, redirect};
 use serde_json::Value;
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
@@ -40,6 +40,10 @@ pub struct Sender {
     tokens: Slots<Option<Token>>,
     health: Health,
 }
+
+/// Connections with their own certificates, for [`Request::set_tls`].
+#[derive(Clone)]
+pub struct TlsClient(Client);
 
 struct Token {
     of: Authorization,
@@ -155,29 +159,46 @@ impl Sender {
         *next = start + Duration::from_secs(1) / per_second.max(1);
     }
 
+    /// Creates a client with its own certificates. Token endpoints are still reached without them.
+    ///
+    /// # Errors
+    /// The configuration cannot be used.
+    pub fn tls_client(&self, config: rustls::ClientConfig) -> Result<TlsClient, Error> {
+        self.build_client(Client::builder().use_preconfigured_tls(config))
+            .map(TlsClient)
+    }
+
     fn client(&self) -> Result<&Client, Error> {
-        let client = self.client.get_or_init(|| {
-            // A redirect would drop the body of a POST, or bypass the check of addresses.
-            let mut builder = Client::builder()
-                .redirect(redirect::Policy::none())
-                .dns_resolver(Arc::new(self.addresses.clone()))
-                .user_agent(concat!("millstream/", env!("CARGO_PKG_VERSION")));
-            // A proxy would bypass the check of a guest's addresses.
-            if matches!(self.addresses, Addresses::Granted(_)) {
-                builder = builder
-                    .no_proxy()
-                    .connect_timeout(GUEST_CONNECT_TIMEOUT)
-                    .pool_max_idle_per_host(GUEST_IDLE_MAX);
-            }
-            let failed = |error| Error::Unreachable(format!("no HTTP client can be made: {error}"));
-            builder.build().map_err(failed)
-        });
+        let client = self
+            .client
+            .get_or_init(|| self.build_client(Client::builder()));
         client.as_ref().map_err(Clone::clone)
+    }
+
+    fn build_client(&self, builder: ClientBuilder) -> Result<Client, Error> {
+        // A redirect would drop the body of a POST, or bypass the check of addresses.
+        let mut builder = builder
+            .redirect(redirect::Policy::none())
+            .dns_resolver(Arc::new(self.addresses.clone()))
+            .user_agent(concat!("millstream/", env!("CARGO_PKG_VERSION")));
+        // A proxy would bypass the check of a guest's addresses.
+        if matches!(self.addresses, Addresses::Granted(_)) {
+            builder = builder
+                .no_proxy()
+                .connect_timeout(GUEST_CONNECT_TIMEOUT)
+                .pool_max_idle_per_host(GUEST_IDLE_MAX);
+        }
+        let failed = |error| Error::Unreachable(format!("no HTTP client can be made: {error}"));
+        builder.build().map_err(failed)
     }
 
     async fn execute(&self, request: Request) -> Result<Response, Error> {
         let authorization = request.inner.headers().get(AUTHORIZATION).cloned();
-        let inner = self.client()?.execute(request.inner).await?;
+        let client = match &request.tls {
+            Some(TlsClient(client)) => client,
+            None => self.client()?,
+        };
+        let inner = client.execute(request.inner).await?;
         Ok(Response {
             inner,
             authorization,
@@ -284,6 +305,7 @@ fn build(builder: RequestBuilder) -> Result<Request, Error> {
     Ok(Request {
         inner: builder.build()?,
         token: None,
+        tls: None,
     })
 }
 

@@ -1,8 +1,9 @@
 //! A node for tests that block, which can be killed.
 
 use super::{TestNode, key, wait_for};
-use crate::ConnectorTypes;
+use crate::{ConnectorTypes, Finding};
 use millstream_task::{DeploymentStatus, Host, State};
+use millstream_types::Offset;
 use serde_json::Value;
 use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
@@ -66,6 +67,33 @@ impl Process {
             self.status()
                 .is_some_and(|status| status.generation == deployed.generation)
         });
+    }
+
+    /// Appends one batch of keys and values to partition 0. An empty value is a tombstone.
+    pub fn produce(&self, topic: &str, records: &[(&str, &str)]) {
+        let records = Vec::from_iter(records.iter().map(|(key, value)| {
+            let value = Some(value.as_bytes()).filter(|value| !value.is_empty());
+            (Some(key.as_bytes()), value)
+        }));
+        self.block_on(self.node.produce_to(topic, 0, &records));
+    }
+
+    /// Waits until the connector has committed all records of partition 0.
+    #[track_caller]
+    pub fn until_committed(&self, topic: &str) {
+        let topics = &self.node.topics;
+        let end = Offset(topics.records(topic, 0).len() as i64);
+        self.until("all records are committed", || {
+            topics.committed_offset(&key().group(), topic, 0) == Some(end)
+        });
+    }
+
+    /// Returns the findings of a spec, one on each line.
+    #[must_use]
+    pub fn probe(&self, spec: &Value) -> String {
+        let findings = self.block_on(async { self.node.connectors().probe("c", spec).await });
+        let line = |finding: Finding| format!("{:?}: {}", finding.severity, finding.message);
+        Vec::from_iter(findings.unwrap().into_iter().map(line)).join("\n")
     }
 
     /// Returns the status of the connector.
