@@ -12,10 +12,11 @@ struct Check(&'static str, &'static str);
 
 /// Servers and tools from conda-forge, which are installed for the checks that name them, as in
 /// `MILLSTREAM_TEST_MYSQL={mysql}`.
-const SERVERS: [(&str, &[&str]); 6] = [
+const SERVERS: [(&str, &[&str]); 7] = [
     ("containers", &["kubernetes-helm=4", "docker-compose=5"]),
     ("minio", &["minio-server=2025.01.20.14.49.07"]),
     ("mysql", &["mysql-server=8.4", "mysql-client=8.4"]),
+    ("opensearch", &["opensearch=3.5"]),
     ("opentofu", &["opentofu", "terraform-provider-aws=6"]),
     ("postgres", &["postgresql=18"]),
     ("prometheus", &["prometheus"]),
@@ -26,6 +27,12 @@ const JAVA_PROGRAMS: [(&str, &str); 3] = [
     ("debezium", "Embedded"),
     ("flink", "Job"),
     ("spring", "Listener"),
+];
+
+/// Python environments that are installed in the same way, with the folders of their requirements.
+const PYTHON_ENVIRONMENTS: [(&str, &str); 2] = [
+    ("clickhouse", "python/clickhouse"),
+    ("sql-tools", "python/postgres"),
 ];
 
 /// The checks of `cargo xtask lint`, with the fastest first.
@@ -244,6 +251,16 @@ const LONG: &[Check] = &[
         "MILLSTREAM_SINK=mysql MILLSTREAM_TEST_MYSQL={mysql} cargo test --workspace --test sinks",
     ),
     Check(
+        "all-search-sink",
+        "MILLSTREAM_SCALE=10 MILLSTREAM_TEST_OPENSEARCH={opensearch} \
+         cargo test --workspace --lib --test e2e -- --ignored with_opensearch",
+    ),
+    Check(
+        "all-clickhouse-sink",
+        "MILLSTREAM_SCALE=10 MILLSTREAM_TEST_CLICKHOUSE={clickhouse} \
+         cargo test --workspace --lib --test e2e -- --ignored with_clickhouse",
+    ),
+    Check(
         "all-lake-writer",
         "MILLSTREAM_SCALE=17 MILLSTREAM_SEEDS=50 \
          cargo test --workspace --test e2e --test table -- lake::writer:: follows_a_model",
@@ -411,9 +428,12 @@ impl Check {
                 *word = word.replace(&placeholder, &folder.to_string_lossy());
             }
         }
-        for word in words.iter_mut().filter(|word| word.contains("{sql-tools}")) {
-            let folder = clients::install_python(root, "sql-tools", "python/postgres")?;
-            *word = word.replace("{sql-tools}", &folder.to_string_lossy());
+        for (name, source) in PYTHON_ENVIRONMENTS {
+            let placeholder = format!("{{{name}}}");
+            for word in words.iter_mut().filter(|word| word.contains(&placeholder)) {
+                let folder = clients::install_python(root, name, source)?;
+                *word = word.replace(&placeholder, &folder.to_string_lossy());
+            }
         }
         for word in words.iter_mut().filter(|word| word.contains("{spark}")) {
             let folder = clients::install_spark(root)?;

@@ -1,0 +1,330 @@
+//! The definition of a table, the statements that make it, and its rows as JSON, without I/O.
+
+use crate::values::{Type, type_for};
+use millstream_connect::changes::ColumnType;
+use millstream_connect::{Row, RowField, target_name};
+use serde::Deserialize;
+use serde_json::Value;
+use std::collections::HashMap;
+use std::fmt;
+
+const ID: &str = "_row_id";
+pub(crate) const VERSION: &str = "_row_version";
+const DELETED: &str = "_row_deleted";
+/// Names that no field can have: the sink's own, and those that ClickHouse refuses.
+const RESERVED: [&str; 7] = [
+    ID,
+    VERSION,
+    DELETED,
+    "_row_exists",
+    "_block_number",
+    "_block_offset",
+    "",
+];
+/// Number of columns beyond which the sink adds none.
+pub(crate) const COLUMNS_MAX: usize = 1_000;
+
+#[derive(Clone)]
+pub(crate) struct TableName {
+    /// `None` for the user's default database.
+    pub database: Option<String>,
+    name: String,
+}
+
+#[derive(Deserialize)]
+struct Description {
+    id: String,
+    engine_full: String,
+    sorting_key: String,
+    /// Name, type and kind of default of each column.
+    columns: Vec<[String; 3]>,
+}
+
+pub(crate) struct Table {
+    pub id: String,
+    name: TableName,
+    engine: String,
+    sorting_key: String,
+    columns: Vec<Column>,
+    positions: HashMap<String, usize>,
+}
+
+struct Column {
+    name: String,
+    /// The name as a JSON string.
+    label: String,
+    sql_type: String,
+    kind: Type,
+    /// Set if ClickHouse would make up a value for a row without this field.
+    is_required: bool,
+}
+
+/// Facts that apply to all rows of an insert.
+pub(crate) struct Batch<'a> {
+    pub fields: &'a [RowField],
+    pub version: String,
+    /// Set if fields without a column are left out.
+    pub skips_others: bool,
+}
+
+impl TableName {
+    pub fn new(template: &str, topic: &str) -> Self {
+        let (database, name) = template.split_once('.').unzip();
+        Self {
+            database: database.map(|database| target_name(database, topic)),
+            name: target_name(name.unwrap_or(template), topic),
+        }
+    }
+
+    pub fn is_plain(&self) -> bool {
+        let is_plain =
+            |part: &String| !part.is_empty() && !part.contains(['.', '{', '}', '"', '`']);
+        self.database.iter().chain([&self.name]).all(is_plain)
+    }
+
+    pub fn quoted(&self) -> String {
+        let parts = self.database.iter().chain([&self.name]);
+        Vec::from_iter(parts.map(|part| quote(part, '`'))).join(".")
+    }
+
+    /// Returns the query for [`Table::parse`], which has no row if the table is missing.
+    pub fn description_query(&self) -> String {
+        let name = quote(&self.name, '\'');
+        let database = match &self.database {
+            Some(database) => quote(database, '\''),
+            None => "currentDatabase()".to_owned(),
+        };
+        format!(
+            "SELECT toString(uuid) AS id, engine_full, sorting_key, (SELECT groupArray([name, type, default_kind]) FROM system.columns WHERE database = {database} AND table = {name}) AS columns FROM system.tables WHERE database = {database} AND name = {name} FORMAT JSONEachRow"
+        )
+    }
+
+    pub fn create_statement(&self, fields: &[RowField]) -> String {
+        let columns = definitions(fields.iter()).take(COLUMNS_MAX);
+        format!(
+            "CREATE TABLE IF NOT EXISTS {} ({}{ID} String, {VERSION} UInt64, {DELETED} UInt8) ENGINE = ReplacingMergeTree({VERSION}, {DELETED}) ORDER BY {ID}",
+            self.quoted(),
+            String::from_iter(columns.map(|column| column + ", "))
+        )
+    }
+}
+
+impl fmt::Display for TableName {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.database {
+            Some(database) => write!(out, "table {database}.{}", self.name),
+            None => write!(out, "table {}", self.name),
+        }
+    }
+}
+
+impl Table {
+    pub fn parse(name: &TableName, json: &[u8]) -> Option<Self> {
+        let description: Description = serde_json::from_slice(json).ok()?;
+        let column = |[name, sql_type, default]: [String; 3]| {
+            let kind = Type::parse(&sql_type);
+            Column {
+                label: Value::from(name.as_str()).to_string(),
+                is_required: default.is_empty() && !matches!(kind, Type::Nullable(_)),
+                name,
+                sql_type,
+                kind,
+            }
+        };
+        let columns = Vec::from_iter(description.columns.into_iter().map(column));
+        Some(Self {
+            id: description.id,
+            name: name.clone(),
+            engine: description.engine_full,
+            sorting_key: description.sorting_key,
+            positions: columns.iter().map(|it| it.name.clone()).zip(0..).collect(),
+            columns,
+        })
+    }
+
+    pub fn has(&self, column: &str) -> bool {
+        self.positions.contains_key(column)
+    }
+
+    /// Returns the statement that adds the missing columns, if any are missing.
+    pub fn alter_statement(&self, fields: &[RowField]) -> Option<String> {
+        let missing = definitions(fields.iter().filter(|field| !self.has(&field.name)));
+        let missing = missing.take(COLUMNS_MAX.saturating_sub(self.columns.len()));
+        let actions = Vec::from_iter(missing.map(|it| format!("ADD COLUMN IF NOT EXISTS {it}")));
+        let table = self.name.quoted();
+        (!actions.is_empty()).then(|| format!("ALTER TABLE {table} {}", actions.join(", ")))
+    }
+
+    /// Describes the way in which the table can differ from its topic. `key` has the fields of the
+    /// topic's key, if they are known.
+    pub fn risk(&self, is_compacted: bool, key: Option<&[&str]>) -> Option<String> {
+        let order = Vec::from_iter(self.sorting_key.split(", ").map(|it| it.trim_matches('`')));
+        let is_key_order = |key: &[&str]| {
+            order
+                .iter()
+                .all(|column| *column == ID || key.contains(column))
+                && (order.contains(&ID) || key.iter().all(|field| order.contains(field)))
+        };
+        let engine = self.engine.split([' ', '(']).next().unwrap_or_default();
+        let fault = if !engine.ends_with("ReplacingMergeTree") {
+            format!(
+                "has the engine {engine}, so it keeps replaced rows, and rows that are repeated after a failure"
+            )
+        } else if is_compacted && !self.engine.contains(&format!("{VERSION}, {DELETED})")) {
+            format!("lacks {VERSION} and {DELETED} in its engine, so it cannot delete rows")
+        } else if is_compacted && key.is_none_or(is_key_order)
+            || !is_compacted && order.contains(&ID)
+        {
+            return None;
+        } else {
+            format!(
+                "is ordered by ({}), which does not identify the rows of the topic",
+                self.sorting_key
+            )
+        };
+        Some(format!(
+            "{} {fault}; for an exact copy, let the sink create the table, or give it the columns {ID} String, {VERSION} UInt64 and {DELETED} UInt8, and ENGINE = ReplacingMergeTree({VERSION}, {DELETED}) ORDER BY {ID}",
+            self.name
+        ))
+    }
+
+    /// Lets the text columns of declared JSON fields keep the quotes of a JSON string.
+    pub fn keep_documents(&mut self, fields: &[RowField]) {
+        for field in fields
+            .iter()
+            .filter(|it| it.is_declared && it.kind == ColumnType::Json)
+        {
+            if let Some(&at) = self.positions.get(&field.name) {
+                self.columns[at].kind.keep_quotes();
+            }
+        }
+    }
+
+    /// Returns a row as a line of JSON, or the reason why the table cannot hold it.
+    pub fn line(&self, row: &Row, batch: &Batch<'_>) -> Result<String, String> {
+        let is_delete = row.document.is_none();
+        if is_delete && !self.has(DELETED) {
+            return Err(format!(
+                "it is a delete, but {} has no column {DELETED}; let the sink create the table",
+                self.name
+            ));
+        }
+        let mut members = row.members();
+        members.extend(row.key_members());
+        let mut values = vec![None; self.columns.len()];
+        for (name, json) in &members {
+            let at = self.positions.get(name);
+            match at.filter(|_| !RESERVED.contains(&name.as_str())) {
+                // A field of the key counts only if the value lacks it.
+                Some(&at) => values[at] = values[at].or(Some(*json)),
+                None if *json == "null" || batch.skips_others => {}
+                None => {
+                    return Err(format!(
+                        "its field \"{name:.80}\" cannot become a column of {}, because the name is reserved or there would be more than {COLUMNS_MAX} columns; rename the field in a view, or set alter_table=false to leave it out",
+                        self.name
+                    ));
+                }
+            }
+        }
+        let id = Value::from(row.id.as_str()).to_string();
+        let deleted = if is_delete { "1" } else { "0" };
+        for (name, json) in [
+            (ID, id.as_str()),
+            (VERSION, batch.version.as_str()),
+            (DELETED, deleted),
+        ] {
+            if let Some(&at) = self.positions.get(name) {
+                values[at] = Some(json);
+            }
+        }
+        let mut line = String::from("{");
+        for (column, json) in self.columns.iter().zip(values) {
+            let Some(json) = json else {
+                if column.is_required && !is_delete {
+                    let expected = "a value, because the column has no DEFAULT";
+                    return Err(self.misfit(column, (None, expected), batch));
+                }
+                continue;
+            };
+            line.extend((line.len() > 1).then_some(','));
+            line.extend([column.label.as_str(), ":"]);
+            let written = column.kind.write(json, &mut line);
+            written
+                .map_err(|expected| self.misfit(column, (Some(json), expected.as_str()), batch))?;
+        }
+        Ok(line + "}\n")
+    }
+
+    fn misfit(
+        &self,
+        column: &Column,
+        (json, expected): (Option<&str>, &str),
+        batch: &Batch<'_>,
+    ) -> String {
+        let Column { name, sql_type, .. } = column;
+        let wider = match json.filter(|json| *json != "null") {
+            Some(json) => {
+                let field = batch.fields.iter().find(|field| field.name == *name);
+                let holds = |sql: &String| Type::parse(sql).write(json, &mut String::new()).is_ok();
+                field.map(|field| type_for(&field.kind)).filter(holds)
+            }
+            None if matches!(column.kind, Type::Array(_) | Type::Map(_) | Type::Text) => None,
+            None => Some(sql_type.clone()),
+        };
+        let json = json.unwrap_or("missing");
+        format!(
+            "its field {name:?} is {json:.80}, but the {sql_type} column of {} expects {expected}; correct the record, or run ALTER TABLE {} MODIFY COLUMN {} Nullable({})",
+            self.name,
+            self.name.quoted(),
+            quote(name, '`'),
+            wider.as_deref().unwrap_or("String")
+        )
+    }
+}
+
+/// Encloses a name or a text in this kind of quotes.
+pub(crate) fn quote(text: &str, mark: char) -> String {
+    let escaped = text
+        .replace('\\', r"\\")
+        .replace(mark, &format!("\\{mark}"));
+    format!("{mark}{escaped}{mark}")
+}
+
+fn definitions<'a>(fields: impl Iterator<Item = &'a RowField>) -> impl Iterator<Item = String> {
+    let fields = fields.filter(|field| !RESERVED.contains(&field.name.as_str()));
+    fields.map(|it| format!("{} Nullable({})", quote(&it.name, '`'), type_for(&it.kind)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn only_a_replacing_table_in_the_order_of_the_ids_has_no_risk() {
+        let own = "ReplacingMergeTree(_row_version, _row_deleted) ORDER BY x";
+        let replicated = "ReplicatedReplacingMergeTree('/t', 'r', _row_version, _row_deleted)";
+        for (engine, order, is_compacted, expected) in [
+            (own, "_row_id", true, None),
+            (replicated, "b, a", true, None),
+            (own, "day, _row_id", false, None),
+            (own, "day, _row_id", true, Some("is ordered by")),
+            (own, "a", true, Some("is ordered by")),
+            (own, "a, b", false, Some("is ordered by")),
+            ("ReplacingMergeTree", "a, b", true, Some("cannot delete")),
+            (
+                "MergeTree ORDER BY a",
+                "a",
+                false,
+                Some("engine MergeTree,"),
+            ),
+        ] {
+            let json =
+                json!({"id": "", "engine_full": engine, "sorting_key": order, "columns": []});
+            let table = Table::parse(&TableName::new("t", "t"), json.to_string().as_bytes());
+            let risk = table.unwrap().risk(is_compacted, Some(&["a", "b"]));
+            assert_eq!(risk.is_some(), expected.is_some(), "{engine} {order}");
+            assert!(risk.unwrap_or_default().contains(expected.unwrap_or("")));
+        }
+    }
+}

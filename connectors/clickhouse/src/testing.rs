@@ -1,0 +1,67 @@
+//! A throw-away ClickHouse for tests, which `cargo xtask test --all` installs. All calls block.
+
+use millstream_connect::target_name;
+use millstream_connect::testing::{Relay, Row, Server, Target};
+use serde_json::{Value, json};
+use std::process::Command;
+
+/// ClickHouse's engine behind a script that serves HTTP.
+pub struct ClickHouse {
+    server: Server,
+    relay: Relay,
+}
+
+impl ClickHouse {
+    /// Starts the engine of the Python environment `MILLSTREAM_TEST_CLICKHOUSE`.
+    #[must_use]
+    pub fn start() -> Self {
+        let environment = std::env::var("MILLSTREAM_TEST_CLICKHOUSE")
+            .expect("MILLSTREAM_TEST_CLICKHOUSE names a Python environment with chdb-core");
+        let server = Server::start(move |folder, port| {
+            let mut command = Command::new(format!("{environment}/bin/python"));
+            command.args(["-c", include_str!("../tests/clickhouse.py")]);
+            command.arg(folder.join("data")).arg(port.to_string());
+            command
+        });
+        let relay = Relay::to(server.port());
+        Self { server, relay }
+    }
+
+    /// Returns the URL for a sink.
+    #[must_use]
+    pub fn url(&self) -> String {
+        format!("http://127.0.0.1:{}", self.relay.port())
+    }
+
+    /// Runs a statement, and returns its rows with tabs between the columns.
+    pub fn query(&self, sql: &str) -> String {
+        let response = self.server.http("POST /", sql);
+        assert!(!response.starts_with("Code: "), "{sql}: {response}");
+        response.trim_end().to_owned()
+    }
+}
+
+impl Target for ClickHouse {
+    fn spec(&self, _: &str) -> Value {
+        json!({"type": "clickhouse", "settings": {"url": self.url(), "interval_ms": 20}})
+    }
+
+    fn rows(&self, topic: &str) -> Vec<Row> {
+        let table = target_name("{topic}", topic);
+        let column =
+            format!("SELECT name FROM system.columns WHERE table = '{table}' AND name = 'version'");
+        if self.query(&column).is_empty() {
+            return Vec::new();
+        }
+        let rows = self.query(&format!("SELECT id, version FROM {table} FINAL"));
+        rows.lines().map(Row::from_line).collect()
+    }
+
+    fn set_available(&mut self, is_available: bool) {
+        self.relay.set_open(is_available);
+    }
+
+    fn refused_value(&self, _: &str) -> Vec<u8> {
+        br#"{"id":98,"version":"none"}"#.to_vec()
+    }
+}

@@ -1,0 +1,179 @@
+//! The sink against ClickHouse's engine.
+
+use crate::ClickHouseSink;
+use crate::testing::ClickHouse;
+use millstream_connect::ConnectorTypes;
+use millstream_connect::testing::{Process, check_sink, merged};
+use millstream_schema::{SchemaType, value_subject};
+use millstream_task::State;
+use serde_json::{Map, Value, json};
+
+const OWN: &str = "_row_id String, _row_version UInt64, _row_deleted UInt8) ENGINE = ReplacingMergeTree(_row_version, _row_deleted) ORDER BY _row_id";
+
+fn types() -> ConnectorTypes {
+    ConnectorTypes::default().with_sink(ClickHouseSink)
+}
+
+/// A server, and a node with the compacted topic `t`.
+fn start() -> (ClickHouse, Process) {
+    let process = Process::start(types());
+    process.block_on(process.node.create_topic("t", 1, true));
+    (ClickHouse::start(), process)
+}
+
+fn spec(server: &ClickHouse, more: Value) -> Value {
+    let settings = merged(json!({"url": server.url(), "interval_ms": 0}), more);
+    json!({"type": "clickhouse", "topics": ["t"], "on_error": "dead-letter", "settings": settings})
+}
+
+fn write(process: &Process, records: &[(&str, &str)]) {
+    process.produce("t", records);
+    process.until_committed("t");
+}
+
+#[track_caller]
+fn assert_has(text: &str, part: &str) {
+    assert!(text.contains(part), "{part:?} is not in: {text}");
+}
+
+#[test]
+#[ignore = "starts ClickHouse"]
+fn the_sink_conforms_with_clickhouse() {
+    check_sink(types, &mut ClickHouse::start());
+}
+
+#[test]
+#[ignore = "starts ClickHouse"]
+fn declared_types_keep_their_values_with_clickhouse() {
+    let (server, process) = start();
+    let columns = [
+        ("int64", "-9223372036854775808", "-9223372036854775808"),
+        ("float64", r#""-Infinity""#, "-inf"),
+        ("float32", r#""NaN""#, "nan"),
+        ("boolean", "true", "true"),
+        ("numeric", r#""1.10""#, "1.10"),
+        ("date", r#""1900-01-01""#, "1900-01-01"),
+        (
+            "timestamptz",
+            r#""1969-12-31T23:59:59.5Z""#,
+            "1969-12-31 23:59:59.500000",
+        ),
+        ("text", "null", r"\N"),
+    ];
+    let property = |kind: &str| (kind.to_owned(), json!({"millstream.type": kind}));
+    let properties = Map::from_iter(columns.map(|it| property(it.0)));
+    let schema = json!({"type": "object", "properties": properties}).to_string();
+    let schemas = &process.node.schemas;
+    schemas
+        .register(&value_subject("t"), SchemaType::Json, &schema, &[])
+        .unwrap();
+    process.deploy(spec(&server, json!({"table": "shop.{topic}"})));
+    let members = columns.map(|(name, json, _)| format!("\"{name}\":{json}"));
+    write(
+        &process,
+        &[(r#"{"id":1}"#, &format!("{{{}}}", members.join(",")))],
+    );
+    assert_eq!(process.node.dead_letters(), []);
+    let names = columns.map(|it| it.0).join(", ");
+    let stored = server.query(&format!("SELECT {names} FROM shop.t FINAL WHERE id = 1"));
+    assert_eq!(stored, columns.map(|it| it.2).join("\t"));
+}
+
+#[test]
+#[ignore = "starts ClickHouse"]
+fn no_value_changes_in_silence_with_clickhouse() {
+    let (server, process) = start();
+    server.query(&format!(
+        "CREATE TABLE t (n UInt8, e Nullable(Enum8('a' = 1)), {OWN}"
+    ));
+    process.deploy(spec(&server, json!({})));
+    let wide = Map::from_iter((0..1_000).map(|at| (format!("c{at}"), json!(1))));
+    let wide = Value::from(wide).to_string();
+    let records = [
+        ("a", r#"{"n":300}"#),
+        ("b", r#"{"n":null}"#),
+        ("c", "{}"),
+        ("d", r#"{"n":1,"e":"b"}"#),
+        ("e", r#"{"n":1,"_row_deleted":1}"#),
+        ("f", wide.as_str()),
+        ("g", r#"{"n":255,"_id":"x","a`b\\":{"c":1}}"#),
+    ];
+    write(&process, &records);
+    let letters = process.node.dead_letters();
+    let parts = [
+        "0 to 255",
+        "Nullable(UInt8)",
+        "missing",
+        "enum",
+        "reserved",
+        "1000 columns",
+    ];
+    assert_eq!(letters.len(), parts.len(), "{letters:?}");
+    for ((_, reason), part) in letters.iter().zip(parts) {
+        assert_has(reason, part);
+    }
+    let stored = server.query(r"SELECT _key, n, _id, `a\`b\\` FROM t FINAL");
+    assert_eq!(stored, "g\t255\tx\t{\"c\":1}");
+    // The remedy works as it is printed, while the sink runs.
+    server.query(letters[0].1.split_once("or run ").unwrap().1);
+    write(&process, &[("a", r#"{"n":300}"#), ("g", "")]);
+    assert_eq!(server.query("SELECT _key, n FROM t FINAL"), "a\t300");
+}
+
+#[test]
+#[ignore = "starts ClickHouse"]
+fn versions_grow_after_a_clock_that_was_ahead_with_clickhouse() {
+    let (server, process) = start();
+    server.query("CREATE DATABASE shop");
+    server.query(&format!("CREATE TABLE shop.t (n Int64, {OWN}"));
+    server.query("INSERT INTO shop.t VALUES (1, 'a', 9000000000000000, 0)");
+    process.deploy(spec(&server, json!({"table": "shop.t"})));
+    write(&process, &[("a", r#"{"n":2}"#)]);
+    assert_eq!(server.query("SELECT n FROM shop.t FINAL"), "2");
+    assert_eq!(process.warnings(), "");
+    server.query("DROP TABLE shop.t SYNC");
+    write(&process, &[("b", r#"{"n":3}"#)]);
+    assert_has(&process.warnings(), "connector reset c --to earliest");
+}
+
+#[test]
+#[ignore = "starts ClickHouse"]
+fn another_engine_and_a_wrong_password_are_reported_with_clickhouse() {
+    let (server, process) = start();
+    let login = |password: &str| spec(&server, json!({"user": "me", "password": password}));
+    assert_has(
+        &process.probe(&login("wrong")),
+        "correct `user` and `password`",
+    );
+    assert_eq!(process.probe(&login("open sesame")), "");
+    server.query("CREATE TABLE t (n Int64) ENGINE = MergeTree ORDER BY n");
+    let spec = spec(&server, json!({"alter_table": false}));
+    assert_has(
+        &process.probe(&spec),
+        "Warning: table t has the engine MergeTree",
+    );
+    process.deploy(spec);
+    write(&process, &[("a", r#"{"n":1,"other":2}"#), ("b", "")]);
+    assert_eq!(server.query("SELECT * FROM t"), "1");
+    assert_has(&process.warnings(), "engine MergeTree");
+    assert_has(&process.node.dead_letters()[0].1, "no column _row_deleted");
+}
+
+#[test]
+#[ignore = "starts ClickHouse"]
+fn small_inserts_wait_and_too_many_parts_are_retried_with_clickhouse() {
+    let (server, process) = start();
+    server.query(&format!(
+        "CREATE TABLE t (n Int64, {OWN} SETTINGS parts_to_throw_insert = 2"
+    ));
+    server.query("SYSTEM STOP MERGES t");
+    process.deploy(spec(&server, json!({"interval_ms": 500})));
+    write(&process, &[("a", r#"{"n":1}"#)]);
+    write(&process, &[("b", r#"{"n":2}"#)]);
+    process.produce("t", &[("c", r#"{"n":3}"#)]);
+    assert_has(&process.until_error(State::Retrying), "Too many parts");
+    server.query("ALTER TABLE t MODIFY SETTING parts_to_throw_insert = 100");
+    process.until_committed("t");
+    let span = "SELECT sum(n), max(_row_version) - min(_row_version) >= 500000 FROM t";
+    assert_eq!(server.query(span), "6\t1");
+}

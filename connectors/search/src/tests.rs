@@ -1,0 +1,237 @@
+//! The sink against a scripted server, and against OpenSearch.
+
+use crate::SearchSink;
+use crate::testing::OpenSearch;
+use millstream_connect::ConnectorTypes;
+use millstream_connect::testing::{Process, check_sink};
+use millstream_schema::{SchemaType, value_subject};
+use millstream_task::State;
+use serde_json::{Value, json};
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpListener;
+use std::thread::{Builder, JoinHandle};
+
+const MAPPED: &str = r#"{"t":{"settings":{},"mappings":{"dynamic":"true"}}}"#;
+
+fn types() -> ConnectorTypes {
+    ConnectorTypes::default().with_sink(SearchSink)
+}
+
+/// Starts a node with a compacted topic.
+fn node(topic: &str) -> Process {
+    let process = Process::start(types());
+    process.block_on(process.node.create_topic(topic, 1, true));
+    process
+}
+
+fn spec(topic: &str, settings: Value) -> Value {
+    json!({"type": "search", "topics": [topic], "on_error": "dead-letter", "settings": settings})
+}
+
+#[track_caller]
+fn assert_has(text: &str, part: &str) {
+    assert!(text.contains(part), "{part:?} is not in: {text}");
+}
+
+/// Gives these responses in order. Returns the URL, and at the end the requests.
+fn scripted(responses: Vec<(u16, String)>) -> (String, JoinHandle<Vec<String>>) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    let respond = move |(status, body): (u16, String)| {
+        let mut stream = BufReader::new(listener.accept().unwrap().0);
+        let mut request = String::new();
+        while stream.read_line(&mut request).unwrap() > 2 {}
+        let length = request
+            .lines()
+            .find_map(|line| line.strip_prefix("content-length: "));
+        let length = length.map_or(0, |length| length.parse().unwrap());
+        (&mut stream)
+            .take(length)
+            .read_to_string(&mut request)
+            .unwrap();
+        let response = format!("HTTP/1.1 {status} X\r\nconnection: close\r\n\r\n{body}");
+        stream.get_mut().write_all(response.as_bytes()).unwrap();
+        request
+    };
+    let server = Builder::new().spawn(move || responses.into_iter().map(respond).collect());
+    (url, server.unwrap())
+}
+
+fn items(statuses: &[u16]) -> (u16, String) {
+    let item = |status: &u16| {
+        let error = (*status > 299).then(|| json!({"type": "x", "reason": "told to"}));
+        json!({"index": {"status": status, "error": error}})
+    };
+    let items = Vec::from_iter(statuses.iter().map(item));
+    (200, json!({"items": items}).to_string())
+}
+
+#[test]
+fn only_the_items_that_failed_for_now_are_sent_again() {
+    let index = || (200, MAPPED.to_owned());
+    let (url, server) = scripted(vec![
+        (429, String::new()),
+        index(),
+        items(&[201, 429, 400, 503]),
+        index(),
+        (413, String::new()),
+        items(&[201]),
+        items(&[201]),
+    ]);
+    let process = node("t");
+    process.produce("t", &[("a", "{}"), ("b", "{}"), ("c", "{}"), ("d", "{}")]);
+    process.deploy(spec("t", json!({"url": url})));
+    process.until_committed("t");
+    let ids = |request: &String| {
+        let ids = request.split(r#""_id":""#).skip(1);
+        String::from_iter(ids.map(|rest| &rest[..1]))
+    };
+    let sent = Vec::from_iter(server.join().unwrap().iter().map(ids));
+    assert_eq!(sent, ["", "", "abcd", "", "bd", "b", "d"]);
+    let letters = process.node.dead_letters();
+    assert!(
+        matches!(&letters[..], [(2, reason)] if reason.contains("told to")),
+        "{letters:?}"
+    );
+}
+
+#[test]
+fn a_wrong_password_or_server_is_named() {
+    let denied = || (401, "no".to_owned());
+    let (url, server) = scripted(vec![(200, "<html>".to_owned()), denied(), denied()]);
+    let process = node("t");
+    let spec = spec("t", json!({"url": url, "user": "me", "password": "%41:@/"}));
+    assert_has(&process.probe(&spec), "does not answer like Elasticsearch");
+    assert_has(
+        &process.probe(&spec),
+        "Error: the search server responded with 401",
+    );
+    process.produce("t", &[("a", "{}")]);
+    process.deploy(spec);
+    assert_has(
+        &process.until_error(State::Failed),
+        "correct `user` and `password`",
+    );
+    assert_has(&server.join().unwrap()[2], "Basic bWU6JTQxOkAv");
+}
+
+#[test]
+#[ignore = "starts OpenSearch"]
+fn indexes_follow_their_topics_with_opensearch() {
+    let mut server = OpenSearch::start();
+    bad_records_do_not_hold_up_others(&server);
+    fields_are_mapped_without_loss(&server);
+    a_mapping_of_the_user_stays(&server);
+    a_blocked_or_deleted_index_is_reported(&server);
+    check_sink(types, &mut server);
+}
+
+fn deploy(process: &Process, server: &OpenSearch, topic: &str) {
+    process.deploy(spec(topic, json!({"url": server.url()})));
+    process.until_committed(topic);
+}
+
+fn bad_records_do_not_hold_up_others(server: &OpenSearch) {
+    let process = node("Bad");
+    let long = "k".repeat(513);
+    let large = json!({"text": "x".repeat(2_200_000)}).to_string();
+    let records = [
+        ("a", r#"{"n":1}"#),
+        ("a", r#"{"n":"one"}"#),
+        (long.as_str(), "{}"),
+        ("b", large.as_str()),
+        ("c", r#"{"_id":7,"_index":"other","_own":1}"#),
+    ];
+    process.produce("Bad", &records);
+    process.produce("Bad", &[(&long[1..], "{}"), (&long[1..], "")]);
+    // This record decides the mapping.
+    server.call("PUT", "/bad/_doc/first", r#"{"n":0}"#);
+    deploy(&process, server, "Bad");
+    let letters = process.node.dead_letters();
+    assert_eq!(Vec::from_iter(letters.iter().map(|it| it.0)), [1, 2, 3]);
+    for ((_, reason), part) in letters.iter().zip(["field [n]", "513 bytes", "status 413"]) {
+        assert_has(reason, part);
+    }
+    let source = |id: &str| server.call("GET", &format!("/bad/_doc/{id}"), "")["_source"].clone();
+    assert_eq!(source("a"), json!({"n": 1}));
+    assert_eq!(
+        source("c"),
+        json!({"_id_": 7, "_index_": "other", "_own": 1})
+    );
+    assert_eq!(server.search("bad", &json!({"match_all": {}})).len(), 3);
+}
+
+fn fields_are_mapped_without_loss(server: &OpenSearch) {
+    let process = node("typed");
+    let schema = json!({"type": "object", "properties": {
+        "id": {"type": "integer", "millstream.type": "int64"},
+        "at": {"type": "string", "millstream.type": "timestamptz"},
+    }});
+    let schemas = &process.node.schemas;
+    schemas
+        .register(
+            &value_subject("typed"),
+            SchemaType::Json,
+            &schema.to_string(),
+            &[],
+        )
+        .unwrap();
+    let first = r#"{"id":9007199254740992,"at":"2024-01-31T01:00:00.123456Z","price":10,"note":"2024-01-31"}"#;
+    let second = r#"{"id":9007199254740993,"at":"infinity","price":10.5,"note":"soon"}"#;
+    process.produce("typed", &[("a", first), ("b", second)]);
+    deploy(&process, server, "typed");
+    assert_eq!(process.node.dead_letters(), []);
+    for query in [
+        json!({"term": {"id": 9_007_199_254_740_993_i64}}),
+        json!({"range": {"price": {"gt": 10}}}),
+        json!({"range": {"at": {"gte": "2024-01-30||+1d"}}}),
+        json!({"match": {"note": "soon"}}),
+    ] {
+        assert_eq!(server.search("typed", &query).len(), 1, "{query}");
+    }
+}
+
+fn a_mapping_of_the_user_stays(server: &OpenSearch) {
+    let mappings = json!({"dynamic": "strict", "properties": {"n": {"type": "byte"}}});
+    let template = json!({"index_patterns": ["strict"], "template": {"mappings": mappings}});
+    server.call("PUT", "/_index_template/strict", &template.to_string());
+    let process = node("strict");
+    process.produce(
+        "strict",
+        &[
+            ("a", r#"{"n":1}"#),
+            ("b", r#"{"n":300}"#),
+            ("c", r#"{"m":1}"#),
+        ],
+    );
+    deploy(&process, server, "strict");
+    assert_eq!(process.node.dead_letters().len(), 2);
+    assert_eq!(
+        server.call("GET", "/strict", "")["strict"]["mappings"],
+        mappings
+    );
+}
+
+fn a_blocked_or_deleted_index_is_reported(server: &OpenSearch) {
+    let process = node("blocked");
+    let spec = spec("blocked", json!({"url": server.url()}));
+    assert_eq!(process.probe(&spec), "");
+    server.call(
+        "PUT",
+        "/blocked",
+        r#"{"settings":{"index.blocks.read_only":true}}"#,
+    );
+    let remedy = r#"{"index.blocks.read_only": null}"#;
+    assert_has(&process.probe(&spec), remedy);
+    process.produce("blocked", &[("a", "{}")]);
+    process.deploy(spec);
+    assert_has(&process.until_error(State::Retrying), remedy);
+    server.call("PUT", "/blocked/_settings", remedy);
+    process.until_committed("blocked");
+    assert_eq!(server.search("blocked", &json!({"match_all": {}})).len(), 1);
+    assert_eq!(process.warnings(), "");
+    server.call("DELETE", "/blocked", "");
+    process.produce("blocked", &[("b", "{}")]);
+    process.until_committed("blocked");
+    assert_has(&process.warnings(), "connector reset c --to earliest");
+}

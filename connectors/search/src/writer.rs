@@ -1,0 +1,230 @@
+//! Writes the rows of one partition, with one request in flight.
+
+use crate::{Settings, bulk, mapping};
+use async_trait::async_trait;
+use millstream_connect::http::{Client, Method, Reply, Request, StatusClass};
+use millstream_connect::{
+    Failure, OperatorError, Report, Row, RowTarget, Rows, SinkContext, TargetIdentity,
+};
+use millstream_types::ErrorKind;
+use serde_json::{Value, json};
+use std::collections::HashMap;
+
+/// Size above which a request is halved.
+const REQUEST_BYTES_MAX: usize = 8 << 20;
+
+/// The API of a server.
+pub(crate) struct Server {
+    client: Client,
+    authorization: Option<String>,
+}
+
+pub(crate) struct Index {
+    /// Settings and mappings. For an alias, they are those of one of its indexes.
+    description: Value,
+    is_alias: bool,
+}
+
+pub(crate) struct Writer {
+    server: Server,
+    index: String,
+    identity: TargetIdentity,
+    /// Inputs that earlier attempts at the current rows have settled, with their refusals. A busy
+    /// server takes a part of each request, so it might never take all rows at once.
+    settled: HashMap<u32, Option<String>>,
+}
+
+impl Server {
+    pub fn new(client: Client, settings: &Settings) -> Self {
+        Self {
+            client,
+            authorization: settings.api_key.as_ref().map(|key| format!("ApiKey {key}")),
+        }
+    }
+
+    pub async fn send(
+        &mut self,
+        method: Method,
+        path: &[&str],
+        body: String,
+    ) -> Result<Reply, OperatorError> {
+        let mut request = Request {
+            method,
+            path,
+            headers: vec![("content-type", "application/json")],
+            body: body.into(),
+            ..Request::default()
+        };
+        if path.ends_with(&["_bulk"]) {
+            request.headers = vec![("content-type", "application/x-ndjson")];
+            request.query = &[("filter_path", "items.*.status,items.*.error")];
+        }
+        if let Some(value) = &self.authorization {
+            request.headers.push(("authorization", value.as_str()));
+        }
+        Ok(self.client.send(request).await?)
+    }
+
+    /// Returns the JSON of an accepted request, in which `field` must occur.
+    pub async fn parse(reply: Reply, field: &str) -> Result<Value, OperatorError> {
+        let body: Value = serde_json::from_slice(&reply.body().await?).unwrap_or_default();
+        let mut values = body.as_object().into_iter().flat_map(|all| all.values());
+        if body.get(field).is_some() || values.any(|inner| inner.get(field).is_some()) {
+            return Ok(body);
+        }
+        Err(other_server())
+    }
+
+    pub async fn index(&mut self, name: &str) -> Result<Option<Index>, OperatorError> {
+        let reply = self.send(Method::GET, &[name], String::new()).await?;
+        if reply.response.status().as_u16() == 404 {
+            return Ok(None);
+        }
+        let all = Self::parse(reply, "settings").await?;
+        let first = all.as_object().and_then(|all| all.iter().next());
+        Ok(first.map(|(own_name, description)| Index {
+            description: description.clone(),
+            is_alias: own_name != name,
+        }))
+    }
+}
+
+impl Index {
+    /// Describes the setting that keeps rows out of this index.
+    pub fn block(&self, name: &str) -> Option<String> {
+        let blocks = self.description["settings"]["index"]["blocks"].as_object();
+        let mut blocks = blocks.filter(|_| !self.is_alias)?.iter();
+        let (block, _) = blocks.find(|(block, value)| *block != "read" && *value == "true")?;
+        Some(format!(
+            r#"index {name} is read-only; free disk space if it is short, and send PUT /{name}/_settings {{"index.blocks.{block}": null}}"#
+        ))
+    }
+}
+
+#[async_trait]
+impl RowTarget for Writer {
+    fn report_to(&mut self, report: Report) {
+        self.identity.report = Some(report);
+    }
+
+    async fn write(&mut self, rows: &Rows<'_>) -> Result<Vec<Failure>, OperatorError> {
+        self.prepare(rows).await?;
+        let mut open = Vec::new();
+        for &row in &rows.rows {
+            if let Some(reason) = bulk::unfit(row) {
+                // No document has such an id, so a delete has nothing to do.
+                let refusal = row.document.is_some().then_some(reason);
+                self.settled.insert(row.input, refusal);
+            } else if !self.settled.contains_key(&row.input) {
+                open.push(row);
+            }
+        }
+        let mut parts = vec![open.as_slice()];
+        while let Some(part) = parts.pop() {
+            if !part.is_empty() && !self.send(part).await? {
+                let (first, second) = part.split_at(part.len() / 2);
+                parts.extend([second, first]);
+            }
+        }
+        let settled = std::mem::take(&mut self.settled);
+        let failure = |row: &&Row| Some(row.failure(settled.get(&row.input)?.clone()?));
+        Ok(rows.rows.iter().filter_map(failure).collect())
+    }
+}
+
+impl Writer {
+    pub fn new(server: Server, index: String, context: &SinkContext) -> Self {
+        Self {
+            server,
+            index,
+            identity: TargetIdentity::new(context),
+            settled: HashMap::new(),
+        }
+    }
+
+    /// Creates the index, and maps new fields unless a user or a template has mapped the index.
+    async fn prepare(&mut self, rows: &Rows<'_>) -> Result<(), OperatorError> {
+        let index = match self.server.index(&self.index).await? {
+            Some(index) => index,
+            None => self.create().await?,
+        };
+        if let Some(block) = index.block(&self.index) {
+            return Err(OperatorError::new(ErrorKind::Unavailable, block));
+        }
+        if let Some(id) = index.description["settings"]["index"]["uuid"].as_str()
+            && !index.is_alias
+        {
+            let target = format!("index {}", self.index);
+            self.identity.check(&target, id).await?;
+        }
+        let known = &index.description["mappings"];
+        let path = [self.index.as_str(), "_mapping"];
+        if *known == json!({}) {
+            let body = mapping::defaults().to_string();
+            let reply = self.server.send(Method::PUT, &path, body).await?;
+            reply.body().await?;
+        } else if !mapping::is_own(known) {
+            return Ok(());
+        }
+        let missing = mapping::missing(known, &rows.fields());
+        if !missing.is_empty() {
+            let body = json!({"properties": missing}).to_string();
+            let reply = self.server.send(Method::PUT, &path, body).await?;
+            // The server then maps these fields itself, or refuses the documents that have them.
+            if reply.class != StatusClass::Refused {
+                reply.body().await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn create(&mut self) -> Result<Index, OperatorError> {
+        let path = [self.index.as_str()];
+        let reply = self
+            .server
+            .send(Method::PUT, &path, "{}".to_owned())
+            .await?;
+        let created = reply.body().await;
+        // Another partition may have created it.
+        match self.server.index(&self.index).await? {
+            Some(index) => Ok(index),
+            None => Err(created.err().unwrap_or_else(other_server)),
+        }
+    }
+
+    /// Sends one request and settles its rows. Returns false if they need smaller requests.
+    async fn send(&mut self, rows: &[&Row]) -> Result<bool, OperatorError> {
+        let body = bulk::body(rows);
+        let size = body.len();
+        if size > REQUEST_BYTES_MAX && rows.len() > 1 {
+            return Ok(false);
+        }
+        let path = [self.index.as_str(), "_bulk"];
+        let reply = self.server.send(Method::POST, &path, body).await?;
+        if reply.response.status().as_u16() == 413 {
+            let [row] = rows else { return Ok(false) };
+            let reason = format!(
+                "the search server takes no request of {size} bytes (status 413); raise its http.max_content_length, or the limit of its proxy"
+            );
+            self.settled.insert(row.input, Some(reason));
+            return Ok(true);
+        }
+        let response = serde_json::from_slice::<bulk::Response>(&reply.body().await?).ok();
+        let response = response.filter(|response| response.items.len() == rows.len());
+        let mut result = Ok(true);
+        for (row, action) in rows.iter().zip(response.ok_or_else(other_server)?.items) {
+            match action.index.refusal(&self.index) {
+                Ok(refusal) => {
+                    self.settled.insert(row.input, refusal);
+                }
+                Err(error) => result = result.and(Err(error)),
+            }
+        }
+        result
+    }
+}
+
+fn other_server() -> OperatorError {
+    let message = "the server does not answer like Elasticsearch or OpenSearch; set `url` to their HTTP API, which is usually on port 9200";
+    OperatorError::new(ErrorKind::Invalid, message)
+}
