@@ -57,7 +57,7 @@ const editSchedule = (old?: Schedule) => ask(old ? `Replace ${old.name}` : 'New 
   <>
     <NameInput of={old} />
     <Choice path="/v1/buses" name="bus" label="Bus" value={old?.spec.bus} />
-    <TextInput name="expression" label="When" required defaultValue={old?.spec.expression} description="rate(5 minutes), 0 6 * * MON-FRI, or cron(0 6 ? * 2-6 *)" />
+    <TextInput name="expression" label="When" required defaultValue={old?.spec.expression} description="rate(5 minutes), 0 6 * * MON-FRI, cron(0 6 ? * 2-6 *), or at(2027-03-01T09:00:00)" />
     <TextInput name="time_zone" label="Time zone" required defaultValue={old ? (old.spec.time_zone ?? 'UTC') : Intl.DateTimeFormat().resolvedOptions().timeZone} />
     <TextInput name="type" label="Type of the events" required defaultValue={old?.spec.type ?? 'Scheduled Event'} />
     <TextInput name="data" label="Data" required defaultValue={JSON.stringify(old?.spec.data ?? {})} />
@@ -80,6 +80,19 @@ const Schedules = () => <List<Schedule> path="/v1/schedules" noun="schedule" abo
   { title: 'Bus', cell: (one) => <BusLink name={one.spec.bus} />, optional: true },
   { title: 'Next', cell: (one) => (one.error ? <Text size="sm" c="red" title={one.error}>{one.error}</Text> : one.next), by: (one) => one.next ?? '' },
   actions<Schedule>('schedules', 'It stops firing. Its events remain.', editSchedule),
+]} />
+
+type Delay = Named & { state: string; waiting: number | null; next_due: string | null; records_failed: number; error: string | null }
+
+const addDelay = () => ask('New delay', <Choice path="/v1/topics" name="name" label="Topic that gets the records" />, ({ name }) => send('POST', '/v1/delays', { name, spec: {}, replace: false }))
+
+const Delays = () => <List<Delay> path="/v1/delays" noun="delay" about="A record in TOPIC.delayed reaches TOPIC at the time in its header millstream.deliver.at or millstream.deliver.after." add={addDelay} columns={[
+  { ...NAME, cell: (one) => <a className="name-link" href={link(['topics', `${one.name}.delayed`])}>{one.name}</a> },
+  { title: 'State', cell: (one) => <><State state={one.state} /> <Switch kind="delays" of={one} /></>, by: (one) => one.state },
+  { title: 'Waiting', right: true, cell: (one) => count(one.waiting), by: (one) => one.waiting ?? 0 },
+  { title: 'Dead letters', right: true, cell: (one) => count(one.records_failed), optional: true },
+  { title: 'Next due', cell: (one) => (one.error ? <Text size="sm" c="red" title={one.error}>{one.error}</Text> : one.next_due), by: (one) => one.next_due ?? '' },
+  { title: '', right: true, cell: (one) => <Remove what={one.name} typed={one.name} effect={`The topic ${one.name}.delayed and all waiting records (${count(one.waiting)}) are deleted.`} action={() => send('DELETE', `${at('delays', one.name)}?force=true`)} /> },
 ]} />
 
 type Alert = Named & { state: string; firing: string[]; error: string | null; spec: { sql?: string | null; to?: string | null } }
@@ -176,7 +189,7 @@ const Destinations = () => <List<Destination> path="/v1/destinations" noun="dest
   actions<Destination>('destinations', 'It is not deleted while a rule uses it.', editDestination),
 ]} />
 
-const TABS = [['buses', 'Buses', BusList], ['schedules', 'Schedules', Schedules], ['webhooks', 'Webhooks', Webhooks]] as const
+const TABS = [['buses', 'Buses', BusList], ['schedules', 'Schedules', Schedules], ['delays', 'Delays', Delays], ['webhooks', 'Webhooks', Webhooks]] as const
 const ADMIN_TABS = [['alerts', 'Alerts', Alerts], ['connections', 'Connections', Connections], ['destinations', 'Destinations', Destinations]] as const
 
 export default function Buses() {

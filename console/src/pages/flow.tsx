@@ -13,12 +13,13 @@ import { SIZE, neighbours, place } from '../flow-graph'
 import { count, many, rate } from '../format'
 import { go, link, useQuery } from '../route'
 
-type Part = { kind: string; name: string; path: string[]; note: string; state?: string; behind?: string; failed?: boolean; isFocus?: boolean }
+type Delay = Deployment & { waiting: number | null }
+type Part = { kind: string; name: string; path: string[]; tab?: string; note: string; state?: string; behind?: string; failed?: boolean; isFocus?: boolean }
 type Database = { name: string; server: string; isSource: boolean }
 type Graph = { parts: Map<string, Part>; links: Edge[] }
 
 const COLOURS: Record<string, string> = {
-  topic: '#12a594', function: '#8e4ec6', stream: '#3b82f6', connector: '#e8833a', rule: '#d6409f', group: '#7c8794', database: '#a07553',
+  topic: '#12a594', function: '#8e4ec6', stream: '#3b82f6', connector: '#e8833a', rule: '#d6409f', delay: '#c2a01b', group: '#7c8794', database: '#a07553',
 }
 /** Smallest zoom of the first view. A larger graph is panned, or fitted with the button. */
 const READABLE_ZOOM = 0.55
@@ -38,7 +39,7 @@ function PartNode({ id, data, sourcePosition = Position.Right, targetPosition = 
   return (
     <div className="flow-node" data-failed={data.failed} data-focus={data.isFocus} style={{ '--kind': COLOURS[data.kind] } as React.CSSProperties}>
       <Handle type="target" position={targetPosition} style={{ opacity: 0 }} />
-      <a href={link(data.path)} title={data.name} draggable={false}>
+      <a href={link(data.path, data.tab ? { tab: data.tab } : undefined)} title={data.name} draggable={false}>
         <Group justify="space-between" wrap="nowrap" gap={4} h={16}>
           <span className="kind">{data.kind}</span>
           {data.state && data.state !== 'running' ? <State state={data.state} /> : <span className="behind">{data.behind}</span>}
@@ -72,7 +73,7 @@ function useDatabases(deployments: (Deployment & { kind: Kind })[], isLoaded: bo
 }
 
 /** The id of a part is its page, such as `topics/orders`. */
-function build(topics: Topic[], deployments: (Deployment & { kind: Kind })[], groups: ConsumerGroup[], rates: Traffic['topics'], databases: Map<string, Database>): Graph {
+function build(topics: Topic[], deployments: (Deployment & { kind: Kind })[], delays: Delay[], groups: ConsumerGroup[], rates: Traffic['topics'], databases: Map<string, Database>): Graph {
   const parts = new Map<string, Part>()
   const links = new Map<string, Edge>()
   const known = new Map(topics.map((topic) => [topic.name, topic]))
@@ -101,7 +102,14 @@ function build(topics: Topic[], deployments: (Deployment & { kind: Kind })[], gr
     // Rules share one dead-letter topic, which would connect all of them.
     if (one.dead_letter_topic && (one.kind !== 'rules' || one.records_failed > 0)) connect(id, topic(one.dead_letter_topic), speed(one.dead_letter_topic), '', true)
   }
-  for (const group of groups.filter((one) => !/^millstream-(function|stream|connector|rule)-/.test(one.group))) {
+  for (const one of delays) {
+    const id = add({ kind: 'delay', name: one.name, path: ['buses'], tab: 'delays', state: one.state, failed: one.state === 'failed', note: `${count(one.waiting)} waiting` }, `delays/${one.name}`)
+    const speed = (name: string) => speedOf(name, one.state === 'running')
+    one.inputs.forEach((name) => connect(topic(name), id, speed(name)))
+    one.outputs.forEach((name) => connect(id, topic(name), speed(name)))
+    if (one.dead_letter_topic) connect(id, topic(one.dead_letter_topic), speed(one.dead_letter_topic), '', true)
+  }
+  for (const group of groups.filter((one) => !/^millstream-(function|stream|connector|rule|delay)-/.test(one.group))) {
     const id = add({ kind: 'group', name: group.group, path: ['groups', group.group], note: many(group.members, 'member') })
     for (const [name, lag] of Object.entries(group.topics)) connect(topic(name), id, speedOf(name, group.members > 0), lag ? count(lag, group.lag_estimated) : '')
   }
@@ -142,8 +150,8 @@ function Drawing({ graph, ids, failed, focus, frame }: { graph: Graph; ids: stri
 /** Loads all counts together, so that those of neighbouring parts are from the same moment. */
 async function loadParts() {
   const ofKind = async (kind: Kind) => (await send<Deployment[]>('GET', `/v1/${kind}`)).map((one) => ({ ...one, kind }))
-  const [topics, ...deployments] = await Promise.all([send<Topic[]>('GET', '/v1/topics'), ...KINDS.map(ofKind)])
-  return { topics, deployments: deployments.flat() }
+  const [topics, delays, ...deployments] = await Promise.all([send<Topic[]>('GET', '/v1/topics'), send<Delay[]>('GET', '/v1/delays'), ...KINDS.map(ofKind)])
+  return { topics, delays, deployments: deployments.flat() }
 }
 
 export default function Flow() {
@@ -156,7 +164,7 @@ export default function Flow() {
   const [focus, setFocus] = useQuery('focus')
   const { ref, ...frame } = useElementSize()
   if (error && !data) return <Problem title="The flow cannot be loaded" error={error} />
-  const graph = build(data?.topics ?? [], deployments, groups.data ?? [], traffic.data?.topics ?? {}, databases ?? new Map())
+  const graph = build(data?.topics ?? [], deployments, data?.delays ?? [], groups.data ?? [], traffic.data?.topics ?? {}, databases ?? new Map())
   const failed = [...graph.parts].filter(([, part]) => part.failed).map(([id]) => id)
   const ids = choose(graph, focus, filter, failed)
   const isReady = data && databases && (groups.data || groups.error) && frame.width > 0

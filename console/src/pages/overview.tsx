@@ -103,7 +103,7 @@ function useNeeds(): Need[] {
   return data.filter(({ kind }) => !['dead_letters', 'lag_grows'].includes(kind)).map(({ kind, subject, message, remedy }) => {
     const [noun, name] = subject.split(' ')
     const page = kind === 'deployment_blocked' && KINDS.find((one) => one === `${noun}s`)
-    return { text: `${message.charAt(0).toUpperCase()}${message.slice(1)}`, remedy, to: page ? link([page, name ?? '']) : noun === 'alert' ? '#/buses?tab=alerts' : '#/cluster' }
+    return { text: `${message.charAt(0).toUpperCase()}${message.slice(1)}`, remedy, to: page ? link([page, name ?? '']) : noun === 'alert' || noun === 'delay' ? `#/buses?tab=${noun}s` : '#/cluster' }
   })
 }
 

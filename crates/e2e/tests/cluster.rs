@@ -4,6 +4,7 @@ mod alerts;
 mod balance;
 mod containers;
 mod coordinators;
+mod delays;
 mod distributed;
 mod faults;
 mod follow;

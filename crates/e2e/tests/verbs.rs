@@ -6,6 +6,7 @@ mod access;
 mod brokers;
 mod command_line;
 mod databases;
+mod delays;
 mod deployments;
 mod events;
 mod function_state;
@@ -113,6 +114,7 @@ fn every_command_and_option_is_run() {
                 schemas::lake(shell);
                 wait::all(shell);
                 queues::all(shell);
+                delays::all(shell);
             });
             with_node(&line, &of("databases"), &[], databases::source);
             with_node(&line, &of("functions"), &[], |shell| {

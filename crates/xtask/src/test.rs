@@ -121,6 +121,10 @@ const LONG: &[Check] = &[
         "MILLSTREAM_SCALE=30 cargo test --workspace --test e2e link::from_kafka -- --ignored",
     ),
     Check(
+        "all-delays",
+        "MILLSTREAM_SCALE=30 cargo test --workspace --test e2e cluster::delays:: -- --nocapture",
+    ),
+    Check(
         "all-alerts",
         "MILLSTREAM_TEST_PROMETHEUS={prometheus} cargo test --workspace --test e2e alerts:: -- --ignored",
     ),

@@ -3,6 +3,8 @@
 
 #[path = "bus/alerts.rs"]
 mod alerts;
+#[path = "bus/delays.rs"]
+mod delays;
 #[path = "bus/endpoint.rs"]
 mod endpoint;
 #[path = "bus/harness.rs"]
