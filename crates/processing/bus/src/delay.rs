@@ -179,16 +179,18 @@ impl Kind for Delays {
     }
 
     /// Also creates the topics, so that producers can write as soon as the deploy returns. They take
-    /// records as large as those of the target.
+    /// records as large as those of the target, and keep them as long.
     async fn validate(&self, deployment: &Deployment) -> Result<(), Error> {
         self.dry_run(deployment).await?;
         let name = &deployment.key.name;
-        let mut configs = self.target(name)?.configs;
-        configs.retain(|key, _| key == MESSAGE_BYTES);
+        let target = self.target(name)?;
+        let mut configs = self.topics.output_configs(std::slice::from_ref(&target))?;
         let mut larger = configs.clone();
-        for bytes in larger.values_mut() {
+        if let Some(bytes) = target.configs.get(MESSAGE_BYTES) {
             let limit: i32 = bytes.parse().unwrap_or(i32::MAX);
-            *bytes = limit.saturating_add(CAUSE_BYTES).to_string();
+            let with_cause = limit.saturating_add(CAUSE_BYTES).to_string();
+            larger.insert(MESSAGE_BYTES.to_owned(), with_cause);
+            configs.insert(MESSAGE_BYTES.to_owned(), bytes.clone());
         }
         let dead_letters = DelaySpec::of(deployment)?.dead_letter_topic(name);
         self.create(&dead_letters, &larger).await?;

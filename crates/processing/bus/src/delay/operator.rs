@@ -126,8 +126,12 @@ impl Holder {
             }
             pass.deliver(&record);
             let seen = &mut pass.seen;
+            // If it becomes a dead letter and is sent back, it is due at once and replaces nothing.
+            let headers = record
+                .own_headers()
+                .chain([(Delay::AFTER, Some(&b"0"[..]))]);
             seen.records
-                .push(appended, record.key, record.value, record.headers);
+                .push(appended, record.key, record.value, headers);
             seen.records.offsets[seen.indexes.len()] = offset;
             seen.indexes.push(None);
         }
@@ -376,8 +380,7 @@ impl Pass {
 
     /// Adds the output of the record that `seen` gets next.
     fn deliver(&mut self, record: &Stored<'_>) {
-        let headers = record.headers.iter().copied();
-        let headers = headers.filter(|(name, _)| *name != Delay::ID);
+        let headers = record.own_headers();
         let output = &mut self.output;
         output
             .records

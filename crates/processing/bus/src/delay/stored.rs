@@ -11,8 +11,7 @@ const NULL: u32 = u32::MAX;
 
 type Field<'a> = Option<&'a [u8]>;
 
-/// A record without the headers of its time, so that it is due at once if it is sent back as a dead
-/// letter.
+/// A record without the headers of its time.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Stored<'a> {
     pub key: Field<'a>,
@@ -33,6 +32,12 @@ impl<'a> Stored<'a> {
 
     pub fn id(&self) -> Field<'a> {
         self.headers.iter().rfind(|(name, _)| *name == Delay::ID)?.1
+    }
+
+    /// Returns the headers that the target gets.
+    pub fn own_headers(&self) -> impl Iterator<Item = (&'a str, Field<'a>)> {
+        let headers = self.headers.iter().copied();
+        headers.filter(|(name, _)| *name != Delay::ID)
     }
 
     pub fn encode(&self) -> Vec<u8> {
