@@ -18,6 +18,7 @@ const TUTORIAL: &str = "docs/tutorial.md";
 const GUIDES: &str = "docs/guides";
 /// Start of the paths of the guides for each language of functions.
 const LANGUAGE_GUIDES: &str = "docs/guides/functions-";
+const STORES_GUIDE: &str = "docs/guides/stores.md";
 const TERRAFORM_GUIDE: &str = "docs/guides/terraform.md";
 
 const IN_CONNECT: &str = "tour/connect.rs runs it in `cargo xtask test --all`";
@@ -79,7 +80,8 @@ fn tutorial_runs_as_printed() {
 #[test]
 fn guides_run_as_printed() {
     for guide in guides() {
-        if !guide.starts_with(LANGUAGE_GUIDES) && guide != TERRAFORM_GUIDE {
+        if !guide.starts_with(LANGUAGE_GUIDES) && guide != TERRAFORM_GUIDE && guide != STORES_GUIDE
+        {
             run_page(&guide);
         }
     }
@@ -134,6 +136,27 @@ fn flights_example_runs_as_printed() {
 #[test]
 fn database_example_runs_as_printed() {
     run_page("examples/postgres-to-postgres/README.md");
+}
+
+#[test]
+fn stores_guide_runs_as_printed() {
+    run_page(STORES_GUIDE);
+}
+
+#[test]
+#[ignore = "needs OpenSearch; `cargo xtask test --all` runs it"]
+fn stores_example_runs_with_opensearch() {
+    let installation = std::env::var("MILLSTREAM_TEST_OPENSEARCH").unwrap();
+    let script = markdown::root().join("connectors/search/tests/opensearch.sh");
+    let folder = tempfile::tempdir().unwrap();
+    let mut terminal = Terminal::open();
+    let path = folder.path();
+    terminal.start(&format!(
+        "exec sh {script:?} {installation:?} {path:?} 9200 >&2"
+    ));
+    let health = "curl -s -o /dev/null -w '%{http_code}' localhost:9200/_cluster/health";
+    terminal.until_prints(health, "200", std::time::Duration::from_secs(180));
+    paste_into(terminal, "examples/cache-and-search/README.md").stop_node();
 }
 
 #[test]
@@ -249,8 +272,11 @@ fn run_page(page: &str) {
 
 /// Runs all commands of a page. A page that starts no node itself gets one with default options.
 fn paste_page(page: &str) -> Terminal {
+    paste_into(Terminal::open(), page)
+}
+
+fn paste_into(mut terminal: Terminal, page: &str) -> Terminal {
     let blocks = blocks(&markdown::read(page));
-    let mut terminal = Terminal::open();
     let starts_node = |block: &Block| {
         block.text.contains(SERVE) && !block.text.starts_with(SECOND_NODE)
             || block.text.trim() == DEMO
