@@ -44,6 +44,7 @@ mod schema_import;
 mod sdks;
 mod serializers;
 mod share_groups;
+mod sinks;
 mod sql_forms;
 mod sqs_api;
 mod sqs_workers;

@@ -242,6 +242,10 @@ const LONG: &[Check] = &[
         "MILLSTREAM_SCALE=9 cargo test --workspace --test e2e crash::",
     ),
     Check(
+        "all-redis-kills",
+        "MILLSTREAM_SCALE=10 cargo test --workspace --test e2e sinks::redis -- --ignored",
+    ),
+    Check(
         "all-mqtt-kills",
         "MILLSTREAM_SCALE=10 cargo test --workspace --test e2e -- --ignored --exact \
          mqtt::no_acknowledged_message_is_lost_in_kills",
