@@ -140,7 +140,9 @@ async fn probe(
     settings: &Settings,
     context: &SetupContext,
 ) -> Result<Vec<Finding>, OperatorError> {
-    let mut findings = Vec::new();
+    let mut findings = context.shared_targets("table", |topic| {
+        TableName::new(&settings.table, topic).to_string()
+    });
     if server.number("getSetting('readonly')").await? != 0 {
         let message = "the user is read-only; give it a profile with readonly = 0";
         findings.push(Finding::error(message));

@@ -111,7 +111,7 @@ impl Connector for SearchSink {
 
     async fn probe(&self, settings: &Settings, context: &SetupContext) -> Vec<Finding> {
         let found = match Client::for_probe(settings.endpoint(), context) {
-            Ok(client) => probe(Server::new(client, settings), settings, &context.topics).await,
+            Ok(client) => probe(Server::new(client, settings), settings, context).await,
             Err(error) => return vec![Finding::error(error.to_string())],
         };
         found.unwrap_or_else(|error| vec![Finding::error(error.message)])
@@ -133,15 +133,17 @@ impl Sink for SearchSink {
 async fn probe(
     mut server: Server,
     settings: &Settings,
-    topics: &[String],
+    context: &SetupContext,
 ) -> Result<Vec<Finding>, OperatorError> {
     let root = server.send(Method::GET, &[], String::new()).await?;
     // A user who may write an index need not be allowed to see the cluster.
     if root.response.status().as_u16() != 403 {
         Server::parse(root, "version").await?;
     }
-    let mut findings = Vec::new();
-    for topic in topics.iter().filter(|topic| !topic.contains('*')) {
+    let mut findings = context.shared_targets("index", |topic| {
+        format!("index {}", settings.index_of(topic))
+    });
+    for topic in context.topics.iter().filter(|topic| !topic.contains('*')) {
         let name = settings.index_of(topic);
         let block = server
             .index(&name)

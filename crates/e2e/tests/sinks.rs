@@ -5,8 +5,10 @@
 
 use crate::databases::workload::Workload;
 use millstream_connect::testing::{Row, Target, merged};
+use millstream_connector_clickhouse::testing::ClickHouse;
 use millstream_connector_database::testing::{Database, Engine};
 use millstream_connector_redis::testing::Redis;
+use millstream_connector_search::testing::OpenSearch;
 use millstream_e2e::{Node, eventually};
 use millstream_testing::scale;
 use serde_json::{Value, json};
@@ -24,6 +26,18 @@ const SINKS: [(&str, &str); 2] = [("table", CAPTURED), ("view", "totals")];
 #[ignore = "kills a node; `cargo xtask test --all` runs it"]
 fn redis_equals_latest_after_kills() {
     equals_latest_after_kills(&mut Redis::start(&[]));
+}
+
+#[test]
+#[ignore = "starts OpenSearch; `cargo xtask test --all` runs it"]
+fn search_equals_latest_after_kills_with_opensearch() {
+    equals_latest_after_kills(&mut OpenSearch::start());
+}
+
+#[test]
+#[ignore = "starts ClickHouse; `cargo xtask test --all` runs it"]
+fn tables_equal_latest_after_kills_with_clickhouse() {
+    equals_latest_after_kills(&mut ClickHouse::start());
 }
 
 fn equals_latest_after_kills(target: &mut dyn Target) {
