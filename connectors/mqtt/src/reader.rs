@@ -12,13 +12,17 @@ use millstream_connect::{
 };
 use millstream_record::Columns;
 use millstream_types::ErrorKind;
-use rumqttc::{Packet, PubAck, Publish, QoS, Unsubscribe};
+use rumqttc::{Packet, PubAck, Publish, QoS, Subscribe, Unsubscribe};
 use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Header of a message that the broker had retained from before the subscription.
 const RETAINED: &str = "mqtt.retained";
+/// MQTT topic with Mosquitto's count of the messages that full queues have lost.
+const DROPPED: &str = "$SYS/broker/publish/messages/dropped";
+/// Packet id of the subscription to [`DROPPED`], which any broker may refuse.
+const DROPPED_ID: u16 = 3;
 
 enum Stage {
     Closed,
@@ -136,6 +140,11 @@ impl Reader {
             connection.send(&[request]).await?;
             requests += 1;
         }
+        if self.settings.warn_of_drops && self.session.may_watch_drops() {
+            let mut request = Subscribe::new(DROPPED, QoS::AtMostOnce);
+            request.pkid = DROPPED_ID;
+            connection.send(&[Packet::Subscribe(request)]).await?;
+        }
         self.requested = changes.subscribe;
         self.expect_answers(requests);
         Ok(())
@@ -157,6 +166,7 @@ impl Reader {
         let mut next = Some(self.connection.as_mut().ok_or_else(closed)?.next().await?);
         while let Some(incoming) = next {
             match incoming {
+                Incoming::Packet(Packet::Publish(message)) if self.take_count(&message) => {}
                 Incoming::Packet(Packet::Publish(message)) => {
                     self.acknowledge_later(&message, &mut batch)?;
                     // MQTT deletes a retained message with an empty one.
@@ -171,7 +181,7 @@ impl Reader {
                     }
                     self.acknowledge_later(&message, &mut batch)?;
                 }
-                Incoming::Packet(Packet::SubAck(answer)) => {
+                Incoming::Packet(Packet::SubAck(answer)) if answer.pkid != DROPPED_ID => {
                     self.downgraded = downgraded(&self.requested, &answer)?;
                     self.count_answer();
                 }
@@ -183,6 +193,22 @@ impl Reader {
         let has_messages = !records.is_empty() || !batch.failures.is_empty();
         batch.outputs.push(SourceOutput { topic: 0, records });
         Ok(has_messages.then_some(batch))
+    }
+
+    /// Reads the count of dropped messages. Returns whether the message has no other use.
+    fn take_count(&mut self, message: &Publish) -> bool {
+        if message.topic != DROPPED {
+            return false;
+        }
+        let count = String::from_utf8_lossy(&message.payload).parse::<u64>();
+        if let (Ok(count), true) = (count, self.settings.warn_of_drops) {
+            self.session.count_drops(count);
+        }
+        // `matches` refuses every topic that begins with `$`.
+        let filters = self.settings.filters();
+        let mut system = filters.iter().filter_map(|filter| filter.strip_prefix('$'));
+        message.qos == QoS::AtMostOnce
+            && !system.any(|filter| rumqttc::matches(&DROPPED[1..], filter))
     }
 
     fn count_answer(&mut self) {

@@ -23,6 +23,8 @@ pub(crate) struct Session {
     /// Set if the session has all of `filters` with QoS 1, unless the broker has lost it.
     is_subscribed: bool,
     short_connections: u32,
+    /// Last value of the broker's count of dropped messages.
+    dropped: Option<u64>,
     pub warnings: Vec<String>,
 }
 
@@ -81,6 +83,20 @@ impl Session {
             self.warn(format!(
                 "{SHORT_CONNECTIONS_MAX} connections in a row ended within seconds, as they do if another client has the id {client_id:?}. The messages that it receives are missing here: give one of the two another `client_id`"
             ));
+        }
+    }
+
+    /// Returns whether to subscribe to the count of dropped messages. Some brokers close the
+    /// connection at a subscription to `$SYS`, which must not look like another client.
+    pub const fn may_watch_drops(&self) -> bool {
+        self.short_connections < SHORT_CONNECTIONS_MAX - 1
+    }
+
+    /// Notes the broker's count of dropped messages, which starts at 0 with the broker.
+    pub fn count_drops(&mut self, count: u64) {
+        let former = self.dropped.replace(count);
+        if count > 0 && former.is_some_and(|former| former != count) {
+            self.warn("the broker has dropped messages because the queue of a client was full, so they may be missing here: its log names the client. Raise its max_queued_messages and max_inflight_messages, or set `warn_of_drops` to false".to_owned());
         }
     }
 

@@ -44,6 +44,10 @@ pub struct Settings {
     #[serde(default = "sixteen_mebibytes")]
     #[schemars(range(min = 1_024, max = 268_435_455))]
     pub message_bytes_max: usize,
+    /// Warn when Mosquitto's count of dropped messages grows, which it does when the queue of any
+    /// of its clients is full.
+    #[serde(default = "yes")]
+    pub warn_of_drops: bool,
 }
 
 #[derive(Clone, Deserialize, JsonSchema)]
@@ -60,6 +64,10 @@ pub(crate) struct Address {
     pub port: u16,
     pub is_encrypted: bool,
     pub login: ConnectAuth,
+}
+
+const fn yes() -> bool {
+    true
 }
 
 const fn thirty() -> u16 {

@@ -233,6 +233,22 @@ fn the_connection_lives_while_the_log_takes_nothing() {
 }
 
 #[test]
+fn messages_that_a_full_queue_has_lost_are_a_warning() {
+    let mut rig = Rig::running("max_queued_messages 2\nsys_interval 1");
+    rig.process.until("the first count is stored", || {
+        let tasks = rig.process.status().unwrap().tasks;
+        (tasks[0].position.as_ref()).is_some_and(|at| at["dropped"] == 0)
+    });
+    assert_eq!(rig.process.warnings(), "");
+    rig.process.kill();
+    rig.broker
+        .publish("-q 1 -t sensors/a -l", &"1\n".repeat(50));
+    rig.process.restart();
+    rig.until_warning("the broker has dropped messages");
+    assert!(rig.process.node.values().iter().all(|value| value == "1"));
+}
+
+#[test]
 fn a_second_client_with_the_same_id_is_a_warning() {
     let rig = Rig::running("");
     let other = Process::start(types());
