@@ -78,6 +78,10 @@ def rss_mib(pid):
     return int(re.search(r"VmRSS:\s+(\d+)", status)[1]) / 1024
 
 
+def peak_mib(pid):
+    return int(re.search(r"VmHWM:\s+(\d+)", pathlib.Path(f"/proc/{pid}/status").read_text())[1]) / 1024
+
+
 def family(pid):
     """Returns the fields of /proc/PID/stat after the name, by id, for a process and its children, such as SQL workers."""
     found = {}

@@ -14,7 +14,6 @@ Python packages confluent-kafka and psycopg. Nothing else should run meanwhile.
 import argparse
 import json
 import os
-import pathlib
 import re
 import shutil
 import subprocess
@@ -36,10 +35,6 @@ PHASES = ("snapshot", "changes", "sink")
 
 def until(done, what):
     broker.until(lambda: done() or time.sleep(LOOK_S), what)
-
-
-def peak_mib(pid):
-    return int(re.search(r"VmHWM:\s+(\d+)", pathlib.Path(f"/proc/{pid}/status").read_text())[1]) / 1024
 
 
 class Database:
@@ -218,7 +213,7 @@ def run_pipeline(side, database, table, rows, seconds):
     consumer.close()
     side.delete(table)
     side.delete(f"{table}-sink")
-    return {**figures, "p50": delays[len(delays) // 2], "p99": delays[len(delays) * 99 // 100], "mib": sum(map(peak_mib, side.pids()))}
+    return {**figures, "p50": delays[len(delays) // 2], "p99": delays[len(delays) * 99 // 100], "mib": sum(map(broker.peak_mib, side.pids()))}
 
 
 def table_of(ours, theirs, rows):
