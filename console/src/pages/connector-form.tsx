@@ -1,6 +1,6 @@
 // Form for a connector, made from the JSON Schema of its type. For a database it lists the tables and the missing prerequisites.
 
-import { Anchor, Autocomplete, Button, Group, JsonInput, PasswordInput, Select, Stack, Switch, TagsInput, TextInput } from '@mantine/core'
+import { Anchor, Autocomplete, Button, Fieldset, Group, JsonInput, PasswordInput, Select, Stack, Switch, TagsInput, TextInput } from '@mantine/core'
 import { useDebouncedCallback } from '@mantine/hooks'
 import { useEffect, useMemo, useRef, useState } from 'react'
 import { send, useApi, type Topic } from '../api'
@@ -44,16 +44,27 @@ function resolve(schema: Schema, root: Schema): Schema {
 
 const choices = (schema: Schema): string[] | undefined => schema.enum ?? (schema.oneOf?.every((one) => one.const !== undefined) ? schema.oneOf.map((one) => one.const!) : undefined)
 const typeOf = (schema: Schema) => (Array.isArray(schema.type) ? schema.type.find((one) => one !== 'null') : schema.type)
+/** The settings of an object, required ones first. */
+function fieldsOf(schema: Schema, root: Schema) {
+  const pairs = Object.entries(schema.properties ?? {}).map(([field, one]) => ({ field, required: schema.required?.includes(field) ?? false, schema: resolve(one, root) }))
+  return pairs.sort((a, b) => Number(b.required) - Number(a.required))
+}
+
+const changed = (object: object, field: string, value: unknown) => Object.fromEntries(Object.entries({ ...object, [field]: value }).filter(([, value]) => value !== undefined))
+/** Some lists can also be a text with commas. */
+const listOf = (value: unknown) => (Array.isArray(value) ? (value as string[]) : String(value ?? '').split(',').map((one) => one.trim()).filter(Boolean))
+/** Optional settings that most users need. */
+const LOGIN = ['user', 'password', 'access_key_id', 'secret_access_key']
 const NUMBER = /^-?(0|[1-9]\d*)(\.\d+)?$/
 /** Settings in milliseconds, except points in time. */
 const DURATION = /(?<!^start)_ms$/
 
-function Field({ name, schema, required, value, change }: { name: string; schema: Schema; required: boolean; value: unknown; change: (value: unknown) => void }) {
+function Field({ name, schema, root, required, value, change }: { name: string; schema: Schema; root: Schema; required: boolean; value: unknown; change: (value: unknown) => void }) {
   const shared = { label: name, required, description: schema.description?.replaceAll('\n', ' ') }
   const placeholder = schema.default == null ? undefined : typeof schema.default === 'object' ? JSON.stringify(schema.default) : String(schema.default)
   const options = choices(schema)
   const given = value === undefined || value === null ? '' : value
-  if (options) return <Select {...shared} placeholder={placeholder ?? options[0]} data={options} clearable={!required} value={given === '' ? null : String(given)} onChange={(next) => change(next ?? undefined)} />
+  if (options) return <Select {...shared} placeholder={placeholder} data={options} clearable={!required} value={given === '' ? null : String(given)} onChange={(next) => change(next ?? undefined)} />
   switch (typeOf(schema)) {
     case 'boolean':
       return <Switch {...shared} checked={Boolean(value ?? schema.default)} onChange={(event) => change(event.currentTarget.checked)} />
@@ -66,10 +77,20 @@ function Field({ name, schema, required, value, change }: { name: string; schema
       // A number input would round the value to a double.
       return <TextInput {...shared} placeholder={placeholder} inputMode="decimal" defaultValue={text(given)} onChange={({ currentTarget: { value } }) => change(NUMBER.test(value) ? parse(value) : value || undefined)} />
     case 'array':
-      if (typeOf(schema.items ?? {}) === 'string') return <TagsInput {...shared} placeholder="Enter adds a value" value={(value as string[]) ?? []} onChange={(next) => change(next.length > 0 ? next : undefined)} />
+      if (typeOf(schema.items ?? {}) === 'string') return <TagsInput {...shared} placeholder="Enter adds a value" value={listOf(value)} onChange={(next) => change(next.length > 0 ? next : undefined)} />
       return <Json {...shared} value={value} change={change} />
-    case 'object':
-      return <Json {...shared} value={value} change={change} />
+    case 'object': {
+      if (!schema.properties) return <Json {...shared} value={value} change={change} />
+      const members = (value ?? {}) as Record<string, unknown>
+      const edit = (next: object) => change(Object.keys(next).length > 0 ? next : undefined)
+      return (
+        <Fieldset legend={shared.description ?? name}>
+          <Stack>
+            {fieldsOf(schema, root).map((one) => <Field key={one.field} name={`${name}.${one.field}`} schema={one.schema} root={root} required={one.required && value != null} value={members[one.field]} change={(next) => edit(changed(members, one.field, next))} />)}
+          </Stack>
+        </Fieldset>
+      )
+    }
     default:
       return schema.writeOnly ? (
         <PasswordInput {...shared} placeholder="${env:MILLSTREAM_SECRET_…}" value={String(given)} onChange={(event) => change(event.currentTarget.value || undefined)} />
@@ -111,11 +132,7 @@ export default function ConnectorForm({ name: edited, spec, close }: { name?: st
   const [busy, setBusy] = useState<'discover' | 'check' | 'save'>()
   const lastRun = useRef(0)
   const chosen = types.data?.find((one) => one.name === type)
-  const fields = useMemo(() => {
-    const required = schema.data?.required ?? []
-    const pairs = Object.entries(schema.data?.properties ?? {}).map(([field, one]) => ({ field, required: required.includes(field), schema: resolve(one, schema.data!) }))
-    return pairs.sort((a, b) => Number(b.required) - Number(a.required))
-  }, [schema.data])
+  const fields = useMemo(() => (schema.data ? fieldsOf(schema.data, schema.data) : []), [schema.data])
   // A source with tables names its topics itself.
   const hasTables = chosen?.direction === 'source' && fields.some((one) => one.field === 'tables')
   // Fields that this form does not show, such as the error policy, stay as they are.
@@ -148,14 +165,14 @@ export default function ConnectorForm({ name: edited, spec, close }: { name?: st
     setBusy(undefined)
     setVerdict(undefined)
     if (field === 'url') setTables(undefined)
-    setSettings((now) => Object.fromEntries(Object.entries({ ...now, [field]: value }).filter(([, value]) => value !== undefined)))
+    setSettings((now) => changed(now, field, value))
   }
-  const picked = (Array.isArray(settings.tables) ? settings.tables : String(settings.tables ?? '').split(',')).map((table) => String(table).trim()).filter(Boolean)
+  const picked = listOf(settings.tables)
   // The prerequisites depend on the tables, so they are checked whenever the choice in the list has settled.
   const checkSoon = useDebouncedCallback(() => tables && picked.length > 0 && !busy && check(), 600)
   useEffect(() => checkSoon(), [tables, settings.tables, checkSoon])
   const others = fields.filter((one) => !hasTables || one.field !== 'tables')
-  const basic = others.filter((one) => one.required || settings[one.field] !== undefined || (one.field === 'password' && one.schema.writeOnly))
+  const basic = others.filter((one) => one.required || settings[one.field] !== undefined || LOGIN.includes(one.field))
   return (
     <form onSubmit={(event) => { event.preventDefault(); save(false) }}>
       <Stack>
@@ -169,7 +186,7 @@ export default function ConnectorForm({ name: edited, spec, close }: { name?: st
             ) : (
               <TagsInput limit={50} label="Topics" description="Records are read from these. A * matches any characters, as in shop.public.*." value={own} onChange={setOwn} data={(topics.data ?? []).filter((one) => !one.internal).map((one) => one.name)} />
             )}
-            {(all ? others : basic).map((one) => <Field key={`${type}.${one.field}`} name={one.field} schema={one.schema} required={one.required} value={settings[one.field]} change={(value) => change(one.field, value)} />)}
+            {(all ? others : basic).map((one) => <Field key={`${type}.${one.field}`} name={one.field} schema={one.schema} root={schema.data!} required={one.required} value={settings[one.field]} change={(value) => change(one.field, value)} />)}
             {hasTables && (
               <>
                 <Group align="flex-end" wrap="nowrap">

@@ -106,6 +106,23 @@ async function main() {
     await page.locator('pre', { hasText: 'CREATE STREAM' }).waitFor()
     await see('caught up')
   })
+  await job('fill in the forms of connectors for stores and devices', async () => {
+    await open('connectors')
+    await click('New connector')
+    for (const type of ['object-store-source', 'redis', 'search', 'clickhouse', 'mqtt']) {
+      await page.getByRole('textbox', { name: 'Type' }).click()
+      await page.getByRole('option', { name: new RegExp(`^${type} `) }).click()
+      await page.getByLabel(type === 'object-store-source' ? /^secret_access_key/ : /^password/).waitFor()
+    }
+    await page.getByRole('textbox', { name: 'filters' }).pressSequentially('sensors/#,')
+    await page.getByRole('textbox', { name: 'url' }).fill('mqtts://127.0.0.1:9')
+    await page.getByRole('button', { name: /^All \d+ settings/ }).click()
+    await page.getByLabel('tls.ca_file').fill('/ca.pem')
+    const sent = page.waitForRequest('**/v1/connectors/validate')
+    await click('Check')
+    assert.deepEqual((await sent).postDataJSON().settings, { filters: ['sensors/#'], url: 'mqtts://127.0.0.1:9', tls: { ca_file: '/ca.pem' } })
+    await page.reload()
+  })
   await job('create a connector that fails and see why', async () => {
     await open('connectors')
     await page.getByRole('button', { name: 'New connector' }).click()
