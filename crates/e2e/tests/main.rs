@@ -35,6 +35,7 @@ mod listeners;
 mod migration;
 mod mqtt;
 mod numbers;
+mod object_source;
 mod opentofu;
 mod operations;
 mod postgres;

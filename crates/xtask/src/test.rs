@@ -251,6 +251,10 @@ const LONG: &[Check] = &[
          mqtt::no_acknowledged_message_is_lost_in_kills",
     ),
     Check(
+        "all-object-source-kills",
+        "MILLSTREAM_SCALE=10 cargo test --workspace --test e2e object_source:: -- --ignored",
+    ),
+    Check(
         "all-mariadb-sink",
         "MILLSTREAM_SINK=mysql cargo test --workspace --test sinks",
     ),
