@@ -97,7 +97,7 @@ fn translate(keys: BTreeMap<String, String>, stem: &str) -> Result<Imported, Vec
         }
         _ => {
             return Err(vec![format!(
-                "connector.class={class}: expected Debezium's PostgresConnector, MySqlConnector or MariaDbConnector, or a JdbcSinkConnector"
+                "connector.class={class}: expected Debezium's PostgresConnector, MySqlConnector or MariaDbConnector, or a JdbcSinkConnector; `millstream connector types` lists the built-in types for other systems, which you configure by hand"
             )]);
         }
     };
