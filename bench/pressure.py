@@ -9,7 +9,6 @@ Prints a table. Environment: MILLSTREAM_BINARY (built with --release --no-defaul
 import argparse
 import contextlib
 import pathlib
-import re
 import resource
 import selectors
 import socket
@@ -19,7 +18,7 @@ import subprocess
 import sys
 import time
 
-from broker import DIR, Millstream, cpu_s, free_port, rss_mib, until
+from broker import DIR, Millstream, cpu_s, free_port, peak_mib, rss_mib, until
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "crates/e2e/clients/python/differential"))
 import batch  # noqa: E402
@@ -76,11 +75,6 @@ def answer(connection):
 def ask(connection, request):
     connection.sendall(request)
     return answer(connection)
-
-
-def peak_mib(pid):
-    status = pathlib.Path(f"/proc/{pid}/status").read_text()
-    return int(re.search(r"VmHWM:\s+(\d+)", status)[1]) / 1024
 
 
 def forget_peak(pid):
