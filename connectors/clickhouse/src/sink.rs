@@ -9,6 +9,8 @@ use millstream_connect::{
     About, Connector, Error, Finding, LocalPath, Operator, OperatorError, Problem, SetupContext,
     Sink, SinkContext, Tls, row_writer,
 };
+use millstream_secret::has_reference;
+use millstream_task::is_pattern;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::sync::Arc;
@@ -66,7 +68,7 @@ impl Settings {
     fn endpoint(&self) -> Endpoint<'_> {
         Endpoint {
             name: "ClickHouse",
-            access_remedy: "correct `user` and `password`, and grant the user SELECT, INSERT, CREATE TABLE and ALTER ADD COLUMN",
+            access_remedy: "correct `user` and `password`, and grant the user SELECT, INSERT, CREATE TABLE and ALTER COLUMN",
             url: &self.url,
             user: self.user.as_deref(),
             password: self.password.as_deref(),
@@ -101,7 +103,7 @@ impl Connector for ClickHouseSink {
 
     fn check(&self, settings: &Settings) -> Result<(), Error> {
         let mut problems = settings.endpoint().problems();
-        if !settings.table.contains("${") && !TableName::new(&settings.table, "a.b.c").is_plain() {
+        if !has_reference(&settings.table) && !TableName::new(&settings.table, "a.b.c").is_plain() {
             problems.push(Problem {
                 field: "settings.table".to_owned(),
                 value: Some(format!("{:?}", settings.table)),
@@ -147,7 +149,7 @@ async fn probe(
         let message = "the user is read-only; give it a profile with readonly = 0";
         findings.push(Finding::error(message));
     }
-    for topic in context.topics.iter().filter(|topic| !topic.contains('*')) {
+    for topic in context.topics.iter().filter(|topic| !is_pattern(topic)) {
         let is_compacted = context.compacted_topics.contains(topic);
         let table = server
             .table(&TableName::new(&settings.table, topic))

@@ -11,6 +11,8 @@ use std::fmt;
 const ID: &str = "_row_id";
 pub(crate) const VERSION: &str = "_row_version";
 const DELETED: &str = "_row_deleted";
+/// Comment of the tables that the sink creates.
+const OWN: &str = "created by Millstream";
 /// Names that no field can have: the sink's own, and those that ClickHouse refuses.
 const RESERVED: [&str; 7] = [
     ID,
@@ -34,6 +36,7 @@ pub(crate) struct TableName {
 #[derive(Deserialize)]
 struct Description {
     id: String,
+    comment: String,
     engine_full: String,
     sorting_key: String,
     /// Name, type and kind of default of each column.
@@ -43,6 +46,7 @@ struct Description {
 pub(crate) struct Table {
     pub id: String,
     name: TableName,
+    is_own: bool,
     engine: String,
     sorting_key: String,
     columns: Vec<Column>,
@@ -95,14 +99,14 @@ impl TableName {
             None => "currentDatabase()".to_owned(),
         };
         format!(
-            "SELECT toString(uuid) AS id, engine_full, sorting_key, (SELECT groupArray([name, type, default_kind]) FROM system.columns WHERE database = {database} AND table = {name}) AS columns FROM system.tables WHERE database = {database} AND name = {name} FORMAT JSONEachRow"
+            "SELECT toString(uuid) AS id, comment, engine_full, sorting_key, (SELECT groupArray([name, type, default_kind]) FROM system.columns WHERE database = {database} AND table = {name}) AS columns FROM system.tables WHERE database = {database} AND name = {name} FORMAT JSONEachRow"
         )
     }
 
     pub fn create_statement(&self, fields: &[RowField]) -> String {
         let columns = definitions(fields.iter()).take(COLUMNS_MAX);
         format!(
-            "CREATE TABLE IF NOT EXISTS {} ({}{ID} String, {VERSION} UInt64, {DELETED} UInt8) ENGINE = ReplacingMergeTree({VERSION}, {DELETED}) ORDER BY {ID}",
+            "CREATE TABLE IF NOT EXISTS {} ({}{ID} String, {VERSION} UInt64, {DELETED} UInt8) ENGINE = ReplacingMergeTree({VERSION}, {DELETED}) ORDER BY {ID} COMMENT '{OWN}'",
             self.quoted(),
             String::from_iter(columns.map(|column| column + ", "))
         )
@@ -134,6 +138,7 @@ impl Table {
         let columns = Vec::from_iter(description.columns.into_iter().map(column));
         Some(Self {
             id: description.id,
+            is_own: description.comment == OWN,
             name: name.clone(),
             engine: description.engine_full,
             sorting_key: description.sorting_key,
@@ -153,6 +158,16 @@ impl Table {
         let actions = Vec::from_iter(missing.map(|it| format!("ADD COLUMN IF NOT EXISTS {it}")));
         let table = self.name.quoted();
         (!actions.is_empty()).then(|| format!("ALTER TABLE {table} {}", actions.join(", ")))
+    }
+
+    /// Returns whether the sink has taken a field without a schema for an integer, and it now has a
+    /// fraction.
+    pub fn is_too_narrow(&self, field: &RowField) -> bool {
+        let is_integer = |at: &usize| self.columns[*at].sql_type == "Nullable(Int64)";
+        self.is_own
+            && !field.is_declared
+            && field.kind == ColumnType::Float64
+            && self.positions.get(&field.name).is_some_and(is_integer)
     }
 
     /// Describes the way in which the table can differ from its topic. `key` has the fields of the
@@ -319,8 +334,7 @@ mod tests {
                 Some("engine MergeTree,"),
             ),
         ] {
-            let json =
-                json!({"id": "", "engine_full": engine, "sorting_key": order, "columns": []});
+            let json = json!({"id": "", "comment": "", "engine_full": engine, "sorting_key": order, "columns": []});
             let table = Table::parse(&TableName::new("t", "t"), json.to_string().as_bytes());
             let risk = table.unwrap().risk(is_compacted, Some(&["a", "b"]));
             assert_eq!(risk.is_some(), expected.is_some(), "{engine} {order}");

@@ -122,6 +122,21 @@ fn no_value_changes_in_silence_with_clickhouse() {
 
 #[test]
 #[ignore = "starts ClickHouse"]
+fn integers_become_floats_only_without_loss_with_clickhouse() {
+    let (server, process) = start();
+    process.deploy(spec(&server, json!({})));
+    write(&process, &[("a", r#"{"price":10,"n":9007199254740993}"#)]);
+    write(
+        &process,
+        &[("b", r#"{"price":10.5}"#), ("c", r#"{"n":0.5}"#)],
+    );
+    let stored = server.query("SELECT sum(price), sum(n) FROM t FINAL");
+    assert_eq!(stored, "20.5\t9007199254740993");
+    assert_eq!(process.node.dead_letters().len(), 1);
+}
+
+#[test]
+#[ignore = "starts ClickHouse"]
 fn versions_grow_after_a_clock_that_was_ahead_with_clickhouse() {
     let (server, process) = start();
     server.query("CREATE DATABASE shop");

@@ -151,7 +151,7 @@ impl Type {
                     || format!("at most {whole} digits before the point, and {scale} after it");
                 out.push_str(&decimal(text, *whole, *scale).ok_or_else(expected)?);
             }
-            Self::Time(range, digits) => out.push_str(&time(text, range, *digits)?),
+            Self::Time(range, digits) => out.push_str(&time(json, range, *digits)?),
             Self::Text if json.starts_with('"') => out.push_str(json),
             Self::Text | Self::Document => out.push_str(&Value::from(json).to_string()),
             Self::Checked if json.starts_with(['"', '{']) => out.push_str(json),
@@ -230,11 +230,11 @@ fn decimal(text: &str, whole_max: usize, scale_max: usize) -> Option<String> {
 
 /// Converts a text in ISO 8601, which is in UTC unless it has an offset, or a count of the column's
 /// units since 1970.
-fn time(text: &str, range: &Range<i64>, digits: Option<u32>) -> Result<String, String> {
+fn time(json: &str, range: &Range<i64>, digits: Option<u32>) -> Result<String, String> {
     let unit_ns = digits.map_or(86_400 * 10_i128.pow(9), |digits| 10_i128.pow(9 - digits));
-    let nanoseconds = match text.parse::<i64>() {
+    let nanoseconds = match json.parse::<i64>() {
         Ok(count) => Some(i128::from(count) * unit_ns),
-        Err(_) => parse_time(text).map(|time| {
+        Err(_) => parse_time(json.trim_matches('"')).map(|time| {
             let time = time.and_utc();
             i128::from(time.timestamp()) * 10_i128.pow(9)
                 + i128::from(time.timestamp_subsec_nanos())
@@ -337,6 +337,7 @@ mod tests {
             ("Date32", "\"9999-12-31\""),
             ("Date32", "\"2024-01-31T01:00:00\""),
             ("DateTime", "1700000000000"),
+            ("DateTime", "\"20240131\""),
             ("DateTime64(3)", "\"2024-01-31T01:00:00.0001\""),
             ("DateTime64(9)", "\"2263-01-01\""),
         ] {

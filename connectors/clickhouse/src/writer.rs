@@ -80,6 +80,13 @@ impl Writer {
             self.create(fields).await?;
             table = self.server.table(&self.name).await?;
         }
+        for field in fields {
+            if self.settings.alter_table && table.as_ref().is_some_and(|it| it.is_too_narrow(field))
+            {
+                self.widen(&field.name).await?;
+                table = self.server.table(&self.name).await?;
+            }
+        }
         let alteration = table.as_ref().and_then(|it| it.alter_statement(fields));
         if let Some(statement) = alteration.filter(|_| self.settings.alter_table) {
             self.server.run(statement).await?;
@@ -107,6 +114,18 @@ impl Writer {
             }
         }
         self.server.run(self.name.create_statement(fields)).await?;
+        Ok(())
+    }
+
+    /// Turns a column of integers into one of floats, unless one of them would lose digits.
+    async fn widen(&mut self, column: &str) -> Result<(), OperatorError> {
+        let table = self.name.quoted();
+        let column = quote(column, '`');
+        let inexact = format!("count() FROM {table} WHERE abs({column}) > {}", 1_u64 << 53);
+        if self.server.number(&inexact).await? == 0 {
+            let statement = format!("ALTER TABLE {table} MODIFY COLUMN {column} Nullable(Float64)");
+            self.server.run(statement).await?;
+        }
         Ok(())
     }
 

@@ -7,6 +7,8 @@ use millstream_connect::{
     About, Connector, Error, Finding, LocalPath, Operator, OperatorError, Problem, SetupContext,
     Sink, SinkContext, Tls, row_writer, target_name,
 };
+use millstream_secret::has_reference;
+use millstream_task::is_pattern;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::sync::Arc;
@@ -95,7 +97,7 @@ impl Connector for SearchSink {
         let sample = settings.index_of("a.b.c");
         let is_legal = |letter: char| !r#"\/*?"<>|,#:{} "#.contains(letter);
         let is_name = sample.starts_with(char::is_alphanumeric) && sample.chars().all(is_legal);
-        if !is_name && !sample.contains("${") {
+        if !is_name && !has_reference(&settings.index) {
             problems.push(Problem {
                 field: "settings.index".to_owned(),
                 value: Some(format!("{:?}", settings.index)),
@@ -143,7 +145,7 @@ async fn probe(
     let mut findings = context.shared_targets("index", |topic| {
         format!("index {}", settings.index_of(topic))
     });
-    for topic in context.topics.iter().filter(|topic| !topic.contains('*')) {
+    for topic in context.topics.iter().filter(|topic| !is_pattern(topic)) {
         let name = settings.index_of(topic);
         let block = server
             .index(&name)
