@@ -175,9 +175,10 @@ impl Client {
 
     fn signer(&self, service: &str) -> Result<Signer, Error> {
         let invalid = |error: &dyn Display| failure(ErrorKind::Invalid, error.to_string());
-        let options = self.settings.s3.given();
-        let client =
-            Environment::of_process().s3("unused", options.filter(|(name, _)| *name != "endpoint"));
+        let all = self.settings.s3.options();
+        let options = all.iter().map(|(name, value)| (*name, value.as_str()));
+        let options = options.filter(|(name, _)| !["endpoint", "allow_http"].contains(name));
+        let client = Environment::of_process().s3("unused", options);
         Signer::new(client.map_err(|error| invalid(&error))?, service)
             .map_err(|error| invalid(&error))
     }
