@@ -72,6 +72,8 @@ fn only_the_items_that_failed_for_now_are_sent_again() {
     let (url, server) = scripted(vec![
         (429, String::new()),
         index(),
+        (504, String::new()),
+        index(),
         items(&[201, 429, 400, 503]),
         index(),
         (413, String::new()),
@@ -87,7 +89,8 @@ fn only_the_items_that_failed_for_now_are_sent_again() {
         String::from_iter(ids.map(|rest| &rest[..1]))
     };
     let sent = Vec::from_iter(server.join().unwrap().iter().map(ids));
-    assert_eq!(sent, ["", "", "abcd", "", "bd", "b", "d"]);
+    assert_eq!(sent, ["", "", "abcd", "", "abcd", "", "bd", "b", "d"]);
+    assert_has(&process.warnings(), "timed out");
     let letters = process.node.dead_letters();
     assert!(
         matches!(&letters[..], [(2, reason)] if reason.contains("told to")),

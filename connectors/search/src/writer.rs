@@ -29,6 +29,8 @@ pub(crate) struct Writer {
     server: Server,
     index: String,
     identity: TargetIdentity,
+    /// Name of the connector, if a row can replace an earlier one.
+    replacing: Option<String>,
     /// Inputs that earlier attempts at the current rows have settled, with their refusals. A busy
     /// server takes a part of each request, so it might never take all rows at once.
     settled: HashMap<u32, Option<String>>,
@@ -138,6 +140,7 @@ impl Writer {
             server,
             index,
             identity: TargetIdentity::new(context),
+            replacing: context.is_compacted.then(|| context.connector.clone()),
             settled: HashMap::new(),
         }
     }
@@ -200,7 +203,15 @@ impl Writer {
             return Ok(false);
         }
         let path = [self.index.as_str(), "_bulk"];
-        let reply = self.server.send(Method::POST, &path, body).await?;
+        let sent = self.server.send(Method::POST, &path, body).await;
+        let has_timed_out = match &sent {
+            Ok(reply) => reply.response.status().as_u16() == 504,
+            Err(error) => error.kind == ErrorKind::Timeout,
+        };
+        if has_timed_out {
+            self.warn_of_late_request().await?;
+        }
+        let reply = sent?;
         if reply.response.status().as_u16() == 413 {
             let [row] = rows else { return Ok(false) };
             let reason = format!(
@@ -221,6 +232,16 @@ impl Writer {
             }
         }
         result
+    }
+
+    async fn warn_of_late_request(&mut self) -> Result<(), OperatorError> {
+        let (Some(report), Some(connector)) = (&self.identity.report, &self.replacing) else {
+            return Ok(());
+        };
+        report.warn(format!(
+            "a request to index {} timed out, and the server may still apply it over later changes; when the server has recovered, `millstream connector reset {connector} --to earliest` writes all rows again",
+            self.index
+        )).await
     }
 }
 

@@ -320,8 +320,12 @@ impl Client {
                 format!("the request to {} failed: {error}; {remedy}", self.name)
             }
         };
+        let kind = match error {
+            SendError::Timeout => ErrorKind::Timeout,
+            other => other.kind(),
+        };
         NoReply {
-            error: OperatorError::new(error.kind(), secrets.mask_in(&message)),
+            error: OperatorError::new(kind, secrets.mask_in(&message)),
             may_have_arrived: matches!(error, SendError::Timeout | SendError::Interrupted(_)),
         }
     }
