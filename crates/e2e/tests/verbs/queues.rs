@@ -35,6 +35,8 @@ pub fn all(shell: &Shell<'_>) {
     assert_eq!(counts("jobs"), json!([0, 0, 0, 1]));
     assert_eq!(ok("queue receive failed -n 10 --delete"), "poison\n");
     assert_eq!(counts("failed"), json!([0, 0, 0, null]));
+    ok("queue alter jobs --no-dead-letter-queue");
+    assert_eq!(counts("jobs"), json!([0, 0, 0, null]));
 
     ok("bus create work");
     ok(r#"rule create work --bus work --pattern {"type":["due"]} --to-queue jobs"#);

@@ -59,6 +59,9 @@ enum Verb {
         name: String,
         #[command(flatten)]
         settings: Settings,
+        /// Stop moving messages to a dead-letter queue.
+        #[arg(long, conflicts_with = "dead_letter_queue")]
+        no_dead_letter_queue: bool,
     },
     /// Send a message.
     Send {
@@ -143,8 +146,15 @@ pub async fn run(command: Queue) -> Result<(), Error> {
             let body = json!({"QueueName": name, "Attributes": attributes});
             (name, "created", call(&client, "CreateQueue", &body).await?)
         }
-        Verb::Alter { name, settings } => {
-            let attributes = settings.attributes(&client).await?;
+        Verb::Alter {
+            name,
+            settings,
+            no_dead_letter_queue,
+        } => {
+            let mut attributes = settings.attributes(&client).await?;
+            if no_dead_letter_queue {
+                attributes["RedrivePolicy"] = "".into();
+            }
             if attributes == json!({}) {
                 let message = "nothing to change: add an option such as --visibility 5m";
                 return Err(Error::Usage(message.to_owned()));
@@ -251,7 +261,13 @@ async fn call(client: &Client, operation: &str, body: &Value) -> Result<Value, E
         .header(CONTENT_TYPE, "application/x-amz-json-1.0")
         .header("x-amz-target", format!("AmazonSQS.{operation}"))
         .body(body.to_string());
-    json(client.send(request).await?).await
+    match (client.send(request).await, body.get("QueueUrl")) {
+        // SQS's texts do not name the queue.
+        (Err(Error::Node(message)), Some(name)) => {
+            Err(Error::Node(format!("queue {name}: {message}")))
+        }
+        (response, _) => json(response?).await,
+    }
 }
 
 fn parse_seconds(text: &str) -> Result<u64, String> {
