@@ -21,7 +21,9 @@ use async_trait::async_trait;
 use millstream_connect::{
     About, Connector, Error, Finding, LocalPath, SetupContext, Source, SourceContext, SourceReader,
 };
+use millstream_types::ErrorKind;
 use reader::ObjectReader;
+use serde_json::{Value, json};
 use settings::Settings;
 use std::sync::Arc;
 
@@ -59,6 +61,17 @@ impl Connector for ObjectStoreSource {
 }
 
 impl Source for ObjectStoreSource {
+    fn accept(&self, _: &Settings, mut position: Value, tables: &[String]) -> Result<Value, Error> {
+        if !tables.is_empty() {
+            let message = "a source of objects has no tables: name none";
+            return Err(Error::external(ErrorKind::Invalid, message));
+        }
+        if let Some(warnings) = position.get_mut("warnings") {
+            *warnings = json!({});
+        }
+        Ok(position)
+    }
+
     fn reader(
         &self,
         settings: &Arc<Settings>,

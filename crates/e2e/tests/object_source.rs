@@ -295,6 +295,12 @@ fn a_corrected_object_continues(setup: &Setup) {
     setup.put("fix/a.csv", "n\n1\n2\n3\n4\n");
     setup.ok("connector resume fix");
     assert_eq!(setup.numbers("fix"), [1, 2, 3, 4]);
+    setup.put("fix/a.csv", "n\n1\ntwo\n3\n4\n");
+    setup.ok("connector restart fix");
+    assert_has(&setup.error("fix", "failed"), &["line 3 of"]);
+    setup.put("fix/a.csv", "n\n1\n2\n3\n4\n");
+    setup.ok("connector resume fix");
+    assert_eq!(setup.numbers("fix"), [1, 2, 3, 4]);
     // A version with other rows, or with fewer, is a new object.
     setup.put("fix/a.csv", "n\n1\n2\n3\n5\n6\n");
     assert_eq!(setup.numbers("fix")[4..], [1, 2, 3, 5, 6]);
@@ -331,6 +337,16 @@ fn an_object_changes_while_it_is_read(setup: &Setup) {
         "b.jsonl was deleted before its end",
     ];
     assert_has(&setup.logs("change"), &notices);
+    let has_warning = || {
+        assert_eq!(setup.numbers("change"), expected);
+        let described = setup.ok("connector describe change -o json");
+        let row: Value = serde_json::from_str(&described).unwrap();
+        row["warnings"].to_string().contains("only 837 of its rows")
+    };
+    setup.ok("connector restart change");
+    assert!(has_warning());
+    setup.ok("connector accept change");
+    assert!(!has_warning());
     setup.ok("connector delete change");
 }
 

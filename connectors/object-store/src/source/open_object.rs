@@ -141,11 +141,14 @@ impl OpenObject {
                 }
                 Step::Continue => {}
                 Step::Rows(mut parsed) => {
-                    if self.remove_written(&mut parsed) {
+                    if !self.remove_written(&mut parsed) {
+                        continue;
+                    }
+                    if self.comparison.is_none() {
                         self.progress.written.add(&parsed.records, usize::MAX);
                         self.record(Some(place), None);
-                        return Ok(Event::Rows(parsed));
                     }
+                    return Ok(Event::Rows(parsed));
                 }
                 Step::End if self.comparison.is_some() => self.start_over(),
                 Step::End => return Ok(Event::End),
@@ -184,8 +187,8 @@ impl OpenObject {
         Ok(decoder)
     }
 
-    /// Removes the records that the earlier version has given. Returns false if nothing may be
-    /// written yet.
+    /// Removes the records that the earlier version has given. Returns false if there is
+    /// nothing to write or report yet.
     fn remove_written(&mut self, parsed: &mut Parsed) -> bool {
         let Some(mut comparison) = self.comparison.take() else {
             return true;
@@ -209,16 +212,17 @@ impl OpenObject {
             ));
             return true;
         }
-        let is_stuck = self.policy == ErrorPolicy::Fail && !comparison.failures.is_empty();
-        if comparison.seen.rows == written.rows
-            || is_stuck
-            || comparison.failure_bytes > HELD_BYTES_MAX
-        {
+        if comparison.seen.rows == written.rows || comparison.failure_bytes > HELD_BYTES_MAX {
             self.start_over();
-        } else {
-            self.comparison = Some(comparison);
+            return false;
         }
-        false
+        let stops = self.policy == ErrorPolicy::Fail && !comparison.failures.is_empty();
+        if stops {
+            parsed.records = Columns::default();
+            parsed.failures = std::mem::take(&mut comparison.failures);
+        }
+        self.comparison = Some(comparison);
+        stops
     }
 
     fn start_over(&mut self) {

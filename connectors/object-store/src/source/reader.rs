@@ -15,12 +15,15 @@ use millstream_connect::{
 use millstream_types::ErrorKind;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use std::collections::{HashSet, VecDeque};
+use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Pause after an object has changed, so that a barrier does not list without a break.
 const CHANGE_PAUSE: Duration = Duration::from_millis(200);
+
+/// Maximum number of lasting warnings. Further ones are only logged.
+const WARNINGS_MAX: usize = 8;
 
 /// Stored.
 #[derive(Serialize, Deserialize)]
@@ -29,6 +32,8 @@ struct Position {
     object: Option<(String, Progress)>,
     /// Id of the topic with the progress in all other objects.
     state: String,
+    /// Warnings about objects that were not read to their end, by URL.
+    warnings: BTreeMap<String, String>,
 }
 
 pub(super) struct ObjectReader {
@@ -47,6 +52,7 @@ pub(super) struct ObjectReader {
     /// A barrier that was requested before the last listing.
     barrier: Option<Barrier>,
     notices: Vec<String>,
+    warnings: BTreeMap<String, String>,
 }
 
 #[async_trait]
@@ -71,7 +77,9 @@ impl SourceReader for ObjectReader {
         let position = Position {
             object: open.map(|open| (open.url.clone(), open.progress.clone())),
             state: self.state.clone().unwrap_or_default(),
+            warnings: self.warnings.clone(),
         };
+        self.show_warnings();
         let notices = std::mem::take(&mut self.notices);
         Ok(SourceBatch {
             position: Some(json!(position)),
@@ -104,6 +112,7 @@ impl ObjectReader {
             denied: HashSet::new(),
             barrier: None,
             notices: Vec::new(),
+            warnings: BTreeMap::new(),
         }
     }
 
@@ -136,10 +145,15 @@ impl ObjectReader {
             replayed.map_err(|error| lost(format!("the topic {topic} is malformed ({error})")))?;
         }
         self.state = Some(state);
-        if position.is_none() {
+        let mut object = None;
+        if let Some(position) = position {
+            object = position.object;
+            self.warnings = position.warnings;
+            self.show_warnings();
+        } else {
             self.known.keep_only(&HashSet::new());
         }
-        let Some((url, progress)) = position.and_then(|position| position.object) else {
+        let Some((url, progress)) = object else {
             return self.list().await;
         };
         let rows = progress.written.rows;
@@ -150,9 +164,7 @@ impl ObjectReader {
             .iter()
             .any(|object| self.bucket.url_of(&object.path) == url)
         {
-            self.notices.push(format!(
-                "{url} was deleted or is no longer chosen, so only {rows} of its rows were read"
-            ));
+            self.warn_of_loss(&url, rows);
         }
         Ok(())
     }
@@ -218,7 +230,10 @@ impl ObjectReader {
                 self.open = Some(object);
                 return Ok(batch);
             }
-            Event::End => object.record(None, None),
+            Event::End => {
+                object.record(None, None);
+                self.warnings.remove(&url);
+            }
             Event::Refused(message) => {
                 batch.failures.push(failure(message));
                 if self.context.policy != ErrorPolicy::Fail {
@@ -230,9 +245,7 @@ impl ObjectReader {
                 self.denied
                     .insert((url.clone(), object.listed.etag.clone()));
             }
-            Event::Deleted => self.notices.push(format!(
-                "{url} was deleted before its end was read; the topic has {rows} of its rows"
-            )),
+            Event::Deleted => self.warn_of_loss(&url, rows),
             Event::Replaced => {
                 self.barrier = None;
                 self.notices.push(format!(
@@ -243,5 +256,22 @@ impl ObjectReader {
         }
         self.known.set(url, object.progress);
         Ok(batch)
+    }
+
+    fn warn_of_loss(&mut self, url: &str, rows: u64) {
+        let warning = format!(
+            "{url} was deleted before its end was read, or is no longer chosen, so the topic has only {rows} of its rows: put it back, or run `millstream connector accept {}`",
+            self.context.connector
+        );
+        if self.warnings.len() < WARNINGS_MAX {
+            self.warnings.insert(url.to_owned(), warning);
+        } else {
+            self.notices.push(warning);
+        }
+    }
+
+    fn show_warnings(&self) {
+        let warnings = Vec::from_iter(self.warnings.values().cloned());
+        self.context.handle.show_warnings(&warnings);
     }
 }
