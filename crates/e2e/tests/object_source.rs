@@ -152,6 +152,11 @@ fn forward(mut client: &TcpStream, mut server: &TcpStream, hook: &Mutex<Hook>) {
 
 fn request(method: &str, url: &str, content: &str) {
     let mut curl = Command::new("curl");
+    // Moto lets no anonymous user change an object.
+    curl.args([
+        "-H",
+        "authorization: AWS4-HMAC-SHA256 Credential=test/20260101/us-east-1/s3/aws4_request",
+    ]);
     curl.args([
         "-sf",
         "--noproxy",
