@@ -10,12 +10,13 @@ fn run(node: &Node, scenarios: &[&str]) {
 
 #[test]
 fn queues_survive_bad_input_and_a_crash() {
-    let mut node = Node::start(&["sasl.users=root:root-password,one:one-password"]);
+    let mut node = Node::start(&["sasl.users=root:root-password"]);
     run(
         &node,
         &[
             "bad_input",
             "receipts",
+            "own_topic",
             "existing_topic",
             "delay_and_dead_letters",
             "rule_target",

@@ -119,6 +119,19 @@ def receipts():
     assert counts("receipts") == [0, 0, 0, None]
 
 
+def own_topic():
+    queue = create("own", MessageRetentionPeriod="60")
+    retention = lambda: SQS.get_queue_attributes(QueueUrl=queue, AttributeNames=["All"])["Attributes"]["MessageRetentionPeriod"]
+    assert create("own", MessageRetentionPeriod="60") == queue
+    SQS.set_queue_attributes(QueueUrl=queue, Attributes={"MessageRetentionPeriod": "90"})
+    assert retention() == "90"
+    SQS.send_message(QueueUrl=queue, MessageBody="x", DelaySeconds=900)
+    native("DELETE", "v1/topics/queue.own")
+    refused(MISSING, "does not exist", retention)
+    create("own")
+    assert retention() == "345600" and counts("own") == [0, 0, 0, None]
+
+
 def existing_topic():
     native("POST", "v1/topics", {"name": "orders", "partitions": 2})
     schema = {"type": "record", "name": "order", "fields": [{"name": "n", "type": "int"}]}
@@ -179,6 +192,7 @@ def rule_target():
 def rights():
     queue = create("private")
     native("POST", "v1/acls", [{"principal": "User:one", "permission": "allow", "operation": "write", "resource_type": "topic", "pattern_type": "literal", "name": "queue.private", "host": "*"}])
+    native("POST", "v1/users/one", {"password": "one-password", "role": "none"})
     one = client(user="one")
     one.send_message(QueueUrl=queue, MessageBody="x")
     assert one.list_queues()["QueueUrls"] == [queue]

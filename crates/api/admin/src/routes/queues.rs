@@ -67,7 +67,9 @@ impl Queue {
         let view = node.topics.topic(&topic);
         if let (None, Some(view)) = (&document.spec.topic, &view) {
             // The topic's option counts, which `topic alter` changes too.
-            document.spec.retention_seconds = node.topics.retention_ms(view).map(|ms| ms / 1_000);
+            let option = view.configs.get("retention.ms");
+            let age_ms = option.and_then(|text| text.parse::<i64>().ok());
+            document.spec.retention_seconds = age_ms.filter(|ms| *ms >= 0).map(|ms| ms / 1_000);
         }
         Some(Self {
             document,
