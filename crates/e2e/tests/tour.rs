@@ -20,6 +20,7 @@ const GUIDES: &str = "docs/guides";
 const LANGUAGE_GUIDES: &str = "docs/guides/functions-";
 const STORES_GUIDE: &str = "docs/guides/stores.md";
 const TERRAFORM_GUIDE: &str = "docs/guides/terraform.md";
+const QUEUES_GUIDE: &str = "docs/guides/work-queues.md";
 
 const IN_CONNECT: &str = "tour/connect.rs runs it in `cargo xtask test --all`";
 

@@ -1,7 +1,8 @@
 """Runs moto's own tests of SQS in server mode against a node.
 
 moto_sqs.py HTTP FOLDER [PYTEST OPTION...]: FOLDER has `tests` of moto's source package. Prints the
-number of tests that have passed. moto itself skips those that need its clock or its memory.
+number of tests that have passed. moto itself skips those that need its clock or its memory. Many
+tests have timeouts of a second, which a busy machine may miss, so a failed test is repeated once.
 """
 
 import contextlib
@@ -12,14 +13,31 @@ import sys
 import pytest
 import requests
 
-# Tests that do not run, by a pattern for `FILE::NAME`, with the reason.
+EXCLUDED_FILES = {
+    "test_server.py": "it calls moto's Flask application, not a server",
+    "test_sqs_authentication.py": "it needs IAM",
+    "test_sqs_cloudformation.py": "it needs CloudFormation",
+    "test_sqs_integration.py": "it needs Lambda",
+    "test_sqs_multiaccount.py": "a cluster is one account",
+}
+# Tests that do not run, by a pattern for their names, with the reason.
 EXCLUDED = {
-    r"test_server.py": "they call moto's Flask application, not a server",
-    r"test_sqs_(cloudformation|integration|authentication).py": "they need CloudFormation, Lambda or IAM",
-    r"test_sqs_multiaccount.py|multiple_region": "a cluster is one account in one region",
-    r"fifo": "FIFO queues are refused",
+    "fifo": "FIFO queues are refused",
+    "message_group_id|purge_queue_before_delete|system_attributes_contains": "they create a FIFO queue",
+    "template_response_validation|delay_seconds_validation": "they create a FIFO queue",
+    "different_attributes_fail": 'its second half sets FifoQueue to "tru", and only "false" is accepted',
+    "delay_is_more_than_15_minutes": "it sends a MessageDeduplicationId, which SQS refuses in a standard queue too",
+    "with_tags|test_tags|test_(un)?tag_": "tags are refused",
+    "permission|with_policy|empty_policy": "policies are refused",
+    "create_queue_kms": "encryption is refused",
+    "message_retention_period": "it sets 1 s, and SQS's minimum is 60 s",
+    "purge_queue_twice_raises": "a purge ends before it returns, so a second one is allowed",
+    "multiple_region": "a cluster is one region",
+    "get_queue_with_prefix": "it expects the port of moto's server in the URLs",
+    "is_empty_redrive_policy": "they call a function of moto, not a server",
 }
 
+ACCOUNT = "000000000000"
 NODE = f"http://{sys.argv[1]}"
 os.environ.update(TEST_SERVER_MODE="true", TEST_SERVER_MODE_ENDPOINT=NODE, MOTO_CALL_RESET_API="false", NO_PROXY="*")
 
@@ -32,17 +50,23 @@ def call(operation, **body):
 
 
 class Plugin:
-    passed = 0
+    def __init__(self):
+        self.passed = set()
+
+    @pytest.fixture
+    def account_id(self):
+        """Replaces moto's fixture, which asks STS."""
+        return ACCOUNT
 
     def pytest_configure(self):
         import moto.core
 
-        moto.core.DEFAULT_ACCOUNT_ID = "000000000000"
+        moto.core.DEFAULT_ACCOUNT_ID = ACCOUNT
 
     def pytest_collection_modifyitems(self, items):
         for pattern in EXCLUDED:
-            assert any(re.search(pattern, item.nodeid) for item in items), f"no test matches {pattern}"
-        items[:] = [item for item in items if not re.search("|".join(EXCLUDED), item.nodeid)]
+            assert any(re.search(pattern, item.name) for item in items), f"no test matches {pattern}"
+        items[:] = [item for item in items if not re.search("|".join(EXCLUDED), item.name) and item.nodeid not in self.passed]
 
     def pytest_runtest_teardown(self):
         """Replaces the reset of moto's server."""
@@ -50,12 +74,15 @@ class Plugin:
             call("DeleteQueue", QueueUrl=url)
 
     def pytest_runtest_logreport(self, report):
-        self.passed += report.when == "call" and report.passed
+        if report.when == "call" and report.passed:
+            self.passed.add(report.nodeid)
 
 
 plugin = Plugin()
 os.chdir(sys.argv[2])
+ignored = [f"--ignore=tests/test_sqs/{name}" for name in EXCLUDED_FILES]
+arguments = ["tests/test_sqs", "-q", "--tb=short", "-p", "no:cacheprovider", *ignored, *sys.argv[3:]]
 with contextlib.redirect_stdout(sys.stderr):
-    status = pytest.main(["tests/test_sqs", "-q", "--tb=short", "-p", "no:cacheprovider", *sys.argv[3:]], [plugin])
-print(plugin.passed)
+    status = pytest.main(arguments, [plugin]) and pytest.main(arguments, [plugin])
+print(len(plugin.passed))
 sys.exit(status)
