@@ -12,6 +12,7 @@ use millstream_task_memory::Operation;
 use millstream_types::ErrorKind;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 const PARTITIONS: i32 = 2;
@@ -20,6 +21,11 @@ const IDS: i64 = 12;
 const REFUSED_ID: i64 = 98;
 const SCHEMA: &str =
     r#"{"type":"object","properties":{"id":{"type":"integer"},"version":{"type":"integer"}}}"#;
+/// Upper limit of the topics that a case creates, with internal ones.
+const TOPICS_PER_CASE: u32 = 8;
+
+/// Number of cases that have begun.
+static CASES: AtomicU32 = AtomicU32::new(0);
 
 /// The part of a row that the tests compare.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -266,6 +272,11 @@ impl<'a> Case<'a> {
             log: Vec::new(),
             version: 0,
         };
+        // Sinks store offsets by topic id, and each in-memory log counts its ids from the start.
+        for _ in 0..CASES.fetch_add(1, Ordering::Relaxed) * TOPICS_PER_CASE {
+            case.create_topic();
+            case.process.node.topics.delete_topic(topic);
+        }
         case.create_topic();
         if case.target.needs_schema() {
             let schemas = &case.process.node.schemas;
