@@ -113,8 +113,8 @@ fn every_command_and_option_is_run() {
                 schemas::all(shell);
                 schemas::lake(shell);
                 wait::all(shell);
-                queues::all(shell);
                 delays::all(shell);
+                queues::all(shell);
             });
             with_node(&line, &of("databases"), &[], databases::source);
             with_node(&line, &of("functions"), &[], |shell| {

@@ -14,7 +14,9 @@ from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 
 bootstrap, topic, wanted = sys.argv[1], sys.argv[2], int(sys.argv[3])
 PARTITIONS = 3
-DELAY_MS_MAX = 1500
+DELAY_MS_MAX = 1000
+# Every fourth record is cancelled, and is due this much later.
+CANCEL_MS = 2500
 due = {}
 # The records that must arrive, and those that may.
 required, allowed = set(), set()
@@ -93,7 +95,7 @@ producer = connect()
 previous = []
 while not has_ended.is_set() or len(required) < wanted:
     counts["transactions"] += 1
-    times = [now() + random.randrange(DELAY_MS_MAX) for _ in range(100)]
+    times = [now() + random.randrange(DELAY_MS_MAX) + CANCEL_MS * (index % 4 == 1) for index in range(100)]
     previous, _ = write(times, [number for number in previous if number % 4 == 1], counts["transactions"] % 5 > 0)
     print(json.dumps({"now": now(), "arrived": len(arrivals)}), flush=True)
     has_ended.wait(0.1)

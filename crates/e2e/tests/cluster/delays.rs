@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 /// With 30 kills, at least 100,000 records arrive.
 const RECORDS_PER_KILL: u64 = 3_400;
 /// Longer than the longest delay of `delay_load.py`.
-const PAUSE_MS: u64 = 2_000;
+const PAUSE_MS: u64 = 3_600;
 
 fn row(node: &Node) -> Value {
     json_lines(&node.ok(&["delay", "list", "-o", "json"])).remove(0)

@@ -82,6 +82,12 @@ impl Schedule {
         format_time(self.timetable.next(last)?)
     }
 
+    /// Returns the time of the first firing after `now`.
+    #[must_use]
+    pub fn time_after(&self, now: TimestampMs) -> Option<String> {
+        format_time(self.timetable.next(now.0 / 1_000)?)
+    }
+
     /// Describes the firings of the next year whose local time occurs twice or never.
     #[must_use]
     pub fn warnings(&self, now: TimestampMs) -> Vec<String> {

@@ -78,7 +78,7 @@ async fn create(
     let (status, Json(mut answer)) = deploy(&node, &caller, DeploymentKind::Schedule, body).await?;
     if let Ok(schedule) = schedule {
         let now = node.runtime.clock.now();
-        answer["next"] = json!(schedule.next_time(None, now));
+        answer["next"] = json!(schedule.time_after(now));
         answer["warnings"] = json!(schedule.warnings(now));
     }
     Ok((status, Json(answer)))
