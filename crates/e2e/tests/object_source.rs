@@ -300,6 +300,7 @@ fn a_corrected_object_continues(setup: &Setup) {
     setup.put("fix/a.csv", "n\n1\n2\n3\n4\n");
     setup.ok("connector resume fix");
     assert_eq!(setup.numbers("fix"), [1, 2, 3, 4]);
+    assert_has(&setup.logs("fix"), &["only later rows are read"]);
     setup.put("fix/a.csv", "n\n1\ntwo\n3\n4\n");
     setup.ok("connector restart fix");
     assert_has(&setup.error("fix", "failed"), &["line 3 of"]);
@@ -311,10 +312,9 @@ fn a_corrected_object_continues(setup: &Setup) {
     assert_eq!(setup.numbers("fix")[4..], [1, 2, 3, 5, 6]);
     setup.put("fix/a.csv", "n\n1\n");
     assert_eq!(setup.numbers("fix")[9..], [1]);
-    assert_has(
-        &setup.logs("fix"),
-        &["only later rows are read", "all its rows are read"],
-    );
+    let logs = setup.logs("fix");
+    assert_has(&logs, &["all its rows are read"]);
+    assert!(!logs.contains("deleted"), "{logs}");
 }
 
 /// Both changes come between the two requests for an object.

@@ -157,12 +157,15 @@ impl ObjectReader {
             return self.list().await;
         };
         let rows = progress.written.rows;
+        // A finished version stays in the position while its successor is compared with it.
+        let is_unfinished = progress.rest.is_some();
         self.known.set(url.clone(), progress);
         self.list().await?;
-        if !self
-            .waiting
-            .iter()
-            .any(|object| self.bucket.url_of(&object.path) == url)
+        if is_unfinished
+            && !self
+                .waiting
+                .iter()
+                .any(|object| self.bucket.url_of(&object.path) == url)
         {
             self.warn_of_loss(&url, rows);
         }
