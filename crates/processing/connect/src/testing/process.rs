@@ -68,6 +68,33 @@ impl Process {
         assert!(has_started, "{:#?}", self.status());
     }
 
+    /// Appends one batch of keys and values to partition 0. An empty value is a tombstone.
+    pub fn produce(&self, topic: &str, records: &[(&str, &str)]) {
+        let records = Vec::from_iter(records.iter().map(|(key, value)| {
+            let value = Some(value.as_bytes()).filter(|value| !value.is_empty());
+            (Some(key.as_bytes()), value)
+        }));
+        self.block_on(self.node.produce_to(topic, 0, &records));
+    }
+
+    /// Waits until the connector has committed all records of partition 0.
+    #[track_caller]
+    pub fn until_committed(&self, topic: &str) {
+        let topics = &self.node.topics;
+        let end = Offset(topics.records(topic, 0).len() as i64);
+        self.until("all records are committed", || {
+            topics.committed_offset(&key().group(), topic, 0) == Some(end)
+        });
+    }
+
+    /// Returns the findings of a spec, one on each line.
+    #[must_use]
+    pub fn probe(&self, spec: &Value) -> String {
+        let findings = self.block_on(async { self.node.connectors().probe("c", spec).await });
+        let line = |finding: Finding| format!("{:?}: {}", finding.severity, finding.message);
+        Vec::from_iter(findings.unwrap().into_iter().map(line)).join("\n")
+    }
+
     /// Returns the status of the connector.
     #[must_use]
     pub fn status(&self) -> Option<DeploymentStatus> {
