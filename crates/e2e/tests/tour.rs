@@ -81,11 +81,18 @@ fn tutorial_runs_as_printed() {
 #[test]
 fn guides_run_as_printed() {
     for guide in guides() {
-        if !guide.starts_with(LANGUAGE_GUIDES) && guide != TERRAFORM_GUIDE && guide != STORES_GUIDE
+        if !guide.starts_with(LANGUAGE_GUIDES)
+            && ![TERRAFORM_GUIDE, STORES_GUIDE, QUEUES_GUIDE].contains(&guide.as_str())
         {
             run_page(&guide);
         }
     }
+}
+
+/// This guide mostly waits, so it runs beside the others.
+#[test]
+fn queues_guide_runs_as_printed() {
+    run_page(QUEUES_GUIDE);
 }
 
 #[test]
