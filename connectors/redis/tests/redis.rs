@@ -14,7 +14,7 @@ fn types() -> ConnectorTypes {
     ConnectorTypes::default().with_sink(RedisSink)
 }
 
-/// A node with a compacted topic, and a server.
+/// A node with a topic, and a server.
 struct Rig {
     process: Process,
     redis: Redis,
@@ -22,8 +22,12 @@ struct Rig {
 
 impl Rig {
     fn new(arguments: &[&str]) -> Self {
+        Self::with_topic(true, arguments)
+    }
+
+    fn with_topic(is_compacted: bool, arguments: &[&str]) -> Self {
         let process = Process::start(types());
-        process.block_on(process.node.create_topic(TOPIC, 1, true));
+        process.block_on(process.node.create_topic(TOPIC, 1, is_compacted));
         let redis = Redis::start(arguments);
         Self { process, redis }
     }
@@ -184,8 +188,8 @@ fn the_tombstone_of_a_former_key_spares_the_new_row() {
 }
 
 #[test]
-fn envelopes_and_encodings_become_plain_rows() {
-    let rig = Rig::new(&[]);
+fn envelopes_become_plain_rows_by_key_even_without_compaction() {
+    let rig = Rig::with_topic(false, &[]);
     let row = json!({"type": ["object", "null"], "properties": {
         "price": {"type": "string", "millstream.type": "decimal", "millstream.scale": 2,
             "millstream.encoding": "org.apache.kafka.connect.data.Decimal"},

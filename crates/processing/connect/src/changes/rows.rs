@@ -11,10 +11,10 @@ use std::sync::Arc;
 pub struct Row {
     /// Index of the record in its batch.
     pub input: u32,
-    /// For a compacted topic the key as text, such as `42` or `eu:42`. Otherwise topic id, partition
-    /// and offset. It is never empty.
+    /// For a compacted topic and for Debezium's envelopes the key as text, such as `42` or `eu:42`.
+    /// Otherwise topic id, partition and offset. It is never empty.
     pub id: String,
-    /// The key as a JSON object, which is empty unless the topic is compacted.
+    /// The key as a JSON object, which is empty unless the key gives the id.
     pub key: String,
     /// A JSON object on one line, or `None` for a delete.
     pub document: Option<String>,

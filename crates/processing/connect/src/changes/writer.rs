@@ -58,6 +58,7 @@ pub fn row_writer(context: &SinkContext, target: impl RowTarget) -> Box<dyn Oper
         topic_id: context.topic_id.to_string(),
         partition: context.partition,
         is_compacted: context.is_compacted,
+        has_envelopes: false,
         stops: context.policy == ErrorPolicy::Fail,
         form: KeyForm::default(),
         learning: context.shared.get_or_init(Learning::default),
@@ -86,6 +87,8 @@ struct RowWriter {
     topic_id: String,
     partition: i32,
     is_compacted: bool,
+    /// Set once a record with a key had Debezium's envelope.
+    has_envelopes: bool,
     /// Set if the task stops at the first failure.
     stops: bool,
     form: KeyForm,
@@ -96,12 +99,12 @@ struct RowWriter {
 #[derive(Default)]
 struct Learning(tokio::sync::Mutex<()>);
 
-/// The records of a batch as rows. Those of a compacted topic lack their ids and keys.
+/// The records of a batch as rows. Those with a key lack their ids.
 #[derive(Default)]
 struct Decoded {
     rows: Vec<Row>,
-    /// One key for each row of a compacted topic.
-    keys: Vec<Key>,
+    /// For each row the key that identifies it, if one does.
+    keys: Vec<Option<Key>>,
     failures: Vec<Failure>,
     documents: Documents,
 }
@@ -181,7 +184,8 @@ impl RowWriter {
         let mut decoded = Decoded::default();
         let mut has_left_out = false;
         for record in self.reader.read(input, &mut decoded.failures) {
-            if record.entry.is_delete && !self.is_compacted {
+            self.has_envelopes |= record.is_envelope && record.key.is_some();
+            if record.entry.is_delete && !self.is_keyed(&record) {
                 has_left_out = true;
             } else if let Err(message) = self.add(&record, input, &mut decoded) {
                 let input = record.entry.input;
@@ -195,6 +199,12 @@ impl RowWriter {
             ));
         }
         decoded
+    }
+
+    /// Debezium's envelopes are the changes of a table, also in a topic that is not compacted.
+    fn is_keyed(&self, record: &Record<'_>) -> bool {
+        let is_change = record.is_envelope || (self.has_envelopes && record.entry.is_delete);
+        self.is_compacted || (is_change && record.key.is_some())
     }
 
     fn add(
@@ -215,14 +225,17 @@ impl RowWriter {
             key_schema: None,
             value_schema: value.and_then(|part| part.schema.clone()),
         };
-        if self.is_compacted {
+        if self.is_keyed(record) {
             let key = record
                 .key
                 .as_ref()
                 .ok_or("it has no key, which a row of a compacted topic needs")?;
-            decoded.keys.push(Key::read(key, &mut decoded.documents));
+            decoded
+                .keys
+                .push(Some(Key::read(key, &mut decoded.documents)));
             row.key_schema = key.schema.clone();
         } else {
+            decoded.keys.push(None);
             let at = row.input as usize;
             let offset = input.offsets[at];
             row.id = format!("{}-{}-{offset}", self.topic_id, self.partition);
@@ -237,7 +250,11 @@ impl RowWriter {
         Ok(())
     }
 
-    async fn assign_ids(&mut self, rows: &mut [Row], keys: Vec<Key>) -> Result<(), OperatorError> {
+    async fn assign_ids(
+        &mut self,
+        rows: &mut [Row],
+        keys: Vec<Option<Key>>,
+    ) -> Result<(), OperatorError> {
         if learned(self.form.clone(), rows, &keys) != self.form {
             let _guard = self.learning.0.lock().await;
             let fact = format!("form of the keys of {}", self.topic_id);
@@ -253,6 +270,7 @@ impl RowWriter {
         }
         let mut has_others = false;
         for (row, key) in rows.iter_mut().zip(keys) {
+            let Some(key) = key else { continue };
             let short = self.form.id(&key);
             has_others |= short.is_none();
             row.id = short.unwrap_or_else(|| format!("%{}", key.json));
@@ -269,8 +287,9 @@ impl RowWriter {
 }
 
 /// Completes a form from these keys. A key that its source has replaced cannot be the first.
-fn learned(mut form: KeyForm, rows: &[Row], keys: &[Key]) -> KeyForm {
+fn learned(mut form: KeyForm, rows: &[Row], keys: &[Option<Key>]) -> KeyForm {
     for (row, key) in rows.iter().zip(keys) {
+        let Some(key) = key else { continue };
         let is_former = |schema: &RecordSchema| {
             schema.is_of_source() && !key.has_names(schema.fields.iter().map(|field| &field.name))
         };
