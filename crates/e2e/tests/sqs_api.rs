@@ -4,7 +4,7 @@ use millstream_e2e::{Node, run_script};
 
 /// Runs scenarios of `sqs_api.py`, which prints the name of each that has passed.
 fn run(node: &Node, scenarios: &[&str]) {
-    let arguments = [&[node.http.as_str()], scenarios].concat();
+    let arguments = [&[node.http.as_str(), node.kafka.as_str()], scenarios].concat();
     assert_eq!(run_script("sqs_api.py", &arguments, &[]), scenarios);
 }
 
@@ -21,6 +21,8 @@ fn queues_survive_bad_input_and_a_crash() {
             "delay_and_dead_letters",
             "rule_target",
             "rights",
+            "resend",
+            "purge_behind_a_transaction",
             "long_polls",
             "hold",
         ],

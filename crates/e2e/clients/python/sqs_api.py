@@ -1,6 +1,6 @@
 """Uses SQS's API with boto3 and signatures, for the cases that moto's tests do not have.
 
-sqs_api.py HTTP SCENARIO...: prints the name of each scenario that has passed.
+sqs_api.py HTTP KAFKA SCENARIO...: prints the name of each scenario that has passed.
 """
 
 import json
@@ -15,9 +15,11 @@ import boto3
 import requests
 from botocore.config import Config
 from botocore.exceptions import ClientError
+from confluent_kafka import Producer
 
 HOST, PORT = sys.argv[1].split(":")
 URL = f"http://{sys.argv[1]}"
+KAFKA = sys.argv[2]
 ARN = "arn:aws:sqs:eu-west-1:123456789012:"
 MISSING = "AWS.SimpleQueueService.NonExistentQueue"
 UNSUPPORTED = "AWS.SimpleQueueService.UnsupportedOperation"
@@ -126,22 +128,22 @@ def own_topic():
     SQS.set_queue_attributes(QueueUrl=queue, Attributes={"MessageRetentionPeriod": "90"})
     assert retention() == "90"
     SQS.send_message(QueueUrl=queue, MessageBody="x", DelaySeconds=900)
-    native("DELETE", "v1/topics/queue.own")
-    refused(MISSING, "does not exist", retention)
-    create("own")
-    assert retention() == "345600" and counts("own") == [0, 0, 0, None]
+    for topic in ("queue.own", "queue.own.delayed"):
+        assert "belongs to the queue" in HTTP.delete(f"{URL}/v1/topics/{topic}").text
+    assert counts("own") == [0, 0, 1, None]
+    SQS.delete_queue(QueueUrl=queue)
 
 
 def existing_topic():
     native("POST", "v1/topics", {"name": "orders", "partitions": 2})
-    schema = {"type": "record", "name": "order", "fields": [{"name": "n", "type": "int"}]}
+    schema = {"type": "record", "name": "order", "fields": [{"name": "n", "type": "int"}, {"name": "s", "type": "string"}]}
     native("POST", "subjects/orders-value/versions", {"schema": json.dumps(schema)})
-    records = [{"key": "a", "value": {"n": 1}, "partition": 0, "headers": {"h": "v"}}, {"key": "b", "partition": 1}]
+    records = [{"key": "a", "value": {"n": 1, "s": "\uffff"}, "partition": 0, "headers": {"h": "v"}}, {"key": "b", "partition": 1}]
     native("POST", "v1/topics/orders/records", {"records": records, "schema": "json"})
     queue = create("changes", Topic="orders")
     messages = receive(queue, 2, VisibilityTimeout=60)
     shown = {one["Body"].replace(" ", ""): {name: value["StringValue"] for name, value in one["MessageAttributes"].items()} for one in messages}
-    assert shown == {'{"n":1}': {"millstream.key": "a", "h": "v"}, "null": {"millstream.key": "b", "millstream.tombstone": "true"}}, shown
+    assert shown == {r'{"n":1,"s":"\uffff"}': {"millstream.key": "a", "h": "v"}, "null": {"millstream.key": "b", "millstream.tombstone": "true"}}, shown
     SQS.change_message_visibility(QueueUrl=queue, ReceiptHandle=messages[0]["ReceiptHandle"], VisibilityTimeout=0)
     assert uuid.UUID(receive(queue, 1)[0]["MessageId"]) == uuid.UUID(messages[0]["MessageId"])
     refused(UNSUPPORTED, "write to that topic", SQS.send_message, QueueUrl=queue, MessageBody="x")
@@ -199,6 +201,42 @@ def rights():
     for call in (one.receive_message, one.purge_queue, one.delete_queue):
         refused("AccessDenied", "queue.private", call, QueueUrl=queue)
     refused("AccessDenied", "queue.new", one.create_queue, QueueName="new")
+    native("POST", "v1/users/reader", {"password": "reader-password", "role": "read-only"})
+    reader = client(user="reader")
+    refused("AccessDenied", "millstream-queue-private", reader.receive_message, QueueUrl=queue)
+    handle = receive(queue, 1)[0]["ReceiptHandle"]
+    refused("AccessDenied", "millstream-queue-private", reader.delete_message, QueueUrl=queue, ReceiptHandle=handle)
+    refused("AccessDenied", "queue.private", reader.purge_queue, QueueUrl=queue)
+    native("POST", "v1/acls", [{"principal": "User:reader", "permission": "allow", "operation": "delete", "resource_type": "group", "pattern_type": "literal", "name": "millstream-queue-private", "host": "*"}])
+    reader.delete_message(QueueUrl=queue, ReceiptHandle=handle)
+
+
+def resend():
+    create("failed")
+    queue = create("mails", RedrivePolicy=json.dumps({"deadLetterTargetArn": ARN + "failed", "maxReceiveCount": 1}))
+    sent = SQS.send_message(QueueUrl=queue, MessageBody="x")
+    receive(queue, 1, VisibilityTimeout=0)
+    assert receive(queue) == []
+    for _ in range(2):
+        native("POST", "v1/topics/queue.failed/resend", {"all": True, "to": "queue.mails"})
+    [message] = receive(queue, 1)
+    assert message["MessageId"] == sent["MessageId"] and "DeadLetterQueueSourceArn" not in message["Attributes"], message
+
+
+def purge_behind_a_transaction():
+    native("POST", "v1/topics", {"name": "tx", "partitions": 1})
+    queue = create("tx", Topic="tx")
+    login = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN", "sasl.username": "root", "sasl.password": "root-password"}
+    producer = Producer({"bootstrap.servers": KAFKA, "transactional.id": "tx", **login})
+    producer.init_transactions(60)
+    producer.begin_transaction()
+    producer.produce("tx", "open")
+    producer.flush()
+    native("POST", "v1/topics/tx/records", {"records": [{"value": "plain"}]})
+    SQS.purge_queue(QueueUrl=queue)
+    producer.produce("tx", "later")
+    producer.commit_transaction(60)
+    assert [message["Body"] for message in receive(queue, 1)] == ["later"]
 
 
 def long_polls():
@@ -234,6 +272,6 @@ def finish():
     assert counts("held") == [0, 1, 0, None], counts("held")
 
 
-for scenario in sys.argv[2:]:
+for scenario in sys.argv[3:]:
     globals()[scenario]()
     print(json.dumps(scenario))

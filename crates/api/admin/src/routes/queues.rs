@@ -4,7 +4,7 @@ use super::aws::Arn;
 use crate::api::Api;
 use crate::middleware::authorization::Permission;
 use crate::ports::Node;
-use crate::response::{ApiResult, not_found};
+use crate::response::{ApiResult, invalid, not_found};
 use crate::route_doc::RouteDoc;
 use axum::extract::{Path, State};
 use axum::{Extension, Json};
@@ -53,6 +53,21 @@ pub fn routes() -> Api {
             describe,
             doc("Show a work queue.").response_like(row),
         )
+}
+
+/// Refuses to delete a topic that a queue needs, apart from that queue.
+pub fn check_not_of_queue(node: &Node, topic: &str) -> ApiResult<()> {
+    let name = topic.split('.').nth(1).unwrap_or_default();
+    let is_needed = Queue::find(node, name).is_some_and(|queue| {
+        let is_delay = queue.delay(node).is_some() && topic == Delay::topic(&queue.topic);
+        is_delay || (queue.has_own_topic() && topic == queue.topic)
+    });
+    if is_needed {
+        return Err(invalid(format!(
+            "topic {topic:?} belongs to the queue {name:?}: use `millstream queue delete {name}` or `millstream queue purge {name}`"
+        )));
+    }
+    Ok(())
 }
 
 impl Queue {

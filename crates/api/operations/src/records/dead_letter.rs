@@ -4,6 +4,7 @@
 //! describes this dead letter: earlier ones, and single headers with the same names, belong to the
 //! record. Anyone who can write to the topic can forge a block, so its origin is only a claim.
 
+use crate::MESSAGE_SOURCE_HEADER;
 use millstream_record::Columns;
 use serde::Serialize;
 
@@ -17,10 +18,10 @@ const SHARE_GROUP: (&str, &str) = ("__dlq.errors.topic", "__dlq.errors.");
 /// Cause and origin of a dead letter.
 #[derive(Debug, Serialize)]
 pub struct DeadLetter {
-    /// The deployment, such as `function/enrich`, or `share-group/NAME`.
+    /// The deployment, such as `function/enrich`, `share-group/NAME` or `queue/NAME`.
     by: String,
     error: String,
-    /// `None` for the dead letter of a source connector, which has a `place` instead.
+    /// `None` for the dead letter of a source connector or a queue, which has a `place` instead.
     pub origin: Option<Origin>,
     place: Option<String>,
     /// Number of headers before those of the node.
@@ -50,9 +51,25 @@ impl DeadLetter {
         self.by.strip_prefix("rule/")
     }
 
+    /// Returns the queue that the dead letter has left, if it is a message.
+    pub fn queue(&self) -> Option<&str> {
+        self.by.strip_prefix("queue/")
+    }
+
     /// Parses the headers of record `at` of `topic`. Returns `None` if it is not a dead letter.
     pub fn of(topic: &str, records: &Columns, at: usize) -> Option<Self> {
         let headers: Vec<Header<'_>> = records.headers.get(at).collect();
+        if let Some((MESSAGE_SOURCE_HEADER, Some(queue))) = headers.last().copied() {
+            let queue = String::from_utf8_lossy(queue);
+            return Some(Self {
+                by: format!("queue/{queue}"),
+                error: "the message was received maxReceiveCount times and not deleted".to_owned(),
+                origin: None,
+                place: Some(format!("queue {queue}")),
+                own_headers: headers.len() - 1,
+                is_whole: true,
+            });
+        }
         let (own_headers, (first, prefix)) =
             headers
                 .iter()

@@ -123,6 +123,8 @@ pub(super) struct Reader {
 struct Window {
     offsets: Range<i64>,
     records: Columns,
+    /// Progress of the compaction before the read. A later one may have erased records.
+    cleaned_to: Option<Offset>,
 }
 
 impl Window {
@@ -133,7 +135,8 @@ impl Window {
         offset: i64,
         bytes: usize,
     ) -> Result<(), Failure> {
-        if self.offsets.contains(&offset) {
+        let cleaned_to = log.log().cleaned_to();
+        if self.offsets.contains(&offset) && self.cleaned_to == cleaned_to {
             return Ok(());
         }
         let (batches, bounds) = log.read_committed(Offset(offset), bytes).await?;
@@ -165,6 +168,7 @@ impl Window {
         }
         self.offsets = offset..end;
         self.records = records;
+        self.cleaned_to = cleaned_to;
         Ok(())
     }
 }

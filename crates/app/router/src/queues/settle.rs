@@ -86,8 +86,8 @@ impl Call for PurgeMessages {
 
     async fn run(&self, node: &Router) -> Result<(), Failure> {
         let (open, log) = node.open_queue(&self.0).await?;
-        // Records of open transactions stay: they become messages only at their commit.
-        let end = log.bounds().last_stable;
+        // An open transaction must not keep the acknowledged records behind it.
+        let end = log.bounds().high_watermark;
         open.state.lock().remove_before(end.0);
         node.store_queue(&open).await
     }

@@ -76,6 +76,18 @@ impl Call {
         Ok(queue)
     }
 
+    /// Returns a queue whose messages the caller may take away from other workers. Read on the
+    /// queue's group would not do, because read-only users have it.
+    async fn queue_to_consume(&self, url: &str) -> Answer<Queue> {
+        let queue = self.queue(url, READ).await?;
+        let group = format!("millstream-queue-{}", queue.document.name);
+        if !self.caller.may(Right::ChangeGroup(&group)) {
+            self.node.forwarding.catch_up().await;
+            self.caller.require(Right::ChangeGroup(&group))?;
+        }
+        Ok(queue)
+    }
+
     /// Uses the request's host, because some SDKs send their requests to this URL.
     fn queue_url(&self, name: &str) -> String {
         let has_tls = self.peer.has_tls || self.header("x-forwarded-proto") == "https";

@@ -146,6 +146,11 @@ impl<'a> Planner<'a> {
         content: &Content,
     ) -> Result<&'l Origin, Refusal> {
         let unconfirmed = |reason: String| Err(Refusal::NeedsTarget(reason));
+        if let Some(queue) = letter.queue() {
+            return unconfirmed(format!(
+                "the dead letter is a message of the queue {queue:?}, whose own topic is queue.{queue}"
+            ));
+        }
         let Some(origin) = &letter.origin else {
             return unconfirmed(
                 "the dead letter is the input of a source, not a record of a topic".into(),

@@ -90,11 +90,13 @@ impl GivenAttribute {
 }
 
 impl Attribute {
-    /// Bytes that are no text become binary, whatever the type says.
+    /// Any writer of the topic can name a type, so it counts only if it is valid for the value.
     fn of(value: &[u8], data_type: Option<&str>) -> Self {
         let data_type = match data_type.unwrap_or(STRING) {
-            named if named.starts_with(BINARY) || as_text(value).is_some() => named,
-            _ => BINARY,
+            named if named.starts_with(BINARY) => named,
+            _ if as_text(value).is_none() => BINARY,
+            named if matches!(named.split('.').next(), Some("Number" | STRING)) => named,
+            _ => STRING,
         };
         Self {
             data_type: data_type.to_owned(),
@@ -130,7 +132,7 @@ impl Content {
             );
         };
         for (name, value) in records.headers.get(at) {
-            if !name.starts_with(OWN_PREFIX) {
+            if !name.is_empty() && !name.starts_with(OWN_PREFIX) {
                 add(name, value.unwrap_or_default());
             }
         }
@@ -142,7 +144,12 @@ impl Content {
             let body = "null".to_owned();
             return Self { body, attributes };
         };
-        let value = decoder.readable_value(stored);
+        let mut value = decoder.readable_value(stored);
+        if *value != *stored && as_text(&value).is_none() {
+            // JSON allows two characters that SQS does not.
+            let json = String::from_utf8_lossy(&value).replace('\u{FFFE}', "\\ufffe");
+            value = json.replace('\u{FFFF}', "\\uffff").into_bytes().into();
+        }
         let body = match as_text(&value) {
             Some(text) => text.to_owned(),
             None => {
@@ -300,6 +307,21 @@ mod tests {
                 "{name} {data_type}"
             );
         }
+    }
+
+    #[test]
+    fn headers_of_other_writers_give_valid_attributes() {
+        let headers = [
+            ("", "x"),
+            ("a", "1"),
+            ("millstream.message.type.a", "Bogus"),
+        ];
+        let headers = headers.map(|(name, value)| (name.to_owned(), value.as_bytes().to_vec()));
+        let expected = parsed(json!({"a": {"DataType": "String", "StringValue": "1"}}));
+        assert_eq!(
+            content(None, Some(b"x"), &headers).attributes,
+            expected.unwrap()
+        );
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use super::super::Arn;
 use super::message::{self, Content, GROUP_HEADER, SENDER_HEADER, TRACE_HEADER};
 use super::settle::handle_of;
-use super::{Answer, AwsError, Call, READ, VISIBILITY_SECONDS, WAIT_SECONDS, within};
+use super::{Answer, AwsError, Call, VISIBILITY_SECONDS, WAIT_SECONDS, within};
 use crate::routes::queues::Queue;
 use millstream_access::Transfer;
 use millstream_bus::envelope::ACCOUNT;
@@ -34,7 +34,7 @@ struct ReceiveMessage {
 impl Call {
     pub(super) async fn receive_message(&self) -> Answer {
         let input: ReceiveMessage = self.input()?;
-        let mut queue = self.queue(&input.queue_url, READ).await?;
+        let mut queue = self.queue_to_consume(&input.queue_url).await?;
         let wait = within("WaitTimeSeconds", input.wait_time_seconds, WAIT_SECONDS)?;
         let wait = Duration::from_secs(wait.unwrap_or(queue.document.spec.wait_seconds).into());
         let clock = &self.node.runtime.clock;
@@ -71,7 +71,7 @@ impl Call {
                 return Ok(json!({}));
             }
             self.caller.require_not_revoked()?;
-            queue = self.queue(&input.queue_url, READ).await?;
+            queue = self.queue_to_consume(&input.queue_url).await?;
         }
     }
 

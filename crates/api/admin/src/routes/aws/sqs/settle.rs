@@ -2,7 +2,7 @@
 
 use super::batch::{self, Batch};
 use super::error::{INVALID_RECEIPT, missing};
-use super::{Answer, AwsError, Call, READ, VISIBILITY_SECONDS, within};
+use super::{Answer, AwsError, Call, VISIBILITY_SECONDS, within};
 use crate::routes::queues::Queue;
 use millstream_bus::WorkQueue;
 use millstream_operations::{Receipt, Settle, Settled};
@@ -47,7 +47,7 @@ pub fn handle_of(queue: &WorkQueue, receipt: Receipt) -> String {
 impl Call {
     pub(super) async fn settle_one(&self, change: Change) -> Answer {
         let entry: Entry = self.input()?;
-        let queue = self.queue(&entry.queue_url, READ).await?;
+        let queue = self.queue_to_consume(&entry.queue_url).await?;
         let entries = [entry];
         match self.settle(&queue, &entries, change).await?.pop() {
             Some(Err(error)) if error.code != INVALID_RECEIPT => Err(error),
@@ -61,7 +61,7 @@ impl Call {
 
     pub(super) async fn settle_batch(&self, operation: &str, change: Change) -> Answer {
         let Batch::<Entry> { queue_url, entries } = self.input()?;
-        let queue = self.queue(&queue_url, READ).await?;
+        let queue = self.queue_to_consume(&queue_url).await?;
         let ids: Vec<&str> = entries.iter().map(|entry| entry.id.as_str()).collect();
         batch::check_ids(operation, &ids)?;
         let results = self.settle(&queue, &entries, change).await?;
