@@ -15,8 +15,9 @@ from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 bootstrap, topic, wanted = sys.argv[1], sys.argv[2], int(sys.argv[3])
 PARTITIONS = 3
 DELAY_MS_MAX = 1000
-# Every fourth record is cancelled, and is due this much later.
+# Every fourth record is cancelled, and is due at least this much later.
 CANCEL_MS = 2500
+TRANSACTION_RECORDS = 400
 due = {}
 # The records that must arrive, and those that may.
 required, allowed = set(), set()
@@ -93,12 +94,17 @@ threading.Thread(target=consume, daemon=True).start()
 threading.Thread(target=lambda: (sys.stdin.read(), has_ended.set()), daemon=True).start()
 producer = connect()
 previous = []
+last_ms = 0
 while not has_ended.is_set() or len(required) < wanted:
     counts["transactions"] += 1
-    times = [now() + random.randrange(DELAY_MS_MAX) + CANCEL_MS * (index % 4 == 1) for index in range(100)]
+    began = now()
+    # On a busy machine a transaction takes seconds.
+    cancel_ms = min(max(CANCEL_MS, 3 * last_ms), 15_000)
+    times = [began + random.randrange(DELAY_MS_MAX) + cancel_ms * (index % 4 == 1) for index in range(TRANSACTION_RECORDS)]
     previous, _ = write(times, [number for number in previous if number % 4 == 1], counts["transactions"] % 5 > 0)
+    last_ms = now() - began
     print(json.dumps({"now": now(), "arrived": len(arrivals)}), flush=True)
-    has_ended.wait(0.1)
+    has_ended.wait(0.2)
 # These are the last records of each partition.
 while not write([max(due.values()) + 1] * 50, [], True)[1]:
     pass

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 /// With 30 kills, at least 100,000 records arrive.
 const RECORDS_PER_KILL: u64 = 3_400;
-/// Longer than the longest delay of `delay_load.py`.
+/// Longer than the longest delay of `delay_load.py`, unless the machine is busy.
 const PAUSE_MS: u64 = 3_600;
 
 fn row(node: &Node) -> Value {

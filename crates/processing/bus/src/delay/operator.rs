@@ -420,6 +420,6 @@ fn size(record: &[u8]) -> u64 {
 }
 
 fn until_resumed(mut error: Error) -> Error {
-    error.message += ". The records keep waiting until you resume the delay";
+    error.message += ". The records keep waiting until you resume the delay. `millstream delay delete --force` drops them, and so does `millstream queue create` for the delay of a queue";
     error
 }

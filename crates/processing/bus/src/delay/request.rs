@@ -26,16 +26,16 @@ pub enum Request<'a> {
 }
 
 impl<'a> Request<'a> {
-    /// Parses record `index`, which was appended at this time. Of a repeated header the last counts.
-    /// The error is the reason for a dead letter.
+    /// Parses record `index`, which was appended at this time. The error is the reason for a
+    /// dead letter.
     pub fn parse(records: &'a Columns, index: usize, appended: i64) -> Result<Self, String> {
         let [mut at, mut after, mut id]: [Option<&[u8]>; 3] = [None; 3];
         for (name, value) in records.headers.get(index) {
-            let value = Some(value.unwrap_or_default());
-            match name {
-                Delay::AT => at = value,
-                Delay::AFTER => after = value,
-                Delay::ID => id = value,
+            let value = value.unwrap_or_default();
+            let known = match name {
+                Delay::AT => &mut at,
+                Delay::AFTER => &mut after,
+                Delay::ID => &mut id,
                 _ if name.starts_with(PREFIX) => {
                     return Err(format!(
                         "the header {name:.100} is unknown: expected {}, {} or {}",
@@ -44,7 +44,10 @@ impl<'a> Request<'a> {
                         Delay::ID
                     ));
                 }
-                _ => {}
+                _ => continue,
+            };
+            if known.replace(value).is_some_and(|other| other != value) {
+                return Err(format!("the header {name} has two values: set it once"));
             }
         }
         if id.is_some_and(|id| !(1..=ID_BYTES_MAX).contains(&id.len())) {
@@ -146,7 +149,7 @@ mod tests {
         for (value, headers, expected) in [
             (Some("v"), "", deliver(i64::MIN)),
             (Some("v"), "after=0", deliver(NOW)),
-            (Some("v"), "after=1 after=1500", deliver(NOW + 1500)),
+            (Some("v"), "after=1500 after=1500", deliver(NOW + 1500)),
             (Some("v"), "at=1800000000007", deliver(NOW + 7)),
             (Some("v"), "at=0", deliver(0)),
             (
@@ -177,6 +180,7 @@ mod tests {
             (Some("v"), "after=9223372036854775807", "at most 10 years"),
             (Some("v"), "after=99999999999999999999", "at most 10 years"),
             (Some("v"), "after=1 at=1", "both"),
+            (Some("v"), "after=9 after=1", "two values"),
             (Some("v"), "in=1", "unknown"),
             (Some("v"), "id=", "1 to 1024 bytes"),
             (None, "", "a key cancels nothing"),

@@ -135,7 +135,7 @@ fn interval(rate: &str) -> Option<i64> {
 /// Parses a local time. If it occurs twice, the first one counts.
 fn instant(time: &str, zone: Tz) -> Result<i64, String> {
     let local = NaiveDateTime::parse_from_str(time, "%Y-%m-%dT%H:%M:%S").map_err(|_| {
-        "the time needs a date and seconds, and the time zone is a separate option".to_owned()
+        "it needs a date that exists and a time with seconds; the time zone is a separate option".to_owned()
     })?;
     let first = zone.from_local_datetime(&local).earliest();
     let first = first.ok_or_else(|| format!("{local} does not occur in {zone}"))?;
