@@ -2,6 +2,7 @@
 
 use super::Pipeline;
 use millstream_connect::Severity;
+use millstream_connect::testing::merged;
 use millstream_connector_database::testing::Database;
 use millstream_task::State;
 use serde_json::json;
@@ -125,7 +126,10 @@ async fn every_login_method_works_over_tls() {
     let port = server.port();
     let settings = |user: &str, host: &str, query: &str| json!({"url": format!("postgres://{user}:pw@{host}:{port}/tls?{query}")});
     let verified = format!("sslmode=verify-full&sslrootcert={certificate}");
+    let tls = json!({"tls": {"ca_file": certificate}});
+    let with_tls = |host: &str| merged(settings("scram", host, ""), tls.clone());
     for (id, settings) in [
+        with_tls("localhost"),
         settings("plain", "127.0.0.1", ""),
         settings(
             "old",
@@ -146,14 +150,6 @@ async fn every_login_method_works_over_tls() {
         pipeline.sql(&format!("INSERT INTO t VALUES ({id})"));
         pipeline.until_equal("t").await;
     }
-    let with_tls = |host: &str| {
-        let mut settings = settings("scram", host, "");
-        settings["tls"] = json!({"ca_file": certificate});
-        settings
-    };
-    pipeline.deploy(with_tls("localhost")).await;
-    pipeline.sql("INSERT INTO t VALUES (100)");
-    pipeline.until_equal("t").await;
     for (settings, part) in [
         (with_tls("127.0.0.1"), "alternative names"),
         (
