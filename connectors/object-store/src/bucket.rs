@@ -3,12 +3,13 @@
 use millstream_aws::{S3Settings, without_credentials};
 use millstream_connect::{LocalPath, OperatorError, Problem};
 use millstream_types::{ErrorKind, with_causes};
-use object_store::ObjectStore;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
+use object_store::{GetOptions, GetResult, GetResultPayload, ObjectStore};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::collections::BTreeMap;
+use std::os::fd::AsRawFd;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -19,6 +20,8 @@ pub(crate) const SECRET_FIELDS: &[&str] = &[
     "azure_account_key",
     "azure_sas_token",
 ];
+
+const LEADS_OUT: &str = "a symbolic link leads out of the folder in `url`";
 
 /// Place of the objects, with the credentials for it.
 #[derive(Clone, Deserialize, JsonSchema)]
@@ -62,6 +65,8 @@ pub(crate) enum Location {
 pub(crate) struct Bucket {
     pub store: Arc<dyn ObjectStore>,
     pub location: Location,
+    /// The folder without symbolic links. The client follows links out of it.
+    root: Option<PathBuf>,
 }
 
 impl Address {
@@ -69,7 +74,8 @@ impl Address {
     pub(crate) fn problems(&self) -> Vec<Problem> {
         let problem = |field: &str, expected: &str| Problem {
             field: format!("settings.{field}"),
-            value: (field == "url").then(|| format!("{:?}", self.url)),
+            // A malformed URL has no part that could be masked as its password.
+            value: (field == "url" && !self.url.contains('@')).then(|| format!("{:?}", self.url)),
             expected: expected.to_owned(),
         };
         let location = match Location::parse(&self.url) {
@@ -222,7 +228,51 @@ impl Bucket {
                 bucket
             }
         };
-        Ok(Self { store, location })
+        let root = match &location {
+            Location::Folder(folder) => {
+                Some(folder.canonicalize().unwrap_or_else(|_| folder.clone()))
+            }
+            Location::Bucket { .. } => None,
+        };
+        Ok(Self {
+            store,
+            location,
+            root,
+        })
+    }
+
+    /// Opens an object. A file outside the folder is denied.
+    pub async fn get(&self, path: &Path, options: GetOptions) -> object_store::Result<GetResult> {
+        let result = self.store.get_opts(path, options).await?;
+        if let GetResultPayload::File(file, name) = &result.payload {
+            // Linux names the file that is open, even if a link has changed since.
+            let real = std::fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd()));
+            self.require_inside(path, real.or_else(|_| name.canonicalize()).ok())?;
+        }
+        Ok(result)
+    }
+
+    /// Denies the path of a new object if it leads out of the folder.
+    pub fn check_new(&self, path: &Path) -> object_store::Result<()> {
+        let Some(root) = &self.root else {
+            return Ok(());
+        };
+        let name: &str = path.as_ref();
+        let file = root.join(name);
+        // The client creates missing folders, also the root.
+        let mut places = file.ancestors().take_while(|it| it.starts_with(root));
+        let real = places.find_map(|place| place.canonicalize().ok());
+        self.require_inside(path, real.or_else(|| Some(root.clone())))
+    }
+
+    fn require_inside(&self, path: &Path, real: Option<PathBuf>) -> object_store::Result<()> {
+        match (&self.root, real) {
+            (Some(root), Some(real)) if real.starts_with(root) => Ok(()),
+            _ => Err(object_store::Error::PermissionDenied {
+                path: path.to_string(),
+                source: LEADS_OUT.into(),
+            }),
+        }
     }
 
     pub fn url_of(&self, path: &Path) -> String {
@@ -248,6 +298,10 @@ pub(crate) fn explain(what: &str, error: &object_store::Error) -> OperatorError 
     // The client reports the status of a listing only in its message.
     let has = |words: &[&str]| words.iter().any(|word| cause.contains(word));
     let (kind, next) = match error {
+        _ if has(&[LEADS_OUT]) => (
+            ErrorKind::Unauthorized,
+            "remove the link, or put the file or folder itself in its place, then resume",
+        ),
         Store::PermissionDenied { .. } | Store::Unauthenticated { .. } => (
             ErrorKind::Unauthorized,
             "check the keys and the bucket's policy, then resume",
@@ -303,6 +357,27 @@ mod tests {
         ] {
             assert!(Location::parse(url).is_err(), "{url}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_link_cannot_lead_out_of_the_folder() {
+        let outside = tempfile::TempDir::new().unwrap();
+        let folder = outside.path().join("in");
+        std::fs::create_dir(&folder).unwrap();
+        std::fs::write(outside.path().join("secret"), "1").unwrap();
+        std::fs::write(folder.join("own"), "2").unwrap();
+        for (target, link) in [("../secret", "file"), ("..", "up"), ("own", "alias")] {
+            std::os::unix::fs::symlink(target, folder.join(link)).unwrap();
+        }
+        let settings = json!({"url": format!("file://{}", folder.display())});
+        let bucket = Bucket::open(&Address::deserialize(settings).unwrap()).unwrap();
+        for (name, is_inside) in [("alias", true), ("file", false), ("up/secret", false)] {
+            let result = bucket.get(&Path::from(name), GetOptions::default()).await;
+            assert_eq!(result.is_ok(), is_inside, "{name}");
+        }
+        assert!(bucket.check_new(&Path::from("new/a")).is_ok());
+        let error = bucket.check_new(&Path::from("up/new/a")).unwrap_err();
+        assert!(explain("", &error).message.contains("remove the link"));
     }
 
     #[test]

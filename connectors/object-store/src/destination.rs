@@ -9,13 +9,12 @@ use millstream_connect::OperatorError;
 use millstream_runtime::{Disk, OpenMode};
 use millstream_types::ErrorKind;
 use object_store::path::{Path, PathPart};
-use object_store::{ObjectStore, ObjectStoreExt, PutMode, PutOptions, PutPayload};
+use object_store::{GetOptions, PutMode, PutOptions, PutPayload};
 use std::sync::Arc;
 
 /// An open destination.
 pub(crate) struct Destination {
-    store: Arc<dyn ObjectStore>,
-    location: Location,
+    bucket: Bucket,
     disk: Arc<dyn Disk>,
 }
 
@@ -28,12 +27,8 @@ impl Destination {
                 OperatorError::new(ErrorKind::Unavailable, message)
             })?;
         }
-        let Bucket { store, location } = Bucket::open(address)?;
-        Ok(Self {
-            store,
-            location,
-            disk,
-        })
+        let bucket = Bucket::open(address)?;
+        Ok(Self { bucket, disk })
     }
 
     /// Checks that the objects can be listed. A test of writing would leave an object there.
@@ -67,16 +62,17 @@ impl Destination {
             mode: PutMode::Create,
             ..PutOptions::default()
         };
-        let existing = match self
-            .store
-            .put_opts(&path, PutPayload::from_bytes(content), options)
-            .await
-        {
+        let put = async {
+            self.bucket.check_new(&path)?;
+            let payload = PutPayload::from_bytes(content);
+            self.bucket.store.put_opts(&path, payload, options).await
+        };
+        let existing = match put.await {
             Ok(_) => None,
             Err(object_store::Error::AlreadyExists { .. }) => Some(self.read(folder, name).await?),
             Err(error) => {
                 return Err(explain(
-                    &format!("could not write {path} to {}", self.location),
+                    &format!("could not write {path} to {}", self.bucket.location),
                     &error,
                 ));
             }
@@ -88,10 +84,13 @@ impl Destination {
     /// Reads an object.
     pub async fn read(&self, folder: &str, name: &str) -> Result<Bytes, OperatorError> {
         let path = self.path(folder, name);
-        let read = async { self.store.get(&path).await?.bytes().await };
+        let read = async {
+            let object = self.bucket.get(&path, GetOptions::default()).await?;
+            object.bytes().await
+        };
         read.await.map_err(|error| {
             explain(
-                &format!("could not read {path} from {}", self.location),
+                &format!("could not read {path} from {}", self.bucket.location),
                 &error,
             )
         })
@@ -109,6 +108,7 @@ impl Destination {
         let of_partition = format!("{partition}-");
         let folder_path = self.path(folder, "");
         let listed: Vec<_> = self
+            .bucket
             .store
             .list_with_offset(Some(&folder_path), &self.path(folder, &begin))
             .try_take_while(|object| {
@@ -118,14 +118,14 @@ impl Destination {
                     .location
                     .filename()
                     .is_some_and(|name| name.starts_with(&of_partition));
-                let go_on = ours || matches!(self.location, Location::Folder(_));
+                let go_on = ours || matches!(self.bucket.location, Location::Folder(_));
                 async move { Ok(go_on) }
             })
             .try_collect()
             .await
             .map_err(|error| {
                 explain(
-                    &format!("could not list {folder_path} in {}", self.location),
+                    &format!("could not list {folder_path} in {}", self.bucket.location),
                     &error,
                 )
             })?;
@@ -142,7 +142,7 @@ impl Destination {
     }
 
     fn path(&self, folder: &str, name: &str) -> Path {
-        let prefix = self.location.prefix();
+        let prefix = self.bucket.location.prefix();
         let parts = folder
             .split('/')
             .chain([name])
@@ -152,7 +152,7 @@ impl Destination {
 
     /// Syncs a file and its folder to disk, because its offsets are committed next.
     async fn sync(&self, folder: &str, name: &str) -> Result<(), OperatorError> {
-        let Location::Folder(root) = &self.location else {
+        let Location::Folder(root) = &self.bucket.location else {
             return Ok(());
         };
         // The store percent-encodes some characters of a name.

@@ -40,7 +40,7 @@ impl Listed {
             range: Some(range.into()),
             ..GetOptions::default()
         };
-        let result = bucket.store.get_opts(&self.path, options).await?;
+        let result = bucket.get(&self.path, options).await?;
         // Some stores ignore `If-Match`, and Azure lists ETags without their quotes.
         let is_same = |etag: &str| etag.trim_matches('"') == self.etag.trim_matches('"');
         if result.meta.size != self.bytes || !result.meta.e_tag.as_deref().is_none_or(is_same) {
