@@ -97,7 +97,7 @@ impl Settings {
 
     /// Parses `url`. The error says what was expected.
     pub(crate) fn address(&self) -> Result<Address, &'static str> {
-        const FORM: &str = "mqtt://HOST:PORT or mqtts://HOST:PORT, with USER@ before the host for a login; WebSockets are not supported";
+        const FORM: &str = "mqtt://HOST:PORT or mqtts://HOST:PORT, with USER@ before the host for a login, and / ? # in a password as %2F %3F %23; WebSockets are not supported";
         let url = Url::parse(&self.url).map_err(|_| FORM)?;
         let (is_encrypted, default_port) = match url.scheme() {
             "mqtt" => (false, 1883),

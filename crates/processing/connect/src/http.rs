@@ -135,10 +135,19 @@ impl Endpoint<'_> {
     fn parse_url(&self) -> Result<Url, Problem> {
         let wrong = |expected: String| Problem {
             field: "settings.url".to_owned(),
-            value: Some(format!("{:?}", self.url)),
+            // A malformed URL has no part that could be masked as its password.
+            value: (!self.url.contains('@')).then(|| format!("{:?}", self.url)),
             expected,
         };
-        let mut url = Url::parse(self.url).map_err(|error| wrong(format!("a URL ({error})")))?;
+        let malformed = |reason: &str| {
+            wrong(format!(
+                "a URL ({reason}); write / ? # in a password as %2F %3F %23"
+            ))
+        };
+        let mut url = Url::parse(self.url).map_err(|error| malformed(&error.to_string()))?;
+        if url.fragment().is_some_and(|rest| rest.contains('@')) {
+            return Err(malformed("it has @ after #"));
+        }
         if !matches!(url.scheme(), "http" | "https") {
             let expected = "a URL that begins with http:// or https://";
             return Err(wrong(expected.to_owned()));
