@@ -178,13 +178,16 @@ impl Capture {
         })
     }
 
-    /// Returns whether the catalog describes the table's columns as the log does.
+    /// Returns whether the catalog describes the table's columns and key as the log does.
     pub fn has_columns_of(&self, logged: &Table) -> bool {
+        let key =
+            |table: &Table| BTreeSet::from_iter(table.key_columns().map(|it| it.name.clone()));
         self.catalog.as_ref().is_some_and(|catalog| {
+            let has_key = key(&catalog.table) == key(logged);
             let logged = logged.columns.iter().filter(|column| !column.is_left_out);
             let columns = catalog.table.columns.iter();
             let columns = columns.map(|it| (&it.name, &it.kind, &it.native));
-            columns.eq(logged.map(|it| (&it.name, &it.kind, &it.native)))
+            has_key && columns.eq(logged.map(|it| (&it.name, &it.kind, &it.native)))
         })
     }
 

@@ -136,3 +136,14 @@ async fn children_rewrites_and_replaced_keys_warn_until_they_are_accepted() {
     assert_eq!(pipeline.progress().warnings.len(), 1);
     assert_eq!(pipeline.records("t").len(), 1);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn no_record_has_a_key_that_the_registry_refuses() {
+    let setup = "CREATE TABLE t (id int PRIMARY KEY, x int NOT NULL); INSERT INTO t VALUES (1, 2)";
+    let pipeline = Pipeline::new("rekeyed", setup);
+    pipeline.start(json!({})).await;
+    pipeline.until_equal("t").await;
+    pipeline.sql("ALTER TABLE t DROP CONSTRAINT t_pkey, ADD PRIMARY KEY (x); UPDATE t SET id = 3");
+    pipeline.until_held(&["cannot be registered"]).await;
+    assert_eq!(pipeline.records("t").len(), 1);
+}

@@ -415,6 +415,9 @@ fn author(stored: &Deployment) -> Option<&str> {
 }
 
 fn row(stored: &Deployment, status: &DeploymentStatus) -> Value {
+    let mut warnings = status.task_warnings();
+    let of_source = status.progress.iter().flat_map(|it| &it.warnings);
+    warnings.extend(of_source.map(String::as_str));
     json!({
         "name": status.key.name, "state": status.state, "generation": status.generation, "tasks": status.tasks.len(),
         "inputs": status.inputs, "outputs": status.outputs, "dead_letter_topic": status.dead_letter_topic,
@@ -422,7 +425,7 @@ fn row(stored: &Deployment, status: &DeploymentStatus) -> Value {
         "lag": status.lag.as_ref().map(|lag| lag.amount), "lag_estimated": status.lag_estimated,
         "error": status.error.as_ref().map(|error| &error.message),
         "progress": status.progress, "node": status.node,
-        "author": author(stored), "pause_reason": stored.pause_reason, "warnings": status.task_warnings(),
+        "author": author(stored), "pause_reason": stored.pause_reason, "warnings": warnings,
     })
 }
 
