@@ -8,7 +8,7 @@
 use crate::context::Context;
 use crate::input::tombstones::TombstoneWatch;
 use crate::source::positions::Positions;
-use crate::{CommittedOffset, DeploymentKey, Error, TopicView};
+use crate::{CommittedOffset, DeploymentKey, Error, Report, TopicView};
 use millstream_types::internal_topics::SOURCE_POSITIONS_TOPIC;
 use millstream_types::{ErrorKind, TopicPartition};
 use serde::Serialize;
@@ -34,6 +34,11 @@ impl Note<'_> {
 
     pub fn is_fact(name: &str) -> bool {
         name.split('/').nth(1) == Some("fact")
+    }
+
+    pub fn outlasts_reset(name: &str) -> bool {
+        let fact = name.split_once("/fact/");
+        fact.is_some_and(|(_, fact)| fact.starts_with(Report::LASTING))
     }
 
     pub fn is_warnings(name: &str) -> bool {

@@ -4,7 +4,7 @@
 
 use super::document::Documents;
 use super::key::{Key, KeyForm};
-use super::{Reader, Record, RecordSchema, Row, Rows, SCHEMA_DELAY_MAX};
+use super::{Reader, Record, Row, Rows, SCHEMA_DELAY_MAX};
 use crate::{ErrorPolicy, Failure, Operator, OperatorError, Outcome, Report, SinkContext};
 use async_trait::async_trait;
 use millstream_record::Columns;
@@ -132,7 +132,11 @@ impl Operator for RowWriter {
                 report.store_fact(TOPIC_FACT, self.topic_id.clone()).await?;
             }
         }
-        self.target.start_at(committed).await
+        let start = self.target.start_at(committed).await?;
+        if let Some(report) = &self.report {
+            report.recovered();
+        }
+        Ok(start)
     }
 
     async fn process(&mut self, input: &Columns) -> Result<Outcome, OperatorError> {
@@ -257,7 +261,8 @@ impl RowWriter {
     ) -> Result<(), OperatorError> {
         if learned(self.form.clone(), rows, &keys) != self.form {
             let _guard = self.learning.0.lock().await;
-            let fact = format!("form of the keys of {}", self.topic_id);
+            // The target keeps its rows in a reset, so their ids must not change.
+            let fact = format!("{}form of the keys of {}", Report::LASTING, self.topic_id);
             let mut stored = self.form.clone();
             if let Some(report) = &self.report {
                 stored = report.load_fact(&fact).await?.unwrap_or(stored);
@@ -272,13 +277,13 @@ impl RowWriter {
         for (row, key) in rows.iter_mut().zip(keys) {
             let Some(key) = key else { continue };
             let short = self.form.id(&key);
-            has_others |= short.is_none();
+            has_others |= short.is_none() && row.document.is_some() && !is_former(row, &key);
             row.id = short.unwrap_or_else(|| format!("%{}", key.json));
             row.key = key.json;
         }
         if let Some(report) = self.report.as_ref().filter(|_| has_others) {
             report.warn(format!(
-                "the keys of topic {} differ in their fields or types. Only one form has short ids, and the others have `%` and the whole key. If the key has changed for good, empty the target and run `millstream connector reset {} --to earliest`",
+                "the keys of topic {} differ in their fields or types. Only one form has short ids, and the others have `%` and the whole key. If the key has changed for good and you want short ids, run `millstream connector delete {}`, empty the target, and create the connector again",
                 self.topic, self.connector
             )).await?;
         }
@@ -290,14 +295,18 @@ impl RowWriter {
 fn learned(mut form: KeyForm, rows: &[Row], keys: &[Option<Key>]) -> KeyForm {
     for (row, key) in rows.iter().zip(keys) {
         let Some(key) = key else { continue };
-        let is_former = |schema: &RecordSchema| {
-            schema.is_of_source() && !key.has_names(schema.fields.iter().map(|field| &field.name))
-        };
-        if form.is_known() || !row.key_schema.as_deref().is_some_and(is_former) {
+        if form.is_known() || !is_former(row, key) {
             form.learn(key);
         }
     }
     form
+}
+
+/// Returns whether the source of the topic has replaced this key, and so deletes its row.
+fn is_former(row: &Row, key: &Key) -> bool {
+    row.key_schema.as_deref().is_some_and(|schema| {
+        schema.is_of_source() && !key.has_names(schema.fields.iter().map(|field| &field.name))
+    })
 }
 
 /// Writes the last change of each id. If the target refuses it, the change before it is written, as

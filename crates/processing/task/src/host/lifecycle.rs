@@ -324,7 +324,8 @@ impl Host {
             // Offsets in a sink's target have priority over those of the group.
             self.kind(key.kind)?.release(&current).await?;
             let watch = Note::Tombstones(partition).name(topic);
-            let is_outdated = |name: &str| name == watch || Note::is_fact(name);
+            let is_outdated =
+                |name: &str| name == watch || (Note::is_fact(name) && !Note::outlasts_reset(name));
             entry.notes().forget(is_outdated).await?;
             entry.notes().watch_from(&inputs, &offsets).await
         })
@@ -394,7 +395,8 @@ impl Host {
             }
             // Offsets in a sink's target have priority, so the reset takes effect with this call.
             kind.release(&current).await?;
-            entry.notes().forget(|_| true).await?;
+            let is_outdated = |name: &str| !Note::outlasts_reset(name);
+            entry.notes().forget(is_outdated).await?;
             entry.notes().watch_from(&watched, &offsets).await
         })
         .await

@@ -24,6 +24,9 @@ pub struct Report {
 }
 
 impl Report {
+    /// Start of the names of facts that outlast a reset.
+    pub const LASTING: &'static str = "lasting ";
+
     /// Reports a failed attempt that the operator will retry. The status shows the error until
     /// [`Self::recovered`].
     pub fn retrying(&self, error: OperatorError) {
