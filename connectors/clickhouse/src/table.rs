@@ -3,6 +3,7 @@
 use crate::values::{Type, type_for};
 use millstream_connect::changes::ColumnType;
 use millstream_connect::{Row, RowField, target_name};
+use millstream_types::TimestampMs;
 use serde::Deserialize;
 use serde_json::Value;
 use std::collections::HashMap;
@@ -11,7 +12,7 @@ use std::fmt;
 const ID: &str = "_row_id";
 pub(crate) const VERSION: &str = "_row_version";
 const DELETED: &str = "_row_deleted";
-/// Comment of the tables that the sink creates.
+/// Start of the comment of the tables that the sink creates.
 const OWN: &str = "created by Millstream";
 /// Names that no field can have: the sink's own, and those that ClickHouse refuses.
 const RESERVED: [&str; 7] = [
@@ -44,6 +45,7 @@ struct Description {
 }
 
 pub(crate) struct Table {
+    /// The UUID. Only Atomic databases have one; in others the name and the comment stand for it.
     pub id: String,
     name: TableName,
     is_own: bool,
@@ -61,6 +63,8 @@ struct Column {
     kind: Type,
     /// Set if ClickHouse would make up a value for a row without this field.
     is_required: bool,
+    /// Set if a schema says that the strings of this field are numbers.
+    has_numbers: bool,
 }
 
 /// Facts that apply to all rows of an insert.
@@ -99,16 +103,17 @@ impl TableName {
             None => "currentDatabase()".to_owned(),
         };
         format!(
-            "SELECT toString(uuid) AS id, comment, engine_full, sorting_key, (SELECT groupArray([name, type, default_kind]) FROM system.columns WHERE database = {database} AND table = {name}) AS columns FROM system.tables WHERE database = {database} AND name = {name} FORMAT JSONEachRow"
+            "SELECT if(empty(uuid), concat(database, '.', name, ' ', comment), toString(uuid)) AS id, comment, engine_full, sorting_key, (SELECT groupArray([name, type, default_kind]) FROM system.columns WHERE database = {database} AND table = {name}) AS columns FROM system.tables WHERE database = {database} AND name = {name} FORMAT JSONEachRow"
         )
     }
 
-    pub fn create_statement(&self, fields: &[RowField]) -> String {
+    pub fn create_statement(&self, fields: &[RowField], now: TimestampMs) -> String {
         let columns = definitions(fields.iter()).take(COLUMNS_MAX);
         format!(
-            "CREATE TABLE IF NOT EXISTS {} ({}{ID} String, {VERSION} UInt64, {DELETED} UInt8) ENGINE = ReplacingMergeTree({VERSION}, {DELETED}) ORDER BY {ID} COMMENT '{OWN}'",
+            "CREATE TABLE IF NOT EXISTS {} ({}{ID} String, {VERSION} UInt64, {DELETED} UInt8) ENGINE = ReplacingMergeTree({VERSION}, {DELETED}) ORDER BY {ID} COMMENT '{OWN} at {}'",
             self.quoted(),
-            String::from_iter(columns.map(|column| column + ", "))
+            String::from_iter(columns.map(|column| column + ", ")),
+            now.0
         )
     }
 }
@@ -130,6 +135,7 @@ impl Table {
             Column {
                 label: Value::from(name.as_str()).to_string(),
                 is_required: default.is_empty() && !matches!(kind, Type::Nullable(_)),
+                has_numbers: false,
                 name,
                 sql_type,
                 kind,
@@ -138,7 +144,7 @@ impl Table {
         let columns = Vec::from_iter(description.columns.into_iter().map(column));
         Some(Self {
             id: description.id,
-            is_own: description.comment == OWN,
+            is_own: description.comment.starts_with(OWN),
             name: name.clone(),
             engine: description.engine_full,
             sorting_key: description.sorting_key,
@@ -203,13 +209,15 @@ impl Table {
         ))
     }
 
-    /// Lets the text columns of declared JSON fields keep the quotes of a JSON string.
-    pub fn keep_documents(&mut self, fields: &[RowField]) {
-        for field in fields
-            .iter()
-            .filter(|it| it.is_declared && it.kind == ColumnType::Json)
-        {
-            if let Some(&at) = self.positions.get(&field.name) {
+    /// Takes over the meaning that a schema gives to JSON strings: a number, or a document that
+    /// keeps its quotes.
+    pub fn declare(&mut self, fields: &[RowField]) {
+        for field in fields.iter().filter(|field| field.is_declared) {
+            let Some(&at) = self.positions.get(&field.name) else {
+                continue;
+            };
+            self.columns[at].has_numbers = field.kind.is_number();
+            if field.kind == ColumnType::Json {
                 self.columns[at].kind.keep_quotes();
             }
         }
@@ -263,7 +271,7 @@ impl Table {
             };
             line.extend((line.len() > 1).then_some(','));
             line.extend([column.label.as_str(), ":"]);
-            let written = column.kind.write(json, &mut line);
+            let written = column.write_as(&column.kind, json, &mut line);
             written
                 .map_err(|expected| self.misfit(column, (Some(json), expected.as_str()), batch))?;
         }
@@ -280,7 +288,11 @@ impl Table {
         let wider = match json.filter(|json| *json != "null") {
             Some(json) => {
                 let field = batch.fields.iter().find(|field| field.name == *name);
-                let holds = |sql: &String| Type::parse(sql).write(json, &mut String::new()).is_ok();
+                let holds = |sql: &String| {
+                    column
+                        .write_as(&Type::parse(sql), json, &mut String::new())
+                        .is_ok()
+                };
                 field.map(|field| type_for(&field.kind)).filter(holds)
             }
             None if matches!(column.kind, Type::Array(_) | Type::Map(_) | Type::Text) => None,
@@ -294,6 +306,16 @@ impl Table {
             quote(name, '`'),
             wider.as_deref().unwrap_or("String")
         )
+    }
+}
+
+impl Column {
+    fn write_as(&self, kind: &Type, json: &str, out: &mut String) -> Result<(), String> {
+        let is_text = json.starts_with('"') && !self.has_numbers;
+        if is_text && !kind.keeps_text(json.trim_matches('"')) {
+            return Err("a value of its type, or a text that it gives back as written".to_owned());
+        }
+        kind.write(json, out)
     }
 }
 

@@ -3,9 +3,9 @@
 use crate::ClickHouseSink;
 use crate::testing::ClickHouse;
 use millstream_connect::ConnectorTypes;
-use millstream_connect::testing::{Process, check_sink, merged};
+use millstream_connect::testing::{Process, check_sink, key, merged};
 use millstream_schema::{SchemaType, value_subject};
-use millstream_task::State;
+use millstream_task::{ResetTo, State};
 use serde_json::{Map, Value, json};
 
 const OWN: &str = "_row_id String, _row_version UInt64, _row_deleted UInt8) ENGINE = ReplacingMergeTree(_row_version, _row_deleted) ORDER BY _row_id";
@@ -137,6 +137,58 @@ fn integers_become_floats_only_without_loss_with_clickhouse() {
 
 #[test]
 #[ignore = "starts ClickHouse"]
+fn a_text_does_not_become_another_number_with_clickhouse() {
+    let (server, process) = start();
+    process.deploy(spec(&server, json!({})));
+    write(
+        &process,
+        &[("a", r#"{"zip":1}"#), ("b", r#"{"zip":"012"}"#)],
+    );
+    server.query(
+        process.node.dead_letters()[0]
+            .1
+            .split_once("or run ")
+            .unwrap()
+            .1,
+    );
+    write(&process, &[("b", r#"{"zip":"012"}"#)]);
+    assert_eq!(
+        server.query("SELECT zip FROM t FINAL ORDER BY zip"),
+        "012\n1"
+    );
+}
+
+#[test]
+#[ignore = "starts ClickHouse"]
+fn a_dropped_table_and_another_table_are_noticed_with_clickhouse() {
+    let (server, process) = start();
+    process.deploy(spec(&server, json!({})));
+    write(&process, &[("a", r#"{"n":1}"#)]);
+    server.query("DROP TABLE t SYNC");
+    write(&process, &[("b", r#"{"n":2}"#)]);
+    assert_has(&process.warnings(), "table t is not the one");
+    process.deploy(spec(&server, json!({"table": "other"})));
+    process.until("a warning without a record", || {
+        process.warnings().contains("table other is not the one")
+    });
+}
+
+#[test]
+#[ignore = "starts ClickHouse"]
+fn a_reset_keeps_the_ids_with_clickhouse() {
+    let (server, process) = start();
+    process.deploy(spec(&server, json!({})));
+    write(&process, &[(r#"{"id":1}"#, r#"{"n":1}"#)]);
+    write(&process, &[(r#"{"x":2}"#, r#"{"n":1}"#)]);
+    let (host, connector) = (process.host(), key());
+    let reset = host.reset(&connector, ResetTo::Latest);
+    process.block_on(reset).unwrap();
+    write(&process, &[(r#"{"x":2}"#, r#"{"n":2}"#)]);
+    assert_eq!(server.query("SELECT n FROM t FINAL WHERE x = 2"), "2");
+}
+
+#[test]
+#[ignore = "starts ClickHouse"]
 fn versions_grow_after_a_clock_that_was_ahead_with_clickhouse() {
     let (server, process) = start();
     server.query("CREATE DATABASE shop");
@@ -191,4 +243,14 @@ fn small_inserts_wait_and_too_many_parts_are_retried_with_clickhouse() {
     process.until_committed("t");
     let span = "SELECT sum(n), max(_row_version) - min(_row_version) >= 500000 FROM t";
     assert_eq!(server.query(span), "6\t1");
+}
+
+#[test]
+fn a_malformed_url_does_not_show_its_password() {
+    let process = Process::start(types());
+    for url in ["http://u:hunter#2@h:1", "http://u:123#4@h", "u:hunter@h"] {
+        let spec = json!({"type": "clickhouse", "topics": ["t"], "settings": {"url": url}});
+        let error = process.block_on(process.host().deploy(key(), spec));
+        assert_has(&error.unwrap_err().message, "settings.url: expected a URL");
+    }
 }

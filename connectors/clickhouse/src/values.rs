@@ -114,6 +114,23 @@ impl Type {
         }
     }
 
+    /// Returns false for a text such as `01234`, which would come back as another number or boolean.
+    pub fn keeps_text(&self, text: &str) -> bool {
+        match self {
+            Self::Nullable(inner) => inner.keeps_text(text),
+            Self::Bool => matches!(text, "true" | "false"),
+            Self::Integer(_) => text.parse::<i128>().is_ok_and(|it| it.to_string() == text),
+            Self::Float { .. } => text
+                .parse::<f64>()
+                .is_ok_and(|it| !it.is_finite() || it.to_string() == text),
+            // The scale of the column decides on the zeros at the end.
+            Self::Decimal { .. } => decimal(text, usize::MAX, usize::MAX)
+                .and_then(|plain| text.strip_prefix(plain.as_str()))
+                .is_some_and(|rest| rest.trim_matches(['.', '0']).is_empty()),
+            _ => true,
+        }
+    }
+
     /// Appends the JSON that ClickHouse stores unchanged. The error says what the type expects.
     pub fn write(&self, json: &str, out: &mut String) -> Result<(), String> {
         let text = json.trim_matches('"');
@@ -311,6 +328,20 @@ mod tests {
             ("DateTime64(3, 'UTC')", "-1", "\"1969-12-31T23:59:59.999Z\""),
         ] {
             assert_eq!(written(sql, json).as_deref(), Ok(expected), "{sql}");
+        }
+    }
+
+    #[test]
+    fn a_text_must_come_back_as_written() {
+        for (sql, kept, changed) in [
+            ("Nullable(Int64)", "1234", "01234"),
+            ("Int64", "-1", "1e3"),
+            ("Float64", "1.5", "1.50"),
+            ("Bool", "true", "1"),
+            ("Decimal(6, 2)", "1.50", "01.5"),
+        ] {
+            let kind = Type::parse(sql);
+            assert!(kind.keeps_text(kept) && !kind.keeps_text(changed), "{sql}");
         }
     }
 

@@ -8,7 +8,7 @@ use millstream_connect::{
     Failure, OperatorError, Report, Row, RowField, RowTarget, Rows, SinkContext, TargetIdentity,
 };
 use millstream_runtime::Clock;
-use millstream_types::ErrorKind;
+use millstream_types::{ErrorKind, Offset};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,11 +34,21 @@ impl RowTarget for Writer {
         self.identity.report = Some(report);
     }
 
+    async fn start_at(&mut self, _: Offset) -> Result<Option<Offset>, OperatorError> {
+        if self.identity.is_stored().await? {
+            let table = self.server.table(&self.name).await?;
+            let id = table.map(|table| table.id).unwrap_or_default();
+            let target = self.name.to_string();
+            self.identity.check(&target, &id).await?;
+        }
+        Ok(None)
+    }
+
     async fn write(&mut self, rows: &Rows<'_>) -> Result<Vec<Failure>, OperatorError> {
         let fields = fields_of(rows);
         let mut table = self.prepare(&fields).await?;
         self.report_risks(&table, &fields).await?;
-        table.keep_documents(&fields);
+        table.declare(&fields);
         let batch = Batch {
             fields: &fields,
             version: self.next_version(&table).await?.to_string(),
@@ -113,7 +123,8 @@ impl Writer {
                 self.server.run(statement).await?;
             }
         }
-        self.server.run(self.name.create_statement(fields)).await?;
+        let statement = self.name.create_statement(fields, self.clock.now());
+        self.server.run(statement).await?;
         Ok(())
     }
 

@@ -6,7 +6,7 @@ use millstream_connect::http::{Client, Method, Reply, Request, StatusClass};
 use millstream_connect::{
     Failure, OperatorError, Report, Row, RowTarget, Rows, SinkContext, TargetIdentity,
 };
-use millstream_types::ErrorKind;
+use millstream_types::{ErrorKind, Offset};
 use serde_json::{Value, json};
 use std::collections::HashMap;
 
@@ -109,6 +109,14 @@ impl RowTarget for Writer {
         self.identity.report = Some(report);
     }
 
+    async fn start_at(&mut self, _: Offset) -> Result<Option<Offset>, OperatorError> {
+        if self.identity.is_stored().await? {
+            let index = self.server.index(&self.index).await?;
+            self.check_identity(index.as_ref()).await?;
+        }
+        Ok(None)
+    }
+
     async fn write(&mut self, rows: &Rows<'_>) -> Result<Vec<Failure>, OperatorError> {
         self.prepare(rows).await?;
         let mut open = Vec::new();
@@ -154,12 +162,7 @@ impl Writer {
         if let Some(block) = index.block(&self.index) {
             return Err(OperatorError::new(ErrorKind::Unavailable, block));
         }
-        if let Some(id) = index.description["settings"]["index"]["uuid"].as_str()
-            && !index.is_alias
-        {
-            let target = format!("index {}", self.index);
-            self.identity.check(&target, id).await?;
-        }
+        self.check_identity(Some(&index)).await?;
         let known = &index.description["mappings"];
         let path = [self.index.as_str(), "_mapping"];
         if *known == json!({}) {
@@ -179,6 +182,17 @@ impl Writer {
             }
         }
         Ok(())
+    }
+
+    async fn check_identity(&mut self, index: Option<&Index>) -> Result<(), OperatorError> {
+        let id = match index {
+            Some(index) if index.is_alias => None,
+            Some(index) => index.description["settings"]["index"]["uuid"].as_str(),
+            None => Some(""),
+        };
+        let Some(id) = id else { return Ok(()) };
+        let target = format!("index {}", self.index);
+        self.identity.check(&target, id).await
     }
 
     async fn create(&mut self) -> Result<Index, OperatorError> {

@@ -23,8 +23,20 @@ impl TargetIdentity {
         }
     }
 
+    /// Returns whether earlier rows went to a target. A task that starts then checks the id at
+    /// once, because its topic may stay quiet.
+    ///
+    /// # Errors
+    /// The store of facts is unavailable.
+    pub async fn is_stored(&self) -> Result<bool, OperatorError> {
+        match &self.report {
+            Some(report) => Ok(report.load_fact::<String>(FACT).await?.is_some()),
+            None => Ok(false),
+        }
+    }
+
     /// Stores the id, with a lasting warning if earlier rows went to another one. `target` is a
-    /// name such as "index orders".
+    /// name such as "index orders". A missing target has an empty id.
     ///
     /// # Errors
     /// The store of facts is unavailable.
@@ -34,7 +46,10 @@ impl TargetIdentity {
             return Ok(());
         };
         let stored: Option<String> = report.load_fact(FACT).await?;
-        if stored.as_deref().is_some_and(|stored| stored != id) {
+        if stored
+            .as_deref()
+            .is_some_and(|stored| !stored.is_empty() && stored != id)
+        {
             let warning = format!(
                 "{target} is not the one that got the earlier records, so it may lack them; `millstream connector reset {} --to earliest` writes them again",
                 self.connector
