@@ -226,8 +226,7 @@ def resend():
 def purge_behind_a_transaction():
     native("POST", "v1/topics", {"name": "tx", "partitions": 1})
     queue = create("tx", Topic="tx")
-    login = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN", "sasl.username": "root", "sasl.password": "root-password"}
-    producer = Producer({"bootstrap.servers": KAFKA, "transactional.id": "tx", **login})
+    producer = Producer({"bootstrap.servers": KAFKA, "transactional.id": "tx"})
     producer.init_transactions(60)
     producer.begin_transaction()
     producer.produce("tx", "open")
