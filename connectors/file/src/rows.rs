@@ -113,10 +113,14 @@ impl Rows {
                 at + 1
             )));
         }
+        let hint = match names.len() {
+            1 => " as its only column (if that is several, set `delimiter`)",
+            _ => "",
+        };
         let place = |setting: &str, name: &String| {
             let unknown = || {
                 invalid(format!(
-                    "settings.{setting} names the column {name:?}, but {path} has {}",
+                    "settings.{setting} names the column {name:?}, but {path} has {}{hint}",
                     names.join(", ")
                 ))
             };

@@ -109,7 +109,14 @@ impl Connection {
             auth: self.login.clone(),
         });
         self.send(&[connect]).await?;
-        let Incoming::Packet(Packet::ConnAck(answer)) = self.next().await? else {
+        // Another service on this port may never answer.
+        let clock = self.clock.clone();
+        let first = within(clock.as_ref(), OPEN_TIMEOUT, async {
+            Ok(self.next().await)
+        })
+        .await;
+        let first = first.map_err(|error| broken(&self.broker, &error))?;
+        let Incoming::Packet(Packet::ConnAck(answer)) = first? else {
             return Err(self.malformed("the first packet is no CONNACK"));
         };
         if let Some((kind, reason)) = refusal(answer.code) {
@@ -118,7 +125,6 @@ impl Connection {
             return Err(OperatorError::new(kind, message));
         }
         let output = self.output.clone();
-        let clock = self.clock.clone();
         let interval = self.keep_alive() / 2;
         self.pings.spawn_until_stopped("mqtt-pings", async move {
             // The next read reports the error.

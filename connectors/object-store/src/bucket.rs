@@ -312,7 +312,7 @@ pub(crate) fn explain(what: &str, error: &object_store::Error) -> OperatorError 
         | Store::UnknownConfigurationKey { .. } => (ErrorKind::Invalid, "correct the settings"),
         _ if matches!(error, Store::NotFound { .. }) || has(&["404 Not Found"]) => (
             ErrorKind::Unavailable,
-            "create the bucket, and the connector continues",
+            "correct `url`, or create the bucket",
         ),
         _ if has(&["401 Unauthorized", "403 Forbidden"]) => (
             ErrorKind::Unavailable,
@@ -324,10 +324,29 @@ pub(crate) fn explain(what: &str, error: &object_store::Error) -> OperatorError 
         ),
         _ => (
             ErrorKind::Unavailable,
-            "the connector retries: check that the object store is reachable and permits this",
+            "the connector retries: correct `url` or `endpoint`, or check that the object store is reachable and permits this",
         ),
     };
-    OperatorError::new(kind, format!("{what}: {cause}; {next}"))
+    OperatorError::new(kind, format!("{what}: {}; {next}", shorten(&cause)))
+}
+
+/// Removes the client's settings for retries from its message, and the markup of an error document.
+fn shorten(cause: &str) -> String {
+    let cut = |text: &str, from: &str, to: &str, between: &str| {
+        let (before, rest) = text.split_once(from)?;
+        Some(format!("{before}{between}{}", rest.split_once(to)?.1))
+    };
+    let parts = [
+        (", max_retries: ", " - ", ": "),
+        ("<", "<Code>", ""),
+        ("</Code>", "<Message>", ": "),
+        ("</Message>", "</Error>", ""),
+    ];
+    let mut text = cause.to_owned();
+    for (from, to, between) in parts {
+        text = cut(&text, from, to, between).unwrap_or(text);
+    }
+    text
 }
 
 #[cfg(test)]

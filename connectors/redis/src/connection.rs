@@ -164,7 +164,11 @@ fn broken(error: &dyn Error) -> Trouble {
         let remedy = "tls.ca_file must have the authority of the server's certificate, and the host in `url` must be one of its names";
         return (ErrorKind::Invalid, format!("{reason}; {remedy}"));
     }
-    let remedy = "check that the server runs, and host, port and scheme in `url`: TLS needs rediss://, and by default also tls.certificate_file";
+    let remedy = if reason.contains("Connection refused") {
+        "check that the server runs, and host and port in `url`"
+    } else {
+        "check that the server runs, and host, port and scheme in `url`: TLS needs rediss://, and tls.certificate_file if the server asks its clients for a certificate"
+    };
     (ErrorKind::Unavailable, format!("{reason}; {remedy}"))
 }
 

@@ -383,11 +383,11 @@ fn mistakes_have_remedies(setup: &Setup) {
     );
     assert_has(
         &setup.refusal(&source("--set url=s3://missing")),
-        &["create the bucket"],
+        &["NoSuchBucket: ", "correct `url`, or create the bucket"],
     );
     assert_has(
-        &setup.refusal(&source("--set patern=x")),
-        &["no such field"],
+        &setup.refusal(&source("--set patern=x --set bucket=y")),
+        &["settings.patern is", "settings.bucket is", "no such field"],
     );
     setup.create("in", "--set objects_max=3");
     assert_has(&setup.error("in", "failed"), &["more than 3 objects"]);

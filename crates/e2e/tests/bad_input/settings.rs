@@ -333,6 +333,16 @@ fn invalid_connector_settings_are_refused(node: &Node) {
             assert_refused(node, &[&["connector", verb, "c"], args].concat(), 1, words);
         }
     };
+    node.ok(&["topic", "create", "shop.public.bikes"]);
+    let sink = "connector validate c --type redis --topic bikes --set url=redis://127.0.0.1:1 --set password=12345";
+    let output = node.run(&Vec::from_iter(sink.split(' ')));
+    assert_contains(
+        &String::from_utf8_lossy(&output.stdout),
+        &[
+            "host and port in `url`",
+            "did you mean \"shop.public.bikes\"?",
+        ],
+    );
     let of = ["--type", "file", "--topic", "t"];
     create(&of, &["settings.path: expected a value; it is required"]);
     create(
@@ -344,8 +354,8 @@ fn invalid_connector_settings_are_refused(node: &Node) {
         ],
     );
     create(
-        &[&of[..], &["--set", "path=7"]].concat(),
-        &["settings.path is 7: expected a value of type string"],
+        &[&of[..], &["--set", "path=[7]"]].concat(),
+        &["settings.path is [7]: expected a value of type string"],
     );
     create(
         &[&of[..], &["--set", "path=x", "--set", "format=xml"]].concat(),

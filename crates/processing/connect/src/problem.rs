@@ -63,7 +63,11 @@ pub(crate) fn check(
             }
             continue;
         }
-        problems.push(problem(field, schema, &error));
+        if keyword == "additionalProperties" || keyword == "unevaluatedProperties" {
+            problems.extend(unknown_fields(field, schema, &error));
+        } else {
+            problems.push(problem(field, schema, &error));
+        }
     }
     if problems.is_empty()
         && let Some(message) = parse(value)
@@ -108,9 +112,6 @@ fn problem(field: String, schema: &Value, error: &jsonschema::ValidationError<'_
         "enum" => format!("one of {}", text(wanted)),
         "minimum" => format!("at least {}", text(wanted)),
         "maximum" => format!("at most {}", text(wanted)),
-        "additionalProperties" | "unevaluatedProperties" => {
-            return unknown_fields(field, schema, error);
-        }
         "required" => {
             let missing = message
                 .trim_end_matches(" is a required property")
@@ -134,7 +135,7 @@ fn unknown_fields(
     field: String,
     schema: &Value,
     error: &jsonschema::ValidationError<'_>,
-) -> Problem {
+) -> Vec<Problem> {
     let value = error.instance();
     let schema_path = error.schema_path().as_str();
     let parent = schema_path
@@ -143,23 +144,25 @@ fn unknown_fields(
     let known = schema
         .pointer(&format!("{parent}/properties"))
         .and_then(Value::as_object);
-    let Some(known) = known else {
-        return Problem {
-            field,
+    let mut problems: Vec<Problem> = Vec::new();
+    if let Some((known, given)) = known.zip(value.as_object()) {
+        let unknown = given.iter().filter(|(name, _)| !known.contains_key(*name));
+        problems.extend(unknown.map(|(name, value)| Problem {
+            field: child_path(&field, name),
             value: Some(abbreviate(value)),
-            expected: error.to_string(),
-        };
-    };
-    let unknown = value
-        .as_object()
-        .and_then(|object| object.keys().find(|name| !known.contains_key(*name)));
-    let names: Vec<&str> = known.keys().map(String::as_str).collect();
-    let given = unknown.and_then(|name| value.get(name)).map(abbreviate);
-    Problem {
-        field: unknown.map_or_else(|| field.clone(), |name| child_path(&field, name)),
-        value: given,
-        expected: format!("no such field; the fields are {}", names.join(", ")),
+            expected: "no such field".to_owned(),
+        }));
+        if let Some(last) = problems.last_mut() {
+            let names: Vec<&str> = known.keys().map(String::as_str).collect();
+            last.expected = format!("no such field; the fields are {}", names.join(", "));
+            return problems;
+        }
     }
+    vec![Problem {
+        field,
+        value: Some(abbreviate(value)),
+        expected: error.to_string(),
+    }]
 }
 
 /// Joins `settings` and `/fields/0` to `settings.fields.0`.

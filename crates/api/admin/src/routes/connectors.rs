@@ -9,9 +9,9 @@ use crate::routes::deployments::{Deploy, deploy, require_stored};
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
-use millstream_access::Caller;
-use millstream_connect::{ConnectorType, Severity, Table};
-use millstream_task::{DeploymentKey, DeploymentKind, Error};
+use millstream_access::{Caller, Right};
+use millstream_connect::{ConnectorType, Finding, Severity, Table};
+use millstream_task::{DeploymentKey, DeploymentKind, Error, is_pattern};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use std::sync::Arc;
@@ -138,11 +138,33 @@ async fn validate(
     let (key, spec) = authorized_spec(&node, &caller, connector)?;
     node.host.validate(&key, spec.clone()).await?;
     let findings = node.connectors.probe(&key.name, &spec).await;
-    let findings = findings.map_err(Error::from)?;
+    let mut findings = findings.map_err(Error::from)?;
+    let inputs = node.connector_types.resources(&spec).reads;
+    findings.extend(
+        inputs
+            .iter()
+            .filter_map(|name| missing_topic(&node, &caller, name)),
+    );
     let is_valid = findings.iter().all(|one| one.severity != Severity::Error);
     Ok(Json(
         json!({"name": key.name, "valid": is_valid, "findings": findings}),
     ))
+}
+
+/// Warns of a sink's topic that does not exist. A table is easily taken for the name of its topic.
+fn missing_topic(node: &Node, caller: &Caller, name: &str) -> Option<Finding> {
+    if is_pattern(name) || node.topics.topic(name).is_some() {
+        return None;
+    }
+    let ending = format!(".{name}");
+    let mut names = node.topics.topics().into_iter().map(|topic| topic.name);
+    let similar =
+        names.find(|other| other.ends_with(&ending) && caller.may(Right::Describe(other)));
+    let question = similar.map(|other| format!("; did you mean {other:?}?"));
+    Some(Finding::warning(format!(
+        "topic {name:?} does not exist: create it, or correct the name{}",
+        question.unwrap_or_default()
+    )))
 }
 
 async fn discover(

@@ -190,7 +190,7 @@ pub async fn run(command: Connector) -> Result<(), Error> {
             replace,
             wait,
         } => {
-            let mut request = body(&settings, &routing)?;
+            let mut request = body(&client, &settings, &routing).await?;
             request["replace"] = json!(replace);
             check_prerequisites(&client, &settings.name, &request).await?;
             let answer = client
@@ -237,7 +237,7 @@ async fn check_prerequisites(client: &Client, name: &str, request: &Value) -> Re
         )));
     }
     eprintln!(
-        "note: if the connector stops, correct this and run `millstream connector resume {name}`"
+        "note: if the connector stops, repeat this whole command with corrected settings and --replace, or repair the other system and run `millstream connector resume {name}`"
     );
     Ok(())
 }
@@ -258,7 +258,11 @@ async fn validate(
 ) -> Result<(), Error> {
     let name = &settings.name;
     let answer = client
-        .call(Method::POST, VALIDATE, &body(settings, routing)?)
+        .call(
+            Method::POST,
+            VALIDATE,
+            &body(client, settings, routing).await?,
+        )
         .await?;
     let text = findings::text(&answer);
     let problems = match findings::error_count(&answer) {
@@ -280,7 +284,7 @@ async fn discover(node: &Node, client: &Client, settings: &Settings) -> Result<(
         .call(
             Method::POST,
             "/v1/connectors/discover",
-            &body(settings, &Routing::default())?,
+            &body(client, settings, &Routing::default()).await?,
         )
         .await?;
     let mut tables = rows(answer);
@@ -301,7 +305,7 @@ async fn discover(node: &Node, client: &Client, settings: &Settings) -> Result<(
     )
 }
 
-fn body(from: &Settings, routing: &Routing) -> Result<Value, Error> {
+async fn body(client: &Client, from: &Settings, routing: &Routing) -> Result<Value, Error> {
     let mut spec = from
         .file
         .as_deref()
@@ -333,6 +337,10 @@ fn body(from: &Settings, routing: &Routing) -> Result<Value, Error> {
             .filter_map(|(field, value)| Some((field.to_owned(), value?))),
     );
     if !from.set.is_empty() {
+        let kind = spec.get("type").and_then(Value::as_str).unwrap_or_default();
+        let path = format!("/v1/connector-types/{}", segment(kind));
+        // The next request explains a missing or unknown type.
+        let schema = client.get(&path).await.unwrap_or_default();
         let settings = spec.entry("settings").or_insert_with(|| json!({}));
         if !settings.is_object() {
             return Err(Error::Usage(format!(
@@ -345,11 +353,7 @@ fn body(from: &Settings, routing: &Routing) -> Result<Value, Error> {
                     "{text:?} is not a setting: expected NAME=VALUE, for example path=data.csv"
                 ))
             })?;
-            set(
-                settings,
-                name,
-                serde_json::from_str(value).unwrap_or_else(|_| json!(value)),
-            );
+            set(settings, name, settings::parse(&schema, name, value));
         }
     }
     Ok(Value::Object(spec))

@@ -1,4 +1,4 @@
-//! Formats the JSON Schema of a connector type's settings as text.
+//! Uses of the JSON Schema of a connector type's settings: its description, and the values of `--set`.
 
 use serde_json::Value;
 
@@ -41,6 +41,43 @@ pub fn text(kind: &str, schema: &Value) -> String {
         .map(|setting| format!(" --set {}{}=...", setting.name, part(&setting.type_text)))
         .collect();
     text + &format!("\nmillstream connector create NAME --type {kind} --topic TOPIC{set}\n")
+}
+
+/// Parses the value of `--set NAME=VALUE` as JSON. It is text if it is no JSON, or if it looks like a
+/// number or a boolean and the setting takes text instead.
+pub fn parse(schema: &Value, name: &str, text: &str) -> Value {
+    let mut forms = alternatives(schema, schema);
+    for part in name.split('.') {
+        let fields = forms.into_iter().filter_map(|form| {
+            let named = form["properties"].get(part);
+            named.or(form.get("additionalProperties"))
+        });
+        forms = fields
+            .flat_map(|field| alternatives(schema, field))
+            .collect();
+    }
+    let takes = |kind: &str| {
+        forms.iter().any(|form| match &form["type"] {
+            Value::Array(kinds) => kinds.iter().any(|one| one == kind),
+            one => one == kind,
+        })
+    };
+    let is_text = takes("string") && !["integer", "number", "boolean"].into_iter().any(takes);
+    match serde_json::from_str(text) {
+        Ok(Value::Number(_) | Value::Bool(_)) if is_text => text.into(),
+        Ok(value) => value,
+        Err(_) => text.into(),
+    }
+}
+
+/// Returns the forms that a schema allows, with references and choices resolved.
+fn alternatives<'a>(root: &'a Value, schema: &'a Value) -> Vec<&'a Value> {
+    let reference = schema["$ref"].as_str();
+    let defined = reference.and_then(|to| root.pointer(to.trim_start_matches('#')));
+    let choices = schema["oneOf"].as_array().or(schema["anyOf"].as_array());
+    let inner = choices.into_iter().flatten().chain(defined);
+    let inner = inner.flat_map(|form| alternatives(root, form));
+    inner.chain([schema]).collect()
 }
 
 struct Setting<'a> {
@@ -152,6 +189,29 @@ fn wrap(words: &str, indent: usize, text: &mut String) {
 mod tests {
     use super::*;
     use serde_json::json;
+
+    #[test]
+    fn digits_are_text_for_a_setting_that_takes_text() {
+        let schema = json!({
+            "properties": {
+                "password": {"type": ["string", "null"]},
+                "limit": {"anyOf": [{"type": "string"}, {"type": "integer"}]},
+                "headers": {"anyOf": [{"$ref": "#/$defs/Headers"}, {"type": "null"}]},
+            },
+            "$defs": {"Headers": {"additionalProperties": {"type": "string"}}},
+        });
+        for (name, text, expected) in [
+            ("password", "1.50", json!("1.50")),
+            ("password", "true", json!("true")),
+            ("password", "\"12\"", json!("12")),
+            ("password", "null", json!(null)),
+            ("headers.version", "2", json!("2")),
+            ("limit", "2", json!(2)),
+            ("unknown", "2", json!(2)),
+        ] {
+            assert_eq!(parse(&schema, name, text), expected, "{name}={text}");
+        }
+    }
 
     #[test]
     fn each_setting_has_type_default_and_description() {
