@@ -16,7 +16,7 @@ target = { topic = "mails.delayed" }
 [bus.once]
 [schedule.launch]
 bus = "once"
-expression = "at(2126-01-01T00:10:00)"
+expression = "at(2126-01-01T02:10:00+02:00)"
 "#;
 const TEST: &str = r#"start = 2126-01-01T00:00:00Z
 [[step]]

@@ -21,7 +21,12 @@ pub fn schedules(shell: &Shell<'_>) {
     for (options, expected) in [
         ("'61 * * * *'", "\"61 * * * *\" is invalid"),
         ("'cron(0 0 * * ? 2020)'", "no time in the future"),
-        ("'at(2020-01-01T00:00:00)'", "no time in the future"),
+        ("'at(2020-01-01T00:00:00)'", "in the time zone UTC"),
+        ("'at(2020-01-01T00:00:00Z)'", "no time in the future"),
+        (
+            "'at(2126-01-01T00:00:00Z)' --time-zone Asia/Tokyo",
+            "has an offset",
+        ),
         ("'0 0 * * *' --time-zone Mars", "\"Mars\" is unknown"),
     ] {
         let error = shell.fails(&words(&format!("{create} {options}")));

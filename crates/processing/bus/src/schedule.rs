@@ -169,14 +169,17 @@ impl Kind for Schedules {
         if deployment.history.last().is_some_and(is_same) {
             return Ok(());
         }
-        let never = Error::Expression {
-            expression: schedule.spec.expression,
-            problem: "no time in the future matches it".to_owned(),
+        let now = self.clock.now().0 / 1_000;
+        let never = Error::Schedule {
+            schedule: schedule.name,
+            problem: format!(
+                "no time in the future matches {:?} in the time zone {}, and it is {} now; choose a later time",
+                schedule.spec.expression,
+                schedule.spec.time_zone.as_deref().unwrap_or("UTC"),
+                format_time(now).unwrap_or_default()
+            ),
         };
-        schedule
-            .timetable
-            .next(self.clock.now().0 / 1_000)
-            .ok_or(never)?;
+        schedule.timetable.next(now).ok_or(never)?;
         Ok(())
     }
 

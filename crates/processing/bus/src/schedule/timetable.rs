@@ -134,9 +134,17 @@ fn interval(rate: &str) -> Option<i64> {
 
 /// Parses a local time. If it occurs twice, the first one counts.
 fn instant(time: &str, zone: Tz) -> Result<i64, String> {
-    let local = NaiveDateTime::parse_from_str(time, "%Y-%m-%dT%H:%M:%S").map_err(|_| {
-        "it needs a date that exists and a time with seconds; the time zone is a separate option".to_owned()
-    })?;
+    if let Ok(exact) = DateTime::parse_from_rfc3339(time)
+        && exact.timestamp_subsec_nanos() == 0
+    {
+        let conflict =
+            || format!("it has an offset, and the time zone is {zone}: leave out one of them");
+        return (zone == Tz::UTC)
+            .then_some(exact.timestamp())
+            .ok_or_else(conflict);
+    }
+    let local = NaiveDateTime::parse_from_str(time, "%Y-%m-%dT%H:%M:%S")
+        .map_err(|_| "it needs a date that exists and a time with whole seconds".to_owned())?;
     let first = zone.from_local_datetime(&local).earliest();
     let first = first.ok_or_else(|| format!("{local} does not occur in {zone}"))?;
     Ok(first.timestamp())
@@ -265,7 +273,7 @@ mod tests {
             "cron(* * * * *)",
             "at(2027-03-01)",
             "at(2027-02-30T09:00:00)",
-            "at(2027-03-01T09:00:00Z)",
+            "at(2027-03-01T09:00:00.5Z)",
         ] {
             assert!(Timetable::parse(expression, "UTC").is_err(), "{expression}");
         }
