@@ -50,7 +50,9 @@ pub fn all(shell: &Shell<'_>) {
         ("queue purge jobs", "add --yes"),
         ("queue alter jobs", "nothing to change"),
         ("queue send jobs x --delay 1500ms", "whole seconds"),
-        ("queue send jobs x --delay 16m", "900"),
+        ("queue send jobs x --delay 16m", "at most 15m"),
+        ("queue delete copies", "add --yes"),
+        ("queue describe unknown", "queue create unknown"),
         ("queue send unknown x", "unknown"),
         ("queue create orders.fifo", "FIFO"),
     ] {
@@ -58,8 +60,8 @@ pub fn all(shell: &Shell<'_>) {
         assert!(error.contains(expected), "{line}: {error}");
     }
     ok("rule delete work");
-    for name in ["copies", "jobs", "failed"] {
-        shell.ok(&["queue", "delete", name]);
-    }
+    ok("queue delete copies --yes");
+    ok("queue delete jobs --yes");
+    ok("queue delete failed");
     assert_eq!(shell.rows(&["queue", "list"]).len(), 0);
 }

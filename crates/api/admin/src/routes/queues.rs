@@ -237,7 +237,7 @@ async fn describe(
     let Some(queue) = Queue::find(&node, &name) else {
         caller.require(Right::Describe(&WorkQueue::own_topic(&name)))?;
         return Err(not_found(format!(
-            "queue {name:?} does not exist; `millstream queue list` shows all"
+            "queue {name:?} does not exist; `millstream queue create {name}` creates it, and `millstream queue list` shows all"
         )));
     };
     caller.require(Right::Describe(&queue.topic))?;

@@ -12,6 +12,8 @@ use serde_json::{Value, json};
 use std::io::Write;
 
 const PATH: &str = "/v1/queues";
+/// SQS's limit.
+const DELAY_SECONDS_MAX: u64 = 900;
 const COUNT_COLUMNS: &[&str] = &["name", "waiting", "running", "delayed", "dead", "topic"];
 const SETTING_COLUMNS: &[&str] = &[
     "visibility_seconds",
@@ -70,7 +72,7 @@ enum Verb {
         /// The text of the message.
         body: String,
         /// Deliver the message after this time, at most 15m [default: the queue's delay].
-        #[arg(long, value_name = "DURATION", value_parser = parse_seconds)]
+        #[arg(long, value_name = "DURATION", value_parser = parse_delay)]
         delay: Option<u64>,
     },
     /// Receive messages and print their bodies. Without --delete, they return to the queue after
@@ -84,10 +86,14 @@ enum Verb {
         #[arg(long, short)]
         yes: bool,
     },
-    /// Delete a queue with its messages. A topic that was named with --topic stays.
+    /// Delete a queue. Asks for confirmation if it has messages. A topic that was named with --topic
+    /// stays.
     Delete {
         /// The queue.
         name: String,
+        /// Delete the messages without asking for confirmation, for scripts.
+        #[arg(long, short)]
+        yes: bool,
     },
 }
 
@@ -98,7 +104,7 @@ struct Settings {
     #[arg(long, value_name = "DURATION", value_parser = parse_seconds)]
     visibility: Option<u64>,
     /// The time for which every new message is held back, at most 15m.
-    #[arg(long, value_name = "DURATION", value_parser = parse_seconds)]
+    #[arg(long, value_name = "DURATION", value_parser = parse_delay)]
     delay: Option<u64>,
     /// The age at which a message may be dropped, even if no worker has got it. A new queue has 4d.
     #[arg(long, value_name = "DURATION", value_parser = parse_seconds)]
@@ -175,7 +181,11 @@ pub async fn run(command: Queue) -> Result<(), Error> {
             let body = json!({"QueueUrl": name});
             (name, "purged", call(&client, "PurgeQueue", &body).await?)
         }
-        Verb::Delete { name } => {
+        Verb::Delete { name, yes } => {
+            if !yes && !is_empty(&find(&client, &name).await?) {
+                let question = format!("Delete {name} with its messages?");
+                confirm(&question, "delete the queue with its messages")?;
+            }
             let body = json!({"QueueUrl": name});
             (name, "deleted", call(&client, "DeleteQueue", &body).await?)
         }
@@ -250,6 +260,13 @@ fn print_queues(output: Format, columns: &[&str], queues: Value) -> Result<(), E
     Ok(())
 }
 
+/// A queue whose messages could not be counted is not empty.
+fn is_empty(queue: &Value) -> bool {
+    ["waiting", "running", "delayed"]
+        .iter()
+        .all(|count| queue[count] == 0)
+}
+
 async fn find(client: &Client, name: &str) -> Result<Value, Error> {
     client.get(&format!("{PATH}/{}", segment(name))).await
 }
@@ -268,6 +285,14 @@ async fn call(client: &Client, operation: &str, body: &Value) -> Result<Value, E
         }
         (response, _) => json(response?).await,
     }
+}
+
+fn parse_delay(text: &str) -> Result<u64, String> {
+    let seconds = parse_seconds(text)?;
+    if seconds > DELAY_SECONDS_MAX {
+        return Err("expected at most 15m; for a longer time, write to a topic with a delay (`millstream delay create`), and create the queue with --topic".to_owned());
+    }
+    Ok(seconds)
 }
 
 fn parse_seconds(text: &str) -> Result<u64, String> {
