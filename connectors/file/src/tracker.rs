@@ -25,6 +25,7 @@ const IDLE_POLLS_MIN: u32 = 4;
 const MODIFIED_SLACK_US: i64 = 2_000_000;
 
 /// Result of one step.
+#[expect(clippy::large_enum_variant, reason = "a step is returned, not stored")]
 pub(crate) enum Step {
     Batch(SourceBatch),
     /// A followed file has no new data.

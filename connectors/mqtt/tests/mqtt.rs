@@ -51,13 +51,13 @@ impl Rig {
     fn until_subscribed(&self) {
         self.process.until("the source has subscribed", || {
             let status = self.process.status().unwrap();
-            let positions = status
+            let mut positions = status
                 .tasks
                 .iter()
                 .filter_map(|task| task.position.as_ref());
             status.caught_up
                 && positions
-                    .last()
+                    .next_back()
                     .is_some_and(|at| at["client_id"].is_string())
         });
     }
