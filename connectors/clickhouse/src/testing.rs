@@ -62,6 +62,7 @@ impl Target for ClickHouse {
     }
 
     fn refused_value(&self, _: &str) -> Vec<u8> {
-        br#"{"id":98,"version":"none"}"#.to_vec()
+        // A value of another type would decide the type of its column if it arrived first.
+        br#"{"id":98,"_row_deleted":1}"#.to_vec()
     }
 }
