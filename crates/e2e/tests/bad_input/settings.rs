@@ -333,16 +333,7 @@ fn invalid_connector_settings_are_refused(node: &Node) {
             assert_refused(node, &[&["connector", verb, "c"], args].concat(), 1, words);
         }
     };
-    node.ok(&["topic", "create", "shop.public.bikes"]);
-    let sink = "connector validate c --type redis --topic bikes --set url=redis://127.0.0.1:1 --set password=12345";
-    let output = node.run(&Vec::from_iter(sink.split(' ')));
-    assert_contains(
-        &String::from_utf8_lossy(&output.stdout),
-        &[
-            "host and port in `url`",
-            "did you mean \"shop.public.bikes\"?",
-        ],
-    );
+    missing_topic_and_server_are_named(node);
     let of = ["--type", "file", "--topic", "t"];
     create(&of, &["settings.path: expected a value; it is required"]);
     create(
@@ -405,6 +396,19 @@ fn invalid_connector_settings_are_refused(node: &Node) {
     create(
         &["--file", &path],
         &["stetings is {}: expected no such field", "settings"],
+    );
+}
+
+fn missing_topic_and_server_are_named(node: &Node) {
+    node.ok(&["topic", "create", "shop.public.bikes"]);
+    let sink = "connector validate c --type redis --topic bikes --set url=redis://127.0.0.1:1 --set password=12345";
+    let output = node.run(&Vec::from_iter(sink.split(' ')));
+    assert_contains(
+        &String::from_utf8_lossy(&output.stdout),
+        &[
+            "host and port in `url`",
+            "did you mean \"shop.public.bikes\"?",
+        ],
     );
 }
 
