@@ -59,6 +59,7 @@ fn topics_and_records(shell: &Shell<'_>) {
             .as_str()
             .unwrap(),
     );
+    records::group_options_are_set_and_unset(shell);
     records::schemas(shell);
     records::sql(shell);
 }

@@ -173,7 +173,6 @@ pub fn groups(shell: &Shell<'_>, kafka: &str) {
     shell.ok(&[&reset[..], &["--yes"]].concat());
     lag(4);
     reset_creates_a_group_on_request(shell);
-    group_options_are_set_and_unset(shell);
     assert!(
         shell
             .rows(&["topic", "list", "--internal"])
@@ -447,7 +446,7 @@ pub fn cold(line: &CommandLine, folder: &Path) {
     });
 }
 
-fn group_options_are_set_and_unset(shell: &Shell<'_>) {
+pub fn group_options_are_set_and_unset(shell: &Shell<'_>) {
     let alter = |flag: &'static str, word: &'static str| ["group", "alter", "jobs", flag, word];
     assert_eq!(
         shell.rows(&alter("--config", "share.retry.backoff.ms=250")),
