@@ -353,8 +353,8 @@ async fn invalid_settings_are_refused_by_name() {
     let host = node.start();
     let cases = [
         (
-            json!({"url": "gs://b"}),
-            "settings.url is \"gs://b\": expected a URL that begins with s3:// or file://",
+            json!({"url": "ftp://b"}),
+            "settings.url is \"ftp://b\": expected a URL that begins with s3://, gs://, az:// or file://",
         ),
         (
             json!({"path": "{nope}"}),
