@@ -453,8 +453,8 @@ mod tests {
                 .contains("pattern field a[0]: expected")
         );
         assert!(
-            refusal(json!({"target": {"queue": "x"}}))
-                .contains("unknown variant `queue`, expected one of `topic`, `http`")
+            refusal(json!({"target": {"inbox": "x"}}))
+                .contains("unknown variant `inbox`, expected one of `topic`, `http`")
         );
         assert_eq!(
             refusal(json!({"target": {"topic": "flights"}})),
