@@ -362,11 +362,11 @@ async fn invalid_settings_are_refused_by_name() {
         ),
         (
             json!({"endpoint": "http://x"}),
-            "settings.endpoint is \"...\": expected nothing if the url is a folder",
+            "settings.endpoint: expected nothing if the url begins with file://",
         ),
         (
             json!({"url": "s3://b", "access_key_id": "a"}),
-            "settings.secret_access_key is \"...\": expected both keys or none",
+            "settings.secret_access_key: expected both keys or none",
         ),
     ];
     for (settings, expected) in cases {
