@@ -74,6 +74,8 @@ struct Attempts {
     expects_schema: bool,
     /// Cleared once a row that violates a foreign key fails.
     waits: bool,
+    /// Set once no time limit can end the wait.
+    is_unlimited: bool,
     replaced: Replaced,
 }
 
@@ -144,6 +146,7 @@ impl<S: Session> Operator for Writer<S> {
                 began: clock.elapsed(),
                 expects_schema: false,
                 waits: true,
+                is_unlimited: false,
                 replaced: Replaced::new(input),
             });
         let newest_ms = input.timestamps.iter().copied().max().unwrap_or(0);
@@ -177,6 +180,12 @@ impl<S: Session> Operator for Writer<S> {
             }
             clock.sleep(backoff.next_delay()).await;
         }
+    }
+
+    fn retries_with_later_records(&self) -> bool {
+        // The other table may wait for a row after the batch. A longer batch starts a new wait, so
+        // it would put off a time limit.
+        self.waiting.as_ref().is_some_and(|wait| wait.is_unlimited)
     }
 
     async fn commit(&mut self, next: Offset, epoch: LeaderEpoch) -> Result<(), OperatorError> {
@@ -473,9 +482,11 @@ impl<S: Session> Writer<S> {
         if let Some(reason) = refused.waiting {
             let clock = &self.target.context.runtime.clock;
             let waited = clock.elapsed().saturating_sub(attempts.began);
-            let is_for_good = (!stops && !is_of_source && waited >= ORPHAN_WAIT_MAX)
+            let drops_orphans = !stops && !is_of_source;
+            let is_for_good = (drops_orphans && waited >= ORPHAN_WAIT_MAX)
                 || (waited >= CYCLE_WAIT_MAX
                     && foreign_keys::names_cycle(session, &mapped.table, &reason).await?);
+            attempts.is_unlimited = !drops_orphans && !is_for_good && waited >= CYCLE_WAIT_MAX;
             return Ok(Some(Attempt::Waits {
                 reason,
                 is_for_good,

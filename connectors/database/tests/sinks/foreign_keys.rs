@@ -59,6 +59,18 @@ async fn a_child_waits_for_its_parent_and_a_delete_for_its_children() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_waiting_delete_does_not_hold_back_the_new_parent_of_its_child() {
+    let rig = family("RESTRICT").await;
+    rig.sql("INSERT INTO parent VALUES (1); INSERT INTO child VALUES (10, 1)");
+    rig.delete("parent", 1..2).await;
+    deploy(&rig).await;
+    until_state(&rig.host, State::Retrying).await;
+    rig.put("parent", 2..3).await;
+    put_child(&rig, "child", (10, 2)).await;
+    assert_eq!(settle(&rig).await, "2;10|2");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_child_does_not_wait_for_a_parent_that_has_come_and_gone() {
     let rig = family("RESTRICT").await;
     rig.put("parent", 1..3).await;

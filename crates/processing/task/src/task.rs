@@ -205,7 +205,7 @@ impl Task {
                 let more = reader.read(self.position..batch.next, self.has_target_offset);
                 let (done, more) = tokio::join!(self.process_in_parts(&batch), more);
                 done?;
-                if self.has_target_offset && batch.open_from.is_some() {
+                if self.has_target_offset && batch.open_from.is_some() && self.rereading.is_none() {
                     let progress = &self.handle.progress;
                     progress.update(|task| task.counts.split_commits += 1);
                 }

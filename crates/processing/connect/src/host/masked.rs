@@ -63,6 +63,10 @@ impl Operator for MaskedOperator {
         self.inner.has_advanced()
     }
 
+    fn retries_with_later_records(&self) -> bool {
+        self.inner.retries_with_later_records()
+    }
+
     async fn tick(&mut self) -> Result<(), OperatorError> {
         self.inner.tick().await.map_err(|error| self.error(error))
     }

@@ -97,6 +97,10 @@ impl Operator for TransformedSink {
         self.inner.has_advanced()
     }
 
+    fn retries_with_later_records(&self) -> bool {
+        self.inner.retries_with_later_records()
+    }
+
     fn abandoned(&self) -> (Columns, Vec<Failure>) {
         self.inner.abandoned()
     }
