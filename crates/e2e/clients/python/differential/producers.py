@@ -9,14 +9,13 @@ import random
 from batch import NOW, batch
 from fetches import offset_at, reading
 from requests import Own
-from transactions import OPEN_MS
+from transactions import ENDED, OPEN_MS
 
 INIT, ADD_PARTITIONS, END, PRODUCE, FETCH, LIST_OFFSETS, DESCRIBE, DELETE_RECORDS = 22, 24, 26, 0, 1, 2, 61, 21
 TOPIC, PARTITION = "gamma", 0
 TRANSACTIONAL = 16
 LAST_SEQUENCE = 2**31 - 1
 COMMITTED = 1
-ENDED = "(a batch whose transaction has ended) "
 
 
 def own(field, more=0):

@@ -15,6 +15,7 @@ TOPIC, PARTITION = "alpha", 2
 TRANSACTIONAL = 16
 # Transaction timeout. Some transactions stay open while the brokers are killed and restarted.
 OPEN_MS = 900_000
+ENDED = "(a batch whose transaction has ended) "
 
 
 class Session:
@@ -28,6 +29,8 @@ class Session:
         self.topic, self.partition = TOPIC, PARTITION
         # Producer epoch on the Kafka broker, and the next sequence number of each topic.
         self.epoch, self.sequences = None, {}
+        # Topics whose last batch is part of the open transaction.
+        self.written = set()
         # Set if the client leaves it to the broker to add partitions to transactions (KIP-890).
         self.is_new = version == 5
 
@@ -75,10 +78,13 @@ class Session:
         named = {"TopicId": TopicId(self.topic)} if self.is_new else {"Name": self.topic}
         topic = {**named, "PartitionData": partitions}
         body = {"TransactionalId": self.id, "Acks": -1, "TimeoutMs": 30_000, "TopicData": [topic]}
-        situation = "(a batch that came before) " if sequence < expected else ""
+        situation = ""
+        if sequence < expected:
+            situation = "(a batch that came before) " if self.topic in self.written else ENDED
         answer = yield PRODUCE, 13 if self.is_new else self.random.choice(range(3, 12)), body, situation
-        if isinstance(answer, dict) and not answer["Responses"][0]["PartitionResponses"][0]["ErrorCode"]:
+        if isinstance(answer, dict) and not answer["Responses"][0]["PartitionResponses"][0]["ErrorCode"] and not situation:
             self.sequences[self.topic] = sequence + 1
+            self.written.add(self.topic)
 
     def offsets(self):
         who = self.who()
@@ -91,5 +97,7 @@ class Session:
     def end(self):
         version = 5 if self.is_new else self.random.choice(range(5))
         answer = yield END, version, {**self.who(), "Committed": self.random.random() < 0.6}
+        if isinstance(answer, dict) and not answer["ErrorCode"]:
+            self.written.clear()
         if self.is_new:
             self.learn(answer)
