@@ -86,7 +86,7 @@ pub struct Index<E> {
     file: OnceCell<Arc<dyn DiskFile>>,
     /// Entries of an active segment, or `None` if they are only in the file.
     memory: Mutex<Option<Vec<E>>>,
-    /// Serializes writes to the file.
+    /// Serializes writes to the file, and its opening for a sync.
     writing: tokio::sync::Mutex<()>,
     /// Set if the file may have entries that were removed from memory.
     is_stale: AtomicBool,
@@ -121,6 +121,12 @@ impl<E: Entry> Index<E> {
     /// file takes its name.
     pub async fn stored_bytes(&self) -> Result<u64, Error> {
         Ok(self.file().await?.len())
+    }
+
+    /// Keeps the file open, so that a later use does not create it again after its removal.
+    pub async fn keep_open(&self) -> Result<(), Error> {
+        let _writing = self.writing.lock().await;
+        self.file().await.map(drop)
     }
 
     pub fn path(&self) -> &Path {
@@ -344,11 +350,10 @@ impl<E: Entry> Index<E> {
     }
 
     pub async fn sync(&self) -> Result<(), Error> {
-        self.open_temporarily()
-            .await?
-            .sync()
-            .await
-            .map_err(Error::io("sync", &self.path))
+        let writing = self.writing.lock().await;
+        let file = self.open_temporarily().await?;
+        drop(writing);
+        file.sync().await.map_err(Error::io("sync", &self.path))
     }
 
     /// Returns the encoded entries, for copies of a segment.

@@ -311,6 +311,13 @@ impl Segment {
         self.times.sync().await
     }
 
+    /// Must be called before the files are removed. A flush or a read that is under way would create
+    /// the indexes again, and the next start would take them for those of a lost segment.
+    pub async fn keep_indexes_open(&self) -> Result<(), Error> {
+        self.offsets.keep_open().await?;
+        self.times.keep_open().await
+    }
+
     /// Makes a closed segment active again and loads its indexes.
     pub async fn activate(&self) -> Result<(), Error> {
         self.offsets.activate().await?;

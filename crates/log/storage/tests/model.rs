@@ -59,6 +59,12 @@ fn the_log_matches_the_model() {
 }
 
 #[test]
+fn a_flush_beside_a_truncation_leaves_no_index_behind() {
+    // With this seed, the flush after a roll reaches a segment that a truncation has just removed.
+    run(731);
+}
+
+#[test]
 fn a_seed_gives_the_same_log_again() {
     for seed in millstream_testing::seeds(SEEDS).iter().step_by(50) {
         let traces = [run(seed), run(seed)].map(trace);

@@ -119,6 +119,7 @@ impl Shared {
         };
         // Delete the newest segment first, so that a crash leaves no gap.
         for segment in &gone {
+            segment.keep_indexes_open().await?;
             self.remove_files(segment.base).await?;
         }
         if !gone.is_empty() {
@@ -154,6 +155,7 @@ impl Shared {
         self.forget_synced_from(Offset::ZERO).await?;
         let gone = self.segments();
         for segment in gone.iter().rev() {
+            segment.keep_indexes_open().await?;
             self.remove_files(segment.base).await?;
         }
         self.remove_txn_indexes().await?;

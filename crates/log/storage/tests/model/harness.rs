@@ -6,7 +6,8 @@ use millstream_record::{Batch, BatchBuilder, Codec, Limits, split};
 use millstream_runtime::{Disk, Fault, Random, Runtime, SeededRandom, SimDisk};
 use millstream_storage::{Error, Log, Recovery};
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, TimestampMs, TopicConfig};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 /// Batch that the log must contain.
@@ -126,6 +127,24 @@ impl Harness {
             self.seed,
             self.done
         );
+        self.check_indexes_have_segments();
+    }
+
+    /// The next start takes an index after the first segment for the trace of a lost segment.
+    fn check_indexes_have_segments(&self) {
+        let files: BTreeSet<_> = self.disk.files().into_iter().map(|file| file.0).collect();
+        let with = |extension| {
+            let has = move |path: &&PathBuf| path.extension().is_some_and(|it| it == extension);
+            files.iter().filter(has)
+        };
+        let first = with("log").next();
+        for index in with("index").chain(with("timeindex")) {
+            assert!(
+                Some(index) < first || files.contains(&index.with_extension("log")),
+                "seed {}: {index:?} has no segment",
+                self.seed
+            );
+        }
     }
 
     fn batch(&mut self) -> (Batch, Vec<i64>) {
