@@ -183,8 +183,8 @@ impl<S: Session> Operator for Writer<S> {
     }
 
     fn retries_with_later_records(&self) -> bool {
-        // The other table may wait for a row after the batch. A longer batch starts a new wait, so
-        // it would put off a time limit.
+        // The other table may need a row that comes after this batch. A wait with a time limit keeps
+        // its batch, because a longer batch would start the time again.
         self.waiting.as_ref().is_some_and(|wait| wait.is_unlimited)
     }
 

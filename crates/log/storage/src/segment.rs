@@ -311,8 +311,8 @@ impl Segment {
         self.times.sync().await
     }
 
-    /// Must be called before the files are removed. A flush or a read that is under way would create
-    /// the indexes again, and the next start would take them for those of a lost segment.
+    /// Must be called before the files are removed. Otherwise a running flush or read creates the
+    /// index files again, and the next start concludes that their segment was lost.
     pub async fn keep_indexes_open(&self) -> Result<(), Error> {
         self.offsets.keep_open().await?;
         self.times.keep_open().await

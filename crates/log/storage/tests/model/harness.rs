@@ -130,7 +130,7 @@ impl Harness {
         self.check_indexes_have_segments();
     }
 
-    /// The next start takes an index after the first segment for the trace of a lost segment.
+    /// An index without its segment makes the next start report records as missing.
     fn check_indexes_have_segments(&self) {
         let files: BTreeSet<_> = self.disk.files().into_iter().map(|file| file.0).collect();
         let with = |extension| {
