@@ -89,7 +89,7 @@ def write_idempotently(kafka, topic):
 
 
 def abort_across_segments(kafka, http):
-    """The segment of `by-size` is closed by its size, and that of `by-hand` without a producer snapshot."""
+    """The segment of `by-size` is closed by its size, and that of `by-hand` by `tier offload`."""
     producer = transactional(kafka, "across")
     producer.begin_transaction()
     for topic in ["by-hand"] + 4 * ["by-size"]:

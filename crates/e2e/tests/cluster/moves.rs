@@ -128,12 +128,25 @@ fn a_new_replica_of_a_tiered_topic_copies_only_the_local_part() {
         &["abort", &node.kafka, "big", "writer"],
         &[],
     );
-    cli(node, "tier offload big --drop-local");
+    // The abort returns before its marker is written, and a segment waits for that marker.
+    eventually("all records are cold", PATIENCE, || {
+        cli(node, "tier offload big --drop-local");
+        let rows = json_lines(&cli(node, "tier status big -o json"));
+        let is_cold = |row: &&Value| row["local_start"] == row["high_watermark"];
+        (rows.iter().filter(is_cold).count() == 3).then_some(())
+    });
     produce(&node.kafka, "big", &["z".to_owned()]);
     reassign(node, &["big"], &[2], &["--execute"]);
     until_replicas(node, "big", |replicas| replicas == [2]);
     until_deleted(node, "big");
-    // The first fetch of each partition returns one cold batch.
+    let log = cluster.nodes[1].log();
+    let skips = |index| {
+        let name = format!("big-{index}");
+        let mut lines = log.lines().filter(|line| line.contains(&name));
+        lines.any(|line| line.contains("copies only the leader's local records"))
+    };
+    assert!((0..3).all(skips), "{log}");
+    // The first fetch of each partition returns one cold batch, and may be sent twice.
     let sent = node.metric("kafka_server_brokertopicmetrics_replicationbytesout_total");
     assert!((1..7 * VALUE_BYTES as u64).contains(&sent), "{sent} bytes");
     let mut read = committed(&node.kafka, "big");

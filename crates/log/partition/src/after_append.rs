@@ -114,14 +114,15 @@ impl ProducerSnapshots {
     }
 
     /// Writes the full state before Kafka's snapshot, so that a snapshot implies a full state at its
-    /// offset or a later one.
-    pub(crate) async fn write(
-        self,
-        log: &Log,
-        at: Offset,
-    ) -> Result<(), millstream_storage::Error> {
-        log.store_producer_state(at, self.full_state).await?;
-        log.write_producer_snapshot(at, self.snapshot).await
+    /// offset or a later one. A failure is only logged.
+    pub(crate) async fn write(self, log: &Log, at: Offset) {
+        let written = async {
+            log.store_producer_state(at, self.full_state).await?;
+            log.write_producer_snapshot(at, self.snapshot).await
+        };
+        if let Err(error) = written.await {
+            tracing::warn!(folder = %log.folder().display(), %at, %error, "a producer snapshot was not written; recovery reads more of the log instead");
+        }
     }
 }
 
@@ -179,10 +180,9 @@ fn write_snapshot(partition: &Partition, at: Offset, producers: ProducerSnapshot
     let Ok(truncation_guard) = partition.producer_files.clone().try_read_owned() else {
         return;
     };
-    partition.runtime.tasks.spawn("producer snapshot", async move {
+    let tasks = &partition.runtime.tasks;
+    tasks.spawn("producer snapshot", async move {
         let _truncation_guard = truncation_guard;
-        if let Err(error) = producers.write(&log, at).await {
-            tracing::warn!(folder = %log.folder().display(), %at, %error, "a producer snapshot was not written; recovery reads more of the log instead");
-        }
+        producers.write(&log, at).await;
     });
 }

@@ -1,6 +1,5 @@
 //! Handle through which other crates use a partition.
 
-use crate::after_append::ProducerSnapshots;
 use crate::partition::Partition;
 use crate::writer::Appending;
 use crate::{AppendOptions, Appended, Bounds, EpochEnd, Error, Meter, maintenance, producers};
@@ -323,16 +322,7 @@ impl PartitionHandle {
     /// # Errors
     /// `Storage`.
     pub async fn roll(&self) -> Result<(), Error> {
-        let log = &self.0.log;
-        let turn = crate::writer::pause(&self.0).await;
-        let rolled = async {
-            log.roll().await?;
-            // A new replica starts from the snapshot that is uploaded with the segment.
-            let producers = ProducerSnapshots::of(&self.0.producers.lock());
-            producers.write(log, log.log_end()).await
-        };
-        let rolled = rolled.await;
-        turn.drain();
+        let rolled = maintenance::roll(&self.0).await;
         rolled.map_err(|error| self.0.failed(error))
     }
 

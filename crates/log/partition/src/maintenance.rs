@@ -6,11 +6,12 @@ pub(crate) mod cleaner;
 pub(crate) mod high_watermarks;
 pub(crate) mod scrub;
 
+use crate::after_append::ProducerSnapshots;
 use crate::folders::folder::Folder;
 use crate::folders::reopen;
 use crate::partition::Partition;
 use crate::service::{Shared, Slot};
-use crate::{Bounds, Error, PartitionHandle, producers};
+use crate::{Bounds, Error, PartitionHandle, producers, writer};
 use bytes::Bytes;
 use checkpoint_file::{
     HIGH_WATERMARKS, HIGH_WATERMARKS_BY_ID, LOG_STARTS, Offsets, RECOVERY_POINTS,
@@ -146,7 +147,9 @@ pub(crate) async fn apply_retention(shared: &Arc<Shared>, folder: &Arc<Folder>) 
             // The next round handles this log.
             continue;
         }
-        if let Err(error) = partition.log.roll_overdue(now).await {
+        if partition.log.is_active_overdue(now)
+            && let Err(error) = roll(partition).await
+        {
             tracing::warn!(partition = %partition.name, %error, "could not close a segment; the next round tries again");
         }
         if !partition.replica.lock().is_leader() {
@@ -155,7 +158,9 @@ pub(crate) async fn apply_retention(shared: &Arc<Shared>, folder: &Arc<Folder>) 
         }
         let retained = async {
             let committed = partition.bounds().high_watermark;
-            partition.log.roll_expired(now, committed).await?;
+            if partition.log.is_active_expired(now, committed).await? {
+                roll(partition).await?;
+            }
             let start = partition.log.retained_from(now, committed).await?;
             delete_before(partition, start).await
         };
@@ -165,6 +170,20 @@ pub(crate) async fn apply_retention(shared: &Arc<Shared>, folder: &Arc<Folder>) 
         partition.update_log_start();
     }
     refill(shared, folder).await;
+}
+
+/// Closes the active segment. The producer state is stored first, so that no upload finds the
+/// closed segment without it: a new replica can skip only segments that have a snapshot.
+pub(crate) async fn roll(partition: &Arc<Partition>) -> Result<(), LogError> {
+    let log = &partition.log;
+    let turn = writer::pause(partition).await;
+    if !partition.has_unindexed_aborts.load(Ordering::Acquire) {
+        let producers = ProducerSnapshots::of(&partition.producers.lock());
+        producers.write(log, log.log_end()).await;
+    }
+    let rolled = log.roll().await;
+    turn.drain();
+    rolled.map(drop)
 }
 
 /// Fills the reserve of a data folder again if its disk has room.

@@ -205,6 +205,38 @@ async fn retention_makes_room_on_a_full_disk_that_has_a_reserve() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_segment_that_is_closed_without_an_append_has_its_snapshot_at_once() {
+    for limit in [Some("segment.ms"), Some("local.retention.ms"), None] {
+        let disk = Arc::new(SimDisk::slow());
+        let mut overrides = vec![("remote.storage.enable", "true"), ("retention.ms", "-1")];
+        overrides.extend(limit.map(|name| (name, "1000")));
+        let node = Node::start(&disk, image(&overrides)).await;
+        node.append(sequenced(7, 0, 0, &["a"])).await.unwrap();
+        node.runtime.clock.sleep(Duration::from_secs(2)).await;
+        let handle = node.t0();
+        let close = async {
+            match limit {
+                Some(_) => node.partitions.retain_now().await,
+                None => handle.roll().await.unwrap(),
+            }
+        };
+        let files_when_closed = async {
+            for _ in 0..1000 {
+                if handle.log().segment_count() == 2 {
+                    return disk.files();
+                }
+                tokio::task::yield_now().await;
+            }
+            panic!("the segment stays open with {limit:?}");
+        };
+        let ((), files) = tokio::join!(close, files_when_closed);
+        let snapshot = &handle.closed_segments().await.unwrap()[0].producer_snapshot;
+        let has_snapshot = files.iter().any(|(path, _)| path == snapshot);
+        assert!(has_snapshot, "{limit:?}");
+    }
+}
+
 /// Makes a sync fail, and leaves the disk with `fault`. The content of the disk is unknown
 /// afterwards.
 async fn fail_a_sync(node: &Node, disk: &SimDisk, fault: Fault) {

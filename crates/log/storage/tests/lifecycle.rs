@@ -66,11 +66,11 @@ async fn a_segment_is_closed_when_its_first_batch_is_segment_ms_old() {
 }
 
 #[tokio::test]
-async fn a_quiet_segment_is_closed_for_compaction_and_uploads() {
+async fn a_quiet_segment_is_overdue_for_compaction_and_uploads() {
     for (compact, remote_storage_enable, expected) in [
-        (true, false, [1, 2, 2]),
-        (false, true, [1, 1, 2]),
-        (false, false, [1, 1, 1]),
+        (true, false, [false, true, true]),
+        (false, true, [false, false, true]),
+        (false, false, [false, false, false]),
     ] {
         let (_, runtime, log) = open(TopicConfig {
             compact,
@@ -82,12 +82,10 @@ async fn a_quiet_segment_is_closed_for_compaction_and_uploads() {
         .await;
         let written = runtime.clock.now().0;
         append(&log, [written]).await;
-        for (waited, segments) in [1000, 1001, 2001].into_iter().zip(expected) {
-            log.roll_overdue(TimestampMs(written + waited))
-                .await
-                .unwrap();
-            assert_eq!(log.segment_count(), segments, "after {waited} ms");
-        }
+        let is_overdue = |waited| log.is_active_overdue(TimestampMs(written + waited));
+        assert_eq!([1000, 1001, 2001].map(is_overdue), expected);
+        log.roll().await.unwrap();
+        assert!(!is_overdue(9000));
     }
 }
 

@@ -32,16 +32,16 @@ impl Log {
         Ok(start.max(first_retained_base(&self.0.segments(), now, below, limits).await?))
     }
 
-    /// Closes the active segment of a topic with remote storage if all its records are below `below`
-    /// and past the local retention. The tier offloads and deletes only closed segments, and a topic
-    /// without new records would never close one.
+    /// Returns whether the topic has remote storage, and all records of its active segment are below
+    /// `below` and past the local retention. The tier offloads and deletes only closed segments, and
+    /// a topic without new records would never close one.
     ///
     /// # Errors
     /// I/O errors.
-    pub async fn roll_expired(&self, now: TimestampMs, below: Offset) -> Result<(), Error> {
+    pub async fn is_active_expired(&self, now: TimestampMs, below: Offset) -> Result<bool, Error> {
         let config = self.config();
         if !config.remote_storage_enable || config.remote_log_copy_disable {
-            return Ok(());
+            return Ok(false);
         }
         let or_total = |local: i64, total: i64| if local == AS_TOTAL { total } else { local };
         let limits = (
@@ -50,22 +50,16 @@ impl Log {
         );
         let active = self.0.active()?;
         let base = active.base;
-        if first_retained_base(&[active], now, below, limits).await? > base {
-            self.roll().await?;
-        }
-        Ok(())
+        Ok(first_retained_base(&[active], now, below, limits).await? > base)
     }
 
-    /// Closes the active segment after `max.compaction.lag.ms` if the topic is compacted, and after
-    /// `segment.ms` if it has remote storage. Otherwise only the next append would close it.
-    ///
-    /// # Errors
-    /// I/O errors.
-    pub async fn roll_overdue(&self, now: TimestampMs) -> Result<(), Error> {
-        if self.0.active()?.is_overdue(&self.config(), now) {
-            self.roll().await?;
-        }
-        Ok(())
+    /// Returns whether the active segment should be closed without waiting for an append: after
+    /// `max.compaction.lag.ms` if the topic is compacted, and after `segment.ms` if it has remote
+    /// storage.
+    #[must_use]
+    pub fn is_active_overdue(&self, now: TimestampMs) -> bool {
+        let active = self.0.active();
+        active.is_ok_and(|active| active.is_overdue(&self.config(), now))
     }
 
     /// Raises the log start offset to `start` and deletes the segments below it. Does nothing if
