@@ -130,7 +130,7 @@ def own_topic():
     SQS.send_message(QueueUrl=queue, MessageBody="x", DelaySeconds=900)
     for topic in ("queue.own", "queue.own.delayed"):
         assert "belongs to the queue" in HTTP.delete(f"{URL}/v1/topics/{topic}").text
-    assert counts("own") == [0, 0, 1, None]
+    assert (found := counts("own")) == [0, 0, 1, None], found
     SQS.delete_queue(QueueUrl=queue)
 
 

@@ -9,6 +9,7 @@ use millstream_task::{
 };
 use millstream_task_memory::{MemoryDeployments, MemoryTopics, Operation};
 use millstream_telemetry::Metrics;
+use millstream_types::internal_topics::changelog_topic;
 use millstream_types::{ErrorKind, TimestampMs, TopicPartition};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -227,6 +228,27 @@ async fn an_open_transaction_hides_no_cancel() {
     assert_eq!(node.delivered_at(5000).await, "");
     node.topics.abort("open").await.unwrap();
     assert_eq!(node.delivered_at(5000).await, "kept");
+}
+
+#[tokio::test]
+async fn a_record_counts_while_only_the_offset_of_its_first_commit_is_readable() {
+    let node = Node::start(1, json!({})).await;
+    node.write(&["a after=100"]).await;
+    node.settle().await;
+    node.pause().await;
+    let (topics, name) = (&node.topics, changelog_topic("delay", "out"));
+    let state = topics.records(&name, 0);
+    topics.delete_topic(&name);
+    let changelog = topics.create(&name, 1, &BTreeMap::new()).await.unwrap();
+    let partition = changelog.topic_partitions().next().unwrap();
+    let first = topics.producer("first", Duration::from_secs(60)).await;
+    let first = first.unwrap();
+    first.append(partition, &state).await.unwrap();
+    let marker = async {
+        tokio::time::sleep(Duration::from_millis(20)).await;
+        first.commit("other", &[]).await.unwrap();
+    };
+    assert_eq!(tokio::join!(node.waiting(), marker).0, (1, Some(100)));
 }
 
 #[tokio::test]

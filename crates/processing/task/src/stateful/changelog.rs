@@ -185,6 +185,18 @@ pub(super) async fn search_checkpoint(
     value.as_deref().map(parse).transpose()
 }
 
+/// Like [`search_checkpoint`], after the end of the transaction that is open now.
+pub(super) async fn settled_checkpoint(
+    topics: &dyn Topics,
+    key: &DeploymentKey,
+) -> Result<Option<Checkpoint>, Error> {
+    if let Some(topic) = topics.topic(&topic_name(key)) {
+        let partition = TopicPartition::new(topic.id, PartitionIndex(0));
+        topics.settled_offsets(partition).await?;
+    }
+    search_checkpoint(topics, key).await
+}
+
 /// Searches backwards for the value of a key, first in the last `offsets` offsets.
 async fn search(
     topics: &dyn Topics,

@@ -1,7 +1,7 @@
 //! Operators that hold records back until they are due: the number of these records, and the time
 //! up to which they may leave.
 
-use super::changelog::search_checkpoint;
+use super::changelog::{Checkpoint, search_checkpoint, settled_checkpoint};
 use super::halt;
 use super::task::StatefulTask;
 use crate::context::Halt;
@@ -35,23 +35,22 @@ pub async fn committed_waiting(
     deployment: &DeploymentKey,
     input: Option<TopicPartition>,
 ) -> Result<Waiting, Error> {
-    let last = search_checkpoint(topics, deployment).await?;
-    let mut waiting = last
-        .as_ref()
-        .and_then(|last| last.waiting)
-        .unwrap_or_default();
+    let held = |last: Option<Checkpoint>| last.and_then(|last| last.waiting).unwrap_or_default();
+    let mut last = search_checkpoint(topics, deployment).await?;
     let Some(input) = input else {
-        return Ok(waiting);
+        return Ok(held(last));
     };
-    let inputs = last.map(|last| last.inputs).unwrap_or_default();
-    let position = match inputs.first().filter(|(topic, _)| *topic == input.topic) {
-        Some((_, offsets)) => offsets.first().copied(),
-        None => topics
-            .committed(&deployment.group(), &[input])
-            .await?
-            .pop()
-            .flatten(),
-    };
+    let mut position = position_in(last.as_ref(), input);
+    if position.is_none() {
+        let mut offsets = topics.committed(&deployment.group(), &[input]).await?;
+        position = offsets.pop().flatten();
+        if position.is_some() {
+            // The offset is that of a reset, or of a first commit whose checkpoint was not readable.
+            last = settled_checkpoint(topics, deployment).await?;
+            position = position_in(last.as_ref(), input).or(position);
+        }
+    }
+    let mut waiting = held(last);
     let end = topics.log_end(input).await?;
     let bounds = topics.bounds(input).await?;
     let unread = position.unwrap_or(bounds.log_start)..bounds.high_watermark;
@@ -61,6 +60,11 @@ pub async fn committed_waiting(
     // An open transaction also hides the committed records after it.
     waiting.records += RecordCount::of_offsets(bounds.high_watermark..end).records;
     Ok(waiting)
+}
+
+fn position_in(checkpoint: Option<&Checkpoint>, input: TopicPartition) -> Option<Offset> {
+    let (topic, offsets) = checkpoint?.inputs.first()?;
+    offsets.first().copied().filter(|_| *topic == input.topic)
 }
 
 impl StatefulTask<'_> {
