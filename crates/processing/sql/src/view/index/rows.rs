@@ -86,11 +86,14 @@ impl Update {
         mut index: OwnedMutexGuard<Index>,
     ) -> Result<Snapshot, Error> {
         self.catch_up(&mut index).await?;
-        if let Ok(snapshot) = self.take_snapshot(&index).await {
-            return Ok(snapshot);
+        // A read ends at the first damaged copy, and each partition has its own.
+        for _ in 0..self.request.topic.partitions {
+            if let Ok(snapshot) = self.take_snapshot(&index).await {
+                return Ok(snapshot);
+            }
+            // This builds that copy again.
+            self.catch_up(&mut index).await?;
         }
-        // The read has found damage, so this builds the copy again.
-        self.catch_up(&mut index).await?;
         self.take_snapshot(&index).await
     }
 
