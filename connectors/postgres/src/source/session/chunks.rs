@@ -137,7 +137,7 @@ impl Session {
         }
     }
 
-    async fn wait_until_visible(&mut self, action: &str) -> Result<(), OperatorError> {
+    pub(super) async fn wait_until_visible(&mut self, action: &str) -> Result<(), OperatorError> {
         let clock = self.sql.server.runtime.clock.clone();
         let deadline = clock.elapsed() + VISIBLE_LIMIT;
         let xid = self.transaction.as_ref().map_or(0, |open| open.xid);

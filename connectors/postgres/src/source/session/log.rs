@@ -166,6 +166,13 @@ impl Session {
         if lacking(self).is_some() {
             self.read_catalog().await?;
         }
+        if let (Some(table), Some(transaction)) = (lacking(self), &self.transaction) {
+            // This transaction may have created the partition.
+            self.visibility.deliver(transaction.xid);
+            let action = format!("read the partitions of table {table}");
+            self.wait_until_visible(&action).await?;
+            self.read_catalog().await?;
+        }
         let change = format!("partition {} was dropped or detached", logged.name.name);
         self.vanished = lacking(self).map(|table| (root, Event::Doubt(table, change)));
         Ok(())

@@ -4,6 +4,7 @@ use super::Pipeline;
 use millstream_connect::Source;
 use millstream_connector_postgres::PostgresSource;
 use serde_json::json;
+use std::time::Duration;
 
 impl Pipeline {
     /// Runs `connector snapshot`, or `connector accept`.
@@ -70,6 +71,32 @@ async fn changed_partitions_and_types_warn_until_the_next_snapshot() {
     pipeline.sql("TRUNCATE t; INSERT INTO t VALUES (31, NULL)");
     pipeline.until_equal("t").await;
     pipeline.until_no_warning().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_new_partition_that_queries_do_not_see_yet_causes_no_warning() {
+    let options = [
+        ("synchronous_standby_names", "absent"),
+        ("synchronous_commit", "local"),
+    ];
+    let setup = "CREATE TABLE t (id int PRIMARY KEY) PARTITION BY RANGE (id);
+        CREATE TABLE p1 (LIKE t)";
+    let pipeline = Pipeline::with_own_server("unseen", &options, setup);
+    pipeline.start(json!({})).await;
+    let mut client = pipeline.client();
+    client.send(&format!(
+        "BEGIN; SET LOCAL synchronous_commit = on; ALTER TABLE t ATTACH PARTITION p1 {};
+        INSERT INTO t VALUES (10); COMMIT",
+        partition(1)
+    ));
+    let waiting = "FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
+    let is_waiting = || pipeline.sql(&format!("SELECT count(*) {waiting}")).trim() == "1";
+    pipeline.running_until("the commit waits", is_waiting).await;
+    tokio::time::sleep(Duration::from_millis(500)).await;
+    pipeline.sql(&format!("SELECT pg_cancel_backend(pid) {waiting}"));
+    pipeline.until_equal("t").await;
+    let warnings = pipeline.progress().warnings.concat();
+    assert!(!warnings.contains("dropped or detached"), "{warnings}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
