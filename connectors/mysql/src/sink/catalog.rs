@@ -51,6 +51,8 @@ pub(super) async fn describe(
         .run(&format!("read the definition of table {name}"), &sql)
         .await?;
     let mut table = Table::new(name);
+    // Each query has its own snapshot, so the later ones alone may find a table that is new.
+    let mut exists = false;
     for line in &lines {
         let texts: Vec<&str> = line
             .iter()
@@ -58,6 +60,7 @@ pub(super) async fn describe(
             .collect();
         match texts[..] {
             ["table", comment, transactions] => {
+                exists = true;
                 table.is_own = comment == Table::COMMENT;
                 table.has_transactions = transactions != "NO";
             }
@@ -92,7 +95,7 @@ pub(super) async fn describe(
             _ => {}
         }
     }
-    Ok((!table.columns.is_empty()).then_some(table))
+    Ok((exists && !table.columns.is_empty()).then_some(table))
 }
 
 /// InnoDB's ids of tables need the privilege `PROCESS`, and change with most `ALTER` statements.

@@ -41,6 +41,8 @@ pub(super) async fn describe(
         .run(&action, &DESCRIBE.replace("$TABLE", &oid))
         .await?;
     let mut table = Table::new(name);
+    // Each query has its own snapshot, so the later ones alone may find a table that is new.
+    let mut exists = false;
     for line in &lines {
         let texts: Vec<&str> = line
             .iter()
@@ -48,6 +50,7 @@ pub(super) async fn describe(
             .collect();
         match texts[..] {
             ["table", comment, is_plain] => {
+                exists = true;
                 table.is_own = comment == Table::COMMENT;
                 table.is_plain = is_plain == "t";
             }
@@ -80,7 +83,7 @@ pub(super) async fn describe(
             _ => {}
         }
     }
-    Ok((!lines.is_empty()).then_some(table))
+    Ok(exists.then_some(table))
 }
 
 pub(super) fn identity_query(name: &TableName) -> String {
