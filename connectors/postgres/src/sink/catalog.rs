@@ -41,7 +41,7 @@ pub(super) async fn describe(
         .run(&action, &DESCRIBE.replace("$TABLE", &oid))
         .await?;
     let mut table = Table::new(name);
-    // Each query has its own snapshot, so the later ones alone may find a table that is new.
+    // A table that is created between two queries is described only in part, so the first decides.
     let mut exists = false;
     for line in &lines {
         let texts: Vec<&str> = line

@@ -167,7 +167,7 @@ impl Session {
             self.read_catalog().await?;
         }
         if let (Some(table), Some(transaction)) = (lacking(self), &self.transaction) {
-            // This transaction may have created the partition.
+            // The partition may come from this transaction, which queries may not see yet.
             self.visibility.deliver(transaction.xid);
             let action = format!("read the partitions of table {table}");
             self.wait_until_visible(&action).await?;

@@ -45,7 +45,7 @@ pub async fn committed_waiting(
         let mut offsets = topics.committed(&deployment.group(), &[input]).await?;
         position = offsets.pop().flatten();
         if position.is_some() {
-            // The offset is that of a reset, or of a first commit whose checkpoint was not readable.
+            // The offset of the first commit can become readable before its checkpoint does.
             last = settled_checkpoint(topics, deployment).await?;
             position = position_in(last.as_ref(), input).or(position);
         }
