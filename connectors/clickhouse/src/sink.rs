@@ -68,7 +68,7 @@ impl Settings {
     fn endpoint(&self) -> Endpoint<'_> {
         Endpoint {
             name: "ClickHouse",
-            access_remedy: "correct `user` and `password`, and grant the user SELECT, INSERT, CREATE TABLE and ALTER COLUMN",
+            access_remedy: "correct `user` and `password`, and grant the user SELECT, INSERT, CREATE TABLE, ALTER COLUMN, TABLE ENGINE ON ReplacingMergeTree and, for a new database, CREATE DATABASE",
             url: &self.url,
             user: self.user.as_deref(),
             password: self.password.as_deref(),

@@ -5,14 +5,14 @@ use millstream_connect::testing::{Relay, Row, Server, Target};
 use serde_json::{Value, json};
 use std::process::Command;
 
-/// ClickHouse's engine behind a script that serves HTTP.
+/// ClickHouse's HTTP server, with the users that `tests/clickhouse.py` lists.
 pub struct ClickHouse {
     server: Server,
     relay: Relay,
 }
 
 impl ClickHouse {
-    /// Starts the engine of the Python environment `MILLSTREAM_TEST_CLICKHOUSE`.
+    /// Starts the server of the Python environment `MILLSTREAM_TEST_CLICKHOUSE`.
     #[must_use]
     pub fn start() -> Self {
         let environment = std::env::var("MILLSTREAM_TEST_CLICKHOUSE")
@@ -20,22 +20,23 @@ impl ClickHouse {
         let server = Server::start(move |folder, port| {
             let mut command = Command::new(format!("{environment}/bin/python"));
             command.args(["-c", include_str!("../tests/clickhouse.py")]);
-            command.arg(folder.join("data")).arg(port.to_string());
+            command.arg(folder).arg(port.to_string());
             command
         });
         let relay = Relay::to(server.port());
         Self { server, relay }
     }
 
-    /// Returns the URL for a sink.
+    /// Returns the settings of a sink whose user has only the documented grants.
     #[must_use]
-    pub fn url(&self) -> String {
-        format!("http://127.0.0.1:{}", self.relay.port())
+    pub fn settings(&self) -> Value {
+        let url = format!("http://127.0.0.1:{}", self.relay.port());
+        json!({"url": url, "user": "sink", "password": "open sesame", "interval_ms": 20})
     }
 
     /// Runs a statement, and returns its rows with tabs between the columns.
     pub fn query(&self, sql: &str) -> String {
-        let response = self.server.http("POST /", sql);
+        let response = self.server.http("POST /?database=main", sql);
         assert!(!response.starts_with("Code: "), "{sql}: {response}");
         response.trim_end().to_owned()
     }
@@ -43,13 +44,14 @@ impl ClickHouse {
 
 impl Target for ClickHouse {
     fn spec(&self, _: &str) -> Value {
-        json!({"type": "clickhouse", "settings": {"url": self.url(), "interval_ms": 20}})
+        json!({"type": "clickhouse", "settings": self.settings()})
     }
 
     fn rows(&self, topic: &str) -> Vec<Row> {
         let table = target_name("{topic}", topic);
-        let column =
-            format!("SELECT name FROM system.columns WHERE table = '{table}' AND name = 'version'");
+        let column = format!(
+            "SELECT name FROM system.columns WHERE database = currentDatabase() AND table = '{table}' AND name = 'version'"
+        );
         if self.query(&column).is_empty() {
             return Vec::new();
         }

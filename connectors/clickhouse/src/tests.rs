@@ -1,4 +1,4 @@
-//! The sink against ClickHouse's engine.
+//! The sink against ClickHouse's HTTP server.
 
 use crate::ClickHouseSink;
 use crate::testing::ClickHouse;
@@ -22,7 +22,7 @@ fn start() -> (ClickHouse, Process) {
 }
 
 fn spec(server: &ClickHouse, more: Value) -> Value {
-    let settings = merged(json!({"url": server.url(), "interval_ms": 0}), more);
+    let settings = merged(server.settings(), more);
     json!({"type": "clickhouse", "topics": ["t"], "on_error": "dead-letter", "settings": settings})
 }
 
@@ -205,14 +205,32 @@ fn versions_grow_after_a_clock_that_was_ahead_with_clickhouse() {
 
 #[test]
 #[ignore = "starts ClickHouse"]
-fn another_engine_and_a_wrong_password_are_reported_with_clickhouse() {
+fn a_wrong_password_and_a_read_only_user_are_reported_with_clickhouse() {
     let (server, process) = start();
-    let login = |password: &str| spec(&server, json!({"user": "me", "password": password}));
-    assert_has(
-        &process.probe(&login("wrong")),
-        "correct `user` and `password`",
-    );
-    assert_eq!(process.probe(&login("open sesame")), "");
+    let probe = |login| process.probe(&spec(&server, login));
+    assert_eq!(probe(json!({})), "");
+    let wrong = probe(json!({"password": "wrong"}));
+    assert_has(&wrong, "correct `user` and `password`");
+    assert_has(&probe(json!({"user": "readonly"})), "the user is read-only");
+}
+
+#[test]
+#[ignore = "starts ClickHouse"]
+fn a_missing_grant_stops_the_sink_and_loses_no_row_with_clickhouse() {
+    let (server, process) = start();
+    server.query(&format!("CREATE TABLE t (_key String, n Int64, {OWN}"));
+    process.deploy(spec(&server, json!({"user": "reader"})));
+    process.produce("t", &[("a", r#"{"n":1}"#)]);
+    assert_has(&process.until_error(State::Failed), "the grant INSERT");
+    process.deploy(spec(&server, json!({})));
+    process.until_committed("t");
+    assert_eq!(server.query("SELECT n FROM t FINAL"), "1");
+}
+
+#[test]
+#[ignore = "starts ClickHouse"]
+fn another_engine_is_reported_with_clickhouse() {
+    let (server, process) = start();
     server.query("CREATE TABLE t (n Int64) ENGINE = MergeTree ORDER BY n");
     let spec = spec(&server, json!({"alter_table": false}));
     assert_has(

@@ -1,57 +1,48 @@
-"""Serves ClickHouse's engine, the library chdb, over the part of its HTTP interface that the sink uses.
+"""Starts the HTTP server of ClickHouse that the library chdb contains.
 
-Usage: clickhouse.py FOLDER PORT. A request with a user needs the password "open sesame".
+Usage: clickhouse.py FOLDER PORT. The user `default` has all grants and no password. The users in
+USERS have the password "open sesame".
 """
 
-import base64
-import re
+import os
 import sys
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from urllib.parse import parse_qsl, urlsplit
 
 from chdb import _chdb
 
-# The statuses of the server's exceptionCodeToHTTPStatus. All other codes get 500.
-STATUSES = {400: (6, 26, 27, 38, 41, 53, 62, 72, 117), 403: (497, 516), 404: (60, 81, 115)}
-folder, port = sys.argv[1:]
+# The profile and the grants of each user. `sink` has the grants that docs/guides/stores.md asks for.
+SINK = "SELECT, INSERT, CREATE TABLE, ALTER COLUMN"
+USERS = {
+    "sink": ("default", f"{SINK} ON main.*, {SINK}, CREATE DATABASE ON shop.*, TABLE ENGINE ON ReplacingMergeTree"),
+    "reader": ("default", "SELECT ON main.*"),
+    "readonly": ("readonly", f"{SINK} ON main.*"),
+}
+
+folder, port = os.path.abspath(sys.argv[1]), int(sys.argv[2])
+os.chdir(folder)
+users = {"default": {"password": "", "profile": "default"}}
+for name, (profile, grants) in USERS.items():
+    users[name] = {
+        "password": "open sesame",
+        "profile": profile,
+        "grants": {"query": f"GRANT {grants}"},
+        # In chdb, the database `default` treats the name of a missing table as that of a file.
+        "default_database": "main",
+    }
 
 
-class Handler(BaseHTTPRequestHandler):
-    protocol_version = "HTTP/1.1"
-    disable_nagle_algorithm = True
-
-    def do_POST(self):
-        body = self.rfile.read(int(self.headers.get("content-length", 0))).decode()
-        try:
-            code, answer = None, self.run(body)
-        except RuntimeError as error:
-            code, answer = int(re.search(r"Code: (\d+)", str(error))[1]), str(error).encode()
-        self.send_response(next((s for s in STATUSES if code in STATUSES[s]), 500) if code else 200)
-        if code:
-            self.send_header("X-ClickHouse-Exception-Code", code)
-        self.send_header("Content-Length", len(answer))
-        self.end_headers()
-        self.wfile.write(answer)
-
-    def run(self, body):
-        login = base64.b64decode(self.headers.get("authorization", "").removeprefix("Basic "))
-        if login and not login.endswith(b":open sesame"):
-            raise RuntimeError("Code: 516. DB::Exception: Authentication failed. (AUTHENTICATION_FAILED)")
-        settings = dict(parse_qsl(urlsplit(self.path).query))
-        settings.pop("wait_end_of_query", None)
-        query = settings.pop("query", "")
-        session = _chdb.connect(folder)
-        try:
-            if settings:
-                session.query("SET " + ", ".join(f"{k} = '{v}'" for k, v in settings.items()), "TSV")
-            return session.query(f"{query}\n{body}", "TSV").bytes()
-        finally:
-            session.close()
-
-    def log_message(self, *_):
-        pass
+def xml(value):
+    if isinstance(value, dict):
+        return "".join(f"<{name}>{xml(inner)}</{name}>" for name, inner in value.items())
+    return str(value)
 
 
-# The engine runs as long as one session is open.
-engine = _chdb.connect(folder)
-ThreadingHTTPServer(("127.0.0.1", int(port)), Handler).serve_forever()
+for name, content in {
+    "config.xml": {"listen_host": "127.0.0.1", "http_port": port, "users_config": f"{folder}/users.xml"},
+    "users.xml": {"profiles": {"default": {}, "readonly": {"readonly": 1}}, "users": users},
+}.items():
+    with open(name, "w") as file:
+        file.write(xml({"clickhouse": content}))
+
+# This call is clickhouse-local, which reads ./config.xml and listens as long as its query runs.
+FOREVER = "SELECT sleep(3) FROM system.zeros SETTINGS max_block_size = 1 FORMAT Null"
+_chdb.query(f"CREATE DATABASE IF NOT EXISTS main; SYSTEM START LISTEN HTTP; {FOREVER}", "TSV", path=f"{folder}/data")
