@@ -49,7 +49,7 @@ fn records(round: usize) -> Vec<Record> {
         .collect()
 }
 
-fn rows(output: &str) -> Vec<Value> {
+pub fn rows(output: &str) -> Vec<Value> {
     output
         .lines()
         .map(|line| serde_json::from_str(line).unwrap())

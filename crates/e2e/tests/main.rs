@@ -4,6 +4,7 @@
 #![allow(clippy::disallowed_methods, reason = "tests use real time and threads")]
 
 mod alerts;
+mod aws_profiles;
 mod backup;
 mod bad_input;
 mod browser;

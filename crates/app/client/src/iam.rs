@@ -4,18 +4,10 @@ use crate::Error;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use chrono::{DateTime, Utc};
-use millstream_aws::{AwsCredential, Environment, Signer, without_credentials};
+use millstream_aws::{Environment, Signer, without_credentials};
 use millstream_types::ErrorKind;
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use ring::{digest, hmac};
 
 const SERVICE: &str = "kafka-cluster";
-const ALGORITHM: &str = "AWS4-HMAC-SHA256";
-const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
-    .remove(b'-')
-    .remove(b'_')
-    .remove(b'.')
-    .remove(b'~');
 
 /// Signs tokens with the AWS credentials of this process.
 pub struct Iam {
@@ -41,11 +33,16 @@ impl Iam {
 
     /// Returns a new token, because one is valid for only 15 minutes.
     pub async fn token(&self, address: &str) -> Result<String, Error> {
-        let credential = self.signer.credential().await;
-        let credential =
-            credential.map_err(|error| no_credentials(ErrorKind::Unauthorized, &error))?;
-        let url = presigned_url(&credential, self.region(address), Utc::now());
+        let url = self.presigned_url(address, Utc::now()).await?;
         Ok(URL_SAFE_NO_PAD.encode(format!("{url}&User-Agent=millstream")))
+    }
+
+    async fn presigned_url(&self, address: &str, now: DateTime<Utc>) -> Result<String, Error> {
+        let region = self.region(address);
+        let url = format!("https://kafka.{region}.amazonaws.com/?Action=kafka-cluster%3AConnect");
+        let signer = self.signer.in_region(region);
+        let signed = signer.presign(&url, now.into()).await;
+        signed.map_err(|error| no_credentials(ErrorKind::Unauthorized, &error))
     }
 }
 
@@ -62,58 +59,24 @@ fn region_of(address: &str) -> Option<&str> {
     address.rsplit_once(".amazonaws.com")?.0.rsplit('.').next()
 }
 
-fn presigned_url(credential: &AwsCredential, region: &str, now: DateTime<Utc>) -> String {
-    let time = now.format("%Y%m%dT%H%M%SZ").to_string();
-    let scope = format!("{}/{region}/{SERVICE}/aws4_request", now.format("%Y%m%d"));
-    let host = format!("kafka.{region}.amazonaws.com");
-    let key_id = format!("{}/{scope}", credential.key_id);
-    // The signature needs this order.
-    let parameters = [
-        ("Action", Some("kafka-cluster:Connect")),
-        ("X-Amz-Algorithm", Some(ALGORITHM)),
-        ("X-Amz-Credential", Some(key_id.as_str())),
-        ("X-Amz-Date", Some(time.as_str())),
-        ("X-Amz-Expires", Some("900")),
-        ("X-Amz-Security-Token", credential.token.as_deref()),
-        ("X-Amz-SignedHeaders", Some("host")),
-    ];
-    let pairs = parameters.into_iter().filter_map(|(name, value)| {
-        Some(format!("{name}={}", utf8_percent_encode(value?, ESCAPED)))
-    });
-    let query = pairs.collect::<Vec<_>>().join("&");
-    let request = format!("GET\n/\n{query}\nhost:{host}\n\nhost\n{}", sha256(""));
-    let signed = format!("{ALGORITHM}\n{time}\n{scope}\n{}", sha256(&request));
-    let secret = format!("AWS4{}", credential.secret_key).into_bytes();
-    let key = scope.split('/').fold(secret, |key, part| sign(&key, part));
-    let signature = hex::encode(sign(&key, &signed));
-    format!("https://{host}?{query}&X-Amz-Signature={signature}")
-}
-
-fn sha256(text: &str) -> String {
-    hex::encode(digest::digest(&digest::SHA256, text.as_bytes()))
-}
-
-fn sign(key: &[u8], text: &str) -> Vec<u8> {
-    let key = hmac::Key::new(hmac::HMAC_SHA256, key);
-    hmac::sign(&key, text.as_bytes()).as_ref().to_vec()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use std::collections::BTreeSet;
 
-    /// The URL is from a token of `aws-msk-iam-auth` 2.4.0, without its `User-Agent`.
-    #[test]
-    fn the_url_is_that_of_amazons_library() {
-        let expected = "https://kafka.eu-west-1.amazonaws.com?Action=kafka-cluster%3AConnect&X-Amz-Security-Token=a%2Fb%2Bc%3D&X-Amz-Algorithm=AWS4-HMAC-SHA256&X-Amz-Date=20261229T143758Z&X-Amz-SignedHeaders=host&X-Amz-Expires=900&X-Amz-Credential=AKIDEXAMPLE%2F20261229%2Feu-west-1%2Fkafka-cluster%2Faws4_request&X-Amz-Signature=c0286927b356c5b01a31993c2f19c94c61d2df3ba91b32abe1b2c2885c6adfa8";
-        let credential = AwsCredential {
-            key_id: "AKIDEXAMPLE".into(),
-            secret_key: "wJalr/example+key".into(),
-            token: Some("a/b+c=".into()),
-        };
+    /// The URL is from a token of `aws-msk-iam-auth` 2.4.0, without its `User-Agent`, and with the
+    /// path `/` that its signature covers.
+    #[tokio::test]
+    async fn the_url_is_that_of_amazons_library() {
+        let expected = "https://kafka.eu-west-1.amazonaws.com/?Action=kafka-cluster%3AConnect&X-Amz-Security-Token=a%2Fb%2Bc%3D&X-Amz-Algorithm=AWS4-HMAC-SHA256&X-Amz-Date=20261229T143758Z&X-Amz-SignedHeaders=host&X-Amz-Expires=900&X-Amz-Credential=AKIDEXAMPLE%2F20261229%2Feu-west-1%2Fkafka-cluster%2Faws4_request&X-Amz-Signature=c0286927b356c5b01a31993c2f19c94c61d2df3ba91b32abe1b2c2885c6adfa8";
+        let keys = [
+            ("access_key_id", "AKIDEXAMPLE"),
+            ("secret_access_key", "wJalr/example+key"),
+            ("session_token", "a/b+c="),
+        ];
+        let iam = Iam::new(Some("eu-west-1".into()), &keys).unwrap();
         let now = "2026-12-29T14:37:58Z".parse().unwrap();
-        let url = presigned_url(&credential, "eu-west-1", now);
+        let url = iam.presigned_url("broker", now).await.unwrap();
         assert_eq!(
             BTreeSet::from_iter(url.split('&')),
             BTreeSet::from_iter(expected.split('&'))

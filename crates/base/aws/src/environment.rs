@@ -3,15 +3,11 @@
 use crate::Error;
 use crate::profile::Profile;
 use object_store::ClientConfigKey;
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key};
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key, AwsCredentialProvider};
 use std::collections::{BTreeMap, HashMap};
 
-/// The parts of a credential, with their names in a profile.
-const CREDENTIAL: [(Key, &str); 3] = [
-    (Key::AccessKeyId, "aws_access_key_id"),
-    (Key::SecretAccessKey, "aws_secret_access_key"),
-    (Key::Token, "aws_session_token"),
-];
+/// The parts of a credential.
+const CREDENTIAL: [Key; 3] = [Key::AccessKeyId, Key::SecretAccessKey, Key::Token];
 /// Timeouts unless something else sets them.
 const TIMEOUTS: [(ClientConfigKey, &str); 2] = [
     (ClientConfigKey::ConnectTimeout, "5 seconds"),
@@ -55,12 +51,13 @@ impl Environment {
             .into();
         replace(&mut settings, self.settings());
         replace(&mut settings, given);
-        self.complete_from_profile(&mut settings)?;
-        let builder = settings
-            .into_iter()
-            .fold(AmazonS3Builder::new(), |builder, (key, value)| {
-                builder.with_config(key, value)
-            });
+        let mut builder = AmazonS3Builder::new();
+        if let Some(credentials) = self.complete_from_profile(&mut settings)? {
+            builder = builder.with_credentials(credentials);
+        }
+        for (key, value) in settings {
+            builder = builder.with_config(key, value);
+        }
         Ok(builder.with_bucket_name(bucket))
     }
 
@@ -80,33 +77,36 @@ impl Environment {
             .collect()
     }
 
-    fn complete_from_profile(&self, settings: &mut Settings) -> Result<(), Error> {
+    /// Adds the profile's region if `settings` have none, and returns its credentials if they have none.
+    fn complete_from_profile(
+        &self,
+        settings: &mut Settings,
+    ) -> Result<Option<AwsCredentialProvider>, Error> {
         let has = |key: Key| settings.contains_key(&key);
         let has_region = has(Key::Region) || has(Key::DefaultRegion);
         let has_identity =
             has_keys(settings) || (has(Key::WebIdentityTokenFile) && has(Key::RoleArn));
         if has_region && has_identity {
-            return Ok(());
+            return Ok(None);
         }
         let profile = Profile::load(self)?;
         if let Some(region) = profile.get("region").filter(|_| !has_region) {
             settings.insert(Key::Region, region.to_owned());
         }
-        if !has_identity {
-            profile.check_credentials()?;
-            let parts = CREDENTIAL
-                .into_iter()
-                .filter_map(|(key, name)| Some((key, profile.get(name)?.to_owned())));
-            replace(settings, parts.collect());
+        if has_identity {
+            return Ok(None);
         }
-        Ok(())
+        let region = settings
+            .get(&Key::Region)
+            .or(settings.get(&Key::DefaultRegion));
+        profile.credentials(region.map(String::as_str))
     }
 }
 
 /// Adds settings of a higher rank, and removes those that would mix with them or win over them.
 fn replace(settings: &mut Settings, higher: Settings) {
     if has_keys(&higher) {
-        settings.retain(|key, _| CREDENTIAL.iter().all(|(part, _)| part != key));
+        settings.retain(|key, _| !CREDENTIAL.contains(key));
     }
     if higher.contains_key(&Key::Endpoint) {
         settings.remove(&Key::S3Endpoint);
@@ -128,8 +128,8 @@ aws_access_key_id = default-id
 aws_secret_access_key = default/secret=
 # aws_session_token = old
 [work]
-aws_access_key_id=work-id
-aws_secret_access_key=work-secret
+  aws_access_key_id=work-id
+  aws_secret_access_key=work-secret
 aws_session_token=work-token
 ";
     const CONFIG: &str = "\
@@ -146,7 +146,10 @@ sso_session = company
     type Pairs<'a> = &'a [(&'a str, &'a str)];
 
     /// Returns key id, secret, token, region and S3 endpoint, with `-` for those that are not set.
-    fn resolve(variables: Pairs<'_>, options: Pairs<'_>) -> Result<String, Error> {
+    async fn resolve(
+        variables: Pairs<'_>,
+        options: Pairs<'_>,
+    ) -> Result<String, Box<dyn std::error::Error>> {
         let home = tempfile::tempdir().unwrap();
         let folder = home.path().join(".aws");
         std::fs::create_dir(&folder).unwrap();
@@ -163,12 +166,22 @@ sso_session = company
             Key::Region,
             Key::S3Endpoint,
         ];
-        let values = keys.map(|key| builder.get_config_value(&key).unwrap_or("-".to_owned()));
-        Ok(values.join(" "))
+        let mut values = keys.map(|key| builder.get_config_value(&key));
+        let client = builder.build()?;
+        // The other sources of credentials would ask AWS.
+        if format!("{:?}", client.credentials()).starts_with("ProfileCredentials") {
+            let credential = client.credentials().get_credential().await?;
+            values[0] = Some(credential.key_id.clone());
+            values[1] = Some(credential.secret_key.clone());
+            values[2] = credential.token.clone();
+        }
+        Ok(values
+            .map(|value| value.unwrap_or("-".to_owned()))
+            .join(" "))
     }
 
-    #[test]
-    fn options_win_over_variables_and_variables_over_the_profile() {
+    #[tokio::test]
+    async fn options_win_over_variables_and_variables_over_the_profile() {
         let variables = [
             ("AWS_PROFILE", "work"),
             ("AWS_ACCESS_KEY_ID", "id"),
@@ -202,14 +215,39 @@ sso_session = company
             (&identity, &[], "- - - eu-west-1 -"),
         ];
         for (variables, options, expected) in table {
-            assert_eq!(resolve(variables, options).unwrap(), expected);
+            assert_eq!(resolve(variables, options).await.unwrap(), expected);
         }
     }
 
-    #[test]
-    fn an_unusable_profile_is_not_replaced_by_the_role_of_the_instance() {
-        let error = |name| resolve(&[("AWS_PROFILE", name)], &[]).unwrap_err();
-        assert!(matches!(error("typo"), Error::UnknownProfile { .. }));
-        assert!(matches!(error("sso"), Error::UnsupportedProfile { .. }));
+    #[tokio::test]
+    async fn an_unusable_profile_is_not_replaced_by_the_role_of_the_instance() {
+        for (variable, expected) in [
+            (("AWS_PROFILE", "typo"), "\"typo\" is in neither"),
+            (("AWS_PROFILE", "sso"), "\"sso\" gave no credentials"),
+            (("AWS_CONFIG_FILE", "/"), "can't be read"),
+        ] {
+            let error = resolve(&[variable], &[]).await.unwrap_err().to_string();
+            assert!(error.contains(expected), "{error}");
+        }
+    }
+
+    #[tokio::test]
+    async fn credentials_are_renewed_only_when_they_expire() {
+        let folder = tempfile::tempdir().unwrap();
+        let keys = folder.path().join("keys");
+        let config = folder.path().join("config");
+        let profile = format!("[default]\ncredential_process = cat {}", keys.display());
+        std::fs::write(&config, profile).unwrap();
+        let variable = ("AWS_CONFIG_FILE".to_owned(), config.display().to_string());
+        let builder = Environment([variable].into()).s3("bucket", []).unwrap();
+        let client = builder.build().unwrap();
+        for (id, year, expected) in [("a", 2001, "a"), ("b", 2999, "b"), ("c", 2999, "b")] {
+            let printed = format!(
+                r#"{{"Version": 1, "AccessKeyId": "{id}", "SecretAccessKey": "s", "Expiration": "{year}-01-01T00:00:00Z"}}"#
+            );
+            std::fs::write(&keys, printed).unwrap();
+            let credential = client.credentials().get_credential().await.unwrap();
+            assert_eq!(credential.key_id, expected);
+        }
     }
 }

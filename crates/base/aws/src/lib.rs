@@ -6,33 +6,35 @@
 //! instance.
 
 mod environment;
+mod files;
 mod profile;
 mod settings;
 mod signer;
+mod transport;
 
 pub use environment::Environment;
-pub use object_store::aws::AwsCredential;
 pub use settings::S3Settings;
 pub use signer::{Signer, Unsigned};
+
+use std::time::SystemTime;
+
+const REGION_DEFAULT: &str = "us-east-1";
 
 /// A setting that cannot be used. No message contains a secret.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("{name}: the object store has no such option")]
     UnknownOption { name: String },
-    #[error("the AWS file {path} can't be read: {source}")]
-    File {
-        path: String,
-        source: std::io::Error,
-    },
+    #[error("the AWS profiles can't be read: {reason}")]
+    Files { reason: String },
     #[error(
         "the AWS profile {name:?} is in neither the credentials file nor the config file: correct AWS_PROFILE, or name the files in AWS_SHARED_CREDENTIALS_FILE and AWS_CONFIG_FILE"
     )]
     UnknownProfile { name: String },
     #[error(
-        "the AWS profile {name:?} gets its credentials by {setting}, which is not supported: choose a profile with aws_access_key_id and aws_secret_access_key, or set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
+        "the AWS profile {name:?} gave no credentials: {reason}; correct the profile, or if it uses SSO, run `aws sso login`"
     )]
-    UnsupportedProfile { name: String, setting: &'static str },
+    NoCredentials { name: String, reason: String },
 }
 
 /// Shortens the S3 error documents in a message to their code and text. The rest can quote the
@@ -47,6 +49,14 @@ pub fn without_credentials(message: &str) -> String {
         rest = details.split_once("</Error>").map_or("", |(_, rest)| rest);
     }
     short + rest
+}
+
+#[expect(
+    clippy::disallowed_methods,
+    reason = "AWS compares signatures and credentials with the real time"
+)]
+fn now() -> SystemTime {
+    SystemTime::now()
 }
 
 #[cfg(test)]

@@ -1,10 +1,17 @@
 //! Signatures (SigV4) for AWS services other than S3, with the credentials of an S3 client.
 
-use object_store::aws::{
-    AmazonS3Builder, AmazonS3ConfigKey, AwsAuthorizer, AwsCredential, AwsCredentialProvider,
+use crate::REGION_DEFAULT;
+use aws_credential_types::Credentials;
+use aws_sigv4::http_request::{
+    PayloadChecksumKind, SignableBody, SignableRequest, SignatureLocation, SigningInstructions,
+    SigningSettings, sign,
 };
-use object_store::client::HttpRequestBody;
-use std::sync::Arc;
+use aws_sigv4::sign::v4::SigningParams;
+use aws_smithy_runtime_api::box_error::BoxError;
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, AwsCredentialProvider};
+use std::time::{Duration, SystemTime};
+
+const PRESIGNED_LIFETIME: Duration = Duration::from_secs(900);
 
 /// Signs the requests to one service.
 pub struct Signer {
@@ -31,7 +38,7 @@ impl Signer {
         Ok(Self {
             credentials: client.build()?.credentials().clone(),
             service: service.to_owned(),
-            region: region.unwrap_or_else(|| "us-east-1".to_owned()),
+            region: region.unwrap_or_else(|| REGION_DEFAULT.to_owned()),
         })
     }
 
@@ -40,12 +47,14 @@ impl Signer {
         &self.region
     }
 
-    /// Returns the current credential, for a signature of another form.
-    ///
-    /// # Errors
-    /// There are no credentials.
-    pub async fn credential(&self) -> object_store::Result<Arc<AwsCredential>> {
-        self.credentials.get_credential().await
+    /// Returns a signer with the same credentials for another region.
+    #[must_use]
+    pub fn in_region(&self, region: &str) -> Self {
+        Self {
+            credentials: self.credentials.clone(),
+            service: self.service.clone(),
+            region: region.to_owned(),
+        }
     }
 
     /// Returns the headers of a request, together with those of its signature.
@@ -53,34 +62,62 @@ impl Signer {
     /// # Errors
     /// There are no credentials, or HTTP does not allow a part of the request.
     pub async fn sign(&self, request: Unsigned<'_>) -> object_store::Result<Vec<(String, String)>> {
-        let credential = self.credentials.get_credential().await?;
-        // The authorizer panics on texts that no header can have.
-        let mut builder = http::Request::builder()
-            .header(
-                "authorization",
-                format!("{}{}", credential.key_id, self.region),
-            )
-            .header("authorization", &self.service)
-            .header(
-                "authorization",
-                credential.token.as_deref().unwrap_or_default(),
-            )
-            .method(request.method)
-            .uri(request.url);
-        for (name, value) in request.headers {
-            builder = builder.header(*name, *value);
-        }
-        let built = builder.body(HttpRequestBody::from(request.body.to_vec()));
-        let mut signed = built.map_err(|error| object_store::Error::Generic {
-            store: "SigV4",
-            source: error.into(),
-        })?;
-        signed.headers_mut().remove("authorization");
-        AwsAuthorizer::new(&credential, &self.service, &self.region).authorize(&mut signed, None);
-        let headers = signed.headers().iter().map(|(name, value)| {
-            let value = String::from_utf8_lossy(value.as_bytes());
-            (name.to_string(), value.into_owned())
-        });
-        Ok(headers.collect())
+        let mut settings = SigningSettings::default();
+        settings.payload_checksum_kind = PayloadChecksumKind::XAmzSha256;
+        let signature = self.signature(&request, settings, crate::now()).await?;
+        let headers = request.headers.iter().copied().chain(signature.headers());
+        let owned = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
+        Ok(headers.map(owned).collect())
+    }
+
+    /// Adds a signature to the query of `url`. It allows GET requests for 15 minutes from `now`.
+    ///
+    /// # Errors
+    /// There are no credentials, or the URL is malformed.
+    pub async fn presign(&self, url: &str, now: SystemTime) -> object_store::Result<String> {
+        let mut settings = SigningSettings::default();
+        settings.signature_location = SignatureLocation::QueryParams;
+        settings.expires_in = Some(PRESIGNED_LIFETIME);
+        let request = Unsigned {
+            method: "GET",
+            url,
+            headers: &[],
+            body: &[],
+        };
+        let signature = self.signature(&request, settings, now).await?;
+        let mut signed = http::Request::get(url).body(()).map_err(failure)?;
+        signature.apply_to_request_http1x(&mut signed);
+        Ok(signed.uri().to_string())
+    }
+
+    async fn signature(
+        &self,
+        request: &Unsigned<'_>,
+        settings: SigningSettings,
+        now: SystemTime,
+    ) -> object_store::Result<SigningInstructions> {
+        let keys = self.credentials.get_credential().await?;
+        let token = keys.token.clone();
+        let identity = Credentials::new(&keys.key_id, &keys.secret_key, token, None, "node").into();
+        let parameters = SigningParams::builder()
+            .identity(&identity)
+            .region(&self.region)
+            .name(&self.service)
+            .time(now)
+            .settings(settings)
+            .build()
+            .map_err(failure)?;
+        let headers = request.headers.iter().copied();
+        let body = SignableBody::Bytes(request.body);
+        let request = SignableRequest::new(request.method, request.url, headers, body);
+        let signed = sign(request.map_err(failure)?, &parameters.into()).map_err(failure)?;
+        Ok(signed.into_parts().0)
+    }
+}
+
+fn failure(error: impl Into<BoxError>) -> object_store::Error {
+    object_store::Error::Generic {
+        store: "SigV4",
+        source: error.into(),
     }
 }

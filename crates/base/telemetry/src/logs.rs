@@ -7,7 +7,8 @@ use tracing_subscriber::EnvFilter;
 
 /// Default levels for targets that the filter does not name. The Raft library logs every heartbeat
 /// at `info`. The library of local copies logs errors that it also returns, even for a normal stop.
-const QUIET: &str = "openraft=warn,lsm_tree=off,sfa=off";
+/// The crates of AWS log key ids and requests, and also return their errors.
+const QUIET: &str = "openraft=warn,lsm_tree=off,sfa=off,aws_=off";
 /// Additional filter, unless the user's filter names the Raft library. The library repeats its
 /// warnings while a node is down. The quorum logs once that a node is lost, and once that it is
 /// back.

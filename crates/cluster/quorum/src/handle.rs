@@ -181,7 +181,7 @@ impl Handle {
             log_end: metrics.last_log_index.map_or(0, after),
             committed: metrics.last_applied.map_or(0, |entry| after(entry.index())),
             voters: membership.voter_ids().map(|id| id.node).collect(),
-            learners: membership.learner_ids().map(|id| id.node).collect(),
+            learners: membership.non_write_voter_ids().map(|id| id.node).collect(),
             is_changing: metrics.membership_config != metrics.committed_membership_config
                 || membership.get_joint_config().len() > 1,
         }

@@ -45,7 +45,8 @@ impl Inbound {
                     .check_history(&request)
                     .await
                     .map_err(|error| error.to_string())?;
-                answer(raft.append_entries(request).await)
+                let appended = raft.append_entries(request).await;
+                answer(appended.map(wire::AppendResponse::new))
             }
             Api::Vote => answer(raft.vote(self.vote_request(&body).await?).await),
             Api::PreVote => answer(raft.pre_vote(self.vote_request(&body).await?).await),

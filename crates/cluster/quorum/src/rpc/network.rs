@@ -1,7 +1,7 @@
 //! Port for calls to other members, and its adapter for the Raft library.
 
 use crate::raft_types::{Peer, ReplicaId, Snapshot, TypeConfig, Vote};
-use crate::rpc::wire::{self, SnapshotPart};
+use crate::rpc::wire::{self, AppendResponse, SnapshotPart};
 use async_trait::async_trait;
 use bytes::Bytes;
 use millstream_metadata::{Broker, CLUSTER_LISTENER, Image, Listener};
@@ -9,7 +9,7 @@ use millstream_peer::{Api, Error as CallError};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use parking_lot::Mutex;
@@ -23,6 +23,9 @@ use tokio::sync::watch;
 /// Maximum duration of a call that carries log entries or a part of a snapshot, including the write
 /// on the other side.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum duration of a heartbeat. The library sends the next one only afterwards, so a longer wait
+/// for a member with a slow disk would let that member start an election.
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_millis(500);
 /// Maximum duration of a vote.
 const VOTE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -127,6 +130,14 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             lost,
             target,
             peer: node.clone(),
+            is_for_heartbeats: false,
+        }
+    }
+
+    async fn new_heartbeat_client(&mut self, target: ReplicaId, node: &Peer) -> Connection {
+        Connection {
+            is_for_heartbeats: true,
+            ..self.new_client(target, node).await
         }
     }
 }
@@ -137,6 +148,7 @@ pub(crate) struct Connection {
     lost: UnreachableMembers,
     target: ReplicaId,
     peer: Peer,
+    is_for_heartbeats: bool,
 }
 
 fn unreachable(reason: impl ToString) -> Unreachable<TypeConfig> {
@@ -215,12 +227,18 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let appended = self
-            .call(Api::RaftAppend, wire::encode_append(&rpc), WRITE_TIMEOUT)
-            .await;
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
+        let body = wire::encode_append(&rpc);
+        let call = self.call::<AppendResponse>(Api::RaftAppend, body, WRITE_TIMEOUT);
+        let appended = if self.is_for_heartbeats {
+            // A late heartbeat is normal on a busy machine, so it is not logged.
+            let limited = tokio::time::timeout(HEARTBEAT_TIMEOUT, call);
+            limited.await.map_err(unreachable)?
+        } else {
+            call.await
+        };
         self.log_change(appended.as_ref().err());
-        Ok(appended?)
+        Ok(appended?.into_result(&rpc).map_err(unreachable)?)
     }
 
     async fn vote(

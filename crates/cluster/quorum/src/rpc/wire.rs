@@ -17,7 +17,7 @@ use crate::raft_types::{LogId, ReplicaId, SnapshotMeta, TypeConfig, Vote};
 use bytes::{BufMut, Bytes, BytesMut};
 use millstream_peer::Api;
 use millstream_types::{BrokerId, DirectoryId};
-use openraft::raft::{AppendEntriesRequest, VoteRequest};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, VoteRequest};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -127,6 +127,43 @@ pub(crate) fn decode_append(body: &Bytes) -> Result<AppendEntriesRequest<TypeCon
     }
 }
 
+/// Response to an append. It keeps the JSON of release 0.1 for rolling upgrades, which the Raft
+/// library's own type does not.
+#[derive(Serialize, Deserialize)]
+pub(crate) enum AppendResponse {
+    /// The member has all entries of the request.
+    Success,
+    /// The member lacks the entry before those of the request.
+    Conflict,
+    HigherVote(Vote),
+}
+
+impl AppendResponse {
+    pub fn new(result: AppendResult<TypeConfig>) -> Self {
+        match result {
+            Ok(_) => Self::Success,
+            Err(AppendError::Conflict { .. }) => Self::Conflict,
+            Err(AppendError::HigherVote(vote)) => Self::HigherVote(vote),
+        }
+    }
+
+    pub fn into_result(
+        self,
+        request: &AppendEntriesRequest<TypeConfig>,
+    ) -> Result<AppendResult<TypeConfig>, &'static str> {
+        Ok(match self {
+            Self::Success => Ok(request.last_log_id()),
+            Self::Conflict => Err(AppendError::Conflict {
+                log_id: request
+                    .prev_log_id
+                    .ok_or("the member reports a conflict before the first entry")?,
+                hint: None,
+            }),
+            Self::HigherVote(vote) => Err(AppendError::HigherVote(vote)),
+        })
+    }
+}
+
 fn with_head(head: &impl Serialize, content: &[u8]) -> io::Result<Bytes> {
     let head = serde_json::to_vec(head)?;
     let mut body = BytesMut::with_capacity(4 + head.len() + content.len());
@@ -185,6 +222,27 @@ mod tests {
         };
         let decoded = decode_append(&encode_append(&heartbeat).unwrap()).unwrap();
         assert_eq!(format!("{decoded:?}"), format!("{heartbeat:?}"));
+    }
+
+    #[test]
+    fn responses_to_appends_keep_the_json_of_the_first_release() {
+        let member = ReplicaId::from(2);
+        let vote =
+            format!(r#"{{"leader_id":{{"term":4,"voted_for":"{member}"}},"committed":true}}"#);
+        let conflict = AppendError::Conflict {
+            log_id: log_id(2, 8),
+            hint: None,
+        };
+        let outvoted = AppendError::HigherVote(Vote::new_committed(4, member));
+        for (json, result) in [
+            (r#""Success""#, Ok(Some(log_id(3, 10)))),
+            (r#""Conflict""#, Err(conflict)),
+            (&format!(r#"{{"HigherVote":{vote}}}"#), Err(outvoted)),
+        ] {
+            let response: AppendResponse = from_json(json.as_bytes()).unwrap();
+            assert_eq!(response.into_result(&append()).unwrap(), result);
+            assert_eq!(to_json(&AppendResponse::new(result)).unwrap(), json);
+        }
     }
 
     #[test]

@@ -1,0 +1,73 @@
+//! System calls that differ between Linux and macOS.
+//!
+//! `linux.rs` has the calls that only Linux has, and states their contracts. `portable.rs` has a
+//! *portable form* of each, which needs only POSIX. macOS uses those, and the feature `portable`
+//! selects them on Linux for tests.
+//!
+//! POSIX has no call for the boot id, the path of an open file, or the usage of another process.
+//! `procfs.rs` reads them on Linux, with or without the feature, and `macos.rs` on macOS.
+
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
+mod linux;
+#[cfg(target_os = "macos")]
+mod macos;
+#[cfg(any(not(target_os = "linux"), feature = "portable"))]
+mod portable;
+#[cfg(target_os = "linux")]
+mod procfs;
+#[cfg(test)]
+mod tests;
+
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
+pub use linux::*;
+#[cfg(target_os = "macos")]
+pub use macos::*;
+#[cfg(any(not(target_os = "linux"), feature = "portable"))]
+pub use portable::*;
+#[cfg(target_os = "linux")]
+pub use procfs::*;
+
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use std::io;
+use std::os::fd::AsFd;
+
+/// Set if this build uses the portable forms.
+pub const IS_PORTABLE: bool = cfg!(any(not(target_os = "linux"), feature = "portable"));
+
+/// Raises the soft limit of open files to [`open_files_max`]. Its default is too low for a node:
+/// 1,024 on Linux and 256 on macOS.
+pub fn raise_file_limit() -> io::Result<()> {
+    let limit = getrlimit(Resource::Nofile);
+    let current = open_files_max();
+    if limit.current != current {
+        setrlimit(Resource::Nofile, Rlimit { current, ..limit })?;
+    }
+    Ok(())
+}
+
+/// Returns whether the other end of a pipe or socket is closed. Returns false for a file.
+pub fn is_reader_gone(output: impl AsFd) -> bool {
+    // macOS reports a hang-up only if an event is requested, and answers NVAL for terminals.
+    let mut polled = [PollFd::new(&output, PollFlags::OUT)];
+    let closed = PollFlags::ERR | PollFlags::HUP;
+    poll(&mut polled, Some(&Timespec::default())).is_ok() && polled[0].revents().intersects(closed)
+}
+
+/// Returns whether this process ignores SIGHUP, as after a start by `nohup`.
+#[expect(unsafe_code, reason = "no library has this call")]
+pub fn ignores_hangup() -> bool {
+    // SAFETY: zeros are a valid `sigaction`. Without a new action, the call only writes to it.
+    unsafe {
+        let mut action: libc::sigaction = std::mem::zeroed();
+        libc::sigaction(libc::SIGHUP, std::ptr::null(), &raw mut action) == 0
+            && action.sa_sigaction == libc::SIG_IGN
+    }
+}
+
+/// Lowers the soft and the hard limit, so that the process cannot raise them again.
+fn lower_limit(resource: Resource, value: u64) -> io::Result<()> {
+    let maximum = Some(getrlimit(resource).maximum.unwrap_or(value).min(value));
+    let current = maximum;
+    Ok(setrlimit(resource, Rlimit { current, maximum })?)
+}
