@@ -3,7 +3,7 @@
 
 use crate::address::{Address, SslMode};
 use millstream_connect::OperatorError;
-use millstream_runtime::Clock;
+use millstream_runtime::{Clock, Pause};
 use millstream_types::ErrorKind;
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, DriverError, Error, IoError, ServerError};
@@ -100,6 +100,7 @@ impl Server {
         limit: Duration,
         call: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
+        Pause::Database.sometimes().await;
         tokio::select! {
             biased;
             result = call => result,

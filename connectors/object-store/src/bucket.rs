@@ -2,6 +2,7 @@
 
 use millstream_aws::{S3Settings, without_credentials};
 use millstream_connect::{LocalPath, OperatorError, Problem};
+use millstream_runtime::Pause;
 use millstream_types::{ErrorKind, with_causes};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
@@ -9,7 +10,6 @@ use object_store::{GetOptions, GetResult, GetResultPayload, ObjectStore};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::collections::BTreeMap;
-use std::os::fd::AsRawFd;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -243,11 +243,11 @@ impl Bucket {
 
     /// Opens an object. A file outside the folder is denied.
     pub async fn get(&self, path: &Path, options: GetOptions) -> object_store::Result<GetResult> {
+        Pause::ObjectStore.sometimes().await;
         let result = self.store.get_opts(path, options).await?;
-        if let GetResultPayload::File(file, name) = &result.payload {
-            // Linux names the file that is open, even if a link has changed since.
-            let real = std::fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd()));
-            self.require_inside(path, real.or_else(|_| name.canonicalize()).ok())?;
+        if let GetResultPayload::File(file, _) = &result.payload {
+            // The name is not checked, because a link may have changed since the file was opened.
+            self.require_inside(path, millstream_os::path_of(file).ok())?;
         }
         Ok(result)
     }

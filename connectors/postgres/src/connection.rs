@@ -3,7 +3,7 @@
 use crate::address::{Address, SslMode};
 use crate::tls;
 use millstream_connect::OperatorError;
-use millstream_runtime::{Runtime, Tasks};
+use millstream_runtime::{Pause, Runtime, Tasks};
 use millstream_types::ErrorKind;
 use std::ops::{Deref, DerefMut};
 use std::time::Duration;
@@ -92,6 +92,7 @@ impl Server {
         action: &str,
         call: impl Future<Output = T>,
     ) -> Result<T, OperatorError> {
+        Pause::Database.sometimes().await;
         tokio::select! {
             biased;
             result = call => Ok(result),

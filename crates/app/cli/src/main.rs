@@ -22,7 +22,7 @@ mod test_node;
 use args::{Args, Command};
 use clap::Parser;
 use error::Error;
-use millstream_runtime::use_short_time_slice;
+use millstream_os::use_short_time_slice;
 use std::process::ExitCode;
 
 /// Stack size of an I/O thread. These threads plan no queries, but they can drop compiled ones,

@@ -100,8 +100,8 @@ impl Node {
         environment: Environment,
         testing: Option<Testing>,
     ) -> Result<Self, Error> {
+        let files = raise_file_limit();
         // Ports are bound first, so that a port in use is reported before any file changes.
-        let files = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
         let quota = ConnectionQuota::new(settings.connection_limits(files)?);
         let (mut listeners, dynamic) = bind(&runtime, &settings, &quota).await?;
         let http = HttpListeners::bind(&runtime, &settings).await?;
@@ -300,4 +300,12 @@ async fn bind(
         listeners.push(Listener::bind(config).await?);
     }
     Ok((listeners, dynamic_listeners))
+}
+
+/// Raises the limit of open files as far as possible, and returns it.
+fn raise_file_limit() -> Option<u64> {
+    if let Err(error) = millstream_os::raise_file_limit() {
+        tracing::warn!(%error, "could not raise the limit of open files, which bounds the number of connections and partitions");
+    }
+    rustix::process::getrlimit(rustix::process::Resource::Nofile).current
 }

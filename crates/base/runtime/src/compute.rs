@@ -1,7 +1,7 @@
 //! Compute runtime for guests and query planning. They run on threads with lower priority and large
 //! stacks, never on an I/O thread. Each query has dedicated threads ([`Compute::dedicated`]).
 
-use crate::time_slice::use_default_time_slice;
+use millstream_os::{lower_thread_priority, use_default_time_slice};
 use std::future::Future;
 use std::sync::Arc;
 use tokio::runtime::{Builder, Handle, Runtime};
@@ -46,7 +46,7 @@ impl Compute {
     #[must_use]
     pub fn threads() -> Self {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        Self::new("compute", cores, || lower_priority(NICENESS))
+        Self::new("compute", cores, || lower_thread_priority(NICENESS))
     }
 
     /// Starts `count` threads for one long job. The operating system schedules them fairly beside
@@ -65,7 +65,7 @@ impl Compute {
         }
         Self::new(name, count, move || {
             use_default_time_slice();
-            lower_priority(NICENESS);
+            lower_thread_priority(NICENESS);
             on_start();
         })
     }
@@ -122,13 +122,6 @@ impl Compute {
         let task = AbortOnDrop(self.handle().spawn(future));
         task.await
     }
-}
-
-/// Lowers the priority of the calling thread. A new thread inherits the priority of the thread that
-/// started it.
-fn lower_priority(niceness: i32) {
-    // Without the required permission the thread keeps its priority.
-    let _ = rustix::process::nice(niceness);
 }
 
 struct AbortOnDrop<T>(tokio::task::JoinHandle<T>);

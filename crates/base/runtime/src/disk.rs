@@ -108,8 +108,8 @@ pub trait Disk: Send + Sync + 'static {
         file.read_at(0, len).await
     }
 
-    /// Syncs the whole file system that contains `path`. For hundreds of files this is cheaper than
-    /// to sync each.
+    /// Syncs all files and folders below `path`. Linux syncs the whole file system, which for
+    /// hundreds of files is cheaper than to sync each.
     async fn sync_all(&self, path: &Path) -> io::Result<()>;
 
     /// Replaces a small file atomically: after a crash it has either the old or the new content.

@@ -9,19 +9,20 @@ mod clock;
 mod compute;
 mod disk;
 mod folder_lock;
+mod pause;
 mod random;
 mod real_disk;
 mod reserve;
 mod sim_disk;
 mod slots;
 mod tasks;
-mod time_slice;
 
 pub use backoff::Backoff;
 pub use clock::{Clock, SimClock, SystemClock};
 pub use compute::{Compute, ComputeError};
 pub use disk::{Disk, DiskFile, DiskWork, EntryKind, FileRange, OpenMode};
 pub use folder_lock::{LOCK_FILE, lock_folder};
+pub use pause::Pause;
 pub use random::{Random, SeededRandom, SystemRandom};
 pub use real_disk::RealDisk;
 pub use reserve::{
@@ -31,7 +32,6 @@ pub use reserve::{
 pub use sim_disk::{Fault, SimDisk};
 pub use slots::{Claimant, NoSlot, Slot, Slots};
 pub use tasks::{Shutdown, Tasks};
-pub use time_slice::use_short_time_slice;
 
 use std::sync::Arc;
 

@@ -2,15 +2,15 @@
 //! operations run on tokio's blocking threads.
 
 use crate::disk::{Disk, DiskFile, DiskWork, EntryKind, OpenMode};
+use crate::pause::Pause;
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
-use rustix::fs::OFlags;
-use rustix::io::{Errno, ReadWriteFlags};
+use rustix::io::Errno;
 use std::cell::Cell;
 use std::fs::{File, OpenOptions};
-use std::io::{self, IoSlice, IoSliceMut};
+use std::io::{self, IoSlice};
 use std::os::fd::{AsFd, BorrowedFd};
-use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -54,6 +54,10 @@ thread_local! {
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
+    let work = || {
+        Pause::Disk.sometimes_blocking();
+        work()
+    };
     if BLOCKING_MODE.get() == BlockingMode::Always {
         work()
     } else {
@@ -119,7 +123,7 @@ impl Disk for RealDisk {
                 OpenMode::Append => options.read(true).write(true).create(true).truncate(false),
                 OpenMode::CreateNew => options.read(true).write(true).create_new(true),
             };
-            let file = open_noatime(&mut options, &path)?;
+            let file = millstream_os::open_noatime(&mut options, &path)?;
             let len = AtomicU64::new(file.metadata()?.len());
             Ok(Arc::new(RealFile {
                 file: Arc::new(file),
@@ -182,7 +186,7 @@ impl Disk for RealDisk {
 
     async fn sync_all(&self, path: &Path) -> io::Result<()> {
         let path = path.to_owned();
-        blocking(move || Ok(rustix::fs::syncfs(File::open(path)?)?)).await
+        blocking(move || millstream_os::sync_tree(&path)).await
     }
 
     async fn exists(&self, path: &Path) -> io::Result<bool> {
@@ -212,20 +216,6 @@ impl Disk for RealDisk {
             Ok((stat.f_bavail * stat.f_frsize, stat.f_blocks * stat.f_frsize))
         })
         .await
-    }
-}
-
-/// Opens a file with O_NOATIME, because an update of the access time costs more than the read of a
-/// small file, and would follow each append to a log. Only the owner of a file can use this flag.
-fn open_noatime(options: &mut OpenOptions, path: &Path) -> io::Result<File> {
-    match options
-        .custom_flags(OFlags::NOATIME.bits().cast_signed())
-        .open(path)
-    {
-        Err(error) if error.raw_os_error() == Some(Errno::PERM.raw_os_error()) => {
-            options.custom_flags(0).open(path)
-        }
-        opened => opened,
     }
 }
 
@@ -276,16 +266,11 @@ impl RealFile {
     fn read_cached(&self, position: u64, buffer: &mut [u8]) -> Option<usize> {
         let mut filled = 0;
         while filled < buffer.len() {
-            let mut slices = [IoSliceMut::new(&mut buffer[filled..])];
-            match rustix::io::preadv2(
-                &*self.file,
-                &mut slices,
-                position + filled as u64,
-                ReadWriteFlags::NOWAIT,
-            ) {
+            let at = position + filled as u64;
+            match millstream_os::read_cached(&*self.file, at, &mut buffer[filled..]) {
                 Ok(0) => return Some(filled),
                 Ok(read) => filled += read,
-                Err(Errno::INTR) => {}
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(_) => return None,
             }
         }
@@ -368,7 +353,6 @@ impl DiskFile for RealFile {
         let file = self.file.clone();
         let used = self.len();
         blocking(move || {
-            use rustix::fs::{FallocateFlags, fallocate};
             if len == 0 {
                 // Truncating the file to its current length releases space after its end.
                 return file.set_len(used);
@@ -376,11 +360,7 @@ impl DiskFile for RealFile {
             if len <= used {
                 return Ok(());
             }
-            match fallocate(&*file, FallocateFlags::KEEP_SIZE, used, len - used) {
-                // Preallocation is optional, and not every file system supports it.
-                Err(Errno::OPNOTSUPP | Errno::NOSYS) => Ok(()),
-                reserved => Ok(reserved?),
-            }
+            millstream_os::preallocate(&file, used, len - used)
         })
         .await
     }

@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 use millstream_aws::without_credentials;
-use millstream_runtime::{Disk, OpenMode};
+use millstream_runtime::{Disk, OpenMode, Pause};
 use millstream_types::with_causes;
 use object_store::local::LocalFileSystem;
 use object_store::multipart::MultipartStore;
@@ -327,11 +327,17 @@ impl CountingStore {
         self.store.conditional.get_or_try_init(check).await.copied()
     }
 
+    /// Returns the client for one request.
+    async fn client(&self) -> &dyn ObjectStore {
+        Pause::ObjectStore.sometimes().await;
+        &*self.store.store
+    }
+
     /// Reads a small object completely.
     pub async fn get(&self, object: &Path) -> Result<Bytes, Error> {
         let found = self
-            .store
-            .store
+            .client()
+            .await
             .get(object)
             .await
             .map_err(|error| self.read_error(object, error))?;
@@ -354,8 +360,8 @@ impl CountingStore {
     pub async fn size(&self, object: &Path) -> Result<u64, Error> {
         self.counters.listed();
         Ok(self
-            .store
-            .store
+            .client()
+            .await
             .head(object)
             .await
             .map_err(|error| self.read_error(object, error))?
@@ -365,8 +371,8 @@ impl CountingStore {
     /// Reads a range of an object.
     pub async fn get_range(&self, object: &Path, range: Range<u64>) -> Result<Bytes, Error> {
         let bytes = self
-            .store
-            .store
+            .client()
+            .await
             .get_range(object, range)
             .await
             .map_err(|error| self.read_error(object, error))?;
@@ -378,8 +384,8 @@ impl CountingStore {
     pub async fn put(&self, object: &Path, content: Bytes) -> Result<(), Error> {
         self.require_conditional_writes(object).await?;
         let bytes = content.len();
-        self.store
-            .store
+        self.client()
+            .await
             .put(object, content.into())
             .await
             .map_err(|error| self.failed("write", object, error))?;
@@ -396,8 +402,8 @@ impl CountingStore {
             ..PutOptions::default()
         };
         match self
-            .store
-            .store
+            .client()
+            .await
             .put_opts(object, PutPayload::from(content), options)
             .await
         {
@@ -420,8 +426,8 @@ impl CountingStore {
         let failed = |error| self.failed("write", object, error);
         let upload: Box<dyn MultipartUpload> = match &self.store.multipart {
             None => self
-                .store
-                .store
+                .client()
+                .await
                 .put_multipart(object)
                 .await
                 .map_err(failed)?,
@@ -469,8 +475,8 @@ impl CountingStore {
     async fn check_size(&self, object: &Path, expected: u64) -> Result<(), Error> {
         self.counters.listed();
         let found = self
-            .store
-            .store
+            .client()
+            .await
             .head(object)
             .await
             .map_err(|error| self.failed("look at", object, error))?
@@ -517,8 +523,8 @@ impl CountingStore {
     pub async fn list(&self, prefix: &Path) -> Result<Vec<ObjectMeta>, Error> {
         self.counters.listed();
         let listed = self
-            .store
-            .store
+            .client()
+            .await
             .list(Some(prefix))
             .take(OBJECTS_LISTED_MAX)
             .try_collect()
@@ -529,7 +535,7 @@ impl CountingStore {
     /// Lists the folders directly below `prefix`.
     pub async fn folders(&self, prefix: &Path) -> Result<Vec<Path>, Error> {
         self.counters.listed();
-        match self.store.store.list_with_delimiter(Some(prefix)).await {
+        match self.client().await.list_with_delimiter(Some(prefix)).await {
             Ok(listed) => Ok(listed.common_prefixes),
             Err(object_store::Error::NotFound { .. }) => Ok(Vec::new()),
             Err(error) => Err(self.failed("list", prefix, error)),
@@ -558,7 +564,7 @@ impl CountingStore {
     pub async fn delete(&self, object: &Path) -> Result<(), Error> {
         self.require_writable(object).await?;
         self.counters.deleted();
-        match self.store.store.delete(object).await {
+        match self.client().await.delete(object).await {
             Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
             Err(error) => Err(self.failed("delete", object, error)),
         }

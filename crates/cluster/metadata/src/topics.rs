@@ -148,10 +148,28 @@ pub fn check_new(
             },
         });
     }
+    if millstream_os::IS_PORTABLE {
+        check_case(image, name)?;
+    }
     let overrides = TopicConfig::normalize(&overrides(options)?)?;
     let config = configs::check_topic(image, &overrides)?;
     crate::functions::check_topic(image, name, &config)?;
     Ok(overrides)
+}
+
+/// Refuses a name that differs from that of a topic only in case. File names ignore case on macOS,
+/// so the new topic would take the folders of the existing one.
+pub(crate) fn check_case(image: &Image, name: &str) -> Result<(), Error> {
+    let mut names = image.topics().map(|topic| &topic.name);
+    match names.find(|existing| existing.eq_ignore_ascii_case(name)) {
+        None => Ok(()),
+        Some(existing) => Err(Error::InvalidTopicName {
+            name: name.to_owned(),
+            reason: format!(
+                "{name:?} differs from the topic {existing:?} only in case, which file names on this system can ignore; choose another name"
+            ),
+        }),
+    }
 }
 
 /// Creates a topic. If it exists already, returns its current state.

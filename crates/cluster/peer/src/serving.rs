@@ -3,7 +3,7 @@
 use crate::frames::{self, Frame, QUEUE_MAX};
 use crate::{Api, Services, Stream};
 use bytes::Buf;
-use millstream_runtime::Tasks;
+use millstream_runtime::{Pause, Tasks};
 use std::io;
 use std::sync::Arc;
 use tokio::io::{AsyncRead, BufReader};
@@ -48,12 +48,14 @@ async fn read(
         let services = services.clone();
         let answers = answers.clone();
         tasks.spawn_until_stopped("call of a node", async move {
+            Pause::NodeCall.sometimes().await;
             let answer = match Api::from_number(number) {
                 Some(api) => services.call(api, frame).await,
                 None => Err(format!(
                     "call {number} is unknown; the node may have an older version of Millstream"
                 )),
             };
+            Pause::NodeCall.sometimes().await;
             // If the connection has ended, nobody waits for the answer.
             let _ = answers.send(Frame::response(id, answer)).await;
             drop(permit);

@@ -18,11 +18,11 @@ pub fn configure(stream: &TcpStream) {
     let _ = sockopt::set_tcp_keepidle(stream, KEEPALIVE);
     let _ = sockopt::set_tcp_keepintvl(stream, KEEPALIVE);
     let _ = sockopt::set_tcp_keepcnt(stream, KEEPALIVE_PROBES);
-    let _ = sockopt::set_tcp_user_timeout(stream, UNREACHABLE_MS);
+    let _ = millstream_os::set_tcp_user_timeout(stream, UNREACHABLE_MS);
 }
 
 /// Gives the connections of a listener on loopback a congestion control without pacing timers,
 /// which cost more there than sending does. An error is ignored, because it only costs CPU time.
 pub fn disable_pacing(listener: &TcpListener) {
-    let _ = sockopt::set_tcp_congestion(listener, "reno");
+    let _ = millstream_os::set_tcp_congestion(listener, "reno");
 }

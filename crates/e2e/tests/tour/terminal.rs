@@ -157,6 +157,7 @@ exec '{python}/bin/duckdb' "$@"
             .stdin(Stdio::null());
         for (name, _) in std::env::vars()
             .filter(|(name, _)| name.starts_with("MILLSTREAM_") || name.starts_with("AWS_"))
+            .filter(|(name, _)| name != "MILLSTREAM_PAUSE_SEED")
         {
             command.env_remove(name);
         }

@@ -174,6 +174,7 @@ impl From<millstream_partition::Error> for Failure {
             | E::Io { .. }
             | E::FolderOffline { .. }
             | E::FolderGone { .. }
+            | E::CaseCollision { .. }
             | E::TwoFolders { .. }
             | E::FolderEmpty { .. }
             | E::FolderReplaced { .. }

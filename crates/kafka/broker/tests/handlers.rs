@@ -1,4 +1,4 @@
-//! Tests of every API at the frame level, against a whole node in memory with virtual time.
+//! Tests of every API at the frame level, against a broker in memory with virtual time.
 
 #![cfg(test)]
 

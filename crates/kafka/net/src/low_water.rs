@@ -2,33 +2,7 @@
 
 use bytes::BytesMut;
 use rustix::net::RecvFlags;
-use std::ffi::c_int;
-use std::os::fd::{AsFd, AsRawFd};
-
-/// Makes `socket` readable only when `bytes` bytes have arrived, its receive buffer is full, or the
-/// peer has closed the connection. The result of a read does not change. If enough bytes have
-/// arrived already, the socket becomes readable immediately. Returns whether the option could be
-/// set.
-pub fn set(socket: impl AsFd, bytes: usize) -> bool {
-    let Ok(value) = c_int::try_from(bytes) else {
-        return false;
-    };
-    let len = u32::try_from(size_of::<c_int>()).expect("four bytes");
-    let fd = socket.as_fd().as_raw_fd();
-    #[expect(unsafe_code, reason = "no library has this option")]
-    // SAFETY: the descriptor stays open while it is borrowed, and the option value is the integer
-    // whose size the call passes.
-    let set = unsafe {
-        libc::setsockopt(
-            fd,
-            libc::SOL_SOCKET,
-            libc::SO_RCVLOWAT,
-            (&raw const value).cast(),
-            len,
-        )
-    };
-    set == 0
-}
+use std::os::fd::AsFd;
 
 /// Reads bytes below the low-water mark into the free space of the buffer. Returns the number of
 /// bytes read.
@@ -56,6 +30,7 @@ pub fn read(socket: impl AsFd, buffer: &mut BytesMut) -> usize {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
+    use millstream_os::{IS_PORTABLE, set_low_water};
     use rustix::event::{PollFd, PollFlags, Timespec, poll};
     use std::io::Write;
     use std::net::{TcpListener, TcpStream};
@@ -77,21 +52,24 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let mut far = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (near, _) = listener.accept().unwrap();
-        assert!(set(&near, 1_000));
+        assert_eq!(set_low_water(&near, 1_000), !IS_PORTABLE);
         far.write_all(&[1; 900]).unwrap();
+        if IS_PORTABLE {
+            return assert!(is_readable(&near, LONG), "a refused mark has no effect");
+        }
         assert!(!is_readable(&near, SHORT));
         far.write_all(&[1; 100]).unwrap();
         assert!(is_readable(&near, LONG));
-        assert!(set(&near, 2_000));
+        assert!(set_low_water(&near, 2_000));
         assert!(!is_readable(&near, SHORT));
         let mut buffer = BytesMut::with_capacity(300);
         buffer.extend_from_slice(&[2; 100]);
         let room = buffer.capacity() - 100;
         assert_eq!(read(&near, &mut buffer), room);
         assert!(buffer[..100] == [2; 100] && buffer[100..].iter().all(|byte| *byte == 1));
-        assert!(set(&near, 1));
+        assert!(set_low_water(&near, 1));
         assert!(is_readable(&near, LONG));
-        assert!(set(&near, 2_000));
+        assert!(set_low_water(&near, 2_000));
         buffer.reserve(2_000);
         assert_eq!(read(&near, &mut buffer), 1_000 - room);
         assert_eq!(read(&near, &mut buffer), 0);

@@ -23,10 +23,10 @@ pub struct Pacing {
 impl Pacing {
     /// Disables pacing for new connections of `listener`.
     pub fn off(listener: impl AsFd) -> Self {
-        let system_default = rustix::net::sockopt::tcp_congestion(&listener).ok();
+        let system_default = millstream_os::tcp_congestion(&listener).ok();
         Self {
             system_default: system_default
-                .filter(|_| rustix::net::sockopt::set_tcp_congestion(&listener, UNPACED).is_ok()),
+                .filter(|_| millstream_os::set_tcp_congestion(&listener, UNPACED).is_ok()),
         }
     }
 
@@ -37,7 +37,7 @@ impl Pacing {
         {
             // A failure is harmless: the connection may only be slower on networks that benefit
             // from the default.
-            let _ = rustix::net::sockopt::set_tcp_congestion(stream, system_default);
+            let _ = millstream_os::set_tcp_congestion(stream, system_default);
         }
     }
 }
@@ -48,8 +48,8 @@ mod tests {
     use super::*;
     use std::net::{TcpListener, TcpStream};
 
-    fn congestion_control(socket: impl AsFd) -> String {
-        rustix::net::sockopt::tcp_congestion(socket).unwrap()
+    fn congestion_control(socket: impl AsFd) -> Option<String> {
+        millstream_os::tcp_congestion(socket).ok()
     }
 
     #[test]
@@ -60,7 +60,8 @@ mod tests {
         let _client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (stream, peer) = listener.accept().unwrap();
         pacing.accepted(&stream, peer);
-        assert_eq!(congestion_control(&stream), UNPACED);
+        let unpaced = (!millstream_os::IS_PORTABLE).then_some(UNPACED);
+        assert_eq!(congestion_control(&stream).as_deref(), unpaced);
         pacing.accepted(&stream, "192.0.2.1:9".parse().unwrap());
         assert_eq!(congestion_control(&stream), system_default);
     }

@@ -13,9 +13,8 @@ use crate::{Error, Part};
 use bytes::Bytes;
 use millstream_runtime::FileRange;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::io::{Errno, ReadWriteFlags};
 use rustix::net::{SendAncillaryBuffer, SendFlags};
-use std::io::{self, IoSlice, IoSliceMut};
+use std::io::{self, IoSlice};
 use std::os::fd::BorrowedFd;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
@@ -72,11 +71,7 @@ impl Sender<'_> {
 
     /// Sends parts that are all bytes.
     async fn bytes(&mut self, parts: &[Part], more_follows: bool) -> Result<(), Error> {
-        let flags = if more_follows {
-            SendFlags::NOSIGNAL | SendFlags::MORE
-        } else {
-            SendFlags::NOSIGNAL
-        };
+        let flags = millstream_os::send_flags(more_follows);
         // Index of the first part that is not fully sent, and the number of its bytes already sent.
         let mut index = 0;
         let mut sent_of_first = 0;
@@ -135,15 +130,10 @@ impl Sender<'_> {
         let mut done = 0;
         let stream = self.stream;
         while done < len {
-            let mut at = position + done as u64;
+            let at = position + done as u64;
             let sent = self.when_writable(len - done, || {
                 let file = range.file.fd().ok_or(io::ErrorKind::Unsupported)?;
-                Ok(rustix::fs::sendfile(
-                    stream,
-                    file,
-                    Some(&mut at),
-                    len - done,
-                )?)
+                millstream_os::send_file(stream, file, at, len - done)
             });
             let sent = sent.await?;
             if sent == 0 {
@@ -245,14 +235,8 @@ async fn read_chunk(range: &FileRange, position: u64, len: usize) -> Result<Byte
 /// counts as cached.
 fn is_cached(file: BorrowedFd<'_>, position: u64, len: usize) -> bool {
     let probe = |at: u64| {
-        let mut byte = [0];
-        let read = rustix::io::preadv2(
-            file,
-            &mut [IoSliceMut::new(&mut byte)],
-            at,
-            ReadWriteFlags::NOWAIT,
-        );
-        !matches!(read, Err(Errno::AGAIN))
+        let read = millstream_os::read_cached(file, at, &mut [0]);
+        !read.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
     };
     probe(position) && probe(position + len as u64 - 1)
 }

@@ -9,8 +9,7 @@ use bytes::{Bytes, BytesMut};
 use futures::FutureExt;
 use millstream_runtime::FileRange;
 use parking_lot::Mutex;
-use rustix::io::ReadWriteFlags;
-use std::io::{IoSlice, IoSliceMut};
+use std::io::IoSlice;
 use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -46,7 +45,7 @@ pub trait Wire: Source + Send {
 
 impl Source for TcpStream {
     fn set_low_water(&self, bytes: usize) -> bool {
-        low_water::set(self, bytes)
+        millstream_os::set_low_water(self, bytes)
     }
 
     fn read_available(&self, buffer: &mut BytesMut) -> usize {
@@ -240,13 +239,7 @@ impl Wire for Encrypted {
 /// of the buffer. Returns `None` if they must be read from disk, which would block this thread.
 fn read_cached<'a>(range: &FileRange, position: u64, buffer: &'a mut [u8]) -> Option<&'a [u8]> {
     let file = range.file.fd()?;
-    let read = rustix::io::preadv2(
-        file,
-        &mut [IoSliceMut::new(buffer)],
-        position,
-        ReadWriteFlags::NOWAIT,
-    );
-    match read {
+    match millstream_os::read_cached(file, position, buffer) {
         Ok(0) | Err(_) => None,
         Ok(len) => Some(&buffer[..len]),
     }

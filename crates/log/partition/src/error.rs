@@ -123,6 +123,8 @@ pub enum Error {
         /// File that lists the data folder.
         record: PathBuf,
     },
+    #[error("partition {name} would take the folder of a topic whose name differs only in case, which the file system of {} ignores; choose another name for the topic, or another file system", folder.display())]
+    CaseCollision { name: Arc<str>, folder: PathBuf },
     /// The partition was found in two data folders.
     #[error("partition {name} is in two data folders, {} and {}; stop the node and move one of the two away", first.display(), second.display())]
     TwoFolders {
@@ -200,7 +202,7 @@ impl Error {
             | Self::SameFolder { .. }
             | Self::FolderIdentity { .. }
             | Self::FolderList { .. } => ErrorKind::Corrupt,
-            Self::WrongFolder { .. } => ErrorKind::Invalid,
+            Self::WrongFolder { .. } | Self::CaseCollision { .. } => ErrorKind::Invalid,
             Self::FolderInUse { .. } => ErrorKind::Conflict,
             Self::Io { .. }
             | Self::FolderOffline { .. }

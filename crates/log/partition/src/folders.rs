@@ -80,7 +80,7 @@ pub struct Folders {
 }
 
 impl Folders {
-    /// Opens the data folders and creates new ones. `boot` is [`crate::boot_id`]. An unusable
+    /// Opens the data folders and creates new ones. `boot` is the machine's boot id. An unusable
     /// folder other than the first is marked as offline.
     ///
     /// # Errors

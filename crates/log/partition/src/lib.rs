@@ -42,7 +42,6 @@ mod writer;
 pub use cold::{ColdError, ColdPrefix, ColdReader};
 pub use config::{CleanerConfig, Config, ScrubConfig};
 pub use error::Error;
-pub use folders::folder::boot_id;
 pub use folders::log_dir_moves::MovingReplica;
 pub use folders::{FolderStatus, Folders, Layout};
 pub use handle::{PartitionHandle, validation_rules};

@@ -240,6 +240,13 @@ async fn open_partition(
         // The topic was deleted and created again while this broker was offline. These files belong
         // to the old topic.
         Err(LogError::WrongTopic { .. }) => {
+            let is_own = scan::has_exact_name(shared, folder, &name).await;
+            if !is_own.map_err(|error| Error::io(&folder.path, error))? {
+                return Err(Error::CaseCollision {
+                    name: name.as_str().into(),
+                    folder: folder.path.clone(),
+                });
+            }
             scan::rename_as_stray(shared, folder, &name).await?;
             Log::open(shared.runtime.clone(), id, config, Recovery::CLEAN)
                 .await

@@ -21,6 +21,7 @@ use crate::producers::{marker, sequenced};
 use crate::{AppendOptions, Appended, Error, Origin, record_check};
 use millstream_record::Batch;
 use millstream_replica::Acks;
+use millstream_runtime::Pause;
 use millstream_storage::Appended as Placed;
 use millstream_txn::{Duplicate, Guard, Producers, Sequenced, Verdict, Version};
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, ProducerId, TimestampMs};
@@ -308,6 +309,10 @@ fn take(partition: &Arc<Partition>) -> Option<VecDeque<Entry>> {
 
 /// Writes appends in order, with as few writes as possible.
 async fn write(partition: &Arc<Partition>, mut entries: VecDeque<Entry>) {
+    let is_marker = |entry: &Entry| entry.batches.iter().any(Batch::is_control);
+    if cfg!(debug_assertions) && entries.iter().any(is_marker) {
+        Pause::Marker.sometimes().await;
+    }
     while !entries.is_empty() {
         if let Some(entry) = entries.pop_front_if(|entry| entry.origin == Origin::Link) {
             Box::pin(write_copy(partition, entry)).await;

@@ -3,7 +3,6 @@
 mod node;
 mod preallocation;
 
-use crate::fixtures::id_in;
 use bytes::Bytes;
 use millstream_runtime::{Disk, OpenMode, Random, SeededRandom};
 use millstream_storage::{ClosedPartition, Error, Log, Pace, Recovery};
@@ -360,6 +359,7 @@ async fn grouped_checkpoints_survive_a_power_cut() {
 }
 
 /// Thousands of partitions must fit into the default limit of open files.
+#[cfg(target_os = "linux")]
 #[tokio::test]
 async fn a_log_takes_one_open_file() {
     let folder = tempfile::tempdir().unwrap();
@@ -377,7 +377,7 @@ async fn a_log_takes_one_open_file() {
     for recovery in [Recovery::CLEAN, Recovery::KILLED] {
         let log = Log::open(
             runtime.clone(),
-            id_in(folder.path(), 0),
+            crate::fixtures::id_in(folder.path(), 0),
             Default::default(),
             recovery,
         )

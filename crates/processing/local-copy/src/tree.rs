@@ -211,8 +211,7 @@ impl Shared {
     }
 
     fn run_compactor(&self) {
-        // Without the required permission the thread keeps its priority.
-        let _ = rustix::process::nice(NICENESS);
+        millstream_os::lower_thread_priority(NICENESS);
         let mut compaction = self.compaction.lock();
         while !self.stop.is_set() {
             if !std::mem::take(&mut compaction.is_due) {

@@ -19,7 +19,7 @@ use millstream_server::{Node, Settings, Sources};
 use report::Report;
 use std::path::{Path, PathBuf};
 
-/// Run every part of the platform on real data, in one process.
+/// Run every part of the platform on real data.
 ///
 /// A connector reads all departures from New York in 2013, a Wasm function checks and routes them,
 /// a continuous query, a view and a rule process the result, closed segments move to an object

@@ -88,6 +88,13 @@ pub async fn run(command: Doctor) -> Result<(), Error> {
     findings.push(check_port("http port", settings.http));
     findings.push(check_clock(&runtime));
     findings.push(check_open_files());
+    for limitation in millstream_os::LIMITATIONS {
+        findings.push(Finding::warn(
+            "platform",
+            *limitation,
+            "use Linux in production",
+        ));
+    }
     for path in std::iter::once(&settings.data_dir).chain(&settings.other_dirs) {
         findings.extend(check_folder(&runtime, path).await);
     }
@@ -160,9 +167,8 @@ fn check_clock(runtime: &Runtime) -> Finding {
 }
 
 fn check_open_files() -> Finding {
-    let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile);
     // A node raises its soft limit to the maximum when it starts, so only the maximum matters.
-    match limit.maximum {
+    match millstream_os::open_files_max() {
         Some(files) if files < FILES_MIN => Finding::warn(
             "open files",
             format!("at most {files}"),

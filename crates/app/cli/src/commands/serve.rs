@@ -212,7 +212,6 @@ pub async fn run(command: Serve) -> Result<(), Error> {
 }
 
 async fn start(settings: Settings) -> Result<Node, Error> {
-    raise_file_limit();
     let started = Node::start(settings, environment()).await;
     started.map_err(|error| Error::Local(error.to_string()))
 }
@@ -233,23 +232,6 @@ async fn serve_until(node: Node, interrupted: impl Future<Output = ()>) -> Resul
     failure
         .or(unclean)
         .map_or(Ok(()), |error| Err(Error::Local(error)))
-}
-
-/// Raises the soft limit of open files to the hard limit, because the default soft limit is too low
-/// for a broker.
-fn raise_file_limit() {
-    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-    let limit = getrlimit(Resource::Nofile);
-    if limit.current == limit.maximum {
-        return;
-    }
-    let all = Rlimit {
-        current: limit.maximum,
-        ..limit
-    };
-    if let Err(error) = setrlimit(Resource::Nofile, all) {
-        tracing::warn!(%error, files = limit.current, "could not raise the limit of open files, which bounds the number of connections and partitions");
-    }
 }
 
 /// Handles Ctrl-C and SIGTERM from here on. The future returns at the first of them.

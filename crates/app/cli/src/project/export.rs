@@ -69,6 +69,14 @@ pub async fn export(client: &Client, name: &str, all: bool) -> Result<Export, Er
 
 /// Writes files with their folders.
 pub fn write_files(folder: &Path, files: &Files) -> Result<(), Error> {
+    let mut seen = BTreeSet::new();
+    if millstream_os::IS_PORTABLE
+        && let Some(path) = files.keys().find(|path| !seen.insert(path.to_lowercase()))
+    {
+        return Err(Error::Local(format!(
+            "{path} differs from another file of the project only in case, which file names on this system can ignore; rename one of the two objects"
+        )));
+    }
     for (path, content) in files {
         let path = folder.join(path);
         let parent = path.parent().map_or(Ok(()), std::fs::create_dir_all);

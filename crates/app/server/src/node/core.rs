@@ -25,9 +25,10 @@ use millstream_link::{LinkSource, NodeLinks};
 use millstream_metadata::Listener as Advertised;
 use millstream_metadata::access::{AuditLog, Authorizer};
 use millstream_offload::{ColdStorage, Deletions};
+use millstream_os::boot_id;
 use millstream_partition::{
     CleanerConfig, Config as PartitionConfig, Deps as PartitionDeps, FolderStatus, Folders, Layout,
-    Partitions, ScrubConfig, boot_id,
+    Partitions, ScrubConfig,
 };
 use millstream_quorum::{
     Config as QuorumConfig, DiskHealth, Handle as Quorum, RemotePeers, Service as QuorumService,

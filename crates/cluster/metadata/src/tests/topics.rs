@@ -91,6 +91,17 @@ fn ensure_creates_a_topic_once() {
 }
 
 #[test]
+fn only_linux_allows_names_that_differ_in_case() {
+    let mut image = one_broker();
+    let made = topics::create(&image, &create("Orders", 1));
+    commit(&mut image, made);
+    assert!(topics::check_case(&image, "orders").is_err());
+    assert_eq!(topics::check_case(&image, "orders2"), Ok(()));
+    let second = topics::create(&image, &create("orders", 2));
+    assert_eq!(second.is_err(), millstream_os::IS_PORTABLE);
+}
+
+#[test]
 fn a_name_that_is_taken_or_collides_is_refused() {
     let mut image = one_broker();
     let made = topics::create(&image, &create("a.b", 1));

@@ -14,6 +14,7 @@ use millstream_partition::{
     FetchPosition, LeaderSession, ReplicaFetch, ReplicaFetched, ReplicaRecords, ReplicaRefused,
 };
 use millstream_protocol::{ResponseError, decode_response, encode_request};
+use millstream_runtime::Pause;
 use millstream_types::{
     BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition,
 };
@@ -174,6 +175,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> LeaderSession for Session<S> {
             .exchange(&request)
             .await
             .map_err(|error| error.to_string())?;
+        Pause::NodeCall.sometimes().await;
         self.take(response)
     }
 }

@@ -1,4 +1,4 @@
-//! The port `Queues` on a whole node. A new router has only the stored state, like a new leader.
+//! The port `Queues` on a broker. A new router has only the stored state, like a new leader.
 
 use crate::adapters::router;
 use crate::node::Node;

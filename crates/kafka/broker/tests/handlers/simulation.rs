@@ -1,4 +1,4 @@
-//! Simulation of a whole node with requests and tasks. Some of them are in flight when the power
+//! Simulation of a broker with requests and tasks. Some of them are in flight when the power
 //! fails or the process is killed; the wall clock jumps forward and back; the node restarts. Two
 //! runs of one seed produce the same trace. Records acknowledged with `flush.messages=1` survive
 //! every crash, exactly once and in order. Readers of committed records see a prefix of the

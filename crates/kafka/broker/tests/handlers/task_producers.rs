@@ -1,4 +1,4 @@
-//! Tests of the transactional producers of tasks on a whole node: the server's adapter, partitions
+//! Tests of the transactional producers of tasks on a broker: the server's adapter, partitions
 //! and coordinators.
 
 use crate::adapters::router;

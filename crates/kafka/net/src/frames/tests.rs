@@ -377,6 +377,9 @@ async fn coalescing_wait_is_bounded() {
         .await
         .expect("written");
     assert_eq!(reader.next(&mut near).await.expect("a frame"), [1; 196][..]);
+    if millstream_os::IS_PORTABLE {
+        return assert_eq!(reader.coalescer.low_water(), 1, "coalescing is off");
+    }
     assert_eq!(reader.low_water, 700);
     while reader.next_buffered(|_| true).is_some() {}
     // The read may return a byte more than the low-water mark, or fewer bytes.

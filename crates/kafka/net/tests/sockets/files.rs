@@ -88,6 +88,9 @@ async fn ranges_of_real_files_arrive_as_stored_by_sendfile() {
     let sent = node
         .metric("net_file_bytes_total{listener=\"TEST\",way=\"sendfile\"}")
         .unwrap();
+    if millstream_os::IS_PORTABLE {
+        return assert_eq!(sent, 0, "the portable form reads every range");
+    }
     assert!(
         sent >= 3 * (5 << 20),
         "{sent} bytes by sendfile: the file has just been written, so it is cached"
@@ -103,6 +106,7 @@ async fn ranges_of_simulated_files_arrive_as_stored() {
     );
 }
 
+#[cfg(target_os = "linux")]
 #[tokio::test]
 async fn a_file_out_of_the_page_cache_arrives_as_stored() {
     let folder = tempfile::tempdir().unwrap();

@@ -29,16 +29,6 @@ const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// `replica.lag.time.max.ms`.
 const PROBE_LIMIT: Duration = Duration::from_secs(20);
 
-/// Returns the boot id of this machine if the operating system provides one.
-#[must_use]
-pub fn boot_id() -> Option<String> {
-    // This bypasses the disk port: a file in /proc has no length, and it describes the machine, not
-    // a disk.
-    std::fs::read_to_string("/proc/sys/kernel/random/boot_id")
-        .ok()
-        .map(|id| id.trim().to_owned())
-}
-
 pub(crate) struct Folder {
     pub(crate) path: PathBuf,
     /// Index among the node's data folders. Folder 0 holds the metadata.

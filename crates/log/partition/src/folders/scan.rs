@@ -207,6 +207,17 @@ async fn rename(shared: &Shared, folder: &Folder, (from, to): (&Path, &Path)) ->
         .map_err(|error| Error::io(&folder.path, error))
 }
 
+/// Returns whether the data folder has an entry with exactly this name. A file system that ignores
+/// case also finds `Orders-0` under the name `orders-0`, which belongs to another topic.
+pub(crate) async fn has_exact_name(
+    shared: &Shared,
+    folder: &Folder,
+    name: &str,
+) -> std::io::Result<bool> {
+    let entries = shared.runtime.disk.read_dir(&folder.path).await?;
+    Ok(entries.iter().any(|(entry, _)| entry == name))
+}
+
 /// Deletes the files of a replica that is not open. Returns whether nothing is left.
 pub(crate) async fn remove_replica(
     shared: &Shared,
@@ -214,9 +225,10 @@ pub(crate) async fn remove_replica(
     (topic, id): (&str, TopicPartition),
 ) -> bool {
     let disk = &shared.runtime.disk;
-    let path = folder.path.join(folder_name(topic, id.partition));
+    let name = folder_name(topic, id.partition);
+    let path = folder.path.join(&name);
     let gone = async {
-        if disk.exists(&path).await? {
+        if disk.exists(&path).await? && has_exact_name(shared, folder, &name).await? {
             disk.remove_dir_all(&path).await?;
         }
         // Without this sync, a power failure could restore the folder next to the replica that is

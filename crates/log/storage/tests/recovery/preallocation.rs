@@ -75,6 +75,9 @@ async fn space_is_preallocated_during_growth_and_released() {
     assert!(runtime.tasks.stop_and_wait(Duration::from_secs(10)).await);
     let reserved = beyond();
     log.close(None).await.unwrap();
+    if millstream_os::IS_PORTABLE {
+        return assert!(beyond() < 1 << 16, "{}", beyond());
+    }
     // Some file systems cannot preallocate space.
     assert!(
         reserved == 0 || reserved > 1 << 20 && beyond() < 1 << 16,

@@ -1,12 +1,13 @@
 //! The worker processes of a node. A worker runs one statement at a time, so a death has one cause.
 
 use super::files::QueryFiles;
-use super::process::{Process, Setup, cpu_time, status_bytes};
+use super::process::{Process, Setup};
 use super::services::Services;
 use super::{Link, Message};
 use crate::memory_pool::{QueryPool, SharedMemory};
 use crate::{Engine, Error, Limits, Session};
 use datafusion::execution::memory_pool::{MemoryConsumer, MemoryPool};
+use millstream_os::{anonymous_bytes, cpu_time};
 use millstream_runtime::{Runtime, Tasks};
 use millstream_types::ErrorKind;
 use parking_lot::Mutex;
@@ -24,7 +25,6 @@ const IDLE_BYTES_MAX: usize = 96 << 20;
 const MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// Interval of the checks of workers that run without end.
 const WATCH_INTERVAL: Duration = Duration::from_millis(250);
-const RESIDENT: &str = "RssAnon:";
 
 /// Starts workers on demand, and keeps the idle ones for a while.
 pub(crate) struct Workers {
@@ -204,9 +204,8 @@ impl Workers {
                 return;
             }
             let living = continuous.iter().filter_map(Weak::upgrade);
-            let mut sizes = Vec::from_iter(
-                living.map(|one| (status_bytes(one.id, RESIDENT).unwrap_or(0), one)),
-            );
+            let mut sizes =
+                Vec::from_iter(living.map(|one| (anonymous_bytes(one.id).unwrap_or(0), one)));
             sizes.sort_by_key(|(bytes, _)| *bytes);
             let mut total = 0;
             for (bytes, process) in sizes {
@@ -237,7 +236,7 @@ impl Workers {
         let reservation = MemoryConsumer::new("worker").register(&pool);
         loop {
             self.runtime.clock.sleep(MEMORY_CHECK_INTERVAL).await;
-            let resident = status_bytes(process.id, RESIDENT).unwrap_or(0);
+            let resident = anonymous_bytes(process.id).unwrap_or(0);
             let bytes = resident.saturating_sub(IDLE_BYTES_MAX);
             if let Err(error) = reservation.try_resize(bytes.min(self.limits.memory_bytes_max)) {
                 process.link.fail(engine.context().explain(error));
@@ -252,7 +251,7 @@ impl Workers {
             answer = process.link.call("reset", Message::default()) => answer.is_ok(),
             () = self.runtime.clock.sleep(CANCEL_TIME_MAX) => false,
         };
-        if is_idle && status_bytes(process.id, RESIDENT).unwrap_or(0) <= IDLE_BYTES_MAX {
+        if is_idle && anonymous_bytes(process.id).unwrap_or(0) <= IDLE_BYTES_MAX {
             self.idle
                 .lock()
                 .push((self.runtime.clock.elapsed(), process));

@@ -81,12 +81,7 @@ impl Process {
             socket.set_nonblocking(true)?;
         }
         let socket = UnixStream::from_std(ours)?;
-        // An upgrade replaces the file, but this link still leads to the running version.
-        let program = match cfg!(target_os = "linux") {
-            true => "/proc/self/exe".into(),
-            false => std::env::current_exe()?,
-        };
-        let child = Command::new(program)
+        let child = Command::new(millstream_os::own_program()?)
             .arg0("millstream")
             .args([WORKER_COMMAND, &serde_json::to_string(setup)?])
             // The environment has secrets.
@@ -127,21 +122,6 @@ impl Drop for Process {
     fn drop(&mut self) {
         self.tasks.stop();
     }
-}
-
-/// Returns a size from the status of a process, such as `RssAnon:`.
-pub(super) fn status_bytes(id: u32, field: &str) -> Option<usize> {
-    let status = std::fs::read_to_string(format!("/proc/{id}/status")).ok()?;
-    let kibibytes = status.split_once(field)?.1.split_whitespace().next()?;
-    Some(kibibytes.parse::<usize>().ok()? << 10)
-}
-
-/// Returns the CPU time of a process, which Linux reports in hundredths of a second.
-pub(super) fn cpu_time(id: u32) -> Option<std::time::Duration> {
-    let stat = std::fs::read_to_string(format!("/proc/{id}/stat")).ok()?;
-    let user_and_system = stat.rsplit_once(") ")?.1.split(' ').skip(11).take(2);
-    let ticks: Option<u64> = user_and_system.map(|ticks| ticks.parse::<u64>().ok()).sum();
-    Some(std::time::Duration::from_millis(ticks? * 10))
 }
 
 /// Runs the connection until the process has ended, and returns the error for its statement.

@@ -3,13 +3,12 @@
 
 use super::link::Side;
 use super::message::malformed;
-use super::process::{OUT_OF_MEMORY, OUT_OF_STACK, STACK_BYTES, Setup, status_bytes};
+use super::process::{OUT_OF_MEMORY, OUT_OF_STACK, STACK_BYTES, Setup};
 use super::{Channel, Link, Message, Proxy, continuous, follow, statement};
 use crate::engine::threads_max;
 use crate::{Engine, EngineConfig, Error, LoadFrontend, Session};
 use millstream_runtime::{Compute, RealDisk, Runtime, SystemClock, SystemRandom, Tasks};
 use millstream_sql_dialect::QueryBudget;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::io;
 use std::os::fd::AsFd;
 use std::sync::Arc;
@@ -29,7 +28,7 @@ const NICENESS: i32 = 5;
 pub fn run_worker(setup: &str, load_frontend: LoadFrontend) -> io::Result<()> {
     let setup: Setup = serde_json::from_str(setup)?;
     let memory_bytes = setup.limits.memory_bytes_max;
-    yield_to_node();
+    millstream_os::become_worker("millstream-sql");
     std::panic::set_hook(Box::new(report_panic));
     let budget = setup
         .is_pooled
@@ -44,7 +43,7 @@ pub fn run_worker(setup: &str, load_frontend: LoadFrontend) -> io::Result<()> {
         .thread_stack_size(STACK_BYTES)
         .on_thread_start(move || {
             // The main thread keeps its priority, because every call to the node waits for it.
-            let _ = rustix::process::nice(NICENESS);
+            millstream_os::lower_thread_priority(NICENESS);
             if let Some(budget) = &budget {
                 budget.clone().enter();
             }
@@ -133,35 +132,10 @@ async fn reset(proxy: Arc<Proxy>, runtime: Runtime, compute: Handle, channel: Ch
     channel.serve(channel.send(Message::default())).await;
 }
 
-/// Makes this process the first to be killed. A sandbox may forbid each step.
-fn yield_to_node() {
-    let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
-    let _ = std::fs::write("/proc/self/comm", "millstream-sql");
-    // With 1, unlike 0, Linux also pipes no core dump to a program.
-    let _ = lower_limit(Resource::Core, 1);
-}
-
-/// Limits further growth. Linux counts whole stacks as data, so all threads must exist by now. It
-/// also counts the unused capacity of buffers, for which half of `bytes` is added.
+/// Limits further growth, after all threads have started. The system also counts the unused
+/// capacity of buffers, for which half of `bytes` is added.
 fn limit_memory(bytes: usize) -> io::Result<()> {
-    let Some(used) = status_bytes(std::process::id(), "VmData:") else {
-        return Ok(());
-    };
-    lower_limit(
-        Resource::Data,
-        bytes.saturating_add(bytes / 2 + used + OVERHEAD_BYTES) as u64,
-    )
-}
-
-fn lower_limit(resource: Resource, value: u64) -> io::Result<()> {
-    let current = Some(getrlimit(resource).maximum.unwrap_or(value).min(value));
-    Ok(setrlimit(
-        resource,
-        Rlimit {
-            current,
-            maximum: current,
-        },
-    )?)
+    millstream_os::limit_memory_growth(bytes.saturating_add(bytes / 2 + OVERHEAD_BYTES))
 }
 
 /// Ends the process if a library panics for lack of memory. Other panics fail only their call.

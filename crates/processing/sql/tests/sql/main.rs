@@ -21,6 +21,7 @@ mod large_latest;
 mod limits;
 mod literals;
 mod materialized;
+#[cfg(target_os = "linux")]
 mod memory;
 mod outputs;
 mod postgres;

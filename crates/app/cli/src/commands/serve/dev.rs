@@ -3,8 +3,8 @@
 use super::{NodeOptions, serve_until, shutdown_signal, start};
 use crate::error::Error;
 use crate::temporary::TemporaryFolder;
+use millstream_os::{ignores_hangup, is_reader_gone};
 use millstream_server::{Bound, Settings};
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::getppid;
 use serde_json::{Value, json};
 use std::io::Write;
@@ -107,7 +107,7 @@ fn end_of_test() -> Result<impl Future<Output = ()>, Error> {
     let orphaned = async move {
         // One condition is not enough: the parent of `serve --dev > FILE &` may exit, and so does
         // the reader in `serve --dev | head -1`.
-        while getppid() == parent || has_reader() {
+        while getppid() == parent || !is_reader_gone(std::io::stdout()) {
             tokio::time::sleep(ORPHAN_CHECK_INTERVAL).await;
         }
     };
@@ -119,24 +119,4 @@ fn end_of_test() -> Result<impl Future<Output = ()>, Error> {
             () = orphaned => {}
         }
     })
-}
-
-/// Returns whether the process was started with SIGHUP ignored, as by `nohup`.
-fn ignores_hangup() -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let mask = mask.and_then(|mask| u128::from_str_radix(mask.trim(), 16).ok());
-    mask.is_some_and(|mask| mask & 1 == 1)
-}
-
-/// Returns whether standard output is a file, or its other end is still open.
-fn has_reader() -> bool {
-    let out = std::io::stdout();
-    // Errors and hang-ups are reported without being asked for.
-    let mut polled = [PollFd::new(&out, PollFlags::empty())];
-    let no_wait = Timespec {
-        tv_sec: 0,
-        tv_nsec: 0,
-    };
-    poll(&mut polled, Some(&no_wait)) != Ok(1)
 }

@@ -12,7 +12,6 @@ use clap::Args;
 use futures::StreamExt;
 use millstream_operations::{Decode, ReadPosition};
 use millstream_types::ErrorKind;
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use std::io::{IsTerminal, Write};
@@ -218,20 +217,7 @@ impl Consume {
 async fn wait_for_closed_stdout() {
     loop {
         tokio::time::sleep(PIPE_INTERVAL).await;
-        let stdout = std::io::stdout();
-        let mut watched = [PollFd::new(&stdout, PollFlags::empty())];
-        let polled = poll(
-            &mut watched,
-            Some(&Timespec {
-                tv_sec: 0,
-                tv_nsec: 0,
-            }),
-        );
-        if polled.is_ok()
-            && watched[0]
-                .revents()
-                .intersects(PollFlags::ERR | PollFlags::HUP)
-        {
+        if millstream_os::is_reader_gone(std::io::stdout()) {
             return;
         }
     }
