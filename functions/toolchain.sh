@@ -42,11 +42,8 @@ if [ "$wanted" = rustup ]; then
   exit 1
 fi
 if ! [ -x /usr/bin/rustc ] || ! [ -x /usr/bin/cargo ] || ! dpkg -s rust-web-src > /dev/null 2>&1; then
-  sudo=$([ "$(id -u)" = 0 ] || echo sudo)
-  { $sudo apt-get update && $sudo apt-get install -y --no-install-recommends rustc-web cargo-web rust-web-src; } >&2 || {
-    echo "no Rust target for WebAssembly. Run: rustup target add wasm32-unknown-unknown; or on Debian: apt-get install rustc-web cargo-web rust-web-src" >&2
-    exit 1
-  }
+  echo "no Rust target for WebAssembly. Run: rustup target add wasm32-unknown-unknown; or on Debian: apt-get install rustc-web cargo-web rust-web-src" >&2
+  exit 1
 fi
 bash "$here/sysroot.sh" wasm32-unknown-unknown "$cache/wasm-sysroot" >&2
 linker=$(linker)

@@ -22,4 +22,12 @@ jobs:
             ~/.cargo/registry
           key: millstream-${{ hashFiles('Cargo.lock', 'crates/e2e/clients/**') }}-${{ github.run_id }}
           restore-keys: millstream-${{ hashFiles('Cargo.lock', 'crates/e2e/clients/**') }}-
-      - run: .ci/run
+      - run: .ci/run --install
+
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup toolchain install
+      - run: cargo run --locked -- demo

@@ -1,4 +1,4 @@
-# Runs `cargo xtask test --all` and checks the dependencies for advisories.
+# Runs `cargo xtask test --all` and the end-to-end tests with random pauses, and checks the dependencies for advisories.
 name: nightly
 on:
   schedule:
@@ -29,7 +29,23 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - uses: ./.github/actions/set-up
-      - run: cargo xtask test --all --skip all-fuzz all-mutants --shard ${{ matrix.shard }}/${{ strategy.job-total }}
+      - run: cargo xtask test --install --all --skip all-fuzz all-mutants --shard ${{ matrix.shard }}/${{ strategy.job-total }}
+
+  # Each run has three new seeds. A repeated run keeps them, and the job's name shows its seed.
+  pauses:
+    name: pauses with seed ${{ github.run_number }}${{ matrix.digit }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 350
+    strategy:
+      fail-fast: false
+      matrix:
+        digit: [1, 2, 3]
+    steps:
+      - uses: actions/checkout@v4
+      - uses: ./.github/actions/set-up
+      - run: cargo xtask programs --install e2e
+        env:
+          MILLSTREAM_PAUSE_SEED: ${{ github.run_number }}${{ matrix.digit }}
 
   # The two steps that the shards skip have builds of their own.
   fuzz:

@@ -15,7 +15,7 @@ jobs:
   dist:
     strategy:
       matrix:
-        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+        runner: [ubuntu-24.04, ubuntu-24.04-arm, macos-15]
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 240
     steps:
@@ -38,12 +38,20 @@ jobs:
           fi
       # A binary needs the glibc that it was linked with. This image has Debian 11's, and a C compiler.
       - name: Build on Debian 11
+        if: runner.os == 'Linux'
         run: |
           docker run --rm --user "$(id -u):$(id -g)" --volume "$PWD:/source" --workdir /source \
             --volume "$(rustc --print sysroot):/rust:ro" --env PATH=/rust/bin:/usr/bin:/bin --env CARGO_HOME=/tmp/cargo \
             buildpack-deps:bullseye cargo build --locked --profile dist --package millstream-cli
+      - name: Build on macOS
+        if: runner.os == 'macOS'
+        env:
+          # The version in the wheel's tag. Without it, the C code is built for the runner's version.
+          MACOSX_DEPLOYMENT_TARGET: "11.0"
+        run: cargo build --locked --profile dist --package millstream-cli
       - run: cargo xtask dist --binary target/dist/millstream
       - name: Run the demo from the archive on Debian 11
+        if: runner.os == 'Linux'
         run: |
           docker run --rm --volume "$PWD/target/package:/package:ro" --workdir /root debian:11 \
             sh -c 'tar --strip-components=1 -xzf /package/*.tar.gz && ./millstream demo'
@@ -64,7 +72,7 @@ jobs:
           persist-credentials: false
       - uses: actions/download-artifact@v4
         with:
-          pattern: dist-*
+          pattern: dist-ubuntu-*
           path: target/artifacts
       - uses: docker/setup-qemu-action@v3
       - uses: docker/setup-buildx-action@v3
@@ -102,7 +110,7 @@ jobs:
       - name: Merge the files and their checksums
         run: |
           mkdir target/files
-          # Both architectures have the same chart.
+          # Both Linux jobs make the same chart.
           for folder in target/artifacts/dist-*; do
             (cd "$folder" && sha256sum --check SHA256SUMS)
             cp "$folder"/millstream* target/files

@@ -1,5 +1,5 @@
 name: set-up
-description: Prepares a hosted ubuntu-24.04 runner for `cargo xtask test`, which installs everything that needs no root.
+description: Prepares a hosted ubuntu-24.04 runner for `cargo xtask test --install`, which installs the servers and clients.
 
 runs:
   using: composite
@@ -14,18 +14,12 @@ runs:
     - name: Allow user namespaces
       shell: bash
       run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
-    # The runner has PostgreSQL and Chromium. Its MySQL conflicts with MariaDB.
-    # The tests start their own servers, so the policy keeps the packages' services from starting.
-    - name: Install servers
+    - name: Remove the runner's MySQL, which conflicts with MariaDB
       shell: bash
       run: |
-        printf '#!/bin/sh\nexit 101\n' | sudo tee /usr/sbin/policy-rc.d > /dev/null
-        sudo chmod +x /usr/sbin/policy-rc.d
         sudo apt-get -q update
         sudo DEBIAN_FRONTEND=noninteractive apt-get -q purge -y '?and(?installed,?name("^mysql-(server|client)"))'
         sudo rm -rf /var/lib/mysql
-        sudo DEBIAN_FRONTEND=noninteractive apt-get -q install -y --no-install-recommends \
-          kcat mariadb-server mosquitto mosquitto-clients redis-server
     - name: Install the Rust of rust-toolchain.toml
       shell: bash
       run: rustup toolchain install

@@ -1,7 +1,7 @@
 //! kcat produces, consumes, looks up offsets by time, joins a group and prints metadata. It uses an
 //! old librdkafka (2.0), in contrast to the other tests.
 
-use millstream_e2e::{Node, clients_folder, run_program};
+use millstream_e2e::{Node, run_program};
 use std::process::Command;
 
 /// Runs kcat with the arguments `words` against the first listener of the node, and returns its
@@ -11,16 +11,7 @@ fn kcat(node: &Node, words: &str, input: &str) -> String {
 }
 
 fn kcat_at(address: &str, words: &str, input: &str) -> String {
-    let own = clients_folder().join("kcat/usr");
-    let is_own = own.exists();
-    let mut command = Command::new(if is_own {
-        own.join("bin/kcat")
-    } else {
-        "kcat".into()
-    });
-    if is_own {
-        command.env("LD_LIBRARY_PATH", own.join("lib/x86_64-linux-gnu"));
-    }
+    let mut command = Command::new("kcat");
     run_program(
         command.args(["-q", "-b", address]).args(words.split(' ')),
         input,

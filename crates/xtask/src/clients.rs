@@ -4,20 +4,15 @@
 use crate::command::passes;
 use crate::times;
 use std::fs;
-use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 /// Environment variable with the path of the clients, read by the end-to-end tests.
 pub const VARIABLE: &str = "MILLSTREAM_E2E_CLIENTS";
 
-/// Debian packages of kcat and its libraries.
-const KCAT: [&str; 3] = ["kcat", "librdkafka1", "libyajl2"];
-
 /// Installs all clients into [`folder`], which then contains `python/bin/python`,
 /// `node/node_modules`, `go/client`, `go/franz-go.test`, `java/libs`, `java/programs.jar`,
-/// `java/kafka-tests`, `java/event-ruler`, `java/jdbc`, `moto-tests` and `kcat/usr`.
+/// `java/kafka-tests`, `java/event-ruler`, `java/jdbc` and `moto-tests`.
 pub fn install(root: &Path) -> Result<(), String> {
     let sources = root.join("crates/e2e/clients");
     let cache = folder()?;
@@ -45,13 +40,7 @@ pub fn install(root: &Path) -> Result<(), String> {
     install_programs(&cache, &sources.join("java"))?;
     install_kafka_tests(&cache, &sources.join("java/kafka-tests"))?;
     install_java_program(&cache, &sources, "event-ruler", "EventRuler")?;
-    install_java_program(&cache, &sources, "jdbc", "Jdbc")?;
-    install_psql()?;
-    install_databases()?;
-    install_brokers()?;
-    install_kcat(&cache)?;
-    install_iproute()?;
-    install_chromium()
+    install_java_program(&cache, &sources, "jdbc", "Jdbc")
 }
 
 /// Creates a Python environment with the `requirements.txt` of a folder of the clients, and
@@ -357,145 +346,6 @@ fn install_java_program(
     )
 }
 
-/// Installs kcat if it is missing: unpacks the Debian package, which needs no root.
-fn install_kcat(clients: &Path) -> Result<(), String> {
-    if Command::new("kcat").arg("-V").output().is_ok() {
-        return Ok(());
-    }
-    step(clients, "kcat", KCAT.join(" ").as_str(), || {
-        let folder = clients.join("kcat");
-        fs::create_dir_all(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
-        let download = || {
-            passes(
-                Command::new("apt-get")
-                    .args(["-q", "download"])
-                    .args(KCAT)
-                    .current_dir(&folder),
-            )
-        };
-        if download().is_err() {
-            // The package lists are outdated or missing.
-            passes(Command::new("apt-get").args(["-q", "update"]))?;
-            download()?;
-        }
-        let packages =
-            fs::read_dir(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
-        for package in packages.filter_map(Result::ok).map(|entry| entry.path()) {
-            if package
-                .extension()
-                .is_some_and(|extension| extension == "deb")
-            {
-                passes(Command::new("dpkg").arg("-x").args([&package, &folder]))?;
-            }
-        }
-        Ok(())
-    })
-}
-
-/// Installs `ip`, which connects the network namespaces of the cluster's fault tests.
-fn install_iproute() -> Result<(), String> {
-    if Command::new("ip").arg("-V").output().is_ok() {
-        return Ok(());
-    }
-    install_package("iproute2")
-        .map_err(|error| format!("{error}\nthe tests of the cluster need `ip`: install iproute2"))
-}
-
-/// Installs Debian's Chromium if there is no browser for the tests of the console.
-fn install_chromium() -> Result<(), String> {
-    let is_there = |name: &str| Command::new(name).arg("--version").output().is_ok();
-    if std::env::var_os("MILLSTREAM_CHROMIUM").is_some()
-        || ["chromium", "chromium-browser", "google-chrome"]
-            .into_iter()
-            .any(is_there)
-    {
-        return Ok(());
-    }
-    install_package("chromium").map_err(|error| {
-        format!("{error}\nthe tests of the console need Chromium: install it, or set MILLSTREAM_CHROMIUM to its path")
-    })
-}
-
-/// Installs Debian's psql if there is none.
-fn install_psql() -> Result<(), String> {
-    if Command::new("psql")
-        .arg("--version")
-        .output()
-        .is_ok_and(|output| output.status.success())
-    {
-        return Ok(());
-    }
-    install_package("postgresql-client")
-        .map_err(|error| format!("{error}\nthe tests need psql: install it"))
-}
-
-/// Installs Debian's PostgreSQL and MariaDB for the tests of the database connectors.
-fn install_databases() -> Result<(), String> {
-    let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten();
-    let has_postgres = versions
-        .flatten()
-        .any(|version| version.path().join("bin/initdb").exists());
-    let has_mariadb = Path::new("/usr/sbin/mariadbd").exists();
-    for (package, is_installed, program, variable) in [
-        (
-            "postgresql",
-            has_postgres,
-            "initdb",
-            "MILLSTREAM_TEST_POSTGRES",
-        ),
-        (
-            "mariadb-server",
-            has_mariadb,
-            "mariadbd",
-            "MILLSTREAM_TEST_MYSQL",
-        ),
-    ] {
-        if is_installed
-            || std::env::var_os(variable).is_some()
-            || Command::new(program).arg("--version").output().is_ok()
-        {
-            continue;
-        }
-        install_package(package).map_err(|error| {
-            format!("{error}\nthe tests of the database connectors need {package}: install it, or set {variable} to the folder with its `bin`")
-        })?;
-    }
-    Ok(())
-}
-
-/// Installs Debian's Redis and Mosquitto. The tests start their own servers, so the services of the
-/// packages are neither started nor enabled.
-fn install_brokers() -> Result<(), String> {
-    const POLICY: &str = "/usr/sbin/policy-rc.d";
-    for (package, program, is_service) in [
-        ("redis-server", "redis-server", true),
-        ("mosquitto", "mosquitto", true),
-        ("mosquitto-clients", "mosquitto_pub", false),
-    ] {
-        let is_there = |name: PathBuf| Command::new(name).arg("--help").output().is_ok();
-        if is_there(program.into()) || is_there(Path::new("/usr/sbin").join(program)) {
-            continue;
-        }
-        // A machine that has a policy of its own keeps it.
-        let mut options = fs::File::options();
-        let created = options
-            .write(true)
-            .create_new(true)
-            .mode(0o755)
-            .open(POLICY);
-        let policy = created.and_then(|mut file| file.write_all(b"#!/bin/sh\nexit 101\n"));
-        let installed = install_package(package);
-        if policy.is_ok() {
-            fs::remove_file(POLICY).map_err(|error| format!("{POLICY}: {error}"))?;
-        }
-        installed.map_err(|error| format!("{error}\nthe tests need {package}: install it"))?;
-        if is_service {
-            passes(Command::new("/usr/sbin/update-rc.d").args([package, "disable"]))?;
-        }
-    }
-    Ok(())
-}
-
 /// Installs packages of conda-forge into a folder of this name, and returns it.
 pub fn install_conda(name: &str, packages: &[&str]) -> Result<PathBuf, String> {
     // Root runs PostgreSQL as another user, who cannot read root's home.
@@ -513,24 +363,6 @@ pub fn install_conda(name: &str, packages: &[&str]) -> Result<PathBuf, String> {
             .map_err(|error| format!("{error}\nthe long tests install {name} with micromamba"))
     })?;
     Ok(prefix)
-}
-
-/// Installs a Debian package, which needs root.
-fn install_package(name: &str) -> Result<(), String> {
-    eprintln!("installing {name} (once)");
-    let apt = |args: &[&str]| {
-        passes(
-            Command::new("apt-get")
-                .arg("-q")
-                .args(args)
-                .stdout(Stdio::null()),
-        )
-    };
-    let install = || apt(&["install", "-y", "--no-install-recommends", name]);
-    // The package lists may be outdated or missing.
-    times::step(&format!("  install {name}"), || {
-        install().or_else(|_| apt(&["update"]).and_then(|()| install()))
-    })
 }
 
 /// Returns the folder of the clients. It is in the project's cache folder, which all checkouts

@@ -1,5 +1,5 @@
-//! `cargo xtask dist`: makes the files of a release from one binary, for the architecture of this
-//! machine, and runs the demo from them.
+//! `cargo xtask dist`: makes the files of a release from one binary, for the system and the
+//! architecture of this machine, and runs the demo from them.
 
 mod check;
 mod notices;
@@ -7,7 +7,8 @@ mod packages;
 
 use crate::command::{output, passes, plain, target_folder};
 use crate::{files, times};
-use packages::Release;
+use packages::{Platform, Release};
+use std::env::consts::{ARCH, OS};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -39,29 +40,39 @@ pub fn run(root: &Path, binary: Option<PathBuf>) -> Result<(), String> {
     files::empty_folder(&work)?;
     let release = Release {
         root,
-        glibc: needed_glibc(&binary)?,
+        platform: platform(&binary)?,
         binary,
         licenses: times::step("notices", || notices::write(root, &work))?,
         work: &work,
         folder: &folder,
     };
     let archive = times::step("archive", || release.archive())?;
-    let debian = times::step("Debian package", || release.debian_package())?;
     let wheel = times::step("wheel", || release.wheel())?;
-    let chart = release.chart()?;
     let from_archive = times::step("check of the archive", || check::archive(&archive, &work))?;
     let from_wheel = times::step("check of the wheel", || check::wheel(&wheel, &work))?;
 
-    let paths = [archive, debian, wheel, chart];
+    let mut paths = vec![archive, wheel];
+    if let Platform::Linux { glibc } = release.platform {
+        let debian = times::step("Debian package", || release.debian_package(glibc))?;
+        paths.extend([debian, release.chart()?]);
+        println!("The binary needs glibc {}.{} or later.", glibc.0, glibc.1);
+    }
+    let (program, options): (_, &[&str]) = match release.platform {
+        Platform::Linux { .. } => ("sha256sum", &[]),
+        Platform::MacOs => ("shasum", &["-a", "256"]),
+    };
     let names = paths.iter().filter_map(|path| path.file_name());
-    let sums = output(Command::new("sha256sum").args(names).current_dir(&folder))?;
+    let sums = output(
+        Command::new(program)
+            .args(options)
+            .args(names)
+            .current_dir(&folder),
+    )?;
     files::write(&folder.join("SHA256SUMS"), &sums)?;
     for path in &paths {
         let bytes = fs::metadata(path).map_err(files::failed(path))?.len();
         println!("{:>8.2} MB  {}", bytes as f64 / 1e6, path.display());
     }
-    let (major, minor) = release.glibc;
-    println!("The binary needs glibc {major}.{minor} or later.");
     println!("From unpacking the archive to the first record: {from_archive:.1?}");
     println!("From installing the wheel to the first record: {from_wheel:.1?}");
     fs::remove_dir_all(&work).map_err(files::failed(&work))
@@ -102,6 +113,16 @@ fn check_binary_version(binary: &Path) -> Result<(), String> {
         binary.display(),
         printed.trim()
     ))
+}
+
+fn platform(binary: &Path) -> Result<Platform, String> {
+    match (OS, ARCH) {
+        ("linux", _) => needed_glibc(binary).map(|glibc| Platform::Linux { glibc }),
+        ("macos", "aarch64") => Ok(Platform::MacOs),
+        _ => Err(format!(
+            "there are no packages for {OS} on {ARCH}; use `cargo build --release`"
+        )),
+    }
 }
 
 /// Returns the major and minor version of the oldest glibc that loads the binary.

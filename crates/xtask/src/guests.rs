@@ -7,8 +7,8 @@ use crate::command::{passes, target_folder};
 use std::path::Path;
 use std::process::Command;
 
-/// Installs a toolchain for Rust guests if there is none: the target from rustup, or else Debian's
-/// compiler.
+/// Installs a toolchain for Rust guests if there is none: the target from rustup, or a standard
+/// library for Debian's compiler. Neither needs root.
 ///
 /// # Errors
 /// Returns the missing tool and how to install it.

@@ -9,6 +9,7 @@
 //! - `cargo xtask guests` builds the Wasm functions.
 //! - `cargo xtask mutants` checks that the simulations find known bugs.
 //! - `cargo xtask fuzz` fuzzes all parsers.
+//! - `cargo xtask cross` and `portable-demo` check the code for other platforms.
 //! - `cargo xtask dist` makes the files of a release.
 
 mod clients;
@@ -21,6 +22,8 @@ mod fuzz;
 mod guests;
 mod jar;
 mod mutants;
+mod platforms;
+mod prerequisites;
 mod programs;
 mod shapes;
 mod test;
@@ -28,6 +31,7 @@ mod tidy;
 mod times;
 
 use clap::{Parser, Subcommand};
+use prerequisites::Prerequisites;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -48,11 +52,15 @@ enum Step {
         /// several hours.
         #[arg(long)]
         all: bool,
+        #[command(flatten)]
+        prerequisites: Prerequisites,
     },
     /// Runs some tests of the workspace, in the same way as `test`.
     Programs {
         /// Parts of the names that `test` prints, such as `group/group` or `cluster::` [default: all]
         names: Vec<String>,
+        #[command(flatten)]
+        prerequisites: Prerequisites,
     },
     /// Checks the format, and runs `tidy`, `deny` and clippy on all crates.
     Lint {
@@ -88,8 +96,15 @@ enum Step {
         #[arg(long, default_value_t = 60)]
         seconds: u64,
     },
+    /// Checks that the product compiles for another platform (needs micromamba).
+    Cross {
+        /// `aarch64-apple-darwin` or `aarch64-unknown-linux-gnu`.
+        target: String,
+    },
+    /// Runs the demo with the portable forms of the system calls that only Linux has.
+    PortableDemo,
     /// Makes the archive, the Debian package, the Python wheel, the Helm chart and their checksums,
-    /// and runs the demo from them (needs dpkg-deb, Python and npm).
+    /// and runs the demo from them (needs Python and npm, and on Linux dpkg-deb).
     Dist {
         /// Binary to package [default: a build with the profile `dist`, which takes over an hour]
         #[arg(long, value_name = "FILE")]
@@ -104,8 +119,19 @@ enum Step {
 
 fn main() -> ExitCode {
     let outcome = match Args::parse().step {
-        Step::Test { selection, all } => test::run(&root(), &selection, all),
-        Step::Programs { names } => test::run_programs(&root(), &names),
+        Step::Test {
+            selection,
+            all,
+            prerequisites,
+        } => prerequisites
+            .ensure(&root(), all)
+            .and_then(|()| test::run(&root(), &selection, all)),
+        Step::Programs {
+            names,
+            prerequisites,
+        } => prerequisites
+            .ensure(&root(), false)
+            .and_then(|()| test::run_programs(&root(), &names)),
         Step::Lint { selection } => test::lint(&root(), &selection),
         Step::Docs => docs::run(&root()),
         Step::Shapes { jar } => shapes::run(
@@ -118,6 +144,8 @@ fn main() -> ExitCode {
         ),
         Step::Mutants { only } => mutants::run(&root(), &only),
         Step::Fuzz { only, seconds } => fuzz::run(&root(), &only, seconds),
+        Step::Cross { target } => platforms::cross(&root(), &target),
+        Step::PortableDemo => platforms::portable_demo(&root()),
         Step::Dist { binary } => dist::run(&root(), binary),
         Step::Deny => deny::run(&root()),
         Step::Tidy => tidy::run(&root()),

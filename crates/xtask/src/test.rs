@@ -77,6 +77,14 @@ const LONG: &[Check] = &[
          --exclude millstream-sql-dialect --exclude millstream-statements --exclude millstream-postgres \
          --exclude millstream-function --exclude millstream-wasm -- -D warnings",
     ),
+    Check("all-macos", "cargo xtask cross aarch64-apple-darwin"),
+    Check("all-arm64", "cargo xtask cross aarch64-unknown-linux-gnu"),
+    Check("all-portable-demo", "cargo xtask portable-demo"),
+    Check(
+        "all-portable-tests",
+        "cargo test --features=millstream-os/portable --package=millstream-os \
+         --package=millstream-runtime --package=millstream-storage --package=millstream-net",
+    ),
     Check("all-site", "cargo xtask docs"),
     Check("all-doc-examples", "cargo test --workspace --doc"),
     Check("all-dist", "cargo xtask dist --binary {binary}"),

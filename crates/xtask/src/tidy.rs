@@ -1,11 +1,13 @@
-//! Checks the rules that the compiler does not: dependencies between crates, sizes, names,
+//! Checks the rules that the compiler does not: dependencies between crates, patches, sizes, names,
 //! links in Markdown, and the list of pages.
 
 pub mod contents;
 mod dependencies;
 pub mod links;
+mod patches;
 mod sources;
 
+use crate::files;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -24,6 +26,9 @@ const SKIPPED_FOLDERS: [&str; 5] = [
 /// Returns one line per violation.
 pub fn run(root: &Path) -> Result<(), String> {
     let mut violations = dependencies::check(root)?;
+    let manifest = files::read(&root.join("Cargo.toml"))?;
+    let lock = files::read(&root.join("Cargo.lock"))?;
+    violations.extend(patches::check(&manifest, &lock));
     violations.extend(sources::check(&read_files(root, "rs")?));
     let pages = read_files(root, "md")?;
     violations.extend(links::check(root, &pages));

@@ -3,7 +3,7 @@
 use super::VERSION;
 use crate::command::{output, passes};
 use crate::files::{self, PROGRAM, TEXT, install};
-use std::env::consts::ARCH;
+use std::env::consts::{ARCH, OS};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -15,8 +15,7 @@ const WHEEL_TOOL: &str = "wheel==0.45.1";
 pub struct Release<'a> {
     pub root: &'a Path,
     pub binary: PathBuf,
-    /// Major and minor version of the glibc that the binary needs.
-    pub glibc: (u32, u32),
+    pub platform: Platform,
     /// A folder with the license and the notices.
     pub licenses: PathBuf,
     /// A folder for the content of the packages before it is packed.
@@ -25,19 +24,31 @@ pub struct Release<'a> {
     pub folder: &'a Path,
 }
 
+#[derive(Clone, Copy)]
+pub enum Platform {
+    Linux {
+        /// Major and minor version of the glibc that the binary needs.
+        glibc: (u32, u32),
+    },
+    /// macOS on arm64, which gets only the archive and the wheel.
+    MacOs,
+}
+
 impl Release<'_> {
     pub fn archive(&self) -> Result<PathBuf, String> {
-        let name = format!("millstream-{VERSION}-linux-{ARCH}");
+        let name = format!("millstream-{VERSION}-{OS}-{ARCH}");
         let tree = self.work.join(&name);
         install(&self.binary, &tree.join("millstream"), PROGRAM)?;
         self.install_documents(&tree)?;
-        for file in ["millstream.service", "millstream.toml"] {
-            install(&self.packaging(file), &tree.join(file), TEXT)?;
+        if let Platform::Linux { .. } = self.platform {
+            for file in ["millstream.service", "millstream.toml"] {
+                install(&self.packaging(file), &tree.join(file), TEXT)?;
+            }
         }
         self.tar(&name, &format!("{name}.tar.gz"))
     }
 
-    pub fn debian_package(&self) -> Result<PathBuf, String> {
+    pub fn debian_package(&self, glibc: (u32, u32)) -> Result<PathBuf, String> {
         let tree = self.work.join("debian");
         install(&self.binary, &tree.join("usr/bin/millstream"), PROGRAM)?;
         let documents = tree.join("usr/share/doc/millstream");
@@ -55,14 +66,14 @@ impl Release<'_> {
 
         let architecture = output(Command::new("dpkg").arg("--print-architecture"))?;
         let architecture = architecture.trim();
-        let (major, minor) = self.glibc;
+        let (major, minor) = glibc;
         let control = format!(
             "Package: millstream\nVersion: {VERSION}\nArchitecture: {architecture}\n\
              Section: net\nPriority: optional\n\
              Maintainer: The Millstream developers <millstream@localhost>\n\
              Depends: adduser, ca-certificates, libc6 (>= {major}.{minor}), libgcc-s1\n\
              Description: {SUMMARY}\n \
-             One process with a Kafka-compatible log, WebAssembly functions,\n \
+             One binary with a Kafka-compatible log, WebAssembly functions,\n \
              connectors, SQL over topics, event buses and cold storage.\n"
         );
         files::write(&tree.join("DEBIAN/control"), &control)?;
@@ -97,8 +108,13 @@ impl Release<'_> {
             files::read(&self.root.join("README.md"))?
         );
         files::write(&info.join("METADATA"), &metadata)?;
-        let (major, minor) = self.glibc;
-        let tag = format!("py3-none-manylinux_{major}_{minor}_{ARCH}");
+        let tag = match self.platform {
+            Platform::Linux {
+                glibc: (major, minor),
+            } => format!("py3-none-manylinux_{major}_{minor}_{ARCH}"),
+            // Rust builds for macOS 11 by default.
+            Platform::MacOs => "py3-none-macosx_11_0_arm64".to_owned(),
+        };
         let format = format!("Wheel-Version: 1.0\nRoot-Is-Purelib: false\nTag: {tag}\n");
         files::write(&info.join("WHEEL"), &format)?;
 
@@ -134,9 +150,13 @@ impl Release<'_> {
     /// Packs the folder `tree` of the work folder.
     fn tar(&self, tree: &str, name: &str) -> Result<PathBuf, String> {
         let archive = self.folder.join(name);
+        let options = match self.platform {
+            Platform::Linux { .. } => "--owner=0 --group=0 --sort=name -czf",
+            Platform::MacOs => "--uid=0 --gid=0 --no-xattrs --no-mac-metadata -czf",
+        };
         passes(
             Command::new("tar")
-                .args(["--owner=0", "--group=0", "--sort=name", "-czf"])
+                .args(options.split(' '))
                 .arg(&archive)
                 .arg(tree)
                 .current_dir(self.work),

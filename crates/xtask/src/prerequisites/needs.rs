@@ -1,0 +1,126 @@
+//! The table of the programs, servers and kernel features that the tests need.
+
+use Remedy::{Advice, DebianPackages, Packages};
+
+/// A need: its name for the user, a shell command that succeeds if it is met, and its remedy.
+///
+/// If the name ends with `VERSION or later`, the command must also print such a version. `has`
+/// tests that programs are in the `PATH`.
+#[derive(Clone, Copy)]
+pub struct Need(pub &'static str, pub &'static str, pub Remedy);
+
+#[derive(Clone, Copy)]
+pub enum Remedy {
+    /// Packages of Debian and Ubuntu, separated by spaces.
+    Packages(&'static str),
+    /// Packages that only Debian has, and the advice for other systems.
+    DebianPackages(&'static str, &'static str),
+    Advice(&'static str),
+}
+
+/// A probe looks in the same places as the tests that use the program.
+pub const NEEDS: &[Need] = &[
+    Need("curl 7.82 or later", "curl --version", Packages("curl")),
+    Need("git", "has git", Packages("git")),
+    Need("ip", "has ip", Packages("iproute2")),
+    Need("kcat", "has kcat", Packages("kcat")),
+    Need("kill", "env kill -0 $$", Packages("procps")),
+    Need("openssl", "has openssl", Packages("openssl")),
+    Need("zstd", "has zstd", Packages("zstd")),
+    Need(
+        "unshare and nsenter",
+        "has unshare nsenter",
+        Packages("util-linux"),
+    ),
+    Need(
+        "Python 3.11 or later",
+        "python3 --version",
+        Packages("python3"),
+    ),
+    Need(
+        "Python's venv and pip",
+        "python3 -c 'import ensurepip, pip, venv'",
+        Packages("python3-venv python3-pip"),
+    ),
+    Need(
+        "JDK 17 or later",
+        "has java jar && javac --version",
+        Packages("default-jdk-headless"),
+    ),
+    Need("Maven", "has mvn", Packages("maven")),
+    // Debian 12 has only older versions of these two.
+    Need(
+        "Node.js 20 or later",
+        "has npm npx && node --version",
+        Advice("install it, including npm, from https://nodejs.org"),
+    ),
+    // From this version on, Go downloads the toolchain that a `go.mod` asks for.
+    Need(
+        "Go 1.21 or later",
+        "go version",
+        Advice("install it from https://go.dev"),
+    ),
+    // Only an attempt shows whether rustup can add the targets, which needs no root.
+    Need(
+        "Rust for WebAssembly",
+        r#"test -d "$(rustc --print target-libdir --target wasm32-unknown-unknown)" ||
+           { has /usr/bin/rustc /usr/bin/cargo && dpkg -s rust-web-src; } ||
+           rustup target add wasm32-unknown-unknown wasm32-wasip2"#,
+        DebianPackages(
+            "rustc-web cargo-web rust-web-src",
+            "run `rustup target add wasm32-unknown-unknown wasm32-wasip2`",
+        ),
+    ),
+    // Ubuntu's package installs a snap, which needs a running service.
+    Need(
+        "Chromium",
+        r#"has "$MILLSTREAM_CHROMIUM" || has chromium || has chromium-browser || has google-chrome"#,
+        DebianPackages(
+            "chromium",
+            "install it or Chrome, or set MILLSTREAM_CHROMIUM to its path",
+        ),
+    ),
+    Need("psql", "psql --version", Packages("postgresql-client")),
+    Need(
+        "PostgreSQL",
+        r#"has "$MILLSTREAM_TEST_POSTGRES/bin/initdb" || has /usr/lib/postgresql/*/bin/initdb || has initdb"#,
+        Packages("postgresql"),
+    ),
+    Need(
+        "MariaDB",
+        r#"test -d "$MILLSTREAM_TEST_MYSQL" || PATH=$PATH:/usr/sbin has mariadbd mariadb mariadb-install-db"#,
+        Packages("mariadb-server"),
+    ),
+    Need(
+        "Redis",
+        "has redis-server redis-cli",
+        Packages("redis-server"),
+    ),
+    Need(
+        "Mosquitto",
+        "PATH=$PATH:/usr/sbin has mosquitto",
+        Packages("mosquitto"),
+    ),
+    Need(
+        "Mosquitto's clients",
+        "has mosquitto_pub mosquitto_sub",
+        Packages("mosquitto-clients"),
+    ),
+];
+
+/// Installs the servers of the long tests.
+pub const MICROMAMBA: Need = Need(
+    "micromamba",
+    "has micromamba",
+    Advice("install it as https://mamba.readthedocs.io says"),
+);
+
+/// The tests make their networks and small disks in user namespaces.
+pub const NAMESPACE_PROBE: &str = "unshare --map-root-user --net --mount mount -t tmpfs tmpfs /tmp";
+
+/// Kernel settings, each with the value that forbids user namespaces and one that allows them.
+pub const NAMESPACE_SETTINGS: [(&str, &str, &str); 3] = [
+    ("kernel.apparmor_restrict_unprivileged_userns", "1", "0"),
+    ("kernel.unprivileged_userns_clone", "0", "1"),
+    ("user.max_user_namespaces", "0", "10000"),
+];
