@@ -16,11 +16,19 @@ const TOOLCHAIN: [&str; 4] = [
     "zig=0.14",
 ];
 
-/// Enables the features of Rust 1.95 that Wasmtime uses. Delete it, and `--ignore-rust-version`,
+/// Adapts Wasmtime, which needs Rust 1.95: enables three features, and checks a copy of one crate in
+/// which a cast replaces `MaybeUninit::as_mut`. Delete this, and `--ignore-rust-version`,
 /// when [`TOOLCHAIN`] has the version of `rust-toolchain.toml`.
-const RUSTC_WRAPPER: &str = r#"#!/bin/sh
+const RUSTC_WRAPPER: &str = r#"#!/bin/bash
+if [ "$CARGO_CRATE_NAME" = wasmtime_internal_core ]; then
+    source=$CARGO_MANIFEST_DIR/src copy=$(mktemp -d "$0.XXXXXX")
+    cp -rp "$source/." "$copy"
+    sed -i 's/slice: result.as_mut()/slice: unsafe { core::slice::from_raw_parts_mut(result.as_mut_ptr().cast(), N) }/' "$copy/array.rs"
+    touch -r "$source/array.rs" "$copy/array.rs"
+    set -- "${@/"$source"/"$copy"}"
+fi
 case $CARGO_PKG_NAME in
-    wasmtime*) RUSTC_BOOTSTRAP=1 exec "$@" '-Zcrate-attr=feature(cfg_select, if_let_guard)' ;;
+    wasmtime*) RUSTC_BOOTSTRAP=1 exec "$@" '-Zcrate-attr=feature(atomic_try_update, cfg_select, if_let_guard)' ;;
     *) exec "$@" ;;
 esac
 "#;

@@ -185,7 +185,9 @@ impl Job {
             // The harness of a stable compiler reports the time of tests only with this variable.
             None => program
                 .args(["-Zunstable-options", "--report-time"])
-                .env("RUSTC_BOOTSTRAP", "1"),
+                .env("RUSTC_BOOTSTRAP", "1")
+                // With pauses, a simulation would not replay from its own seed.
+                .env_remove("MILLSTREAM_PAUSE_SEED"),
         };
         // A fixed seed, so that a failure is caused by the change under test. `all-properties` uses
         // random seeds.
