@@ -80,10 +80,12 @@ const LONG: &[Check] = &[
     Check("all-macos", "cargo xtask cross aarch64-apple-darwin"),
     Check("all-arm64", "cargo xtask cross aarch64-unknown-linux-gnu"),
     Check("all-portable-demo", "cargo xtask portable-demo"),
+    // `cli` has none of these targets. With its features, the step shares the build of the demo.
     Check(
         "all-portable-tests",
         "cargo test --features=millstream-os/portable --package=millstream-os \
-         --package=millstream-runtime --package=millstream-storage --package=millstream-net",
+         --package=millstream-runtime --package=millstream-storage --package=millstream-net \
+         --package=millstream-cli --lib --test storage --test sockets",
     ),
     Check("all-site", "cargo xtask docs"),
     Check("all-doc-examples", "cargo test --workspace --doc"),
