@@ -2,12 +2,12 @@
 """Measures a Millstream node and Apache Kafka in turn, on one machine, under the same clients.
 
     broker.py warm      start Apache Kafka and run the whole load once without measuring (a warm JVM needs half the CPU time)
-    broker.py run       measure both and stop Kafka (about 18 minutes); it begins with `warm` unless that ran before
+    broker.py run       measure both and stop Kafka (about an hour); it begins with `warm` unless that ran before
     broker.py stop      stop the Kafka broker that `warm` started
 
-Options: --parts a,b of produce (README's row, three times), load (all rows), lifecycle (start, restart and many partitions) and limits (a
+Options: --parts a,b of produce (README's row, five times), load (all rows), lifecycle (start, restart and many partitions) and limits (a
 node that syncs, and the null server); --only REGEX measures only the rows whose names match; --full doubles record counts and
-durations; --passes N measures each broker N times and reports medians.
+durations; --passes N measures the other rows N times (default 3). The brokers take their passes in turn, and the tables have medians.
 
 Environment: MILLSTREAM_BINARY (target/dist/millstream), BENCH_DIR (data; default ~/.cache/millstream/bench), PEERS_LIBS (a folder
 for Kafka's jars). Nothing else should run meanwhile.
@@ -29,7 +29,6 @@ import time
 import urllib.request
 
 import floors
-import memory
 import results
 
 HERE = pathlib.Path(__file__).resolve().parent
@@ -39,6 +38,7 @@ LIMIT_S = 300
 HZ = os.sysconf("SC_CLK_TCK")
 KAFKA = f"Apache Kafka {results.version('kafka')}"
 README_ROW = "produce 1 KiB, acks=all, default batches"
+README_PASSES = 5
 # A warm Kafka has had load, so `lifecycle` measures the new brokers.
 ALL_ROWS = "^(?!idle, before load)"
 # For the rows of measure.py: the key of each compared figure, an ending for the row's name, and the unit.
@@ -310,8 +310,7 @@ def measure(side, only, passes, args, *options):
 
 def measure_quietly(side, only, passes, args, *options):
     settle()
-    with memory.cached(DIR):
-        return measure(side, only, passes, args, "--no-warmup", *options)
+    return measure(side, only, passes, args, "--no-warmup", *options)
 
 
 def measure_new(side, *rest):
@@ -328,14 +327,32 @@ def figures(rows):
             for name, samples in rows.items() for pattern, metrics in METRICS.items() if re.match(pattern, name) for key, ending, unit in metrics}
 
 
+def in_turn(sides, passes, measure_once):
+    """Returns each side's samples by row. The sides alternate, so that a slow period of the machine affects all of them."""
+    found = [{} for _ in sides]
+    for _ in range(passes):
+        for side, rows in zip(sides, found):
+            for name, samples in measure_once(side).items():
+                rows.setdefault(name, []).extend(samples)
+    return found
+
+
 def compare(title, kafka, only, passes, args):
-    theirs = measure_quietly(kafka, only, passes, args)
-    ours = measure_new(Millstream(), only, passes, args)
+    node = Millstream()
+    node.start()
+    try:
+        theirs, ours = in_turn((kafka, node), passes, lambda side: measure_quietly(side, only, 1, args))
+    finally:
+        node.wipe()
     table = results.Comparison(title, KAFKA)
-    for row, own in figures(ours).items():
-        other = figures(theirs)[row]
-        spread = f"ours: {' / '.join(map(results.number, own))}" if passes > 1 else ""
-        table.add(*row, statistics.median(other), statistics.median(own), other, spread)
+    listed = lambda values: " / ".join(map(results.number, values))
+    for (name, unit), own in figures(ours).items():
+        other = figures(theirs)[name, unit]
+        remarks = [f"ours: {listed(own)}"] if passes > 1 else []
+        if name.startswith("consume") and name in ours:
+            reads = [listed(sample["disk_read_mib"] for sample in rows[name]) for rows in (ours, theirs)]
+            remarks.append("MiB read from the disk: ours {}, the peer's {}".format(*reads))
+        table.add(name, unit, statistics.median(other), statistics.median(own), other, "; ".join(remarks))
     table.add("peak memory", "MiB", *(max(sample["peak_rss_mib"] for samples in rows.values() for sample in samples) for rows in (theirs, ours)))
 
 
@@ -408,7 +425,7 @@ def run(args):
         kafka = warm(args)
         try:
             if "produce" in args.parts:
-                compare("Produce", kafka, README_ROW, 3, args)
+                compare("Produce", kafka, README_ROW, README_PASSES, args)
             if "load" in args.parts:
                 compare("Broker", kafka, args.only or ALL_ROWS, args.passes, args)
         finally:
@@ -429,7 +446,7 @@ def main():
     parser.add_argument("--parts", type=lambda text: text.split(","), default=parts)
     parser.add_argument("--only", metavar="REGEX")
     parser.add_argument("--full", action="store_true")
-    parser.add_argument("--passes", type=int, default=1, metavar="N")
+    parser.add_argument("--passes", type=int, default=3, metavar="N")
     args = parser.parse_args()
     if unknown := {*args.parts} - {*parts}:
         parser.error(f"unknown part: {', '.join(unknown)}")
@@ -438,8 +455,7 @@ def main():
     elif args.what == "warm":
         warm(args)
     else:
-        with memory.kept():
-            run(args)
+        run(args)
 
 
 if __name__ == "__main__":

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measures three Millstream nodes and three Apache Kafka nodes in turn, on one machine.
 
-    cluster.py run       CPU seconds per GiB with three replicas, and the time of a failover (about 15 minutes; --quick: about 4)
+    cluster.py run       CPU seconds per GiB with three replicas, and the time of a failover (about 25 minutes; --quick: about 4)
     cluster.py fencing   counts how often a Millstream node is fenced under light traffic while other programs load the machine
 
 Environment: MILLSTREAM_BINARY and BENCH_DIR as for broker.py; PEERS_LIBS is a folder with Kafka's jars, which are downloaded otherwise.
@@ -17,7 +17,6 @@ import sys
 import time
 
 import broker
-import memory
 import results
 from broker import DIR, PEERS
 
@@ -79,13 +78,13 @@ def kafka():
 
 
 def cpu_s_per_gib(label, addresses, pids, args):
-    """Returns the samples of each row. Kafka first runs all rows without measuring, for its JIT compiler."""
+    """Runs one pass, and returns its samples by row."""
+    broker.settle()
     path = DIR / f"cluster-{label}.json"
     command = [sys.executable, PEERS / "measure.py", "--bootstrap", ",".join(addresses), "--pid", ",".join(pids), "--label", label,
-               "--rf", 3, "--only", "|".join(ROWS), "--records", args.records, "--repeat", args.passes, "--no-warmup",
-               "--discard", int(label == "kafka"), "--json", path]
+               "--rf", 3, "--only", "|".join(ROWS), "--records", args.records, "--no-warmup", "--json", path]
     subprocess.run(list(map(str, command)), env=KAFKA.env, stdout=subprocess.DEVNULL, check=True)
-    return [[sample["broker_cpu_s_per_gib"] for sample in row["samples"]] for row in json.loads(path.read_text())["rows"]]
+    return {row["name"]: [sample["broker_cpu_s_per_gib"] for sample in row["samples"]] for row in json.loads(path.read_text())["rows"]}
 
 
 def failover_s(addresses, pids, args):
@@ -97,13 +96,19 @@ def failover_s(addresses, pids, args):
     return seconds
 
 
-def replication(side, args):
-    """Returns the samples of each row, and each node's share of the CPU time as text."""
-    with side() as (addresses, pids):
-        before = [broker.cpu_s(pid) for pid in pids]
-        cpu = cpu_s_per_gib(side.__name__, addresses, pids, args)
-        used = [broker.cpu_s(pid) - seconds for pid, seconds in zip(pids, before)]
-    return cpu, " / ".join(f"{100 * seconds / sum(used):.0f}" for seconds in used)
+def replication(args):
+    """Returns, for Millstream and for Kafka, the samples by row and each node's share of the CPU time as text."""
+    with millstream() as ours, kafka() as theirs:
+        # This pass only warms Kafka's JIT compiler.
+        cpu_s_per_gib("kafka", *theirs, args)
+        before = [{pid: broker.cpu_s(pid) for pid in pids} for _, pids in (ours, theirs)]
+        rows = broker.in_turn((("millstream", *ours), ("kafka", *theirs)), args.passes, lambda side: cpu_s_per_gib(*side, args))
+        return list(zip(rows, map(cpu_shares, before)))
+
+
+def cpu_shares(before):
+    used = [broker.cpu_s(pid) - seconds for pid, seconds in before.items()]
+    return " / ".join(f"{100 * seconds / sum(used):.0f}" for seconds in used)
 
 
 def failovers(side, args):
@@ -119,11 +124,10 @@ def cell(values):
 def run(args):
     KAFKA.sh("install")
     if args.only != "failover":
-        with memory.kept():
-            ours, our_shares = replication(millstream, args)
-            theirs, their_shares = replication(kafka, args)
+        (ours, our_shares), (theirs, their_shares) = replication(args)
         table = results.Comparison("Three replicas", broker.KAFKA)
-        for name, own, other in zip(ROWS, ours, theirs, strict=True):
+        for name in ROWS:
+            own, other = ours[name], theirs[name]
             remark = f"ours: {cell(own)}; % of the CPU time by node: {our_shares}, the peer's {their_shares}"
             table.add(name, "CPU s/GiB", statistics.median(other), statistics.median(own), other, remark)
     if args.only != "replication":
@@ -150,13 +154,13 @@ def fencing(args):
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("verb", choices=("run", "fencing"))
-    parser.add_argument("--quick", action="store_true", help="one pass with 500,000 records per row instead of three with 1,000,000")
+    parser.add_argument("--quick", action="store_true", help="one pass with 500,000 records per row instead of five with 1,000,000")
     parser.add_argument("--records", type=int, help="records of 1 KiB per row")
     parser.add_argument("--partitions", type=int, default=1000, help="partitions of the node that is killed")
     parser.add_argument("--minutes", type=float, default=30, help="duration of `fencing`")
     parser.add_argument("--only", choices=("replication", "failover"))
     args = parser.parse_args()
-    args.passes, args.records = (1, args.records or 500_000) if args.quick else (3, args.records or 1_000_000)
+    args.passes, args.records = (1, args.records or 500_000) if args.quick else (5, args.records or 1_000_000)
     {"run": run, "fencing": fencing}[args.verb](args)
 
 
