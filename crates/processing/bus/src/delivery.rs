@@ -12,7 +12,7 @@ use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use bytes::Bytes;
 use millstream_record::Columns;
 use millstream_runtime::{Backoff, Runtime, Shutdown};
-use millstream_sender::{Error as SendError, Response, header};
+use millstream_sender::{Blame, Error as SendError, Response, header};
 use millstream_types::TopicPartition;
 use ring::digest;
 use std::sync::Arc;
@@ -39,6 +39,7 @@ pub struct Delivery {
 struct Fault {
     reason: String,
     status: Option<u16>,
+    blame: Blame,
     is_final: bool,
     retry_after: Option<Duration>,
 }
@@ -48,6 +49,7 @@ impl Fault {
         Self {
             reason: reason.to_string(),
             status: None,
+            blame: Blame::None,
             is_final: false,
             retry_after: None,
         }
@@ -77,10 +79,12 @@ impl Fault {
         let delay = response.headers().get(header::RETRY_AFTER);
         let seconds = delay.and_then(|value| value.to_str().ok()?.parse::<i64>().ok());
         let retry_after = response.retry_after(BACKOFF_MAX);
+        let blame = response.blame();
         let description = response.describe().await;
         Self {
             reason: format!("{url} {description}"),
             status: Some(status),
+            blame,
             is_final: !is_retried || seconds.is_some_and(i64::is_negative),
             retry_after,
         }
@@ -96,7 +100,7 @@ pub enum Attempt {
     /// The endpoint may accept the event later.
     Retriable {
         reason: String,
-        status: Option<u16>,
+        blame: Blame,
         /// Delay that the endpoint asked for.
         asked: Option<Duration>,
     },
@@ -150,7 +154,7 @@ impl Delivery {
         } else {
             Attempt::Retriable {
                 reason: fault.reason,
-                status: fault.status,
+                blame: fault.blame,
                 asked: fault.retry_after,
             }
         })

@@ -293,18 +293,14 @@ impl Shared {
         let mut attempts = 0;
         let abandoned = loop {
             attempts += 1;
-            let (reason, asked) = match self.attempt(&event.record).await {
+            let (reason, blame, asked) = match self.attempt(&event.record).await {
                 Some(Attempt::Delivered) => break None,
                 Some(Attempt::Rejected(reason)) => break Some(reason),
                 Some(Attempt::Retriable {
                     reason,
-                    status,
+                    blame,
                     asked,
-                }) => {
-                    self.state.lock().queue.suspects_events =
-                        status == Some(500) && asked.is_none();
-                    (reason, asked)
-                }
+                }) => (reason, blame, asked),
                 None => return,
             };
             let Some(wait) =
@@ -315,7 +311,8 @@ impl Shared {
                 break Some(exhausted_reason(attempts, &reason));
             };
             self.report_attempt(&event.record, &reason);
-            self.state.lock().queue.retry(event.offset);
+            let now = self.receiver.delivery.runtime.clock.elapsed();
+            self.state.lock().queue.retry(event.offset, blame, now);
             self.changed.notify_one();
             if wait > MEMORY_WAIT_MAX {
                 return self.move_to_retry_topic(event, attempts, wait).await;
@@ -336,7 +333,7 @@ impl Shared {
             }
             state.queue.finish(event, abandoned);
         }
-        self.on_finished(attempts > 1);
+        self.on_finished();
     }
 
     /// Retries all events at once if the endpoint was unavailable before this delivery.
@@ -384,16 +381,18 @@ impl Shared {
         }
     }
 
-    /// Clears the reported error after the last retry, and makes room for other events.
-    fn on_finished(&self, was_retried: bool) {
-        let is_last = {
-            let state = self.state.lock();
-            !state.queue.is_retrying() && state.retries.is_empty()
+    /// Clears the reported error once no event waits for the endpoint to work, and makes room for
+    /// other events.
+    fn on_finished(&self) {
+        let has_recovered = {
+            let mut state = self.state.lock();
+            let is_down = state.queue.is_down(self.receiver.delivery.parallel());
+            let is_waiting = state.queue.is_retrying()
+                || !state.retries.is_empty()
+                || is_down && !state.queue.is_empty();
+            !is_waiting && state.last_error.take().is_some()
         };
-        if was_retried
-            && is_last
-            && let Some(report) = self.report.get()
-        {
+        if has_recovered && let Some(report) = self.report.get() {
             report.recovered();
         }
         self.freed.notify_waiters();

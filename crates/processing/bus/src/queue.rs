@@ -10,6 +10,7 @@
 
 use bytes::Bytes;
 use millstream_record::{Columns, Failure};
+use millstream_sender::{Blame, Failures, Health};
 use millstream_types::TimestampMs;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::time::Duration;
@@ -22,15 +23,8 @@ const BYTES_MAX: usize = 16 << 20;
 const OUT_OF_ORDER_MAX: usize = 10_000;
 /// Maximum number of concurrently retried events while others are delivered.
 const RETRYING_MAX: usize = 64;
-/// Minimum number of successive events whose first attempt fails before the endpoint counts as
-/// unavailable.
-const FAILURES_MIN: usize = 8;
-/// Interval between new events while the endpoint is unavailable.
-const PROBE_INTERVAL: Duration = Duration::from_secs(10);
-/// First interval if the endpoint answers with the status 500, and its growth with each failed
-/// probe. It reaches [`PROBE_INTERVAL`] after 45 probes.
-const FAST_PROBE_SECONDS: f64 = 0.02;
-const FAST_PROBE_GROWTH: f64 = 1.15;
+/// Name of the only server in the [`Health`] of a queue.
+const ENDPOINT: &str = "endpoint";
 
 /// An event to deliver.
 #[derive(Debug, Clone)]
@@ -72,11 +66,10 @@ pub struct DeliveryQueue {
     blocked: HashMap<Bytes, VecDeque<Event>>,
     ready: BTreeMap<i64, Event>,
     in_flight: usize,
-    retrying: BTreeSet<i64>,
-    /// Number of events whose first attempt failed since the last delivery.
-    failures: usize,
-    /// Set if the last failed attempt got the status 500.
-    pub suspects_events: bool,
+    retrying: BTreeMap<i64, Failures>,
+    health: Health,
+    /// Set if the last event was taken from the newest end of the queue.
+    took_newest: bool,
     /// Highest offset that was started.
     newest_started: Option<i64>,
     /// Time of the last start on the monotonic clock.
@@ -127,8 +120,8 @@ impl DeliveryQueue {
             return None;
         }
         let has_news = self.ready.keys().next_back().copied() > self.newest_started;
-        let (_, event) = if self.is_down(parallel) && (has_news || self.failures.is_multiple_of(2))
-        {
+        self.took_newest = self.is_down(parallel) && (has_news || !self.took_newest);
+        let (_, event) = if self.took_newest {
             self.ready.pop_last()?
         } else {
             self.ready.pop_first()?
@@ -141,17 +134,12 @@ impl DeliveryQueue {
 
     /// Returns whether the endpoint seems to be unavailable.
     pub fn is_down(&self, parallel: usize) -> bool {
-        self.failures >= failures_max(parallel)
+        self.health.probe_delay(ENDPOINT, parallel).is_some()
     }
 
     /// Returns when the next event may start while the endpoint is unavailable.
     pub fn next_start(&self, parallel: usize) -> Option<Duration> {
-        let probes = self.failures.checked_sub(failures_max(parallel))?;
-        let mut interval = PROBE_INTERVAL;
-        if self.suspects_events {
-            let seconds = FAST_PROBE_SECONDS * FAST_PROBE_GROWTH.powf(probes as f64);
-            interval = Duration::from_secs_f64(seconds.min(interval.as_secs_f64()));
-        }
+        let interval = self.health.probe_delay(ENDPOINT, parallel)?;
         (!self.ready.is_empty()).then(|| self.last_start + interval)
     }
 
@@ -166,15 +154,17 @@ impl DeliveryQueue {
     }
 
     /// Records a failed attempt that will be retried.
-    pub fn retry(&mut self, offset: i64) {
-        if self.retrying.insert(offset) {
-            self.failures += 1;
-        }
+    pub fn retry(&mut self, offset: i64, blame: Blame, now: Duration) {
+        // The rule's retry policy decides when an event is given up, not the verdict.
+        let failures = self.retrying.entry(offset).or_default();
+        self.health.failed(ENDPOINT, failures, blame, now);
     }
 
-    /// Records that the endpoint accepted an event from the retry topic.
-    pub fn recovered(&mut self) {
-        self.failures = 0;
+    /// Records that the endpoint accepted an event.
+    pub fn recovered(&self) {
+        let ticket = self.health.ticket(ENDPOINT);
+        self.health
+            .succeeded(ENDPOINT, ticket, &Failures::default());
     }
 
     /// Records that events of one subject are in the retry topic. Returns the later events of the
@@ -228,7 +218,7 @@ impl DeliveryQueue {
                 reason,
                 is_stored: false,
             }),
-            None => self.failures = 0,
+            None => self.recovered(),
         }
     }
 
@@ -291,11 +281,6 @@ impl DeliveryQueue {
             .map(|event| event.record.offsets[0]);
         abandoned.chain(self.open.first().copied()).min()
     }
-}
-
-/// Returns the number of failed first attempts at which the endpoint counts as unavailable.
-fn failures_max(parallel: usize) -> usize {
-    FAILURES_MIN.max(2 * parallel)
 }
 
 #[cfg(test)]

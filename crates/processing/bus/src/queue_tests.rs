@@ -4,6 +4,7 @@ use super::*;
 use proptest::prelude::*;
 
 const NOW: Duration = Duration::from_secs(100);
+const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 
 fn event(offset: i64, subject: &str) -> Event {
     let subject = (!subject.is_empty()).then(|| Bytes::copy_from_slice(subject.as_bytes()));
@@ -37,7 +38,7 @@ fn started(queue: &mut DeliveryQueue, parallel: usize) -> Vec<i64> {
 fn a_failing_event_blocks_only_its_subject() {
     let mut queue = queue(&["a", "a", "b", "", "a", "b", ""]);
     assert_eq!(started(&mut queue, 8), [0, 2, 3, 6]);
-    queue.retry(0);
+    queue.retry(0, Blame::None, NOW);
     for (offset, subject) in [(2, "b"), (3, ""), (6, "")] {
         queue.finish(event(offset, subject), None);
         assert!(queue.is_retrying());
@@ -65,7 +66,7 @@ fn an_outage_costs_few_events_their_attempts() {
     let mut down = queue(&[""; 100]);
     let mut tried = 0;
     while let Some(event) = down.start(4, NOW) {
-        down.retry(event.offset);
+        down.retry(event.offset, Blame::None, NOW);
         tried += 1;
     }
     assert_eq!(tried, 8);
@@ -82,7 +83,7 @@ fn an_outage_costs_few_events_their_attempts() {
     let mut failed = 0;
     while let Some(event) = mixed.start(4, NOW) {
         if event.offset % 2 == 0 {
-            mixed.retry(event.offset);
+            mixed.retry(event.offset, Blame::None, NOW);
             failed += 1;
         } else {
             mixed.finish(event, None);
@@ -95,7 +96,7 @@ fn an_outage_costs_few_events_their_attempts() {
 fn later_events_of_a_stored_one_are_stored_too() {
     let mut queue = queue(&["a", "a", "b", "a", ""]);
     assert_eq!(started(&mut queue, 8), [0, 2, 4]);
-    queue.retry(0);
+    queue.retry(0, Blame::None, NOW);
     let later = queue.stored(&[event(0, "a")]);
     assert_eq!(
         (
@@ -165,7 +166,7 @@ proptest! {
             }
             let at = which % in_flight.len();
             if end == 0 {
-                queue.retry(in_flight[at].offset);
+                queue.retry(in_flight[at].offset, Blame::None, NOW);
                 continue;
             }
             let event = in_flight.remove(at);
@@ -185,15 +186,14 @@ proptest! {
 fn probes_come_from_both_ends_and_soon_after_a_status_500() {
     let mut queue = queue(&[""; 100]);
     while let Some(event) = queue.start(4, NOW) {
-        queue.retry(event.offset);
+        queue.retry(event.offset, Blame::Likely, NOW);
     }
-    queue.suspects_events = true;
     let mut now = NOW;
     let mut probes = Vec::new();
     while let Some(at) = queue.next_start(4).filter(|_| probes.len() < 50) {
         now = at;
         let probe = queue.start(4, now).unwrap();
-        queue.retry(probe.offset);
+        queue.retry(probe.offset, Blame::Likely, NOW);
         probes.push((probe.offset, (now - NOW).as_secs()));
     }
     assert_eq!(probes[..4], [(99, 0), (8, 0), (98, 0), (9, 0)]);

@@ -40,6 +40,7 @@ const PATTERN_SPAN: &str = ":pattern";
 const DISABLED_SPAN: &str = ":disabled";
 /// Number of such spans that a rule remembers.
 const DISABLED_SPANS_MAX: usize = 16;
+const IS_DISABLED: &str = "the rule is disabled";
 
 /// Ports of rules.
 pub struct RulePorts {
@@ -304,7 +305,7 @@ impl Kind for Rules {
         }
         let has_changed = previous.is_some_and(|previous| {
             Some(&previous.pattern) != next.spec["pattern"].as_object()
-                || (previous.envelope, previous.disabled) != (rule.envelope, rule.is_disabled)
+                || previous.envelope != rule.envelope
         });
         if has_changed {
             spans.push(self.span_from_now(&rule, PATTERN_SPAN).await?);
@@ -369,7 +370,7 @@ pub fn test(name: &str, spec: &Value, event: &[u8]) -> Result<Vec<String>, Error
     let rule = Rule::parse(name, spec)?;
     let reasons = millstream_pattern::explain(&spec["pattern"], &rule.envelope.wrap(event));
     let mut reasons = reasons.map_err(Error::unreadable)?;
-    reasons.extend(rule.is_disabled.then(|| "the rule is disabled".to_owned()));
+    reasons.extend(rule.is_disabled.then(|| IS_DISABLED.to_owned()));
     Ok(reasons)
 }
 

@@ -4,6 +4,7 @@
 //! once a later request succeeds at its first attempt. Only failures at a healthy server count
 //! against a request.
 
+use millstream_runtime::Backoff;
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::time::Duration;
@@ -15,6 +16,12 @@ const STRIKES_TIME_MIN: Duration = Duration::from_secs(5);
 const STRIKES_MAX: i32 = 40;
 /// Accepted probability that a request fails that often by chance.
 const CHANCE_MAX: f64 = 1e-9;
+/// Minimum number of requests that must fail in a row before their server counts as down.
+const FAILING_MIN: usize = 8;
+/// Pauses between new requests to a server that is down.
+const PROBES: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(10));
+/// Number of probes after which the pause doubles.
+const PROBES_PER_DELAY: usize = 5;
 /// Maximum number of tracked servers. At this limit the map is cleared.
 const SERVERS_MAX: usize = 4096;
 
@@ -26,6 +33,10 @@ pub struct Health(Mutex<HashMap<String, Server>>);
 struct Server {
     /// Number of requests that have begun to fail.
     failed: u64,
+    /// Number of requests that have begun to fail since the last success.
+    failing: usize,
+    /// Set if the content of the last failed request is its likely cause.
+    blames_content: bool,
     is_healthy: bool,
     succeeded: u64,
     /// Number of requests that have succeeded after a failure.
@@ -82,6 +93,7 @@ impl Health {
     pub fn succeeded(&self, server: &str, ticket: Ticket, failures: &Failures) {
         if let Some(known) = self.0.lock().get_mut(server) {
             known.succeeded += 1;
+            known.failing = 0;
             known.recovered += u64::from(failures.exist());
             known.is_healthy |= !failures.exist() && ticket.0 == known.failed;
         }
@@ -93,6 +105,17 @@ impl Health {
         if let Some(known) = self.0.lock().get_mut(server) {
             known.is_healthy = true;
         }
+    }
+
+    /// Returns the pause between new requests if the server is down, for a caller that sends
+    /// `parallel` requests at once and gives each a limited number of attempts. The first pauses are
+    /// short if the failures may come from a run of bad requests.
+    #[must_use]
+    pub fn probe_delay(&self, server: &str, parallel: usize) -> Option<Duration> {
+        let known = *self.0.lock().get(server)?;
+        let probes = known.failing.checked_sub(FAILING_MIN.max(2 * parallel))?;
+        let step = u32::try_from(probes / PROBES_PER_DELAY).ok();
+        Some(PROBES.delay(step.filter(|_| known.blames_content).unwrap_or(u32::MAX)))
     }
 
     /// Records a failed attempt.
@@ -108,8 +131,10 @@ impl Health {
             all.clear();
         }
         let known = all.entry(server.to_owned()).or_default();
+        known.blames_content = blame == Blame::Likely;
         if !failures.exist() {
             known.failed += 1;
+            known.failing += 1;
             known.is_healthy = false;
         }
         let first = *failures.first.get_or_insert(*known);

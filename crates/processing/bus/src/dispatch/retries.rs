@@ -174,7 +174,7 @@ impl Shared {
                 .retries
                 .finish(event, self.receiver.delivery.runtime.clock.elapsed());
         }
-        self.on_finished(true);
+        self.on_finished();
     }
 
     fn abandon(&self, event: &StoredEvent, record: Columns, reason: String) {
@@ -189,7 +189,7 @@ impl Shared {
                 .retries
                 .finish(event, self.receiver.delivery.runtime.clock.elapsed());
         }
-        self.on_finished(true);
+        self.on_finished();
     }
 }
 

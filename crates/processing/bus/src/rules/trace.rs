@@ -1,7 +1,9 @@
 //! Finds out what has become of an event. Only failures are stored: an event was delivered if it
 //! matches, its target is past it, and it is neither a retry nor a dead letter.
 
-use super::{PATTERN_SPAN, REDELIVERY, Rules, test};
+use super::{
+    DISABLED_SPANS_MAX, IS_DISABLED, PATTERN_SPAN, REDELIVERY, Rules, disabled_spans, test,
+};
 use crate::attempts::{self, FailedAttempt};
 use crate::operator::has_passed;
 use crate::retry_topic::RulePartition;
@@ -181,7 +183,10 @@ impl Rules {
                     continue;
                 };
                 let reasons = test(&key.name, &stored.spec, &event);
-                all.push((key, reasons.unwrap_or_else(|error| vec![error.to_string()])));
+                let mut reasons = reasons.unwrap_or_else(|error| vec![error.to_string()]);
+                // The rule's state at the event's arrival decides, which its spans tell.
+                reasons.retain(|reason| reason != IS_DISABLED);
+                all.push((key, reasons));
                 tokio::task::yield_now().await;
             }
             all
@@ -317,6 +322,10 @@ impl Evidence<'_> {
 
     fn progress(&self, target: &RuleTarget, reasons: &[String]) -> (&'static str, String) {
         let is_past = self.is_past(&target.id, self.event);
+        let offset = Offset(self.event.1.offsets[0]);
+        let spans = disabled_spans(self.spans);
+        let disabled = Vec::from_iter(spans.iter().map(|span| span.range(self.event.0)));
+        let is_forgotten = disabled.len() >= DISABLED_SPANS_MAX && offset < disabled[0].start;
         let (state, detail) = if self.is_retried(&target.id, self.event) {
             (
                 "pending",
@@ -324,6 +333,8 @@ impl Evidence<'_> {
             )
         } else if !reasons.is_empty() {
             return ("no-match", reasons.join("; "));
+        } else if disabled.iter().any(|offsets| offsets.contains(&offset)) {
+            ("skipped", "the rule was disabled when the event arrived")
         } else if target
             .to
             .topic()
@@ -339,7 +350,7 @@ impl Evidence<'_> {
             ("skipped", "the target was added after the event")
         } else if is_past.is_none() {
             ("unknown", "the rule does not run")
-        } else if self.is_in(PATTERN_SPAN, self.event) == Some(false) {
+        } else if is_forgotten || self.is_in(PATTERN_SPAN, self.event) == Some(false) {
             ("unknown", "the rule was changed after the event")
         } else {
             ("delivered", "")

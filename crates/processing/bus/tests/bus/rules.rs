@@ -247,6 +247,45 @@ async fn an_event_that_fails_delays_its_own_subject_only() {
 }
 
 #[tokio::test]
+async fn a_rule_is_retrying_while_events_wait_for_a_dead_endpoint() {
+    let harness = Harness::new().await;
+    let endpoint = Endpoint::start(&harness.runtime.tasks, &[503; 200]).await;
+    let target = json!({"http": {"url": endpoint.url, "parallel": 1}});
+    let spec = json!({"input": {"bus": "shop"}, "pattern": {"source": ["/shop"]},
+        "target": target, "retry": {"attempts": 3}});
+    let key = harness.rule(spec).await.unwrap();
+    let events = Vec::from_iter((0..48).map(|at| about(&format!("s{at}"), 0)));
+    put(&harness.buses, &events).await.unwrap();
+    until("the first events are given up", || committed(&harness) >= 8).await;
+    let status = harness.host.deployment_status(&key).unwrap();
+    assert_eq!(status.state, State::Retrying);
+    assert!(status.error.unwrap().message.contains("503"));
+}
+
+#[tokio::test]
+async fn a_trace_tells_whether_the_rule_was_disabled_at_the_event() {
+    let harness = Harness::new().await;
+    let endpoint = Endpoint::start(&harness.runtime.tasks, &[]).await;
+    let cases = [
+        ("1", "delivered"),
+        ("2", "skipped"),
+        ("3", "delivered"),
+        ("4", "skipped"),
+    ];
+    for ((id, state), count) in cases.into_iter().zip(1..) {
+        let spec = json!({"input": {"bus": "shop"}, "pattern": {"source": ["/shop"]},
+            "target": {"http": {"url": endpoint.url}}, "disabled": state == "skipped"});
+        harness.rule(spec).await.unwrap();
+        put(&harness.buses, &[event(id, json!({}))]).await.unwrap();
+        until("the progress", || committed(&harness) == count).await;
+    }
+    for (id, state) in cases {
+        let trace = harness.rules.trace(&harness.host, "shop", id, None).await;
+        assert_eq!(trace.unwrap()["deliveries"][0]["state"], state, "{id}");
+    }
+}
+
+#[tokio::test]
 async fn events_that_always_get_500_hold_back_no_good_one() {
     let harness = Harness::new().await;
     let endpoint = Endpoint::start(&harness.runtime.tasks, &[]).await;
