@@ -173,7 +173,7 @@ impl Call for AcceptLoss {
         let source = PartitionSource::new(&node.quorum, &handle);
         let mut offsets = 0;
         for lost in node.tier.accept_loss(&source).await.map_err(tier_error)? {
-            tracing::warn!(partition = %handle.folder().display(), first = lost.start.0, last = lost.end.0 - 1, "the loss of these cold records was accepted; readers skip them");
+            tracing::warn!(partition = %handle.folder().display(), first = lost.start.0, last = lost.end.0 - 1, "the loss of these cold records was accepted");
             offsets += lost.end - lost.start;
         }
         Ok(offsets)

@@ -284,7 +284,7 @@ fn reusable(before: &Manifest, log: &Log, offsets: Range<Offset>) -> Vec<Segment
 }
 
 /// Returns the segments with the records below `end`. The object of the last one can have more.
-fn segments_before(manifest: &Manifest, end: Offset) -> Vec<Segment> {
+pub(crate) fn segments_before(manifest: &Manifest, end: Offset) -> Vec<Segment> {
     let (whole, rest) = manifest.segments.split_at(manifest.ordinal_of(end));
     let mut segments = whole.to_vec();
     if let Some(next) = rest.first().filter(|next| next.base < end)

@@ -3,6 +3,7 @@
 //! restored, or each node has a folder of its own.
 
 use crate::StoreError;
+use crate::backup::segments_before;
 use crate::error::Error;
 use crate::layout::Kind;
 use crate::manifest::{Manifest, Object};
@@ -43,7 +44,8 @@ impl Tier {
     }
 
     /// Records in the manifest that the offsets that are neither local nor in the store have no
-    /// records. Readers skip them from then on, and uploads continue. Returns these offsets.
+    /// records. Readers skip them from then on, and uploads continue. It also gives up the
+    /// records in the store that the local log contradicts. Returns the offsets of both.
     ///
     /// # Errors
     /// Errors of the store; [`Error::Fenced`].
@@ -55,7 +57,7 @@ impl Tier {
         let _writer = partition.writer.lock().await;
         let remote = remote_only(source);
         let mut accepted = Vec::new();
-        let mut manifest = self.0.reload(&partition).await?;
+        let mut manifest = self.take_over(&partition, source).await?;
         while let Some(lost) = manifest.lacks(&remote) {
             manifest = self
                 .0
@@ -65,7 +67,56 @@ impl Tier {
                 .await?;
             accepted.push(lost);
         }
+        match self.check_continues_store(&partition, source).await {
+            Err(Error::Diverged { remote_end, .. }) if source.still_leads().await => {
+                accepted.push(self.first_difference(source, remote_end).await?..remote_end);
+                // All local records are uploaded again, so none that differs can stay.
+                let cut = |now: &Manifest| Some(ended_at(now, remote.end));
+                self.0
+                    .commit(&partition, source.leader_epoch(), cut)
+                    .await?;
+            }
+            checked => drop(checked?),
+        }
         Ok(accepted)
+    }
+
+    /// Reads the manifest, and lowers its leader epoch if this node leads in an earlier one: the
+    /// cluster was then recovered from metadata that is older than the store.
+    async fn take_over(
+        &self,
+        partition: &Partition,
+        source: &dyn SegmentSource,
+    ) -> Result<Arc<Manifest>, Error> {
+        let leader_epoch = source.leader_epoch();
+        let found = self.0.reload(partition).await?;
+        if found.leader_epoch <= leader_epoch || !source.still_leads().await {
+            return Ok(found);
+        }
+        partition.set_manifest(Manifest {
+            leader_epoch,
+            ..Manifest::clone(&found)
+        });
+        let same = |now: &Manifest| Some(now.clone());
+        self.0.commit(partition, leader_epoch, same).await
+    }
+
+    /// Bisects for the first offset at which the store has a record that the local log lacks.
+    async fn first_difference(
+        &self,
+        source: &dyn SegmentSource,
+        remote_end: Offset,
+    ) -> Result<Offset, Error> {
+        let mut unknown = source.log().local_start()..source.log_end().min(remote_end);
+        while !unknown.is_empty() {
+            let middle = unknown.start + (unknown.end - unknown.start) / 2;
+            if self.differs(source, middle).await? {
+                unknown.end = middle;
+            } else {
+                unknown.start = middle + 1;
+            }
+        }
+        Ok(unknown.end)
     }
 
     /// Drops the local segments of a follower below `leader_start`, the first local offset of its
@@ -91,7 +142,7 @@ impl Tier {
         };
         let _writer = partition.writer.lock().await;
         let dropped = async {
-            let manifest = self.0.manifest_for(&partition, &(local_start..end)).await?;
+            let manifest = self.0.reload(&partition).await?;
             if let Some(lacking) = manifest.lacks(&(local_start..end)) {
                 let store = self.store_name().to_owned();
                 return Err(Error::NotShared {
@@ -227,6 +278,17 @@ fn with_accepted_loss(manifest: &Manifest, offsets: &Range<Offset>) -> Option<Ma
         next.log_start = lost.end;
     }
     Some(next)
+}
+
+/// Manifest without the records from `end` on.
+fn ended_at(manifest: &Manifest, end: Offset) -> Manifest {
+    let mut next = manifest.clone();
+    next.segments = segments_before(manifest, end);
+    next.log_start = next.log_start.min(end);
+    next.vacant_to = end;
+    next.epochs.retain(|(_, first)| *first < end);
+    next.open.retain(|open| open.first < end);
+    next
 }
 
 /// Describes how the end or the leader epochs of the local log contradict the manifest.

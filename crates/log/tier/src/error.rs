@@ -86,7 +86,7 @@ pub enum Error {
     Contended { partition: String, attempts: usize },
     /// The local log does not match the object store.
     #[error(
-        "{partition}: the object store ends at offset {remote_end}, {problem}; nothing is copied, because the records in the store may be the right ones; `millstream tier restore TOPIC` on empty nodes reads them"
+        "{partition}: the object store ends at offset {remote_end}, {problem}; nothing is copied, because the records in the store may be the right ones; `millstream tier restore TOPIC` on empty nodes reads them; if no other cluster uses this store, `millstream tier offload TOPIC --accept-loss` deletes them and goes on"
     )]
     Diverged {
         partition: String,

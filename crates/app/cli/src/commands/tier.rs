@@ -43,7 +43,8 @@ enum Verb {
         #[arg(long)]
         drop_local: bool,
         /// First give up the records that are neither local nor in the object store. Readers skip
-        /// them from then on.
+        /// them from then on. If the store has more or other records than the log, as after `cluster
+        /// recover-quorum`, delete those from the store.
         #[arg(long)]
         accept_loss: bool,
     },

@@ -156,6 +156,47 @@ async fn a_log_with_other_records_in_the_same_epoch_is_refused() {
 }
 
 #[tokio::test]
+async fn a_log_behind_the_store_goes_on_once_the_loss_is_accepted() {
+    let append = async |harness: &Harness, epoch| {
+        let epoch = millstream_types::LeaderEpoch(epoch);
+        let mut batch = millstream_record::BatchBuilder::new(millstream_record::Codec::None);
+        batch.push(TimestampMs(0), None, Some(b"after an election"), []);
+        let batches = [batch.build(Offset(0), epoch).unwrap()];
+        harness.source.log.append(&batches, epoch).await.unwrap();
+    };
+    for new_segments in [0, 3] {
+        let ahead = Harness::new(&[]).await;
+        let behind = Harness::new(&[]).await;
+        ahead.segments(1, 30).await;
+        append(&ahead, 7).await;
+        ahead.offload().await;
+        behind.segments(2, 10).await;
+        append(&behind, 0).await;
+        behind.segments(new_segments, 10).await;
+        let tier = ahead.new_tier("recovered");
+        let refused = tier.offload(&behind.source).await.unwrap_err();
+        assert!(refused.to_string().contains("--accept-loss"), "{refused}");
+        behind.segments(1, 1).await;
+        let expected = behind.local().await;
+        let follower = ahead.new_tier("follower");
+        assert_eq!(
+            follower.follow(&behind.source, Offset(30)).await.unwrap(),
+            1
+        );
+
+        let accepted = tier.accept_loss(&behind.source).await.unwrap();
+        assert_eq!(
+            (accepted.len(), &accepted[0]),
+            (1, &(Offset(60)..Offset(90)))
+        );
+        tier.offload(&behind.source).await.unwrap();
+        let reader = ahead.new_tier("reader");
+        reader.load(TOPIC, id()).await.unwrap();
+        assert_eq!(read_all(&reader, Offset(0), 1 << 20).await, expected);
+    }
+}
+
+#[tokio::test]
 async fn cold_records_outlive_the_end_of_uploads_and_a_deleted_checkpoint() {
     let mut harness = Harness::new(&[]).await;
     harness.offloaded().await;
