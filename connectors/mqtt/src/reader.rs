@@ -164,6 +164,7 @@ impl Reader {
         let mut batch = SourceBatch::default();
         let mut records = Columns::default();
         let mut next = Some(self.connection.as_mut().ok_or_else(closed)?.next().await?);
+        self.session.still_connected(self.connection_age());
         while let Some(incoming) = next {
             match incoming {
                 Incoming::Packet(Packet::Publish(message)) if self.take_count(&message) => {}
@@ -254,13 +255,17 @@ impl Reader {
         }
     }
 
+    fn connection_age(&self) -> Duration {
+        let now = self.context.runtime.clock.elapsed();
+        now.saturating_sub(self.connected_at)
+    }
+
     fn break_off(&mut self, error: OperatorError) {
         // These messages have no batch, and the one that stores the session must not confirm them.
         self.acks.clear();
         if error.kind.is_retriable() {
-            let now = self.context.runtime.clock.elapsed();
-            let age = now.saturating_sub(self.connected_at);
-            self.session.disconnected(&self.client_id, age);
+            self.session
+                .disconnected(&self.client_id, self.connection_age());
         }
         self.stage = Stage::Broken(error);
     }

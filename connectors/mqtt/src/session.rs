@@ -13,6 +13,8 @@ const WARNINGS_MAX: usize = 8;
 const SHORT_CONNECTION: Duration = Duration::from_secs(10);
 /// Number of short connections in a row that indicates another client with the same id.
 const SHORT_CONNECTIONS_MAX: u32 = 3;
+/// Time after which a broker has saved a subscription. Mosquitto saves every 30 minutes.
+const SAVED_AFTER: Duration = Duration::from_secs(3600);
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Session {
@@ -22,6 +24,10 @@ pub(crate) struct Session {
     filters: BTreeSet<String>,
     /// Set if the session has all of `filters` with QoS 1, unless the broker has lost it.
     is_subscribed: bool,
+    /// Filters that were added or removed so recently that a crash of the broker can undo it. The
+    /// session would still be present, so each connection repeats these changes.
+    #[serde(default)]
+    unsaved: BTreeSet<String>,
     short_connections: u32,
     /// Last value of the broker's count of dropped messages.
     dropped: Option<u64>,
@@ -39,8 +45,11 @@ impl Session {
     pub fn attempt(&mut self, client_id: &str, wanted: &BTreeSet<String>) -> Changes {
         let is_known = self.is_subscribed && self.client_id.as_deref() == Some(client_id);
         let mut subscribe = Vec::from_iter(wanted.iter().cloned());
-        subscribe.retain(|filter| !(is_known && self.filters.contains(filter)));
-        let unsubscribe = self.filters.difference(wanted).cloned().collect();
+        if !self.filters.is_empty() {
+            self.unsaved.extend(&self.filters ^ wanted);
+        }
+        subscribe.retain(|filter| !is_known || self.unsaved.contains(filter));
+        let unsubscribe = self.unsaved.difference(wanted).cloned().collect();
         self.filters.extend(wanted.iter().cloned());
         self.is_subscribed = false;
         Changes {
@@ -70,6 +79,13 @@ impl Session {
         self.is_subscribed = downgraded.is_empty();
         if !downgraded.is_empty() {
             self.warn(downgrade_warning(downgraded));
+        }
+    }
+
+    /// Notes that a connection of this age still works.
+    pub fn still_connected(&mut self, age: Duration) {
+        if age >= SAVED_AFTER {
+            self.unsaved.clear();
         }
     }
 

@@ -122,7 +122,7 @@ fn the_source_conforms() {
 }
 
 #[test]
-fn retained_messages_arrive_once_and_filters_follow_the_settings() {
+fn filters_follow_the_settings_and_only_recent_ones_repeat_retained_messages() {
     let rig = Rig::new(Mosquitto::start(""));
     rig.broker.publish("-q 1 -r -t sensors/a -m 1", "");
     rig.broker.publish("-q 1 -r -t doors/a -m 2", "");
@@ -142,10 +142,27 @@ fn retained_messages_arrive_once_and_filters_follow_the_settings() {
     rig.broker.publish("-q 0 -t doors/b -m 4", "");
     assert_eq!(
         rig.records_up_to("doors/b=4"),
-        "sensors/a=1! doors/a=2! doors/a=null doors/b=4"
+        "sensors/a=1! doors/a=2! doors/a=2! doors/a=null doors/b=4"
     );
     rig.process
         .until("a notice", || rig.notices().contains("has QoS 0"));
+}
+
+#[test]
+fn a_filter_that_a_crash_of_the_broker_has_lost_is_added_again() {
+    let mut rig = Rig::running("persistence true");
+    // The broker saves the session when it stops.
+    rig.broker.server.restart();
+    rig.broker.publish("-q 1 -r -t doors/a -m 1", "");
+    rig.run(json!({"filters": "sensors/#, doors/+"}), "fail");
+    rig.records_up_to("doors/a=1!");
+    rig.process.block_on(rig.process.host().stop());
+    rig.broker.server.kill();
+    rig.broker.server.restart();
+    rig.broker.publish("-q 1 -r -t doors/b -m 2", "");
+    rig.process.restart();
+    rig.records_up_to("doors/b=2!");
+    assert!(!rig.process.warnings().contains("no longer had the session"));
 }
 
 #[test]
