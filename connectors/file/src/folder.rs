@@ -48,12 +48,16 @@ impl Sibling {
 }
 
 /// Returns the regular files next to `path`, oldest first. If `path` is a symbolic link, the folder
-/// of its target is included.
-pub(crate) fn siblings(path: &Path) -> io::Result<Vec<Sibling>> {
+/// of its target is included. So is the subfolder `old_folder`.
+pub(crate) fn siblings(path: &Path, old_folder: Option<&str>) -> io::Result<Vec<Sibling>> {
     let target = std::fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     let is_link = path.is_symlink();
     let mut siblings = Vec::new();
-    for path in BTreeSet::from([path, &target]) {
+    let moved = old_folder.and_then(|folder| in_subfolder(&target, folder));
+    for path in BTreeSet::from([path, &target])
+        .into_iter()
+        .chain(moved.as_deref())
+    {
         let (Some(folder), Some(name)) = (
             path.parent(),
             path.file_name().map(|name| name.to_string_lossy()),
@@ -94,6 +98,25 @@ pub(crate) fn siblings(path: &Path) -> io::Result<Vec<Sibling>> {
         is_same
     });
     Ok(siblings)
+}
+
+/// Returns the names of the folders next to `path` that may have its rotated files.
+pub(crate) fn old_folders(path: &Path) -> Vec<String> {
+    let target = std::fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
+    let entries = target.parent().and_then(|folder| folder.read_dir().ok());
+    let names = entries.into_iter().flatten().flatten();
+    let names = names.filter_map(|entry| entry.file_name().into_string().ok());
+    names
+        .filter(|name| in_subfolder(&target, name).is_some())
+        .collect()
+}
+
+/// Returns the path that the log would have in a folder next to it. Returns `None` if there is no
+/// such folder, or if it has a log of that name, to which its rotated files then belong.
+fn in_subfolder(path: &Path, folder: &str) -> Option<PathBuf> {
+    let folder = path.with_file_name(folder);
+    let moved = folder.join(path.file_name()?);
+    (folder.symlink_metadata().ok()?.is_dir() && !moved.exists()).then_some(moved)
 }
 
 /// Returns whether `other` is a rotated file of `name`: it has an additional number or date, before

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 /// Number of finished files that are recognized.
 const FINISHED_MAX: usize = 16;
+const WARNINGS_MAX: usize = 4;
 
 /// The part of a position that is kept when the source moves to the next file. Stored: fields are
 /// only ever added.
@@ -18,6 +19,12 @@ pub(crate) struct History {
     /// copy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub original_us: Option<i64>,
+    /// Subfolder in which a rotated file was found, as with logrotate's `olddir`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub old_folder: Option<String>,
+    /// Messages about lines that may be lost. They stay until the user accepts them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,7 +37,16 @@ struct End {
 
 impl History {
     pub fn is_empty(&self) -> bool {
-        self.finished.is_empty() && self.original_us.is_none()
+        *self == Self::default()
+    }
+
+    /// Keeps a warning, and returns it. The first warnings stay, because they date the first loss.
+    pub fn warn(&mut self, warning: String) -> String {
+        if !self.warnings.contains(&warning) {
+            self.warnings.truncate(WARNINGS_MAX - 1);
+            self.warnings.push(warning.clone());
+        }
+        warning
     }
 
     /// Adds the file that ends at this position.

@@ -9,6 +9,7 @@ use millstream_connect::{
     SourceReader,
 };
 use millstream_types::ErrorKind;
+use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -42,15 +43,22 @@ impl Connector for FileSource {
 }
 
 impl Source for FileSource {
+    fn accept(&self, _: &Settings, position: Value, tables: &[String]) -> Result<Value, Error> {
+        if !tables.is_empty() {
+            let message = "a file source has no tables: name none";
+            return Err(Error::external(ErrorKind::Invalid, message));
+        }
+        let mut position = parse(position)?;
+        position.history.warnings.clear();
+        Ok(json!(position))
+    }
+
     fn reader(
         &self,
         settings: &Arc<Settings>,
         context: SourceContext,
     ) -> Result<Box<dyn SourceReader>, Error> {
-        let position = context.position.clone().map(serde_json::from_value::<Position>).transpose().map_err(|error| {
-            let message = format!("the stored position of connector {:?} is not a position in a file ({error}): reset it to read the file from its start", context.connector);
-            Error::external(ErrorKind::Invalid, message)
-        })?;
+        let position = context.position.clone().map(parse).transpose()?;
         let tracker = Some(Box::new(Tracker::new(
             settings.clone(),
             context.policy,
@@ -63,6 +71,13 @@ impl Source for FileSource {
             reached: None,
         }))
     }
+}
+
+fn parse(position: Value) -> Result<Position, Error> {
+    serde_json::from_value(position).map_err(|error| {
+        let message = format!("the stored position is not a position in a file ({error}): reset the connector to read the file from its start");
+        Error::external(ErrorKind::Invalid, message)
+    })
 }
 
 struct FileReader {
@@ -91,8 +106,15 @@ impl SourceReader for FileReader {
                 (tracker, step)
             };
             let done = self.context.runtime.compute.run(work).await;
-            let (tracker, step) = done
+            let (tracker, mut step) = done
                 .map_err(|error| OperatorError::new(ErrorKind::Unavailable, error.to_string()))?;
+            if let Ok(Step::Batch(batch)) = &mut step {
+                // A warning appears among the notices by itself.
+                batch
+                    .notice
+                    .take_if(|notice| tracker.warnings().contains(notice));
+                handle.show_warnings(tracker.warnings());
+            }
             let is_at_end = tracker.is_at_end;
             self.reached = barrier.filter(|_| is_at_end);
             self.tracker = Some(tracker);

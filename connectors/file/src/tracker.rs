@@ -6,7 +6,7 @@
 //! new one with the same start. A renamed, copied or compressed file is therefore read to its end,
 //! and a truncated or replaced one is read from its start.
 
-use crate::folder::{Sibling, siblings};
+use crate::folder::{Sibling, old_folders, siblings};
 use crate::history::History;
 use crate::open_file::{OpenFile, explain, stored};
 use crate::position::{Identity, Position, WINDOW_BYTES};
@@ -82,6 +82,10 @@ impl Tracker {
             examined: Vec::new(),
             is_at_end: false,
         }
+    }
+
+    pub fn warnings(&self) -> &[String] {
+        &self.history.warnings
     }
 
     /// Reads the next batch, or switches to the next file.
@@ -215,7 +219,7 @@ impl Tracker {
     }
 
     fn siblings(&self) -> Result<Vec<Sibling>, OperatorError> {
-        siblings(&self.settings.path).map_err(|error| {
+        siblings(&self.settings.path, self.history.old_folder.as_deref()).map_err(|error| {
             let message = format!(
                 "could not look for rotated files of {}: {error}",
                 self.settings.path.display()
@@ -381,9 +385,26 @@ impl Tracker {
         })
     }
 
+    /// Searches the known folders, and then each subfolder. One that has the position counts as the
+    /// place of rotated files from then on.
+    fn search(&mut self, position: &Position) -> Result<Search, OperatorError> {
+        let nearby = self.search_known_folders(position)?;
+        if matches!(nearby, Search::Lost(_)) && self.settings.follow {
+            let known = self.history.old_folder.take();
+            for folder in old_folders(&self.settings.path) {
+                self.history.old_folder = Some(folder);
+                if let Ok(found @ Search::Found(_)) = self.search_known_folders(position) {
+                    return Ok(found);
+                }
+            }
+            self.history.old_folder = known;
+        }
+        Ok(nearby)
+    }
+
     /// Searches for the content at a position: in the file at the path, and in renamed, copied or
     /// compressed files.
-    fn search(&self, position: &Position) -> Result<Search, OperatorError> {
+    fn search_known_folders(&self, position: &Position) -> Result<Search, OperatorError> {
         let path = &self.settings.path;
         let follow = self.settings.follow;
         let here = self.at_path()?.map(|here| Identity::of(&here));
@@ -478,7 +499,7 @@ impl Tracker {
         self.history.original_us = None;
         let skipped = (!unreadable.is_empty() && notice.is_none()).then(|| {
             let names = unreadable.join(", ");
-            format!("{names} may have records that were not read: rotated files can be plain, .gz or .zst")
+            self.history.warn(format!("{names} may have records that were not read: rotated files can be plain, .gz or .zst"))
         });
         let foreign = foreign.first().map(|other| {
             format!("{} was not read: it seems to be another log, because rotated files have other names", other.name())
@@ -571,8 +592,8 @@ impl Tracker {
         )
     }
 
-    /// Creates the notice that the rest of a file was not found.
-    fn lost_notice(&self, position: &Position, candidates: &[String]) -> String {
+    /// Creates the notice that the rest of a file was not found, and keeps it as a warning.
+    fn lost_notice(&mut self, position: &Position, candidates: &[String]) -> String {
         let path = self.settings.path.display();
         let hint = if candidates.is_empty() {
             String::new()
@@ -582,11 +603,11 @@ impl Tracker {
                 candidates.join(", ")
             )
         };
-        format!(
-            "{path} was truncated or replaced after line {} (byte {}) was read, and no file in its folder has the rest: lines that were added in between were not read.{hint} The connector continues with the new file from its start, so rows that both files have are written again",
+        self.history.warn(format!(
+            "{path} was truncated or replaced after line {} (byte {}) was read, and no file in its folder or a subfolder has the rest: lines that were added in between were not read.{hint} The connector continues with the new file from its start, so rows that both files have are written again",
             position.line.saturating_sub(1),
             position.offset,
-        )
+        ))
     }
 }
 

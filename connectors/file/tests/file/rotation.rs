@@ -4,7 +4,9 @@
 use crate::harness::{Node, spec};
 use flate2::Compression as Level;
 use flate2::write::GzEncoder;
+use millstream_connect::ConnectorTypes;
 use millstream_connect::testing::{key, until, until_state};
+use millstream_connector_file::FileSource;
 use millstream_task::{Host, State};
 use serde_json::json;
 use std::fs::{File, OpenOptions};
@@ -157,6 +159,49 @@ async fn a_truncated_and_regrown_log_is_reread_with_a_notice() {
         notices.len() == 1 && notices[0].starts_with(&expected),
         "{notices:?}"
     );
+    assert!(host.stop().await);
+}
+
+#[tokio::test]
+async fn rotated_files_are_found_in_their_subfolder_only() {
+    let (node, _, host) = while_stopped(|path| {
+        for folder in ["old", "other"] {
+            std::fs::create_dir(beside(path, folder)).unwrap();
+        }
+        for (line, name) in [("c\n", "old/app.log.2"), ("d\n", "old/app.log.1")] {
+            append(path, line);
+            std::fs::rename(path, beside(path, name)).unwrap();
+        }
+        append(&beside(path, "other/app.log.1"), "foreign\n");
+        append(path, "e\n");
+    })
+    .await;
+    until("all lines", || node.values() == ["a", "b", "c", "d", "e"]).await;
+    assert_eq!(notices(&host), [""; 0]);
+    assert!(host.stop().await);
+}
+
+#[tokio::test]
+async fn a_rotated_file_that_is_gone_is_a_warning_until_it_is_accepted() {
+    let (node, path, host) = while_stopped(|path| std::fs::write(path, "c\n").unwrap()).await;
+    until("the new file", || node.values().len() == 3).await;
+    assert!(host.stop().await);
+    let host = node.start();
+    let warnings = || {
+        host.deployment_status(&key()).unwrap().tasks[0]
+            .warnings
+            .concat()
+    };
+    append(&path, "d\n");
+    until("the restart", || node.values().len() == 4).await;
+    assert!(warnings().contains("were not read"), "{}", warnings());
+    let types = ConnectorTypes::default().with_source(FileSource);
+    let spec = host.deployment(&key()).unwrap().spec;
+    let accept = |position| Ok(types.accept(&spec, position, &[])?);
+    host.edit_positions(&key(), accept).await.unwrap();
+    append(&path, "e\n");
+    until("the next line", || node.values().len() == 5).await;
+    assert_eq!(warnings(), "");
     assert!(host.stop().await);
 }
 
