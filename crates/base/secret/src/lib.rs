@@ -89,7 +89,8 @@ impl Secrets {
 /// Replaces each `${env:...}` in settings by its variable. Returns the result with its secrets.
 ///
 /// # Errors
-/// `Invalid` for a variable without [`SECRET_PREFIX`], `NotFound` for an unset one.
+/// `Invalid` for a variable without [`SECRET_PREFIX`] and for a URL that cannot be masked,
+/// `NotFound` for an unset variable.
 pub fn resolve(
     settings: &Value,
     declared: &[&str],
@@ -108,6 +109,7 @@ pub fn resolve_with_files(
     environment: &Environment,
     files: &BTreeMap<String, String>,
 ) -> Result<(Value, Secrets), Error> {
+    masking::check_urls("settings", settings)?;
     let mut secrets = Secrets::default();
     let resolved = resolve_value(settings, &mut |reference| {
         let value = match reference {

@@ -142,6 +142,7 @@ fn mask_text(name: &str, text: &str, parent: Parent) -> String {
         return mask(text).to_owned();
     }
     match Url::parse(text) {
+        Some(url) if url.has_split_password() => MASK.to_owned(),
         Some(url) => url.masked().join(),
         None if ADDRESS_FIELDS.contains(&name) => without_scheme(text),
         None => text.to_owned(),
@@ -158,6 +159,23 @@ fn without_scheme(text: &str) -> String {
             format!("{}{MASKED_PATH}", &text[..at])
         }
         _ => text.to_owned(),
+    }
+}
+
+/// Refuses the URLs in the field `name` whose password cannot be told from their host.
+pub(super) fn check_urls(name: &str, value: &Value) -> Result<(), Error> {
+    match value {
+        Value::String(text) if Url::parse(text).is_some_and(|url| url.has_split_password()) => {
+            let message = format!(
+                "the URL in {name:?} has an @ after its host, so its password can't be recognized: in a password, write / as %2F, ? as %3F and # as %23; in a path, write @ as %40"
+            );
+            Err(Error::new(ErrorKind::Invalid, message))
+        }
+        Value::Array(values) => values.iter().try_for_each(|value| check_urls(name, value)),
+        Value::Object(fields) => fields
+            .iter()
+            .try_for_each(|(name, value)| check_urls(name, value)),
+        _ => Ok(()),
     }
 }
 

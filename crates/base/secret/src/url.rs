@@ -201,6 +201,29 @@ impl<'a> Url<'a> {
         secrets
     }
 
+    /// Returns whether the host seems to be a part of the user info, because a `/`, `?` or `#` in
+    /// the password has ended it early. Such a URL cannot be masked part by part.
+    pub fn has_split_password(&self) -> bool {
+        let rest = Self {
+            role: None,
+            user: None,
+            ..self.clone()
+        };
+        if is_database(self.scheme)
+            || has_reference(self.host)
+            || self.host.starts_with('[')
+            || !rest.join().contains('@')
+        {
+            return false;
+        }
+        let may_be_user =
+            |name: &str| self.path.contains('@') && !name.contains('.') && name != "localhost";
+        match self.host.split_once(':') {
+            Some((name, port)) => port.parse::<u16>().is_err() || may_be_user(name),
+            None => self.user.is_some() && may_be_user(self.host),
+        }
+    }
+
     /// Returns whether both URLs have the same origin.
     pub fn has_origin_of(&self, other: &Self) -> bool {
         self.scheme.eq_ignore_ascii_case(other.scheme) && self.host.eq_ignore_ascii_case(other.host)
@@ -274,6 +297,30 @@ mod tests {
             ["", "a b://c", "://x", "a=b"].map(Url::parse),
             [None, None, None, None]
         );
+    }
+
+    #[test]
+    fn a_password_that_ends_the_host_early_is_masked_and_refused() {
+        let environment: crate::Environment = std::sync::Arc::new(|_| None);
+        for (text, is_refused) in [
+            ("https://key:SECRET/x@host", true),
+            ("https://key:SECRET?x@host", true),
+            ("https://key:SECRET#x@host", true),
+            ("https://key:x@SECRET/x@host", true),
+            ("https://key:123/SECRET@host", true),
+            ("s3://key:x/SECRET@bucket", true),
+            ("https://key:SECRET%2Fx@host", false),
+            ("postgres://key:SECRET/x@host/db", false),
+            ("https://example.com:8443/users/a@b", false),
+            ("http://[::1]:80/a@b", false),
+            ("http://mail:80/send?to=a@b", false),
+        ] {
+            let settings = serde_json::json!({"registry": text});
+            let error = crate::resolve(&settings, &[], &environment).err();
+            let shown = format!("{} {error:?}", crate::mask_field("settings", &settings));
+            assert_eq!(error.is_some(), is_refused, "{text}");
+            assert!(!shown.contains("SECRET"), "{shown}");
+        }
     }
 
     #[test]
