@@ -5,6 +5,7 @@ use crate::error::Error;
 use crate::temporary::TemporaryFolder;
 use millstream_os::{ignores_hangup, is_reader_gone};
 use millstream_server::{Bound, Settings};
+use millstream_task::{DeploymentKind, Host};
 use rustix::process::getppid;
 use serde_json::{Value, json};
 use std::io::Write;
@@ -15,6 +16,8 @@ use tokio::signal::unix::{SignalKind, signal};
 pub const LOG_FILTER: &str = "warn,openraft=off";
 /// Interval at which the node checks that its test still runs.
 const ORPHAN_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// Longest wait for a connector to clean up when the node stops.
+const CLEANUP_TIME_MAX: Duration = Duration::from_secs(8);
 
 /// Runs the node. `set` has further options as `NAME=VALUE`.
 pub async fn run(options: &NodeOptions, set: Vec<String>) -> Result<(), Error> {
@@ -27,13 +30,31 @@ pub async fn run(options: &NodeOptions, set: Vec<String>) -> Result<(), Error> {
     let node = start(settings.clone()).await?;
     let line = addresses(&settings, node.bound());
     let printed = writeln!(std::io::stdout(), "{line}");
+    let host = node.host().clone();
     let ended = async {
         if printed.is_ok() {
             ended.await;
         }
+        delete_connectors(host).await;
     };
     serve_until(node, ended).await?;
     Ok(printed?)
+}
+
+/// Deletes what the connectors keep in other systems. A replication slot that nobody reads would
+/// fill the disk of its database.
+async fn delete_connectors(host: Host) {
+    let mut keys = Vec::from_iter(host.status().into_iter().map(|status| status.key));
+    keys.retain(|key| key.kind == DeploymentKind::Connector);
+    let deletions = keys.iter().map(async |key| {
+        let error = match tokio::time::timeout(CLEANUP_TIME_MAX, host.delete(key)).await {
+            Ok(Ok(())) => return,
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => format!("no answer within {CLEANUP_TIME_MAX:?}"),
+        };
+        tracing::warn!(connector = key.name, error, "the connector could not clean up: remove its replication slot or session by hand, if it has one");
+    });
+    futures::future::join_all(deletions).await;
 }
 
 /// Refuses the options with which the node would leave data behind.
