@@ -1,6 +1,7 @@
 //! `serve --dev`: its addresses, its end, and a mapped port. `tour.rs` runs the guide's fixture.
 
 use crate::tour::markdown;
+use millstream_connector_database::testing::{Database, Engine};
 use millstream_e2e::{Family, binary, eventually, run_program};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -44,6 +45,12 @@ impl DevNode {
 
     fn text(&self, name: &str) -> &str {
         self.printed[name].as_str().unwrap()
+    }
+
+    fn run(&self, arguments: &str) {
+        let mut command = Command::new(binary());
+        command.env("MILLSTREAM_HTTP", self.text("http_url"));
+        run_program(command.args(arguments.split(' ')), "");
     }
 
     fn signal(&self, name: &str) {
@@ -96,6 +103,39 @@ fn send(method: &str, url: &str, headers: &[&str], body: &Value) -> String {
 fn advertise(http_url: &str, address: &Value) -> String {
     let url = format!("{http_url}/v1/dev/advertised");
     send("PUT", &url, &["content-type: application/json"], address)
+}
+
+#[test]
+fn a_node_leaves_no_replication_slot() {
+    let database = Database::start(Engine::Postgres);
+    database.create_database("shop");
+    database.sql("shop", "CREATE TABLE orders (id int PRIMARY KEY)");
+    let temporary = tempfile::tempdir().unwrap();
+    let mut node = DevNode::start(NODE, temporary.path());
+    let url = database.url("shop");
+    node.run(&format!(
+        "connector create shop --type postgres-cdc --set tables=orders --set url={url}"
+    ));
+    let slots = || database.sql("shop", "SELECT count(*) FROM pg_replication_slots");
+    assert_ne!(slots().trim(), "0");
+    node.signal("TERM");
+    assert!(node.shell.wait().unwrap().success());
+    assert_eq!(slots().trim(), "0");
+}
+
+#[test]
+fn data_and_its_backup_are_closed_to_other_users() {
+    let temporary = tempfile::tempdir().unwrap();
+    let script = format!("umask 022; mkdir backup; {NODE} --set tier.url=$PWD/backup");
+    let node = DevNode::start(&script, temporary.path());
+    node.run("topic create orders");
+    node.run("tier backup --start");
+    node.run("tier backup");
+    let backup = temporary.path().join("backup");
+    for folder in ["millstream=cluster", "orders", node.text("data_dir")] {
+        let mode = backup.join(folder).metadata().unwrap().permissions().mode();
+        assert_eq!(mode & 0o777, 0o700, "{folder}");
+    }
 }
 
 /// A forwarded port, with the bytes that went to the node and those that came back.

@@ -18,6 +18,7 @@ use millstream_types::TimestampMs;
 use reqwest::Method;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,6 +26,8 @@ use std::time::Duration;
 const SETTLE_MAX: Duration = Duration::from_secs(60);
 /// Interval at which deployments that start or fire are checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
+/// The only user of a private node.
+const USER: &str = "preview";
 /// Options for a quick start and quick commits, and for a log that keeps records of any time.
 const OPTIONS: [&str; 6] = [
     "postgres.listener=off",
@@ -40,7 +43,7 @@ pub struct TestNode {
     client: Client,
     clock: Arc<TestClock>,
     outside: Arc<Outside>,
-    _folder: TemporaryFolder,
+    folder: TemporaryFolder,
 }
 
 /// Logs only the errors of nodes. Those of deployments are in the result of a test.
@@ -53,10 +56,28 @@ pub fn init_logs() -> Result<(), Error> {
 impl TestNode {
     /// Starts an empty node whose clock stands at `now`.
     pub async fn start(now: TimestampMs) -> Result<Self, Error> {
+        Self::start_with(now, None).await
+    }
+
+    /// Like [`Self::start`], for real records: every listener needs a login, so that other users of
+    /// the machine cannot read them.
+    pub async fn start_private(now: TimestampMs) -> Result<Self, Error> {
+        let random = ring::rand::generate(&ring::rand::SystemRandom::new()).map_err(local)?;
+        let password = format!("{:032x}", u128::from_be_bytes(random.expose()));
+        Self::start_with(now, Some(password)).await
+    }
+
+    async fn start_with(now: TimestampMs, password: Option<String>) -> Result<Self, Error> {
         let folder = TemporaryFolder::create()?;
+        let mut set = OPTIONS.map(str::to_owned).to_vec();
+        if let Some(password) = &password {
+            set.push("listeners=SASL_PLAINTEXT://127.0.0.1:0".to_owned());
+            set.push(format!("sasl.users={USER}:{password}"));
+            set.push(format!("super.users=User:{USER}"));
+        }
         let sources = Sources {
             defaults: folder.node_options(),
-            set: OPTIONS.map(str::to_owned).to_vec(),
+            set,
             ..Sources::default()
         };
         let settings = Settings::load(&sources).map_err(local)?;
@@ -73,6 +94,8 @@ impl TestNode {
         let node = node.await.map_err(local)?;
         let client = Client::with_profile(Profile {
             url: format!("http://{}", node.bound().http),
+            user: Some(USER.to_owned()),
+            password,
             ..Profile::default()
         })?;
         Ok(Self {
@@ -80,12 +103,26 @@ impl TestNode {
             client,
             clock,
             outside,
-            _folder: folder,
+            folder,
         })
     }
 
     pub const fn client(&self) -> &Client {
         &self.client
+    }
+
+    /// Logs in to a private node, and returns the path of a private file with the token.
+    pub async fn write_token(&self) -> Result<PathBuf, Error> {
+        let password = self.client.current_profile().password;
+        let login = json!({"user": USER, "password": password, "bearer": true});
+        let session = self
+            .client
+            .call(Method::POST, "/v1/session", &login)
+            .await?;
+        let path = self.folder.path().join("token");
+        std::fs::write(&path, session["token"].as_str().unwrap_or_default())
+            .map_err(|error| Error::file("write", &path, &error))?;
+        Ok(path)
     }
 
     pub const fn bound(&self) -> &Bound {

@@ -24,7 +24,7 @@ pub use disk::{Disk, DiskFile, DiskWork, EntryKind, FileRange, OpenMode};
 pub use folder_lock::{LOCK_FILE, lock_folder};
 pub use pause::Pause;
 pub use random::{Random, SeededRandom, SystemRandom};
-pub use real_disk::RealDisk;
+pub use real_disk::{RealDisk, create_private_folder};
 pub use reserve::{
     RESERVE_FREE_BYTES_MIN, fill_reserve, refill_reserve, release_for_deletion, release_for_start,
     release_reserve, restore_reserve,

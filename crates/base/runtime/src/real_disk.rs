@@ -10,7 +10,7 @@ use std::cell::Cell;
 use std::fs::{File, OpenOptions};
 use std::io::{self, IoSlice};
 use std::os::fd::{AsFd, BorrowedFd};
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -156,7 +156,7 @@ impl Disk for RealDisk {
 
     async fn create_dir_all(&self, path: &Path) -> io::Result<()> {
         let path = path.to_owned();
-        blocking(move || std::fs::create_dir_all(path)).await
+        blocking(move || create_private_folder(&path)).await
     }
 
     async fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -372,6 +372,18 @@ impl DiskFile for RealFile {
     fn fd(&self) -> Option<BorrowedFd<'_>> {
         Some(self.file.as_fd())
     }
+}
+
+/// Creates a folder and its missing parents, closed to other users of the machine. Existing folders
+/// keep their mode. It blocks.
+///
+/// # Errors
+/// I/O errors.
+pub fn create_private_folder(path: &Path) -> io::Result<()> {
+    std::fs::DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(path)
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 use millstream_aws::without_credentials;
-use millstream_runtime::{Disk, OpenMode, Pause};
+use millstream_runtime::{Disk, OpenMode, Pause, create_private_folder};
 use millstream_types::with_causes;
 use object_store::local::LocalFileSystem;
 use object_store::multipart::MultipartStore;
@@ -101,7 +101,7 @@ impl TierStore {
         let refused = |error: &dyn std::fmt::Display| {
             settings(url, &format!("the folder can't be used: {error}"))
         };
-        std::fs::create_dir_all(path).map_err(|error| refused(&error))?;
+        create_private_folder(path.as_ref()).map_err(|error| refused(&error))?;
         let path = std::fs::canonicalize(path).map_err(|error| refused(&error))?;
         let store = LocalFileSystem::new_with_prefix(&path).map_err(|error| refused(&error))?;
         let name = path.display().to_string();
@@ -117,6 +117,10 @@ impl TierStore {
         options: &BTreeMap<String, String>,
     ) -> Result<Self, Error> {
         let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
+        if rest.contains('@') && bucket.contains(':') {
+            let problem = "it has credentials; set them in tier.store.* or the AWS variables";
+            return Err(settings("tier.url", problem));
+        }
         if bucket.is_empty() {
             return Err(settings(
                 url,
@@ -310,9 +314,18 @@ impl CountingStore {
         }
     }
 
-    /// Refuses to write `object` to a store without conditional writes.
-    async fn require_conditional_writes(&self, object: &Path) -> Result<(), Error> {
+    /// Refuses to write `object` to a store without conditional writes. In a local folder, it
+    /// creates the top folder of `object`, which `object_store` would leave open to all users.
+    async fn prepare_write(&self, object: &Path) -> Result<(), Error> {
         self.require_writable(object).await?;
+        if let Some(root) = &self.store.folder
+            && let Some((top, _)) = object.as_ref().split_once('/')
+            // Other programs read the tables, as far as the mode of the root lets them.
+            && top != crate::TABLES
+        {
+            // The write that follows reports an error.
+            let _ = self.disk.create_dir_all(&root.join(top)).await;
+        }
         let check = || async {
             match self.store.has_conditional_writes().await {
                 Ok(true) => {
@@ -382,7 +395,7 @@ impl CountingStore {
 
     /// Writes an object with a unique name and verifies its length.
     pub async fn put(&self, object: &Path, content: Bytes) -> Result<(), Error> {
-        self.require_conditional_writes(object).await?;
+        self.prepare_write(object).await?;
         let bytes = content.len();
         self.client()
             .await
@@ -395,7 +408,7 @@ impl CountingStore {
 
     /// Writes an object unless the name is taken.
     pub async fn create(&self, object: &Path, content: Bytes) -> Result<Created, Error> {
-        self.require_conditional_writes(object).await?;
+        self.prepare_write(object).await?;
         let bytes = content.len();
         let options = PutOptions {
             mode: PutMode::Create,
@@ -422,7 +435,7 @@ impl CountingStore {
 
     /// Starts a multipart upload.
     pub async fn begin(&self, object: &Path) -> Result<Upload<'_>, Error> {
-        self.require_conditional_writes(object).await?;
+        self.prepare_write(object).await?;
         let failed = |error| self.failed("write", object, error);
         let upload: Box<dyn MultipartUpload> = match &self.store.multipart {
             None => self

@@ -1,6 +1,8 @@
 //! Projects. `tests/projects.rs` checks their behaviour.
 
 use super::shell::Shell;
+use millstream_e2e::{binary, run_program};
+use std::process::Command;
 
 pub fn all(shell: &Shell<'_>) {
     let [shop, with_function, copy] =
@@ -79,9 +81,14 @@ pub fn preview(shell: &Shell<'_>) {
     ] {
         assert!(printed.contains(part), "{part}\n{printed}");
     }
-    let address = kept.after("before: millstream sql --http");
-    let rows = shell.rows(&["sql", "--http", &address, "-c", "SELECT n FROM numbers"]);
-    assert_eq!(rows.len(), 2);
+    let printed = kept.after("before:");
+    let address = printed.rsplit(' ').next().unwrap();
+    let refusal = shell.fails(&["sql", "--http", address, "-c", "SELECT n FROM numbers"]);
+    assert!(refusal.contains("needs a login"), "{refusal}");
+    let script =
+        printed.replace(" millstream ", " \"$0\" ") + " -o json -c 'SELECT n FROM numbers'";
+    let rows = run_program(Command::new("sh").args(["-c", &script]).arg(binary()), "");
+    assert_eq!(rows.lines().count(), 2);
     kept.stop();
 
     shell.file("visits/sql/all.sql", &sql.replace("dead-letter", "fail"));

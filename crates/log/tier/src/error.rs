@@ -72,7 +72,7 @@ pub enum Error {
     },
     /// A newer leader has written manifests.
     #[error(
-        "{partition}: a leader of epoch {theirs} writes its manifests; this one, of epoch {ours}, stops"
+        "{partition}: a leader of epoch {theirs} writes its manifests; this one, of epoch {ours}, stops; if this lasts after `cluster recover-quorum`, run `millstream tier offload TOPIC --accept-loss`"
     )]
     Fenced {
         partition: String,

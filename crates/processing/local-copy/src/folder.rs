@@ -9,6 +9,7 @@
 use crate::Error;
 use std::fs::{self, File, TryLockError};
 use std::io;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 const FORMAT: &[u8] = b"millstream local copy 1\n";
@@ -39,7 +40,10 @@ pub(crate) struct Folder {
 impl Folder {
     /// Creates the folder if necessary.
     pub fn lock(path: &Path) -> Result<Self, Error> {
-        let lock = fs::create_dir_all(path)
+        let lock = fs::DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(path)
             .and_then(|()| File::create(path.join("lock")))
             .map_err(|error| Error::of_io(path, &error))?;
         match lock.try_lock() {

@@ -79,11 +79,7 @@ pub async fn preview(
         }),
     };
     if let ([before, after, ..], true) = (trials.as_slice(), preview.keep && outcome.is_ok()) {
-        let [before, after] = [before, after].map(|trial| trial.node.bound().http);
-        let text = format!(
-            "\nBoth nodes run until Ctrl-C.\nbefore: millstream sql --http {before}\nafter: millstream sql --http {after}"
-        );
-        print_result(format, &text, &json!({"before": before, "after": after}))?;
+        print_addresses(format, [("before", before), ("after", after)]).await?;
         interrupted.await;
     }
     for trial in trials {
@@ -91,6 +87,22 @@ pub async fn preview(
         outcome = outcome.and_then(|failures| stopped.map(|()| failures));
     }
     refuse(&outcome?)
+}
+
+/// Prints how to query the nodes that stay.
+async fn print_addresses(format: Format, sides: [(&str, &Trial); 2]) -> Result<(), Error> {
+    let mut lines = vec!["\nBoth nodes run until Ctrl-C.".to_owned()];
+    let mut answer = json!({});
+    for (side, trial) in sides {
+        let address = trial.node.bound().http;
+        let file = trial.node.write_token().await?.display().to_string();
+        lines.push(format!(
+            "{side}: MILLSTREAM_TOKEN=$(cat '{file}') millstream sql --http {address}"
+        ));
+        answer[side] = json!(address);
+        answer[format!("{side}_token_file")] = json!(file);
+    }
+    print_result(format, &lines.join("\n"), &answer)
 }
 
 /// Result of a preview.

@@ -45,7 +45,7 @@ impl Trial {
         let again = if at > 1 { " again" } else { "" };
         eprintln!("preview: running the pipeline {side}{again}");
         trials.push(Self {
-            node: TestNode::start(setup.now).await?,
+            node: TestNode::start_private(setup.now).await?,
             failed_steps: BTreeMap::new(),
             failed_outputs: BTreeMap::new(),
             outputs: BTreeMap::new(),
