@@ -6,10 +6,14 @@ use crate::settings::SourceSettings;
 use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::extract::{Path, State};
-use axum::http::header::{AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, ORIGIN, RETRY_AFTER};
+use axum::http::header::{
+    ACCEPT_ENCODING, AUTHORIZATION, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, ORIGIN,
+    RETRY_AFTER,
+};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
+use millstream_connect::content_encoding;
 use millstream_record::Columns;
 use millstream_runtime::{Clock, Runtime, Tasks};
 use serde_json::json;
@@ -142,6 +146,10 @@ async fn handle_post(
                     .headers_mut()
                     .insert(RETRY_AFTER, axum::http::HeaderValue::from_static("1"));
             }
+            if status == StatusCode::UNSUPPORTED_MEDIA_TYPE {
+                let accepted = axum::http::HeaderValue::from_static(content_encoding::ACCEPTED);
+                response.headers_mut().insert(ACCEPT_ENCODING, accepted);
+            }
             response
         }
     }
@@ -272,7 +280,7 @@ async fn read(shared: &Shared, headers: &HeaderMap, body: Body) -> Result<bytes:
     if announced.is_some_and(|length| length > most) {
         return Err(too_large());
     }
-    to_bytes(body, most).await.map_err(|error| {
+    let body = to_bytes(body, most).await.map_err(|error| {
         use std::error::Error as _;
         let limit = error
             .source()
@@ -285,5 +293,9 @@ async fn read(shared: &Shared, headers: &HeaderMap, body: Body) -> Result<bytes:
                 format!("the body could not be read: {error}"),
             )
         }
+    })?;
+    content_encoding::decode(headers.get_all(CONTENT_ENCODING), &body, most).map_err(|error| {
+        let status = StatusCode::from_u16(error.status()).unwrap_or(StatusCode::BAD_REQUEST);
+        (status, error.to_string())
     })
 }

@@ -25,7 +25,8 @@ pub use routes::oidc::{OIDC_CALLBACK, Oidc, OidcConfig};
 pub use routes::traffic::{Subject as TrafficSubject, Traffic, TrafficSources};
 
 use crate::middleware::{
-    authentication, authorization, body_timeout, cross_site, forwarding, metrics, quotas, waiting,
+    authentication, authorization, body_timeout, cross_site, decompression, forwarding, metrics,
+    quotas, waiting,
 };
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
@@ -46,6 +47,10 @@ pub fn router(node: Arc<Node>) -> Router {
         .layer(DefaultBodyLimit::max(JSON_BYTES_MAX))
         .layer(from_fn_with_state(node.clone(), waiting::postpone))
         .layer(from_fn_with_state(policies.clone(), quotas::pace))
+        .layer(from_fn_with_state(
+            (node.clone(), policies.clone()),
+            decompression::decode,
+        ))
         .layer(from_fn_with_state(policies.clone(), authorization::enforce))
         .layer(from_fn_with_state(node.clone(), forwarding::forward))
         .layer(from_fn_with_state(
@@ -71,6 +76,10 @@ pub fn router_for_nodes(node: Arc<Node>) -> Router {
         .fallback(console::file_or_error)
         .layer(DefaultBodyLimit::max(JSON_BYTES_MAX))
         .layer(from_fn_with_state(policies.clone(), quotas::pace))
+        .layer(from_fn_with_state(
+            (node.clone(), policies.clone()),
+            decompression::decode,
+        ))
         .layer(from_fn_with_state(policies, authorization::enforce))
         .layer(from_fn_with_state(
             node.clone(),

@@ -4,6 +4,7 @@ pub mod authentication;
 pub mod authorization;
 pub mod body_timeout;
 pub mod cross_site;
+pub mod decompression;
 pub mod forwarding;
 pub mod metrics;
 pub mod quotas;

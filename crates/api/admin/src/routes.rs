@@ -11,7 +11,7 @@ pub mod demo;
 mod deployments;
 mod dev;
 mod documents;
-mod functions;
+pub mod functions;
 mod groups;
 pub mod health;
 pub mod iceberg;
@@ -32,7 +32,7 @@ mod tier;
 mod topics;
 pub mod traffic;
 mod wait;
-mod webhooks;
+pub mod webhooks;
 
 pub use deployments::DEPLOYMENT_PATHS;
 

@@ -50,6 +50,8 @@ pub struct WebhookRequest<'a> {
     /// Headers with lower-case names.
     pub headers: &'a [(String, String)],
     pub body: &'a [u8],
+    /// The body as it was sent, if it had a `Content-Encoding`. A sender signs either of the two.
+    pub encoded_body: Option<&'a [u8]>,
     pub now: TimestampMs,
     /// Id of the event if the sender gives none.
     pub fallback_id: &'a str,
@@ -120,10 +122,12 @@ impl Webhook {
             }
         };
         let key = self.key()?;
-        let signed = [prefix.as_bytes(), request.body].concat();
-        let mut tried = signatures.iter().take(SIGNATURES_MAX);
-        if tried.any(|signature| hmac::verify(&key, &signed, signature).is_ok()) {
-            return Ok(());
+        for body in request.encoded_body.into_iter().chain([request.body]) {
+            let signed = [prefix.as_bytes(), body].concat();
+            let mut tried = signatures.iter().take(SIGNATURES_MAX);
+            if tried.any(|signature| hmac::verify(&key, &signed, signature).is_ok()) {
+                return Ok(());
+            }
         }
         Err(Error::Signature {
             problem: "the signature is wrong; the sender must have the webhook's secret, and no proxy may change the body".to_owned(),
@@ -204,6 +208,7 @@ mod tests {
                 name: "w",
                 headers: &headers,
                 body,
+                encoded_body: None,
                 now: TimestampMs(0),
                 fallback_id: "1",
             })

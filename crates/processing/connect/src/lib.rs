@@ -12,6 +12,7 @@
 
 pub mod changes;
 mod connector;
+pub mod content_encoding;
 mod error;
 mod history;
 mod host;

@@ -22,6 +22,8 @@ use millstream_types::ErrorKind;
 use serde_json::{Value, json};
 use std::sync::Arc;
 
+pub const COMPONENTS_PATH: &str = "/v1/components";
+
 pub fn routes() -> Api {
     let hash = "fe7f4635791dfd8fe2ad31b26c5fd1f2d76fc9e54b3204b8ca5fa1c121da4bc3";
     let spec = json!({"component": hash, "inputs": ["orders"], "outputs": ["discounted"], "settings": {"min": 100}});
@@ -31,7 +33,7 @@ pub fn routes() -> Api {
     .needs(Permission::Login);
     Api::default()
         .put(
-            "/v1/components",
+            COMPONENTS_PATH,
             upload,
             upload_doc
                 .untyped_request("application/wasm", json!("(the component)"))

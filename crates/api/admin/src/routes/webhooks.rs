@@ -5,6 +5,7 @@ use super::documents::{self, Resource};
 use crate::api::Api;
 use crate::middleware::authentication::challenge;
 use crate::middleware::authorization::Permission;
+use crate::middleware::decompression::EncodedBody;
 use crate::ports::Node;
 use crate::response::{ApiResult, read_body};
 use crate::route_doc::RouteDoc;
@@ -18,7 +19,7 @@ use millstream_task::Error;
 use serde_json::{Value, json};
 use std::sync::Arc;
 
-const EVENTS_PATH: &str = "/v1/webhooks/{name}/events";
+pub const EVENTS_PATH: &str = "/v1/webhooks/{name}/events";
 
 pub fn routes() -> Api {
     let spec = json!({"bus": "shop", "signature": "stripe", "secret": "whsec_4f9c2e"});
@@ -61,11 +62,13 @@ async fn receive(
     let document = document?;
     let webhook = documents::resolved(&node, &document.spec)?;
     let headers = header_texts(request.headers())?;
+    let encoded = request.extensions().get::<EncodedBody>().cloned();
     let body = read_body(request.into_body(), EVENT_BYTES_MAX).await?;
     let received = webhook.receive(&WebhookRequest {
         name: &name,
         headers: &headers,
         body: &body,
+        encoded_body: encoded.as_ref().map(|body| &body.0[..]),
         now: node.runtime.clock.now(),
         fallback_id: &event_id(&node),
     });
