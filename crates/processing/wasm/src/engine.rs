@@ -130,6 +130,9 @@ fn compile(
     hash: ComponentHash,
     bytes: &[u8],
 ) -> Result<(Compiled, Vec<u8>), Error> {
+    if crate::expansion::is_too_large(bytes) {
+        return Err(Error::TooManyInstances);
+    }
     let not_component = |error: wasmtime::Error| Error::NotComponent {
         reason: first_line(&format!("{error:#}")),
     };
@@ -156,7 +159,7 @@ fn interrupted(error: impl std::fmt::Display) -> Error {
 /// Maximum number of memories per component.
 const MEMORIES_PER_COMPONENT: u32 = 4;
 /// Maximum number of core instances per component. Python needs about 16.
-const CORE_INSTANCES_PER_COMPONENT: u32 = 32;
+pub(crate) const CORE_INSTANCES_PER_COMPONENT: u32 = 32;
 
 /// Returns wasmtime's settings, with or without a memory pool.
 fn config(pool: Option<&EngineLimits>) -> Config {

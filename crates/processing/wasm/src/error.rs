@@ -23,6 +23,11 @@ pub enum Error {
         bytes: usize,
         max: usize,
     },
+    /// The nested instances of the component would take too much memory to compile.
+    #[error(
+        "the component expands to too many nested instances, or instantiates a component that it does not define. Compose it of fewer parts, or build it with `millstream function build`"
+    )]
+    TooManyInstances,
     /// The component has an import that is not allowed.
     #[error(
         "the component imports \"{import}\", which is not available to functions. They can import {allowed}"
@@ -165,6 +170,7 @@ impl Error {
         match self {
             Self::NotComponent { .. }
             | Self::TooLarge { .. }
+            | Self::TooManyInstances
             | Self::Import { .. }
             | Self::Export { .. }
             | Self::MemoryLimitTooHigh { .. }

@@ -13,6 +13,7 @@ mod compiled;
 mod cpu;
 mod engine;
 mod error;
+mod expansion;
 mod host;
 mod http;
 mod imports;
