@@ -4,13 +4,19 @@
 //! was deleted and recreated, or from another cluster.
 
 use crate::encoding::TOPIC_ID;
+use crate::parquet_limits::{self, DECODED_BYTES_MAX};
 use crate::settings::Format;
 use arrow::array::AsArray;
 use arrow::datatypes::{Int64Type, TimestampMillisecondType};
 use bytes::Bytes;
 use parquet::arrow::ProjectionMask;
 use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
+use parquet::errors::ParquetError;
 use std::collections::BTreeMap;
+
+const COLUMNS: [&str; 2] = ["_offset", "_timestamp"];
+/// Maximum number of rows of an object, whose offsets and timestamps are held in memory.
+const ROWS_MAX: usize = 1 << 26;
 
 /// The part of an object's records that distinguishes topics.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -76,9 +82,32 @@ impl Content {
     }
 }
 
+/// Checks the sizes that an object claims, because another program can have written it.
+fn open(object: &Bytes) -> Result<ParquetRecordBatchReaderBuilder<Bytes>, ParquetError> {
+    if let [ref front @ .., a, b, c, d, _, _, _, _] = object[..]
+        && let Some(start) = front
+            .len()
+            .checked_sub(u32::from_le_bytes([a, b, c, d]) as usize)
+    {
+        parquet_limits::check_footer(&front[start..])?;
+    }
+    let builder = ParquetRecordBatchReaderBuilder::try_new(object.clone())?;
+    let mask = ProjectionMask::columns(builder.parquet_schema(), COLUMNS);
+    let mut batch_rows = 1024_u64;
+    for group in builder.metadata().row_groups() {
+        let read = (0..group.num_columns()).filter(|at| mask.leaf_included(*at));
+        let chunks = read.map(|at| group.column(at));
+        let rows_max = parquet_limits::batch_rows_max(object, chunks, DECODED_BYTES_MAX)?;
+        let too_large = || ParquetError::General("its pages are too large".to_owned());
+        batch_rows = batch_rows.min(rows_max.ok_or_else(too_large)?);
+    }
+    Ok(builder
+        .with_projection(mask)
+        .with_batch_size(batch_rows as usize))
+}
+
 fn rows(object: Bytes) -> Result<Content, String> {
-    let builder =
-        ParquetRecordBatchReaderBuilder::try_new(object).map_err(|error| error.to_string())?;
+    let builder = open(&object).map_err(|error| error.to_string())?;
     let mut pairs = builder
         .metadata()
         .file_metadata()
@@ -88,11 +117,7 @@ fn rows(object: Bytes) -> Result<Content, String> {
     let topic_id = pairs
         .find(|pair| pair.key == TOPIC_ID)
         .and_then(|pair| pair.value.clone());
-    let mask = ProjectionMask::columns(builder.parquet_schema(), ["_offset", "_timestamp"]);
-    let reader = builder
-        .with_projection(mask)
-        .build()
-        .map_err(|error| error.to_string())?;
+    let reader = builder.build().map_err(|error| error.to_string())?;
     let mut rows = BTreeMap::new();
     for batch in reader {
         let batch = batch.map_err(|error| error.to_string())?;
@@ -106,6 +131,9 @@ fn rows(object: Bytes) -> Result<Content, String> {
             return Err("it has no columns _offset and _timestamp".to_owned());
         };
         rows.extend((0..offsets.len()).map(|at| (offsets.value(at), times.value(at))));
+        if rows.len() > ROWS_MAX {
+            return Err(format!("it has more than {ROWS_MAX} rows"));
+        }
     }
     Ok(Content::Rows(rows, topic_id))
 }

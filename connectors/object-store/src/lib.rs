@@ -18,6 +18,7 @@ mod destination;
 mod encoding;
 mod name;
 mod object;
+mod parquet_limits;
 mod settings;
 mod sink;
 mod source;

@@ -2,6 +2,7 @@
 
 use super::json::{self, Leaf};
 use super::open_object::{Decoder, Input, Step};
+use crate::parquet_limits::{self, DECODED_BYTES_MAX};
 use arrow::array::RecordBatch;
 use bytes::{Buf, Bytes};
 use millstream_connect::{ErrorPolicy, SourceFailure};
@@ -134,8 +135,15 @@ impl RowGroups {
             if self.window.get(range.clone()).is_none() {
                 return Ok(self.fetch(range));
             }
+            let limit = limit.max(DECODED_BYTES_MAX);
+            let rows_max = parquet_limits::batch_rows_max(&self.window, group.columns(), limit);
+            let Some(rows_max) = rows_max.map_err(damaged)? else {
+                return Err(format!(
+                    "a row and its pages can decode to more than {limit} bytes: write smaller pages and rows, or raise `row_group_bytes_max` above that"
+                ));
+            };
             let row_bytes = (group.total_byte_size().unsigned_abs() / (end - first)).max(1);
-            let rows = (BATCH_BYTES as u64 / row_bytes).clamp(1, DECODED_ROWS_MAX);
+            let rows = (BATCH_BYTES as u64 / row_bytes).clamp(1, DECODED_ROWS_MAX.min(rows_max));
             let mut builder =
                 ParquetRecordBatchReaderBuilder::new_with_metadata(self.window.clone(), footer)
                     .with_row_groups(vec![index])
@@ -241,6 +249,7 @@ impl Decoder for RowGroups {
 
 /// Ignores the Arrow schema in the footer, so that all writers give the same few types.
 fn parse_footer(bytes: &[u8]) -> Result<(ArrowReaderMetadata, Vec<Leaf>), ParquetError> {
+    parquet_limits::check_footer(bytes)?;
     let written = ParquetMetaDataReader::decode_metadata(bytes)?;
     let leaves = Leaf::all_of(written.file_metadata());
     let root = json::with_raw_times(&written.file_metadata().schema_descr().root_schema_ptr())?;
