@@ -31,7 +31,7 @@ pub(crate) fn check_footer(mut footer: &[u8]) -> Result<()> {
         thrift::FOOTER,
         &mut |place, numbers| match place {
             thrift::IN_SCHEMA => {
-                let [_, _, _, name_bytes, children] = numbers;
+                let [_, _, _, name_bytes, children, _] = numbers;
                 let mut path = name_bytes + size_of::<String>() as u64;
                 while groups.pop_if(|(left, _)| *left == 0).is_some() {}
                 if let Some((left, parent_path)) = groups.last_mut() {
@@ -64,7 +64,7 @@ pub(crate) fn batch_rows_max<'a>(
     let mut page_bytes = 0;
     let mut row_bytes = 1_u64;
     for chunk in chunks {
-        page_bytes += pages::held_bytes(object, chunk)?;
+        page_bytes += pages::held_bytes(object, chunk, limit)?;
         if page_bytes > limit {
             return Ok(None);
         }

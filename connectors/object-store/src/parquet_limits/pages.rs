@@ -2,12 +2,13 @@
 //! stand for a list with billions of values, or repeat a long value in every row.
 
 use super::{at_most, take, thrift, varint, zigzag};
-use parquet::basic::{Encoding, Type};
+use parquet::basic::{Compression, Encoding, Type};
 use parquet::column::page::Page;
-use parquet::errors::Result;
+use parquet::errors::{ParquetError, Result};
 use parquet::file::metadata::ColumnChunkMetaData;
 use parquet::file::reader::ChunkReader;
 use parquet::file::serialized_reader::SerializedPageReader;
+use std::io::{self, Read};
 use std::sync::Arc;
 
 /// Memory for a decoded number, or for the offset of a string, with its levels.
@@ -15,8 +16,12 @@ const VALUE_BYTES: u64 = 16;
 /// Numbers of `DELTA_LENGTH_BYTE_ARRAY` and `DELTA_BYTE_ARRAY`, whose lengths are decoded at once.
 const DELTA_STRINGS: [u64; 2] = [6, 7];
 
-/// Returns the memory for the dictionary and the largest page. Reads only the page headers.
-pub(super) fn held_bytes(object: &impl ChunkReader, chunk: &ColumnChunkMetaData) -> Result<u64> {
+/// Returns the memory for the dictionary and the largest page. Stops above `limit`.
+pub(super) fn held_bytes(
+    object: &impl ChunkReader,
+    chunk: &ColumnChunkMetaData,
+    limit: u64,
+) -> Result<u64> {
     let start = chunk
         .dictionary_page_offset()
         .unwrap_or(chunk.data_page_offset());
@@ -24,18 +29,23 @@ pub(super) fn held_bytes(object: &impl ChunkReader, chunk: &ColumnChunkMetaData)
     let mut rest = &content[..];
     let mut dictionaries = 0;
     let mut largest = 0_u64;
-    while !rest.is_empty() {
+    while !rest.is_empty() && largest.max(dictionaries) <= limit {
         let mut held = 0;
         let mut stored = 0;
+        let mut claimed = 0;
+        let mut level_bytes = 0;
         let mut is_dictionary = false;
         thrift::walk(&mut rest, thrift::PAGE_HEADER, &mut |place, numbers| {
+            if place == thrift::IN_DATA_V2 {
+                level_bytes = numbers[4] + numbers[5];
+            }
             match (place, numbers) {
                 (thrift::IN_DICTIONARY, [values, ..]) => {
                     is_dictionary = true;
                     held += values * VALUE_BYTES;
                 }
                 (thrift::IN_DATA, [values, encoding, ..])
-                | (thrift::IN_DATA_V2, [values, _, _, encoding, _])
+                | (thrift::IN_DATA_V2, [values, _, _, encoding, ..])
                     if DELTA_STRINGS.contains(&encoding) =>
                 {
                     held += values * VALUE_BYTES
@@ -43,12 +53,17 @@ pub(super) fn held_bytes(object: &impl ChunkReader, chunk: &ColumnChunkMetaData)
                 (&[], [_, plain, compressed, ..]) => {
                     held += plain.max(compressed);
                     stored = compressed;
+                    claimed = plain;
                 }
                 _ => {}
             }
             Ok(())
         })?;
-        take(&mut rest, stored)?;
+        let mut page = take(&mut rest, stored)?;
+        take(&mut page, level_bytes)?;
+        if held <= limit {
+            check_expansion(chunk.compression(), page, claimed)?;
+        }
         if is_dictionary {
             dictionaries += held;
         } else {
@@ -56,6 +71,22 @@ pub(super) fn held_bytes(object: &impl ChunkReader, chunk: &ColumnChunkMetaData)
         }
     }
     Ok(dictionaries + largest)
+}
+
+/// With three codecs, the library compares a page with its claimed size only after decompressing it.
+fn check_expansion(codec: Compression, page: &[u8], claimed: u64) -> Result<()> {
+    let reader: Box<dyn Read + '_> = match codec {
+        Compression::GZIP(_) => Box::new(flate2::bufread::MultiGzDecoder::new(page)),
+        Compression::BROTLI(_) => Box::new(brotli::Decompressor::new(page, 4096)),
+        Compression::LZ4 => Box::new(lz4_flex::frame::FrameDecoder::new(page)),
+        _ => return Ok(()),
+    };
+    // The library reports a damaged page, and knows the other forms of LZ4.
+    if io::copy(&mut reader.take(claimed + 1), &mut io::sink()).is_ok_and(|bytes| bytes > claimed) {
+        let message = format!("a page has more than the {claimed} bytes that it claims");
+        return Err(ParquetError::General(message));
+    }
+    Ok(())
 }
 
 /// Returns the memory per decoded row. Decompresses the pages, so check [`held_bytes`] first.

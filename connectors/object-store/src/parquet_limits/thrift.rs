@@ -63,9 +63,9 @@ pub(super) const IN_DATA: &[i16] = &[5];
 pub(super) const IN_DICTIONARY: &[i16] = &[7];
 pub(super) const IN_DATA_V2: &[i16] = &[8];
 
-/// Receives each struct at its end: the field ids that lead to it, and its first five fields. An
+/// Receives each struct at its end: the field ids that lead to it, and its first six fields. An
 /// integer is given as 32 bits without a sign, a string as its length, and everything else as 0.
-type Visit<'a> = dyn FnMut(&[i16], [u64; 5]) -> Result<()> + 'a;
+type Visit<'a> = dyn FnMut(&[i16], [u64; 6]) -> Result<()> + 'a;
 
 /// Advances `bytes` over one struct.
 pub(super) fn walk(bytes: &mut &[u8], fields: &[Shape], visit: &mut Visit<'_>) -> Result<()> {
@@ -81,7 +81,7 @@ struct Walk<'a, 'v> {
 impl Walk<'_, '_> {
     fn fields(&mut self, bytes: &mut &[u8], shapes: &[Shape]) -> Result<()> {
         at_most(self.place.len() as u64, DEPTH_MAX, "levels of metadata")?;
-        let mut numbers = [0; 5];
+        let mut numbers = [0; 6];
         let mut id = 0_i16;
         loop {
             let header = take(bytes, 1)?[0];
