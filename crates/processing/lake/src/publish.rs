@@ -240,12 +240,22 @@ impl Table {
         let Some(snapshot) = self.metadata().current_snapshot() else {
             return Ok(Vec::new());
         };
-        let content = self.catalog.get(snapshot.manifest_list()).await?;
+        let url = snapshot.manifest_list().to_owned();
+        let content = self.catalog.get(&url).await?;
+        let table = self.id.topic.to_string();
+        let parse = async move {
+            millstream_schema::check_avro_file(&content).map_err(|error| Error::Unsupported {
+                table,
+                problem: format!("its manifest list {url} can't be read ({error}); rewrite the table's manifests, or roll it back to an earlier snapshot"),
+            })?;
+            parse_list(&content)
+        };
+        let manifests = compute(&self.runtime, parse).await?;
         let unread = |manifest| Listed {
             manifest,
             entries: Vec::new().into(),
         };
-        Ok(parse_list(&content)?.into_iter().map(unread).collect())
+        Ok(manifests.into_iter().map(unread).collect())
     }
 
     fn summary(&self, change: &Change) -> Summary {

@@ -1,6 +1,7 @@
 //! Avro: parsed schemas with resolved names, conversion to columns, and decoding of the binary
 //! format.
 
+pub(crate) mod container;
 mod datum;
 mod default;
 mod default_check;

@@ -34,6 +34,7 @@ mod typegen;
 mod validator;
 pub mod wire;
 
+pub use avro::container::check_avro_file;
 pub use avro_encoder::{avro_schema, encode_avro};
 pub use cache::{SchemaCache, SubjectCheck};
 pub use comparison::Comparison;

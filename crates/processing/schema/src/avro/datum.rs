@@ -19,7 +19,7 @@ pub(crate) struct Datum<'a> {
     bytes: &'a [u8],
     at: usize,
     empty_items: usize,
-    visits: usize,
+    pub(super) visits: usize,
 }
 
 impl<'a> Datum<'a> {
