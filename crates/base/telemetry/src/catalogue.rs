@@ -102,7 +102,7 @@ catalogue! {
     GaugeDef EXPORTER_PARTITION_END = "kafka_topic_partition_current_offset", Count, ["topic", "partition"], "High watermark of a partition.";
     GaugeDef EXPORTER_PARTITION_START = "kafka_topic_partition_oldest_offset", Count, ["topic", "partition"], "Log start offset of a partition.";
     GaugeDef EXPORTER_TOPIC_PARTITIONS = "kafka_topic_partitions", Count, ["topic"], "Partitions of a topic.";
-    GaugeDef EXPORTER_BROKERS = "kafka_brokers", Count, [], "Registered brokers of the cluster.";
+    GaugeDef EXPORTER_BROKERS = "kafka_brokers", Count, [], "Brokers of the cluster that are alive.";
 
     GaugeDef SHARE_PARTITIONS = "millstream_share_partitions", Count, [], "Share partitions in memory. Unused ones are unloaded after a while.";
     CounterDef QUEUE_EXPIRED = "millstream_queue_expired_total", Count, ["queue"], "Messages that retention removed before a worker deleted them, counted at the next use of the queue. For unread messages it counts offsets, which can include transaction markers.";

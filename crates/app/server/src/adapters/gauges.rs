@@ -153,7 +153,7 @@ fn read_metadata(quorum: &Quorum, readings: &mut Readings) {
     let fenced = image.brokers().filter(|broker| broker.fenced).count();
     let of_controller = |value: usize| if is_active { value } else { 0 };
     for (gauge, value) in [
-        (&catalogue::EXPORTER_BROKERS, brokers),
+        (&catalogue::EXPORTER_BROKERS, brokers - fenced),
         (&catalogue::UNDER_REPLICATED, behind),
         (&catalogue::UNDER_MIN_ISR, below_min),
         (&catalogue::ACTIVE_BROKERS, of_controller(brokers - fenced)),
