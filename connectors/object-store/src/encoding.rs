@@ -179,7 +179,7 @@ impl Parquet {
         };
         let mut decoded = None;
         if let Some(decoder) = &mut self.decoder {
-            let columns = decoder.decode_where(&records.values, |at| fits(&rejected, at));
+            let columns = decoder.decode_records(records, |at| fits(&rejected, at));
             let columns =
                 columns.map_err(|error| OperatorError::new(error.kind(), error.to_string()))?;
             rejected.extend(

@@ -13,7 +13,7 @@ use utoipa::openapi::{
 };
 
 /// Descriptions of the path parameters.
-const PARAMETERS: [(&str, &str); 8] = [
+const PARAMETERS: [(&str, &str); 9] = [
     (
         "name",
         "Name of the topic, group, bus, queue, user, token, connector type, project or deployment.",
@@ -23,6 +23,7 @@ const PARAMETERS: [(&str, &str); 8] = [
         "Action: pause, resume, restart, restart-failed, rollback or reset.",
     ),
     ("id", "Schema id."),
+    ("guid", "GUID of the schema."),
     ("hash", "Hash of the component, as its upload returns it."),
     (
         "subject",

@@ -156,6 +156,8 @@ fn has_schema_ids(batch: &Batch) -> bool {
         // A number of eight bytes often starts with a zero too.
         let value = record.value.filter(|value| value.len() != 8);
         found |= value.is_some_and(|value| wire::split(value).id > Some(0));
+        let mut headers = record.headers;
+        found |= headers.any(|header| millstream_schema::IdHeader::guid_in(header).is_some());
     });
     found
 }

@@ -11,7 +11,7 @@ use millstream_metadata::{
 use millstream_operations::{Schemas, SchemasError};
 use millstream_record::{Batch, Limits};
 use millstream_runtime::Runtime;
-use millstream_schema::{Schema, SchemaLookup, SchemaType, wire};
+use millstream_schema::{Guid, IdHeader, Schema, SchemaLookup, SchemaType, wire};
 use millstream_task::Error;
 use millstream_types::ErrorKind;
 use parking_lot::Mutex;
@@ -74,6 +74,8 @@ struct Ids {
     conflicts: BTreeMap<i32, String>,
     /// Ids in the records of a topic that the source lacked since the last round.
     absent: BTreeSet<(String, i32)>,
+    /// GUIDs in records that a complete round has not brought.
+    absent_guids: BTreeSet<Guid>,
 }
 
 impl Mirror {
@@ -179,7 +181,9 @@ impl Mirror {
             .compute
             .run(async move { schema_ids(&batches) })
             .await;
-        let used = used.map_err(|lost| Error::new(ErrorKind::Unavailable, lost.to_string()))?;
+        let (used, guids) =
+            used.map_err(|lost| Error::new(ErrorKind::Unavailable, lost.to_string()))?;
+        self.import_guids(guids).await?;
         let unknown = self.ids.lock().unknown(topic, &used);
         for id in unknown {
             if self.has_seen(id) {
@@ -201,6 +205,24 @@ impl Mirror {
             }
             None => Ok(()),
         }
+    }
+
+    /// Reads all subjects if a GUID is new, because not every registry finds the subjects of one.
+    async fn import_guids(&self, mut guids: BTreeSet<Guid>) -> Result<(), Error> {
+        /// Beyond this number, new GUIDs wait for the regular rounds.
+        const ABSENT_GUIDS_MAX: usize = 256;
+        let is_new = |guid: &Guid| {
+            let ids = self.ids.lock();
+            ids.absent_guids.len() < ABSENT_GUIDS_MAX
+                && !ids.absent_guids.contains(guid)
+                && self.lookup.id_of_guid(*guid).is_none()
+        };
+        if guids.iter().any(is_new) {
+            self.round(true).await?;
+            guids.retain(is_new);
+            self.ids.lock().absent_guids.extend(guids);
+        }
+        Ok(())
     }
 
     fn has_seen(&self, id: i32) -> bool {
@@ -401,16 +423,18 @@ fn check_references(version: &Version, imported: &Imported) -> Result<(), String
     })
 }
 
-fn schema_ids(batches: &[Batch]) -> BTreeSet<i32> {
+fn schema_ids(batches: &[Batch]) -> (BTreeSet<i32>, BTreeSet<Guid>) {
     let mut ids = BTreeSet::new();
+    let mut guids = BTreeSet::new();
     for batch in batches {
         // Readers report records that can't be parsed.
         let _ = batch.for_each_record(&Limits::default(), |record| {
             let parts = [record.key, record.value].into_iter().flatten();
             ids.extend(parts.filter_map(|part| wire::split(part).id.filter(|id| *id > 0)));
+            guids.extend(record.headers.filter_map(IdHeader::guid_in));
         });
     }
-    ids
+    (ids, guids)
 }
 
 /// Separates the reason of a refusal from an error after which the round must be repeated.

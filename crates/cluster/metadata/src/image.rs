@@ -66,6 +66,7 @@ pub struct Image {
     subjects: Map<Arc<str>, Arc<Subject>>,
     schemas: Map<i32, Arc<Schema>>,
     schema_ids: Map<Arc<Schema>, i32>,
+    schema_guids: Map<i32, Uuid>,
     schema_id: i32,
     /// Modes by subject; `None` has the global mode.
     schema_modes: Map<Option<String>, Mode>,
@@ -104,6 +105,7 @@ impl Default for Image {
             subjects: Map::default(),
             schemas: Map::default(),
             schema_ids: Map::default(),
+            schema_guids: Map::default(),
             schema_id: 0,
             schema_modes: Map::default(),
             linked_subjects: Map::default(),
@@ -589,6 +591,13 @@ impl Image {
     #[must_use]
     pub fn schema_id_of(&self, schema: &Schema) -> Option<i32> {
         self.schema_ids.get(schema).copied()
+    }
+
+    /// Lowest id of a schema with this [GUID](Schema::guid).
+    #[must_use]
+    pub fn schema_id_of_guid(&self, guid: [u8; 16]) -> Option<i32> {
+        let mut all = self.schema_guids.iter();
+        all.find_map(|(id, known)| (*known.as_bytes() == guid).then_some(*id))
     }
 
     /// Last assigned schema id, or 0.

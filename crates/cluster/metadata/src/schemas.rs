@@ -4,6 +4,7 @@
 //! checked against. If another version was registered meanwhile, the registration fails, so no
 //! version skips the check.
 
+mod guid;
 mod import;
 
 pub use self::import::{Import, Mode, SetMode, import, mode, set_mode};

@@ -5,7 +5,7 @@ use crate::values::Codec;
 use crate::{Error, FunctionSpec, HttpClient, Input, Ports, Session};
 use millstream_record::Columns;
 use millstream_runtime::Clock;
-use millstream_schema::{Schema, Validator, value_subject};
+use millstream_schema::{IdHeader, Registry, Schema, Validator, value_subject};
 use millstream_secret::{self as secret, Secrets};
 use millstream_task::{FunctionUse, OperatorError};
 use millstream_types::{ErrorKind, PartitionIndex, TopicPartition};
@@ -29,6 +29,7 @@ pub struct Caller {
     secrets: Secrets,
     /// Schemas for `check_input_schema`, by topic.
     validators: BTreeMap<String, Validator>,
+    registry: Arc<dyn Registry>,
     /// Set for a function with decoded values.
     pub(crate) codec: Option<Codec>,
     http: Option<Arc<HttpClient>>,
@@ -88,6 +89,7 @@ impl Caller {
             pool: Pool::new(ports, compiled, config, secrets.clone(), http.is_some()),
             secrets,
             validators,
+            registry: ports.schemas.clone(),
             codec: Codec::open(&ports.schemas, function, spec, used_for)?,
             http,
             records_max: AtomicUsize::new(records_max),
@@ -136,9 +138,10 @@ impl Caller {
         let Some(validator) = self.validators.get(topic) else {
             return Ok(Input::raw(records));
         };
-        Ok(Input::convert(records, |value, to| {
+        let values = IdHeader::Value.prefixed(records, &*self.registry);
+        Ok(Input::convert(records, values, |at, value, to| {
             validator.check(value).map_err(|error| error.to_string())?;
-            to.extend_from_slice(value);
+            to.extend_from_slice(records.values.get(at).unwrap_or_default());
             Ok(())
         }))
     }

@@ -1,10 +1,13 @@
 //! Records as a guest gets them, and the way back to the records that were read.
 
 use millstream_record::{BinaryColumn, Columns, Failure, Outcome};
+use std::borrow::Cow;
 
 /// Records that are ready for a guest.
 pub struct Input<'a> {
     originals: &'a Columns,
+    /// Values of the originals, with the prefixes that their headers stand for.
+    prefixed: Cow<'a, BinaryColumn>,
     converted: Option<Converted>,
 }
 
@@ -22,14 +25,17 @@ impl<'a> Input<'a> {
     pub fn raw(originals: &'a Columns) -> Self {
         Self {
             originals,
+            prefixed: Cow::Borrowed(&originals.values),
             converted: None,
         }
     }
 
-    /// Replaces each value by what `convert` writes. An error fails the record.
+    /// Replaces each value by what `convert` writes, given its index and its prefixed form. An
+    /// error fails the record.
     pub(crate) fn convert(
         originals: &'a Columns,
-        mut convert: impl FnMut(&[u8], &mut Vec<u8>) -> Result<(), String>,
+        prefixed: Cow<'a, BinaryColumn>,
+        mut convert: impl FnMut(usize, &[u8], &mut Vec<u8>) -> Result<(), String>,
     ) -> Self {
         let mut records = Columns {
             values: BinaryColumn::with_capacity(originals.len(), originals.values.data().len() * 2),
@@ -38,13 +44,13 @@ impl<'a> Input<'a> {
         let mut places = Vec::with_capacity(originals.len());
         let mut failures = Vec::new();
         let mut buffer = Vec::new();
-        for (input, value) in (0_u32..).zip(originals.values.iter()) {
+        for (input, value) in (0_u32..).zip(prefixed.iter()) {
+            let at = input as usize;
             buffer.clear();
-            if let Some(Err(message)) = value.map(|value| convert(value, &mut buffer)) {
+            if let Some(Err(message)) = value.map(|value| convert(at, value, &mut buffer)) {
                 failures.push(Failure { input, message });
                 continue;
             }
-            let at = input as usize;
             records.offsets.push(originals.offsets[at]);
             records.timestamps.push(originals.timestamps[at]);
             records.keys.push(originals.keys.get(at));
@@ -54,6 +60,7 @@ impl<'a> Input<'a> {
         }
         Self {
             originals,
+            prefixed,
             converted: Some(Converted {
                 records,
                 places,
@@ -81,7 +88,7 @@ impl<'a> Input<'a> {
     /// Returns the value of one of [`Self::records`] as it was read, and as the guest gets it.
     #[must_use]
     pub fn values(&self, index: u32) -> Option<(&[u8], &[u8])> {
-        let original = self.originals.values.get(self.place(index) as usize);
+        let original = self.prefixed.get(self.place(index) as usize);
         original.zip(self.records().values.get(index as usize))
     }
 

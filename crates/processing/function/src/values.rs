@@ -9,7 +9,7 @@ use crate::{Error, FunctionSpec, Input, Values};
 use batch::Batch;
 use millstream_record::{BinaryColumn, Columns, Failure, Outcome, Output};
 use millstream_schema::{
-    Error as SchemaError, JsonForm, Registry, SchemaCache, Validator, value_subject, wire,
+    Error as SchemaError, IdHeader, JsonForm, Registry, SchemaCache, Validator, value_subject, wire,
 };
 use millstream_task::{FunctionUse, OperatorError};
 use millstream_types::ErrorKind;
@@ -108,8 +108,8 @@ impl Codec {
         validator: Option<&Validator>,
     ) -> Result<Input<'a>, OperatorError> {
         let mut batch = Batch::new(self, topic);
-        let lacks_schema = records
-            .values
+        let mut values = IdHeader::Value.prefixed(records, self.cache.lookup());
+        let lacks_schema = values
             .iter()
             .flatten()
             .any(|value| batch.lacks_schema(value));
@@ -118,9 +118,10 @@ impl Codec {
             let caught_up = self.registry.catch_up().await;
             caught_up.map_err(|error| self.failure(&error))?;
             batch = Batch::new(self, topic);
+            values = IdHeader::Value.prefixed(records, self.cache.lookup());
         }
         let mut bytes = 0;
-        let input = Input::convert(records, |value, to| {
+        let input = Input::convert(records, values, |_, value, to| {
             if bytes <= DECODED_BYTES_MAX {
                 let checked = validator.map_or(Ok(()), |validator| validator.check(value));
                 checked.map_err(|error| error.to_string())?;
@@ -177,6 +178,7 @@ impl Codec {
             if !self.is_preview {
                 output.records.values = values;
             }
+            IdHeader::Value.reconcile(&mut output.records, self.cache.lookup());
         }
         let first = failed.values().next().cloned();
         if first.is_some() {

@@ -31,6 +31,11 @@ impl SchemaCache {
         }
     }
 
+    #[must_use]
+    pub fn lookup(&self) -> &dyn SchemaLookup {
+        self.lookup.as_ref()
+    }
+
     /// Returns the schema with an id.
     ///
     /// # Errors

@@ -6,11 +6,11 @@ use crate::json::decode::{Plan as JsonPlan, Value as JsonValue};
 use crate::json::scan::Cursor;
 use crate::mismatch::{DecodeResult, Mismatch};
 use crate::schema::{Body, Schema};
-use crate::{Error, SchemaLookup, SchemaType, TableSchema, wire};
+use crate::{Error, IdHeader, SchemaLookup, SchemaType, TableSchema, wire};
 use crate::{avro, protobuf};
 use arrow::array::{RecordBatch, RecordBatchOptions};
 use arrow::datatypes::{FieldRef, Schema as ArrowSchema, SchemaRef};
-use millstream_record::BinaryColumn;
+use millstream_record::{BinaryColumn, Columns};
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -58,6 +58,7 @@ pub enum FormerValues {
 /// stored. A null value (a tombstone) is a row with only nulls.
 pub struct Decoder {
     table: Arc<TableSchema>,
+    lookup: Arc<dyn SchemaLookup>,
     projection: Vec<usize>,
     arrow: SchemaRef,
     columns: Vec<Column>,
@@ -115,7 +116,7 @@ impl Decoder {
                 Reader::JsonValue(JsonValue::new(&table.fields()[0].shape))
             }
             Body::Avro(own) => Reader::Avro(Writers {
-                lookup,
+                lookup: lookup.clone(),
                 own: Arc::new(avro::Plan::new(
                     Arc::new(own.nodes.clone()),
                     &own.nodes,
@@ -132,6 +133,7 @@ impl Decoder {
             reader,
             protobuf,
             table,
+            lookup,
         }
     }
 
@@ -154,6 +156,19 @@ impl Decoder {
     /// Fails only if Arrow rejects the columns, which would be a bug.
     pub fn decode(&mut self, values: &BinaryColumn) -> Result<Decoded, Error> {
         self.decode_where(values, |_| true)
+    }
+
+    /// Like [`Self::decode_where`], for records, whose headers can name their schemas.
+    ///
+    /// # Errors
+    /// The errors of [`Self::decode`].
+    pub fn decode_records(
+        &mut self,
+        records: &Columns,
+        wanted: impl Fn(usize) -> bool,
+    ) -> Result<Decoded, Error> {
+        let values = IdHeader::Value.prefixed(records, self.lookup.as_ref());
+        self.decode_where(&values, wanted)
     }
 
     /// Decodes the values whose index `wanted` accepts, and ignores the others.
@@ -284,7 +299,8 @@ impl Writers {
         match known {
             Some(plan) => Ok((plan.clone(), framed.payload)),
             None => Err(Mismatch::new(format!(
-                "its schema id {id} is not that of a registered Avro schema"
+                "its schema id {} is not that of a registered Avro schema",
+                wire::shown(id)
             ))),
         }
     }

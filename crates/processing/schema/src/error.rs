@@ -55,7 +55,7 @@ pub enum Error {
     },
     /// The prefix of a value names no schema.
     #[error(
-        "the value names schema {id}, which the registry does not have; use this cluster's registry in the producer, or copy the other one with `millstream schema import`"
+        "the value names schema {}, which the registry does not have; use this cluster's registry in the producer, or copy the other one with `millstream schema import`", crate::wire::shown(*id)
     )]
     UnknownId { id: i32 },
     /// The prefix of a value names a schema of another subject.

@@ -1,6 +1,6 @@
 //! Registered schemas and the interface for looking them up.
 
-use crate::Error;
+use crate::{Error, Guid};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
@@ -95,6 +95,11 @@ pub trait SchemaLookup: Send + Sync + 'static {
 
     /// Returns the schema with this id.
     fn by_id(&self, id: i32) -> Option<Registered>;
+
+    /// Returns the id of the schema with this GUID. Only the registry of a cluster has GUIDs.
+    fn id_of_guid(&self, _guid: Guid) -> Option<i32> {
+        None
+    }
 
     /// Returns a version of a subject, for resolving a reference.
     fn by_version(&self, subject: &str, version: i32) -> Option<Registered>;

@@ -3,7 +3,7 @@
 use crate::Error;
 use crate::layout::typed_key::KeyDecoder;
 use crate::layout::{Layout, Part, Rows, header_fields, header_item, restore};
-use crate::{BadRow, Decoder, SchemaLookup, UTC};
+use crate::{BadRow, Decoder, IdHeader, SchemaLookup, UTC};
 use arrow::array::{
     ArrayRef, BooleanArray, Int32Array, Int64Array, ListArray, RecordBatch, RecordBatchOptions,
     StringArray, StringBuilder, StructArray, TimestampMillisecondArray,
@@ -118,7 +118,7 @@ impl RowBuilder {
         let within = |index: usize| is_in_scope(records.offsets[index], records.timestamps[index]);
         let (values, selection, bad) = match &mut self.decoder {
             Some(decoder) => {
-                let decoded = decoder.decode_where(&records.values, within)?;
+                let decoded = decoder.decode_records(records, within)?;
                 (Some(decoded.batch), decoded.rows, decoded.bad)
             }
             None => {
@@ -200,7 +200,8 @@ impl RowBuilder {
                 )),
                 Part::TypedKey => match &self.keys {
                     Some(decoder) => {
-                        decoder.decode(&records.keys, selected_indexes(selection, count))?
+                        let keys = IdHeader::Key.prefixed(records, decoder.schemas.as_ref());
+                        decoder.decode(&keys, selected_indexes(selection, count))?
                     }
                     None => {
                         return Err(Error::Columns {

@@ -8,6 +8,17 @@
 /// Size of the prefix.
 pub const PREFIX_BYTES: usize = 5;
 const MAGIC: u8 = 0;
+/// Id that stands for a GUID in a header that the registry does not have.
+pub(crate) const UNKNOWN_GUID: i32 = i32::MIN;
+
+/// Returns an id as an error shows it.
+#[must_use]
+pub fn shown(id: i32) -> String {
+    match id {
+        UNKNOWN_GUID => "(a GUID in a header)".to_owned(),
+        id => id.to_string(),
+    }
+}
 
 /// Value with its writer's schema id, if known.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

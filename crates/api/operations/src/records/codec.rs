@@ -2,7 +2,9 @@
 
 use super::content::{RequestContent, ResponseContent, compact};
 use millstream_record::Columns;
-use millstream_schema::{JsonForm, Schema, SchemaLookup, SchemaType, value_subject, wire};
+use millstream_schema::{
+    IdHeader, JsonForm, Schema, SchemaLookup, SchemaType, value_subject, wire,
+};
 use millstream_task::Error;
 use millstream_types::ErrorKind;
 use serde::{Deserialize, Serialize};
@@ -68,46 +70,46 @@ impl Decoder {
             .get(index)
             .map(|(name, value)| (name, ResponseContent::Exact(value)))
             .collect();
-        let key = self.key(records.keys.get(index));
-        let value = self.value(records.values.get(index));
+        let key = self.key(records, index);
+        let value = self.value(records, index);
         json!({"key": key, "value": value, "headers": headers})
     }
 
-    /// Returns a key as JSON if it has a schema, and otherwise as it is stored.
-    pub fn readable_key<'a>(&mut self, key: &'a [u8]) -> Cow<'a, [u8]> {
-        self.form_of_key(key).map_or(key.into(), |form| form.json)
+    /// Returns a key or value as JSON if it has a schema, and otherwise as it is stored.
+    pub fn readable<'a>(
+        &mut self,
+        part: IdHeader,
+        records: &'a Columns,
+        at: usize,
+    ) -> Option<Cow<'a, [u8]>> {
+        let prefixed = part.prefixed_at(records, at, self.lookup.as_ref())?;
+        Some(match self.form_of(part, &prefixed) {
+            Some(form) => Cow::Owned(form.json.into_owned()),
+            None => Cow::Borrowed(part.column(records).get(at)?),
+        })
     }
 
-    /// Like [`Self::readable_key`], for a value.
-    pub fn readable_value<'a>(&mut self, value: &'a [u8]) -> Cow<'a, [u8]> {
-        self.form_of_value(value)
-            .map_or(value.into(), |form| form.json)
+    pub(super) fn key<'a>(&mut self, records: &'a Columns, at: usize) -> ResponseContent<'a> {
+        self.decode_content(IdHeader::Key, records, at)
     }
 
-    /// Decodes a key. Only keys with the registry's prefix have a schema.
-    pub(super) fn key<'a>(&mut self, key: Option<&'a [u8]>) -> ResponseContent<'a> {
-        self.decode_content(key, None)
-    }
-
-    pub(super) fn value<'a>(&mut self, value: Option<&'a [u8]>) -> ResponseContent<'a> {
-        self.decode_content(value, self.topic_schema.clone())
+    pub(super) fn value<'a>(&mut self, records: &'a Columns, at: usize) -> ResponseContent<'a> {
+        self.decode_content(IdHeader::Value, records, at)
     }
 
     fn decode_content<'a>(
         &mut self,
-        stored: Option<&'a [u8]>,
-        topic_schema: Option<Arc<JsonForm>>,
+        part: IdHeader,
+        records: &'a Columns,
+        at: usize,
     ) -> ResponseContent<'a> {
-        let (Some(bytes), true) = (stored, self.decode != Decode::None) else {
+        let stored = part.column(records).get(at);
+        if self.decode == Decode::None {
             return ResponseContent::Exact(stored);
-        };
-        let decoded = self.form_of(bytes, topic_schema).map(|form| form.json);
-        let text = match decoded
-            .as_deref()
-            .map_or(std::str::from_utf8(bytes), std::str::from_utf8)
-        {
-            Ok(text) => text.to_owned(),
-            Err(_) => return ResponseContent::Exact(stored),
+        }
+        let readable = self.readable(part, records, at);
+        let Some(Ok(text)) = readable.map(|bytes| String::from_utf8(bytes.into_owned())) else {
+            return ResponseContent::Exact(stored);
         };
         if self.decode == Decode::Json && text.trim_start().starts_with(['{', '[']) {
             let line = String::from_utf8(compact(&text))
@@ -123,20 +125,16 @@ impl Decoder {
         ResponseContent::Text(text)
     }
 
-    pub(super) fn form_of_key<'a>(&mut self, key: &'a [u8]) -> Option<StoredForm<'a>> {
-        self.form_of(key, None)
-    }
-
-    pub(super) fn form_of_value<'a>(&mut self, value: &'a [u8]) -> Option<StoredForm<'a>> {
-        self.form_of(value, self.topic_schema.clone())
-    }
-
-    /// Decodes bytes with the schema that their prefix names, or else with that of the topic.
-    fn form_of<'a>(
+    /// Decodes bytes with the schema that their prefix names, or a value with that of the topic.
+    pub(super) fn form_of<'a>(
         &mut self,
+        part: IdHeader,
         bytes: &'a [u8],
-        topic_schema: Option<Arc<JsonForm>>,
     ) -> Option<StoredForm<'a>> {
+        let topic_schema = self
+            .topic_schema
+            .clone()
+            .filter(|_| part == IdHeader::Value);
         let decode = |schema: Arc<JsonForm>, framed: wire::Framed<'a>| {
             let json = match framed.id {
                 Some(_) => schema.decode(framed.payload),

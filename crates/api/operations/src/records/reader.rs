@@ -251,8 +251,8 @@ fn write_line(
         partition: cursor.partition.partition.0,
         offset: records.offsets[index],
         timestamp: records.timestamps[index],
-        key: decoder.key(records.keys.get(index)),
-        value: decoder.value(records.values.get(index)),
+        key: decoder.key(records, index),
+        value: decoder.value(records, index),
         headers: records
             .headers
             .get(index)

@@ -84,8 +84,8 @@ impl Needle {
                 || self.is_in(&format!("{name}={text}"))
                 || self.is_in_content(&ResponseContent::Exact(value))
         };
-        self.is_in_content(&decoder.value(records.values.get(at)))
-            || self.is_in_content(&decoder.key(records.keys.get(at)))
+        self.is_in_content(&decoder.value(records, at))
+            || self.is_in_content(&decoder.key(records, at))
             || records.headers.get(at).any(is_in_header)
     }
 

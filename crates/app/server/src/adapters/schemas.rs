@@ -54,6 +54,10 @@ impl SchemaLookup for QuorumSchemas {
         registered(&image, subject, version, state.id)
     }
 
+    fn id_of_guid(&self, guid: millstream_schema::Guid) -> Option<i32> {
+        self.0.image().schema_id_of_guid(guid)
+    }
+
     fn by_id(&self, id: i32) -> Option<Registered> {
         let image = self.0.image();
         image.schema(id)?;

@@ -459,6 +459,7 @@ impl Image {
             None => Arc::new(content),
         };
         self.schemas.insert(record.id, schema.clone());
+        self.schema_guids.insert(record.id, schema.guid());
         let lowest = self
             .schema_id_of(&schema)
             .map_or(record.id, |id| id.min(record.id));
@@ -530,6 +531,7 @@ impl Image {
             .any(|version| version.id == id);
         if !used && let Some(schema) = self.schemas.remove(&id) {
             self.schema_ids.remove(&schema);
+            self.schema_guids.remove(&id);
             let equal = self.schemas.iter().filter(|(_, other)| **other == schema);
             if let Some(lowest) = equal.map(|(id, _)| *id).min() {
                 self.schema_ids.insert(schema, lowest);

@@ -4,7 +4,9 @@ use super::members::{is_json, members};
 use super::{Changes, Entry, KEY, OPERATION_HEADER, RecordSchema, SNAPSHOT_HEADER};
 use crate::Failure;
 use millstream_record::Columns;
-use millstream_schema::{Registered, SchemaLookup, TableSchema, key_subject, value_subject, wire};
+use millstream_schema::{
+    IdHeader, Registered, SchemaLookup, TableSchema, key_subject, value_subject, wire,
+};
 use std::borrow::Cow;
 use std::collections::HashMap;
 use std::ops::Range;
@@ -14,6 +16,8 @@ use std::sync::Arc;
 const SCHEMAS_MAX: usize = 64;
 
 type Parsed = Result<Arc<RecordSchema>, String>;
+/// A key or value as it is stored, and with the prefix that its header stands for.
+type Encoded<'a, 'p> = (&'a [u8], &'p [u8]);
 
 /// A record whose key and value are JSON text.
 pub struct Record<'a> {
@@ -95,7 +99,11 @@ impl Reader {
         self.keys.refresh();
         let mut records = Vec::with_capacity(input.len());
         let headers = &input.headers;
-        for (input, (key, value)) in (0..).zip(input.keys.iter().zip(input.values.iter())) {
+        let keys = IdHeader::Key.prefixed(input, self.keys.registry.as_ref());
+        let values = IdHeader::Value.prefixed(input, self.values.registry.as_ref());
+        for (input, (key, value)) in (0_u32..).zip(input.keys.iter().zip(input.values.iter())) {
+            let key = key.zip(keys.get(input as usize));
+            let value = value.zip(values.get(input as usize));
             let header = |name: &str| headers.get(input as usize).find(|it| it.0 == name);
             let operation = header(OPERATION_HEADER).and_then(|it| it.1);
             let mut record = Record {
@@ -124,7 +132,7 @@ impl Reader {
         records
     }
 
-    fn key<'a>(&mut self, key: &'a [u8]) -> Part<'a> {
+    fn key<'a>(&mut self, key: Encoded<'a, '_>) -> Part<'a> {
         let is_typed = |part: &Part<'_>| match &part.schema {
             Some(schema) => schema.is_object || is_json(part.row()),
             None => part.row().starts_with(b"{") && is_json(part.row()),
@@ -132,11 +140,15 @@ impl Reader {
         let typed = self.keys.decode(key).ok().filter(is_typed);
         typed.unwrap_or_else(|| Part {
             is_plain: true,
-            ..Part::new(Cow::Borrowed(key), None)
+            ..Part::new(Cow::Borrowed(key.0), None)
         })
     }
 
-    fn read_value<'a>(&mut self, value: &'a [u8], record: &mut Record<'a>) -> Result<(), String> {
+    fn read_value<'a>(
+        &mut self,
+        value: Encoded<'a, '_>,
+        record: &mut Record<'a>,
+    ) -> Result<(), String> {
         let mut part = self.values.decode(value)?;
         let may_be_envelope = match &part.schema {
             Some(schema) => schema.is_envelope,
@@ -188,7 +200,18 @@ impl Subject {
         self.latest = latest.map(|registered| self.parsed(&registered));
     }
 
-    fn decode<'a>(&mut self, bytes: &'a [u8]) -> Result<Part<'a>, String> {
+    fn decode<'a>(&mut self, (stored, prefixed): Encoded<'a, '_>) -> Result<Part<'a>, String> {
+        if stored.len() == prefixed.len() {
+            return self.decode_prefixed(stored);
+        }
+        let part = self.decode_prefixed(prefixed)?;
+        Ok(Part {
+            row: part.row,
+            ..Part::new(Cow::Owned(part.text.into_owned()), part.schema)
+        })
+    }
+
+    fn decode_prefixed<'a>(&mut self, bytes: &'a [u8]) -> Result<Part<'a>, String> {
         let framed = wire::split(bytes);
         let (schema, payload) = match framed.id.and_then(|id| self.with_id(id)) {
             Some(schema) => (Some(schema?), framed.payload),
@@ -204,7 +227,10 @@ impl Subject {
         };
         if std::str::from_utf8(&text).is_err() {
             return Err(match framed.id {
-                Some(id) => format!("it is not JSON, and the registry has no binary schema {id}"),
+                Some(id) => format!(
+                    "it is not JSON, and the registry has no binary schema {}",
+                    wire::shown(id)
+                ),
                 None => "it is not JSON, and the topic has no Avro or Protobuf schema".to_owned(),
             });
         }

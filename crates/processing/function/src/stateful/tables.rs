@@ -4,8 +4,10 @@ use super::keys::table_key;
 use super::{KeyState, TABLE};
 use crate::Ports;
 use millstream_local_copy::prefix_end;
-use millstream_record::{BinaryColumn, Columns, Failure};
-use millstream_schema::{JsonForm, Registry, SchemaCache, key_subject, value_subject, wire};
+use millstream_record::{Columns, Failure};
+use millstream_schema::{
+    IdHeader, JsonForm, Registry, SchemaCache, key_subject, value_subject, wire,
+};
 use millstream_task::keyed::{Disk, Store};
 use millstream_task::{Error, Rejection, StateSink};
 use millstream_telemetry::{Counter, catalogue};
@@ -140,15 +142,16 @@ impl Tables {
         topic: &str,
         records: &Columns,
     ) -> Result<Vec<Row>, Rejection> {
-        let lacks_schema = |subject: String, column: &BinaryColumn| {
+        let lacks_schema = |subject: String, header: IdHeader| {
+            let column = header.prefixed(records, self.schemas.lookup());
             let ids = column.iter().filter_map(|bytes| wire::split(bytes?).id);
             let known = registry.version_ids(&subject);
             BTreeSet::from_iter(ids)
                 .iter()
                 .any(|id| known.iter().all(|(_, known)| known != id))
         };
-        if lacks_schema(key_subject(topic), &records.keys)
-            || lacks_schema(value_subject(topic), &records.values)
+        if lacks_schema(key_subject(topic), IdHeader::Key)
+            || lacks_schema(value_subject(topic), IdHeader::Value)
         {
             // A record can reach this node before the registration of its schema.
             let caught_up = registry.catch_up().await;
@@ -258,23 +261,27 @@ fn rows(
     let mut keys = decoder(key_subject(topic));
     let mut values = decoder(value_subject(topic));
     let mut rows = HashMap::new();
-    let mut add = |key: &[u8], value: Option<&[u8]>| -> Result<(), String> {
+    let mut add = |(key, stored): (&[u8], &[u8]), value: Option<&[u8]>| -> Result<(), String> {
+        // A function passes the key of its record without the header that names its schema.
+        let alias = (key != stored).then(|| table_key(stored).into_owned());
         let key = table_key(&keys.decode(key)?).into_owned();
         let value = value
             .map(|value| values.decode(value))
             .transpose()?
             .map(Cow::into_owned);
-        rows.insert(
-            key,
-            KeyState {
-                value,
-                ..KeyState::default()
-            },
-        );
+        let row = |value| KeyState {
+            value,
+            ..KeyState::default()
+        };
+        rows.extend(alias.map(|alias| (alias, row(value.clone()))));
+        rows.insert(key, row(value));
         Ok(())
     };
     let mut failures = Vec::new();
-    for (input, (key, value)) in (0..).zip(records.keys.iter().zip(records.values.iter())) {
+    let [all_keys, all_values] =
+        [IdHeader::Key, IdHeader::Value].map(|header| header.prefixed(records, schemas.lookup()));
+    for (input, (key, value)) in (0_u32..).zip(all_keys.iter().zip(all_values.iter())) {
+        let key = key.zip(records.keys.get(input as usize));
         if let Some(Err(message)) = key.map(|key| add(key, value)) {
             failures.push(Failure { input, message });
         }

@@ -58,7 +58,7 @@ impl Pass {
             builder: RowBuilder::new(&layout, &columns, ports.schemas.clone()),
             encoder,
             keys: decoding.is_upsert.then(keys),
-            sample: Sample::new(&layout),
+            sample: Sample::new(&layout, ports.schemas.clone()),
             tally: Tally::default(),
         }
     }

@@ -2,7 +2,9 @@
 
 use millstream_record::Columns;
 use millstream_schema::layout::Layout;
-use millstream_schema::{BadRow, FieldShape, SchemaType, Shape, TableSchema, wire};
+use millstream_schema::{
+    BadRow, FieldShape, IdHeader, SchemaLookup, SchemaType, Shape, TableSchema, wire,
+};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,6 +17,7 @@ const STRIDE: usize = 101;
 
 pub(super) struct Sample {
     table: Arc<TableSchema>,
+    schemas: Arc<dyn SchemaLookup>,
     checked_bytes: usize,
     pub names: BTreeSet<String>,
 }
@@ -22,11 +25,12 @@ pub(super) struct Sample {
 impl Sample {
     /// Returns `None` unless the topic's records can have more fields than its schema. A database
     /// source registers a column before it writes it.
-    pub fn new(layout: &Layout) -> Option<Self> {
+    pub fn new(layout: &Layout, schemas: Arc<dyn SchemaLookup>) -> Option<Self> {
         let table = layout.values.clone()?;
         let is_open = table.schema_type() == SchemaType::Json && layout.former_values.is_none();
         (is_open && table.is_record()).then(|| Self {
             table,
+            schemas,
             checked_bytes: 0,
             names: BTreeSet::new(),
         })
@@ -34,6 +38,7 @@ impl Sample {
 
     /// Checks some of the records that are not among `bad`, which ascend.
     pub fn add(&mut self, records: &Columns, bad: &[BadRow]) {
+        let values = IdHeader::Value.prefixed(records, self.schemas.as_ref());
         for index in 0..records.len() {
             let is_due = self.checked_bytes < FIRST_BYTES
                 || (records.len() - 1 - index).is_multiple_of(STRIDE);
@@ -41,7 +46,7 @@ impl Sample {
             if !is_due || bad.binary_search_by_key(&index, place).is_ok() {
                 continue;
             }
-            let value = wire::split(records.values.get(index).unwrap_or_default());
+            let value = wire::split(values.get(index).unwrap_or_default());
             // A record of an older version can have a field that was removed on purpose.
             if value.id.is_some_and(|id| id != self.table.id()) {
                 continue;

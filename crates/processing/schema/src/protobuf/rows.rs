@@ -46,7 +46,8 @@ impl Rows {
             None if id == self.table_id => &self.table,
             _ => {
                 return Err(Mismatch::new(format!(
-                    "its schema id {id} is not that of a registered Protobuf schema"
+                    "its schema id {} is not that of a registered Protobuf schema",
+                    wire::shown(id)
                 )));
             }
         };

@@ -16,7 +16,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use millstream_record::Columns;
 use millstream_schema::{
-    Comparison, Encoder, FieldShape, JSON_TEXT, JsonForm, SchemaLookup, SchemaType, UTC,
+    Comparison, Encoder, FieldShape, IdHeader, JSON_TEXT, JsonForm, SchemaLookup, SchemaType, UTC,
     json_schema_with_required, value_subject, wire,
 };
 use millstream_sql_dialect::{
@@ -209,6 +209,12 @@ impl RecordWriter {
                 .iter()
                 .map(|(name, value)| (*name, value.as_deref()));
             let key = self.key(&parts.fields, row)?;
+            // A copied header names the schema of the bytes that it came with.
+            let stale = [
+                key.is_some().then_some(IdHeader::Key.name()),
+                encoded.is_some().then_some(IdHeader::Value.name()),
+            ];
+            let headers = headers.filter(|(name, _)| !stale.contains(&Some(*name)));
             let key = key.as_deref().or_else(|| bytes(parts.key.as_ref(), row));
             records.push(time, key, value, headers);
         }

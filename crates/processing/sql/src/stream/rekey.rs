@@ -5,7 +5,7 @@ use arrow::array::{AsArray, RecordBatch};
 use arrow::compute::cast;
 use arrow::datatypes::DataType;
 use millstream_record::{BinaryColumn, Columns};
-use millstream_schema::Encoder;
+use millstream_schema::{Encoder, IdHeader};
 use millstream_task::Output;
 
 /// Returns the new key of each row, or `None` without `PARTITION BY`. One column becomes its text,
@@ -74,6 +74,10 @@ pub(crate) fn output(
             );
             output.inputs.push(*source);
         }
+    }
+    IdHeader::Value.remove(&mut output.records);
+    if keys.is_some() {
+        IdHeader::Key.remove(&mut output.records);
     }
     output
 }

@@ -71,6 +71,7 @@ pub(super) fn output(
             originals.headers.get(at),
         );
     }
+    millstream_schema::IdHeader::Value.remove(&mut records);
     Ok(Output {
         topic: OUTPUT,
         records,

@@ -167,6 +167,10 @@ impl SchemaLookup for PinnedSchemas {
         }
     }
 
+    fn id_of_guid(&self, guid: millstream_schema::Guid) -> Option<i32> {
+        self.registry.id_of_guid(guid)
+    }
+
     fn by_id(&self, id: i32) -> Option<Registered> {
         self.registry.by_id(id)
     }

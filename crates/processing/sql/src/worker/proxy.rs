@@ -282,6 +282,10 @@ impl SchemaLookup for Proxy {
             .ok()?
     }
 
+    fn id_of_guid(&self, guid: millstream_schema::Guid) -> Option<i32> {
+        self.lookup(&Lookup::SchemaIdOfGuid(guid)).ok()?
+    }
+
     fn by_id(&self, id: i32) -> Option<Registered> {
         self.lookup(&Lookup::SchemaById(id)).ok()?
     }

@@ -25,6 +25,7 @@ pub(super) enum Lookup {
     Retention(TopicView),
     LatestSchema(String),
     SchemaById(i32),
+    SchemaIdOfGuid(millstream_schema::Guid),
     SchemaByVersion(String, i32),
     SchemaVersions(String),
     SavedView(String),
@@ -207,6 +208,7 @@ impl Lookup {
             }
             Self::Retention(topic) => Message::new(&engine.topics().retention_ms(&topic)),
             Self::LatestSchema(subject) => Message::new(&schemas.latest(&subject)),
+            Self::SchemaIdOfGuid(guid) => Message::new(&schemas.id_of_guid(guid)),
             Self::SchemaById(id) => Message::new(&schemas.by_id(id)),
             Self::SchemaByVersion(subject, version) => {
                 Message::new(&schemas.by_version(&subject, version))

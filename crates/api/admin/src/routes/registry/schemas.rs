@@ -79,6 +79,14 @@ pub fn routes() -> Api {
                 .registry_response(json!(["JSON", "PROTOBUF", "AVRO"])),
         )
         .get(
+            "/schemas/guids/{guid}",
+            by_guid,
+            RouteDoc::new("Get a schema by GUID.")
+                .query("format", Format::DOC)
+                .needs(Permission::Login)
+                .registry_response(json!({"schema": schema})),
+        )
+        .get(
             "/schemas/ids/{id}",
             by_id,
             RouteDoc::new("Get a schema by id.")
@@ -108,9 +116,10 @@ pub fn routes() -> Api {
         )
 }
 
-/// Adds the schema type and references. Like the registry, it omits the type `AVRO` and an empty
+/// Adds the GUID, type and references. Like the registry, it omits the type `AVRO` and an empty
 /// list of references.
-pub fn add_type(json: &mut Value, content: &Schema) {
+pub fn add_details(json: &mut Value, content: &Schema) {
+    json["guid"] = json!(content.guid().to_string());
     match content.schema_type {
         SchemaType::Avro => {}
         SchemaType::Json => json["schemaType"] = json!("JSON"),
@@ -186,8 +195,23 @@ async fn by_id(
     let image = node.schemas.image();
     let content = visible_schema(&image, &caller, id)?;
     let mut json = json!({"schema": format.text(&node, id, content)?});
-    add_type(&mut json, content);
+    add_details(&mut json, content);
     Ok(RegistryJson(json))
+}
+
+async fn by_guid(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Path(guid): Path<String>,
+    format: Query<Format>,
+) -> RegistryResult<Value> {
+    let image = node.schemas.image();
+    let id = uuid::Uuid::try_parse(&guid)
+        .ok()
+        .and_then(|guid| image.schema_id_of_guid(guid.into_bytes()))
+        .filter(|id| visible_schema(&image, &caller, *id).is_ok())
+        .ok_or_else(|| RegistryError::new(40403, format!("no schema has the GUID {guid:?}")))?;
+    by_id(State(node), Extension(caller), Path(id), format).await
 }
 
 async fn text(

@@ -327,7 +327,7 @@ pub fn version_json(
         .ok_or(MetadataError::UnknownSchema { id })?;
     let text = format.text(node, id, content)?;
     let mut json = json!({"subject": name, "version": version, "id": id, "schema": text});
-    super::schemas::add_type(&mut json, content);
+    super::schemas::add_details(&mut json, content);
     Ok(json)
 }
 
@@ -496,6 +496,16 @@ fn live_schemas(node: &Node, image: &Image, name: &str) -> Vec<Schema> {
         .collect()
 }
 
+fn identifiers(node: &Node, id: i32) -> RegistryResult<Value> {
+    let image = node.schemas.image();
+    let content = image
+        .schema(id)
+        .ok_or(MetadataError::UnknownSchema { id })?;
+    Ok(RegistryJson(
+        json!({"id": id, "guid": content.guid().to_string()}),
+    ))
+}
+
 async fn register(
     State(node): State<Arc<Node>>,
     Query(flags): Query<Flags>,
@@ -524,12 +534,12 @@ async fn register(
             link: None,
         };
         node.schemas.import(request).await?;
-        return Ok(RegistryJson(json!({"id": id})));
+        return identifiers(&node, id);
     }
     for _ in 0..REGISTER_ATTEMPTS_MAX {
         let image = node.schemas.image();
         if let Some((_, id)) = find_equivalent(&node, &image, &name, &schema) {
-            return Ok(RegistryJson(json!({"id": id})));
+            return identifiers(&node, id);
         }
         let compatibility = Compatibility::check(
             level(&image, &name),
@@ -553,7 +563,7 @@ async fn register(
             checked_against: Some(latest),
         };
         match node.schemas.register(request).await {
-            Ok(registered) => return Ok(RegistryJson(json!({"id": registered.id}))),
+            Ok(registered) => return identifiers(&node, registered.id),
             Err(SchemasError::Metadata(MetadataError::SubjectChanged { .. })) => {}
             Err(error) => return Err(error.into()),
         }

@@ -3,7 +3,7 @@
 use crate::records::codec::{Decode, Decoder, Encode, Encoder, StoredForm};
 use crate::records::content::{Headers, RequestContent, compact};
 use millstream_record::Columns;
-use millstream_schema::SchemaLookup;
+use millstream_schema::{IdHeader, SchemaLookup};
 use millstream_task::Error;
 use millstream_types::ErrorKind;
 use serde::{Deserialize, Deserializer};
@@ -63,6 +63,12 @@ impl Content {
         len(&self.key) + len(&self.value) + headers.sum::<usize>()
     }
 
+    fn to_columns(&self) -> Columns {
+        let mut records = Columns::default();
+        self.push_to(&mut records, 0);
+        records
+    }
+
     pub fn push_to(&self, records: &mut Columns, timestamp: i64) {
         let headers = self
             .headers
@@ -88,18 +94,34 @@ impl Edit {
         let invalid =
             |part: &str, reason| Error::new(ErrorKind::Invalid, format!("{part}: {reason}"));
         let mut decoder = Decoder::new(target, Decode::Text, lookup.clone());
-        if let Some(json) = &self.key {
-            let stored = content.key.as_deref();
-            let form = stored.and_then(|key| decoder.form_of_key(key));
-            let key = replace(stored, json, form, None);
-            content.key = key.map_err(|why| invalid("key", why))?;
-        }
-        if let Some(json) = &self.value {
-            let stored = content.value.as_deref();
-            let form = stored.and_then(|value| decoder.form_of_value(value));
-            let encoder = Encoder::new(target, Encode::Text, lookup.clone())?;
-            content.value =
-                replace(stored, json, form, encoder).map_err(|why| invalid("value", why))?;
+        let original = content.to_columns();
+        let mut encoded = Vec::new();
+        for (part, name, json, bytes) in [
+            (IdHeader::Key, "key", &self.key, &mut content.key),
+            (IdHeader::Value, "value", &self.value, &mut content.value),
+        ] {
+            let Some(json) = json else { continue };
+            let parsed = RequestContent::parse(json).map_err(|why| invalid(name, why))?;
+            let text = match parsed {
+                RequestContent::Text(text) | RequestContent::Json(text)
+                    if bytes.as_ref() != Some(&text) =>
+                {
+                    text
+                }
+                exact => {
+                    *bytes = exact.into_bytes();
+                    continue;
+                }
+            };
+            let stored = part.prefixed_at(&original, 0, lookup.as_ref());
+            let stored = stored.as_deref();
+            let form = stored.and_then(|stored| decoder.form_of(part, stored));
+            let encoder = match part {
+                IdHeader::Key => None,
+                IdHeader::Value => Encoder::new(target, Encode::Text, lookup.clone())?,
+            };
+            *bytes = replace(stored, text, form, encoder).map_err(|why| invalid(name, why))?;
+            encoded.push(part);
         }
         if let Some(Headers(headers)) = &self.headers {
             let parse = |(name, json): &(String, Box<RawValue>)| {
@@ -108,6 +130,11 @@ impl Edit {
             };
             content.headers = headers.iter().map(parse).collect::<Result<_, Error>>()?;
         }
+        let mut edited = content.to_columns();
+        for part in encoded {
+            part.reconcile(&mut edited, lookup.as_ref());
+        }
+        *content = Content::of(&edited, 0);
         Ok(())
     }
 }
@@ -116,17 +143,10 @@ impl Edit {
 /// keeps them.
 fn replace(
     stored: Option<&[u8]>,
-    json: &RawValue,
+    text: Vec<u8>,
     form: Option<StoredForm<'_>>,
     encoder: Option<Encoder>,
 ) -> Result<Option<Vec<u8>>, String> {
-    let text = match RequestContent::parse(json)? {
-        RequestContent::Text(text) | RequestContent::Json(text) => text,
-        exact => return Ok(exact.into_bytes()),
-    };
-    if stored == Some(&text) {
-        return Ok(Some(text));
-    }
     let Some(form) = form else {
         return match encoder {
             Some(encoder) => Ok(encoder.value(RequestContent::Text(text))?.into_bytes()),

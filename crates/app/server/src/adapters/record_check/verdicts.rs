@@ -5,7 +5,7 @@ use millstream_partition::{CheckError, CheckTarget};
 use millstream_record::{
     Batch, BatchBuilder, Columns, Error, InvalidRecord, Outcome, ValidationRules,
 };
-use millstream_schema::{SchemaCache, key_subject, value_subject};
+use millstream_schema::{IdHeader, SchemaCache, key_subject, value_subject};
 use millstream_task::{OpenFunction, OperatorError, Origin, keep_own_headers};
 use millstream_types::{ErrorKind, LeaderEpoch, Offset};
 use std::collections::BTreeMap;
@@ -87,12 +87,13 @@ impl Checker<'_> {
         let CheckTarget { topic, config, .. } = self.target;
         let keys = config
             .validates_keys
-            .then(|| ("key", key_subject(topic), &records.keys));
+            .then(|| ("key", key_subject(topic), IdHeader::Key));
         let values = config
             .validates_values
-            .then(|| ("value", value_subject(topic), &records.values));
+            .then(|| ("value", value_subject(topic), IdHeader::Value));
         let mut rejected = Rejections::new();
-        for (part, subject, column) in keys.into_iter().chain(values) {
+        for (part, subject, header) in keys.into_iter().chain(values) {
+            let column = header.prefixed(records, self.schemas.lookup());
             let mut check = self.schemas.check(&subject);
             for (at, bytes) in column.iter().enumerate() {
                 self.check_not_cancelled()?;

@@ -8,6 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use md5::{Digest, Md5};
 use millstream_operations::Decoder;
 use millstream_record::Columns;
+use millstream_schema::IdHeader;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -136,15 +137,17 @@ impl Content {
                 add(name, value.unwrap_or_default());
             }
         }
-        if let Some(key) = records.keys.get(at) {
-            add("millstream.key", &decoder.readable_key(key));
+        if let Some(key) = decoder.readable(IdHeader::Key, records, at) {
+            add("millstream.key", &key);
         }
         let Some(stored) = records.values.get(at) else {
             add("millstream.tombstone", b"true");
             let body = "null".to_owned();
             return Self { body, attributes };
         };
-        let mut value = decoder.readable_value(stored);
+        let mut value = decoder
+            .readable(IdHeader::Value, records, at)
+            .unwrap_or_default();
         if *value != *stored && as_text(&value).is_none() {
             // JSON allows two characters that SQS does not.
             let json = String::from_utf8_lossy(&value).replace('\u{FFFE}', "\\ufffe");
