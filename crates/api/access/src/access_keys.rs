@@ -6,7 +6,7 @@
 
 use crate::{Access, Caller, Document, DocumentKind, NewToken, Proof, random_bytes, random_text};
 use chrono::NaiveDateTime;
-use millstream_metadata::access::Outcome;
+use millstream_metadata::access::ANONYMOUS;
 use millstream_task::Error;
 use ring::hmac;
 use serde::{Deserialize, Serialize};
@@ -88,7 +88,7 @@ impl Access {
             Ok(root) => root,
             Err(_) => {
                 let mut root = Document::new(ROOT_KEY_NAME, RootKey(random_text()?));
-                self.store(&mut root).await?;
+                self.ask(self.next_record(&mut root)?).await?;
                 root
             }
         };
@@ -99,6 +99,19 @@ impl Access {
         self.store_token(token, id.clone()).await?;
         let secret = root.spec.secret(&id);
         Ok((id, secret))
+    }
+
+    /// Audits a request that [`Self::check_signature`] has refused.
+    pub fn refuse_signature(self: &Arc<Self>, request: &SignedRequest<'_>, from: IpAddr) {
+        let id = request.claim().map(|claim| claim.id);
+        let id = id.filter(|id| id.starts_with(ACCESS_KEY_PREFIX));
+        let id = id.as_deref().unwrap_or("other");
+        let user = self.token(id).map(|token| token.user);
+        self.refuse_login(
+            user.as_deref().unwrap_or(ANONYMOUS),
+            from,
+            &crate::token_fingerprint(id),
+        );
     }
 
     /// Authenticates a request by its signature.
@@ -121,12 +134,6 @@ impl Access {
             return Err(SignatureError::Expired { date: claim.date });
         }
         if !claim.is_signed_with(&root.spec.secret(&claim.id)) {
-            let resource = format!("user:{}", token.user);
-            self.caller(&token.user, from, Proof::None).audit(
-                Outcome::LoginFailed,
-                "login",
-                &resource,
-            );
             return Err(SignatureError::Mismatch);
         }
         let proof = Proof::Token {

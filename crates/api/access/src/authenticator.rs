@@ -192,19 +192,32 @@ impl Access {
         } else {
             ANONYMOUS
         };
-        self.caller(name, from, Proof::None).audit(
-            Outcome::LoginFailed,
-            "login",
-            &format!("user:{name}"),
-        );
+        self.refuse_login(name, from, &format!("user:{name}"));
         Err(Error::new(
             ErrorKind::Unauthorized,
             "the user name or the password is wrong",
         ))
     }
 
+    /// Audits a credential that was refused. `credential` names it without its secret.
+    pub fn refuse_login(self: &Arc<Self>, user: &str, from: IpAddr, credential: &str) {
+        let permissions = self.caller(user, from, Proof::None).permissions();
+        permissions.audit(Outcome::LoginFailed, "login", credential);
+    }
+
     /// Authenticates a session, an API token or a JWT.
     pub fn check_token(self: &Arc<Self>, secret: &str, from: IpAddr) -> Result<Caller, Error> {
+        self.verify_token(secret, from).inspect_err(|_| {
+            // Any other text may be a password, which its hash would help to guess.
+            let credential = match secret.starts_with(TOKEN_PREFIX) {
+                true => token_fingerprint(&digest(secret)),
+                false => "token:other".to_owned(),
+            };
+            self.refuse_login(ANONYMOUS, from, &credential);
+        })
+    }
+
+    fn verify_token(self: &Arc<Self>, secret: &str, from: IpAddr) -> Result<Caller, Error> {
         if let Some(jwts) = self
             .config
             .jwts
@@ -365,6 +378,13 @@ pub(crate) fn expired() -> Error {
         ErrorKind::Unauthorized,
         "the session or token has expired, was deleted or is unknown; log in again",
     )
+}
+
+/// Returns the start of a token's hash or the id of an access key. In the audit log, it connects the
+/// use of a revoked token with its revocation.
+#[must_use]
+pub fn token_fingerprint(sha256: &str) -> String {
+    format!("token:{sha256:.20}")
 }
 
 fn digest(secret: &str) -> String {

@@ -1,10 +1,12 @@
 //! Authors of deployments, whose rights must last as long as the deployment runs.
 
+use crate::caller::Need;
 use crate::footprint::Footprint;
-use crate::{Access, Caller, Proof};
+use crate::{Access, Caller, Proof, Right};
 use millstream_metadata::access;
-use millstream_task::{Author, AuthorRights, Deployment, Error, Host};
+use millstream_task::{Author, AuthorRights, Deployment, DeploymentKey, Error, Host};
 use millstream_types::ErrorKind;
+use serde::Deserialize;
 use std::sync::Arc;
 
 impl Caller {
@@ -51,8 +53,9 @@ impl Access {
     }
 }
 
-impl AuthorRights for Access {
-    fn missing(&self, author: &Author, deployment: &Deployment) -> Option<String> {
+impl Access {
+    /// Describes the first need that `author` does not meet, in words that follow the user's name.
+    fn unmet(&self, author: &Author, needs: impl IntoIterator<Item = Need>) -> Option<String> {
         // The ACLs of a deleted user remain, and the role of `*` would apply to it.
         if author.has_password && !self.has_password(&author.user) {
             return Some("was deleted".to_owned());
@@ -63,20 +66,43 @@ impl AuthorRights for Access {
             protocol: self.protocol,
         };
         let permissions = self.config.authorizer.permissions(&self.image(), caller);
+        let need = needs.into_iter().find(|need| !need.is_met(&permissions))?;
+        let access::Resource { kind, name } = need.resource();
+        Some(format!(
+            "lacks the permission {} on {kind} {name:?}",
+            need.operation
+        ))
+    }
+}
+
+impl AuthorRights for Access {
+    fn missing(&self, author: &Author, deployment: &Deployment) -> Option<String> {
         let footprint = Footprint::of(
             &deployment.key,
             &deployment.spec,
             &self.config.connector_types,
         );
         // The right to create the outputs is needed only to deploy.
-        let rights = footprint.to_run(|_| true);
-        let (operation, resource) = rights
-            .into_iter()
-            .map(|right| right.in_acls(&permissions))
-            .find(|(operation, resource)| !permissions.allows(*operation, *resource))?;
-        Some(format!(
-            "lacks the permission {operation} on {} {:?}",
-            resource.kind, resource.name
-        ))
+        self.unmet(
+            author,
+            footprint.to_run(|_| true).into_iter().map(Need::from),
+        )
+    }
+
+    fn missing_output(&self, source: &DeploymentKey, topic: &str) -> Option<String> {
+        let image = self.image();
+        let stored = image.deployment(source.kind.as_str(), &source.name)?;
+        let author = Author::deserialize(&stored.value["author"]).ok()?;
+        let create = image
+            .topic_named(topic)
+            .is_none()
+            .then_some(Right::Create(topic));
+        self.unmet(
+            &author,
+            create
+                .into_iter()
+                .chain([Right::Write(topic)])
+                .map(Need::from),
+        )
     }
 }

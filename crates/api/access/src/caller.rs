@@ -3,7 +3,7 @@
 use crate::authenticator::{Access, expired};
 use crate::footprint::Footprint;
 use crate::passwords;
-use millstream_metadata::access::{self, Operation, Outcome, Permissions, Resource, ResourceType};
+use millstream_metadata::access::{self, Operation, Permissions, Resource, ResourceType};
 use millstream_runtime::Claimant;
 use millstream_task::{Deployment, DeploymentKey, Error};
 use millstream_types::ErrorKind;
@@ -34,18 +34,11 @@ pub enum Right<'a> {
 }
 
 impl<'a> Right<'a> {
-    pub(crate) fn in_acls(self, permissions: &Permissions) -> (Operation, Resource<'a>) {
+    fn in_acls(self) -> (Operation, Resource<'a>) {
         match self {
             Self::Describe(topic) => (Operation::Describe, Resource::topic(topic)),
             Self::Read(topic) => (Operation::Read, Resource::topic(topic)),
             Self::Write(topic) => (Operation::Write, Resource::topic(topic)),
-            // As in Kafka, Create on the cluster covers every topic.
-            Self::Create(name)
-                if name != AUDIT_TOPIC
-                    && permissions.allows(Operation::Create, Resource::CLUSTER) =>
-            {
-                (Operation::Create, Resource::CLUSTER)
-            }
             Self::Create(topic) => (Operation::Create, Resource::topic(topic)),
             Self::Delete(topic) => (Operation::Delete, Resource::topic(topic)),
             Self::Alter(topic) => (Operation::Alter, Resource::topic(topic)),
@@ -57,6 +50,40 @@ impl<'a> Right<'a> {
             Self::DescribeCluster => (Operation::Describe, Resource::CLUSTER),
             Self::Admin => (Operation::Alter, Resource::CLUSTER),
         }
+    }
+}
+
+/// A right that owns its name.
+pub(crate) struct Need {
+    pub(crate) operation: Operation,
+    kind: ResourceType,
+    name: String,
+}
+
+impl From<Right<'_>> for Need {
+    fn from(right: Right<'_>) -> Self {
+        let (operation, Resource { kind, name }) = right.in_acls();
+        Self {
+            operation,
+            kind,
+            name: name.to_owned(),
+        }
+    }
+}
+
+impl Need {
+    pub(crate) fn resource(&self) -> Resource<'_> {
+        Resource {
+            kind: self.kind,
+            name: &self.name,
+        }
+    }
+
+    pub(crate) fn is_met(&self, permissions: &Permissions) -> bool {
+        // As in Kafka, Create on the cluster covers every topic.
+        let creates = self.operation == Operation::Create && self.name != AUDIT_TOPIC;
+        permissions.allows(self.operation, self.resource())
+            || (creates && permissions.allows(Operation::Create, Resource::CLUSTER))
     }
 }
 
@@ -87,12 +114,22 @@ pub struct Caller {
     /// Set if the user had a password or a role at the login. A user of a certificate or of an
     /// identity provider is deleted with its role.
     was_known: bool,
+    /// Name of its API token or access key.
+    token: Option<Arc<str>>,
 }
 
 impl Caller {
     /// Creates the caller for an identity that this node or another one has verified.
     pub fn new(access: Arc<Access>, identity: Identity) -> Self {
+        let token = match &identity.proof {
+            Proof::Token {
+                sha256,
+                is_session: false,
+            } => access.token(sha256),
+            _ => None,
+        };
         Self {
+            token: token.map(|token| token.name.into()),
             was_known: access.has_user(&identity.user),
             access,
             identity,
@@ -109,13 +146,17 @@ impl Caller {
         &self.identity.user
     }
 
+    /// Returns the name of the listener's protocol.
+    #[must_use]
+    pub fn protocol(&self) -> &'static str {
+        self.access.protocol
+    }
+
     /// Returns whether the caller has a right. A refusal is not audited, so listings can use it as
     /// a filter.
     #[must_use]
     pub fn may(&self, right: Right<'_>) -> bool {
-        let permissions = self.permissions();
-        let (operation, resource) = right.in_acls(&permissions);
-        !self.lacks_login() && permissions.allows(operation, resource)
+        !self.lacks_login() && Need::from(right).is_met(&self.permissions())
     }
 
     /// Checks a right and audits a refusal.
@@ -123,12 +164,17 @@ impl Caller {
     /// # Errors
     /// `Unauthorized`, with the missing right.
     pub fn require(&self, right: Right<'_>) -> Result<(), Error> {
+        self.require_need(&right.into())
+    }
+
+    pub(crate) fn require_need(&self, need: &Need) -> Result<(), Error> {
         self.require_login()?;
         let permissions = self.permissions();
-        let (operation, resource) = right.in_acls(&permissions);
-        permissions
-            .check(operation, resource)
-            .map_err(|denied| Error::new(ErrorKind::Unauthorized, denied.to_string()))
+        if need.is_met(&permissions) {
+            return Ok(());
+        }
+        let denied = permissions.deny(need.operation, need.resource());
+        Err(Error::new(ErrorKind::Unauthorized, denied.to_string()))
     }
 
     /// Returns whether the caller may see a deployment with its errors and logs, which can quote
@@ -202,14 +248,8 @@ impl Caller {
         })
     }
 
-    /// Writes a change to the audit log.
-    pub fn audit_change(&self, operation: &str, resource: &str) {
-        self.audit(Outcome::Changed, operation, resource);
-    }
-
     /// Returns the caller's permissions as they are now.
-    #[must_use]
-    pub fn permissions(&self) -> Permissions {
+    pub(crate) fn permissions(&self) -> Permissions {
         let Identity { user, host, .. } = &self.identity;
         let caller = access::Caller {
             user: user.clone(),
@@ -220,6 +260,7 @@ impl Caller {
             .config
             .authorizer
             .permissions(&self.access.image(), caller)
+            .with_token(self.token.clone())
     }
 
     /// Checks that the credentials are still valid, for long-lived connections and streaming
@@ -322,10 +363,6 @@ impl Caller {
         } else {
             Ok(())
         }
-    }
-
-    pub fn audit(&self, outcome: Outcome, action: &str, resource: &str) {
-        self.permissions().audit(outcome, action, resource);
     }
 
     /// Runs `check` now and at each change of the metadata, until it fails.

@@ -1,6 +1,6 @@
 //! Named settings in the cluster's metadata that have no tasks, such as connections and webhooks.
 
-use crate::{Access, Caller};
+use crate::{Access, Caller, Target};
 use millstream_bus::{Connection, Connections, Destination, Webhook, WorkQueue};
 use millstream_metadata::deployments::{DOCUMENT_PREFIX, Delete, Put};
 use millstream_metadata::{DeploymentKey, DeploymentRecord};
@@ -95,11 +95,12 @@ impl Access {
         names.iter().flat_map(|name| self.document(name)).collect()
     }
 
-    /// Stores a new document, or a changed one that [`Self::document`] has returned.
-    pub(crate) async fn store<T: DocumentKind>(
+    /// Returns the command that stores a new document, or a changed one that [`Self::document`] has
+    /// returned.
+    pub(crate) fn next_record<T: DocumentKind>(
         &self,
         document: &mut Document<T>,
-    ) -> Result<(), Error> {
+    ) -> Result<Put, Error> {
         let noun = T::NOUN;
         let name = document.name.clone();
         document.modified_ms = self.now_ms();
@@ -127,7 +128,7 @@ impl Access {
             generation: document.generation,
             value: value.into(),
         };
-        self.ask(Put(record)).await
+        Ok(Put(record))
     }
 
     /// Returns the names of all documents of a kind, in order.
@@ -154,14 +155,14 @@ impl Caller {
         document: &mut Document<T>,
     ) -> Result<(), Error> {
         document.author = self.author();
-        self.access.store(document).await?;
+        let put = self.access.next_record(document)?;
         let action = if document.generation == 1 {
             "create"
         } else {
             "alter"
         };
-        self.audit_change(action, &format!("{}:{}", T::NOUN, document.name));
-        Ok(())
+        self.command(action, Target::new(T::NOUN, &document.name), put)
+            .await
     }
 
     /// Deletes a document, and audits the change. It checks no right.
@@ -176,9 +177,9 @@ impl Caller {
             kind: kind::<T>(),
             name: document.name.clone(),
         };
-        self.access.ask(delete).await?;
-        self.audit_change("delete", &format!("{}:{}", T::NOUN, document.name));
-        Ok(())
+        self.command("delete", Target::new(T::NOUN, &document.name), delete)
+            .await
+            .map(drop)
     }
 }
 

@@ -12,14 +12,17 @@ mod caller;
 mod documents;
 mod footprint;
 mod passwords;
+mod perform;
 mod quotas;
 mod throttle;
 
 pub use access_keys::{ACCESS_KEY_PREFIX, SIGV4_SCHEME, SignatureError, SignedRequest};
 pub use authenticator::{
     Access, AccessConfig, NewToken, OIDC_SESSION_PREFIX, random_bytes, random_text,
+    token_fingerprint,
 };
 pub use caller::{Caller, Identity, Proof, Right};
 pub use documents::{Document, DocumentKind};
 pub use footprint::{reads_and_writes, topics_of_deployment};
+pub use perform::{Steps, Target};
 pub use quotas::{ByteQuotas, Transfer};

@@ -15,7 +15,7 @@ use millstream_access::Caller;
 use millstream_runtime::{Runtime, Tasks};
 use millstream_sql::{
     Command, Engine, EngineConfig, Error, Limits, Outcome, Request, Rows, Session, StreamKind,
-    drop_stream_name, drops_view,
+    drops_view,
 };
 use serde_json::{Map, Value};
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use std::sync::Arc;
 /// Runs SQL statements with the permissions of their callers.
 pub struct Statements {
     pub(crate) engine: Arc<Engine>,
-    pub(crate) streams: Streams,
+    pub(crate) streams: Arc<Streams>,
     pub(crate) views: Arc<QuorumViews>,
     pub(crate) functions: Arc<QuorumFunctions>,
     pub(crate) memory: RecordMemory,
@@ -107,7 +107,7 @@ impl Statements {
         Ok(Arc::new(Self {
             memory: RecordMemory::new(engine.clone(), runtime.clone(), &limits),
             engine,
-            streams,
+            streams: Arc::new(streams),
             views,
             functions,
             commits,
@@ -202,9 +202,12 @@ impl Statements {
                 }
                 Command::DropStream => {
                     let tag = stream_tag("DROP", drops_view(&request.sql)?);
-                    let (name, _) = drop_stream_name(&request.sql)?;
-                    let message = self.streams.drop(client, &request.sql).await?;
-                    client.caller.audit_change(&tag, &format!("stream:{name}"));
+                    let streams = self.streams.clone();
+                    let user = client.clone();
+                    let dropped = client.caller.perform_steps(|steps| async move {
+                        streams.drop_stream(&user, &request.sql, &steps).await
+                    });
+                    let message = dropped.await?;
                     Ok(done(&tag, message))
                 }
                 Command::Cancel(id) => self
@@ -256,15 +259,21 @@ impl Statements {
         request: &Request,
     ) -> Result<Created, Error> {
         let spec = client.session.create_stream_spec(request).await?;
-        let created = self.streams.create(client, &request.sql, spec).await?;
-        if !created.existed {
-            client.caller.audit_change(
-                &stream_tag("CREATE", created.is_view),
-                &format!("stream:{}", created.name),
-            );
-        }
-        self.streams.rebuild_readers(client, &created).await?;
-        Ok(created)
+        let streams = self.streams.clone();
+        let user = client.clone();
+        let sql = request.sql.clone();
+        let created = client.caller.perform_steps(|steps| async move {
+            let created = streams.create(&user, &sql, spec).await?;
+            if !created.existed {
+                steps.done(
+                    &stream_tag("CREATE", created.is_view),
+                    &format!("stream:{}", created.name),
+                );
+            }
+            streams.rebuild_readers(&user, &created, &steps).await?;
+            Ok(created)
+        });
+        Ok(created.await?)
     }
 
     /// Starts `query`, which is the statement of the request or its last part.

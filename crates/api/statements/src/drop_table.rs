@@ -24,7 +24,7 @@ impl Statements {
         };
         client.caller.require(Right::Delete(name))?;
         check_not_internal(name)?;
-        let _guard = self.streams.ddl_lock.lock().await;
+        let guard = self.streams.ddl_lock.clone().lock_owned().await;
         let Some(topic) = self.streams.topics.topic(name) else {
             let error = Error::UnknownTable {
                 table: name.clone(),
@@ -51,15 +51,20 @@ impl Statements {
             view.check_cascade(name, self.streams.topics.as_ref())
                 .await?;
         }
-        for view in &views {
-            self.streams.drop_view(&client.caller, view).await?;
-            client
-                .caller
-                .audit_change("DROP MATERIALIZED VIEW", &format!("stream:{}", view.name));
-        }
-        self.streams.delete_topic(name).await?;
-        client.caller.audit_change(tag, &format!("topic:{name}"));
-        let names: Vec<&str> = views.iter().map(|view| view.name.as_str()).collect();
+        let names: Vec<String> = views.iter().map(|view| view.name.clone()).collect();
+        let streams = self.streams.clone();
+        let caller = client.caller.clone();
+        let dropped = client.caller.perform_steps(|steps| async move {
+            let _guard = guard;
+            for view in &views {
+                streams.drop_view(&caller, view).await?;
+                steps.done("DROP MATERIALIZED VIEW", &format!("stream:{}", view.name));
+            }
+            streams.delete_topic(&topic.name).await?;
+            steps.done(tag, &format!("topic:{}", topic.name));
+            Ok(())
+        });
+        dropped.await?;
         Ok(Outcome::Done {
             tag: tag.to_owned(),
             message: format!("topic {name} deleted"),

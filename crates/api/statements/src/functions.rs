@@ -4,8 +4,7 @@
 use crate::Statements;
 use crate::dispatch::done;
 use crate::permissions::Client;
-use crate::saved_views::quorum_error;
-use millstream_access::Right;
+use millstream_access::{Right, Target};
 use millstream_metadata::DeploymentRecord;
 use millstream_metadata::deployments::{Delete, Put, SQL_FUNCTION};
 use millstream_quorum::Handle as Quorum;
@@ -31,7 +30,7 @@ impl QuorumFunctions {
             .collect()
     }
 
-    async fn put(&self, function: &SqlFunction, generation: u32) -> Result<(), Error> {
+    fn put(&self, function: &SqlFunction, generation: u32) -> Result<Put, Error> {
         let value = json!(function);
         let bytes = value.to_string().len();
         if bytes > SIGNATURE_BYTES_MAX {
@@ -56,10 +55,7 @@ impl QuorumFunctions {
             generation,
             value: value.into(),
         };
-        self.0
-            .ask(Put(record))
-            .await
-            .map_err(|error| quorum_error(&error))
+        Ok(Put(record))
     }
 }
 
@@ -114,12 +110,11 @@ impl Statements {
                 return Err(Error::AlreadyExists { reason });
             }
         }
-        self.functions
-            .put(function, generation.unwrap_or(0) + 1)
-            .await?;
+        let put = self.functions.put(function, generation.unwrap_or(0) + 1)?;
         client
             .caller
-            .audit_change(TAG, &format!("{SQL_FUNCTION}:{name}"));
+            .command(TAG, Target::new(SQL_FUNCTION, name), put)
+            .await?;
         Ok(done(TAG, format!("function {name} created")))
     }
 
@@ -138,14 +133,10 @@ impl Statements {
                 kind: SQL_FUNCTION.to_owned(),
                 name: name.to_owned(),
             };
-            self.functions
-                .0
-                .ask(delete)
-                .await
-                .map_err(|error| quorum_error(&error))?;
             client
                 .caller
-                .audit_change(TAG, &format!("{SQL_FUNCTION}:{name}"));
+                .command(TAG, Target::new(SQL_FUNCTION, name), delete)
+                .await?;
         } else if !if_exists {
             return Err(SqlFunction::not_found(name));
         }

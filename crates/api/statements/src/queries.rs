@@ -3,7 +3,7 @@
 
 use crate::{Cancel, OtherNodes, Ports};
 use futures::{FutureExt, StreamExt, stream};
-use millstream_access::{Caller, Right, Transfer};
+use millstream_access::{Caller, Right, Target, Transfer};
 use millstream_quorum::Handle as Quorum;
 use millstream_sql::system_rows::QueryRow;
 use millstream_sql::{Error, QueryStream, Rows, batch_bytes};
@@ -68,7 +68,7 @@ impl Queries {
             id += u64::from(self.quorum.node_id().0.unsigned_abs()) * IDS_PER_NODE;
         }
         let user_name = caller.name().to_owned();
-        let protocol = caller.permissions().caller().protocol.to_owned();
+        let protocol = caller.protocol().to_owned();
         let row = QueryRow {
             id,
             user_name,
@@ -102,7 +102,7 @@ impl Queries {
     }
 
     /// Cancels a query of the caller, or any query for an administrator.
-    pub(crate) async fn cancel(&self, caller: &Caller, id: u64) -> Result<(), Error> {
+    pub(crate) async fn cancel(self: &Arc<Self>, caller: &Caller, id: u64) -> Result<(), Error> {
         let rows = self.cluster_rows().await;
         let user = rows
             .iter()
@@ -112,13 +112,17 @@ impl Queries {
             kind: ErrorKind::NotFound,
             message: format!("query {id} is not running; SHOW QUERIES lists the running ones"),
         })?;
-        if user != caller.name() {
-            caller.require(Right::Admin)?;
-            caller.audit_change("CANCEL QUERY", &format!("user:{user}"));
+        let queries = self.clone();
+        let work = async move {
+            queries.cancel_locally(id);
+            queries.other_nodes.cancel(Cancel::Query(id)).await;
+            Ok::<_, millstream_task::Error>(())
+        };
+        if user == caller.name() {
+            return Ok(work.await?);
         }
-        self.cancel_locally(id);
-        self.other_nodes.cancel(Cancel::Query(id)).await;
-        Ok(())
+        let target = Target::new("user", user).needs(Right::Admin);
+        Ok(caller.perform("CANCEL QUERY", target, work).await?)
     }
 
     pub(crate) fn cancel_locally(&self, id: u64) {

@@ -4,12 +4,13 @@
 use crate::Statements;
 use crate::dispatch::done;
 use crate::permissions::Client;
-use millstream_access::Right;
+use millstream_access::{Right, Target};
 use millstream_metadata::DeploymentRecord;
 use millstream_metadata::deployments::{Delete, Put, SAVED_VIEW};
 use millstream_quorum::Handle as Quorum;
 use millstream_sql::system_rows::ViewRow;
 use millstream_sql::{CreateView, Error, OnExisting, Outcome, SavedViews};
+use millstream_task::Author;
 use millstream_types::ErrorKind;
 use serde_json::json;
 
@@ -30,7 +31,11 @@ impl QuorumViews {
         })
     }
 
-    async fn put(&self, CreateView { name, query, .. }: &CreateView) -> Result<(), Error> {
+    fn put(
+        &self,
+        CreateView { name, query, .. }: &CreateView,
+        author: Option<Author>,
+    ) -> Result<Put, Error> {
         let generation = self
             .0
             .image()
@@ -55,12 +60,9 @@ impl QuorumViews {
             kind: SAVED_VIEW.to_owned(),
             name: name.clone(),
             generation,
-            value: json!({"query": query}).into(),
+            value: json!({"query": query, "author": author}).into(),
         };
-        self.0
-            .ask(Put(record))
-            .await
-            .map_err(|error| quorum_error(&error))
+        Ok(Put(record))
     }
 }
 
@@ -108,8 +110,11 @@ impl Statements {
                 });
             }
         }
-        self.views.put(view).await?;
-        client.caller.audit_change(TAG, &format!("view:{name}"));
+        let put = self.views.put(view, client.caller.author())?;
+        client
+            .caller
+            .command(TAG, Target::new("view", name), put)
+            .await?;
         Ok(done(TAG, format!("view {name} created")))
     }
 
@@ -127,12 +132,10 @@ impl Statements {
                 kind: SAVED_VIEW.to_owned(),
                 name: name.to_owned(),
             };
-            self.views
-                .0
-                .ask(delete)
-                .await
-                .map_err(|error| quorum_error(&error))?;
-            client.caller.audit_change(TAG, &format!("view:{name}"));
+            client
+                .caller
+                .command(TAG, Target::new("view", name), delete)
+                .await?;
         } else if self.streams.topics.topic(name).is_some() {
             let reason = format!(
                 "{name:?} is not a plain view; use DROP MATERIALIZED VIEW, DROP TABLE or DROP TOPIC"
@@ -145,12 +148,5 @@ impl Statements {
             });
         }
         Ok(done(TAG, format!("view {name} dropped")))
-    }
-}
-
-pub(crate) fn quorum_error(error: &millstream_quorum::Error) -> Error {
-    Error::Service {
-        kind: error.kind(),
-        message: error.to_string(),
     }
 }

@@ -2,7 +2,7 @@
 //! deployed.
 
 use crate::permissions::Client;
-use millstream_access::{Caller, Right};
+use millstream_access::{Caller, Right, Steps};
 use millstream_metadata::schemas::Register;
 use millstream_metadata::{Schema as Content, SchemaType};
 use millstream_operations::{Schemas, SchemasError};
@@ -34,7 +34,7 @@ pub(crate) struct Streams {
     /// Longest wait for the results of a new stream.
     pub(crate) results_timeout: Duration,
     /// Held during a statement, because its checks and changes take several steps.
-    pub(crate) ddl_lock: tokio::sync::Mutex<()>,
+    pub(crate) ddl_lock: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// Result of a `CREATE STREAM` statement.
@@ -130,7 +130,12 @@ impl Streams {
     }
 
     /// Runs one `DROP STREAM` or `DROP MATERIALIZED VIEW` statement, and returns its answer.
-    pub(crate) async fn drop(&self, client: &Client, sql: &str) -> Result<String, TaskError> {
+    pub(crate) async fn drop_stream(
+        &self,
+        client: &Client,
+        sql: &str,
+        steps: &Steps,
+    ) -> Result<String, TaskError> {
         let (name, if_exists) = drop_stream_name(sql)?;
         let noun = if drops_view(sql)? {
             "materialized view"
@@ -159,6 +164,12 @@ impl Streams {
             }
             Some(spec) if spec.view.is_some() => self.drop_view(&client.caller, &spec).await?,
             Some(_) => self.host.delete(&stream_key(&name)).await?,
+        }
+        if stored.is_some() {
+            steps.done(
+                &format!("DROP {}", noun.to_uppercase()),
+                &format!("stream:{name}"),
+            );
         }
         Ok(format!("{noun} {name} dropped"))
     }

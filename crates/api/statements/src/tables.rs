@@ -5,7 +5,7 @@ use crate::dispatch::done;
 use crate::permissions::Client;
 use crate::queries::Destination;
 use crate::records::Usage;
-use crate::streams::schemas_error;
+use crate::streams::{Streams, schemas_error};
 use crate::transaction::{Change, Changes, Target};
 use millstream_access::Right;
 use millstream_metadata::schemas::Register;
@@ -51,9 +51,11 @@ impl Statements {
         })?;
         if let Some(text) = columns.schema(&latest, &types, lookup)? {
             draft_registry(name, Some(&text))?;
-            self.register_schema(subject, text, Some(latest.version))
+            let work = register_schema(self.streams.clone(), subject, text, Some(latest.version));
+            client
+                .caller
+                .perform(TAG, millstream_access::Target::new("topic", name), work)
                 .await?;
-            client.caller.audit_change(TAG, &format!("topic:{name}"));
         }
         Ok(done(TAG, format!("table {name} altered")))
     }
@@ -165,38 +167,20 @@ impl Statements {
             );
             return Err(Error::AlreadyExists { reason });
         }
-        let topic = self
-            .streams
-            .topics
-            .create(&table.name, table.partitions, &table.configs)
-            .await?;
-        client
-            .caller
-            .audit_change(CREATE_TABLE, &format!("topic:{}", table.name));
-        if let Some(text) = schema.filter(|_| registered.is_none()) {
-            self.register_schema(subject, text, None).await?;
-        }
-        Ok(topic)
-    }
-
-    /// Registers a JSON Schema, unless the subject's newest version differs from `latest`.
-    async fn register_schema(
-        &self,
-        subject: String,
-        text: String,
-        latest: Option<i32>,
-    ) -> Result<(), Error> {
-        let register = Register {
-            subject,
-            schema: Schema {
-                schema_type: StoredType::Json,
-                text,
-                references: Vec::new(),
-            },
-            checked_against: Some(latest),
-        };
-        let registered = self.streams.schemas.register(register).await;
-        Ok(registered.map(drop).map_err(schemas_error)?)
+        let streams = self.streams.clone();
+        let table = table.clone();
+        let created = client.caller.perform_steps(|steps| async move {
+            let topic = streams
+                .topics
+                .create(&table.name, table.partitions, &table.configs)
+                .await?;
+            steps.done(CREATE_TABLE, &format!("topic:{}", table.name));
+            if let Some(text) = schema.filter(|_| registered.is_none()) {
+                register_schema(streams, subject, text, None).await?;
+            }
+            Ok(topic)
+        });
+        Ok(created.await?)
     }
 
     pub(crate) fn writable_topic(&self, name: &str) -> Result<TopicView, Error> {
@@ -223,6 +207,26 @@ impl Statements {
             hint: "writing needs a topic, and CREATE TABLE creates one".to_owned(),
         })
     }
+}
+
+/// Registers a JSON Schema, unless the subject's newest version differs from `latest`.
+async fn register_schema(
+    streams: Arc<Streams>,
+    subject: String,
+    text: String,
+    latest: Option<i32>,
+) -> Result<(), millstream_task::Error> {
+    let register = Register {
+        subject,
+        schema: Schema {
+            schema_type: StoredType::Json,
+            text,
+            references: Vec::new(),
+        },
+        checked_against: Some(latest),
+    };
+    let registered = streams.schemas.register(register).await;
+    registered.map(drop).map_err(schemas_error)
 }
 
 /// Returns a registry with only the schema of a topic that does not exist yet.

@@ -3,6 +3,7 @@
 use crate::drop_table::take_readers;
 use crate::permissions::Client;
 use crate::streams::{Created, Streams, stream_key};
+use millstream_access::Steps;
 use millstream_sql::{Request, StreamSpec};
 use millstream_task::{Deployment, DeploymentState, Error};
 use millstream_types::ErrorKind;
@@ -78,6 +79,7 @@ impl Streams {
         &self,
         client: &Client,
         view: &Created,
+        steps: &Steps,
     ) -> Result<(), Error> {
         if view.readers.is_empty() {
             return Ok(());
@@ -86,7 +88,8 @@ impl Streams {
         let mut result = self.wait_for_results(&view.name, view.generation).await;
         for reader in &view.readers {
             result = result.and(match self.rebuild(client, reader).await {
-                Ok(new) => self.wait_for_results(&new.name, new.generation).await,
+                Ok(new) => { steps.done("CREATE MATERIALIZED VIEW", &format!("stream:{}", new.name));
+self.wait_for_results(&new.name, new.generation).await }
                 Err(error) => {
                     let message = format!(
                         "{:?} was replaced, but its reader {:?} has stopped until you correct it with OR REPLACE: {error}",
@@ -122,10 +125,6 @@ impl Streams {
             self.delete_topic(&old.output).await?;
         }
         let checked = self.lookup.latest(&spec.subject()).map(|one| one.version);
-        let created = self.deploy(&client.caller, spec, checked).await?;
-        client
-            .caller
-            .audit_change("CREATE MATERIALIZED VIEW", &format!("stream:{}", old.name));
-        Ok(created)
+        self.deploy(&client.caller, spec, checked).await
     }
 }

@@ -125,6 +125,7 @@ impl Statements {
         let changes = transaction.changes();
         drop(transaction);
         let mut last = None;
+        let mut truncated = Vec::new();
         for one in changes.0.values() {
             let topic = &one.target().topic;
             if last.replace(topic.id) == Some(topic.id) {
@@ -145,10 +146,18 @@ impl Statements {
             }
             if one.truncated().is_some() {
                 self.check_truncation(caller, topic).await?;
-                caller.audit_change("TRUNCATE", &format!("topic:{}", topic.name));
+                truncated.push(format!("topic:{}", topic.name));
             }
         }
-        self.commits.commit(changes).await
+        if truncated.is_empty() {
+            return self.commits.commit(changes).await;
+        }
+        let commits = self.commits.clone();
+        let committed = caller.perform_steps(|steps| async move {
+            let audit = |_: &()| truncated.iter().for_each(|one| steps.done("TRUNCATE", one));
+            Ok(commits.commit(changes).await.inspect(audit))
+        });
+        committed.await?
     }
 
     /// Converts all rows to records for a topic with these partitions and options.

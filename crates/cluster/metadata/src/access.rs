@@ -28,3 +28,5 @@ pub const ANONYMOUS: &str = "ANONYMOUS";
 pub const CLUSTER_NAME: &str = "kafka-cluster";
 /// Stands for all resource names, users or hosts.
 pub const WILDCARD: &str = "*";
+/// Option of a share group that makes the node write to a topic. Setting it needs Write on that topic.
+pub const DEAD_LETTER_OPTION: &str = "errors.deadletterqueue.topic.name";

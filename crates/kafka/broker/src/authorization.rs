@@ -98,6 +98,13 @@ impl Access {
         self.check(operation, Resource::group(name))
     }
 
+    /// Checks that the client may take records as a member of a share group.
+    pub(crate) fn share_group(&self, name: &str) -> Result<(), Failure> {
+        self.permissions.as_ref().map_or(Ok(()), |permissions| {
+            Ok(permissions.check_share_group(name)?)
+        })
+    }
+
     pub(crate) fn transactional_id(&self, operation: Operation, id: &str) -> Result<(), Failure> {
         self.check(operation, Resource::transactional_id(id))
     }

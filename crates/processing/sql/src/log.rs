@@ -30,6 +30,8 @@ pub(crate) struct Log {
     access: Option<Arc<dyn Access>>,
     /// Topics that were found by name. Every kind of table over a topic begins with that lookup.
     referenced: Arc<parking_lot::Mutex<BTreeSet<String>>>,
+    /// Hidden names that the query has asked for.
+    refused: Arc<parking_lot::Mutex<BTreeSet<String>>>,
     /// Topics that the caller was allowed to read when the query was planned.
     pub(crate) readable: Arc<parking_lot::Mutex<BTreeSet<String>>>,
 }
@@ -43,6 +45,7 @@ impl Log {
             uncommitted: None,
             access: None,
             referenced: Arc::default(),
+            refused: Arc::default(),
             readable: Arc::default(),
         }
     }
@@ -86,9 +89,19 @@ impl Log {
         let topic = self
             .topics
             .topic(name)
-            .filter(|topic| self.is_visible(topic))?;
+            .filter(|topic| self.reveals(&topic.name))?;
         self.referenced.lock().insert(topic.name.clone());
         Some(topic)
+    }
+
+    /// Returns whether the caller may see a topic or view that the query names. The first refusal
+    /// of each name is audited, although the caller only learns that it does not exist.
+    pub(crate) fn reveals(&self, name: &str) -> bool {
+        self.access.as_ref().is_none_or(|access| {
+            access.may(Right::Describe, name)
+                || (self.refused.lock().insert(name.to_owned())
+                    && access.require(Right::Describe, name).is_ok())
+        })
     }
 
     /// Returns the id of a topic, also of one that the caller may not see.

@@ -173,7 +173,7 @@ impl FunctionScope {
             return Ok(None);
         };
         if let Some(access) = &self.access {
-            if !access.may(Right::Describe, name) {
+            if access.require(Right::Describe, name).is_err() {
                 return Ok(None);
             }
             access.require(Right::Read, name)?;

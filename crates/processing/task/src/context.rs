@@ -1,10 +1,10 @@
 //! State shared by all tasks of a host: ports, limits and backoff.
 
 use crate::source::cuts::Cuts;
-use crate::{Config, Error, Topics};
+use crate::{AuthorRights, Config, Error, Topics};
 use millstream_runtime::{Backoff, Runtime, Shutdown};
 use millstream_telemetry::Metrics;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// Ports and limits of a host.
@@ -15,6 +15,7 @@ pub(crate) struct Context {
     pub cuts: Arc<Cuts>,
     pub config: Config,
     pub metrics: Metrics,
+    pub author_rights: Arc<OnceLock<Arc<dyn AuthorRights>>>,
 }
 
 /// Reason why a task stopped before its work was complete.

@@ -75,7 +75,6 @@ struct Inner {
     store: Arc<dyn DeploymentStore>,
     kinds: Mutex<BTreeMap<DeploymentKind, Arc<dyn Kind>>>,
     entries: Mutex<BTreeMap<DeploymentKey, Arc<Entry>>>,
-    author_rights: OnceLock<Arc<dyn AuthorRights>>,
     owners: OnceLock<Arc<dyn Owners>>,
     /// Triggers a reconciliation.
     reconcile_needed: Arc<Notify>,
@@ -100,6 +99,7 @@ impl Host {
             topics,
             config,
             metrics,
+            author_rights: Arc::default(),
         });
         let inner = Inner {
             fan_out: Arc::new(fan_out::Shared::new(context.clone())),
@@ -108,7 +108,6 @@ impl Host {
             store,
             kinds: Mutex::default(),
             entries: Mutex::default(),
-            author_rights: OnceLock::new(),
             owners: OnceLock::new(),
             reconcile_needed: Arc::default(),
             tasks,

@@ -177,7 +177,7 @@ async fn check_signature(
         node.forwarding.catch_up().await;
         checked = access.check_signature(&signed, peer.address);
     }
-    let caller = checked?;
+    let caller = checked.inspect_err(|_| access.refuse_signature(&signed, peer.address))?;
     *body = Body::from(bytes);
     Ok(Some(caller))
 }

@@ -23,7 +23,7 @@ use utoipa::openapi::HttpMethod;
 pub enum Permission {
     /// The route is public.
     Public,
-    /// Every user may call the route. The handler checks, filters and audits with its [`Caller`].
+    /// Every user may call the route. The handler checks, filters and performs with its [`Caller`].
     Login,
     /// A right that does not depend on the request.
     Right(Right<'static>),
@@ -109,13 +109,23 @@ pub async fn enforce(
         Err(error) if caller.lacks_login() => return challenge(parts.uri.path(), error),
         Err(error) => return error_response(parts.uri.path(), error),
     }
-    let method = parts.method.clone();
-    let uri = parts.uri.clone();
-    let response = next.run(Request::from_parts(parts, body)).await;
-    if is_audited && !method.is_safe() && response.status().is_success() {
-        caller.audit_change(method.as_str(), uri.path());
+    let request = Request::from_parts(parts, body);
+    if !is_audited || request.method().is_safe() {
+        return next.run(request).await;
     }
-    response
+    let uri = request.uri().clone();
+    let performed = caller.perform_steps(|steps| async move {
+        let method = request.method().clone();
+        let path = request.uri().path().to_owned();
+        let response = next.run(request).await;
+        if response.status().is_success() {
+            steps.done(method.as_str(), &path);
+        }
+        Ok(response)
+    });
+    performed
+        .await
+        .unwrap_or_else(|error| error_response(uri.path(), error))
 }
 
 async fn check(caller: &Caller, permission: Permission, request: &mut Parts) -> Result<(), Error> {

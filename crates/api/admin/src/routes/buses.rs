@@ -9,7 +9,7 @@ use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::{Extension, Json};
-use millstream_access::{Caller, DocumentKind, Right, Transfer};
+use millstream_access::{Caller, DocumentKind, Right, Target, Transfer};
 use millstream_bus::Buses;
 use millstream_operations::NewTopic;
 use millstream_task::DeploymentKind;
@@ -78,19 +78,24 @@ pub async fn create_bus(
     partitions: Option<i32>,
 ) -> ApiResult<()> {
     let topic = new_topic(name, partitions);
-    caller.require(Right::Create(&topic.name))?;
-    node.cluster.create_topic(topic).await?;
-    caller.audit_change("create", &format!("bus:{name}"));
+    let target = Target::new("bus", name).needs(Right::Create(&topic.name));
+    let cluster = node.cluster.clone();
+    let work = async move { cluster.create_topic(topic).await };
+    caller.perform("create", target, work).await?;
     Ok(())
 }
 
 /// Checks the caller's right, and deletes a bus with its events.
 pub async fn delete_bus(node: &Node, caller: &Caller, name: &str) -> ApiResult<()> {
     let topic = Buses::topic(name);
-    caller.require(Right::Delete(&topic))?;
-    require_bus(node, name)?;
-    node.cluster.delete_topic(&topic).await?;
-    caller.audit_change("delete", &format!("bus:{name}"));
+    let target = Target::new("bus", name).needs(Right::Delete(&topic));
+    let exists = require_bus(node, name);
+    let cluster = node.cluster.clone();
+    let work = async move {
+        exists?;
+        cluster.delete_topic(&topic).await
+    };
+    caller.perform("delete", target, work).await?;
     if let Ok(description) = node.access.document::<BusDescription>(name) {
         caller.delete_document(&description).await?;
     }

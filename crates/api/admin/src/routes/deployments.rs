@@ -14,7 +14,7 @@ use crate::routes::functions::uses;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
-use millstream_access::{Caller, Right};
+use millstream_access::{Caller, Right, Target};
 use millstream_bus::Delay;
 use millstream_connect::Direction;
 use millstream_operations::TopicPosition;
@@ -67,21 +67,20 @@ fn routes_of_kind(path: &str, kind: DeploymentKind) -> Api {
         if kind == DeploymentKind::Rule {
             super::schedules::delete_of_rule(&node, &caller, &key).await?;
         }
-        match &node.sql {
-            Some(sql) if kind == DeploymentKind::Stream => {
-                sql.delete_stream(&caller, &key.name).await?
-            }
-            _ if deletion.force => node.host.force_delete(&key).await?,
-            _ => node.host.delete(&key).await?,
-        }
-        audit(&caller, "delete", &key);
+        remove(&node, &caller, key, deletion.force).await?;
         ApiResult::Ok(StatusCode::NO_CONTENT)
     };
     let run_action = move |State(node): State<Arc<Node>>,
                            Extension(caller): Extension<Caller>,
                            Path((name, verb)): Path<(String, String)>,
                            body: axum::body::Bytes| async move {
-        run_action(&node, &caller, key(name), &verb, &body).await
+        let key = key(name);
+        require_stored(&node, &caller, &key)?;
+        let target = Target::deployment(&key);
+        let action = verb.clone();
+        let user = caller.clone();
+        let work = async move { Ok(run_action(&node, &user, key, &verb, &body).await?) };
+        ApiResult::Ok(caller.perform(&action, target, work).await?)
     };
     let logs =
         move |State(node): State<Arc<Node>>,
@@ -258,7 +257,6 @@ async fn run_action(
     verb: &str,
     body: &[u8],
 ) -> ApiResult<Json<Value>> {
-    require_stored(node, caller, &key)?;
     let mut result = json!({"name": key.name});
     match verb {
         "pause" => drop(node.host.pause(&key).await?),
@@ -312,7 +310,6 @@ async fn run_action(
             )));
         }
     }
-    audit(caller, verb, &key);
     result["generation"] = json!(
         node.host
             .deployment(&key)
@@ -588,11 +585,11 @@ pub async fn deploy(
         );
         return Err(Error::new(ErrorKind::Conflict, message).into());
     }
-    let stored = node
-        .host
-        .deploy_as(key, deploy.spec, caller.author())
-        .await?;
-    audit(caller, "deploy", &stored.key);
+    let target = Target::deployment(&key);
+    let host = node.host.clone();
+    let author = caller.author();
+    let work = async move { host.deploy_as(key, deploy.spec, author).await };
+    let stored = caller.perform("deploy", target, work).await?;
     let mut answer = json!({"name": stored.key.name, "generation": stored.generation});
     if kind == DeploymentKind::Function {
         answer["uses"] = json!(uses::visible(node, caller, &stored));
@@ -608,7 +605,26 @@ pub fn require_stored(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiR
         .map_or(Ok(()), |stored| caller.require_stored(&stored))?)
 }
 
-/// Writes a change of a deployment to the audit log.
-pub fn audit(caller: &Caller, action: &str, key: &DeploymentKey) {
-    caller.audit_change(action, &format!("{}:{}", key.kind.as_str(), key.name));
+/// Checks the caller's right, and deletes a deployment.
+pub async fn remove(
+    node: &Node,
+    caller: &Caller,
+    key: DeploymentKey,
+    force: bool,
+) -> ApiResult<()> {
+    require_stored(node, caller, &key)?;
+    let target = Target::deployment(&key);
+    let host = node.host.clone();
+    let sql = node.sql.clone();
+    let user = caller.clone();
+    let work = async move {
+        match sql {
+            Some(sql) if key.kind == DeploymentKind::Stream => {
+                sql.delete_stream(&user, &key.name).await
+            }
+            _ if force => host.force_delete(&key).await,
+            _ => host.delete(&key).await,
+        }
+    };
+    Ok(caller.perform("delete", target, work).await?)
 }

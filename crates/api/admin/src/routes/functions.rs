@@ -72,7 +72,7 @@ async fn upload(
     if !caller.may_on_some_topic(Operation::Write) {
         caller.require(Right::Admin)?;
     }
-    let components = components(&node)?;
+    let components = components(&node)?.clone();
     let limit = node.component_bytes_max;
     let too_large = |_| {
         let message = format!(
@@ -84,8 +84,12 @@ async fn upload(
         .await
         .map_err(too_large)?;
     let bytes = component.len();
-    let hash = components.put(component).await?;
-    caller.audit_change("upload", &format!("component:{hash}"));
+    let stored = caller.perform_steps(|steps| async move {
+        let hash = components.put(component).await?;
+        steps.done("upload", &format!("component:{hash}"));
+        Ok(hash)
+    });
+    let hash = stored.await?;
     Ok((
         StatusCode::CREATED,
         Json(json!({"hash": hash, "bytes": bytes})),

@@ -9,6 +9,7 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
 use millstream_access::{Caller, Right};
+use millstream_metadata::access::DEAD_LETTER_OPTION;
 use millstream_operations::{
     GroupDetail, GroupOptions, GroupRow, Reset, ResetOutcome, check_group_empty,
 };
@@ -95,6 +96,7 @@ async fn describe(
 
 async fn alter(
     State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
     JsonBody(change): JsonBody<GroupOptions>,
 ) -> ApiResult<Json<GroupOptions>> {
@@ -106,6 +108,11 @@ async fn alter(
                 "groups have no option {option:?}: expected one of {known}"
             )));
         }
+    }
+    if let Some(Some(topic)) = change.configs.get(DEAD_LETTER_OPTION)
+        && !topic.trim().is_empty()
+    {
+        caller.require(Right::Write(topic.trim()))?;
     }
     Ok(Json(node.groups.alter(&name, change).await?))
 }
@@ -140,14 +147,17 @@ async fn reset(
             name.split_once(':').map_or(name, |(topic, _)| topic),
         ))?;
     }
-    let outcome = request.apply(&*node.topics, &group, &names, now).await?;
-    if outcome.applied {
-        caller.audit_change(
-            &format!("reset offsets to {}", request.to),
-            &format!("group:{group}"),
-        );
-    }
-    Ok(Json(outcome))
+    let outcome = caller.perform_steps(|steps| async move {
+        let outcome = request.apply(&*node.topics, &group, &names, now).await?;
+        if outcome.applied {
+            steps.done(
+                &format!("reset offsets to {}", request.to),
+                &format!("group:{group}"),
+            );
+        }
+        Ok(outcome)
+    });
+    Ok(Json(outcome.await?))
 }
 
 fn check_not_deployment_group(node: &Node, group: &str) -> Result<(), Error> {

@@ -6,7 +6,6 @@ use crate::middleware::authorization::Permission;
 use crate::ports::Node;
 use crate::response::{ApiResult, JsonBody, not_found};
 use crate::route_doc::RouteDoc;
-use crate::routes::deployments::audit;
 use crate::routes::permissions::add_acls;
 use axum::extract::{Path, State};
 use axum::{Extension, Json};
@@ -47,6 +46,7 @@ pub fn routes() -> Api {
     let acls_doc = RouteDoc::new(
         "Compare the ACLs of a link's source with those of this cluster, and add the new ones.",
     )
+    .unaudited()
     .request::<AclRequest>(json!({"apply": false}))
     .response::<AclCopy>(copied);
     Api::default()
@@ -123,7 +123,6 @@ async fn promote(
 ) -> ApiResult<Json<Promotion>> {
     let key = stored_link(&node, &caller, name)?.key;
     let promotion = node.links.promote(&key.name, request).await?;
-    audit(&caller, "promote", &key);
     Ok(Json(promotion))
 }
 

@@ -20,7 +20,7 @@ use axum::response::{AppendHeaders, IntoResponse, Redirect, Response};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use millstream_access::{Caller, OIDC_SESSION_PREFIX, Proof, random_text};
-use millstream_metadata::access::{ANONYMOUS, Outcome, WILDCARD};
+use millstream_metadata::access::{ANONYMOUS, WILDCARD};
 use millstream_sasl::jwt::{Claims, KeySet, Validator};
 use millstream_task::Error;
 use millstream_types::{ErrorKind, with_causes};
@@ -292,7 +292,7 @@ async fn finish(
     );
     // Some providers let people choose their names.
     if [ANONYMOUS, WILDCARD].contains(&user.as_str()) || access.has_password(&user) {
-        caller.audit(Outcome::LoginFailed, "login", &format!("user:{user}"));
+        access.refuse_login(&user, caller.identity().host, &format!("user:{user}"));
         return Err(login_error(format!("the name {user:?} belongs to a user of the node")).into());
     }
     let lifetime = access.session_lifetime();

@@ -9,7 +9,7 @@ pub use acls::add_acls;
 
 use crate::api::Api;
 use crate::response::{ApiError, ApiResult};
-use millstream_access::{Access, Caller};
+use millstream_access::{Access, Caller, Target};
 use millstream_metadata::access::{Role, SetRole};
 use millstream_task::Error;
 
@@ -31,13 +31,17 @@ impl From<millstream_metadata::Error> for ApiError {
 async fn prevent_lockout(access: &Access, caller: &Caller) -> ApiResult<()> {
     access.require_authorizer()?;
     if !access.is_enforced() && !access.is_configured(caller.name()) {
-        access
-            .ask(SetRole {
-                user: caller.name().to_owned(),
-                role: Some(Role::Admin),
-            })
+        let command = SetRole {
+            user: caller.name().to_owned(),
+            role: Some(Role::Admin),
+        };
+        caller
+            .command(
+                "set role admin",
+                Target::new("user", caller.name()),
+                command,
+            )
             .await?;
-        caller.audit_change("set role admin", &format!("user:{}", caller.name()));
     }
     Ok(())
 }

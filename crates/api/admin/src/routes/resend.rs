@@ -8,13 +8,11 @@ use crate::route_doc::RouteDoc;
 use async_trait::async_trait;
 use axum::extract::{Path, State};
 use axum::{Extension, Json};
-use millstream_access::{Caller, Right, Transfer};
+use millstream_access::{Caller, Right, Steps, Transfer};
 use millstream_operations::{Resend, ResendOutcome, Sender};
 use millstream_task::Error;
-use millstream_types::ErrorKind;
 use serde_json::json;
 use std::sync::Arc;
-use tokio::sync::oneshot;
 
 pub fn routes() -> Api {
     let request = json!({"records": [{"partition": 0, "offset": 3}], "to": "orders", "edit": {"value": {"amount": 80}}});
@@ -38,18 +36,16 @@ async fn resend(
 ) -> ApiResult<Json<ResendOutcome>> {
     // A client that disconnects must not leave a transaction open, which would block the readers of
     // the targets.
-    let (done, outcome) = oneshot::channel();
-    let tasks = node.runtime.tasks.clone();
-    tasks.spawn_until_stopped("resend", async move {
+    let user = caller.clone();
+    let outcome = caller.perform_steps(|steps| async move {
         let records = node.records();
-        let user = User(caller);
-        let _ = done.send(records.resend(&name, &request, &node.resends, &user).await);
+        let user = User(user, steps);
+        records.resend(&name, &request, &node.resends, &user).await
     });
-    let stopped = |_| Error::new(ErrorKind::Unavailable, "the node stops; try again");
-    Ok(Json(outcome.await.map_err(stopped)??))
+    Ok(Json(outcome.await?))
 }
 
-struct User(Caller);
+struct User(Caller, Steps);
 
 #[async_trait]
 impl Sender for User {
@@ -79,6 +75,6 @@ impl Sender for User {
 
     fn audit(&self, from: &str, to: &str, records: usize) {
         let action = format!("resend {records} from topic:{from}");
-        self.0.audit_change(&action, &format!("topic:{to}"));
+        self.1.done(&action, &format!("topic:{to}"));
     }
 }

@@ -6,11 +6,11 @@ use crate::ports::Node;
 use crate::query::Query;
 use crate::response::{ApiResult, JsonBody, invalid, not_found};
 use crate::route_doc::RouteDoc;
-use crate::routes::deployments::{Deploy, audit, deploy, deploy_doc};
+use crate::routes::deployments::{Deploy, deploy, deploy_doc};
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
-use millstream_access::{Caller, Right};
+use millstream_access::{Caller, Right, Target};
 use millstream_bus::Repeat;
 use millstream_task::{Deployment, DeploymentKey, DeploymentKind, Error};
 use millstream_types::{ErrorKind, TimestampMs};
@@ -233,18 +233,18 @@ async fn repeat(
 ) -> ApiResult<Json<Value>> {
     let stored = visible(node, caller, name)?;
     caller.require_stored(&stored)?;
-    let targets = node
-        .rules
-        .repeat(&node.host, &stored, target.as_deref(), &what)
-        .await?;
-    let is_redelivery = matches!(what, Repeat::DeadLetters);
-    audit(
-        caller,
-        if is_redelivery { "redeliver" } else { "replay" },
-        &stored.key,
-    );
+    let action = match what {
+        Repeat::DeadLetters => "redeliver",
+        _ => "replay",
+    };
+    let rule = Target::deployment(&stored.key);
+    let generation = stored.generation;
+    let rules = node.rules.clone();
+    let host = node.host.clone();
+    let work = async move { rules.repeat(&host, &stored, target.as_deref(), &what).await };
+    let targets = caller.perform(action, rule, work).await?;
     Ok(Json(
-        json!({"name": name, "generation": stored.generation, "targets": targets}),
+        json!({"name": name, "generation": generation, "targets": targets}),
     ))
 }
 

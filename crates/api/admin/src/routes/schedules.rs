@@ -1,6 +1,6 @@
 //! Creation of schedules. Their other routes are those of all deployments.
 
-use super::deployments::{Deploy, audit, deploy, deploy_doc};
+use super::deployments::{Deploy, deploy, deploy_doc, remove};
 use crate::api::Api;
 use crate::ports::Node;
 use crate::response::{ApiResult, JsonBody};
@@ -62,9 +62,7 @@ pub fn key_of_rule(rule: &DeploymentKey) -> DeploymentKey {
 pub async fn delete_of_rule(node: &Node, caller: &Caller, rule: &DeploymentKey) -> ApiResult<()> {
     let stored = node.host.deployment(rule);
     if let Some(schedule) = stored.and_then(|stored| of_rule(node, rule, &stored.spec)) {
-        caller.require_stored(&schedule)?;
-        node.host.delete(&schedule.key).await?;
-        audit(caller, "delete", &schedule.key);
+        remove(node, caller, schedule.key, false).await?;
     }
     Ok(())
 }

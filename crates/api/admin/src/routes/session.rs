@@ -12,7 +12,7 @@ use axum::extract::State;
 use axum::http::{HeaderMap, HeaderName, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
-use millstream_access::{Caller, NewToken, Proof, Right, random_bytes};
+use millstream_access::{Caller, NewToken, Proof, Right, Target, random_bytes};
 use millstream_metadata::access::{DeleteToken, Operation};
 use millstream_task::Error;
 use serde::Deserialize;
@@ -161,7 +161,12 @@ async fn logout(
     } = &caller.identity().proof
         && let Some(token) = node.access.token(sha256)
     {
-        node.access.ask(DeleteToken { name: token.name }).await?;
+        node.access
+            .ask(DeleteToken {
+                name: token.name,
+                user: Some(token.user),
+            })
+            .await?;
     }
     let scope = CookieScope::new(prefix(&headers), false);
     Ok((
@@ -179,17 +184,20 @@ pub async fn create(
     lifetime: Duration,
 ) -> Result<String, Error> {
     let name = format!("{prefix}{}", hex::encode(random_bytes::<12>()?));
-    let secret = node
-        .access
-        .issue_token(NewToken {
+    let access = node.access.clone();
+    let user = caller.name().to_owned();
+    let work = async move {
+        let token = NewToken {
             name,
-            user: caller.name(),
+            user: &user,
             lifetime: Some(lifetime),
             is_session: true,
-        })
-        .await?;
-    caller.audit_change("login", &format!("user:{}", caller.name()));
-    Ok(secret)
+        };
+        access.issue_token(token).await
+    };
+    caller
+        .perform("login", Target::new("user", caller.name()), work)
+        .await
 }
 
 fn prefix(headers: &HeaderMap) -> &str {

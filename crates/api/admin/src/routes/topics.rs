@@ -8,7 +8,7 @@ use crate::route_doc::RouteDoc;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
-use millstream_access::{Caller, Right};
+use millstream_access::{Caller, Right, Target};
 use millstream_metadata::links;
 use millstream_operations::{AlterTopic, EffectiveOption, NewTopic, TopicDetail, TopicRow};
 use millstream_task::check_not_internal;
@@ -114,8 +114,9 @@ async fn create(
     caller.require(Right::Create(&topic.name))?;
     check_not_internal(&topic.name)?;
     check_admin_options(&caller, topic.configs.keys())?;
-    let created = node.cluster.create_topic(topic).await?;
-    caller.audit_change("create", &format!("topic:{}", created.row.name));
+    let target = Target::new("topic", &topic.name);
+    let work = async move { node.cluster.create_topic(topic).await };
+    let created = caller.perform("create", target, work).await?;
     Ok((StatusCode::CREATED, Json(created)))
 }
 
@@ -168,8 +169,9 @@ async fn alter(
         "alter {}",
         json!({"configs": Vec::from_iter(change.configs.keys()), "partitions": change.partitions, "replicas": change.replicas})
     );
-    let altered = node.cluster.alter_topic(&name, change).await?;
-    caller.audit_change(&action, &format!("topic:{name}"));
+    let target = Target::new("topic", &name);
+    let work = async move { node.cluster.alter_topic(&name, change).await };
+    let altered = caller.perform(&action, target, work).await?;
     Ok(Json(hide_configs(&caller, altered)))
 }
 

@@ -16,6 +16,7 @@ use axum::{Extension, Json};
 use millstream_access::{Caller, Right, Transfer};
 use millstream_bus::{Buses, EVENT_BYTES_MAX, SignatureScheme, Webhook, WebhookRequest};
 use millstream_task::Error;
+use millstream_types::ErrorKind;
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -74,7 +75,17 @@ async fn receive(
     });
     let event = match received {
         Ok(event) => event,
-        Err(error) => return Ok(challenge(EVENTS_PATH, error.into())),
+        Err(error) => {
+            let error = Error::from(error);
+            if error.kind == ErrorKind::Unauthorized {
+                node.access.refuse_login(
+                    caller.name(),
+                    caller.identity().host,
+                    &format!("webhook:{name}"),
+                );
+            }
+            return Ok(challenge(EVENTS_PATH, error));
+        }
     };
     // A signed request has the rights and the quota of the webhook's author, if it has one.
     let writer = match &document.author {

@@ -40,6 +40,9 @@ enum Verb {
     Delete {
         /// The name of the token.
         name: String,
+        /// Its user, if several users have a token with this name.
+        #[arg(long)]
+        user: Option<String>,
     },
 }
 
@@ -73,9 +76,14 @@ pub async fn run(command: Token) -> Result<(), Error> {
             &["name", "user", "created", "expires", "access_key_id"],
             &rows(client.get("/v1/tokens").await?),
         ),
-        Verb::Delete { name } => {
+        Verb::Delete { name, user } => {
+            let query = user.map(|user| format!("?user={}", segment(&user)));
             client
-                .delete(&format!("/v1/tokens/{}", segment(&name)))
+                .delete(&format!(
+                    "/v1/tokens/{}{}",
+                    segment(&name),
+                    query.unwrap_or_default()
+                ))
                 .await?;
             print_result(output, &format!("{name}: deleted"), &json!({"name": name}))
         }

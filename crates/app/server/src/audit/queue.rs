@@ -14,7 +14,7 @@ const REFUSALS_PER_USER_MAX: usize = 20;
 /// Size limit of each text in an event. Together with the limit of events per batch, it keeps a
 /// batch below 1 MiB even if every byte is escaped.
 const TEXT_BYTES_MAX: usize = 1_024;
-const BATCH_EVENTS_MAX: usize = 50;
+const BATCH_EVENTS_MAX: usize = 40;
 
 #[derive(Default)]
 pub(super) struct Queue {
@@ -39,6 +39,7 @@ impl Queue {
     pub(super) fn push(&mut self, event: AuditEvent<'_>, now_ms: i64) {
         let AuditEvent {
             caller,
+            token,
             outcome,
             action,
             resource,
@@ -53,11 +54,14 @@ impl Queue {
             self.dropped += 1;
             return;
         }
-        let line = json!({
+        let mut line = json!({
             "time": time(now_ms), "node": self.node, "outcome": outcome,
             "user": truncate(&caller.user), "host": caller.host.to_canonical(), "protocol": caller.protocol,
             "action": truncate(action), "resource": truncate(resource),
         });
+        if let Some(token) = token {
+            line["token"] = truncate(token).into();
+        }
         self.lines.push_back(line.to_string());
     }
 
@@ -114,6 +118,7 @@ mod tests {
         queue.push(
             AuditEvent {
                 caller: &caller,
+                token: None,
                 outcome,
                 action: "read",
                 resource: "topic:t",

@@ -100,6 +100,7 @@ impl Services for NodeServices {
             protocol: "cluster",
         };
         log.record(AuditEvent {
+            token: None,
             caller: &caller,
             outcome: if is_accepted {
                 Outcome::Changed

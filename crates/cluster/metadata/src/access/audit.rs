@@ -13,6 +13,8 @@ pub trait AuditLog: Send + Sync {
 #[derive(Debug, Clone, Copy)]
 pub struct AuditEvent<'a> {
     pub caller: &'a Caller,
+    /// Name of the API token or access key of the request.
+    pub token: Option<&'a str>,
     pub outcome: Outcome,
     /// Request that made the change, or the operation that was denied.
     pub action: &'a str,

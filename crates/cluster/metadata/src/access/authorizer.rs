@@ -92,6 +92,7 @@ impl Authorizer {
             authorizer: self.clone(),
             state: image.access().clone(),
             is_unlimited: self.is_unlimited(image, &caller.user),
+            token: None,
             is_audited: self.is_available(image) || image.has_users(),
             role: self.role(image, &caller.user),
             caller,

@@ -40,6 +40,9 @@ pub struct CreateToken(pub Token);
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct DeleteToken {
     pub name: String,
+    /// `None` in the request of a node of 0.1.0, where names were unique in the cluster.
+    #[serde(default)]
+    pub user: Option<String>,
 }
 
 /// Request to delete the credentials, role and tokens of a user. The answer tells whether there
@@ -136,10 +139,9 @@ pub(crate) fn create_token(
         .access()
         .tokens()
         .partition(|token| token.is_expired(new.created_ms));
-    if live
-        .iter()
-        .any(|token| token.name == new.name || token.sha256 == new.sha256)
-    {
+    if live.iter().any(|token| {
+        (token.name == new.name && token.user == new.user) || token.sha256 == new.sha256
+    }) {
         return Err(invalid(format!(
             "token {:?} already exists: delete it, or choose another name",
             new.name
@@ -175,6 +177,7 @@ pub(crate) fn delete_token(image: &Image, request: &DeleteToken) -> Decision<boo
             .access()
             .tokens()
             .filter(|token| token.name == request.name)
+            .filter(|token| request.user.as_ref().is_none_or(|user| *user == token.user))
             .map(removal)
             .collect(),
     )

@@ -7,6 +7,7 @@ use super::{
 use millstream_types::internal_topics::{AUDIT_TOPIC, is_reserved};
 use std::fmt;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 /// Origin of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,12 +54,19 @@ pub struct Permissions {
     /// Set for a super user, and for everyone while permissions are not enforced.
     pub(super) is_unlimited: bool,
     pub(super) is_audited: bool,
+    pub(super) token: Option<Arc<str>>,
 }
 
 impl Permissions {
     #[must_use]
     pub const fn caller(&self) -> &Caller {
         &self.caller
+    }
+
+    /// Names the caller's token in the audit events.
+    #[must_use]
+    pub fn with_token(self, token: Option<Arc<str>>) -> Self {
+        Self { token, ..self }
     }
 
     /// Returns whether the operation is allowed. A refusal is not audited, so this suits the
@@ -91,6 +99,29 @@ impl Permissions {
                 .map_or(is_open, |role| role.allows(operation, resource))
     }
 
+    /// Returns whether an ACL for this name or one of its prefixes allows the operation. Roles and
+    /// ACLs for `*` do not count, because they cover every name.
+    #[must_use]
+    pub fn allows_by_name(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        let mut acls = self.state.acls_of(resource);
+        self.allows(operation, resource)
+            && acls.any(|acl| acl.name != WILDCARD && acl.applies(&self.caller, operation))
+    }
+
+    /// Checks Read on a share group. The role `read-only` does not give it, because a member takes
+    /// records away from the other members.
+    ///
+    /// # Errors
+    /// The caller lacks the permission.
+    pub fn check_share_group(&self, group: &str) -> Result<(), Denied> {
+        let group = Resource::group(group);
+        let applies = |acl: &Acl| acl.applies(&self.caller, Operation::Read);
+        if self.role == Some(Role::ReadOnly) && !self.state.acls_of(group).any(applies) {
+            return Err(self.deny(Operation::Read, group));
+        }
+        self.check(Operation::Read, group)
+    }
+
     /// Checks an operation and audits a refusal.
     ///
     /// # Errors
@@ -99,13 +130,19 @@ impl Permissions {
         if self.allows(operation, resource) {
             return Ok(());
         }
+        Err(self.deny(operation, resource))
+    }
+
+    /// Audits a refusal, and returns it.
+    #[must_use]
+    pub fn deny(&self, operation: Operation, resource: Resource<'_>) -> Denied {
         self.audit(Outcome::Denied, operation.name(), &resource.to_string());
-        Err(Denied {
+        Denied {
             user: self.caller.user.clone(),
             operation,
             kind: resource.kind,
             name: resource.name.to_owned(),
-        })
+        }
     }
 
     /// Returns whether the operation is allowed on at least one possible resource of a type
@@ -144,6 +181,7 @@ impl Permissions {
         if let Some(log) = self.authorizer.audit.as_ref().filter(|_| self.is_audited) {
             log.record(AuditEvent {
                 caller: &self.caller,
+                token: self.token.as_deref(),
                 outcome,
                 action,
                 resource,

@@ -9,7 +9,7 @@ use std::sync::Arc;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Token {
-    /// Name, unique in the cluster.
+    /// Name, unique among the tokens of its user.
     pub name: String,
     pub user: String,
     /// SHA-256 of the secret in lower-case hex. The secret itself is not stored. An access key has

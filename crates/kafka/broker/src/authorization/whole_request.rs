@@ -55,12 +55,16 @@ pub(crate) fn refusal(call: &Call<'_>, request: &RequestKind) -> Option<Response
         }
         R::ShareGroupHeartbeat(it) => {
             message!(
-                member(access, &it.group_id, it.subscribed_topic_names.as_deref()),
+                access.share_group(&it.group_id).and_then(|()| member(
+                    access,
+                    &it.group_id,
+                    it.subscribed_topic_names.as_deref()
+                )),
                 ShareGroupHeartbeatResponse
             )
         }
         R::AlterShareGroupOffsets(it) => message!(
-            access.group(Read, &it.group_id),
+            access.share_group(&it.group_id),
             AlterShareGroupOffsetsResponse
         ),
         R::DeleteShareGroupOffsets(it) => message!(

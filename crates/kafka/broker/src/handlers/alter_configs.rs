@@ -16,7 +16,8 @@ use kafka_protocol::messages::incremental_alter_configs_request::{
 use kafka_protocol::messages::incremental_alter_configs_response::{
     AlterConfigsResourceResponse as Altered, IncrementalAlterConfigsResponse,
 };
-use millstream_metadata::access::Operation::AlterConfigs;
+use millstream_metadata::access::DEAD_LETTER_OPTION;
+use millstream_metadata::access::Operation::{AlterConfigs, Write};
 use millstream_metadata::client_metrics::{self, AlterSubscription, MATCH};
 use millstream_metadata::configs::{
     Alter, IncrementalAlter, Operation, Replace, Resource, check_cluster_wide, check_lists,
@@ -151,7 +152,7 @@ impl Broker {
         call.access.configs(AlterConfigs, kind, name)
     }
 
-    /// Checks the permission for the new value of a topic option that needs an administrator.
+    /// Checks the permission for the new value of an option that makes the node read or write.
     fn check_admin_option(
         &self,
         call: &Call<'_>,
@@ -167,6 +168,10 @@ impl Broker {
             TOPIC => call
                 .access
                 .check_option_change(option, current.map(String::as_str), value),
+            GROUP if option == DEAD_LETTER_OPTION => value
+                .map(str::trim)
+                .filter(|topic| !topic.is_empty())
+                .map_or(Ok(()), |topic| call.access.topic(Write, topic)),
             _ => Ok(()),
         }
     }
@@ -219,7 +224,8 @@ impl Broker {
                 let value = last.and_then(|config| config.value.as_deref());
                 self.check_admin_option(call, kind, &name, (option, value))
             };
-            let allowed = done.and_then(|()| ADMIN_OPTIONS.into_iter().try_for_each(check));
+            let mut guarded = ADMIN_OPTIONS.into_iter().chain([DEAD_LETTER_OPTION]);
+            let allowed = done.and_then(|()| guarded.try_for_each(check));
             let done = match allowed {
                 Ok(()) => {
                     self.replace(kind, &name, options.collect(), request.validate_only)

@@ -11,7 +11,6 @@ use kafka_protocol::messages::share_acknowledge_response::{
     LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareAcknowledgeTopicResponse,
 };
 use millstream_group::share::{Acknowledgement, ShareKey};
-use millstream_metadata::access::Operation;
 use millstream_protocol::messages::{
     ShareAcknowledgeRequest, ShareAcknowledgeResponse, ShareFetchRequest,
 };
@@ -106,7 +105,7 @@ impl Member {
     ) -> Result<Self, Failure> {
         let invalid = |what: &str| Failure::new(ResponseError::InvalidRequest, what.to_owned());
         let group = group.ok_or_else(|| invalid("a share group needs a name: set group.id"))?;
-        call.access.group(Operation::Read, group)?;
+        call.access.share_group(group)?;
         let member = member.filter(|member| !member.is_empty() && member.len() <= MEMBER_ID_MAX);
         let member = member.ok_or_else(|| {
             invalid("the id of a share group's member must have 1 to 36 characters")

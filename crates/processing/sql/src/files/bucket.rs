@@ -97,6 +97,10 @@ impl Buckets {
             .filter(|(name, prefix)| covers(prefix) && may(Right::Describe, name))
             .max_by_key(|(name, prefix)| (may(Right::Read, name), prefix.len()));
         let Some((port, (name, _))) = port.zip(found) else {
+            if let Some((access, (hidden, _))) = access.zip(all.iter().find(|one| covers(&one.1))) {
+                // This audits the refusal. Its error would reveal the name.
+                let _ = access.require(Right::Describe, hidden);
+            }
             return Err(Error::Service {
                 kind: ErrorKind::Unauthorized,
                 message: format!(

@@ -90,10 +90,11 @@ impl SchemaProvider for PublicSchema {
         if let Some(topic) = self.topics.table(name).await? {
             return Ok(Some(topic));
         }
-        let Some(query) = self.views.query(name) else {
+        let planner = &self.views.0;
+        let stored = planner.session.views.query(name);
+        let Some(query) = stored.filter(|_| planner.context.log.reveals(name)) else {
             return Ok(None);
         };
-        let planner = &self.views.0;
         match planner.view(name, &query).await {
             Ok(plan) => Ok(Some(Arc::new(ViewTable::new(plan, Some(query))))),
             // One broken view must not fail the list of all columns.

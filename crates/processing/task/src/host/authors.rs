@@ -2,7 +2,7 @@
 
 use super::entry::{Entry, Run};
 use super::{Host, Inner};
-use crate::{Author, Deployment, DeploymentKey, DeploymentState, Error, State};
+use crate::{Author, Deployment, DeploymentKey, DeploymentKind, DeploymentState, Error, State};
 use millstream_types::ErrorKind;
 use std::sync::Arc;
 
@@ -11,13 +11,17 @@ pub trait AuthorRights: Send + Sync + 'static {
     /// Returns why `author` may not run the deployment any more, as words that follow the user's
     /// name: "was deleted".
     fn missing(&self, author: &Author, deployment: &Deployment) -> Option<String>;
+
+    /// Like [`Self::missing`], for the present author of a source and a topic that the source has
+    /// chosen at run time.
+    fn missing_output(&self, source: &DeploymentKey, topic: &str) -> Option<String>;
 }
 
 impl Host {
     /// Makes the host check the author of a deployment before it starts the tasks. Only the first
     /// call has an effect.
     pub fn set_author_rights(&self, rights: Arc<dyn AuthorRights>) {
-        self.inner.author_rights.get_or_init(|| rights);
+        self.inner.context.author_rights.get_or_init(|| rights);
     }
 
     /// Checks the authors of the running deployments again, after permissions may have changed.
@@ -61,8 +65,13 @@ impl Inner {
             reason = paused.pause_reason,
             "a deployment has lost the rights of its author"
         );
-        if let Err(error) = self.store.put(paused).await {
+        if let Err(error) = self.store.put(paused.clone()).await {
             tracing::warn!(name, %error, "could not store the pause of a deployment; its tasks stay stopped");
+        } else if let Some(kind) = self.kinds.lock().get(&entry.key.kind).cloned() {
+            self.tasks
+                .spawn_until_stopped("announce a pause", async move {
+                    kind.announce_pause(&paused).await;
+                });
         }
         true
     }
@@ -108,11 +117,28 @@ impl Inner {
         Some(format!("paused because {}", self.refusal(deployment)?))
     }
 
+    /// Returns the topics that a running connector writes. Its spec need not name them.
+    fn chosen_outputs(&self, deployment: &Deployment) -> Vec<String> {
+        if deployment.key.kind != DeploymentKind::Connector {
+            return Vec::new();
+        }
+        let entry = self.entries.lock().get(&deployment.key).cloned();
+        let status = entry.map(|entry| entry.board().status());
+        let current = status.filter(|status| status.generation == deployment.generation);
+        current.map(|status| status.outputs).unwrap_or_default()
+    }
+
     fn refusal(&self, deployment: &Deployment) -> Option<String> {
         let author = deployment.author.as_ref()?;
-        let missing = self.author_rights.get()?.missing(author, deployment)?;
+        let rights = self.context.author_rights.get()?;
+        let missing = rights.missing(author, deployment).or_else(|| {
+            let chosen = self.chosen_outputs(deployment);
+            chosen
+                .iter()
+                .find_map(|topic| rights.missing_output(&deployment.key, topic))
+        })?;
         Some(format!(
-            "its author {:?} {missing}: give the rights back and resume it, or let an administrator run `millstream {} take-over {}`",
+            "its author {:?} {missing}: give the rights back and resume it, or become its author with `millstream {} take-over {}`",
             author.user,
             deployment.key.kind.as_str(),
             deployment.key.name

@@ -312,6 +312,11 @@ pub trait Kind: Send + Sync + 'static {
         Ok(Work::Operator(self.plan(deployment).await?))
     }
 
+    /// Called once after the host has paused a deployment, because its author has lost a right.
+    async fn announce_pause(&self, paused: &Deployment) {
+        let _ = paused;
+    }
+
     /// Called before a reset, or before a rollback to `earlier`. An error refuses it.
     async fn check_rewind(
         &self,

@@ -67,6 +67,11 @@ impl SourceHandle {
             .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
             .collect();
         topics.check_writable(topic)?;
+        let rights = job.context.author_rights.get();
+        if let Some(missing) = rights.and_then(|rights| rights.missing_output(&job.key, topic)) {
+            let message = format!("its author {missing}: give that right, and resume it");
+            return Err(OperatorError::new(ErrorKind::Unauthorized, message));
+        }
         start::create_topic(topics, topic, job.plan.partitions, &configs).await?;
         Ok(job.add_output(topic))
     }

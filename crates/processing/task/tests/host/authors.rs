@@ -10,6 +10,10 @@ use std::sync::Arc;
 struct Deleted(&'static str);
 
 impl AuthorRights for Deleted {
+    fn missing_output(&self, _: &millstream_task::DeploymentKey, _: &str) -> Option<String> {
+        None
+    }
+
     fn missing(&self, author: &Author, _deployment: &Deployment) -> Option<String> {
         (author.user == self.0).then(|| "was deleted".to_owned())
     }

@@ -3,12 +3,12 @@
 use super::prevent_lockout;
 use crate::api::Api;
 use crate::ports::Node;
-use crate::response::{ApiResult, JsonBody, invalid, not_found};
+use crate::response::{ApiError, ApiResult, JsonBody, invalid, not_found};
 use crate::route_doc::RouteDoc;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::{Extension, Json};
-use millstream_access::Caller;
+use millstream_access::{Access, Caller};
 use millstream_metadata::Command;
 use millstream_metadata::access::{Acl, AclFilter, CreateAcls, DeleteAcls};
 use serde_json::json;
@@ -65,11 +65,33 @@ pub async fn add_acls(node: &Node, caller: &Caller, acls: &[Acl]) -> ApiResult<(
         .into_iter()
         .collect::<Result<(), _>>()?;
     prevent_lockout(&node.access, caller).await?;
-    for (acl, outcome) in acls.iter().zip(node.access.ask(command).await?) {
-        outcome?;
-        caller.audit_change("create ACL", &acl.to_string());
-    }
-    Ok(())
+    let access = node.access.clone();
+    let acls = acls.to_vec();
+    let created = caller.perform_steps(|steps| async move {
+        let outcomes = access.ask(command).await?;
+        for (acl, outcome) in acls.iter().zip(outcomes) {
+            outcome.map_err(ApiError::from)?;
+            steps.done("create ACL", &acl.to_string());
+        }
+        Ok(())
+    });
+    Ok(created.await?)
+}
+
+/// Deletes the ACLs that match, and audits each.
+pub(super) async fn remove_acls(
+    access: Arc<Access>,
+    caller: &Caller,
+    filters: Vec<AclFilter>,
+) -> ApiResult<Vec<Acl>> {
+    let deleted = caller.perform_steps(|steps| async move {
+        let deleted = access.ask(DeleteAcls(filters)).await?.concat();
+        for acl in &deleted {
+            steps.done("delete ACL", &acl.to_string());
+        }
+        Ok(deleted)
+    });
+    Ok(deleted.await?)
 }
 
 async fn delete(
@@ -78,19 +100,13 @@ async fn delete(
     JsonBody(acls): JsonBody<Vec<Acl>>,
 ) -> ApiResult<Json<Vec<Acl>>> {
     check_count(&acls)?;
-    let deleted = node
-        .access
-        .ask(DeleteAcls(acls.into_iter().map(AclFilter::from).collect()))
-        .await?
-        .concat();
+    let filters = acls.into_iter().map(AclFilter::from).collect();
+    let deleted = remove_acls(node.access.clone(), &caller, filters).await?;
     if deleted.is_empty() {
         return Err(not_found(
             "none of these ACLs exists; `millstream acl list` shows all",
         ));
     }
-    deleted
-        .iter()
-        .for_each(|acl| caller.audit_change("delete ACL", &acl.to_string()));
     Ok(Json(deleted))
 }
 

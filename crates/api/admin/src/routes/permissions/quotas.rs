@@ -7,7 +7,7 @@ use crate::route_doc::RouteDoc;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::{Extension, Json};
-use millstream_access::Caller;
+use millstream_access::{Caller, Right, Target};
 use millstream_metadata::quotas::AlterQuotas;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -49,20 +49,17 @@ async fn list(State(node): State<Arc<Node>>) -> Json<Vec<Value>> {
 }
 
 async fn alter(
-    State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
     JsonBody(quota): JsonBody<Quota>,
 ) -> ApiResult<StatusCode> {
     let action = format!("set quotas {}", json!(quota.limits));
-    let resource = json!(quota.entity).to_string();
+    let target = Target::new("quota", &json!(quota.entity).to_string()).needs(Right::Admin);
     let changes = quota.limits.into_iter().collect();
-    node.access
-        .ask(AlterQuotas {
-            parts: quota.entity,
-            changes,
-            validate_only: false,
-        })
-        .await?;
-    caller.audit_change(&action, &resource);
+    let command = AlterQuotas {
+        parts: quota.entity,
+        changes,
+        validate_only: false,
+    };
+    caller.command(&action, target, command).await?;
     Ok(StatusCode::NO_CONTENT)
 }

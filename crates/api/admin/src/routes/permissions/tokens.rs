@@ -4,12 +4,15 @@
 use crate::api::Api;
 use crate::middleware::authorization::Permission;
 use crate::ports::Node;
+use crate::query::Query;
 use crate::response::{ApiResult, JsonBody, invalid, not_found};
 use crate::route_doc::RouteDoc;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
-use millstream_access::{ACCESS_KEY_PREFIX, Caller, NewToken, Proof, Right};
+use millstream_access::{
+    ACCESS_KEY_PREFIX, Caller, NewToken, Proof, Right, Target, token_fingerprint,
+};
 use millstream_metadata::access::{DeleteToken, Token};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -33,14 +36,19 @@ pub fn routes() -> Api {
         .delete(
             "/v1/tokens/{name}",
             delete,
-            doc("Revoke an API token.").status(204),
+            doc("Revoke an API token.")
+                .query(
+                    "user",
+                    "Its user, if several users have a token with this name.",
+                )
+                .status(204),
         )
 }
 
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct Create {
-    /// Name of the token, unique in the cluster.
+    /// Name of the token, unique among those of its user.
     name: String,
     /// User whose rights the token has; by default the caller.
     user: Option<String>,
@@ -49,6 +57,11 @@ struct Create {
     /// `true` creates an access key for EventBridge's API: `access_key_id`, with `token` as its secret.
     #[serde(default)]
     aws: bool,
+}
+
+#[derive(Deserialize)]
+struct Owner {
+    user: Option<String>,
 }
 
 fn may_manage(caller: &Caller, token: &Token) -> bool {
@@ -112,22 +125,28 @@ async fn create(
     let lifetime = create
         .days
         .map(|days| Duration::from_secs(u64::from(days) * 86_400));
-    let token = NewToken {
-        name: name.clone(),
-        user,
-        lifetime,
-        is_session: false,
+    let action = format!("create token {name}");
+    let target = Target::new("user", user);
+    let user = user.to_owned();
+    let work = async move {
+        let token = NewToken {
+            name: name.clone(),
+            user: &user,
+            lifetime,
+            is_session: false,
+        };
+        let mut answer = json!({"name": name, "user": user});
+        if create.aws {
+            let (id, secret) = node.access.issue_access_key(token).await?;
+            answer["access_key_id"] = json!(id);
+            answer["token"] = json!(secret);
+        } else {
+            let secret = node.access.issue_token(token).await?;
+            answer["token"] = json!(secret);
+        }
+        Ok(answer)
     };
-    let mut answer = json!({"name": name, "user": user});
-    if create.aws {
-        let (id, secret) = node.access.issue_access_key(token).await?;
-        answer["access_key_id"] = json!(id);
-        answer["token"] = json!(secret);
-    } else {
-        let secret = node.access.issue_token(token).await?;
-        answer["token"] = json!(secret);
-    }
-    caller.audit_change(&format!("create token {name}"), &format!("user:{user}"));
+    let answer = caller.perform(&action, target, work).await?;
     Ok((StatusCode::CREATED, Json(answer)))
 }
 
@@ -135,21 +154,31 @@ async fn delete(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
+    Query(Owner { user }): Query<Owner>,
 ) -> ApiResult<StatusCode> {
     let image = node.access.image();
-    let found = image
-        .access()
-        .tokens()
-        .find(|token| token.name == name && may_manage(&caller, token));
-    let token = found.ok_or_else(|| {
+    let mut found = Vec::from_iter(image.access().tokens());
+    found.retain(|token| token.name == name && may_manage(&caller, token));
+    found.retain(|token| user.as_ref().is_none_or(|user| *user == token.user));
+    if found.len() > 1 {
+        return Err(invalid(format!(
+            "{} users have a token {name:?}: name one with --user",
+            found.len()
+        )));
+    }
+    let token = found.pop().ok_or_else(|| {
         not_found(format!(
             "token {name:?} does not exist; `millstream token list` shows yours"
         ))
     })?;
-    node.access.ask(DeleteToken { name: name.clone() }).await?;
-    caller.audit_change(
-        &format!("delete token {name}"),
-        &format!("user:{}", token.user),
-    );
+    let action = format!("delete token {name} ({})", token_fingerprint(&token.sha256));
+    let user = Some(token.user.clone());
+    caller
+        .command(
+            &action,
+            Target::new("user", &token.user),
+            DeleteToken { name, user },
+        )
+        .await?;
     Ok(StatusCode::NO_CONTENT)
 }

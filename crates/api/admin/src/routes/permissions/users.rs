@@ -9,9 +9,9 @@ use crate::route_doc::RouteDoc;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
-use millstream_access::{Access, Caller, random_bytes};
+use millstream_access::{Access, Caller, Target, random_bytes};
 use millstream_metadata::access::{
-    self, ANONYMOUS, AclFilter, DeleteAcls, DeleteUser, Role, SetRole, WILDCARD,
+    self, ANONYMOUS, AclFilter, DeleteUser, Role, SetRole, WILDCARD,
 };
 use millstream_metadata::scram::{AlterCredentials, Upsertion};
 use millstream_sasl::{Credential, Scram};
@@ -207,7 +207,7 @@ async fn delete(
 
 /// Deletes a user and the rights that a later user with this name would inherit. Returns whether
 /// there was anything to delete.
-async fn delete_with_acls(access: &Access, caller: &Caller, name: &str) -> ApiResult<bool> {
+async fn delete_with_acls(access: &Arc<Access>, caller: &Caller, name: &str) -> ApiResult<bool> {
     let user = name.to_owned();
     if name == WILDCARD {
         return Ok(access.ask(DeleteUser { user }).await?);
@@ -225,15 +225,12 @@ async fn delete_with_acls(access: &Access, caller: &Caller, name: &str) -> ApiRe
     // The user goes first, so that its deployments name the deletion as the cause of their pause.
     // After an error between the two commands, the same request deletes the ACLs.
     let existed = access.ask(DeleteUser { user }).await?;
-    let deleted = access.ask(DeleteAcls(vec![filter])).await?.concat();
-    for acl in &deleted {
-        caller.audit_change("delete ACL", &acl.to_string());
-    }
+    let deleted = super::acls::remove_acls(access.clone(), caller, vec![filter]).await?;
     Ok(existed || !deleted.is_empty())
 }
 
 /// Stores the role before the password, so that a new user never logs in with other rights.
-async fn apply(access: &Access, caller: &Caller, name: &str, change: Change) -> ApiResult<()> {
+async fn apply(access: &Arc<Access>, caller: &Caller, name: &str, change: Change) -> ApiResult<()> {
     if change.password.is_none() && change.role.is_none() {
         return Err(invalid(format!(
             "the request sets nothing for user {name:?}: expected a password or a role"
@@ -256,30 +253,41 @@ async fn apply(access: &Access, caller: &Caller, name: &str, change: Change) -> 
             )));
         }
         prevent_lockout(access, caller).await?;
-        access
-            .ask(SetRole {
-                user: name.to_owned(),
-                role,
-            })
+        let command = SetRole {
+            user: name.to_owned(),
+            role,
+        };
+        caller
+            .command(
+                &format!("set role {word}"),
+                Target::new("user", name),
+                command,
+            )
             .await?;
-        caller.audit_change(&format!("set role {word}"), &format!("user:{name}"));
     }
-    // The controller takes one credential of a user per command.
-    for upsertion in upsertions.into_iter().flatten() {
-        let mechanism = Scram::from_number(upsertion.mechanism).map_or("", Scram::name);
-        let outcomes = access
-            .ask(AlterCredentials {
-                deletions: Vec::new(),
-                upsertions: vec![upsertion],
-            })
-            .await?;
-        outcomes.into_iter().try_for_each(|(_, outcome)| outcome)?;
-        caller.audit_change(
-            &format!("set password {mechanism}"),
-            &format!("user:{name}"),
-        );
-    }
-    Ok(())
+    let Some(upsertions) = upsertions else {
+        return Ok(());
+    };
+    let access = access.clone();
+    let work = async move {
+        // The controller takes one credential of a user per command.
+        for upsertion in upsertions {
+            let outcomes = access
+                .ask(AlterCredentials {
+                    deletions: Vec::new(),
+                    upsertions: vec![upsertion],
+                })
+                .await?;
+            outcomes
+                .into_iter()
+                .try_for_each(|(_, outcome)| outcome)
+                .map_err(ApiError::from)?;
+        }
+        Ok(())
+    };
+    Ok(caller
+        .perform("set password", Target::new("user", name), work)
+        .await?)
 }
 
 fn credentials(user: &str, password: &str) -> ApiResult<Vec<Upsertion>> {

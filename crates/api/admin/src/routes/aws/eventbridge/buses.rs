@@ -5,7 +5,7 @@ use super::paging::Listing;
 use super::tags::{Tag, TagChange};
 use super::{Answer, AwsError, Call, Named, merged, times};
 use crate::routes::buses::{BusDescription, create_bus, delete_bus, new_topic, require_bus};
-use millstream_access::{Document, Right};
+use millstream_access::{Document, Right, Target};
 use millstream_bus::Buses;
 use millstream_types::ErrorKind;
 use serde::Deserialize;
@@ -100,8 +100,14 @@ impl Call {
         if name != DEFAULT_BUS || require_bus(&self.node, name).is_ok() {
             return Ok(());
         }
-        match self.node.cluster.create_topic(new_topic(name, None)).await {
-            Ok(_) => self.caller.audit_change("create", &format!("bus:{name}")),
+        let cluster = self.node.cluster.clone();
+        let work = async move { cluster.create_topic(new_topic(DEFAULT_BUS, None)).await };
+        match self
+            .caller
+            .perform("create", Target::new("bus", name), work)
+            .await
+        {
+            Ok(_) => {}
             Err(error) if error.kind == ErrorKind::Conflict => {
                 self.node.forwarding.catch_up().await
             }

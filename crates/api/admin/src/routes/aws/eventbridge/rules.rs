@@ -8,9 +8,10 @@ use super::paging::Listing;
 use super::tags::{Tag, TagChange};
 use super::{Answer, AwsError, Call, items};
 use crate::response::not_found;
-use crate::routes::deployments::audit;
+use crate::routes::deployments::remove;
 use crate::routes::documents::check_name;
 use crate::routes::schedules;
+use millstream_access::Target;
 use millstream_bus::envelope::ACCOUNT;
 use millstream_task::{Deployment, DeploymentKey, DeploymentKind};
 use serde::Deserialize;
@@ -171,12 +172,11 @@ impl Call {
         self.caller.require_deployment(&key, &spec)?;
         if stored.is_none_or(|stored| stored.spec != spec) {
             let author = self.caller.author();
-            let deployed = self
-                .node
-                .host
-                .deploy_after(stored, key, spec, author)
-                .await?;
-            audit(&self.caller, "deploy", &deployed.key);
+            let host = self.node.host.clone();
+            let stored = stored.cloned();
+            let target = Target::deployment(&key);
+            let work = async move { host.deploy_after(stored.as_ref(), key, spec, author).await };
+            self.caller.perform("deploy", target, work).await?;
         }
         Ok(())
     }
@@ -226,10 +226,7 @@ impl Call {
     }
 
     async fn delete_deployment(&self, stored: &Deployment) -> Answer<()> {
-        self.caller.require_stored(stored)?;
-        self.node.host.delete(&stored.key).await?;
-        audit(&self.caller, "delete", &stored.key);
-        Ok(())
+        Ok(remove(&self.node, &self.caller, stored.key.clone(), false).await?)
     }
 }
 

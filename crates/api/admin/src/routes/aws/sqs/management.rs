@@ -9,7 +9,7 @@ use super::attributes::{self, COUNT_PREFIX, RETENTION};
 use super::error::{missing, no_fifo, unknown_operation, unsupported};
 use super::{Answer, AwsError, Call, DESCRIBE, is_identifier, name_in};
 use crate::routes::queues::{Counts, Queue};
-use millstream_access::{Document, Right, random_text, reads_and_writes};
+use millstream_access::{Document, Right, Target, random_text, reads_and_writes};
 use millstream_bus::{Delay, WorkQueue};
 use millstream_operations::{AlterTopic, NewTopic};
 use millstream_task::{DeploymentKind, Error};
@@ -199,11 +199,16 @@ impl Call {
         self.caller
             .require(Right::Delete(&WorkQueue::own_topic(name)))?;
         let queue = self.queue(url, DESCRIBE).await?;
-        if let Some(delay) = queue.delay(&self.node) {
-            self.node.host.purge(&delay).await?;
-        }
-        self.node.queues.purge(&queue.reference()).await?;
-        self.caller.audit_change("purge", &format!("queue:{name}"));
+        let node = self.node.clone();
+        let work = async move {
+            if let Some(delay) = queue.delay(&node) {
+                node.host.purge(&delay).await?;
+            }
+            node.queues.purge(&queue.reference()).await
+        };
+        self.caller
+            .perform("purge", Target::new("queue", name), work)
+            .await?;
         Ok(json!({}))
     }
 

@@ -1,0 +1,114 @@
+//! The one way to make an administrative change: [`Caller::perform`] checks the rights, runs the
+//! work, and writes the audit event.
+
+use crate::caller::Need;
+use crate::{Caller, Right};
+use millstream_metadata::Command;
+use millstream_metadata::access::Outcome;
+use millstream_task::{DeploymentKey, Error};
+use millstream_types::ErrorKind;
+use tokio::sync::oneshot;
+
+/// The object of a change, with the rights that the change needs.
+pub struct Target {
+    /// `KIND:NAME`, as in the audit log.
+    id: String,
+    pub(crate) needs: Vec<Need>,
+}
+
+impl Target {
+    #[must_use]
+    pub fn new(kind: &str, name: &str) -> Self {
+        Self {
+            id: format!("{kind}:{name}"),
+            needs: Vec::new(),
+        }
+    }
+
+    #[must_use]
+    pub fn deployment(key: &DeploymentKey) -> Self {
+        Self::new(key.kind.as_str(), &key.name)
+    }
+
+    /// Adds a right that the change needs.
+    #[must_use]
+    pub fn needs(mut self, right: Right<'_>) -> Self {
+        self.needs.push(right.into());
+        self
+    }
+}
+
+/// The audit log of work with several changes. Only [`Caller::perform_steps`] creates it, so a
+/// disconnect cannot come between a change and its event.
+pub struct Steps(Caller);
+
+impl Steps {
+    /// Audits a change that was made. The texts must not contain secrets.
+    pub fn done(&self, action: &str, resource: &str) {
+        self.0
+            .permissions()
+            .audit(Outcome::Changed, action, resource);
+    }
+}
+
+impl Caller {
+    /// Checks the rights of `target`, runs `work` to its end even if the returned future is
+    /// dropped, and audits the refusal or the success.
+    ///
+    /// # Errors
+    /// `Unauthorized`, `Unavailable` if the node stops, or the error of `work`.
+    pub async fn perform<T: Send + 'static>(
+        &self,
+        action: &str,
+        target: Target,
+        work: impl Future<Output = Result<T, Error>> + Send + 'static,
+    ) -> Result<T, Error> {
+        target
+            .needs
+            .iter()
+            .try_for_each(|need| self.require_need(need))?;
+        let action = action.to_owned();
+        let work = Box::pin(work);
+        self.perform_steps(|steps| async move {
+            work.await.inspect(|_| steps.done(&action, &target.id))
+        })
+        .await
+    }
+
+    /// Performs one command of the controller.
+    ///
+    /// # Errors
+    /// As for [`Self::perform`].
+    pub async fn command<C: Command>(
+        &self,
+        action: &str,
+        target: Target,
+        command: C,
+    ) -> Result<C::Answer, Error> {
+        let access = self.access.clone();
+        self.perform(action, target, async move { access.ask(command).await })
+            .await
+    }
+
+    /// Like [`Self::perform`], for work that finds its objects, and so its rights, as it goes.
+    ///
+    /// # Errors
+    /// `Unavailable` if the node stops, or the error of `work`.
+    pub async fn perform_steps<T, F>(&self, work: impl FnOnce(Steps) -> F) -> Result<T, Error>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T, Error>> + Send + 'static,
+    {
+        let work = Box::pin(work(Steps(self.clone())));
+        let (sender, result) = oneshot::channel();
+        let tasks = &self.access.config.runtime.tasks;
+        tasks.spawn_until_stopped("change of a client", async move {
+            // The client may have gone.
+            let _ = sender.send(work.await);
+        });
+        result.await.map_err(|_| {
+            let message = "the node stops; check whether the change was made, and try again";
+            Error::new(ErrorKind::Unavailable, message)
+        })?
+    }
+}
