@@ -291,7 +291,10 @@ fn broken(broker: &str, error: &io::Error) -> OperatorError {
         io::ErrorKind::InvalidData => (
             ErrorKind::Invalid,
             format!(
-                "TLS with the broker {broker} failed: {error}; set `tls.ca_file` to the CA of its certificate, name a host of that certificate in `url`, and set `tls.certificate_file` if it asks for one"
+                "TLS with the broker {broker} failed: {error}; {}",
+                millstream_connect::Tls::remedy(&error.to_string())
+                    .as_deref()
+                    .unwrap_or("check the port, and set `tls.certificate_file` if it asks for one")
             ),
         ),
         io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => (

@@ -356,6 +356,18 @@ fn tls_and_the_password_are_checked() {
 }
 
 #[test]
+fn certificates_of_version_1_work_with_a_pin() {
+    let pem = include_str!("../../../crates/base/tls/testdata/version-1.pem");
+    let config = "certfile pem\nkeyfile pem\nallow_anonymous true";
+    let rig = Rig::new(Mosquitto::start_with_files(config, &[("pem", pem)]));
+    let url = rig.broker.url().replace("mqtt://", "mqtts://");
+    let file = rig.broker.server.folder().join("pem");
+    let findings = rig.probe(json!({"url": url, "tls": {"ca_file": file}}));
+    assert_finding(&findings, Severity::Error, "`tls.pinned_file` in place of");
+    rig.run(json!({"url": url, "tls": {"pinned_file": file}}), "fail");
+}
+
+#[test]
 fn invalid_settings_are_refused_by_name() {
     for (change, expected) in [
         (json!({"url": "ws://broker"}), "WebSockets are not"),

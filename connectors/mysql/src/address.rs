@@ -171,11 +171,16 @@ impl Address {
                     .with_danger_skip_domain_validation(true)
                     .with_danger_tls_hostname_override(Some(UNCHECKED_HOST_NAME)),
             ),
-            SslMode::VerifyIdentity => Some(verifying),
+            SslMode::VerifyIdentity => {
+                Some(verifying.with_danger_tls_hostname_override(self.tls.server_name.clone()))
+            }
         }
     }
 
     fn apply_query(&mut self, query: &str, tls: &Tls) -> Result<(), String> {
+        if tls.pinned_file.is_some() {
+            return Err("no tls.pinned_file, which the driver for MySQL can't check; set tls.ca_file, with tls.server_name or ssl-mode=verify-ca for another host name".into());
+        }
         let mut mode = None;
         for pair in query.split('&').filter(|pair| !pair.is_empty()) {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
@@ -191,7 +196,9 @@ impl Address {
                 return Err("no ssl-ca and no ssl-mode=disabled, because `tls` is set".into());
             }
             self.tls = tls.clone();
-            mode = mode.or(Some(SslMode::VerifyIdentity));
+            mode = mode
+                .filter(|_| tls.server_name.is_none())
+                .or(Some(SslMode::VerifyIdentity));
         }
         self.ssl_mode = match (mode, &self.tls.ca_file) {
             (None | Some(SslMode::Preferred | SslMode::Required), Some(_)) => SslMode::VerifyCa,
@@ -273,6 +280,25 @@ mod tests {
         assert_eq!(mode("?ssl-mode=verify-ca"), Some(SslMode::VerifyCa));
         assert_eq!(mode("?ssl-mode=disabled"), None);
         assert_eq!(mode("?ssl-ca=/other"), None);
+    }
+
+    #[test]
+    fn another_name_is_checked_and_pins_are_refused() {
+        let url = "mysql://app@db/shop?ssl-mode=required";
+        let mut tls = Tls {
+            ca_file: Some("/ca".into()),
+            server_name: Some("other".into()),
+            ..Tls::default()
+        };
+        let options = Address::parse(url, &tls).unwrap().tls_options().unwrap();
+        assert_eq!(options.tls_hostname_override(), Some("other"));
+        assert!(!options.skip_domain_validation() && !options.accept_invalid_certs());
+        tls.pinned_file = Some("/pins".into());
+        assert!(
+            Address::parse(url, &tls)
+                .unwrap_err()
+                .contains("no tls.pinned_file")
+        );
     }
 
     #[test]

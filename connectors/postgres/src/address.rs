@@ -141,7 +141,8 @@ impl Address {
             }
             self.tls = tls.clone();
         }
-        if uses_system_roots {
+        // A weaker mode would skip these checks, or go on without TLS.
+        if uses_system_roots || tls.pinned_file.is_some() || tls.server_name.is_some() {
             self.ssl_mode = SslMode::VerifyFull;
         }
         Ok(())

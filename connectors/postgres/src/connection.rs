@@ -135,11 +135,8 @@ impl Server {
     }
 
     pub(crate) fn io_error(&self, action: &str, error: &std::io::Error) -> OperatorError {
-        let tls = error.get_ref().and_then(|cause| cause.downcast_ref());
-        if let Some(rustls::Error::InvalidCertificate(_)) = tls {
-            let reason = format!(
-                "{error}; tls.ca_file, or sslrootcert in `url`, must name the authority of the server's certificate, and for sslmode=verify-full the host must be one of its alternative names"
-            );
+        if let Some(remedy) = millstream_connect::Tls::remedy(&error.to_string()) {
+            let reason = format!("{error}; {remedy}");
             return self.failure(ErrorKind::Invalid, action, &reason);
         }
         let reason = format!("{error}; check that the server runs, and the host and port in `url`");

@@ -1,7 +1,8 @@
 //! The checks that libpq makes for each `sslmode`, and channel binding.
 
 use crate::address::{Address, SslMode};
-use millstream_connect::{OperatorError, Verification};
+use millstream_connect::OperatorError;
+use millstream_tls::{Verification, der};
 use ring::digest;
 use rustls::ClientConfig;
 
@@ -11,8 +12,7 @@ pub(crate) fn config(address: &Address) -> Result<ClientConfig, OperatorError> {
         SslMode::VerifyFull => Verification::Name,
         SslMode::VerifyCa => Verification::Chain,
         _ if address.tls.ca_file.is_some() => Verification::Chain,
-        _ if address.needs_channel_binding => Verification::Signature,
-        _ => Verification::Nothing,
+        _ => Verification::Signature,
     })
 }
 
@@ -20,9 +20,9 @@ pub(crate) fn config(address: &Address) -> Result<ClientConfig, OperatorError> {
 /// certificate, with the function of its signature.
 pub(crate) fn end_point(certificate: &[u8]) -> Vec<u8> {
     let signature_algorithm = || {
-        let (content, _) = der_value(certificate)?;
-        let (_, after_signed_part) = der_value(content)?;
-        Some(der_value(der_value(after_signed_part)?.0)?.0)
+        let (content, _) = der::value(certificate)?;
+        let (_, after_signed_part) = der::value(content)?;
+        Some(der::value(der::value(after_signed_part)?.0)?.0)
     };
     // The ends of the object identifiers for RSA and ECDSA.
     let algorithm = match signature_algorithm() {
@@ -31,18 +31,4 @@ pub(crate) fn end_point(certificate: &[u8]) -> Vec<u8> {
         _ => &digest::SHA256,
     };
     digest::digest(algorithm, certificate).as_ref().to_vec()
-}
-
-/// Returns the content of the first DER value, and the bytes after it.
-fn der_value(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
-    let ([_, first], rest) = bytes.split_first_chunk()?;
-    if *first < 0x80 {
-        return rest.split_at_checked(usize::from(*first));
-    }
-    let (digits, rest) = rest.split_at_checked(usize::from(first & 0x7f))?;
-    rest.split_at_checked(
-        digits
-            .iter()
-            .fold(0, |sum, digit| sum << 8 | usize::from(*digit)),
-    )
 }

@@ -160,8 +160,7 @@ fn first_error(replies: &[Value]) -> Option<&ServerError> {
 /// Describes an error of the network or of TLS.
 fn broken(error: &dyn Error) -> Trouble {
     let reason = error.to_string();
-    if reason.contains("invalid peer certificate") {
-        let remedy = "tls.ca_file must have the authority of the server's certificate, and the host in `url` must be one of its names";
+    if let Some(remedy) = millstream_connect::Tls::remedy(&reason) {
         return (ErrorKind::Invalid, format!("{reason}; {remedy}"));
     }
     let remedy = if reason.contains("Connection refused") {

@@ -2,14 +2,12 @@
 
 use crate::error::Error;
 use crate::profiles::Profile;
+use millstream_tls::ClientTls;
 use millstream_types::with_causes;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use reqwest::{
-    Certificate, ClientBuilder, Identity, Method, RequestBuilder, Response, StatusCode, Url,
-};
+use reqwest::{Method, RequestBuilder, Response, StatusCode, Url};
 use serde_json::Value;
 use std::convert::Infallible;
-use std::path::Path;
 use std::sync::Once;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -55,24 +53,19 @@ impl Client {
 
     /// Creates a client with exactly these credentials.
     pub fn with_profile(profile: Profile) -> Result<Self, Error> {
-        let uses_system_roots = profile.url.contains("https:") && profile.ca_file.is_none();
         let mut builder = reqwest::Client::builder()
             .no_proxy()
-            .tls_built_in_root_certs(uses_system_roots);
-        if let Some(path) = &profile.ca_file {
-            let parse = |pem: &[u8]| {
-                Certificate::from_pem_bundle(pem)
-                    .ok()
-                    .filter(|found| !found.is_empty())
+            .tls_built_in_root_certs(false);
+        if profile.url.contains("https:") || profile.ca_file.is_some() {
+            let tls = ClientTls {
+                ca_file: profile.ca_file.clone(),
+                certificate_file: profile.certificate.clone(),
+                ..ClientTls::default()
             };
-            builder = pem(path, "certificates", parse)?
-                .into_iter()
-                .fold(builder, ClientBuilder::add_root_certificate);
-        }
-        if let Some(path) = &profile.certificate {
-            builder = builder.identity(pem(path, "a certificate and its private key", |pem| {
-                Identity::from_pem(pem).ok()
-            })?);
+            let config = tls
+                .config()
+                .map_err(|error| Error::Usage(error.to_string()))?;
+            builder = builder.use_preconfigured_tls(config);
         }
         let inner = builder
             .build()
@@ -256,16 +249,6 @@ impl Client {
         }
         Error::Unreachable { address, reason }
     }
-}
-
-fn pem<T>(path: &Path, expected: &str, parse: impl Fn(&[u8]) -> Option<T>) -> Result<T, Error> {
-    let content = std::fs::read(path).map_err(|error| Error::file("read", path, &error))?;
-    parse(&content).ok_or_else(|| {
-        Error::Usage(format!(
-            "can't use {}: expected {expected} in PEM format",
-            path.display()
-        ))
-    })
 }
 
 /// Escapes a name for use as one segment of a path.

@@ -8,7 +8,8 @@ use crate::profiles::variable;
 use crate::{http, prompt};
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
-use millstream_client::{Client, Login, Mechanism, Security, TlsFiles, Wording};
+use millstream_client::{Client, Login, Mechanism, Security, Wording};
+use millstream_tls::ClientTls;
 use std::io::IsTerminal;
 use std::path::PathBuf;
 
@@ -122,9 +123,10 @@ impl Kafka {
             None => None,
         };
         Ok(Security {
-            tls: uses_tls.then(|| TlsFiles {
+            tls: uses_tls.then(|| ClientTls {
                 ca_file,
-                certificate: self.certificate.clone(),
+                certificate_file: self.certificate.clone(),
+                ..ClientTls::default()
             }),
             login,
             wording: Wording::Flags,

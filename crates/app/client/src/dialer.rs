@@ -3,7 +3,7 @@
 use crate::connection::{Connection, Stream};
 use crate::iam::Iam;
 use crate::scram::Exchange;
-use crate::tls::{Tls, TlsFiles};
+use crate::tls::Tls;
 use crate::{Error, codes, wire_string};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -11,6 +11,7 @@ use bytes::Bytes;
 use kafka_protocol::ResponseError as Code;
 use kafka_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use millstream_sasl::{Mechanism, Scram};
+use millstream_tls::ClientTls;
 use millstream_types::ErrorKind;
 use ring::rand::{SecureRandom, SystemRandom};
 use std::sync::OnceLock;
@@ -22,7 +23,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Encryption and login. Without both, the client uses plain text and is anonymous.
 pub struct Security {
-    pub tls: Option<TlsFiles>,
+    pub tls: Option<ClientTls>,
     pub login: Option<Login>,
     pub wording: Wording,
 }

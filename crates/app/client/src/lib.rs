@@ -34,7 +34,6 @@ pub use millstream_sasl::Mechanism;
 pub use millstream_task::Error;
 pub use poller::{Cursor, POLL_BYTES_MAX, Polled, Poller};
 pub use survey::{Leader, ListedAcl, ListedTopic, Survey};
-pub use tls::TlsFiles;
 pub use topics::Options;
 
 use kafka_protocol::protocol::StrBytes;

@@ -39,6 +39,8 @@ impl Connector for LinkSource {
     fn local_paths(&self, settings: &Settings) -> Vec<LocalPath> {
         let files = [
             ("ca_file", &settings.ca_file),
+            ("pinned_file", &settings.pinned_file),
+            ("registry_pinned_file", &settings.registry_pinned_file),
             ("certificate", &settings.certificate),
             ("registry_ca_file", &settings.registry_ca_file),
         ];

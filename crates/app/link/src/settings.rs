@@ -1,11 +1,12 @@
 //! Settings of a link.
 
-use millstream_client::{Client, Login, Security, TlsFiles, Wording};
+use millstream_client::{Client, Login, Security, Wording};
 use millstream_connect::Problem;
 use millstream_sasl::{Mechanism, Scram};
 use millstream_schema_import::{Address, Source};
 use millstream_secret::has_reference;
 use millstream_task::Error;
+use millstream_tls::ClientTls;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::path::PathBuf;
@@ -34,11 +35,16 @@ pub struct Settings {
     pub sasl_mechanism: Option<SaslMechanism>,
     /// Region for AWS_MSK_IAM. The default is that of the broker's host name, or of the node.
     pub aws_region: Option<String>,
-    /// Encrypts the connections. The settings ca_file and certificate imply it.
+    /// Encrypts the connections. The settings ca_file, pinned_file and certificate imply it.
     #[serde(default)]
     pub tls: bool,
     /// PEM file on the node with the authorities to trust, in place of those of the system.
     pub ca_file: Option<PathBuf>,
+    /// Name that the brokers' certificates must have in place of their hosts. It needs ca_file.
+    pub server_name: Option<String>,
+    /// PEM file on the node with the only certificates that the brokers may show, in place of
+    /// ca_file. Their versions, names and dates are not checked.
+    pub pinned_file: Option<PathBuf>,
     /// PEM file on the node with a client certificate and its private key.
     pub certificate: Option<PathBuf>,
     /// URL of the source's schema registry, with USER:PASSWORD@ if it needs a login. Its schemas
@@ -46,6 +52,8 @@ pub struct Settings {
     pub registry: Option<String>,
     /// PEM file on the node with the authorities to trust for the registry.
     pub registry_ca_file: Option<PathBuf>,
+    /// PEM file on the node with the only certificates that the registry may show.
+    pub registry_pinned_file: Option<PathBuf>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
@@ -80,7 +88,18 @@ impl Settings {
         };
         let is_iam = self.is_iam();
         let needs_user = self.password.is_some() || (self.sasl_mechanism.is_some() && !is_iam);
+        let tls_problem = self.broker_tls().problem();
         let checks = [
+            (
+                "tls",
+                tls_problem.is_none(),
+                tls_problem.unwrap_or_default(),
+            ),
+            (
+                "registry_ca_file",
+                self.registry_ca_file.is_none() || self.registry_pinned_file.is_none(),
+                "none, because registry_pinned_file replaces its checks",
+            ),
             (
                 "url",
                 has_reference(&self.url) || self.addresses().iter().all(is_address),
@@ -127,12 +146,10 @@ impl Settings {
     }
 
     pub(crate) async fn connect(&self) -> Result<Client, Error> {
-        let has_files = self.ca_file.is_some() || self.certificate.is_some();
+        let has_files =
+            self.ca_file.is_some() || self.pinned_file.is_some() || self.certificate.is_some();
         let security = Security {
-            tls: (self.tls || has_files || self.is_iam()).then(|| TlsFiles {
-                ca_file: self.ca_file.clone(),
-                certificate: self.certificate.clone(),
-            }),
+            tls: (self.tls || has_files || self.is_iam()).then(|| self.broker_tls()),
             login: self.login(),
             wording: Wording::Settings,
         };
@@ -142,10 +159,24 @@ impl Settings {
     pub(crate) fn registry(&self) -> Result<Option<Source>, Error> {
         let address = self.registry.as_ref().map(|url| Address {
             url: url.clone(),
-            ca_file: self.registry_ca_file.clone(),
+            tls: ClientTls {
+                ca_file: self.registry_ca_file.clone(),
+                pinned_file: self.registry_pinned_file.clone(),
+                ..ClientTls::default()
+            },
             ..Address::default()
         });
         address.map(Source::new).transpose()
+    }
+
+    fn broker_tls(&self) -> ClientTls {
+        ClientTls {
+            ca_file: self.ca_file.clone(),
+            server_name: self.server_name.clone(),
+            pinned_file: self.pinned_file.clone(),
+            certificate_file: self.certificate.clone(),
+            key_file: None,
+        }
     }
 
     fn addresses(&self) -> Vec<String> {
@@ -189,6 +220,8 @@ mod tests {
             (json!({"url": "kafka"}), "settings.url"),
             (json!({"url": "kafka://a:1"}), "settings.url"),
             (json!({"url": "me:secret@a:1"}), "settings.url"),
+            (json!({"server_name": "a"}), "settings.tls"),
+            (json!({"ca_file": "a", "pinned_file": "b"}), "settings.tls"),
             (json!({"topics": []}), "settings.topics"),
             (json!({"user": "a"}), "settings.password"),
             (json!({"sasl_mechanism": "PLAIN"}), "settings.user"),

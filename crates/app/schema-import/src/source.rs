@@ -3,20 +3,20 @@
 use futures::{StreamExt as _, TryStreamExt as _};
 use millstream_schema::Reference;
 use millstream_task::Error;
+use millstream_tls::ClientTls;
 use millstream_types::{ErrorKind, with_causes};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use reqwest::{Certificate, Client, RequestBuilder, Response, StatusCode, Url};
+use reqwest::{Client, RequestBuilder, Response, StatusCode, Url};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::time::Duration;
 
 /// Number of subjects that are read at a time.
 const PARALLEL_SUBJECTS: usize = 4;
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// Attempts for a request that the registry throttles, a second apart.
 const ATTEMPTS_MAX: usize = 30;
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
@@ -37,8 +37,7 @@ pub struct Address {
     pub user: Option<String>,
     pub password: Option<String>,
     pub token: Option<String>,
-    /// Trusted authorities in PEM format. Without the file, those of the system are trusted.
-    pub ca_file: Option<PathBuf>,
+    pub tls: ClientTls,
 }
 
 /// A version of a subject, as one registry returns it and the other takes it.
@@ -81,19 +80,15 @@ impl Source {
         })?;
         let mut builder = Client::builder()
             .no_proxy()
-            .timeout(REQUEST_TIMEOUT)
-            .tls_built_in_root_certs(url.scheme() == "https" && address.ca_file.is_none());
-        if let Some(path) = &address.ca_file {
-            let unusable =
-                |reason: &str| invalid(format!("can't use {}: {reason}", path.display()));
-            let pem = std::fs::read(path).map_err(|error| unusable(&error.to_string()))?;
-            let found = Certificate::from_pem_bundle(&pem).unwrap_or_default();
-            if found.is_empty() {
-                return Err(unusable("expected certificates in PEM format"));
-            }
-            for certificate in found {
-                builder = builder.add_root_certificate(certificate);
-            }
+            .connect_timeout(SILENCE_MAX)
+            .read_timeout(SILENCE_MAX)
+            .tls_built_in_root_certs(false);
+        if url.scheme() == "https" || address.tls.ca_file.is_some() {
+            let config = address
+                .tls
+                .config()
+                .map_err(|error| invalid(error.to_string()))?;
+            builder = builder.use_preconfigured_tls(config);
         }
         let client = builder
             .build()

@@ -32,7 +32,7 @@ pub fn all(shell: &Shell<'_>) {
         source.ok(&Vec::from_iter(line.split(' ')));
     }
     let create = format!(
-        "link create old --url {} --topics * --tls --ca-file {pem} --certificate {pem} --user root",
+        "link create old --url {} --topics * --tls --ca-file {pem} --server-name 127.0.0.1 --certificate {pem} --user root",
         source.kafka
     );
     let refused = run(&create, "guess\n");
@@ -50,6 +50,9 @@ pub fn all(shell: &Shell<'_>) {
         "{summary}"
     );
     assert_eq!(shell.rows(&["link", "list"])[0]["topics"], 1);
+    let create = create
+        .replace("--ca-file", "--pinned-file")
+        .replace(" --server-name 127.0.0.1", "");
     let password = shell.file("password", "secret");
     ok(&format!(
         "{create} --replace --no-wait --exclude-topics third --groups billing --sasl-mechanism scram-sha-512 --password ${{file:{password}}} --registry http://root:secret@{}",

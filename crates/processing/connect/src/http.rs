@@ -321,8 +321,11 @@ impl Client {
             ),
             SendError::Refused(_) | SendError::Token(_) => format!("the request failed: {error}"),
             SendError::Unreachable(cause) | SendError::Interrupted(cause) => {
-                let remedy = if cause.to_lowercase().contains("certificate") {
-                    "name the server's authority in `tls.ca_file`, and check the other files of `tls` and the host in `url`"
+                let refusal = Tls::remedy(cause);
+                let remedy = if let Some(remedy) = refusal.as_deref() {
+                    remedy
+                } else if cause.to_lowercase().contains("certificate") {
+                    "set `tls.certificate_file` to a certificate that the server trusts"
                 } else {
                     "check that it runs, and the scheme, host and port in `url`"
                 };

@@ -44,7 +44,7 @@ pub use schemas::{Registration, SchemaRegistry, Subject};
 pub use setup::{Finding, SetupContext, Severity, SinkTopic, Table, TableColumn};
 pub use shared_state::SharedState;
 pub use spec::Spec;
-pub use tls::{Tls, Verification};
+pub use tls::Tls;
 pub use types::{ConnectorTypes, Resources};
 
 pub use millstream_secret::{Environment, SECRET_PREFIX};

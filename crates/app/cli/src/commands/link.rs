@@ -118,6 +118,13 @@ struct Create {
     /// Use TLS, and trust the authorities in this PEM file on the nodes.
     #[arg(long, value_name = "FILE")]
     ca_file: Option<PathBuf>,
+    /// The name that the brokers' certificates must have in place of their hosts.
+    #[arg(long, requires = "ca_file", value_name = "NAME")]
+    server_name: Option<String>,
+    /// Use TLS, and accept only the certificates in this PEM file on the nodes, whatever their
+    /// versions, names and dates are.
+    #[arg(long, conflicts_with = "ca_file", value_name = "FILE")]
+    pinned_file: Option<PathBuf>,
     /// Use TLS with the client certificate and the private key in this PEM file on the nodes.
     #[arg(long, value_name = "FILE")]
     certificate: Option<PathBuf>,
@@ -210,6 +217,8 @@ impl Create {
             "registry": self.registry,
             "tls": self.tls.then_some(true),
             "ca_file": absolute(&self.ca_file)?.map(|file| file.display().to_string()),
+            "server_name": self.server_name,
+            "pinned_file": absolute(&self.pinned_file)?.map(|file| file.display().to_string()),
             "certificate": absolute(&self.certificate)?.map(|file| file.display().to_string()),
             "user": self.user,
             "password": password,

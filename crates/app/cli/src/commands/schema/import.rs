@@ -6,6 +6,7 @@ use crate::output::{Format, print_result};
 use crate::profiles;
 use clap::Args;
 use millstream_schema_import::{Address, Source};
+use millstream_tls::ClientTls;
 use millstream_types::ErrorKind;
 use reqwest::Method;
 use serde_json::json;
@@ -41,7 +42,7 @@ pub async fn copy(from: &Client, to: &Client) -> Result<(), Error> {
         user: profile.user,
         password: profile.password,
         token: profile.token,
-        ca_file: None,
+        ..Address::default()
     };
     let source = Source::new(address).map_err(source_error)?;
     copy_from(&source.with_client(from.transport()), to)
@@ -109,7 +110,10 @@ fn source(import: Import) -> Result<Source, Error> {
         user: profiles::variable("MILLSTREAM_FROM_USER"),
         password: profiles::variable("MILLSTREAM_FROM_PASSWORD"),
         token: profiles::variable("MILLSTREAM_FROM_TOKEN"),
-        ca_file: import.from_ca_file,
+        tls: ClientTls {
+            ca_file: import.from_ca_file,
+            ..ClientTls::default()
+        },
     };
     Source::new(address).map_err(source_error)
 }
