@@ -13,6 +13,9 @@ use std::time::Duration;
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(20);
 /// API key of Produce.
 const PRODUCE: i16 = 0;
+/// API key of Metadata, and its last version without topic ids.
+const METADATA: i16 = 3;
+const METADATA_WITHOUT_IDS: i16 = 9;
 
 /// A proxy for a node. The node must advertise the address of the proxy.
 pub struct Tap {
@@ -26,6 +29,7 @@ struct Shared {
     /// Address of the node, once it is known.
     node: Mutex<Option<String>>,
     open: AtomicUsize,
+    hides_topic_ids: AtomicBool,
     /// Set until the response to a produce request is dropped.
     loses_next: AtomicBool,
     /// Requests for which the node closed the connection before it responded.
@@ -55,6 +59,12 @@ impl Tap {
     /// Sets the address of the node.
     pub fn forward_to(&self, node: &str) {
         *self.shared.node.lock().expect("the lock is not poisoned") = Some(node.to_owned());
+    }
+
+    /// Offers only the versions of Metadata that Kafka 2.7 has. Clients must begin with version 0 of
+    /// ApiVersions, as links do.
+    pub fn hide_topic_ids(&self) {
+        self.shared.hides_topic_ids.store(true, Ordering::SeqCst);
     }
 
     /// Closes the connection instead of forwarding the next response to a produce request.
@@ -100,7 +110,7 @@ impl Shared {
             let _ = to_node.shutdown(Shutdown::Both);
         });
         std::thread::spawn(move || {
-            forward_responses(node, &to_client, &waiting, &self.loses_next);
+            forward_responses(node, &to_client, &waiting, &self);
             let _ = to_client.shutdown(Shutdown::Both);
             let left = std::mem::take(&mut *waiting.lock().expect("the lock is not poisoned"));
             self.lost
@@ -156,15 +166,23 @@ fn forward_responses(
     mut node: TcpStream,
     mut client: &TcpStream,
     waiting: &Unanswered,
-    loses_next: &AtomicBool,
+    shared: &Shared,
 ) {
-    while let Some(frame) = frame(&mut node) {
+    let mut limits_versions = shared.hides_topic_ids.load(Ordering::SeqCst);
+    while let Some(mut frame) = frame(&mut node) {
+        if std::mem::take(&mut limits_versions) {
+            // Length, correlation id, error and count precede the keys with their ranges.
+            let mut apis = frame[14..].chunks_mut(6);
+            let api = apis.find(|api| api.starts_with(&METADATA.to_be_bytes()));
+            api.expect("the node serves Metadata")[4..]
+                .copy_from_slice(&METADATA_WITHOUT_IDS.to_be_bytes());
+        }
         let id = correlation(&frame[4..]);
         let is_produce = waiting
             .lock()
             .expect("the lock is not poisoned")
             .contains_key(&id);
-        if is_produce && loses_next.swap(false, Ordering::SeqCst) {
+        if is_produce && shared.loses_next.swap(false, Ordering::SeqCst) {
             return;
         }
         waiting

@@ -11,10 +11,11 @@ use std::io;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-/// Longest wait for a response.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
-/// Time that a request allows the broker. It is shorter than [`RESPONSE_TIMEOUT`].
+/// Longest time in which no byte moves. On a slow network, a whole response can take much longer.
+const SILENCE_MAX: Duration = Duration::from_secs(20);
+/// Time that a request allows the broker. It is shorter than [`SILENCE_MAX`].
 pub const BROKER_TIMEOUT_MS: i32 = 15_000;
+const WRITE_BYTES_MAX: usize = 64 << 10;
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
 /// Size limit of the first response, which may come from any kind of server.
 const FIRST_RESPONSE_BYTES_MAX: usize = 16 << 10;
@@ -148,32 +149,33 @@ impl Connection {
     }
 
     async fn exchange(&mut self, request: &[u8], bytes_max: usize) -> io::Result<Bytes> {
-        let exchange = async {
-            self.stream.write_all(request).await?;
-            self.stream.flush().await?;
-            let mut length = [0; 4];
-            self.stream.read_exact(&mut length).await?;
-            let bytes = u32::from_be_bytes(length) as usize;
-            if bytes > bytes_max {
-                return Err(wrong_protocol(&length, self.wording));
+        for part in request.chunks(WRITE_BYTES_MAX) {
+            unless_silent(self.stream.write_all(part)).await?;
+        }
+        unless_silent(self.stream.flush()).await?;
+        let mut length = [0; 4];
+        unless_silent(self.stream.read_exact(&mut length)).await?;
+        let bytes = u32::from_be_bytes(length) as usize;
+        if bytes > bytes_max {
+            return Err(wrong_protocol(&length, self.wording));
+        }
+        // The buffer is not zeroed, because all records of a link pass through it.
+        let mut frame = Vec::with_capacity(bytes);
+        let mut body = (&mut self.stream).take(bytes as u64);
+        while frame.len() < bytes {
+            if unless_silent(body.read_buf(&mut frame)).await? == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
             }
-            // The buffer is not zeroed, because all records of a link pass through it.
-            let mut frame = Vec::with_capacity(bytes);
-            let mut body = (&mut self.stream).take(bytes as u64);
-            while frame.len() < bytes {
-                if body.read_buf(&mut frame).await? == 0 {
-                    return Err(io::ErrorKind::UnexpectedEof.into());
-                }
-            }
-            if !frame.starts_with(&self.correlation_id.to_be_bytes()) {
-                return Err(wrong_protocol(&[], self.wording));
-            }
-            Ok(Bytes::from(frame))
-        };
-        tokio::time::timeout(RESPONSE_TIMEOUT, exchange)
-            .await
-            .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+        }
+        if !frame.starts_with(&self.correlation_id.to_be_bytes()) {
+            return Err(wrong_protocol(&[], self.wording));
+        }
+        Ok(Bytes::from(frame))
     }
+}
+
+async fn unless_silent<T>(step: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    tokio::time::timeout(SILENCE_MAX, step).await?
 }
 
 /// Returns the versions whose fields this client fills. It names topics by name and one group per
@@ -260,6 +262,24 @@ mod tests {
         ] {
             let error = open(response).await.err().unwrap();
             assert!(error.message.contains(words), "{error}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_silence_times_out() {
+        for (pause_seconds, is_answered) in [(19, true), (21, false)] {
+            let (client, mut server) = tokio::io::duplex(1024);
+            let trickle = async {
+                server.write_all(&[0, 0, 0, 10]).await?;
+                for byte in [0, 0, 0, 1, 0, 0, 0, 0, 0, 0] {
+                    tokio::time::sleep(Duration::from_secs(pause_seconds)).await;
+                    server.write_all(&[byte]).await?;
+                }
+                io::Result::Ok(())
+            };
+            let open = Connection::open("host:1", Box::new(client), false, Wording::Flags);
+            let (opened, _) = tokio::join!(open, trickle);
+            assert_eq!(opened.is_ok(), is_answered);
         }
     }
 

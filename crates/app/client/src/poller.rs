@@ -51,6 +51,8 @@ pub struct Polled {
 
 /// Reads from one broker.
 pub struct Poller {
+    /// Size limit of the records of one partition in a response.
+    pub partition_bytes_max: i32,
     client: Client,
     broker: i32,
     connection: Option<Connection>,
@@ -62,6 +64,7 @@ impl Poller {
     #[must_use]
     pub const fn new(client: Client, broker: i32) -> Self {
         Self {
+            partition_bytes_max: PARTITION_BYTES_MAX,
             client,
             broker,
             connection: None,
@@ -92,7 +95,7 @@ impl Poller {
         };
         let is_by_id = connection.serves::<FetchRequest>(BY_ID_VERSION)
             && cursors.iter().all(|one| one.topic_id != TopicId::ZERO);
-        let request = request(cursors, wait);
+        let request = request(cursors, wait, self.partition_bytes_max);
         let response = match is_by_id {
             true => connection.call_version(&request, BY_ID_VERSION).await?,
             false => connection.call(&request).await?,
@@ -125,13 +128,13 @@ impl Poller {
     }
 }
 
-fn request(cursors: &[Cursor], wait: Duration) -> FetchRequest {
+fn request(cursors: &[Cursor], wait: Duration, partition_bytes_max: i32) -> FetchRequest {
     let partition = |cursor: &Cursor| {
         FetchPartition::default()
             .with_partition(cursor.partition)
             .with_current_leader_epoch(cursor.leader_epoch)
             .with_fetch_offset(cursor.offset.0)
-            .with_partition_max_bytes(PARTITION_BYTES_MAX)
+            .with_partition_max_bytes(partition_bytes_max)
     };
     let topics = cursors.chunk_by(|a, b| a.topic == b.topic).map(|run| {
         FetchTopic::default()

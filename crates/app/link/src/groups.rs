@@ -2,6 +2,7 @@
 
 use crate::link::{CONCURRENCY, Link};
 use crate::offsets::{Activity, Commit, Memo, Situation, plan};
+use crate::position::Bookmark;
 use crate::selection::{selects_group, selects_topic};
 use crate::state::{Presence, State, TopicCopy};
 use futures::StreamExt;
@@ -9,7 +10,7 @@ use millstream_client::{GroupList, GroupListing, GroupProgress};
 use millstream_operations::{LinkGroup, LinkGroupState};
 use millstream_record::Crc32c;
 use millstream_task::{CommittedOffset, Error, is_pattern};
-use millstream_types::{LeaderEpoch, Offset, PartitionIndex, TopicPartition};
+use millstream_types::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Reason of a group that the link does not concern.
@@ -33,6 +34,49 @@ impl GroupPlan {
             self.reason = reason;
         }
     }
+
+    /// Notes the topics of the group that have no copy, after all others.
+    fn note_unlinked(&mut self, topics: &[&str]) {
+        if self.memos.is_empty() {
+            self.note(LinkGroupState::NotCopied, Some(UNRELATED.to_owned()));
+        } else if self.reason.is_none() && !topics.is_empty() {
+            self.reason = Some(format!(
+                "it also reads topics that the link does not copy: {}",
+                topics.join(", ")
+            ));
+        }
+    }
+
+    /// Gives a new copy the offsets that the group had in the deleted one, once it has their records.
+    fn restore(&mut self, topic: &str, copy: &TopicCopy, bookmark: &Bookmark) {
+        let is_copied =
+            |(partition, offset): &(i32, Offset)| limit(copy, *partition) >= Some(*offset);
+        if bookmark.offsets.is_empty() {
+            let reason = format!(
+                "{UNCLEAR}: the group had moved here, but the deleted copy of topic {topic:?} differed from the source. Set its offsets with `millstream group reset` before its consumers start"
+            );
+            self.note(LinkGroupState::NotCopied, Some(reason));
+        } else if bookmark.offsets.iter().all(is_copied) {
+            for (partition, offset) in &bookmark.offsets {
+                self.write(copy, *partition, *offset, "");
+            }
+            self.note(LinkGroupState::Moved, None);
+        } else {
+            let reason = format!(
+                "it gets its offsets back when the new copy of topic {topic:?} reaches them"
+            );
+            self.note(LinkGroupState::Behind, Some(reason));
+        }
+    }
+
+    fn write(&mut self, copy: &TopicCopy, partition: i32, offset: Offset, metadata: &str) {
+        self.writes.push(CommittedOffset {
+            partition: TopicPartition::new(copy.id, PartitionIndex(partition)),
+            offset,
+            leader_epoch: LeaderEpoch::NONE,
+            metadata: metadata.to_owned(),
+        });
+    }
 }
 
 impl Link {
@@ -50,7 +94,8 @@ impl Link {
         let mut names: BTreeSet<String> = groups.keys().cloned().collect();
         if error.is_none() {
             // The offsets of a group that the source has deleted are still here.
-            names.extend(self.state.lock().memos.keys().cloned());
+            let state = self.state.lock();
+            names.extend(state.memos.keys().chain(state.bookmarks.keys()).cloned());
         }
         names.retain(|name| selects_group(&self.settings, name));
         let calls: Vec<_> = (names.iter())
@@ -155,7 +200,8 @@ impl Link {
         here: &BTreeMap<(String, i32), Offset>,
         has_members_here: bool,
     ) -> GroupPlan {
-        let state = self.state.lock();
+        let state = &mut *self.state.lock();
+        let image = self.router.quorum.image();
         let mut group = GroupPlan {
             writes: Vec::new(),
             memos: BTreeMap::new(),
@@ -163,8 +209,17 @@ impl Link {
             reason: None,
         };
         let mut unlinked = Vec::new();
-        for (topic, commits) in commits_by_topic(&state, source, here) {
-            let Some(copy) = state.topics.get(topic) else {
+        let before = state.bookmarks.remove(name).unwrap_or_default();
+        let mut bookmarks = before.clone();
+        let mut by_topic = commits_by_topic(state, source, here);
+        for topic in before.keys() {
+            by_topic.entry(topic.as_str()).or_default();
+        }
+        for (topic, commits) in by_topic {
+            // Offsets that have gone with their topic must not look like a deleted group.
+            let Some(copy) =
+                (state.topics.get(topic)).filter(|copy| image.topic(copy.id).is_some())
+            else {
                 if state.refusals.contains_key(topic) || selects_topic(&self.settings, topic) {
                     let reason = format!(
                         "it reads the topic {topic:?}, which has no copy, so its offsets there are missing; have that topic copied, or set them with `millstream group reset`"
@@ -174,6 +229,15 @@ impl Link {
                 unlinked.push(topic);
                 continue;
             };
+            let memo = state.memos.get(name).and_then(|memos| memos.get(topic));
+            let memo = memo.copied().unwrap_or_default();
+            if let Some(bookmark) = before.get(topic).filter(|one| is_due(one, copy, &commits)) {
+                group.restore(topic, copy, bookmark);
+                group.memos.insert(topic.to_owned(), memo);
+                continue;
+            }
+            bookmarks.remove(topic);
+            bookmarks.extend(bookmark(copy, &commits, memo).map(|one| (topic.to_owned(), one)));
             if !copy.is_same() && copy.presence != Presence::Unknown {
                 // Only the offsets that the source has are in doubt.
                 if commits.iter().any(|one| one.source.is_some()) {
@@ -184,39 +248,44 @@ impl Link {
                 }
                 continue;
             }
-            let memo = state.memos.get(name).and_then(|memos| memos.get(topic));
             let situation = Situation {
                 has_members_here,
                 is_promoted: !copy.is_linked(),
             };
-            let plan = plan(&commits, memo.copied().unwrap_or_default(), situation);
-            group
-                .writes
-                .extend(plan.writes.iter().map(|(index, offset)| CommittedOffset {
-                    partition: TopicPartition::new(
-                        copy.id,
-                        PartitionIndex(commits[*index].partition),
-                    ),
-                    offset: *offset,
-                    leader_epoch: LeaderEpoch::NONE,
-                    metadata: commits[*index].metadata.clone(),
-                }));
+            let plan = plan(&commits, memo, situation);
+            for (at, offset) in plan.writes {
+                group.write(copy, commits[at].partition, offset, &commits[at].metadata);
+            }
             group.memos.insert(topic.to_owned(), plan.memo);
             let is_unclear = plan.state == LinkGroupState::NotCopied;
             let differing = plan.differing.filter(|_| is_unclear || !has_members_here);
             let reason = differing.map(|at| difference(name, topic, &commits[at], is_unclear));
             group.note(plan.state, reason);
         }
-        if group.memos.is_empty() {
-            group.note(LinkGroupState::NotCopied, Some(UNRELATED.to_owned()));
-        } else if group.reason.is_none() && !unlinked.is_empty() {
-            group.reason = Some(format!(
-                "it also reads topics that the link does not copy: {}",
-                unlinked.join(", ")
-            ));
+        if !bookmarks.is_empty() {
+            state.bookmarks.insert(name.to_owned(), bookmarks);
         }
+        group.note_unlinked(&unlinked);
         group
     }
+}
+
+fn bookmark(copy: &TopicCopy, commits: &[Commit], memo: Memo) -> Option<Bookmark> {
+    let offsets = commits
+        .iter()
+        .filter_map(|one| Some((one.partition, one.here?)));
+    (copy.is_linked() && memo.has_moved(commits)).then(|| Bookmark {
+        copy: copy.id,
+        source: copy.source_id,
+        offsets: offsets.collect(),
+    })
+}
+
+/// Returns whether `copy` is a new copy of the bookmark's topic, in which the group has no offsets.
+fn is_due(bookmark: &Bookmark, copy: &TopicCopy, commits: &[Commit]) -> bool {
+    bookmark.copy != copy.id
+        && [copy.source_id, TopicId::ZERO].contains(&bookmark.source)
+        && commits.iter().all(|one| one.here.is_none())
 }
 
 /// Returns the commits of the source, and those that the group has only here in a copy.

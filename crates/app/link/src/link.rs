@@ -102,11 +102,14 @@ impl Link {
     pub async fn copy_schemas(&self, is_complete: bool) -> Result<(), Error> {
         let is_needed = self.state.lock().topics.values().any(|one| one.is_linked());
         let Some(mirror) = self.mirror.as_ref().filter(|_| is_needed) else {
-            self.state.lock().schema_warnings.clear();
+            let mut state = self.state.lock();
+            state.schema_warnings.clear();
+            state.registry_error = None;
             return Ok(());
         };
         let round = mirror.round(is_complete).await;
         let mut state = self.state.lock();
+        state.registry_error = round.as_ref().err().cloned();
         match round {
             Ok(round) => {
                 state.subjects = Some(round.subjects);

@@ -30,6 +30,14 @@ pub struct Commit {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Memo(u32, u32, Origin);
 
+impl Memo {
+    /// Returns whether the group has offsets here that the link did not write.
+    pub fn has_moved(self, commits: &[Commit]) -> bool {
+        let here_sum = checksum(commits, |index| commits[index].here, false);
+        here_sum != 0 && (self.2 != Origin::Link || here_sum != self.1)
+    }
+}
+
 /// The origin of the offsets here.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 enum Origin {

@@ -24,6 +24,8 @@ const QUEUE_BYTES_MAX: usize = 4 << 20;
 const QUEUE_CHUNKS_MAX: usize = 8;
 /// Time for which a restarted source may report less than it has, or return no records.
 const PATIENCE: Duration = Duration::from_secs(60);
+/// Age of the last fetch from which the link no longer knows the state of the source.
+const STALE_AFTER: Duration = Duration::from_secs(5);
 
 /// The monotonic and the wall-clock time.
 #[derive(Debug, Clone, Copy)]
@@ -56,6 +58,8 @@ pub struct Trouble {
 pub struct Extent {
     pub log_start: Offset,
     pub high_watermark: Offset,
+    /// Time at which the fetch began.
+    pub at: Duration,
 }
 
 pub struct PartitionCopy {
@@ -76,6 +80,8 @@ pub struct PartitionCopy {
     pub trouble: Option<Trouble>,
     /// Time of the last fetch with records. The longest wait has priority.
     pub served_at: Duration,
+    /// Set from a survey until the next fetch.
+    is_just_surveyed: bool,
     /// End of the fetched offsets.
     next: Offset,
     /// Log start of the source, if it is above `next`.
@@ -106,6 +112,7 @@ impl PartitionCopy {
             source: None,
             trouble: None,
             served_at: Duration::ZERO,
+            is_just_surveyed: false,
             next: Offset::ZERO,
             skip_to: Offset::ZERO,
             goal: None,
@@ -153,6 +160,22 @@ impl PartitionCopy {
     pub fn lag(&self) -> Option<u64> {
         let behind = self.source?.high_watermark - self.verified_end()?;
         Some(u64::try_from(behind).unwrap_or(0))
+    }
+
+    pub fn is_stale(&self, now: Duration) -> bool {
+        self.source
+            .is_some_and(|source| now > source.at + STALE_AFTER)
+    }
+
+    /// A topic can be deleted and created again between two fetches, so that neither has an error.
+    pub fn survey_if_stale(&mut self, now: Duration) {
+        if self.step == Step::Fetch
+            && self.has_room()
+            && !self.is_just_surveyed
+            && self.is_stale(now)
+        {
+            self.step = Step::Survey;
+        }
     }
 
     pub fn set_leader(&mut self, leader: Leader) {
@@ -243,6 +266,7 @@ impl PartitionCopy {
         self.skip_to = survey.log_start;
         self.short_since = None;
         self.epoch = self.epoch.max(epoch);
+        self.is_just_surveyed = true;
         self.step = Step::Fetch;
         Ok(())
     }
@@ -282,7 +306,9 @@ impl PartitionCopy {
         self.source = Some(Extent {
             log_start: polled.log_start,
             high_watermark: polled.high_watermark,
+            at: began.elapsed,
         });
+        self.is_just_surveyed = false;
         self.enqueue(Vec::new(), from);
         if let Some(to) = polled.batches.last().map(Batch::next_offset) {
             self.served_at = began.elapsed;

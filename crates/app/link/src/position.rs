@@ -3,7 +3,7 @@
 
 use crate::offsets::Memo;
 use crate::stop::Stop;
-use millstream_types::{TimestampMs, TopicId};
+use millstream_types::{Offset, TimestampMs, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,13 @@ pub const TOPICS_MAX: usize = 3_000;
 const MEMO_BYTES_MAX: usize = 300 << 10;
 /// Size of a memo in JSON, without its name.
 const MEMO_BYTES: usize = 40;
+/// Size limit of the bookmarks, and the sizes in JSON of one without offsets and of an offset.
+const BOOKMARK_BYTES_MAX: usize = 200 << 10;
+const BOOKMARK_BYTES: usize = 120;
+const OFFSET_BYTES: usize = 24;
 
+/// Bookmarks by group and topic.
+pub type Bookmarks = BTreeMap<String, BTreeMap<String, Bookmark>>;
 /// Memos by group and topic.
 pub type Memos = BTreeMap<String, BTreeMap<String, Memo>>;
 
@@ -25,7 +31,19 @@ pub struct Position {
     /// Topics by their ids in this cluster.
     pub topics: BTreeMap<TopicId, TopicPosition>,
     pub groups: Memos,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub bookmarks: Bookmarks,
     pub promoted: Promoted,
+}
+
+/// The offsets that a moved group has committed in a copy. The deletion of the copy deletes them, and
+/// the older offsets of the source must not take their place in the next copy.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Bookmark {
+    pub copy: TopicId,
+    pub source: TopicId,
+    /// Offsets by partition. Empty if they can mean other records in the source.
+    pub offsets: Vec<(i32, Offset)>,
 }
 
 /// The promotions of a link. They outlast the deletion of their topics.
@@ -53,11 +71,25 @@ pub struct TopicPosition {
 
 /// Returns as many memos as fit into a position.
 pub fn storable(memos: &Memos) -> Memos {
+    fitting(memos, MEMO_BYTES_MAX, |_| MEMO_BYTES)
+}
+
+pub fn storable_bookmarks(bookmarks: &Bookmarks) -> Bookmarks {
+    fitting(bookmarks, BOOKMARK_BYTES_MAX, |one| {
+        BOOKMARK_BYTES + one.offsets.len() * OFFSET_BYTES
+    })
+}
+
+fn fitting<T: Clone>(
+    groups: &BTreeMap<String, BTreeMap<String, T>>,
+    bytes_max: usize,
+    size: impl Fn(&T) -> usize,
+) -> BTreeMap<String, BTreeMap<String, T>> {
     let mut bytes = 0;
-    let fitting = memos.iter().take_while(|(group, topics)| {
-        let names = topics.keys().chain([*group]);
-        bytes += names.map(|name| name.len() + MEMO_BYTES).sum::<usize>();
-        bytes <= MEMO_BYTES_MAX
+    let fitting = groups.iter().take_while(|(group, topics)| {
+        let sizes = topics.iter().map(|(name, one)| name.len() + size(one));
+        bytes += group.len() + MEMO_BYTES + sizes.sum::<usize>();
+        bytes <= bytes_max
     });
     fitting
         .map(|(group, topics)| (group.clone(), topics.clone()))

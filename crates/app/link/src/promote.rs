@@ -19,6 +19,8 @@ use std::time::Duration;
 const TIMEOUT_SECONDS: u64 = 60;
 const TIMEOUT_SECONDS_MAX: u64 = 600;
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// Time in which the source can tell a forced promotion what stays behind.
+const FORCE_WAIT: Duration = Duration::from_secs(2);
 
 /// Linked topics by name.
 type Chosen = BTreeMap<String, TopicId>;
@@ -55,7 +57,11 @@ impl NodeLinks {
             Some(link) => Some(link.signals.appends.write().await),
             None => None,
         };
-        let warnings = self.promotion_warnings(name, &chosen, request);
+        let mut warnings = match request.force {
+            true => losses(link.as_ref(), &chosen).await,
+            false => Vec::new(),
+        };
+        warnings.extend(self.promotion_warnings(name, request));
         let ids: Vec<TopicId> = chosen.values().copied().collect();
         let ends = self.router.promote(name, &ids).await?;
         drop(pause);
@@ -142,27 +148,9 @@ impl NodeLinks {
         Ok(chosen)
     }
 
-    fn promotion_warnings(
-        &self,
-        name: &str,
-        chosen: &Chosen,
-        request: &PromotionRequest,
-    ) -> Vec<String> {
+    fn promotion_warnings(&self, name: &str, request: &PromotionRequest) -> Vec<String> {
         let report = self.describe(name);
         let mut warnings = Vec::new();
-        let forced = report
-            .topics
-            .iter()
-            .filter(|one| request.force && chosen.contains_key(&one.topic));
-        for one in forced.filter(|one| one.lag != Some(0)) {
-            let missing = one
-                .lag
-                .map_or("an unknown number of".to_owned(), |lag| lag.to_string());
-            warnings.push(format!(
-                "topic {:?} lacks {missing} offsets of the source",
-                one.topic
-            ));
-        }
         let left_out = report
             .topics
             .iter()
@@ -187,6 +175,39 @@ impl NodeLinks {
         }
         warnings
     }
+}
+
+/// Describes the records that a forced promotion leaves behind. It asks the source, because the lag
+/// of the last fetch says nothing about a source that has been silent since.
+async fn losses(link: Option<&Arc<Link>>, chosen: &Chosen) -> Vec<String> {
+    let mut lags = BTreeMap::new();
+    if let Some(link) = link {
+        let mut names: Vec<String> = chosen.keys().cloned().collect();
+        names.retain(|name| {
+            (link.state.lock().topics.get(name.as_str())).is_some_and(|copy| copy.is_copying())
+        });
+        let ends = tokio::select! {
+            biased;
+            ends = link.ends(&names) => ends.unwrap_or_default(),
+            () = link.sleep(FORCE_WAIT) => Vec::new(),
+        };
+        for one in ends {
+            let behind = one.copied.map(|end| (one.high_watermark - end).max(0));
+            let lag = lags.entry(one.topic).or_insert(Some(0_i64));
+            *lag = lag.zip(behind).map(|(sum, more)| sum.saturating_add(more));
+        }
+    }
+    let warnings = chosen.keys().filter_map(|topic| {
+        let missing = match lags.get(topic).copied().flatten() {
+            Some(0) => return None,
+            Some(lag) => lag.to_string(),
+            None => "an unknown number of".to_owned(),
+        };
+        Some(format!(
+            "topic {topic:?} lacks {missing} offsets of the source"
+        ))
+    });
+    warnings.collect()
 }
 
 fn group_warning(row: &LinkGroup) -> Option<String> {

@@ -119,7 +119,9 @@ impl Reader {
         let outage = state
             .outage
             .clone()
-            .filter(|(_, count)| *count >= OUTAGE_ERRORS);
+            .filter(|(_, count)| *count >= OUTAGE_ERRORS)
+            .map(|(error, _)| error)
+            .or_else(|| state.denial().cloned());
         let notice = state.notice.take();
         let mut copying = state.topics.values().filter(|one| one.is_copying());
         let is_loading = copying.any(|one| one.partitions.iter().any(|one| !one.is_loaded));
@@ -129,7 +131,7 @@ impl Reader {
             (true, false) => Phase::Streaming,
         };
         drop(state);
-        self.show_outage(outage.as_ref().map(|(error, _)| error));
+        self.show_outage(outage.as_ref());
         self.handle.report(SourceProgress {
             origin: Some(self.settings.url.clone()),
             phase,

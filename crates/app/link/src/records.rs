@@ -62,7 +62,8 @@ impl Link {
     }
 
     async fn survey(&self, broker: i32, wanted: &[(Cursor, i32)]) {
-        let outcomes = self.source.survey(broker, wanted).await;
+        let mut outcomes = self.source.survey(broker, wanted).await;
+        self.compare_samples(broker, wanted, &mut outcomes).await;
         if outcomes.iter().any(Result::is_err) {
             self.signals.routes.notify_one();
         }

@@ -19,10 +19,16 @@ pub fn report(state: &State, link: &str, now: Duration) -> LinkReport {
         subjects: state.subjects,
         ..LinkReport::default()
     };
+    let mut is_stale = false;
     for (name, copy) in &state.topics {
-        let (row, is_warning) = topic_row(link, name, copy, now);
+        let (mut row, is_warning) = topic_row(link, name, copy, now);
         if row.state == LinkTopicState::Copying {
             report.lag = report.lag.zip(row.lag).map(|(a, b)| a.saturating_add(b));
+        }
+        // An old lag is a lower bound, but an old lag of zero would claim a complete copy.
+        if row.lag == Some(0) && copy.partitions.iter().any(|one| one.is_stale(now)) {
+            row.lag = None;
+            is_stale = true;
         }
         // The error of the link explains those of its partitions.
         let is_explained = state.outage.is_some() && row.state == LinkTopicState::Copying;
@@ -31,6 +37,7 @@ pub fn report(state: &State, link: &str, now: Duration) -> LinkReport {
             .extend(row.reason.clone().filter(|_| is_warning && !is_explained));
         report.topics.push(row);
     }
+    report.lag = report.lag.filter(|lag| *lag > 0 || !is_stale);
     for (name, refusal) in &state.refusals {
         let reason = format!("topic {name:?} is not copied, because {}", refusal.cause);
         report

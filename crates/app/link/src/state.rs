@@ -2,9 +2,11 @@
 
 use crate::offsets::Activity;
 use crate::partition::{Chunk, PartitionCopy, Step, Time};
-use crate::position::{Memos, Position, Promoted, TopicPosition, storable};
+use crate::position::{
+    Bookmarks, Memos, Position, Promoted, TopicPosition, storable, storable_bookmarks,
+};
 use crate::stop::{Cause, Stop};
-use millstream_client::{Cursor, ListedTopic, POLL_BYTES_MAX, Polled, Survey};
+use millstream_client::{Cursor, Leader, ListedTopic, POLL_BYTES_MAX, Polled, Survey};
 use millstream_metadata::{Image, Topic, links};
 use millstream_operations::LinkGroup;
 use millstream_record::Batch;
@@ -30,11 +32,13 @@ pub struct State {
     pub has_groups: bool,
     pub groups: Vec<LinkGroup>,
     pub memos: Memos,
+    pub bookmarks: Bookmarks,
     pub activities: BTreeMap<String, Activity>,
     pub promoted: Promoted,
     pub subjects: Option<usize>,
     pub group_warning: Option<String>,
     pub schema_warnings: Vec<String>,
+    pub registry_error: Option<Error>,
     /// The last error of the source's metadata, and the number of errors in a row.
     pub outage: Option<(Error, u32)>,
     /// Message for the connector's log.
@@ -58,6 +62,8 @@ pub struct Refusal {
 pub struct TopicCopy {
     pub id: TopicId,
     pub source_id: TopicId,
+    /// Set if the source has had no id for the topic in this run, so that its records are compared.
+    pub lacks_id: bool,
     pub partitions: Vec<PartitionCopy>,
     pub promoted_at: Option<Vec<Offset>>,
     pub presence: Presence,
@@ -119,6 +125,13 @@ impl TopicCopy {
         listed.id == self.source_id || [listed.id, self.source_id].contains(&TopicId::ZERO)
     }
 
+    /// Returns whether the source can have other records at the copied offsets.
+    fn has_diverged(&self) -> bool {
+        let cause = self.stop.map(|stop| stop.cause);
+        self.presence == Presence::Missing
+            || matches!(cause, Some(Cause::Truncated(_) | Cause::Replaced(_)))
+    }
+
     fn halt(&mut self, cursor: &Cursor, end: Offset, cause: Cause) {
         self.stop = Some(Stop {
             partition: cursor.partition,
@@ -161,6 +174,7 @@ impl State {
             restored: position.topics,
             promoted: position.promoted,
             memos: position.groups,
+            bookmarks: position.bookmarks,
             ..Self::default()
         }
     }
@@ -175,11 +189,31 @@ impl State {
             promoted: self.promoted.clone(),
             topics: kept.map(|one| (one.id, one.position())).collect(),
             groups: storable(&self.memos),
+            bookmarks: storable_bookmarks(&self.bookmarks),
         }
+    }
+
+    /// Returns an error that a new password could end. Open connections outlast a change of the
+    /// password, so the metadata can still arrive.
+    pub fn denial(&self) -> Option<&Error> {
+        let copies = self.topics.values().filter(|copy| copy.is_copying());
+        let troubles = copies
+            .flat_map(|copy| &copy.partitions)
+            .filter_map(|one| one.trouble.as_ref());
+        let mut errors = troubles
+            .map(|trouble| &trouble.error)
+            .chain(&self.registry_error);
+        errors.find(|error| error.kind == ErrorKind::Unauthorized)
     }
 
     /// Takes the topics of a link from our metadata.
     pub fn follow_image(&mut self, image: &Image, link: &str) {
+        for (topic, bookmark) in self.bookmarks.values_mut().flatten() {
+            let copy = self.topics.get(topic.as_str());
+            if copy.is_some_and(|copy| copy.id == bookmark.copy && copy.has_diverged()) {
+                bookmark.offsets.clear();
+            }
+        }
         self.topics.retain(|_, one| image.topic(one.id).is_some());
         let count = self.promoted.names.len();
         for (topic, own) in links::topics(image, link) {
@@ -231,6 +265,13 @@ impl State {
             Some(one) if !copy.is_of(one) => Presence::Other(one.id),
             Some(one) => Presence::Same(one.leaders.len()),
         };
+        copy.lacks_id |= listed.is_some_and(|one| one.id == TopicId::ZERO);
+        if listed.is_none() {
+            // A topic that returns is surveyed, even if it has the same leaders.
+            for one in &mut copy.partitions {
+                one.set_leader(Leader::NONE);
+            }
+        }
         let mut new = Vec::new();
         if let Some(listed) = listed.filter(|_| copy.is_copying()) {
             for (partition, leader) in copy.partitions.iter_mut().zip(&listed.leaders) {
@@ -269,6 +310,9 @@ impl State {
                     continue;
                 }
                 leads = true;
+                if copy.lacks_id {
+                    one.survey_if_stale(now);
+                }
                 work.writes.extend(one.begin_write(now).map(|chunks| Write {
                     topic: name.clone(),
                     partition: TopicPartition::new(copy.id, PartitionIndex(index)),
@@ -332,6 +376,13 @@ impl State {
         if let Err(cause) = verdict {
             let end = one.fetch_offset();
             copy.halt(cursor, end, cause);
+        }
+    }
+
+    /// Stops the topic of a survey, because the source has another record at the offset `at`.
+    pub fn replaced(&mut self, cursor: &Cursor, at: Offset) {
+        if let Some((copy, _)) = at_cursor(&mut self.topics, cursor, Step::Survey) {
+            copy.halt(cursor, cursor.offset, Cause::Replaced(at));
         }
     }
 
@@ -441,6 +492,7 @@ fn restore(id: TopicId, source_id: TopicId, stored: &TopicPosition) -> TopicCopy
     TopicCopy {
         id,
         source_id,
+        lacks_id: source_id == TopicId::ZERO,
         partitions: partitions.collect(),
         promoted_at: None,
         presence: Presence::Unknown,
@@ -457,7 +509,6 @@ fn restore(id: TopicId, source_id: TopicId, stored: &TopicPosition) -> TopicCopy
 #[cfg(test)]
 mod tests {
     use super::*;
-    use millstream_client::Leader;
 
     const NOW: Duration = Duration::from_secs(1);
 

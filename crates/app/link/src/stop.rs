@@ -21,6 +21,8 @@ pub enum Cause {
     Overtaken(Offset),
     /// Compaction can have removed tombstones before this offset.
     Compacted(Offset),
+    /// The source has another record at this offset.
+    Replaced(Offset),
 }
 
 impl Stop {
@@ -30,6 +32,9 @@ impl Stop {
         match self.cause {
             Cause::Truncated(at) => format!(
                 "the source has truncated partition {partition} at offset {at}, and the copy ends at {end}, so the same offsets can hold other records"
+            ),
+            Cause::Replaced(at) => format!(
+                "the source has another record than the copy at offset {at} of partition {partition}, so its topic was created again or has lost records"
             ),
             Cause::Overtaken(start) => format!(
                 "partition {partition} starts at offset {start} in the source, and the copy ends at {end}, so the records between were deleted before they were copied"

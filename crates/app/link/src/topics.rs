@@ -40,6 +40,11 @@ impl Link {
             refusals.extend(outcomes.collect::<Vec<_>>().await.into_iter().flatten());
         }
         let mut state = self.state.lock();
+        let image = self.router.quorum.image();
+        state.bookmarks.retain(|_, topics| {
+            topics.retain(|name, _| listed.contains_key(name) || image.topic_named(name).is_some());
+            !topics.is_empty()
+        });
         state.refusals = refusals;
         state.has_topics = true;
         state.outage = None;

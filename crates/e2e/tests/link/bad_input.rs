@@ -3,7 +3,7 @@
 use super::{
     TIMEOUT, assert_has, call, create, get, promote, row, script, spec, until, until_equal,
 };
-use millstream_e2e::{Node, eventually, run_program};
+use millstream_e2e::{Node, Tap, eventually, run_program};
 use serde_json::{Value, json};
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -267,6 +267,111 @@ fn a_wrong_password_is_named_and_acls_are_copied_after_a_preview() {
         );
     }
     assert_eq!(acls(false)["acls"][0]["state"], "exists");
+}
+
+fn commit(node: &Node, topic: &str, offset: u64) {
+    let line = format!("group reset {topic}-readers --topic {topic} --to {offset} --create --yes");
+    node.ok(&Vec::from_iter(line.split(' ')));
+}
+
+#[test]
+fn logs_without_ids_are_told_apart_and_moved_groups_are_not_set_back() {
+    let tap = Tap::new();
+    let source = Node::start(&[&format!("advertised.listeners=PLAINTEXT://{}", tap.address)]);
+    tap.forward_to(&source.kafka);
+    tap.hide_topic_ids();
+    let node = Node::start(&[]);
+    for name in ["emptied", "kept", "recreated"] {
+        create_topic(&source, name, &[]);
+        produce(&source, name, 5);
+        commit(&source, name, 1);
+    }
+    source.ok(&["topic", "empty", "emptied", "--yes"]);
+    create(&node, &json!({"url": tap.address, "topics": ["*"]}));
+    pause(&node);
+    for name in ["emptied", "recreated"] {
+        call(
+            &source,
+            "DELETE",
+            &format!("/v1/topics/{name}"),
+            &Value::Null,
+        );
+        create_topic(&source, name, &[]);
+        produce(&source, name, 7);
+    }
+    produce(&source, "kept", 2);
+    commit(&node, "kept", 5);
+    commit(&node, "recreated", 5);
+    node.ok(&["connector", "resume", "old"]);
+    let link = until(&node, "the link has caught up", |link| {
+        link["lag"] == 0 && row(link, "group", "kept-readers")["state"] == "moved"
+    });
+    for name in ["emptied", "recreated"] {
+        assert_has(
+            row(&link, "topic", name),
+            &["stopped", "another record", "offset 4"],
+        );
+        until_end(&node, name, 5);
+    }
+    until_end(&node, "kept", 7);
+
+    for name in ["kept", "recreated"] {
+        call(&node, "DELETE", &format!("/v1/topics/{name}"), &Value::Null);
+    }
+    let offset =
+        |group: &str| get(&node, &format!("/v1/groups/{group}"))["offsets"][0]["offset"].as_u64();
+    until_end(&node, "kept", 7);
+    assert_eq!(
+        eventually("the group has an offset", TIMEOUT, || offset(
+            "kept-readers"
+        )),
+        5
+    );
+    until_problem(&node, "the group had moved here");
+    assert_eq!(offset("recreated-readers"), None);
+}
+
+#[test]
+fn a_new_password_is_read_and_a_silent_source_has_no_lag() {
+    let mut source = Node::start(&[
+        "listeners=SASL_PLAINTEXT://127.0.0.1:0",
+        "sasl.users=root:first",
+    ]);
+    let folder = tempfile::tempdir().unwrap();
+    let node = Node::start(&[&format!("connector.folders={}", folder.path().display())]);
+    let file = folder.path().join("password");
+    std::fs::write(&file, "first").unwrap();
+    for name in ["a", "b", "c"] {
+        create_topic(&source, name, &[]);
+    }
+    let password = format!("${{file:{}}}", file.display());
+    create(
+        &node,
+        &json!({"url": source.kafka, "topics": ["*"], "user": "root", "password": password}),
+    );
+    until(&node, "the link has caught up", |link| link["lag"] == 0);
+    assert!(source.stop());
+    source.restart_with("sasl.users=root:second");
+    until(&node, "the login fails", |link| {
+        link["error"].to_string().contains("password is wrong")
+    });
+    std::fs::write(&file, "second").unwrap();
+    produce(&source, "a", 2);
+    until_end(&node, "a", 2);
+    until(&node, "the link has caught up", |link| link["lag"] == 0);
+
+    let force = |topic: &str| promote(&node, &json!({"topics": [topic], "force": true}));
+    assert_eq!(force("a")["warnings"], json!([]));
+    source.signal("STOP");
+    assert_has(&force("b")["warnings"], &["'b' lacks an unknown number"]);
+    let link = until(&node, "the lag is unknown", |link| {
+        row(link, "topic", "c")["lag"].is_null()
+    });
+    assert!(
+        row(&link, "topic", "c")["reason"].is_null(),
+        "only a timeout has ended the lag of 0"
+    );
+    source.kill();
 }
 
 #[test]

@@ -64,7 +64,7 @@ impl Host {
                 let board = entry.board();
                 let started = *board.secrets_version.lock();
                 if started.is_some()
-                    && matches!(board.status().state, State::Failed | State::Retrying)
+                    && has_error(&board.status())
                     && let Some(deployment) = self.inner.stored(&entry.key)
                     && kind.secrets_version(&deployment).await != started
                     && self.restart(&deployment.key).await.is_ok()
@@ -105,6 +105,12 @@ impl Host {
         let is_connector = |entry: &&Arc<Entry>| entry.key.kind == DeploymentKind::Connector;
         entries.values().filter(is_connector).cloned().collect()
     }
+}
+
+/// A source that retries by itself, as a link does, shows its error while it runs.
+fn has_error(status: &DeploymentStatus) -> bool {
+    matches!(status.state, State::Failed | State::Retrying)
+        || (status.state == State::Running && status.error.is_some())
 }
 
 const fn run_of(deployment: &Deployment) -> (u32, u32) {
