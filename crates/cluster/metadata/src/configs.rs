@@ -574,7 +574,10 @@ fn decide_changes(
             check_keeps_state(&topic.name, &topic.config, &config)?;
             crate::functions::check_topic(image, &topic.name, &config)?;
         }
-        Resource::Group(_) => check_group(image, after)?,
+        Resource::Group(_) => {
+            check_group(image, after)?;
+            crate::dead_letter_topics::check_change(image, before, after)?;
+        }
         Resource::Broker(_) => check_broker(image, after)?,
     }
     let unset = before

@@ -14,6 +14,7 @@ pub mod bucket;
 pub mod client_metrics;
 mod command;
 pub mod configs;
+pub mod dead_letter_topics;
 mod decision;
 pub mod deployments;
 mod election;

@@ -1,16 +1,15 @@
 //! Dead-letter queues (KIP-1191): records that a share group archives are written to the group's
 //! dead-letter topic before their new state is stored.
 //!
-//! If a write fails, it is retried later and the records keep their state. If the topic is missing
-//! or does not allow dead letters, the operator has to fix that: the broker logs an error and
-//! archives the records without a dead letter, as for a group without a dead-letter topic.
+//! If a write fails, it is retried later and the records keep their state. That includes a topic
+//! that was deleted or takes no dead letters any more: the records wait until it is repaired.
 
 use crate::codes::Failure;
 use crate::shares::dead_letters::DeadLetterWriter;
 use crate::shares::open_partition::{OpenPartition, Outcome};
-use crate::shares::options::DeadLetterOptions;
 use crate::shares::registry::Registry;
 use millstream_group::share::DeadLetterRange;
+use millstream_metadata::dead_letter_topics::{self, ALLOWED};
 use millstream_metadata::topics::{Create, Ensure, Layout};
 use millstream_metadata::{AUTOMATIC, Topic};
 use millstream_partition::{Isolation, PartitionHandle, ReadRequest};
@@ -20,8 +19,6 @@ use millstream_types::{LeaderEpoch, Offset, TopicId};
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Topic option that allows dead letters in the topic.
-const ALLOWED: &str = "errors.deadletterqueue.group.enable";
 /// Maximum size of one read in bytes.
 const READ_BYTES: usize = 1 << 20;
 
@@ -38,54 +35,17 @@ pub(super) async fn write_dead_letters(
     let Some(letters) = registry.options(group).dead_letters else {
         return Ok(());
     };
-    let target = match target(registry, &letters).await? {
-        Ok(target) => target,
-        Err(mistake) => {
-            let origin = opened.log.topic();
-            let partition = opened.key.partition;
-            tracing::error!(%group, topic = origin, partition, mistake, "records were archived without a dead letter");
-            return Ok(());
-        }
+    let found = dead_letter_topics::find(&registry.quorum.image(), &letters.topic);
+    let target = match found {
+        Ok(Some(topic)) => topic,
+        Ok(None) => create_topic(registry, &letters.topic).await?,
+        Err(mistake) => return Err(Failure::new(ResponseError::UnknownServerError, mistake)),
     };
     for one in dead_letters {
         let mut on_their_way = DeadLetterWriter::new(registry, opened, &target);
         write(&mut on_their_way, &opened.log, one, letters.copies).await?;
     }
     Ok(())
-}
-
-/// Returns the topic for dead letters. The inner error describes a configuration mistake.
-async fn target(
-    registry: &Registry,
-    letters: &DeadLetterOptions,
-) -> Result<Result<Arc<Topic>, String>, Failure> {
-    let name = &letters.topic;
-    let prefix = registry.dead_letter_topic_prefix();
-    if !name.starts_with(&prefix) {
-        return Ok(Err(format!(
-            "the name of the topic {name:?} must start with {prefix:?} (errors.deadletterqueue.topic.name.prefix)"
-        )));
-    }
-    let known = registry.quorum.image().topic_named(name).cloned();
-    let topic = match known {
-        Some(topic) => topic,
-        None if registry.auto_creates_dead_letter_topics() => create_topic(registry, name).await?,
-        None => {
-            return Ok(Err(format!(
-                "topic {name:?} does not exist: create it with {ALLOWED}=true"
-            )));
-        }
-    };
-    if topic
-        .overrides
-        .get(ALLOWED)
-        .is_none_or(|value| !value.trim().eq_ignore_ascii_case("true"))
-    {
-        return Ok(Err(format!(
-            "the topic {name:?} does not accept dead letters: set its {ALLOWED} to true"
-        )));
-    }
-    Ok(Ok(topic))
 }
 
 async fn create_topic(registry: &Registry, name: &str) -> Result<Arc<Topic>, Failure> {

@@ -1,15 +1,15 @@
 //! Batches dead letters and writes them to their topic.
 //!
 //! If the topic refuses a dead letter, it is written again without the copied record, so that it
-//! still contains the record's position. If the topic refuses that too, the operator has to fix the
-//! topic: the broker logs topic, partition and offset, and the record is archived without a dead
-//! letter. Endless retries would block all progress of the group.
+//! still contains the record's position. If the topic refuses that too, the write fails, and the
+//! group keeps the record.
 
 use crate::codes::Failure;
 use crate::shares::open_partition::{OpenPartition, Outcome};
 use crate::shares::registry::Registry;
 use millstream_group::share::{Cause, DeadLetterRange};
 use millstream_metadata::Topic;
+use millstream_protocol::ResponseError;
 use millstream_record::{BATCH_HEADER_BYTES, Codec, Columns, encode};
 use millstream_types::{PartitionIndex, TopicPartition};
 
@@ -140,14 +140,11 @@ impl<'a> DeadLetterWriter<'a> {
         let partition = self.opened.key.partition;
         let offset = String::from_utf8_lossy(origin[2].1.unwrap_or_default());
         let letters = &*self.target.name;
-        match outcome {
-            Ok(()) => {
-                tracing::warn!(%group, topic, partition, %offset, letters, refused, "a dead letter has only the position of its record, because the dead-letter topic rejected the record");
-            }
-            Err(refused) => {
-                tracing::error!(%group, topic, partition, %offset, letters, refused, "a record was archived without a dead letter, because the dead-letter topic rejected it");
-            }
+        if let Err(refused) = outcome {
+            let message = format!("topic {letters:?} refuses dead letters: {refused}");
+            return Err(Failure::new(ResponseError::UnknownServerError, message));
         }
+        tracing::warn!(%group, topic, partition, %offset, letters, refused, "a dead letter has only the position of its record, because the dead-letter topic rejected the record");
         Ok(())
     }
 

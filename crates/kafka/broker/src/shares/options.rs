@@ -121,33 +121,6 @@ impl Registry {
             dead_letters,
         }
     }
-
-    /// `errors.deadletterqueue.auto.create.topics.enable`.
-    pub(super) fn auto_creates_dead_letter_topics(&self) -> bool {
-        let image = self.quorum.image();
-        let options = Options {
-            registry: self,
-            image: &image,
-            group: "",
-        };
-        options
-            .number("", Some("errors.deadletterqueue.auto.create.topics.enable"))
-            .unwrap_or(false)
-    }
-
-    /// Required prefix of dead-letter topic names (`errors.deadletterqueue.topic.name.prefix`).
-    pub(super) fn dead_letter_topic_prefix(&self) -> String {
-        let image = self.quorum.image();
-        let options = Options {
-            registry: self,
-            image: &image,
-            group: "",
-        };
-        options
-            .text("", Some("errors.deadletterqueue.topic.name.prefix"))
-            .unwrap_or_default()
-            .to_owned()
-    }
 }
 
 struct Options<'a> {

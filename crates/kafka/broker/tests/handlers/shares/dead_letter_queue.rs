@@ -109,39 +109,22 @@ async fn a_rejected_dead_letter_is_written_without_its_record() {
         .await;
     node.topic("dlq.tiny", 1, &[takes, ("max.message.bytes", "100")])
         .await;
-    node.topic("dlq.keyed", 1, &[takes, ("cleanup.policy", "compact")])
-        .await;
     let large = "x".repeat(2_000);
     let mut one = Member::new("one", 1);
-    let mut next = 0;
-    for topic in ["dlq.small", "dlq.tiny", "dlq.keyed"] {
-        let named = ("errors.deadletterqueue.topic.name", topic);
-        // A compacted topic refuses records without a key.
-        let copies = if topic == "dlq.keyed" {
-            "false"
-        } else {
-            "true"
-        };
-        set(
-            &node,
-            &[named, ("errors.deadletterqueue.copy.record.enable", copies)],
-        )
-        .await;
-        node.produce("t", batch(&["a", &large, "b", "c"])).await;
-        assert_eq!(one.take(&node).await.len(), 4);
-        assert_eq!(
-            one.acknowledge(&node, next, next + 3, &[REJECT]).await,
-            0,
-            "{topic}: it is answered"
-        );
-        next += 4;
+    let name = "errors.deadletterqueue.topic.name";
+    let copies = ("errors.deadletterqueue.copy.record.enable", "true");
+    set(&node, &[(name, "dlq.tiny"), copies]).await;
+    node.produce("t", batch(&["a", &large, "b", "c"])).await;
+    assert_eq!(one.take(&node).await.len(), 4);
+    let completed = || {
         let stored = node.coordinator.share_summary(&key(&node)).unwrap();
-        assert_eq!(
-            stored.start + i64::from(stored.complete),
-            next,
-            "and done with"
-        );
-    }
+        stored.start + i64::from(stored.complete)
+    };
+    assert_eq!(one.acknowledge(&node, 0, 3, &[REJECT]).await, -1);
+    assert!(completed() <= 0, "a record without a dead letter stays");
+    set(&node, &[(name, "dlq.small")]).await;
+    assert_eq!(one.acknowledge(&node, 0, 3, &[REJECT]).await, 0);
+    assert_eq!(completed(), 4);
     let small = dead_letters(&node, "dlq.small").await;
     let values: Vec<Option<&str>> = small.iter().map(|(value, _)| value.as_deref()).collect();
     assert_eq!(values, [Some("a"), None, Some("b"), Some("c")]);
@@ -157,43 +140,5 @@ async fn a_rejected_dead_letter_is_written_without_its_record() {
             ["t", "0", "2"],
             ["t", "0", "3"]
         ]
-    );
-    assert_eq!(
-        (
-            dead_letters(&node, "dlq.tiny").await,
-            dead_letters(&node, "dlq.keyed").await
-        ),
-        (Vec::new(), Vec::new())
-    );
-}
-
-#[tokio::test(start_paused = true)]
-async fn disallowed_topic_gets_no_dead_letters() {
-    let node = node().await;
-    node.topic("dlq.t", 1, &[]).await;
-    node.topic(
-        "orders",
-        1,
-        &[("errors.deadletterqueue.group.enable", "true")],
-    )
-    .await;
-    let mut one = Member::new("one", 1);
-    for (round, topic) in ["dlq.t", "orders", "dlq.none"].into_iter().enumerate() {
-        set(&node, &[("errors.deadletterqueue.topic.name", topic)]).await;
-        node.produce("t", batch(&["a"])).await;
-        assert_eq!(one.take(&node).await.len(), 1);
-        let offset = i64::try_from(round).unwrap();
-        assert_eq!(
-            one.acknowledge(&node, offset, offset, &[REJECT]).await,
-            0,
-            "the group goes on"
-        );
-    }
-    assert_eq!(
-        (
-            dead_letters(&node, "dlq.t").await,
-            dead_letters(&node, "orders").await
-        ),
-        (Vec::new(), Vec::new())
     );
 }
