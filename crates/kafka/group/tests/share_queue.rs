@@ -109,16 +109,16 @@ fn only_the_newest_receipt_shortens_a_lock() {
 fn a_full_partition_takes_no_new_message_and_its_snapshot_fits_a_batch() {
     let mut partition = QueuePartition::default();
     let mut store = Store::new();
-    for number in 0..10_000 {
+    for number in 0..120_000 {
         partition.deliver(number * 2, 1, at(0)).unwrap();
     }
-    assert_eq!(partition.deliver(20_000, 1, at(0)), None);
+    assert_eq!(partition.deliver(240_000, 1, at(0)), None);
     assert_eq!(partition.deliver(0, 1, at(1)).unwrap().count, 2);
     store.flush(&mut partition);
     let snapshot = StateChange::Snapshot(store.key.clone(), Some(store.state().clone()));
-    assert!(snapshot.encode().unwrap().value.unwrap().len() < 1_000_000);
+    assert!(snapshot.encode().unwrap().value.unwrap().len() < 8_000_000);
     assert_eq!(partition.remove_before(1), 1);
-    assert!(partition.deliver(20_000, 1, at(1)).is_some());
+    assert!(partition.deliver(240_000, 1, at(1)).is_some());
 }
 
 #[test]

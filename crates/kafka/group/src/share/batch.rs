@@ -89,10 +89,9 @@ pub(super) fn merge_adjacent(batches: impl IntoIterator<Item = StateBatch>) -> V
     joined
 }
 
-/// Replaces parts of `batches` by `newer` and drops everything below `start`. Each list is sorted
-/// and has no overlapping batches.
-pub(super) fn overlay(batches: &[StateBatch], newer: &[StateBatch], start: i64) -> Vec<StateBatch> {
-    let mut kept: Vec<StateBatch> = batches.to_vec();
+/// Replaces parts of `kept` by `newer` and drops everything below `start`. Each list is sorted
+/// and has no overlapping batches. It works in place, because a queue can have 240,000 batches.
+pub(super) fn overlay(kept: &mut Vec<StateBatch>, newer: &[StateBatch], start: i64) {
     for new in newer {
         let from = kept.partition_point(|old| old.last < new.first);
         let to = from + kept[from..].partition_point(|old| old.first <= new.last);
@@ -106,11 +105,15 @@ pub(super) fn overlay(batches: &[StateBatch], newer: &[StateBatch], start: i64) 
             first: new.last + 1,
             ..*old
         });
-        kept.splice(from..to, [before, Some(*new), after].into_iter().flatten());
+        let around = from.saturating_sub(1)..kept.len().min(to + 1);
+        let left = kept[around.start..from].first().copied();
+        let right = kept[to..around.end].first().copied();
+        let parts = [left, before, Some(*new), after, right];
+        kept.splice(around, merge_adjacent(parts.into_iter().flatten()));
     }
-    let above = kept.into_iter().filter(|batch| batch.last >= start);
-    merge_adjacent(above.map(|batch| StateBatch {
-        first: batch.first.max(start),
-        ..batch
-    }))
+    let below = kept.partition_point(|batch| batch.last < start);
+    kept.drain(..below);
+    if let Some(batch) = kept.first_mut() {
+        batch.first = batch.first.max(start);
+    }
 }

@@ -73,9 +73,9 @@ pub struct QueuePartition {
 }
 
 impl QueuePartition {
-    /// Maximum number of messages that are delivered and not deleted. Their snapshot fits into one
-    /// record batch.
-    pub const IN_FLIGHT_MAX: usize = 10_000;
+    /// Maximum number of messages that are delivered and not deleted, as in SQS. Their snapshot is
+    /// one record of up to 8 MB; `max.message.bytes` does not limit a coordinator.
+    pub const IN_FLIGHT_MAX: usize = 120_000;
 
     /// Restores a stored partition. Its offsets are read again from the first one without a state.
     #[must_use]
@@ -131,6 +131,14 @@ impl QueuePartition {
     pub fn visible(&self, now: Now) -> impl Iterator<Item = i64> + use<'_> {
         let ended = self.by_time.range(..=(now.elapsed_ms, i64::MAX));
         ended.map(|(_, offset)| *offset)
+    }
+
+    /// Like [`Self::visible`] for a range, in the order of the offsets.
+    pub fn visible_in(&self, offsets: Range<i64>, now: Now) -> impl Iterator<Item = i64> + use<'_> {
+        self.messages
+            .range(offsets.start..offsets.end.max(offsets.start))
+            .filter(move |(_, message)| message.visible_at <= now.elapsed_ms)
+            .map(|(offset, _)| *offset)
     }
 
     /// Returns the message at `offset` if its lock has ended.
@@ -218,13 +226,15 @@ impl QueuePartition {
         if end <= start {
             return 0;
         }
-        let delivered = self.messages.range(..end).count() as u64;
         let unread = u64::try_from(end - self.end).unwrap_or(0);
-        self.messages = self.messages.split_off(&end);
-        self.by_time.retain(|(_, offset)| *offset >= end);
+        let kept = self.messages.split_off(&end);
+        let removed = std::mem::replace(&mut self.messages, kept);
+        for (offset, message) in &removed {
+            self.by_time.remove(&(message.visible_at, *offset));
+        }
         self.end = self.end.max(end);
         self.changes.push_back(start..end);
-        delivered + unread
+        removed.len() as u64 + unread
     }
 
     /// Number of changes since the load.

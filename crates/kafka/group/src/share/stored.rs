@@ -14,6 +14,8 @@ use std::sync::Arc;
 
 /// Value of an unknown start offset.
 pub const UNKNOWN: i64 = -1;
+/// A large state gets fewer snapshots, so that they add at most this many batches per update.
+const SNAPSHOT_BATCHES_PER_UPDATE: usize = 40;
 
 /// A partition of a topic for one share group.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -290,18 +292,23 @@ impl ShareStates {
         } = self.states.get(key).ok_or_else(|| no_share_state(key))?;
         check_leader_epoch(write.leader_epoch, *newest_leader_epoch)?;
         check_state_epoch(write.state_epoch, *newest_state_epoch)?;
+        let mut batches = Vec::new();
+        overlay(&mut batches, &write.batches, i64::MIN);
         let update = StateUpdate {
             snapshot_epoch: state.snapshot_epoch,
             // Only a read changes the leader epoch.
             leader_epoch: state.leader_epoch,
             start: write.start,
             complete: write.complete,
-            batches: overlay(&[], &write.batches, i64::MIN),
+            batches,
         };
-        if *updates < self.updates_per_snapshot {
+        if *updates < self.updates_per_snapshot
+            || (*updates as usize) < state.batches.len() / SNAPSHOT_BATCHES_PER_UPDATE
+        {
             return Ok(StateChange::Update(key.clone(), Some(update)));
         }
-        let mut next = state.with(&update);
+        let mut next = state.clone();
+        next.apply(&update);
         next.snapshot_epoch = state.snapshot_epoch.saturating_add(1);
         next.state_epoch = state.state_epoch.max(write.state_epoch);
         next.written_at = now;
@@ -367,7 +374,7 @@ impl ShareStates {
                 if let Some(stored) = self.states.get_mut(&key) {
                     stored.newest_leader_epoch =
                         stored.newest_leader_epoch.max(update.leader_epoch);
-                    stored.state = stored.state.with(&update);
+                    stored.state.apply(&update);
                     stored.updates = stored.updates.saturating_add(1);
                 }
             }
@@ -377,19 +384,13 @@ impl ShareStates {
 }
 
 impl ShareState {
-    fn with(&self, update: &StateUpdate) -> Self {
-        let start = if update.start == UNKNOWN {
-            self.start
-        } else {
-            update.start
-        };
-        Self {
-            leader_epoch: update.leader_epoch.max(self.leader_epoch),
-            start,
-            complete: update.complete,
-            batches: overlay(&self.batches, &update.batches, start),
-            ..*self
+    fn apply(&mut self, update: &StateUpdate) {
+        if update.start != UNKNOWN {
+            self.start = update.start;
         }
+        self.leader_epoch = update.leader_epoch.max(self.leader_epoch);
+        self.complete = update.complete;
+        overlay(&mut self.batches, &update.batches, self.start);
     }
 }
 
