@@ -65,17 +65,24 @@ fn every_resource_is_created_changed_and_destroyed() {
         );
     };
     let counts = || {
-        ["bus", "rule", "schedule", "connection", "destination"]
-            .map(|noun| node.ok(&[noun, "list", "-o", "json"]).lines().count())
+        [
+            "bus",
+            "rule",
+            "schedule",
+            "connection",
+            "destination",
+            "queue",
+        ]
+        .map(|noun| node.ok(&[noun, "list", "-o", "json"]).lines().count())
     };
     tofu("init");
     for changed in [false, true] {
         tofu(&format!("apply -auto-approve -var changed={changed}"));
         tofu(&format!("plan -detailed-exitcode -var changed={changed}"));
-        assert_eq!(counts(), [3, 2, 1, 3, 2]);
+        assert_eq!(counts(), [3, 2, 1, 3, 2, 2]);
     }
     tofu("destroy -auto-approve -var changed=true");
     // The default bus stays.
-    assert_eq!(counts(), [1, 0, 0, 0, 0]);
+    assert_eq!(counts(), [1, 0, 0, 0, 0, 0]);
     assert!(!node.log().contains("hush"));
 }

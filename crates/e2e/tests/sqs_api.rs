@@ -22,11 +22,30 @@ fn queues_survive_bad_input_and_a_crash() {
             "rule_target",
             "purge_behind_a_transaction",
             "rights",
-            "resend",
             "long_polls",
             "hold",
         ],
     );
     node.kill_and_restart();
     run(&node, &["finish"]);
+}
+
+#[test]
+fn dead_letters_return_to_their_sources_once() {
+    let node = Node::start(&["sasl.users=root:root-password"]);
+    run(
+        &node,
+        &[
+            "redrive",
+            "forged_sources",
+            "cancelled_move",
+            "share_dead_letters",
+        ],
+    );
+}
+
+#[test]
+fn attributes_and_tags_return_as_they_were_given() {
+    let node = Node::start(&["sasl.users=root:root-password"]);
+    run(&node, &["given_attributes"]);
 }

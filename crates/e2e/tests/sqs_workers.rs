@@ -47,9 +47,9 @@ impl Signed {
 }
 
 #[test]
-fn celery_example_runs_a_countdown_and_a_retry() {
-    let signed = Signed::start();
-    let python = || {
+fn celery_example_runs_a_countdown_and_a_retry_and_survives_a_restart() {
+    let mut signed = Signed::start();
+    let python = |signed: &Signed| {
         let mut command = signed.command(clients_folder().join("python/bin/python"));
         command
             .current_dir(root().join("examples/celery"))
@@ -58,13 +58,18 @@ fn celery_example_runs_a_countdown_and_a_retry() {
         command
     };
     let worker = ["-m", "celery", "-A", "tasks", "worker", "--concurrency=1"];
-    let _worker = Interactive::of(python(), &worker);
-    let printed = run_program(python().arg("tasks.py"), "");
+    let _worker = Interactive::of(python(&signed), &worker);
+    let printed = run_program(python(&signed).arg("tasks.py"), "");
     let (reminder, charge) = printed.split_once(" s\n").unwrap();
     let seconds = reminder.strip_prefix("ada is reminded after ").unwrap();
     assert!(seconds.parse::<u32>().unwrap() >= 3, "{printed}");
     assert_eq!(charge, "bob is charged in attempt 2\n");
     signed.until_empty("celery");
+
+    assert!(signed.node.stop());
+    signed.node.restart();
+    let printed = run_program(python(&signed).arg("tasks.py"), "");
+    assert!(printed.ends_with(charge), "{printed}");
 }
 
 #[test]

@@ -359,7 +359,7 @@ fn franz_gos_own_tests_pass() {
 }
 
 /// Minimum number of moto's tests that pass. `moto_sqs.py` lists the others, with the reasons.
-const MOTO_PASSES: u64 = 84;
+const MOTO_PASSES: u64 = 89;
 
 #[test]
 fn motos_own_tests_of_sqs_pass() {

@@ -95,6 +95,17 @@ impl Access {
         names.iter().flat_map(|name| self.document(name)).collect()
     }
 
+    /// Stores the progress of work whose start was audited.
+    ///
+    /// # Errors
+    /// As [`Caller::store_document`].
+    pub async fn store_progress<T: DocumentKind>(
+        &self,
+        document: &mut Document<T>,
+    ) -> Result<(), Error> {
+        self.ask(self.next_record(document)?).await
+    }
+
     /// Returns the command that stores a new document, or a changed one that [`Self::document`] has
     /// returned.
     pub(crate) fn next_record<T: DocumentKind>(

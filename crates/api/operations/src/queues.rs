@@ -8,6 +8,7 @@ use millstream_task::Error;
 use millstream_types::{Offset, PartitionIndex, TimestampMs, TopicId, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::fmt::{self, Display, Formatter};
+use std::ops::Range;
 use std::time::Duration;
 use uuid::Uuid;
 
@@ -40,6 +41,8 @@ pub struct Receive {
     pub wait: Duration,
     /// Without it, a message is delivered until it is deleted.
     pub redrive: Option<Redrive>,
+    /// Takes only messages at these offsets, in their order.
+    pub within: Option<(TopicPartition, Range<Offset>)>,
 }
 
 /// A redrive policy. A message that its target does not take stays in the queue.
@@ -143,6 +146,13 @@ pub struct QueueCounts {
     pub waiting: u64,
     /// Messages that were delivered and are still hidden.
     pub in_flight: u64,
+    /// Messages that retention has removed before their deletion. The count starts again after an
+    /// hour without one, and when a leader loads the queue.
+    #[serde(default)]
+    pub expired: u64,
+    /// Set if a partition has its maximum of messages in flight.
+    #[serde(default)]
+    pub is_full: bool,
 }
 
 /// Port to the delivery state of queues. Every change is stored before its call returns. Errors are

@@ -17,7 +17,7 @@ pub use self::append::{Appended, Produce};
 pub use self::codec::{Decode, Decoder};
 pub use self::content::{Headers, RequestContent, bytes_to_json};
 pub use self::reader::Reader;
-pub use self::resend::{Resend, ResendHistory, ResendOutcome, Sender, SentRanges};
+pub use self::resend::{MessageCopier, Resend, ResendHistory, ResendOutcome, Sender, SentRanges};
 pub use self::resume::ReadPosition;
 pub use self::time::parse as parse_time;
 

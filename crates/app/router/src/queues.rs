@@ -123,6 +123,8 @@ impl Queues for Router {
             let counts = self.at_leader(partition, &call).await?;
             total.waiting += counts.waiting;
             total.in_flight += counts.in_flight;
+            total.expired += counts.expired;
+            total.is_full |= counts.is_full;
         }
         Ok(total)
     }
@@ -164,6 +166,9 @@ impl Router {
         first: Option<TopicPartition>,
     ) -> Result<Attempt, Error> {
         let mut partitions = self.queue_partitions(queue)?;
+        if let Some((only, _)) = &request.within {
+            partitions.retain(|one| one == only);
+        }
         if partitions.len() > 1 {
             let draw = self.runtime.random.next_u64() % partitions.len() as u64;
             partitions.rotate_left(usize::try_from(draw).unwrap_or(0));

@@ -1,4 +1,4 @@
-# All supported arguments of EventBridge's resources. `changed` sets, removes or renames each.
+# All supported arguments of EventBridge's resources, and two queues. `changed` sets, removes or renames each.
 
 variable "changed" { type = bool }
 
@@ -179,4 +179,21 @@ resource "aws_cloudwatch_event_api_destination" "renamed" {
   lifecycle {
     create_before_destroy = true
   }
+}
+
+resource "aws_sqs_queue" "dead" {
+  name = "jobs-dead"
+  redrive_allow_policy = jsonencode({
+    redrivePermission = "byQueue"
+    sourceQueueArns   = ["arn:aws:sqs:eu-west-1:123456789012:jobs"]
+  })
+}
+
+resource "aws_sqs_queue" "jobs" {
+  name                              = "jobs"
+  message_retention_seconds         = 86400
+  sqs_managed_sse_enabled           = false
+  kms_data_key_reuse_period_seconds = 600
+  redrive_policy                    = jsonencode({ deadLetterTargetArn = aws_sqs_queue.dead.arn, maxReceiveCount = var.changed ? 3 : 5 })
+  tags                              = var.changed ? {} : { "cost centre" = "Zürich" }
 }

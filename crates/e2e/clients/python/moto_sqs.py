@@ -27,7 +27,7 @@ EXCLUDED = {
     "template_response_validation|delay_seconds_validation": "they create a FIFO queue",
     "different_attributes_fail": 'its second half sets FifoQueue to "tru", and only "false" is accepted',
     "delay_is_more_than_15_minutes": "it sends a MessageDeduplicationId, which SQS refuses in a standard queue too",
-    "with_tags|test_tags|test_(un)?tag_": "tags are refused",
+    "test_tags$": "it creates a FIFO queue; `given_attributes` of sqs_api.py changes the tags of a standard one",
     "permission|with_policy|empty_policy": "policies are refused",
     "create_queue_kms": "encryption is refused",
     "message_retention_period": "it sets 1 s, and SQS's minimum is 60 s",

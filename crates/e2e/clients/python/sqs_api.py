@@ -15,7 +15,7 @@ import boto3
 import requests
 from botocore.config import Config
 from botocore.exceptions import ClientError
-from confluent_kafka import Producer
+from confluent_kafka import AcknowledgeType, Producer, ShareConsumer
 
 HOST, PORT = sys.argv[1].split(":")
 URL = f"http://{sys.argv[1]}"
@@ -211,16 +211,135 @@ def rights():
     reader.delete_message(QueueUrl=queue, ReceiptHandle=handle)
 
 
-def resend():
+def policy(dead):
+    return json.dumps({"deadLetterTargetArn": ARN + dead, "maxReceiveCount": 1})
+
+
+def bodies(queue, **options):
+    return sorted(message["Body"] for message in receive(queue, **options))
+
+
+def task_end(name):
+    deadline = time.time() + 60
+    while (task := SQS.list_message_move_tasks(SourceArn=ARN + name)["Results"][0])["Status"] in ("RUNNING", "CANCELLING"):
+        assert time.time() < deadline, task
+        time.sleep(0.05)
+    return task["Status"], task["ApproximateNumberOfMessagesMoved"], task.get("FailureReason")
+
+
+def move(name, user=SQS, **options):
+    user.start_message_move_task(SourceArn=ARN + name, **options)
+    return task_end(name)
+
+
+def write_letters(name, *letters):
+    """Writes dead letters, given as source and body, to the topic of a queue. Equal bodies get equal ids."""
+    headers = lambda source, body: {"millstream.message.id": str(uuid.uuid5(uuid.NAMESPACE_OID, body)), "millstream.message.sent.at": "1", "millstream.message.source": source}
+    native("POST", f"v1/topics/queue.{name}/records", {"records": [{"value": body, "headers": headers(source, body)} for source, body in letters]})
+
+
+def redrive():
     create("failed")
-    queue = create("mails", RedrivePolicy=json.dumps({"deadLetterTargetArn": ARN + "failed", "maxReceiveCount": 1}))
-    sent = SQS.send_message(QueueUrl=queue, MessageBody="x")
-    receive(queue, 1, VisibilityTimeout=0)
-    assert receive(queue) == []
-    for _ in range(2):
-        native("POST", "v1/topics/queue.failed/resend", {"all": True, "to": "queue.mails"})
-    [message] = receive(queue, 1)
-    assert message["MessageId"] == sent["MessageId"] and "DeadLetterQueueSourceArn" not in message["Attributes"], message
+    ids = {}
+    for name, jobs in {"pay": ["deleted", "held", "seen"], "mail": ["unseen"]}.items():
+        create(name, RedrivePolicy=policy("failed"))
+        ids |= {job: SQS.send_message(QueueUrl=name, MessageBody=job)["MessageId"] for job in jobs}
+        assert bodies(name, VisibilityTimeout=0) == jobs and bodies(name) == []
+    deleted, _, seen = SQS.receive_message(QueueUrl="failed", MaxNumberOfMessages=3, VisibilityTimeout=600)["Messages"]
+    SQS.delete_message(QueueUrl="failed", ReceiptHandle=deleted["ReceiptHandle"])
+    SQS.change_message_visibility(QueueUrl="failed", ReceiptHandle=seen["ReceiptHandle"], VisibilityTimeout=0)
+    resent = native("POST", "v1/topics/queue.failed/resend", {"all": True, "to": "queue.pay"})
+    assert resent["sent"] == 0 and "queue redrive failed" in resent["failures"][0]["message"], resent
+    assert [move("failed"), move("failed")] == [("COMPLETED", 2, None), ("COMPLETED", 0, None)]
+    for name, job in [("pay", "seen"), ("mail", "unseen")]:
+        [message] = receive(name, VisibilityTimeout=600)
+        assert (message["Body"], message["MessageId"]) == (job, ids[job]) and "DeadLetterQueueSourceArn" not in message["Attributes"], message
+    assert counts("failed") == [0, 1, 0, None]
+    # A crash during the move to the dead-letter queue leaves two copies.
+    write_letters("failed", ("pay", "twice"), ("pay", "twice"))
+    assert move("failed")[0] == "COMPLETED" and bodies("pay") == ["twice"] and counts("failed") == [0, 1, 0, None]
+    refused("ResourceNotFoundException", "does not exist", move, "none")
+
+
+def forged_sources():
+    for name in ("a-dead", "unrelated"):
+        create(name)
+    for name in ("a-jobs", "b-jobs"):
+        create(name, RedrivePolicy=policy("a-dead"))
+    acl = {"principal": "User:a", "permission": "allow", "operation": "all", "pattern_type": "prefixed", "host": "*"}
+    native("POST", "v1/acls", [{**acl, "resource_type": "topic", "name": "queue.a-"}, {**acl, "resource_type": "group", "name": "millstream-queue-a-"}])
+    native("POST", "v1/users/a", {"password": "a-password", "role": "none"})
+    user = client(user="a")
+    write_letters("a-dead", ("b-jobs", "b"), ("unrelated", "u"), ("a-jobs", "a"))
+    refused("AccessDenied", "queue.b-jobs", move, "a-dead", user, DestinationArn=ARN + "b-jobs")
+    refused("AccessDenied", "queue.b-jobs", move, "b-jobs", user)
+    status, moved, reason = move("a-dead", user)
+    assert (status, moved, bodies("a-jobs"), bodies("b-jobs")) == ("FAILED", 1, ["a"], []) and "queue.b-jobs" in reason, reason
+    status, moved, reason = move("a-dead")
+    assert (status, moved, bodies("unrelated")) == ("FAILED", 1, []) and "does not send its dead letters here" in reason, reason
+    assert move("a-dead", DestinationArn=ARN + "unrelated") == ("COMPLETED", 1, None) and bodies("unrelated") == ["u"]
+
+
+def cancelled_move():
+    create("slow-dead")
+    create("slow", RedrivePolicy=policy("slow-dead"))
+    write_letters("slow-dead", *[("slow", f"job {number}") for number in range(700)])
+    start = lambda rate: SQS.start_message_move_task(SourceArn=ARN + "slow-dead", MaxNumberOfMessagesPerSecond=rate)["TaskHandle"]
+    handle = start(1)
+    refused(UNSUPPORTED, "is running", start, 1)
+    SQS.cancel_message_move_task(TaskHandle=handle)
+    status, moved, _ = task_end("slow-dead")
+    assert (status, counts("slow")) == ("CANCELLED", [moved, 0, 0, 700 - moved])
+    start(500)
+    write_letters("slow-dead", ("slow", "after the start"))
+    assert task_end("slow-dead") == ("COMPLETED", 700 - moved, None) and counts("slow") == [700, 0, 0, 1]
+
+
+def share_dead_letters():
+    allow = lambda value: native("PATCH", "v1/topics/dlq.work", {"configs": {"errors.deadletterqueue.group.enable": value}})
+    name = lambda topic: HTTP.patch(f"{URL}/v1/groups/workers", json={"configs": {"errors.deadletterqueue.topic.name": topic, "share.auto.offset.reset": "earliest"}})
+    assert "must start with" in name("dead").text and "topic create dlq.work" in name("dlq.work").text, name("dead").text
+    for topic in ("work", "dlq.work"):
+        native("POST", "v1/topics", {"name": topic, "partitions": 1})
+    assert "topic alter dlq.work" in name("dlq.work").text
+    allow("true")
+    assert name("dlq.work").ok
+    native("POST", "v1/topics/work/records", {"records": [{"value": "job"}]})
+    worker = ShareConsumer({"bootstrap.servers": KAFKA, "group.id": "workers", "share.acknowledgement.mode": "explicit"})
+    worker.subscribe(["work"])
+
+    def reject():
+        deadline = time.time() + 60
+        while not (records := worker.poll(0.1)):
+            assert time.time() < deadline
+        [record] = records
+        worker.acknowledge(record, AcknowledgeType.REJECT)
+        return record.offset(), record.value(), any(worker.commit_sync(30).values())
+
+    assert reject() == (0, b"job", False)
+    assert native("POST", "v1/topics/dlq.work/resend", {"all": True, "to": "work"})["sent"] == 1
+    allow("false")
+    assert reject() == (1, b"job", True)
+    assert native("GET", "v1/topics/dlq.work")["records"] == 1
+    worker.close()
+
+
+def given_attributes():
+    create("given-dead", RedriveAllowPolicy=json.dumps({"redrivePermission": "byQueue", "sourceQueueArns": [ARN + "given"]}))
+    refused(INVALID, "RedriveAllowPolicy", create, "stranger", RedrivePolicy=policy("given-dead"))
+    refused("InvalidAttributeValue", "does not encrypt", create, "given", SqsManagedSseEnabled="true")
+    given = {
+        "RedrivePolicy": f'{{"maxReceiveCount":1,"deadLetterTargetArn":"{ARN}given-dead"}}',
+        "RedriveAllowPolicy": '{"redrivePermission":"denyAll"}',
+        "SqsManagedSseEnabled": "false",
+        "KmsDataKeyReusePeriodSeconds": "600",
+    }
+    queue = SQS.create_queue(QueueName="given", Attributes=given, tags={"a": "1", "b": "2"})["QueueUrl"]
+    assert create("given", RedrivePolicy=policy("given-dead")) == queue
+    SQS.tag_queue(QueueUrl=queue, Tags={"b": "3", "c": ""})
+    SQS.untag_queue(QueueUrl=queue, TagKeys=["a", "unknown"])
+    assert SQS.list_queue_tags(QueueUrl=queue)["Tags"] == {"b": "3", "c": ""}
+    assert SQS.get_queue_attributes(QueueUrl=queue, AttributeNames=list(given))["Attributes"] == given
 
 
 def purge_behind_a_transaction():

@@ -33,6 +33,16 @@ pub fn all(shell: &Shell<'_>) {
     assert_eq!(ok("queue receive jobs"), "poison\n");
     assert_eq!(ok("queue receive jobs"), "");
     assert_eq!(counts("jobs"), json!([0, 0, 0, 1]));
+    assert!(
+        shell
+            .fails(&["queue", "redrive", "failed", "--to", "failed"])
+            .contains("another destination")
+    );
+    for line in ["queue redrive failed", "queue redrive failed --to jobs"] {
+        assert_eq!(ok(line), "failed: 1 message moved\n");
+        assert_eq!(ok("queue receive jobs"), "poison\n");
+        assert_eq!(ok("queue receive jobs"), "");
+    }
     assert_eq!(ok("queue receive failed -n 10 --delete"), "poison\n");
     assert_eq!(counts("failed"), json!([0, 0, 0, null]));
     ok("queue alter jobs --no-dead-letter-queue");

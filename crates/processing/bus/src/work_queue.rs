@@ -1,6 +1,7 @@
 //! The stored settings of a work queue. SQS's API serves it, and rules can write to it.
 
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// A work queue.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,6 +20,14 @@ pub struct WorkQueue {
     /// Retention of its own topic.
     pub retention_seconds: Option<i64>,
     pub redrive: Option<RedrivePolicy>,
+    /// The policy as a client of SQS has written it. Terraform compares the text.
+    pub redrive_text: Option<String>,
+    /// SQS's `RedriveAllowPolicy`: the queues that may name this one for their dead letters.
+    pub redrive_allow_policy: Option<String>,
+    /// SQS's `KmsDataKeyReusePeriodSeconds`, which has no effect without a key.
+    pub key_reuse_seconds: Option<u32>,
+    #[serde(default)]
+    pub tags: BTreeMap<String, String>,
     /// Set from the start of its deletion.
     pub is_deleted: bool,
 }
@@ -49,6 +58,10 @@ impl WorkQueue {
             message_bytes_max: Self::MESSAGE_BYTES_MAX,
             retention_seconds: Some(4 * 86_400),
             redrive: None,
+            redrive_text: None,
+            redrive_allow_policy: None,
+            key_reuse_seconds: None,
+            tags: BTreeMap::new(),
             is_deleted: false,
         }
     }

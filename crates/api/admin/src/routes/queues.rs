@@ -33,12 +33,16 @@ pub struct Counts {
     pub waiting: u64,
     pub running: u64,
     pub delayed: u64,
+    /// Messages that retention has removed recently, before their deletion.
+    pub expired: u64,
+    /// Set while the limit of running messages holds back the waiting ones.
+    pub is_full: bool,
 }
 
 pub fn routes() -> Api {
     let row = json!({
         "name": "jobs", "topic": "queue.jobs", "own_topic": true, "waiting": 12, "running": 3,
-        "delayed": 0, "dead": 1, "dead_letter_queue": "jobs-dead", "max_receives": 5,
+        "delayed": 0, "expired": 0, "dead": 1, "dead_letter_queue": "jobs-dead", "max_receives": 5,
         "visibility_seconds": 30, "delay_seconds": 0, "retention_seconds": 345_600,
         "arn": Arn::Queue("jobs").format(), "problem": null,
     });
@@ -143,6 +147,8 @@ impl Queue {
             waiting: stored.waiting,
             running: stored.in_flight,
             delayed,
+            expired: stored.expired,
+            is_full: stored.is_full,
         })
     }
 
@@ -196,11 +202,15 @@ impl Queue {
         }
         let counted = self.counts(node).await;
         let counts = counted.as_ref().ok();
+        if counts.is_some_and(|counts| counts.is_full) {
+            problem = Some("it has its maximum of 120,000 messages that were received and not deleted, so workers get no new ones: delete those that are done, and use delays instead of long countdowns".to_owned());
+        }
         json!({
             "name": self.document.name, "topic": self.topic, "own_topic": self.has_own_topic(),
             "waiting": counts.map(|counts| counts.waiting),
             "running": counts.map(|counts| counts.running),
             "delayed": counts.map(|counts| counts.delayed),
+            "expired": counts.map(|counts| counts.expired),
             "dead": dead,
             "dead_letter_queue": policy.map(|policy| &policy.queue),
             "max_receives": policy.map(|policy| policy.receives_max),

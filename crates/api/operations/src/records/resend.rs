@@ -6,10 +6,12 @@
 mod content;
 mod history;
 mod keys;
+mod messages;
 mod origins;
 mod plan;
 
 pub use self::history::{ResendHistory, Sent, SentRanges};
+pub use self::messages::MessageCopier;
 
 use self::content::Edit;
 use self::history::Resent;

@@ -10,10 +10,12 @@ use reqwest::Method;
 use reqwest::header::CONTENT_TYPE;
 use serde_json::{Value, json};
 use std::io::Write;
+use std::time::Duration;
 
 const PATH: &str = "/v1/queues";
 /// SQS's limit.
 const DELAY_SECONDS_MAX: u64 = 900;
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const COUNT_COLUMNS: &[&str] = &["name", "waiting", "running", "delayed", "dead", "topic"];
 const SETTING_COLUMNS: &[&str] = &[
     "visibility_seconds",
@@ -78,6 +80,14 @@ enum Verb {
     /// Receive messages and print their bodies. Without --delete, they return to the queue after
     /// its visibility timeout.
     Receive(Receive),
+    /// Move the waiting messages of a dead-letter queue back, each to the queue that it came from.
+    Redrive {
+        /// The dead-letter queue.
+        name: String,
+        /// Move all messages to this queue instead.
+        #[arg(long, value_name = "QUEUE")]
+        to: Option<String>,
+    },
     /// Delete all messages of a queue. Asks for confirmation.
     Purge {
         /// The queue.
@@ -140,6 +150,7 @@ pub async fn run(command: Queue) -> Result<(), Error> {
         Verb::List => return print_queues(output, COUNT_COLUMNS, client.get(PATH).await?),
         Verb::Describe { name } => return describe(&client, output, &name).await,
         Verb::Receive(options) => return receive(&client, output, &options).await,
+        Verb::Redrive { name, to } => return redrive(&client, output, &name, to).await,
         Verb::Create {
             name,
             topic,
@@ -246,6 +257,46 @@ async fn receive(client: &Client, output: Format, options: &Receive) -> Result<(
         }
     }
     Ok(())
+}
+
+/// Starts a move task, and waits for its end.
+async fn redrive(
+    client: &Client,
+    output: Format,
+    name: &str,
+    to: Option<String>,
+) -> Result<(), Error> {
+    let source = find(client, name).await?["arn"].take();
+    let destination = match to {
+        Some(to) => find(client, &to).await?["arn"].take(),
+        None => Value::Null,
+    };
+    let body = json!({"SourceArn": source, "DestinationArn": destination});
+    let started = call(client, "StartMessageMoveTask", &body).await?;
+    let body = json!({"SourceArn": source, "MaxResults": 10});
+    loop {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let tasks = rows(call(client, "ListMessageMoveTasks", &body).await?["Results"].take());
+        let mut tasks = tasks.into_iter();
+        let task = tasks
+            .find(|task| task["TaskHandle"] == started["TaskHandle"])
+            .unwrap_or_default();
+        let count = task["ApproximateNumberOfMessagesMoved"]
+            .as_u64()
+            .unwrap_or(0);
+        let noun = if count == 1 { "message" } else { "messages" };
+        let moved = format!("{name}: {count} {noun} moved");
+        match task["Status"].as_str() {
+            Some("RUNNING" | "CANCELLING") => {}
+            Some("COMPLETED") => return print_result(output, &moved, &task),
+            _ => {
+                let reason = task["FailureReason"]
+                    .as_str()
+                    .unwrap_or("the task was cancelled");
+                return Err(Error::Node(format!("{moved}, but {reason}")));
+            }
+        }
+    }
 }
 
 /// Prints one queue or an array of them, and their problems on standard error.

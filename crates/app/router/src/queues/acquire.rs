@@ -189,6 +189,12 @@ impl Taking<'_> {
         let mut reader = open.reader.lock().await;
         // A lock of this call can expire at once, so the list comes first.
         let now = self.node.now();
+        if let Some((_, range)) = &self.call.request.within {
+            let range = range.start.0..range.end.0;
+            let offsets = Vec::from_iter(open.state.lock().visible_in(range, now));
+            self.take_expired(offsets).await?;
+            return self.take_new(&mut reader.ahead).await;
+        }
         let offsets = Vec::from_iter(open.state.lock().visible(now).take(EXPIRED_MAX));
         if std::mem::take(&mut reader.starts_with_new) {
             let new = self.take_new(&mut reader.ahead).await;
@@ -206,20 +212,23 @@ impl Taking<'_> {
 
     async fn take_new(&mut self, window: &mut Window) -> Result<(), Failure> {
         let open = self.open;
+        let within = self.call.request.within.as_ref();
+        let limit = within.map_or(i64::MAX, |(_, range)| range.end.0);
         for _ in 0..READS_MAX {
             let (from, is_full) = {
                 let state = open.state.lock();
                 (state.end(), state.is_full())
             };
-            if is_full || !self.has_room() || from >= self.log.bounds().last_stable.0 {
+            if is_full || !self.has_room() || from >= self.log.bounds().last_stable.0.min(limit) {
                 break;
             }
             window.cover(self.log, from, READ_BYTES).await?;
             let offsets = &window.records.offsets;
             let first = offsets.partition_point(|offset| *offset < from);
-            let end = offsets.partition_point(|offset| *offset < window.offsets.end);
+            let until = window.offsets.end.min(limit);
+            let end = offsets.partition_point(|offset| *offset < until);
             if (first..end).all(|index| self.deliver(&window.records, index)) {
-                open.state.lock().skip_to(window.offsets.end);
+                open.state.lock().skip_to(until);
                 *window = Window::default();
             }
         }

@@ -2,6 +2,7 @@
 
 use super::Part;
 use super::acquire::Reader;
+use super::settle::COUNT_TIME;
 use crate::error::{coordinator_error, unavailable};
 use crate::reads::{GetEpochEnd, LeaderBounds};
 use crate::{Failure, Router};
@@ -10,11 +11,11 @@ use millstream_coordinator::group::share::{
     QueuePartition, QueueWrite, ShareKey, UNKNOWN, WriteState,
 };
 use millstream_operations::QueueRef;
-use millstream_partition::PartitionHandle;
+use millstream_partition::{PartitionHandle, TimeQuery};
 use millstream_peer::Call;
 use millstream_task::Error;
 use millstream_telemetry::catalogue::QUEUE_EXPIRED;
-use millstream_types::{ErrorKind, LeaderEpoch, Now};
+use millstream_types::{ErrorKind, LeaderEpoch, Now, Offset, TimestampMs};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,6 +26,10 @@ use tokio::sync::Mutex as AsyncMutex;
 /// Time after which an unused partition is closed. It exceeds the longest wait of a request, which
 /// therefore learns that its queue was deleted.
 const IDLE_TIME: Duration = Duration::from_secs(60);
+/// Shortest time between two searches for messages that are older than the retention.
+const AGE_CHECK_MS: i64 = 1_000;
+/// Time for which expired messages are reported.
+const EXPIRED_TIME: Duration = Duration::from_secs(3_600);
 
 #[derive(Default)]
 pub(crate) struct OpenQueues {
@@ -45,6 +50,8 @@ struct Slots {
 struct Slot {
     open: Option<Arc<OpenQueue>>,
     is_deleted: bool,
+    /// No search for old messages is due until records with this timestamp have expired.
+    next_expiry_ms: i64,
 }
 
 /// A partition of a queue in one leader epoch.
@@ -57,6 +64,25 @@ pub(super) struct OpenQueue {
     /// Held during a write. The next write stores all changes that were made meanwhile.
     writer: AsyncMutex<()>,
     is_closed: AtomicBool,
+    /// Number of recently expired messages, and the time of the last one.
+    expired: Mutex<(u64, Duration)>,
+}
+
+impl OpenQueue {
+    /// Adds to the number of recently expired messages, and returns it.
+    pub fn count_expired(&self, added: u64, now: Duration) -> u64 {
+        let mut expired = self.expired.lock();
+        let (count, last_at) = *expired;
+        let recent = if now < last_at + EXPIRED_TIME {
+            count
+        } else {
+            0
+        };
+        if added > 0 {
+            *expired = (recent + added, now);
+        }
+        recent + added
+    }
 }
 
 impl OpenQueues {
@@ -99,6 +125,7 @@ impl Slot {
             drop(open.writer.lock().await);
         }
         self.open = None;
+        self.next_expiry_ms = 0;
     }
 }
 
@@ -128,8 +155,18 @@ impl Router {
                 slot.open.insert(Arc::new(open)).clone()
             }
         };
-        let expired = open.state.lock().remove_before(bounds.log_start.0);
+        let mut expired = open.state.lock().remove_before(bounds.log_start.0);
+        if let Some(end) = self.end_of_expired(part, &log, &mut slot).await {
+            // Markers and aborted records are no messages.
+            let read = Offset(open.state.lock().end()).min(end);
+            let deadline = self.runtime.clock.elapsed() + COUNT_TIME;
+            expired += log.count_records(read..end, deadline).await.records;
+            let mut state = open.state.lock();
+            state.skip_to(end.0);
+            expired += state.remove_before(end.0);
+        }
         if expired > 0 {
+            open.count_expired(expired, self.runtime.clock.elapsed());
             self.metrics
                 .counter(&QUEUE_EXPIRED, &[&part.name])
                 .add(expired);
@@ -180,6 +217,36 @@ impl Router {
         }
     }
 
+    /// Returns the end of the records in a queue's own topic that are older than its retention, if
+    /// a search is due. The log keeps them until their whole segment has expired.
+    async fn end_of_expired(
+        &self,
+        part: &Part,
+        log: &PartitionHandle,
+        slot: &mut Slot,
+    ) -> Option<Offset> {
+        let config = log.config();
+        let is_own = log.topic().strip_prefix("queue.") == Some(part.name.as_str());
+        let expires = is_own && config.log_append_time && config.delete && config.retention_ms >= 0;
+        let oldest_ms = self.now().wall.0.saturating_sub(config.retention_ms);
+        if !expires || oldest_ms <= slot.next_expiry_ms {
+            return None;
+        }
+        let stable = log.bounds().last_stable;
+        let query = TimeQuery::At(TimestampMs(oldest_ms));
+        let found = Box::pin(log.offset_on_replica(query)).await;
+        slot.next_expiry_ms = oldest_ms + AGE_CHECK_MS;
+        match found {
+            Ok(None) => Some(stable),
+            Ok(Some(first)) => Some(first.offset.min(stable)),
+            // Damage among old records must not stop the delivery of new ones, or a purge.
+            Err(error) => {
+                tracing::warn!(queue = %part.name, %error, "could not find the messages that have expired");
+                None
+            }
+        }
+    }
+
     /// Reads the state, which fences former leaders. The first leader creates it.
     async fn load_queue(&self, part: &Part, bounds: LeaderBounds) -> Result<OpenQueue, Failure> {
         let leader_epoch = bounds.leader_epoch;
@@ -207,6 +274,7 @@ impl Router {
             reader: AsyncMutex::default(),
             writer: AsyncMutex::default(),
             is_closed: AtomicBool::new(false),
+            expired: Mutex::default(),
         })
     }
 

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// Time for scans to count the unread records, after which the rest is estimated.
-const COUNT_TIME: Duration = Duration::from_millis(200);
+pub(super) const COUNT_TIME: Duration = Duration::from_millis(200);
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct SettleMessages {
@@ -69,9 +69,12 @@ impl Call for CountMessages {
         let deadline = node.runtime.clock.elapsed() + COUNT_TIME;
         let offsets = Offset(end)..Offset(i64::MAX);
         let unread = log.count_records(offsets, deadline).await;
+        let is_full = open.state.lock().is_full();
         Ok(QueueCounts {
             waiting: unread.records + visible,
             in_flight: delivered - visible,
+            expired: open.count_expired(0, node.runtime.clock.elapsed()),
+            is_full,
         })
     }
 }

@@ -29,6 +29,7 @@ fn request(messages_max: usize, visibility_s: u64, wait_s: u64) -> Receive {
         visibility: Duration::from_secs(visibility_s),
         wait: Duration::from_secs(wait_s),
         redrive: None,
+        within: None,
     }
 }
 
@@ -214,4 +215,50 @@ async fn retention_and_a_purge_remove_delivered_and_unread_messages() {
     let log = router(&node);
     assert_eq!(counts(&log).await, (1, 0));
     assert_eq!(values(&receive(&log, request(10, 60, 0)).await), ["f"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_message_expires_before_its_segment() {
+    let node = Node::start().await;
+    let options = [
+        ("retention.ms", "60000"),
+        ("message.timestamp.type", "LogAppendTime"),
+    ];
+    node.topic("queue.jobs", 1, &options).await;
+    let topic = node.quorum.image().topic_id("queue.jobs").unwrap();
+    let only = TopicPartition::new(topic, PartitionIndex(0));
+    let log = router(&node);
+    let jobs = QueueRef {
+        topic: "queue.jobs".to_owned(),
+        ..queue("jobs")
+    };
+    let producer = log.producer("p", MINUTE).await.unwrap();
+    producer.append(only, &records(&["a", "b"])).await.unwrap();
+    producer.commit("g", &[]).await.unwrap();
+    sleep(Duration::from_secs(58)).await;
+    let early = log.receive(&jobs, &request(1, 0, 0)).await.unwrap();
+    assert_eq!(values(&early), ["a"]);
+    log.append(only, &records(&["c"])).await.unwrap();
+
+    sleep(Duration::from_secs(4)).await;
+    let late = log.receive(&jobs, &request(10, 0, 0)).await.unwrap();
+    assert_eq!(values(&late), ["c"]);
+    let counts = log.counts(&jobs).await.unwrap();
+    assert_eq!((counts.waiting, counts.expired), (1, 2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_queue_is_full_at_120_000_hidden_messages() {
+    let (node, log, last) = start(1).await;
+    for _ in 0..12 {
+        log.append(last, &records(&vec!["a"; 10_001]))
+            .await
+            .unwrap();
+        assert!(!log.counts(&queue("jobs")).await.unwrap().is_full);
+        receive(&log, request(10_001, 600, 0)).await;
+    }
+    let log = router(&node);
+    assert_eq!(counts(&log).await, (12, 120_000));
+    assert!(log.counts(&queue("jobs")).await.unwrap().is_full);
+    assert!(receive(&log, request(1, 600, 0)).await.is_full);
 }

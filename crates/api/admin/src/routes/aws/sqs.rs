@@ -6,9 +6,12 @@ mod batch;
 mod error;
 mod management;
 mod message;
+mod move_tasks;
+mod mover;
 mod receive;
 mod send;
 mod settle;
+mod tags;
 
 pub use error::{error_response, refuse_xml_protocol};
 
@@ -39,6 +42,7 @@ pub fn is_message_request(headers: &HeaderMap) -> bool {
     };
     let authorization = header_text(headers, "authorization");
     operation.contains("Message")
+        && !operation.contains("MoveTask")
         && (authorization.is_empty() || authorization.starts_with(SIGV4_SCHEME))
 }
 

@@ -79,6 +79,13 @@ impl<'a> Planner<'a> {
         let mut home = Some((self.name, from.partition.0));
         let mut name = request.to.as_deref().unwrap_or(self.name);
         if let Some(letter) = letter {
+            if letter.queue().is_some() {
+                let message = format!(
+                    "the record is a message of a queue, and may be deleted there: `millstream queue redrive {}` sends the waiting messages back",
+                    self.name.strip_prefix("queue.").unwrap_or("QUEUE")
+                );
+                return Err(Error::new(ErrorKind::Invalid, message).into());
+            }
             content.headers.truncate(letter.own_headers);
             content.key = letter.own_key(records.keys.get(at)).map(<[u8]>::to_vec);
             let origin = letter.origin.as_ref();
@@ -146,11 +153,6 @@ impl<'a> Planner<'a> {
         content: &Content,
     ) -> Result<&'l Origin, Refusal> {
         let unconfirmed = |reason: String| Err(Refusal::NeedsTarget(reason));
-        if let Some(queue) = letter.queue() {
-            return unconfirmed(format!(
-                "the dead letter is a message of the queue {queue:?}, whose own topic is queue.{queue}"
-            ));
-        }
         let Some(origin) = &letter.origin else {
             return unconfirmed(
                 "the dead letter is the input of a source, not a record of a topic".into(),

@@ -23,12 +23,10 @@ const FIFO: [&str; 4] = [
     "DeduplicationScope",
     "FifoThroughputLimit",
 ];
-const POLICIES: [&str; 2] = ["Policy", "RedriveAllowPolicy"];
-const ENCRYPTION: [&str; 3] = [
-    "KmsMasterKeyId",
-    "KmsDataKeyReusePeriodSeconds",
-    "SqsManagedSseEnabled",
-];
+const ENCRYPTION: [&str; 2] = ["KmsMasterKeyId", "SqsManagedSseEnabled"];
+const KEY_REUSE: &str = "KmsDataKeyReusePeriodSeconds";
+const KEY_REUSE_SECONDS: RangeInclusive<u32> = 60..=86_400;
+const ALLOW_POLICY: &str = "RedriveAllowPolicy";
 
 /// Returns the spec with the given attributes. Those of missing features can only be switched off.
 pub fn apply(mut spec: WorkQueue, given: &BTreeMap<String, String>) -> Answer<WorkQueue> {
@@ -41,11 +39,21 @@ pub fn apply(mut spec: WorkQueue, given: &BTreeMap<String, String>) -> Answer<Wo
             "ReceiveMessageWaitTimeSeconds" => spec.wait_seconds = number(WAIT_SECONDS)?,
             "MaximumMessageSize" => spec.message_bytes_max = number(MESSAGE_BYTES)?,
             RETENTION => spec.retention_seconds = Some(number(RETENTION_SECONDS)?.into()),
-            "RedrivePolicy" => spec.redrive = redrive_policy(value)?,
+            "RedrivePolicy" => {
+                spec.redrive = redrive_policy(value)?;
+                spec.redrive_text = Some(value.clone());
+            }
+            ALLOW_POLICY if value.is_empty() => spec.redrive_allow_policy = None,
+            ALLOW_POLICY => {
+                allowed_sources(value)?;
+                spec.redrive_allow_policy = Some(value.clone());
+            }
+            KEY_REUSE if value.is_empty() => spec.key_reuse_seconds = None,
+            KEY_REUSE => spec.key_reuse_seconds = Some(number(KEY_REUSE_SECONDS)?),
             "Topic" => spec.topic = Some(value.clone()),
             _ if is_missing_feature(name) && matches!(value.as_str(), "" | "false") => {}
             _ if FIFO.contains(&name) => return Err(no_fifo()),
-            _ if POLICIES.contains(&name) => {
+            "Policy" => {
                 let reason = "Millstream has no policies; `millstream acl create` grants rights on the queue's topic";
                 return Err(invalid(name, reason));
             }
@@ -80,7 +88,10 @@ pub fn select(document: &Document<WorkQueue>, counts: Counts, names: &[String]) 
         "ReceiveMessageWaitTimeSeconds": spec.wait_seconds,
         "MaximumMessageSize": spec.message_bytes_max,
         RETENTION: spec.retention_seconds,
-        "RedrivePolicy": spec.redrive.as_ref().map(policy_text),
+        "RedrivePolicy": policy_text(spec),
+        ALLOW_POLICY: spec.redrive_allow_policy,
+        KEY_REUSE: spec.key_reuse_seconds,
+        "SqsManagedSseEnabled": false,
         "Topic": spec.topic,
         "ApproximateNumberOfMessages": counts.waiting,
         "ApproximateNumberOfMessagesNotVisible": counts.running,
@@ -100,6 +111,15 @@ pub fn select(document: &Document<WorkQueue>, counts: Counts, names: &[String]) 
     Ok(selected)
 }
 
+/// Returns whether the queue `source` may name this queue for its dead letters.
+pub fn allows_source(spec: &WorkQueue, source: &str) -> bool {
+    match spec.redrive_allow_policy.as_deref().map(allowed_sources) {
+        None | Some(Ok(None)) => true,
+        Some(Ok(Some(names))) => names.iter().any(|name| name == source),
+        Some(Err(_)) => false,
+    }
+}
+
 pub fn invalid(name: &str, reason: &str) -> AwsError {
     let message = format!("Invalid value for the parameter {name}: {reason}.");
     AwsError::new("InvalidAttributeValue", message)
@@ -110,7 +130,7 @@ fn unknown(name: &str) -> AwsError {
 }
 
 fn is_missing_feature(name: &str) -> bool {
-    FIFO.contains(&name) || POLICIES.contains(&name) || ENCRYPTION.contains(&name)
+    FIFO.contains(&name) || name == "Policy" || ENCRYPTION.contains(&name)
 }
 
 fn number(name: &str, text: &str, range: RangeInclusive<u32>) -> Answer<u32> {
@@ -149,12 +169,40 @@ fn redrive_policy(text: &str) -> Answer<Option<RedrivePolicy>> {
     }))
 }
 
-fn policy_text(policy: &RedrivePolicy) -> String {
-    format!(
-        r#"{{"deadLetterTargetArn": "{}", "maxReceiveCount": {}}}"#,
-        Arn::Queue(&policy.queue).format(),
-        policy.receives_max
-    )
+/// Returns the given text while it describes the policy. As in SQS, a quoted count becomes a number.
+fn policy_text(spec: &WorkQueue) -> Option<String> {
+    let policy = spec.redrive.as_ref()?;
+    let text = spec.redrive_text.as_deref().unwrap_or_default();
+    let mut given: Value = serde_json::from_str(text).unwrap_or_default();
+    if !redrive_policy(text).is_ok_and(|parsed| parsed == spec.redrive) {
+        given = json!({"deadLetterTargetArn": Arn::Queue(&policy.queue).format()});
+    } else if !given["maxReceiveCount"].is_string() {
+        return Some(text.to_owned());
+    }
+    given["maxReceiveCount"] = policy.receives_max.into();
+    Some(given.to_string())
+}
+
+/// Returns the queues that a `RedriveAllowPolicy` allows, or `None` for all.
+fn allowed_sources(text: &str) -> Answer<Option<Vec<String>>> {
+    let policy: Value = serde_json::from_str(text).unwrap_or_default();
+    let name = |arn: &Value| match Arn::parse(arn.as_str()?)? {
+        Arn::Queue(name) => Some(name.to_owned()),
+        _ => None,
+    };
+    let arns = policy["sourceQueueArns"].as_array();
+    let names: Option<Vec<String>> = arns.and_then(|arns| arns.iter().map(name).collect());
+    match policy["redrivePermission"].as_str() {
+        Some("allowAll") if arns.is_none() => Ok(None),
+        Some("denyAll") if arns.is_none() => Ok(Some(Vec::new())),
+        Some("byQueue") if names.is_some() => Ok(names),
+        _ => {
+            let reason = format!(
+                "it is {text:?}, expected JSON whose redrivePermission is allowAll, denyAll, or byQueue with sourceQueueArns"
+            );
+            Err(invalid(ALLOW_POLICY, &reason))
+        }
+    }
 }
 
 fn text_of(value: &Value) -> String {

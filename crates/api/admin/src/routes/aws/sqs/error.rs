@@ -7,21 +7,12 @@ use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
 
 pub const INVALID_RECEIPT: &str = "ReceiptHandleIsInvalid";
-const NO_QUEUE: &str = "QueueDoesNotExist";
+/// Stands for SQS's `ResourceNotFoundException`, because [`NOT_FOUND`] means a missing queue.
+pub const NO_RESOURCE: &str = "NoResource";
+pub const NO_QUEUE: &str = "QueueDoesNotExist";
 const NO_FIFO: &str = "Millstream has no FIFO queues. For an order per key, write records with keys to a topic and read them with a consumer group; otherwise use a standard queue, whose name does not end in .fifo";
-const SUPPORTED: &str = "it has those that create, list, configure, purge and delete standard queues, and those that send, receive, delete and hide messages";
-/// Advice for the missing operations, by a part of their names.
-const REPLACEMENTS: [(&str, &str); 3] = [
-    (
-        "Permission",
-        "`millstream acl create` lets a user read or write the topic queue.NAME, and `millstream token create --aws` makes its access key",
-    ),
-    (
-        "MoveTask",
-        "`millstream topic resend queue.DEAD --all --to queue.NAME` sends dead letters back to their queue",
-    ),
-    ("agQueue", "queues have no tags"),
-];
+const SUPPORTED: &str = "it has those that create, list, configure, tag, purge and delete standard queues, and those that send, receive, delete, hide and move messages";
+const NO_PERMISSIONS: &str = "`millstream acl create` lets a user read or write the topic queue.NAME, and `millstream token create --aws` makes its access key";
 
 pub fn no_queue() -> AwsError {
     AwsError::new(NO_QUEUE, "The specified queue does not exist.")
@@ -41,8 +32,11 @@ pub fn unsupported(message: impl Into<String>) -> AwsError {
 }
 
 pub fn unknown_operation(operation: &str) -> AwsError {
-    let found = (REPLACEMENTS.iter()).find(|(part, _)| operation.contains(part));
-    let replacement = found.map_or(SUPPORTED, |(_, replacement)| *replacement);
+    let replacement = if operation.contains("Permission") {
+        NO_PERMISSIONS
+    } else {
+        SUPPORTED
+    };
     unsupported(format!(
         "Millstream does not support the operation {operation}: {replacement}"
     ))
@@ -89,6 +83,7 @@ fn status_and_name(code: &'static str) -> (StatusCode, &'static str) {
         THROTTLED => (StatusCode::SERVICE_UNAVAILABLE, "RequestThrottled"),
         DENIED => (StatusCode::FORBIDDEN, "AccessDenied"),
         CONFLICT | INTERNAL => (StatusCode::INTERNAL_SERVER_ERROR, "InternalError"),
+        NO_RESOURCE => (StatusCode::NOT_FOUND, NOT_FOUND),
         INVALID_RECEIPT => (StatusCode::NOT_FOUND, code),
         "OverLimit" => (StatusCode::FORBIDDEN, code),
         _ => (StatusCode::BAD_REQUEST, code),

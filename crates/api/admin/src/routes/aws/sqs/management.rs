@@ -6,7 +6,8 @@
 
 use super::super::paging::Listing;
 use super::attributes::{self, COUNT_PREFIX, RETENTION};
-use super::error::{missing, no_fifo, unknown_operation, unsupported};
+use super::error::{missing, no_fifo, unknown_operation};
+use super::move_tasks::MoveTasks;
 use super::{Answer, AwsError, Call, DESCRIBE, is_identifier, name_in};
 use crate::routes::queues::{Counts, Queue};
 use millstream_access::{Document, Right, Target, random_text, reads_and_writes};
@@ -55,7 +56,11 @@ impl Call {
             "DeleteQueue" => self.delete_queue(url).await,
             "ListQueues" => self.list_queues(),
             "ListDeadLetterSourceQueues" => self.list_source_queues(url).await,
-            "ListQueueTags" => self.queue(url, DESCRIBE).await.map(|_| json!({})),
+            "ListQueueTags" => self.list_queue_tags(url).await,
+            "TagQueue" | "UntagQueue" => self.change_queue_tags(operation, url).await,
+            "StartMessageMoveTask" => self.start_move_task().await,
+            "ListMessageMoveTasks" => self.list_move_tasks().await,
+            "CancelMessageMoveTask" => self.cancel_move_task().await,
             other => Err(unknown_operation(other)),
         }
     }
@@ -65,16 +70,12 @@ impl Call {
         check_name(name)?;
         let topic = WorkQueue::own_topic(name);
         self.caller.require(Right::Create(&topic))?;
-        if !input.tags.is_empty() {
-            return Err(unsupported(
-                "Millstream's queues have no tags: leave them out",
-            ));
-        }
+        super::tags::check(name, &input.tags)?;
         // A concurrent creation stores its document first, so the topics are looked up before it.
         let mut topics = [topic.clone(), Delay::topic(&topic)].into_iter();
         let taken = topics.find(|one| self.node.topics.topic(one).is_some());
         match (Queue::stored(&self.node, name), taken) {
-            (Some(queue), _) if queue.exists() => check_same(&queue.document, &input.attributes)?,
+            (Some(queue), _) if queue.exists() => check_same(&queue.document, input)?,
             (Some(queue), _) if queue.document.spec.is_deleted => {
                 let message = format!("queue {name:?} is being deleted: try again in a minute");
                 if self.node.access.now_ms() - queue.document.modified_ms < DELETION_MS_MAX {
@@ -114,7 +115,8 @@ impl Call {
         input: &QueueInput,
     ) -> Answer<()> {
         let defaults = WorkQueue::new(document.spec.id, &document.spec.receipt_key);
-        let spec = attributes::apply(defaults, &input.attributes)?;
+        let mut spec = attributes::apply(defaults, &input.attributes)?;
+        spec.tags.clone_from(&input.tags);
         if let Some(topic) = &spec.topic {
             self.caller.require(Right::Read(topic))?;
             if is_internal(topic) || self.node.topics.topic(topic).is_none() {
@@ -243,6 +245,9 @@ impl Call {
         let node = &self.node;
         self.remove_delay(queue).await?;
         node.queues.delete(&queue.reference()).await?;
+        if let Ok(tasks) = node.access.document::<MoveTasks>(&queue.document.name) {
+            unless_gone(self.caller.delete_document(&tasks).await)?;
+        }
         if let Some(topic) = queue.own_topic() {
             unless_gone(node.topics.delete(topic).await)?;
         }
@@ -288,6 +293,9 @@ impl Call {
             _ if source == target => "has the topic that this queue reads: choose another one",
             None => "does not exist: create it first",
             Some(queue) if !queue.has_own_topic() => "only reads a topic: choose another one",
+            Some(queue) if !attributes::allows_source(&queue.document.spec, name) => {
+                "does not allow this queue: change its RedriveAllowPolicy"
+            }
             Some(_) => return Ok(()),
         };
         Err(AwsError::invalid(format!(
@@ -329,18 +337,21 @@ fn check_name(name: &str) -> Answer<()> {
 }
 
 /// As in SQS, only the given attributes are compared.
-fn check_same(stored: &Document<WorkQueue>, given: &BTreeMap<String, String>) -> Answer<()> {
-    if attributes::apply(stored.spec.clone(), given)? == stored.spec {
+fn check_same(stored: &Document<WorkQueue>, input: &QueueInput) -> Answer<()> {
+    let mut spec = attributes::apply(stored.spec.clone(), &input.attributes)?;
+    spec.redrive_text.clone_from(&stored.spec.redrive_text);
+    spec.tags.extend(input.tags.clone());
+    if spec == stored.spec {
         return Ok(());
     }
     let message = format!(
-        "A queue already exists with the same name and a different value for an attribute: change {:?} with SetQueueAttributes",
+        "A queue already exists with the same name and a different value for an attribute: change {:?} with SetQueueAttributes or TagQueue",
         stored.name
     );
     Err(AwsError::new("QueueNameExists", message))
 }
 
-/// Retention removes whole segments, so a message stays for one to two of its periods.
+/// Retention removes whole segments, so a record stays on disk for one to two of its periods.
 fn retention_options(spec: &WorkQueue) -> [(String, String); 2] {
     let milliseconds = spec
         .retention_seconds

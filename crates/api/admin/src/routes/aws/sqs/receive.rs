@@ -97,6 +97,7 @@ impl Call {
             visibility: Duration::from_secs(seconds.into()),
             wait,
             redrive: queue.redrive(&self.node),
+            within: None,
         })
     }
 
