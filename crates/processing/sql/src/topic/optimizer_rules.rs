@@ -114,7 +114,8 @@ fn repeats_column_name(node: &dyn ExecutionPlan) -> bool {
 }
 
 /// The dynamic filter of several `min` and `max` ignores those whose argument is an expression, and
-/// those that have seen only nulls so far. A scan would skip the rows that they need.
+/// those that have seen only nulls so far. A `min` whose first batch has only nulls is ignored until
+/// the end (DataFusion's issue 25147). A scan would skip the rows that they need.
 fn publishes_wrong_bounds(node: &dyn ExecutionPlan) -> bool {
     let aggregate = node.downcast_ref::<AggregateExec>();
     let Some(aggregate) = aggregate.filter(|_| aggregates_positions(node)) else {
@@ -123,9 +124,9 @@ fn publishes_wrong_bounds(node: &dyn ExecutionPlan) -> bool {
     let schema = aggregate.input().schema();
     let calls = aggregate.aggr_expr().iter();
     let arguments = Vec::from_iter(calls.flat_map(|call| call.expressions()));
-    let is_one_column = arguments.windows(2).all(|pair| pair[0].eq(&pair[1]));
+    let is_one_call = arguments.len() == 1;
     let has_value = |argument: &Arc<dyn PhysicalExpr>| {
-        argument.is::<Column>() && (is_one_column || argument.nullable(&schema).is_ok_and(|is| !is))
+        argument.is::<Column>() && (is_one_call || argument.nullable(&schema).is_ok_and(|is| !is))
     };
     aggregate.filter_expr().iter().any(Option::is_some) || !arguments.iter().all(has_value)
 }

@@ -241,6 +241,26 @@ fn columns(harness: &Harness) -> (Columns, Layout) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn files_of_nulls_do_not_hide_the_minimum() {
+    let mut pair = Pair::new().await;
+    let files: [&[i64]; 6] = [&[], &[], &[50, 900], &[60, 800], &[40, 70], &[5, 30]];
+    for ids in files {
+        let values = ids.iter().map(|id| json!({"id": id})).chain([json!({})]);
+        for value in values.map(|value| value.to_string()) {
+            pair.without
+                .append("t", 0, &[(0, None, Some(value.as_bytes()))])
+                .await;
+        }
+        pair.commit().await;
+    }
+    let rows = pair
+        .with
+        .rows("SELECT min(id) AS low, max(id) AS high FROM t")
+        .await;
+    assert_eq!(json!(rows), json!([{"low": 5, "high": 900}]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn each_query_equals_that_without_the_table() {
     let mut with_files = 0;
     for seed in seeds(3).iter() {
