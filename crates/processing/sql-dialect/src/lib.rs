@@ -54,6 +54,7 @@ pub use statement::{
     StatementKind, first_words, identifier, parse_continuous_query, parse_query, statement_kind,
     unsupported,
 };
+pub use subqueries::SharedRows;
 pub use syntax::calls::cast;
 pub use syntax::schemas::{split_schema, topic_name};
 pub use syntax::table_calls::{LATEST_SUFFIX, PARQUET_SUFFIX};

@@ -22,6 +22,7 @@ pub fn build_session(builder: SessionStateBuilder) -> Result<SessionState> {
         .with_optimizer_rules(optimizer_rules::rules())
         .build();
     functions::register(&mut state)?;
+    state.add_analyzer_rule(Arc::new(subqueries::SubqueryJoins));
     Ok(state)
 }
 
@@ -64,7 +65,6 @@ pub fn optimize(state: &SessionState, plan: &LogicalPlan) -> Result<LogicalPlan>
     if matches!(optimized, LogicalPlan::Explain(_)) {
         return Ok(optimized);
     }
-    subqueries::check_levels(&optimized)?;
     orders::rewrite(opaque_filters::rewrite(guards::rewrite(optimized)?)?)
 }
 

@@ -1,9 +1,14 @@
 //! Rewrites subqueries that DataFusion runs wrongly or not at all. Its joins for `IN (SELECT ...)`
 //! only tell whether a row matches, so a second subquery tells whether the result is null.
+//! After type coercion, [`joins`] replaces the subqueries that use columns of an outer query.
 
-mod correlated;
 mod derived;
+mod direct;
+mod domain;
+mod functions;
+mod joins;
 pub(crate) mod outer_types;
+mod shared;
 
 use crate::statement::unsupported;
 use datafusion::common::tree_node::{Transformed, TreeNode};
@@ -12,8 +17,8 @@ use datafusion::functions_aggregate::expr_fn::{count, max};
 use datafusion::logical_expr::expr::{Exists, InList, InSubquery, SetComparison, SetQuantifier};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::{
-    Distinct, Expr, Filter, LogicalPlan, LogicalPlanBuilder, Operator, Projection, Subquery, ident,
-    lit, when,
+    Aggregate, Distinct, Expr, Filter, LogicalPlan, LogicalPlanBuilder, Operator, Projection,
+    Subquery, ident, lit, when,
 };
 use datafusion::optimizer::decorrelate_predicate_subquery::DecorrelatePredicateSubquery;
 use datafusion::optimizer::{OptimizerConfig, OptimizerRule};
@@ -21,12 +26,15 @@ use std::sync::Arc;
 
 /// Name of the column of a subquery whose test has been rewritten.
 const VALUE: &str = "__value";
+/// Alias of the query in `ARRAY(SELECT ...)`.
+pub(crate) const ARRAY: &str = "__array";
 
-pub(crate) use correlated::check_levels;
 pub(crate) use derived::check;
+pub(crate) use joins::SubqueryJoins;
+pub use shared::SharedRows;
 
 pub(crate) fn rewrite(plan: LogicalPlan) -> Result<LogicalPlan> {
-    let rewritten = correlated::rewrite(plan)?.transform_up_with_subqueries(|node| match node {
+    let rewritten = direct::compute_keys(plan)?.transform_up_with_subqueries(|node| match node {
         LogicalPlan::Filter(_) | LogicalPlan::Join(_) => node.map_expressions(condition),
         LogicalPlan::Projection(_) => node.map_expressions(|expr| {
             if !expr.exists(|inner| Ok(is_test(inner)))? {
@@ -38,6 +46,14 @@ pub(crate) fn rewrite(plan: LogicalPlan) -> Result<LogicalPlan> {
             let expr = expr.transform_up(three_valued)?.data;
             Ok(Transformed::yes(expr.alias_qualified(table, name)))
         }),
+        _ if node
+            .expressions()
+            .iter()
+            .any(|expr| has_part(expr, is_test)) =>
+        {
+            keeping_names(node, |expr| Ok(expr.transform_up(three_valued)?.data))
+                .map(Transformed::yes)
+        }
         _ => Ok(Transformed::no(node)),
     });
     Ok(rewritten?.data)
@@ -79,7 +95,7 @@ pub(crate) fn join_subqueries(
     plan: LogicalPlan,
     config: &dyn OptimizerConfig,
 ) -> Result<Transformed<LogicalPlan>> {
-    let has_test = |expr: &Expr| expr.exists(|inner| Ok(is_test(inner))).unwrap_or(false);
+    let has_test = |expr: &Expr| has_part(expr, is_test);
     match plan {
         LogicalPlan::Join(mut join) if join.null_aware => {
             join.null_aware = false;
@@ -117,6 +133,46 @@ fn with_joins(projection: &Projection, config: &dyn OptimizerConfig) -> Result<O
     let exprs = std::iter::zip(&projection.expr, &list.list)
         .map(|(old, new)| names.save(old).restore(new.clone()));
     Projection::try_new(exprs.collect(), input.clone()).map(Some)
+}
+
+/// Rewrites the expressions of a node, and keeps the names of its columns.
+fn keeping_names(
+    node: LogicalPlan,
+    mut rewrite: impl FnMut(Expr) -> Result<Expr>,
+) -> Result<LogicalPlan> {
+    let names = NamePreserver::new(&node);
+    let mut keeping_name = |expr: Expr| -> Result<Transformed<Expr>> {
+        Ok(Transformed::yes(names.save(&expr).restore(rewrite(expr)?)))
+    };
+    let rewritten = node.map_expressions(|expr| match expr {
+        Expr::GroupingSet(_) => expr.map_children(&mut keeping_name),
+        _ => keeping_name(expr),
+    });
+    Ok(rewritten?.data)
+}
+
+fn refuse<T>(what: &str) -> Result<T> {
+    let what = format!("{what} in a subquery that uses columns of the outer query");
+    Err(unsupported(&what, "write the subquery as a join").into())
+}
+
+fn has_part(expr: &Expr, matches: impl Fn(&Expr) -> bool) -> bool {
+    expr.exists(|part| Ok(matches(part))).unwrap_or(true)
+}
+
+const fn subquery_of(expr: &Expr) -> Option<&Subquery> {
+    match expr {
+        Expr::ScalarSubquery(subquery)
+        | Expr::Exists(Exists { subquery, .. })
+        | Expr::InSubquery(InSubquery { subquery, .. })
+        | Expr::SetComparison(SetComparison { subquery, .. }) => Some(subquery),
+        _ => None,
+    }
+}
+
+/// Matches the aggregate of `ARRAY(SELECT ...)`.
+fn is_array(aggregate: &Aggregate) -> bool {
+    matches!(aggregate.input.as_ref(), LogicalPlan::SubqueryAlias(input) if input.alias.table() == ARRAY)
 }
 
 fn is_test(expr: &Expr) -> bool {
@@ -174,7 +230,6 @@ fn three_valued(expr: Expr) -> Result<Transformed<Expr>> {
             (Operator::Eq, SetQuantifier::Any) => (&test.expr, &test.subquery, false),
             (Operator::NotEq, SetQuantifier::All) => (&test.expr, &test.subquery, true),
             _ => {
-                correlated::check_names(&test.expr, &test.subquery)?;
                 return Ok(Transformed::yes(Expr::SetComparison(SetComparison {
                     subquery: named(&test.subquery)?,
                     ..test.clone()

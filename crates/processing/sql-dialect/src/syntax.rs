@@ -1,6 +1,7 @@
 //! Rewrites or refuses PostgreSQL's syntax that DataFusion lacks, ignores, or understands
 //! differently.
 
+mod array_query;
 pub(crate) mod calls;
 pub(crate) mod float_literals;
 pub(crate) mod forms;
@@ -188,6 +189,7 @@ impl VisitorMut for Rewriter {
             }
             Expr::Function(call) => {
                 if let Some(replacement) = calls::replacement(call)
+                    .or_else(|| array_query::replacement(call))
                     .or_else(|| json_calls::replacement(call))
                     .or_else(|| time_calls::replacement(call))
                 {

@@ -7,7 +7,7 @@ use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::logical_expr::{Expr, LogicalPlan};
 
 /// Functions whose result depends on the order of their input.
-const ORDERED: [&str; 9] = [
+pub(super) const ORDERED: [&str; 9] = [
     "array_agg",
     "string_agg",
     "first_value",
@@ -23,7 +23,7 @@ pub(crate) fn check(plan: &LogicalPlan) -> Result<()> {
     let mut volatile: Vec<LogicalPlan> = Vec::new();
     let checked = plan.apply_with_subqueries(|node| {
         match node {
-            LogicalPlan::Aggregate(aggregate) => {
+            LogicalPlan::Aggregate(aggregate) if !super::is_array(aggregate) => {
                 check_order(&aggregate.aggr_expr, &aggregate.input)?
             }
             LogicalPlan::Window(window) => check_order(&window.window_expr, &window.input)?,
@@ -43,7 +43,12 @@ pub(crate) fn check(plan: &LogicalPlan) -> Result<()> {
     checked.map(drop)
 }
 
-fn is_volatile(node: &LogicalPlan) -> Result<bool> {
+/// Returns whether a call depends on the order of its input, and has no ORDER BY of its own.
+pub(super) fn takes_order(call: &Expr) -> bool {
+    without_order(call).is_some_and(|name| ORDERED.contains(&name))
+}
+
+pub(super) fn is_volatile(node: &LogicalPlan) -> Result<bool> {
     let stop_at = |expr: &Expr| {
         if expr.is_volatile() {
             TreeNodeRecursion::Stop

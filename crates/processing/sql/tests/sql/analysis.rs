@@ -328,28 +328,14 @@ async fn queries_with_wrong_results_are_refused() {
     let harness = raw().await;
     for (sql, words) in [
         (
-            "id FROM t WHERE EXISTS (SELECT count(*) FROM t u WHERE u.n = t.id)",
-            "always returns a row",
+            "(SELECT n FROM t u WHERE u.id > t.id) FROM t",
+            "more than one row",
         ),
+        ("(SELECT max(t.id) FROM raw) FROM t", "only outer columns"),
+        ("(SELECT random() + t.id) FROM t", "random results"),
         (
-            "(SELECT 1 FROM t u WHERE u.n = t.id HAVING count(*) > 5) FROM t",
-            "HAVING without GROUP BY",
-        ),
-        (
-            "id FROM t WHERE EXISTS (SELECT 1 FROM t u WHERE u.n = t.id OFFSET 1)",
-            "OFFSET in a subquery",
-        ),
-        (
-            "id FROM t WHERE n IN (SELECT rank() OVER (ORDER BY id) FROM t u WHERE u.id = t.id)",
-            "a window function",
-        ),
-        (
-            "id FROM t WHERE EXISTS (SELECT 1 FROM t u LEFT JOIN t w ON w.n = t.id)",
-            "this outer join",
-        ),
-        (
-            "s.* FROM t, LATERAL (SELECT DISTINCT n FROM t u WHERE u.id > t.id) s",
-            "DISTINCT with an inequality",
+            "id FROM t WHERE EXISTS (SELECT 1 FROM t u FULL JOIN t w ON w.n = t.id)",
+            "FULL JOIN",
         ),
         (
             "array_agg(id) FROM (SELECT id FROM t ORDER BY id) s",

@@ -14,11 +14,21 @@ use crate::view::table::ViewTable;
 use datafusion::common::Result;
 use datafusion::datasource::source_as_provider;
 use datafusion::logical_expr::TableScan;
+use millstream_sql_dialect::SharedRows;
 use std::any::Any;
 
 impl Compiler<'_> {
     pub(super) fn scan(&mut self, scan: &TableScan) -> Result<Compiled> {
         let provider = source_as_provider(&scan.source).ok();
+        if provider
+            .as_deref()
+            .is_some_and(|table| (table as &dyn Any).is::<SharedRows>())
+        {
+            return Err(self.refuse(
+                "this correlated subquery over a limit, a window function or an aggregate of floats",
+                "make its outer query a materialized view of its own",
+            ));
+        }
         let topic = provider
             .as_ref()
             .and_then(|provider| topic_of(provider.as_ref()));

@@ -1,0 +1,311 @@
+//! Replaces each subquery that is not [direct](super::direct) by a join with its rows for the whole
+//! [domain](super::domain). Inner subqueries come first. For them, the columns of queries further
+//! out are constants.
+
+use super::direct::{is_direct, is_direct_join};
+use super::domain::{Domain, columns, lateral_columns, project, references};
+use super::functions::single_value;
+use super::shared::repeatable;
+use super::{has_part, is_array, is_test, keeping_names, subquery_of};
+use crate::statement::unsupported;
+use datafusion::common::alias::AliasGenerator;
+use datafusion::common::config::ConfigOptions;
+use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
+use datafusion::common::{Column, DFSchema, JoinType, Result, ScalarValue};
+use datafusion::functions_aggregate::expr_fn::{count, first_value, max};
+use datafusion::logical_expr::expr::SetQuantifier;
+use datafusion::logical_expr::utils::{conjunction, split_conjunction_owned};
+use datafusion::logical_expr::{
+    Expr, Filter, Join, LogicalPlan, LogicalPlanBuilder as Builder, binary_expr, ident, lit, when,
+};
+use datafusion::optimizer::AnalyzerRule;
+use std::sync::Arc;
+
+/// Must be the last rule of the analyzer, because it hides parts of the plan from later ones.
+#[derive(Debug)]
+pub(crate) struct SubqueryJoins;
+
+impl AnalyzerRule for SubqueryJoins {
+    fn name(&self) -> &'static str {
+        "subquery_joins"
+    }
+
+    fn analyze(&self, plan: LogicalPlan, _: &ConfigOptions) -> Result<LogicalPlan> {
+        let names = AliasGenerator::new();
+        let mut is_changed = false;
+        let rewritten = plan.transform_up_with_subqueries(|node| {
+            let node = if is_changed { with_nulls(node)? } else { node };
+            let rewritten = rewrite(node, &names)?;
+            is_changed |= rewritten.transformed;
+            Ok(rewritten)
+        });
+        Ok(rewritten?.data)
+    }
+}
+
+/// Updates which columns can be null. DataFusion overlooks that a scalar subquery can have no row.
+fn with_nulls(mut node: LogicalPlan) -> Result<LogicalPlan> {
+    if let LogicalPlan::Union(union) = &mut node {
+        let fields = union.schema.iter().map(|(table, field)| {
+            (
+                table.cloned(),
+                Arc::new(field.as_ref().clone().with_nullable(true)),
+            )
+        });
+        let schema = DFSchema::new_with_metadata(fields.collect(), union.schema.metadata().clone());
+        union.schema = Arc::new(schema?);
+        return Ok(node);
+    }
+    node.recompute_schema()
+}
+
+fn rewrite(node: LogicalPlan, names: &AliasGenerator) -> Result<Transformed<LogicalPlan>> {
+    let mut has_subquery = false;
+    node.apply_expressions(|expr| {
+        has_subquery |= needs_join(expr, &node);
+        Ok(TreeNodeRecursion::Continue)
+    })?;
+    let joined = match &node {
+        LogicalPlan::Join(join) if has_subquery => in_join_condition(join.clone(), names)?,
+        LogicalPlan::Join(join) if !lateral_columns(join).is_empty() && !is_direct_join(join) => {
+            lateral(join.clone(), names)?
+        }
+        // The other conditions come first: they shrink the domain, and can guard the subquery.
+        LogicalPlan::Filter(filter) if has_subquery => {
+            let parts = split_conjunction_owned(filter.predicate.clone()).into_iter();
+            let (late, early): (Vec<_>, Vec<_>) = parts.partition(|part| needs_join(part, &node));
+            let input = filtered(filter.input.as_ref().clone(), early)?;
+            in_expressions(filtered(input, late)?, names)?
+        }
+        _ if has_subquery && node.inputs().len() == 1 => in_expressions(node.clone(), names)?,
+        // An empty domain only passes the order of the elements to the call.
+        LogicalPlan::Aggregate(array) if is_array(array) && references(&node).is_empty() => {
+            domain(&node, &node, names).aggregate(array)?.plan
+        }
+        _ => return Ok(Transformed::no(node)),
+    };
+    Ok(Transformed::yes(
+        match joined.schema().columns() == node.schema().columns() {
+            true => joined,
+            false => project(joined, columns(node.schema()))?,
+        },
+    ))
+}
+
+/// Returns whether an expression of `node` has a subquery that DataFusion cannot run.
+fn needs_join(expr: &Expr, node: &LogicalPlan) -> bool {
+    has_part(expr, |part| match node {
+        LogicalPlan::Filter(_) | LogicalPlan::Projection(_) => {
+            is_correlated(part) && !is_direct(part, node.inputs()[0].schema())
+        }
+        LogicalPlan::Join(_) => is_correlated(part),
+        _ => is_correlated(part) || is_test(part),
+    })
+}
+
+fn is_correlated(expr: &Expr) -> bool {
+    subquery_of(expr).is_some_and(|one| !references(&one.subquery).is_empty())
+}
+
+fn domain<'a>(
+    outer: &'a LogicalPlan,
+    subquery: &LogicalPlan,
+    names: &'a AliasGenerator,
+) -> Domain<'a> {
+    let mut columns = Vec::from_iter(references(subquery));
+    columns.retain(|column| outer.schema().has_column(column));
+    Domain {
+        outer,
+        columns,
+        names,
+    }
+}
+
+fn lateral(mut join: Join, names: &AliasGenerator) -> Result<LogicalPlan> {
+    if !matches!(join.join_type, JoinType::Inner | JoinType::Left) {
+        return Err(unsupported("LATERAL in a right or full join", "use LEFT JOIN").into());
+    }
+    let outer = repeatable(join.left.as_ref().clone())?;
+    let domain = domain(&outer, &join.right, names);
+    let rows = domain.rows(&join.right, false)?;
+    let same_id = rows.keys.first().map(|id| domain.id().eq(id.clone()));
+    join.filter = conjunction(same_id.into_iter().chain(join.filter));
+    join.left = Arc::new(outer);
+    join.right = Arc::new(rows.plan);
+    LogicalPlan::Join(join).recompute_schema()
+}
+
+/// Moves the condition into a filter: above an inner join, or into the right side of a left join.
+fn in_join_condition(mut join: Join, names: &AliasGenerator) -> Result<LogicalPlan> {
+    let condition = join.filter.replace(lit(true)).unwrap_or_else(|| lit(true));
+    match join.join_type {
+        JoinType::Inner => {
+            join.filter = None;
+            let pairs = rewrite(LogicalPlan::Join(join), names)?.data;
+            Ok(rewrite(filtered(pairs, vec![condition])?, names)?.data)
+        }
+        JoinType::Left => {
+            let condition = as_outer(condition, join.left.schema())?;
+            let partners = filtered(join.right.as_ref().clone(), vec![condition])?;
+            join.right = Arc::new(rewrite(partners, names)?.data);
+            lateral(join, names)
+        }
+        _ => {
+            let what = "a correlated subquery in the condition of a right or full join";
+            Err(unsupported(what, "use LEFT JOIN").into())
+        }
+    }
+}
+
+fn in_expressions(node: LogicalPlan, names: &AliasGenerator) -> Result<LogicalPlan> {
+    let outer = repeatable(input_of(&node)?)?;
+    let mut input = Input {
+        joined: outer.clone(),
+        outer,
+        names,
+    };
+    let rewritten = keeping_names(node.clone(), |expr| {
+        if !needs_join(&expr, &node) {
+            return Ok(expr);
+        }
+        Ok(expr
+            .transform_up(|part| input.replace(part).map(Transformed::yes))?
+            .data)
+    })?;
+    let rewritten = rewritten.map_children(|_| Ok(Transformed::yes(input.joined.clone())))?;
+    rewritten.data.recompute_schema()
+}
+
+/// Returns the input of a node. A subquery in ORDER BY can also use columns that are not selected.
+fn input_of(node: &LogicalPlan) -> Result<LogicalPlan> {
+    let input = node.inputs()[0];
+    let (LogicalPlan::Sort(_), LogicalPlan::Projection(select)) = (node, input) else {
+        return Ok(input.clone());
+    };
+    let mut exprs = select.expr.clone();
+    node.apply_subqueries(|subquery| {
+        for column in references(subquery) {
+            let is_missing =
+                !select.schema.has_column(&column) && select.input.schema().has_column(&column);
+            let column = Expr::Column(column);
+            if is_missing && !exprs.contains(&column) {
+                exprs.push(column);
+            }
+        }
+        Ok(TreeNodeRecursion::Continue)
+    })?;
+    project(select.input.as_ref().clone(), exprs)
+}
+
+/// Input of an operator with subqueries.
+struct Input<'a> {
+    outer: LogicalPlan,
+    /// `outer` with the results of the subqueries so far.
+    joined: LogicalPlan,
+    names: &'a AliasGenerator,
+}
+
+impl Input<'_> {
+    /// Replaces a subquery by an expression over aggregates of its rows.
+    fn replace(&mut self, expr: Expr) -> Result<Expr> {
+        let Some(subquery) = subquery_of(&expr).filter(|_| is_test(&expr) || is_correlated(&expr))
+        else {
+            return Ok(expr);
+        };
+        let plan = subquery.subquery.as_ref().clone();
+        let value = columns(plan.schema())
+            .into_iter()
+            .next()
+            .unwrap_or_default();
+        let rows = count(lit(1i64));
+        let has_any = |count: Expr| count.gt(lit(0i64)).is_true();
+        let (result, is_negated) = match &expr {
+            Expr::Exists(test) => {
+                let [rows] = self.join(&plan, [rows])?;
+                (has_any(rows), test.negated)
+            }
+            // The parent module has already added the test for nulls.
+            Expr::InSubquery(test) => {
+                let left = as_outer(*test.expr.clone(), self.joined.schema())?;
+                let [rows] = self.join(&filtered(plan, vec![left.eq(value)])?, [rows])?;
+                (has_any(rows), test.negated)
+            }
+            // One true comparison decides ANY, and one false comparison decides ALL.
+            Expr::SetComparison(test) => {
+                let is_all = test.quantifier == SetQuantifier::All;
+                let left = as_outer(*test.expr.clone(), self.joined.schema())?;
+                let holds = binary_expr(left, test.op, value);
+                let decides = if is_all { !holds } else { holds };
+                let plan = project(plan, vec![decides.alias("__decides")])?;
+                let plan = filtered(plan, vec![ident("__decides").is_not_false()])?;
+                let [rows, known] = self.join(&plan, [rows, count(ident("__decides"))])?;
+                let result = when(has_any(known), lit(true))
+                    .when(has_any(rows), lit(ScalarValue::Boolean(None)))
+                    .otherwise(lit(false))?;
+                (result, is_all)
+            }
+            _ => {
+                let field = plan.schema().field(0);
+                let kind = field.data_type();
+                // `max` is cheaper for a view, but changes NaN and does not take every type.
+                let any = match kind.is_string() || kind.is_primitive() && !kind.is_floating() {
+                    true => max(value),
+                    false => first_value(value, Vec::new()),
+                };
+                (single_value(field, self.join(&plan, [any, rows])?), false)
+            }
+        };
+        Ok(if is_negated { !result } else { result })
+    }
+
+    /// Adds aggregates of a subquery to each row, and returns their columns. They can be null if the
+    /// subquery has no row.
+    fn join<const N: usize>(
+        &mut self,
+        subquery: &LogicalPlan,
+        calls: [Expr; N],
+    ) -> Result<[Expr; N]> {
+        // The left side of IN can be the result of another subquery.
+        let is_result = |one: &Column| {
+            self.joined.schema().has_column(one) && !self.outer.schema().has_column(one)
+        };
+        if references(subquery).iter().any(is_result) {
+            self.joined = repeatable(self.joined.clone())?;
+            self.outer = self.joined.clone();
+        }
+        let domain = domain(&self.outer, subquery, self.names);
+        let rows = domain.rows(subquery, false)?;
+        let id = rows.keys.first().cloned();
+        let names: [String; N] = std::array::from_fn(|_| self.names.next("__subquery"));
+        let calls = calls
+            .into_iter()
+            .zip(&names)
+            .map(|(call, name)| call.alias(name));
+        let results = Builder::from(rows.plan)
+            .aggregate(id.clone(), calls)?
+            .build()?;
+        let on = id.map_or_else(|| lit(true), |id| domain.id().eq(id));
+        let joined = Builder::from(self.joined.clone()).join_on(results, JoinType::Left, [on])?;
+        self.joined = joined.build()?;
+        Ok(names.map(ident))
+    }
+}
+
+/// Turns the columns of `outer` into references, for an expression that moves into a subquery.
+fn as_outer(expr: Expr, outer: &DFSchema) -> Result<Expr> {
+    let moved = expr.transform_up(|part| match part {
+        Expr::Column(column) if outer.has_column(&column) => {
+            let field = outer.fields()[outer.index_of_column(&column)?].clone();
+            Ok(Transformed::yes(Expr::OuterReferenceColumn(field, column)))
+        }
+        other => Ok(Transformed::no(other)),
+    });
+    Ok(moved?.data)
+}
+
+fn filtered(input: LogicalPlan, conditions: Vec<Expr>) -> Result<LogicalPlan> {
+    match conjunction(conditions) {
+        Some(all) => Filter::try_new(all, Arc::new(input)).map(LogicalPlan::Filter),
+        None => Ok(input),
+    }
+}
