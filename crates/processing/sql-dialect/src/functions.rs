@@ -36,6 +36,7 @@ mod widened;
 
 pub(crate) use comparison::needs_exact_number;
 pub(crate) use difference::length as interval_length;
+pub(crate) use json_build::nested_as_json;
 pub(crate) use json_forms::JsonForm;
 pub(crate) use json_members::parse_json_once;
 pub(crate) use label::LABEL;

@@ -5,11 +5,11 @@ use crate::Error;
 use arrow::array::{Array, ArrayRef, AsArray, StringArray};
 use arrow::compute::cast;
 use arrow::datatypes::{DataType, Field, FieldRef};
-use datafusion::common::Result;
 use datafusion::common::utils::take_function_args;
+use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::{
-    ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDFImpl, Signature, TypeSignature,
-    Volatility,
+    ColumnarValue, Expr, ExprSchemable, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF,
+    ScalarUDFImpl, Signature, TypeSignature, Volatility,
 };
 use millstream_schema::{Encoder, JSON_TEXT};
 use serde_json::Value;
@@ -53,6 +53,19 @@ impl JsonBuild {
             aliases: vec![name.replace("jsonb", "json")],
         })
     }
+}
+
+/// Converts a value that clients get as `jsonb` although it is not JSON text: a struct, a map, or
+/// an array of those.
+pub(crate) fn nested_as_json(value: &Expr, schema: &DFSchema) -> Option<Expr> {
+    let mut element = value.get_type(schema).ok()?;
+    while let DataType::List(item) = &element {
+        element = item.data_type().clone();
+    }
+    matches!(element, DataType::Struct(_) | DataType::Map(..)).then(|| {
+        let [_, _, to_jsonb, _] = JsonBuild::all();
+        ScalarUDF::new_from_impl(to_jsonb).call(vec![value.clone()])
+    })
 }
 
 impl ScalarUDFImpl for JsonBuild {
@@ -142,7 +155,7 @@ fn arrays(columns: &[(FieldRef, ArrayRef)], rows: usize) -> Result<StringArray> 
     })))
 }
 
-fn encode(field: &FieldRef, column: &ArrayRef) -> Result<StringArray> {
+pub(super) fn encode(field: &FieldRef, column: &ArrayRef) -> Result<StringArray> {
     if column.data_type().is_null() {
         return Ok(StringArray::new_null(column.len()));
     }

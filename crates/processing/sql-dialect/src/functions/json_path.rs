@@ -1,7 +1,7 @@
 //! `->`, and `#>` and `#>>` with a path as text, as in PostgreSQL: `_value #>> '{items,0,name}'`.
 
-use super::JsonForm;
 use super::postgres_semantics::text;
+use super::{JsonForm, nested_as_json};
 use crate::Error;
 use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr};
@@ -19,9 +19,15 @@ pub(super) struct PathOperators;
 impl ExprPlanner for PathOperators {
     fn plan_binary_op(
         &self,
-        expr: RawBinaryExpr,
-        _schema: &DFSchema,
+        mut expr: RawBinaryExpr,
+        schema: &DFSchema,
     ) -> Result<PlannerResult<RawBinaryExpr>> {
+        use BinaryOperator::{Arrow, HashArrow, HashLongArrow, LongArrow};
+        if matches!(expr.op, Arrow | LongArrow | HashArrow | HashLongArrow)
+            && let Some(json) = nested_as_json(&expr.left, schema)
+        {
+            expr.left = json;
+        }
         let function = match expr.op {
             BinaryOperator::Arrow | BinaryOperator::HashArrow => {
                 Arc::new(ScalarUDF::new_from_impl(JsonForm::Member))

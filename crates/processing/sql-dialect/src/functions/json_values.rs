@@ -67,6 +67,7 @@ impl ScalarUDFImpl for JsonValues {
     fn coerce_types(&self, types: &[DataType]) -> Result<Vec<DataType>> {
         match types {
             [given] if given.is_string() || given.is_null() => Ok(vec![DataType::Utf8]),
+            [given] if given.is_nested() => Ok(vec![given.clone()]),
             _ => {
                 let reason = format!(
                     "{0} takes one JSON value, for example {0}(_value->'items')",
@@ -96,7 +97,10 @@ impl ScalarUDFImpl for JsonValues {
             }
             .into());
         };
-        let values = cast(values, &DataType::Utf8)?;
+        let values: ArrayRef = match values.data_type().is_nested() {
+            true => Arc::new(super::json_build::encode(&args.arg_fields[0], values)?),
+            false => cast(values, &DataType::Utf8)?,
+        };
         let values = values.as_string::<i32>();
         let results: ArrayRef = match self.function {
             Function::TypeOf => {

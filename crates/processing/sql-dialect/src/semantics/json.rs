@@ -3,7 +3,7 @@
 
 use super::columns::{self, replace_columns};
 use super::{replace, type_of};
-use crate::functions::{JsonForm, corrected_concat, needs_exact_number};
+use crate::functions::{JsonForm, corrected_concat, needs_exact_number, nested_as_json};
 use crate::jsonb::{self, is_json};
 use crate::statement::unsupported;
 use arrow::datatypes::{DataType, Field};
@@ -441,6 +441,12 @@ fn choice<'a>(
 
 /// Rewrites a cast of `value` from or to JSON.
 fn conversion(whole: &Expr, value: &Expr, to: &Field, schema: &DFSchema) -> Option<Expr> {
+    let nested = to
+        .data_type()
+        .is_string()
+        .then(|| nested_as_json(value, schema))
+        .flatten();
+    let value = nested.as_ref().unwrap_or(value);
     if let Some(kind) = to.metadata().get(JSON_TEXT) {
         let form = match kind.as_str() {
             JSONB_CAST => JsonForm::Jsonb,
