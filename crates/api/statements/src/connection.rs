@@ -3,7 +3,7 @@
 use crate::permissions::Client;
 use crate::{Load, Statements, Transaction};
 use millstream_access::Caller;
-use millstream_sql::{Error, Insert, Outcome, Request, Session};
+use millstream_sql::{Error, Insert, Outcome, Request, Right, Session};
 use std::sync::Arc;
 
 /// Runs the statements of one caller.
@@ -30,6 +30,36 @@ impl Connection {
     #[must_use]
     pub fn session(&self) -> &Session {
         &self.client.session
+    }
+
+    /// Returns whether a topic or view exists for the caller.
+    #[must_use]
+    pub fn has_table(&self, name: &str) -> bool {
+        let exists = self.statements.streams.topics.topic(name).is_some()
+            || self.session().views.query(name).is_some();
+        exists && self.may_describe(name)
+    }
+
+    /// Returns whether a stream or materialized view exists for the caller.
+    #[must_use]
+    pub fn has_stream(&self, name: &str) -> bool {
+        self.statements.stored_stream(name).is_some() && self.may_describe(name)
+    }
+
+    /// Returns whether a schema has a topic or view for the caller.
+    #[must_use]
+    pub fn has_schema(&self, schema: &str) -> bool {
+        let prefix = format!("{schema}.");
+        let topics = self.statements.streams.topics.topics().into_iter();
+        let mut names = topics
+            .map(|topic| topic.name)
+            .chain(self.session().views.names());
+        names.any(|name| name.starts_with(&prefix) && self.may_describe(&name))
+    }
+
+    /// Waits until this node knows the objects that other nodes have created.
+    pub async fn catch_up(&self) {
+        self.statements.other_nodes().catch_up().await;
     }
 
     /// Starts to collect rows for these columns of a topic, or for all its fields.
@@ -78,5 +108,9 @@ impl Connection {
     /// Writes the changes of a transaction, all or none.
     pub async fn commit(&self, transaction: Transaction) -> Result<(), Error> {
         self.statements.commit(self.caller(), transaction).await
+    }
+
+    fn may_describe(&self, name: &str) -> bool {
+        self.session().access.may(Right::Describe, name)
     }
 }

@@ -109,7 +109,10 @@ impl Statements {
         TopicConfig::parse(&table.configs).map_err(|error| invalid(error.to_string()))?;
         let request = for_writing(&Request::new(sql));
         let rows = self.rows(client, &request, &table.query, Destination::Topic);
-        let columns = rows.await?.schema;
+        let mut columns = rows.await?.schema;
+        if self.streams.topics.topic(name).is_some() {
+            columns = table.with_stored_widths(&columns, self.streams.lookup.as_ref());
+        }
         change.table = Some(DeclaredTable {
             schema: table_schema(&table, &columns)?,
             partitions: table.partitions,
@@ -402,7 +405,7 @@ impl Statements {
         format!("the topic {name} with its records{table} and the offsets of its consumers")
     }
 
-    fn stored_stream(&self, name: &str) -> Option<StreamSpec> {
+    pub(crate) fn stored_stream(&self, name: &str) -> Option<StreamSpec> {
         StreamSpec::of(&self.streams.host.deployment(&stream_key(name))?)
     }
 }

@@ -83,6 +83,10 @@ impl Transaction {
         self.changes.push(Arc::new(change));
     }
 
+    pub(crate) fn since(&self, savepoint: Savepoint) -> &[Arc<Change>] {
+        &self.changes[savepoint.0..]
+    }
+
     pub(crate) fn usage(&self) -> Usage {
         let last = self.changes.last();
         last.map(|last| last.records.usage.clone())

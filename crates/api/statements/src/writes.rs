@@ -8,16 +8,19 @@ use crate::tables::{for_writing, require_sql_table};
 use crate::transaction::{Change, Changes, Target};
 use crate::{Statements, Transaction};
 use arrow::util::display::array_value_to_string;
-use futures::TryStreamExt;
+use futures::{StreamExt, TryStreamExt};
 use millstream_access::{Caller, Right};
 use millstream_sql::{
-    EXCLUDED, Error, Insert, LeftOut, Modify, Outcome, RecordWriter, Request, Rows, Upsert, Write,
-    primary_key,
+    EXCLUDED, Error, Insert, LeftOut, Modify, Outcome, RecordWriter, Request, Returning, Rows,
+    Upsert, Write, batch_bytes, primary_key,
 };
 use millstream_task::TopicView;
 use millstream_types::TopicConfig;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+
+/// Size limit of the rows of `RETURNING`, which wait in memory until the statement has succeeded.
+const RETURNED_BYTES_MAX: usize = 16 << 20;
 
 /// A statement that changes rows. Its queries see the changes of the statements before it.
 struct Writing<'a> {
@@ -38,13 +41,7 @@ impl Statements {
         request: &Request,
         write: &Write,
     ) -> Result<Outcome, Error> {
-        let table = match write {
-            Write::Insert(insert) => Some(&insert.topic),
-            Write::Upsert(upsert) => Some(&upsert.insert.topic),
-            Write::Modify(modify) => Some(&modify.table),
-            Write::Truncate(_) => None,
-        };
-        let _turn = match table.filter(|table| self.has_key(table)) {
+        let _turn = match write.table().filter(|table| self.has_key(table)) {
             Some(table) => Some(self.commits.take_turn(table).await),
             None => None,
         };
@@ -85,31 +82,18 @@ impl Statements {
             count: 0,
             left_out: Vec::new(),
         };
-        let (verb, table) = match write {
-            Write::Insert(insert) => {
-                let target = writing.target(&insert.topic).await?;
-                writing.insert(target, insert).await?;
-                ("INSERT 0", &insert.topic)
-            }
-            Write::Upsert(upsert) => {
-                writing.upsert(upsert).await?;
-                ("INSERT 0", &upsert.insert.topic)
-            }
-            Write::Modify(modify) => {
-                writing.modify(modify).await?;
-                (modify.verb(), &modify.table)
-            }
-            Write::Truncate(tables) => {
-                for table in tables {
-                    writing.truncate(table).await?;
-                }
-                let message = format!("{}: all rows deleted", tables.join(", "));
-                return Ok(crate::dispatch::done("TRUNCATE TABLE", message));
-            }
-        };
+        if let Write::Returning(returning) = write {
+            return writing.returning(returning).await.map(Outcome::Rows);
+        }
+        writing.run(write).await?;
+        if let Write::Truncate(tables) = write {
+            let message = format!("{}: all rows deleted", tables.join(", "));
+            return Ok(crate::dispatch::done(write.tag(), message));
+        }
         let count = writing.count;
+        let table = write.table().unwrap_or_default();
         Ok(Outcome::Done {
-            tag: format!("{verb} {count}"),
+            tag: format!("{} {count}", write.tag()),
             message: format!("{table}: {count} records appended"),
             left_out: writing.left_out,
             warning: None,
@@ -202,6 +186,61 @@ impl Statements {
 }
 
 impl Writing<'_> {
+    async fn run(&mut self, write: &Write) -> Result<(), Error> {
+        match write {
+            Write::Insert(insert) => {
+                let target = self.target(&insert.topic).await?;
+                self.insert(target, insert).await
+            }
+            Write::Upsert(upsert) => self.upsert(upsert).await,
+            Write::Modify(modify) => self.modify(modify).await,
+            Write::Truncate(tables) => {
+                for table in tables {
+                    self.truncate(table).await?;
+                }
+                Ok(())
+            }
+            Write::Returning(_) => Err(Error::Internal {
+                reason: "a statement has RETURNING twice".to_owned(),
+            }),
+        }
+    }
+
+    /// Computes all rows before the commit, so that an error in them leaves the table unchanged.
+    async fn returning(mut self, returning: &Returning) -> Result<Rows, Error> {
+        let statements = self.statements;
+        let mut changes = self.transaction.changes();
+        let start = self.transaction.savepoint();
+        self.run(&returning.write).await?;
+        for change in self.transaction.since(start) {
+            changes.add(EXCLUDED, change);
+        }
+        let (client, request) = changes.show(&self.client, &self.request);
+        let query = returning.query(statements.streams.lookup.as_ref())?;
+        let mut rows = statements
+            .rows(&client, &request, &query, Destination::Client)
+            .await?;
+        let mut batches = Vec::new();
+        let mut bytes = 0;
+        while let Some(batch) = rows.batches.try_next().await? {
+            bytes += batch_bytes(&batch);
+            if bytes > RETURNED_BYTES_MAX {
+                return Err(Error::TooComplex {
+                    what: "rows after RETURNING with a size in bytes of",
+                    value: bytes,
+                    limit: RETURNED_BYTES_MAX,
+                });
+            }
+            batches.push(Ok(batch));
+        }
+        let left_out = self.left_out;
+        Ok(Rows {
+            schema: rows.schema,
+            batches: futures::stream::iter(batches).boxed(),
+            left_out: Box::new(move || left_out.clone()),
+        })
+    }
+
     /// Finds a table. This must precede the reading of its schema and its rows.
     async fn target(&self, name: &str) -> Result<Target, Error> {
         let statements = self.statements;

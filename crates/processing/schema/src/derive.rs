@@ -8,6 +8,9 @@ use serde_json::{Map, Value, json};
 /// Key in the metadata of a column of bytes whose writer uses base64, which readers decode. The
 /// hexadecimal digits of [`crate::Encoder`] stay text.
 pub const BASE64: &str = "millstream.base64";
+/// Key in the metadata of a column of `integer` or `smallint` that keeps its range, and the keyword
+/// with which readers give it 32 bits. All other integers of a JSON Schema have 64.
+pub const INT32: &str = "millstream.int32";
 
 /// Returns the text of a JSON Schema. The properties have the order of the columns and are all
 /// nullable.
@@ -65,6 +68,15 @@ fn of_field(field: &Field) -> Value {
     let mut schema = of(field.data_type(), field.metadata().contains_key(JSON_TEXT));
     if let Some(comparison) = Comparison::of(field) {
         schema[Comparison::KEYWORD] = json!(comparison.name());
+    }
+    if field.metadata().contains_key(INT32) {
+        let maximum = match field.data_type() {
+            DataType::Int16 => i32::from(i16::MAX),
+            _ => i32::MAX,
+        };
+        schema[INT32] = json!(true);
+        schema["minimum"] = json!(-maximum - 1);
+        schema["maximum"] = json!(maximum);
     }
     schema
 }

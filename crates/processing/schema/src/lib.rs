@@ -41,7 +41,7 @@ pub use cache::{SchemaCache, SubjectCheck};
 pub use comparison::Comparison;
 pub use compat::{Compatibility, Level};
 pub use decoder::{BATCH_BYTES_MAX, BadRow, Decoded, Decoder, FormerValues};
-pub use derive::{BASE64, json_schema, json_schema_with_required};
+pub use derive::{BASE64, INT32, json_schema, json_schema_with_required};
 pub use encoder::Encoder;
 pub use error::Error;
 pub use id_header::{Guid, IdHeader};

@@ -47,8 +47,8 @@ pub use query::{QueryStream, batch_bytes};
 pub use session::{
     Access, AddColumns, Command, CreateTable, CreateView, DropTable, Frontend, Insert,
     LoadFrontend, Modify, OnExisting, Outcome, Parameter, QueryNames, RecordWriter, Relation,
-    RelationKind, Relations, Request, Right, Rows, SavedViews, Session, StreamOutline, Upsert,
-    Words, Write, has_same_tokens, parameter_count, quoted, table_schema, target_columns,
+    RelationKind, Relations, Request, Returning, Right, Rows, SavedViews, Session, StreamOutline,
+    Upsert, Words, Write, has_same_tokens, parameter_count, quoted, table_schema, target_columns,
     with_or_replace,
 };
 pub use stream::{

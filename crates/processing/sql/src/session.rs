@@ -12,6 +12,7 @@ mod outcome;
 mod parameters;
 mod planner;
 mod records;
+mod returning;
 mod saved_views;
 mod show;
 mod table_columns;
@@ -28,6 +29,7 @@ pub use modify::Modify;
 pub use outcome::{Outcome, Rows};
 pub use parameters::{Parameter, parameter_count};
 pub use records::{RecordWriter, table_schema, target_columns};
+pub use returning::Returning;
 pub use saved_views::SavedViews;
 pub use upsert::Upsert;
 pub use words::{Words, quoted};
@@ -91,11 +93,16 @@ impl Session {
         self.start(request, Goal::Rows).await
     }
 
-    /// Returns the columns of a query without running it.
+    /// Returns the columns of a query or of `RETURNING` without running it.
     ///
     /// # Errors
     /// As for [`Self::query`].
-    pub async fn columns(&self, request: Request) -> Result<SchemaRef, Error> {
+    pub async fn columns(&self, mut request: Request) -> Result<SchemaRef, Error> {
+        if let Command::Write(Write::Returning(returning)) = Command::parse(&request.sql)? {
+            self.access
+                .require(Right::Write, returning.write.table().unwrap_or_default())?;
+            request.sql = returning.query(self.engine.schemas().as_ref())?;
+        }
         Ok(self.start(request, Goal::Columns).await?.schema())
     }
 
@@ -104,9 +111,16 @@ impl Session {
     ///
     /// # Errors
     /// The engine cannot plan now. The errors of the statement itself are reported when it runs.
-    pub async fn parameter_types(&self, request: Request) -> Result<Vec<DataType>, Error> {
+    pub async fn parameter_types(&self, mut request: Request) -> Result<Vec<DataType>, Error> {
         let mut update = None;
-        let insert = match Command::parse(&request.sql)? {
+        let mut returned = None;
+        let mut command = Command::parse(&request.sql)?;
+        if let Command::Write(Write::Returning(returning)) = command {
+            returned = returning.query(self.engine.schemas().as_ref()).ok();
+            request.sql = returning.statement;
+            command = Command::Write(returning.write);
+        }
+        let insert = match command {
             // A worker gets the whole statement.
             Command::Write(Write::Insert(insert)) if self.engine.workers().is_none() => {
                 Some(insert)
@@ -128,6 +142,8 @@ impl Session {
         let first = insert.as_ref().map_or(&request.sql, |insert| &insert.query);
         let mut queries = vec![first.clone()];
         queries.extend(update.map(|update| update.query));
+        queries
+            .extend(returned.filter(|query| parameter_count(query).is_ok_and(|count| count > 0)));
         let mut types = vec![DataType::Null; request.parameters.len()];
         for sql in queries {
             let part = Request {

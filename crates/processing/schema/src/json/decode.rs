@@ -254,7 +254,13 @@ impl Value {
                 [&b"\""[..], json, &b"\""[..]].concat()
             }
             (
-                Self::Scalar(Shape::Int64 | Shape::Float32 | Shape::Float64 | Shape::Decimal(..)),
+                Self::Scalar(
+                    Shape::Int32
+                    | Shape::Int64
+                    | Shape::Float32
+                    | Shape::Float64
+                    | Shape::Decimal(..),
+                ),
                 [b'"', digits @ .., b'"'],
             ) => digits.to_vec(),
             _ => return false,
@@ -367,8 +373,13 @@ fn scalar(
             };
             match &mut column.store {
                 Store::I64(values) => values.push(value),
-                // Only decoded Protobuf has such columns, so the value fits.
-                Store::I32(values) => values.push(value as i32),
+                Store::I32(values) => {
+                    let Ok(value) = i32::try_from(value) else {
+                        cursor.at = start;
+                        return Err(type_mismatch("an integer of 32 bits", cursor));
+                    };
+                    values.push(value);
+                }
                 _ => {}
             }
             column.pushed();

@@ -61,6 +61,7 @@ impl<'a> Walk<'a> {
         let (types, nullable) = types(schema);
         let shape = match types.as_slice() {
             ["boolean"] => Shape::Boolean,
+            ["integer"] if schema.get(crate::INT32).is_some() => Shape::Int32,
             ["integer"] => Shape::Int64,
             ["number"] | ["number", "string"] if source_type(schema) == "float32" => Shape::Float32,
             ["number"] | ["integer", "number"] | ["number", "integer"] => {

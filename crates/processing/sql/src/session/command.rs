@@ -2,7 +2,7 @@
 //! contain.
 
 use super::table_columns::TableColumns;
-use super::{AddColumns, Modify, Upsert, Words, create_function};
+use super::{AddColumns, Modify, Returning, Upsert, Words, create_function};
 use crate::{Error, SqlFunction};
 use millstream_sql_dialect::{StatementKind, statement_kind, unsupported};
 use millstream_types::SQL_TABLE;
@@ -47,6 +47,32 @@ pub enum Write {
     Modify(Modify),
     /// `TRUNCATE` of these tables.
     Truncate(Vec<String>),
+    Returning(Box<Returning>),
+}
+
+impl Write {
+    /// Returns the table, unless the statement is `TRUNCATE`.
+    #[must_use]
+    pub fn table(&self) -> Option<&str> {
+        match self {
+            Self::Insert(insert) => Some(&insert.topic),
+            Self::Upsert(upsert) => Some(&upsert.insert.topic),
+            Self::Modify(modify) => Some(&modify.table),
+            Self::Truncate(_) => None,
+            Self::Returning(returning) => returning.write.table(),
+        }
+    }
+
+    /// Returns PostgreSQL's command tag without the number of rows.
+    #[must_use]
+    pub fn tag(&self) -> &'static str {
+        match self {
+            Self::Insert(_) | Self::Upsert(_) => "INSERT 0",
+            Self::Modify(modify) => modify.verb(),
+            Self::Truncate(_) => "TRUNCATE TABLE",
+            Self::Returning(returning) => returning.write.tag(),
+        }
+    }
 }
 
 /// Effect of a `CREATE` statement whose name is in use.
@@ -112,7 +138,9 @@ impl Command {
     /// The statement is too large or malformed.
     pub fn parse(sql: &str) -> Result<Self, Error> {
         let words = &mut Words::new(sql)?;
-        if words.skip_over("INSERT INTO") {
+        if let Some(returning) = Returning::parse(words)? {
+            Ok(Self::Write(Write::Returning(Box::new(returning))))
+        } else if words.skip_over("INSERT INTO") {
             insert(words).map(Self::Write)
         } else if words.skip_over("UPDATE") {
             Modify::parse(words, true).map(|update| Self::Write(Write::Modify(update)))
@@ -175,10 +203,7 @@ impl Command {
 }
 
 fn insert(words: &mut Words<'_>) -> Result<Write, Error> {
-    let mut table = Modify::target(words)?;
-    if words.skip_over("AS") {
-        table.alias(words)?;
-    }
+    let table = Modify::insert_target(words)?;
     let has_columns = words.follows("(")
         && !["( SELECT", "( WITH", "( VALUES ("]
             .iter()

@@ -65,11 +65,12 @@ pub struct Relation {
 pub struct Relations(pub(super) Planner);
 
 impl Relations {
-    /// Lists the tables of all schemas.
+    /// Lists the tables of all schemas. The caller's rights are optional, because a worker asks its
+    /// node for each.
     ///
     /// # Errors
     /// The materialized views cannot be listed.
-    pub async fn list(&self) -> Result<Vec<Relation>, Error> {
+    pub async fn list(&self, has_rights: bool) -> Result<Vec<Relation>, Error> {
         let materialized = self
             .0
             .context
@@ -77,7 +78,7 @@ impl Relations {
             .rows(SystemTable::MaterializedViews)
             .await?;
         let catalog = WithViews(self.0.clone());
-        let access = &self.0.session.access;
+        let may = |right, name: &str| has_rights && self.0.session.access.may(right, name);
         let relation = |schema: &String, name: String| {
             let row = materialized
                 .iter()
@@ -91,8 +92,8 @@ impl Relations {
                 None if self.0.context.log.topic(&name).is_some() => (RelationKind::Topic, None),
                 None => (RelationKind::View, catalog.query(&name)),
             };
-            let is_readable = kind == RelationKind::View || access.may(Right::Read, &name);
-            let is_writable = kind == RelationKind::Topic && access.may(Right::Write, &name);
+            let is_readable = kind == RelationKind::View || may(Right::Read, &name);
+            let is_writable = kind == RelationKind::Topic && may(Right::Write, &name);
             // The dots in the names of other topics do not make schemas.
             let is_of_sql = kind != RelationKind::Topic
                 || self

@@ -47,7 +47,7 @@ impl Modify {
     }
 
     /// Reads the name of the table.
-    pub(super) fn target(words: &mut Words<'_>) -> Result<Self, Error> {
+    fn target(words: &mut Words<'_>) -> Result<Self, Error> {
         let path = words.path()?;
         let mut parts: Vec<String> = path.iter().map(|part| quoted(part)).collect();
         Ok(Self {
@@ -57,8 +57,17 @@ impl Modify {
         })
     }
 
+    /// Reads the name and the alias after `INSERT INTO`.
+    pub(super) fn insert_target(words: &mut Words<'_>) -> Result<Self, Error> {
+        let mut table = Self::target(words)?;
+        if words.skip_over("AS") {
+            table.alias(words)?;
+        }
+        Ok(table)
+    }
+
     /// Reads the alias of the table.
-    pub(super) fn alias(&mut self, words: &mut Words<'_>) -> Result<(), Error> {
+    fn alias(&mut self, words: &mut Words<'_>) -> Result<(), Error> {
         self.qualifier = quoted(&words.name()?);
         self.source = format!("{} AS {}", self.source, self.qualifier);
         Ok(())
@@ -72,11 +81,11 @@ impl Modify {
         while is_update && (self.assignments.is_empty() || words.skip_over(",")) {
             let column = words.name()?;
             words.require("=")?;
-            let value = words.text_until(&[",", "WHERE", "RETURNING"])?;
+            let value = words.text_until(&[",", "WHERE"])?;
             self.assignments.push((column, value.to_owned()));
         }
         if words.skip_over("WHERE") {
-            self.condition = words.text_until(&["RETURNING"])?.to_owned();
+            self.condition = words.text_until(&[])?.to_owned();
         }
         words.end().map(|()| self)
     }
@@ -163,6 +172,7 @@ fn sql_type(column: &DataType, value: &str) -> Option<String> {
         DataType::Utf8 if value.starts_with('$') => "text".to_owned(),
         DataType::Boolean => "boolean".to_owned(),
         DataType::Binary => "bytea".to_owned(),
+        DataType::Int32 => "integer".to_owned(),
         DataType::Int64 => "bigint".to_owned(),
         DataType::Float64 => "float8".to_owned(),
         DataType::Decimal128(precision, scale) => format!("numeric({precision},{scale})"),

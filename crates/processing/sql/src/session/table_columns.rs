@@ -1,11 +1,11 @@
 //! Parses the columns and the constraints of `CREATE TABLE`.
 
-use super::Words;
 use super::words::quoted;
+use super::{CreateTable, Words};
 use crate::Error;
-use crate::topic::layout::{METADATA, VALUE};
-use arrow::datatypes::FieldRef;
-use millstream_schema::{BASE64, Comparison};
+use crate::topic::layout::{Layout, METADATA, VALUE};
+use arrow::datatypes::{DataType, FieldRef, Schema, SchemaRef};
+use millstream_schema::{BASE64, Comparison, INT32, SchemaLookup};
 use millstream_sql_dialect::unsupported;
 use std::sync::Arc;
 
@@ -111,7 +111,40 @@ impl TableColumns {
     }
 }
 
-/// Makes a field compare as a UUID if `uuids` has its name, and makes bytes keep their type.
+impl CreateTable {
+    /// Returns the declared columns, with `bigint` where the existing table has it. Version 0.1.0
+    /// stored every integer so, and the same statement must not change its tables.
+    #[must_use]
+    pub fn with_stored_widths(&self, declared: &Schema, schemas: &dyn SchemaLookup) -> SchemaRef {
+        let layout = Layout::for_writing(&self.name, schemas).ok();
+        let column = |field: &FieldRef| {
+            let stored = layout
+                .as_ref()
+                .and_then(|layout| layout.schema.field_with_name(field.name()).ok());
+            match stored.map(|stored| stored.data_type()) {
+                Some(wide) if is_widened(field.data_type(), wide) => {
+                    Arc::new(field.as_ref().clone().with_data_type(wide.clone()))
+                }
+                _ => field.clone(),
+            }
+        };
+        Arc::new(Schema::new(Vec::from_iter(
+            declared.fields().iter().map(column),
+        )))
+    }
+}
+
+fn is_widened(declared: &DataType, stored: &DataType) -> bool {
+    match (declared, stored) {
+        (DataType::List(declared), DataType::List(stored)) => {
+            is_widened(declared.data_type(), stored.data_type())
+        }
+        _ => declared.is_integer() && *stored == DataType::Int64,
+    }
+}
+
+/// Makes a field compare as a UUID if `uuids` has its name, and makes bytes and small integers keep
+/// their type.
 pub(super) fn marked(field: &FieldRef, uuids: &[String]) -> FieldRef {
     let mut field = field.as_ref().clone();
     if uuids.contains(field.name()) {
@@ -124,6 +157,15 @@ pub(super) fn marked(field: &FieldRef, uuids: &[String]) -> FieldRef {
         field
             .metadata_mut()
             .insert(BASE64.to_owned(), String::new());
+    }
+    match field.data_type().clone() {
+        DataType::Int16 | DataType::Int32 => {
+            field.metadata_mut().insert(INT32.to_owned(), String::new());
+        }
+        DataType::List(item) if item.data_type().is_integer() => {
+            field = field.with_data_type(DataType::List(marked(&item, &[])));
+        }
+        _ => {}
     }
     Arc::new(field)
 }

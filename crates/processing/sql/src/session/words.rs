@@ -30,8 +30,20 @@ impl<'a> Words<'a> {
     /// case is ignored.
     #[must_use]
     pub fn follows(&self, phrase: &str) -> bool {
-        let mut rest = self.tokens[self.next..]
+        self.has_at(self.next, phrase)
+    }
+
+    /// Like [`Self::follows`], after the next token.
+    #[must_use]
+    pub fn follows_after_one(&self, phrase: &str) -> bool {
+        self.has_at(self.next + 1, phrase)
+    }
+
+    fn has_at(&self, index: usize, phrase: &str) -> bool {
+        let mut rest = self
+            .tokens
             .iter()
+            .skip(index)
             .map(|positioned| positioned.token.to_string());
         phrase.split(' ').all(|word| {
             rest.next()
@@ -189,10 +201,16 @@ impl<'a> Words<'a> {
     }
 
     /// Returns the byte offset of the next token.
-    pub(super) fn offset(&self) -> usize {
+    #[must_use]
+    pub fn offset(&self) -> usize {
         self.tokens
             .get(self.next)
             .map_or(self.text.len(), |positioned| positioned.offset)
+    }
+
+    /// Returns to the start of the statement.
+    pub(super) const fn rewind(&mut self) {
+        self.next = 0;
     }
 
     fn peek(&self) -> Option<&Token> {
