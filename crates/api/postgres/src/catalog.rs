@@ -8,6 +8,11 @@ mod simplify;
 mod snapshot;
 mod syntax;
 mod tables;
+mod wanted;
+
+pub(crate) use self::functions::quote_ident;
+pub(crate) use self::snapshot::PUBLIC;
+pub(crate) use self::tables::is_built_in;
 
 use self::rewrite::Rewriter;
 use self::snapshot::Snapshot;
@@ -22,9 +27,10 @@ use datafusion::common::Result;
 use datafusion::execution::SessionState;
 use datafusion::sql::sqlparser::ast::{Statement, VisitMut};
 use millstream_sql::{Frontend, Relations};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 const PG_CATALOG: &str = "pg_catalog";
 const INFORMATION_SCHEMA: &str = "information_schema";
@@ -32,15 +38,15 @@ const INFORMATION_SCHEMA: &str = "information_schema";
 /// Adapts one statement.
 pub(crate) struct PostgresFrontend {
     settings: Settings,
-    /// PostgreSQL's names for the items of the SELECT list; `None` for a wildcard.
-    names: OnceLock<Vec<Option<String>>>,
+    /// PostgreSQL's names for the items of the last SELECT list; `None` for a wildcard.
+    names: Mutex<Vec<Option<String>>>,
 }
 
 impl PostgresFrontend {
     pub(crate) const fn new(settings: Settings) -> Self {
         Self {
             settings,
-            names: OnceLock::new(),
+            names: Mutex::new(Vec::new()),
         }
     }
 
@@ -48,7 +54,7 @@ impl PostgresFrontend {
     /// `count(*)`.
     pub(crate) fn columns(&self, schema: &Schema) -> Vec<Column> {
         let mut columns = Column::all(schema);
-        let names = self.names.get().map_or(&[][..], Vec::as_slice);
+        let names = self.names.lock();
         if names.len() == columns.len() || names.contains(&None) {
             let rename = |(column, name): (&mut Column, &String)| column.name.clone_from(name);
             columns
@@ -80,12 +86,12 @@ impl Frontend for PostgresFrontend {
     }
 
     fn findings(&self) -> Value {
-        json!(self.names.get())
+        json!(*self.names.lock())
     }
 
     fn set_findings(&self, findings: Value) {
         if let Ok(names) = serde_json::from_value(findings) {
-            self.names.get_or_init(|| names);
+            *self.names.lock() = names;
         }
     }
 
@@ -98,8 +104,11 @@ impl Frontend for PostgresFrontend {
         let Statement::Query(query) = statement else {
             return Ok(());
         };
-        self.names.get_or_init(|| syntax::column_names(&query.body));
-        let mut used = Rewriter::default();
+        *self.names.lock() = syntax::column_names(&query.body);
+        let mut used = Rewriter {
+            schemas: self.settings.schemas(),
+            ..Rewriter::default()
+        };
         // The rewriter never stops early.
         let _ = query.visit(&mut used);
         if !used.tables.is_empty() {
@@ -112,11 +121,14 @@ impl Frontend for PostgresFrontend {
                 .iter()
                 .any(|name| functions::reads_relations(name))
         {
-            let has_columns = used
-                .tables
-                .iter()
-                .any(|(_, name)| ["pg_attribute", "columns"].contains(&name.as_str()));
-            snapshot.load(relations, has_columns).await?;
+            let has_rights = used.tables.iter().any(|(_, name)| name == "tables")
+                || used
+                    .functions
+                    .iter()
+                    .any(|name| name.ends_with("_privilege"));
+            snapshot.load(relations, has_rights).await?;
+            let wanted = wanted::tables(query, &snapshot);
+            snapshot.load_columns(relations, &wanted).await;
         }
         if !used.tables.is_empty() {
             add_tables(state, &used.tables, &snapshot)?;

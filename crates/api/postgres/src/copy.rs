@@ -8,7 +8,7 @@ pub(crate) use decode::Decoder;
 pub(crate) use rows::batch;
 
 use crate::error::{Error, code};
-use millstream_sql::Words;
+use millstream_sql::{Words, quoted};
 
 /// Start of the binary format. Flags and the length of an extension follow.
 const SIGNATURE: &[u8] = b"PGCOPY\n\xff\r\n\0";
@@ -32,6 +32,7 @@ pub(crate) enum Transfer {
 }
 
 pub(crate) struct Table {
+    /// Name as SQL, with its schema if the statement has one.
     pub(crate) name: String,
     /// Empty for all fields.
     pub(crate) columns: Vec<String>,
@@ -62,7 +63,7 @@ pub(crate) fn parse(words: &mut Words<'_>) -> Result<(Transfer, Options), Error>
         words.require(") TO")?;
         Transfer::QueryOut(query)
     } else {
-        let name = words.table()?;
+        let name = Vec::from_iter(words.path()?.iter().map(|part| quoted(part))).join(".");
         let columns = words
             .follows("(")
             .then(|| words.list(Words::name))

@@ -13,6 +13,7 @@ mod error;
 mod login;
 mod message;
 mod negotiation;
+mod search_path;
 mod server;
 mod session;
 mod settings;

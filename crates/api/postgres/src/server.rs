@@ -111,8 +111,8 @@ impl Server {
         let caller = client.connection.caller();
         let ((process, secret), cancelled, _slot) = self.register(caller, from, address_max)?;
         on_login();
+        let settings = Settings::new(&client, process)?;
         writer.send(&BackendKeyData::new(process, SecretKey::I32(secret)))?;
-        let settings = Settings::new(&client, process);
         let session = Session::start(writer, client.connection.clone(), settings).await?;
         tokio::select! {
             biased;

@@ -19,6 +19,7 @@ use self::transfer::Upload;
 use crate::catalog::PostgresFrontend;
 use crate::error::{Error, code};
 use crate::message::{Formats, Message};
+use crate::search_path::SearchPath;
 use crate::settings::{SavedSettings, Settings};
 use crate::values::Column;
 use crate::wire::Writer;
@@ -232,7 +233,13 @@ impl<'a> Session<'a> {
                     .map(|tag| Response::Done(tag.to_owned()));
             }
             Statement::Show(name) => return Ok(Response::Rows(Box::new(self.show(name)?))),
-            Statement::Change(_) | Statement::Copy(crate::copy::Transfer::TableIn(_), _)
+            Statement::SetConfig(name, set) => {
+                self.control(set).await?;
+                return Ok(Response::Rows(Box::new(self.show_config(name)?)));
+            }
+            Statement::Change(_)
+            | Statement::Returning(..)
+            | Statement::Copy(crate::copy::Transfer::TableIn(_), _)
                 if self.settings.is_read_only() =>
             {
                 let message =
@@ -242,9 +249,14 @@ impl<'a> Session<'a> {
             Statement::Copy(transfer, options) => return self.copy(transfer, options).await,
             Statement::Declare(declare) => return self.declare(declare, parameters).await,
             Statement::Fetch(fetch) => return Ok(Response::Fetch(fetch.clone())),
-            Statement::Query(sql) | Statement::Change(sql) => sql,
+            Statement::Query(sql) | Statement::Change(sql) | Statement::Returning(sql, _) => sql,
         };
-        self.submit(sql, parameters).await
+        let mut response = self.submit(sql, parameters).await?;
+        if let (Statement::Returning(_, rows), Response::Rows(cursor)) = (statement, &mut response)
+        {
+            cursor.write_tag = Some(rows.write.tag());
+        }
+        Ok(response)
     }
 
     /// Starts the query of another statement.
@@ -272,7 +284,7 @@ impl<'a> Session<'a> {
     }
 
     async fn submit(&mut self, sql: &str, parameters: Vec<Parameter>) -> Result<Response, Error> {
-        let (request, frontend) = self.request(sql, parameters);
+        let (request, frontend) = self.request(sql, parameters).await?;
         let outcome = self.execute_request(request).await;
         for warning in self.connection.take_warnings() {
             self.writer.warn(&warning)?;
@@ -298,18 +310,39 @@ impl<'a> Session<'a> {
         }
     }
 
-    fn request(&self, sql: &str, parameters: Vec<Parameter>) -> (Request, Arc<PostgresFrontend>) {
+    async fn request(
+        &mut self,
+        sql: &str,
+        parameters: Vec<Parameter>,
+    ) -> Result<(Request, Arc<PostgresFrontend>), Error> {
+        let sql = self.qualify(sql).await?;
         let frontend = Arc::new(PostgresFrontend::new(self.settings.clone()));
-        (
-            Request {
-                sql: sql.to_owned(),
-                time_zone: self.settings.time_zone().map(str::to_owned),
-                parameters,
-                frontend: Some(frontend.clone()),
-                ..Request::default()
-            },
-            frontend,
-        )
+        let request = Request {
+            sql,
+            time_zone: self.settings.time_zone().map(str::to_owned),
+            parameters,
+            frontend: Some(frontend.clone()),
+            ..Request::default()
+        };
+        Ok((request, frontend))
+    }
+
+    /// Applies the search path to a statement.
+    async fn qualify(&mut self, sql: &str) -> Result<String, Error> {
+        let settings = &mut self.settings;
+        let connection = self.connection.as_ref();
+        // A table that another node has just created must hide those of later schemas.
+        if settings.searches_user_schema() || settings.schemas().len() > 1 {
+            connection.catch_up().await;
+        }
+        settings.has_user_schema =
+            settings.searches_user_schema() && connection.has_schema(&settings.user);
+        let schemas = settings.schemas();
+        SearchPath {
+            schemas,
+            connection,
+        }
+        .qualify(sql)
     }
 
     async fn respond(
@@ -323,9 +356,12 @@ impl<'a> Session<'a> {
             Response::Empty => self.writer.send(&EmptyQueryResponse::new()),
             Response::Rows(cursor) => match cursor.send(self.writer, formats, rows_max).await? {
                 sent if sent == rows_max => self.writer.send(&PortalSuspended::new()),
-                sent => self
-                    .writer
-                    .send(&CommandComplete::new(format!("SELECT {sent}"))),
+                sent => match cursor.write_tag {
+                    Some(tag) => self.complete(format!("{tag} {sent}")).await,
+                    None => self
+                        .writer
+                        .send(&CommandComplete::new(format!("SELECT {sent}"))),
+                },
             },
             Response::Fetch(fetch) => self.fetch(fetch, formats, rows_max).await,
             Response::Upload => Ok(()),

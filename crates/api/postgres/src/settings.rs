@@ -2,6 +2,7 @@
 
 use crate::error::{Error, code};
 use crate::login::Client;
+use crate::search_path;
 use arrow::array::timezone::Tz;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,7 +11,9 @@ use std::time::Duration;
 pub(crate) const VERSION: &str = "15.0";
 /// Name of the only database. Clients may connect with any name.
 pub(crate) const DATABASE: &str = "millstream";
-const UTC_SPELLINGS: [&str; 6] = ["utc", "etc/utc", "gmt", "z", "0", "+00:00"];
+const UTC_SPELLINGS: [&str; 4] = ["utc", "etc/utc", "gmt", "z"];
+/// Stands for the schema with the name of the user in a search path.
+const USER_SCHEMA: &str = "$user";
 const VALUE_BYTES_MAX: usize = 256;
 
 #[derive(Clone, Copy)]
@@ -24,18 +27,24 @@ enum Rule {
 
 use Rule::{Any, Fixed};
 
-/// Name, default and rule of each setting.
+/// Name, default and rule of each setting. It has all of PostgreSQL's settings that can change an
+/// answer, because a client's startup message may name any other.
 const DEFINITIONS: &[(&str, &str, Rule)] = &[
     ("application_name", "", Any),
+    ("array_nulls", "on", Fixed(&["true"])),
     ("bytea_output", "hex", Fixed(&[])),
-    ("client_encoding", "UTF8", Fixed(&["utf-8", "unicode"])),
+    (
+        "client_encoding",
+        "UTF8",
+        Fixed(&["utf-8", "unicode", "sql_ascii"]),
+    ),
     ("client_min_messages", "notice", Any),
     ("DateStyle", "ISO, MDY", Fixed(&["iso"])),
     ("default_table_access_method", "heap", Fixed(&[])),
     (
         "default_transaction_isolation",
         "read committed",
-        Fixed(&[]),
+        Fixed(&["read uncommitted"]),
     ),
     ("default_transaction_read_only", "off", Any),
     ("extra_float_digits", "1", Any),
@@ -45,18 +54,24 @@ const DEFINITIONS: &[(&str, &str, Rule)] = &[
     ("IntervalStyle", "postgres", Fixed(&[])),
     ("jit", "off", Any),
     ("lc_collate", "C", Fixed(&[])),
+    ("lc_time", "C", Fixed(&["c.utf-8", "en_us.utf-8"])),
     ("lock_timeout", "0", Any),
     ("max_identifier_length", "249", Fixed(&[])),
     ("max_index_keys", "32", Fixed(&[])),
-    ("search_path", "public", Fixed(&["public"])),
+    ("quote_all_identifiers", "off", Fixed(&["false"])),
+    ("replication", "off", Fixed(&["false", "no", "0"])),
+    ("role", "none", Fixed(&[])),
+    ("search_path", "public", Any),
     ("server_encoding", "UTF8", Fixed(&[])),
     ("server_version", VERSION, Fixed(&[])),
     ("server_version_num", "150000", Fixed(&[])),
+    ("session_authorization", "default", Fixed(&[])),
     ("standard_conforming_strings", "on", Fixed(&["true"])),
     ("statement_timeout", "0", Any),
     ("TimeZone", "UTC", Any),
     ("transaction_isolation", "read committed", Fixed(&[])),
     ("transaction_read_only", "off", Any),
+    ("transform_null_equals", "off", Fixed(&["false"])),
 ];
 
 /// Settings that a client receives at the start and after every change.
@@ -78,6 +93,8 @@ const REPORTED: [&str; 11] = [
 pub(crate) struct Settings {
     pub(crate) user: String,
     pub(crate) process: i32,
+    /// Set if the search path has `$user`, and that schema has tables.
+    pub(crate) has_user_schema: bool,
     /// Values of the startup message.
     initial: BTreeMap<&'static str, String>,
     session: BTreeMap<&'static str, String>,
@@ -99,13 +116,14 @@ impl Settings {
         serde_json::json!([
             self.user,
             self.process,
+            self.has_user_schema,
             [self.initial, self.session, self.local]
         ])
     }
 
     /// Reverses [`Self::save`].
     pub(crate) fn load(saved: serde_json::Value) -> serde_json::Result<Self> {
-        let (user, process, layers): (_, _, [BTreeMap<String, String>; 3]) =
+        let (user, process, has_user_schema, layers): (_, _, _, [BTreeMap<String, String>; 3]) =
             serde_json::from_value(saved)?;
         let known = |(name, value): (String, String)| Some((definition(&name).ok()?.0, value));
         let [initial, session, local] =
@@ -113,6 +131,7 @@ impl Settings {
         Ok(Self {
             user,
             process,
+            has_user_schema,
             initial,
             session,
             local,
@@ -120,39 +139,30 @@ impl Settings {
         })
     }
 
-    pub(crate) fn new(client: &Client, process: i32) -> Self {
+    /// Applies the startup message, and fails if a known setting cannot have its value.
+    pub(crate) fn new(client: &Client, process: i32) -> Result<Self, Error> {
         let user = client.connection.caller().name().to_owned();
         let mut settings = Self {
             user,
             process,
+            has_user_schema: false,
             initial: BTreeMap::new(),
             session: BTreeMap::new(),
             local: BTreeMap::new(),
             committed: BTreeMap::new(),
         };
-        let options = client
-            .parameters
-            .get("options")
-            .into_iter()
-            .flat_map(|options| options.split_whitespace());
-        let options = options.filter_map(|option| {
-            option
-                .trim_start_matches("-c")
-                .trim_start_matches("--")
-                .split_once('=')
-        });
-        for (name, value) in client
-            .parameters
-            .iter()
-            .map(|(name, value)| (name.as_str(), value.as_str()))
-            .chain(options)
-        {
-            // Drivers send the time zone and encoding of their machine, and then follow the
-            // reported values.
-            let _ = settings.set(name, Some(value), false);
+        let text = client.parameters.get("options").map_or("", String::as_str);
+        for (name, value) in options(text)?.into_iter().chain(client.parameters.clone()) {
+            match definition(&name) {
+                Ok(("transaction_read_only", ..)) => {
+                    settings.set("default_transaction_read_only", Some(&value), false)?;
+                }
+                Ok((name, ..)) => settings.set(name, Some(&value), false)?,
+                Err(_) => {}
+            }
         }
         settings.initial = std::mem::take(&mut settings.session);
-        settings
+        Ok(settings)
     }
 
     /// Returns the proper name and the value of a setting.
@@ -193,9 +203,8 @@ impl Settings {
                 || value
                     .to_lowercase()
                     .split(',')
-                    .map(str::trim)
-                    .take_while(|item| name != "search_path" || !hides_public(item))
-                    .any(|item| spellings.contains(&item));
+                    .map(|item| item.trim_matches([' ', '\'']))
+                    .any(|item| spellings.contains(&item) || item.eq_ignore_ascii_case(default));
             let message = format!("{name} is always {default:?} and can't be set to {value:?}");
             return if is_same {
                 Ok(())
@@ -203,14 +212,12 @@ impl Settings {
                 Err(Error::new(code::NOT_SUPPORTED, message))
             };
         }
-        let value = check_value(name, value)
-            .map_err(|expected| {
-                Error::new(
-                    code::INVALID_PARAMETER_VALUE,
-                    format!("{name} can't be set to {value:?}: expected {expected}"),
-                )
-            })?
-            .to_owned();
+        let value = check_value(name, value).map_err(|expected| {
+            Error::new(
+                code::INVALID_PARAMETER_VALUE,
+                format!("{name} can't be set to {value:?}: expected {expected}"),
+            )
+        })?;
         self.local.remove(name);
         let values = if is_local || name == "transaction_read_only" {
             &mut self.local
@@ -252,6 +259,27 @@ impl Settings {
         Some(self.get("TimeZone").ok()?.1).filter(|name| *name != "UTC")
     }
 
+    /// Returns the schemas of the search path.
+    pub(crate) fn schemas(&self) -> Vec<String> {
+        let schema = |name: String| match name.as_str() {
+            USER_SCHEMA => self.has_user_schema.then(|| self.user.clone()),
+            "" | "pg_temp" => None,
+            _ => Some(name),
+        };
+        self.search_path().into_iter().filter_map(schema).collect()
+    }
+
+    pub(crate) fn searches_user_schema(&self) -> bool {
+        self.search_path().iter().any(|name| name == USER_SCHEMA)
+    }
+
+    fn search_path(&self) -> Vec<String> {
+        let value = self.get("search_path").ok();
+        value
+            .and_then(|(_, value)| search_path::parse(value))
+            .unwrap_or_default()
+    }
+
     pub(crate) fn is_read_only(&self) -> bool {
         matches!(self.get("transaction_read_only"), Ok((_, "on")))
     }
@@ -261,9 +289,49 @@ impl Settings {
     }
 }
 
-/// Returns whether a schema of the search path would get the names that `public` gets here.
-fn hides_public(schema: &str) -> bool {
-    !["public", "$user", "pg_catalog", "pg_temp"].contains(&schema.trim_matches(['"', '\'']))
+/// Splits the parameter `options` into names and values. A backslash keeps a space in its word.
+fn options(text: &str) -> Result<Vec<(String, String)>, Error> {
+    let mut words = Vec::new();
+    let mut word = String::new();
+    let mut characters = text.chars();
+    while let Some(character) = characters.next() {
+        match character {
+            '\\' => word.extend(characters.next()),
+            _ if character.is_whitespace() => words.push(std::mem::take(&mut word)),
+            _ => word.push(character),
+        }
+    }
+    words.push(word);
+    let option = |word: &str| {
+        let pair = word.trim_start_matches("--").split_once('=');
+        pair.map(|(name, value)| (name.replace('-', "_"), value.to_owned())).ok_or_else(|| {
+            let message = format!(
+                "options has {word:?}: expected -c name=value, with a backslash before each space of the value"
+            );
+            Error::new(code::SYNTAX, message)
+        })
+    };
+    let words = words.iter().map(|word| word.trim_start_matches("-c"));
+    words.filter(|word| !word.is_empty()).map(option).collect()
+}
+
+/// Returns the name of a zone. A number is the hours east of Greenwich. `+02:00` and `GMT+2` are
+/// west of it, as in POSIX and in the names under `Etc/`.
+fn zone_name(value: &str) -> Option<String> {
+    let lower = value.to_ascii_lowercase();
+    let offset = lower.trim_start_matches("gmt").trim_start_matches("utc");
+    let hours_west = match value.parse::<i8>() {
+        Ok(east) => east.checked_neg(),
+        Err(_) if UTC_SPELLINGS.contains(&lower.as_str()) => Some(0),
+        Err(_) => offset.trim_end_matches(":00").parse().ok(),
+    };
+    let name = match hours_west {
+        Some(0) => "UTC".to_owned(),
+        Some(hours) => format!("Etc/GMT{hours:+}"),
+        None => value.to_owned(),
+    };
+    // Arrow would give the sign of another offset the opposite meaning.
+    (!name.starts_with(['+', '-']) && name.parse::<Tz>().is_ok()).then_some(name)
 }
 
 fn definition(name: &str) -> Result<(&'static str, &'static str, Rule), Error> {
@@ -280,13 +348,20 @@ fn definition(name: &str) -> Result<(&'static str, &'static str, Rule), Error> {
 }
 
 /// Returns the value to store, or the expected form.
-fn check_value<'a>(name: &str, value: &'a str) -> Result<&'a str, &'static str> {
-    match name {
-        _ if value.len() > VALUE_BYTES_MAX || value.contains('\0') => Err("a short text"),
-        "TimeZone" if UTC_SPELLINGS.contains(&value.to_ascii_lowercase().as_str()) => Ok("UTC"),
-        // PostgreSQL and Arrow give the sign of an offset opposite meanings.
-        "TimeZone" if value.starts_with(['+', '-']) || value.parse::<Tz>().is_err() => {
-            Err("a name such as 'Europe/Oslo'")
+fn check_value(name: &str, value: &str) -> Result<String, &'static str> {
+    let checked = match name {
+        _ if value.contains('\0') => Err("a text without zero bytes"),
+        "application_name" => Ok(&value[..value.floor_char_boundary(VALUE_BYTES_MAX)]),
+        _ if value.len() > VALUE_BYTES_MAX => Err("a short text"),
+        "TimeZone" => {
+            return zone_name(value)
+                .ok_or("a name such as 'Europe/Oslo', or an offset of whole hours");
+        }
+        "search_path" if search_path::parse(value).is_none() => {
+            Err("names with commas between them")
+        }
+        "extra_float_digits" if !["1", "2", "3"].contains(&value) => {
+            Err("1, 2 or 3, because floats are never rounded")
         }
         "statement_timeout" => duration(value)
             .map(|_| value)
@@ -299,7 +374,8 @@ fn check_value<'a>(name: &str, value: &'a str) -> Result<&'a str, &'static str> 
             }
         }
         _ => Ok(value),
-    }
+    };
+    checked.map(str::to_owned)
 }
 
 fn duration(text: &str) -> Option<Duration> {

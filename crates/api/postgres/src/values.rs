@@ -222,6 +222,11 @@ impl Values {
                 out.put_i32(interval.days);
                 out.put_i32(interval.months);
             }
+            Type::JSONB => {
+                // The version of the format.
+                out.put_u8(1);
+                out.put_slice(array.as_string::<i32>().value(row).as_bytes());
+            }
             _ => out.put_slice(array.as_string::<i32>().value(row).as_bytes()),
         }
         Some(())

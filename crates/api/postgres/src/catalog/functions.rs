@@ -1,7 +1,7 @@
 //! PostgreSQL's functions about the session and the catalog. They work row by row on text, which
 //! suffices for a catalog.
 
-use super::snapshot::{PUBLIC, Snapshot};
+use super::snapshot::Snapshot;
 use super::tables;
 use crate::settings::{DATABASE, VERSION};
 use crate::values::types;
@@ -83,9 +83,10 @@ fn relation_function(name: &str) -> Option<(DataType, Body)> {
     match name {
         "to_regclass" => integer(|all, args| Some(all.table(args.get(0)?)?.oid.to_string())),
         "regclassout" => text(|all, args| {
-            let relation = &all.table(args.get(0)?)?.relation;
+            let table = all.table(args.get(0)?)?;
+            let relation = &table.relation;
             let name = quote_ident(&relation.name);
-            Some(if relation.schema == PUBLIC {
+            Some(if all.is_visible(table) {
                 name
             } else {
                 format!("{}.{name}", quote_ident(&relation.schema))
@@ -93,9 +94,9 @@ fn relation_function(name: &str) -> Option<(DataType, Body)> {
         }),
         "to_regnamespace" => integer(|all, args| Some(all.namespace(args.get(0)?)?.1.to_string())),
         "regnamespaceout" => text(|all, args| Some(all.namespace(args.get(0)?)?.0.clone())),
-        "pg_table_is_visible" => boolean(|all, args| {
-            Some((all.table(args.get(0)?)?.relation.schema == PUBLIC).to_string())
-        }),
+        "pg_table_is_visible" => {
+            boolean(|all, args| Some(all.is_visible(all.table(args.get(0)?)?).to_string()))
+        }
         "pg_get_viewdef" => text(|all, args| all.table(args.get(0)?)?.relation.definition.clone()),
         "has_table_privilege" | "has_any_column_privilege" => boolean(|all, args| {
             let [.., table, privileges] = args.0[..] else {
@@ -122,7 +123,7 @@ fn session_function(name: &str) -> Option<(DataType, Body)> {
             ))
         }),
         "current_database" | "current_catalog" => text(|_, _| Some(DATABASE.to_owned())),
-        "current_schema" => text(|_, _| Some(PUBLIC.to_owned())),
+        "current_schema" => text(|all, _| all.schemas.first().cloned()),
         "current_user" | "session_user" | "pg_get_userbyid" => {
             text(|all, _| Some(all.settings.user.clone()))
         }
@@ -186,7 +187,7 @@ fn boolean(body: Body) -> Option<(DataType, Body)> {
     Some((DataType::Boolean, body))
 }
 
-fn quote_ident(name: &str) -> String {
+pub(crate) fn quote_ident(name: &str) -> String {
     let keyword = ALL_KEYWORDS
         .binary_search(&name.to_ascii_uppercase().as_str())
         .map(|index| ALL_KEYWORDS_INDEX[index]);

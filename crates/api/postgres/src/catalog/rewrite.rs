@@ -1,7 +1,6 @@
 //! Replaces PostgreSQL's syntax that the engine lacks by equivalents, and collects the catalog
 //! tables and the functions that a query names.
 
-use super::snapshot::PUBLIC;
 use super::syntax::{array, as_string, expr_name, normalized, null, path, sql_type, string, take};
 use super::{PG_CATALOG, tables};
 use crate::values::{parameter, types};
@@ -18,6 +17,8 @@ const OID_ALIASES: [&str; 3] = ["regclass", "regtype", "regnamespace"];
 
 #[derive(Default)]
 pub(super) struct Rewriter {
+    /// Schemas of the search path.
+    pub(super) schemas: Vec<String>,
     /// Catalog tables by schema and name.
     pub(super) tables: BTreeSet<(&'static str, String)>,
     pub(super) functions: BTreeSet<String>,
@@ -50,7 +51,7 @@ impl VisitorMut for Rewriter {
             self.functions.insert("like_escape".to_owned());
         }
         adjust(expr);
-        if let Some(equivalent) = equivalent(expr) {
+        if let Some(equivalent) = equivalent(expr, &self.schemas) {
             *expr = equivalent;
         }
         if let Expr::Function(function) = expr {
@@ -111,7 +112,7 @@ fn adjust(expr: &mut Expr) {
     }
 }
 
-fn equivalent(expr: &mut Expr) -> Option<Expr> {
+fn equivalent(expr: &mut Expr, schemas: &[String]) -> Option<Expr> {
     match expr {
         Expr::Collate { expr, collation }
             if ["default", "C"].contains(&path(collation).pop()?.as_str()) =>
@@ -121,7 +122,7 @@ fn equivalent(expr: &mut Expr) -> Option<Expr> {
         Expr::Identifier(name)
             if name.quote_style.is_none() && normalized(name) == "current_schema" =>
         {
-            Some(string(PUBLIC))
+            Some(schemas.first().map_or_else(null, string))
         }
         Expr::Cast {
             expr, data_type, ..
@@ -131,12 +132,13 @@ fn equivalent(expr: &mut Expr) -> Option<Expr> {
                 .args
                 .to_string()
                 .to_ascii_lowercase()
-                .contains("true");
+                .contains("true")
+                && !schemas.iter().any(|schema| schema == PG_CATALOG);
             Some(array(
                 has_implicit
                     .then_some(PG_CATALOG)
                     .into_iter()
-                    .chain([PUBLIC])
+                    .chain(schemas.iter().map(String::as_str))
                     .map(string),
             ))
         }
@@ -164,7 +166,9 @@ fn equivalent(expr: &mut Expr) -> Option<Expr> {
             expr,
             subquery,
             negated,
-        } if lists_search_path(subquery) => in_list(expr, &array([string(PUBLIC)]), *negated),
+        } if lists_search_path(subquery) => {
+            in_list(expr, &array(schemas.iter().map(string)), *negated)
+        }
         _ => None,
     }
 }

@@ -5,9 +5,9 @@ use crate::settings::Settings;
 use crate::values::Column;
 use millstream_sql::{Error, Relation, Relations, Words};
 use millstream_sql_dialect::split_schema;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-pub(super) const PUBLIC: &str = "public";
+pub(crate) const PUBLIC: &str = "public";
 /// Oid of the caller's role, the only one in the catalog.
 pub(super) const ROLE: i32 = 10;
 const NAMESPACES: [(i32, &str); 4] = [
@@ -21,6 +21,8 @@ const OID_MIN: i32 = 16_384;
 
 pub(super) struct Snapshot {
     pub(super) settings: Settings,
+    /// Schemas of the search path.
+    pub(super) schemas: Vec<String>,
     pub(super) tables: BTreeMap<i32, Table>,
     /// Oids by name.
     pub(super) namespaces: BTreeMap<String, i32>,
@@ -38,6 +40,7 @@ pub(super) struct Table {
 impl Snapshot {
     pub(super) fn new(settings: Settings) -> Self {
         Self {
+            schemas: settings.schemas(),
             settings,
             tables: BTreeMap::new(),
             namespaces: NAMESPACES.map(|(oid, name)| (name.to_owned(), oid)).into(),
@@ -45,21 +48,13 @@ impl Snapshot {
         }
     }
 
-    /// Lists the tables. Their columns are optional, because they need the schema of every topic.
+    /// Lists the tables, without their columns.
     pub(super) async fn load(
         &mut self,
         relations: &Relations,
-        has_columns: bool,
+        has_rights: bool,
     ) -> Result<(), Error> {
-        for relation in relations.list().await? {
-            let mut columns = Vec::new();
-            if has_columns && let Some(schema) = relations.columns(&relation).await {
-                columns.extend(
-                    Column::all(&schema)
-                        .into_iter()
-                        .zip(schema.fields().iter().map(|field| field.is_nullable())),
-                );
-            }
+        for relation in relations.list(has_rights).await? {
             self.add_namespace(&relation.schema);
             let mut oid = preferred_oid(&relation.schema, &relation.name);
             while self.tables.contains_key(&oid) {
@@ -72,11 +67,28 @@ impl Snapshot {
                 Table {
                     oid,
                     relation,
-                    columns,
+                    columns: Vec::new(),
                 },
             );
         }
         Ok(())
+    }
+
+    /// Adds the columns of some tables, each of which needs its schema or its plan.
+    pub(super) async fn load_columns(&mut self, relations: &Relations, oids: &BTreeSet<i32>) {
+        for table in self.tables.values_mut() {
+            if oids.contains(&table.oid)
+                && let Some(schema) = relations.columns(&table.relation).await
+            {
+                let nullable = schema.fields().iter().map(|field| field.is_nullable());
+                table.columns = Column::all(&schema).into_iter().zip(nullable).collect();
+            }
+        }
+    }
+
+    /// Returns whether the search path leads to a table.
+    pub(super) fn is_visible(&self, table: &Table) -> bool {
+        self.find(&self.schemas, &table.relation.name) == Some(table.oid)
     }
 
     /// Finds a table by its oid or by its name as written in SQL.
@@ -85,11 +97,10 @@ impl Snapshot {
             let mut words = Words::new(text).ok()?;
             let mut path = words.path().ok().filter(|_| words.end().is_ok())?;
             let name = path.pop()?;
-            let schema = path.pop().unwrap_or_else(|| PUBLIC.to_owned());
-            let parts = split_schema(&name).filter(|_| schema == PUBLIC);
-            let prefixed = parts.map(|(schema, name)| (schema.to_owned(), name.to_owned()));
-            let found = self.oids.get(&(schema, name));
-            found.or_else(|| self.oids.get(&prefixed?)).copied()
+            match path.pop() {
+                Some(schema) => self.find(&[schema], &name),
+                None => self.find(&self.schemas, &name),
+            }
         };
         self.tables.get(&text.parse().ok().or_else(named)?)
     }
@@ -98,6 +109,21 @@ impl Snapshot {
     pub(super) fn namespace(&self, text: &str) -> Option<(&String, &i32)> {
         let mut all = self.namespaces.iter();
         all.find(|(name, oid)| *name == text || text.parse() == Ok(**oid))
+    }
+
+    /// Returns the oid of a table in the first of these schemas that has it.
+    fn find(&self, schemas: &[String], name: &str) -> Option<i32> {
+        let oid = |schema: &str, name: &str| {
+            self.oids
+                .get(&(schema.to_owned(), name.to_owned()))
+                .copied()
+        };
+        schemas.iter().find_map(|schema| {
+            oid(schema, name).or_else(|| match schema.as_str() {
+                PUBLIC => split_schema(name).and_then(|(schema, name)| oid(schema, name)),
+                _ => oid(PUBLIC, &format!("{schema}.{name}")),
+            })
+        })
     }
 
     fn add_namespace(&mut self, name: &str) {

@@ -14,11 +14,12 @@ use datafusion::catalog::{
     CatalogProviderList, MemTable, MemoryCatalogProviderList, TableProvider,
 };
 use datafusion::common::{Result, internal_datafusion_err};
-use datafusion::sql::sqlparser::ast::ObjectName;
+use datafusion::sql::sqlparser::ast::{Ident, ObjectName};
 use datafusion_pg_catalog::pg_catalog::context::EmptyContextProvider;
 use datafusion_pg_catalog::pg_catalog::{
     ArrowTable, PG_CATALOG_TABLES, PgCatalogSchemaProvider, PgCatalogStaticTables,
 };
+use millstream_sql::SystemTable;
 use serde_json::Value;
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
@@ -41,6 +42,13 @@ pub(super) fn find(name: &ObjectName) -> Option<(&'static str, String)> {
         INFORMATION_SCHEMA
     };
     (path.last().map_or(PG_CATALOG, String::as_str) == schema).then_some((schema, name))
+}
+
+/// Returns whether a schema without topics has this table.
+pub(crate) fn is_built_in(schema: &str, name: &str) -> bool {
+    let path = [schema, name].map(|part| Ident::with_quote('"', part));
+    find(&ObjectName::from(path.to_vec())).is_some()
+        || (schema == "system" && SystemTable::ALL.iter().any(|table| table.name() == name))
 }
 
 /// Returns whether a catalog table never has rows.

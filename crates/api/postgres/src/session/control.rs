@@ -94,6 +94,13 @@ impl Session<'_> {
         Ok(Cursor::new(Column::all(&rows.schema), rows, None))
     }
 
+    /// Returns the result of `set_config`.
+    pub(super) fn show_config(&self, name: &str) -> Result<Cursor, Error> {
+        let mut cursor = self.show(name)?;
+        cursor.columns[0].name = "set_config".to_owned();
+        Ok(cursor)
+    }
+
     fn set_modes(&mut self, modes: &Modes, is_default: bool) -> Result<(), Error> {
         if modes.wants_snapshot {
             self.writer.warn("the isolation level stays READ COMMITTED: every statement reads the newest records")?;

@@ -13,6 +13,8 @@ use std::ops::Range;
 
 pub(super) struct Cursor {
     pub(super) columns: Vec<Column>,
+    /// Start of the command tag, if these are the rows of `RETURNING`.
+    pub(super) write_tag: Option<&'static str>,
     /// `None` after the last batch.
     rows: Option<Rows>,
     /// Columns of the current batch.
@@ -27,6 +29,7 @@ impl Cursor {
     pub(super) fn new(columns: Vec<Column>, rows: Rows, zone: Option<&str>) -> Self {
         Self {
             columns,
+            write_tag: None,
             rows: Some(rows),
             batch: Vec::new(),
             unsent: 0..0,

@@ -189,7 +189,8 @@ impl Session<'_> {
             .collect();
         types.resize(parameter_count(sql)?.max(declared.len()), Type::UNKNOWN);
         if types.contains(&Type::UNKNOWN) {
-            let (request, _) = self.request(sql, types.iter().map(parameter::null).collect());
+            let nulls = types.iter().map(parameter::null).collect();
+            let (request, _) = self.request(sql, nulls).await?;
             let inferred = self.connection.session().parameter_types(request).await?;
             for (data_type, inferred) in types
                 .iter_mut()
@@ -207,13 +208,14 @@ impl Session<'_> {
         prepared: &Prepared,
     ) -> Result<Option<Vec<Column>>, Error> {
         match &prepared.statement {
-            Statement::Query(sql) => {
-                let (request, frontend) =
-                    self.request(sql, prepared.types.iter().map(parameter::null).collect());
+            Statement::Query(sql) | Statement::Returning(sql, _) => {
+                let nulls = prepared.types.iter().map(parameter::null).collect();
+                let (request, frontend) = self.request(sql, nulls).await?;
                 let schema = self.connection.session().columns(request).await?;
                 Ok(Some(frontend.columns(&schema)))
             }
             Statement::Show(name) => Ok(Some(self.show(name)?.columns)),
+            Statement::SetConfig(name, _) => Ok(Some(self.show_config(name)?.columns)),
             Statement::Fetch(fetch) => self.columns(&Response::Fetch(fetch.clone())),
             Statement::Empty
             | Statement::Change(_)
@@ -225,11 +227,12 @@ impl Session<'_> {
 
     /// Starts the query of a portal, so that it is planned only once.
     async fn portal_columns(&mut self, name: &str) -> Result<Option<Vec<Column>>, Error> {
+        let prepared = self.portals.get(name)?.prepared.clone();
         if !matches!(
-            self.portals.get(name)?.prepared.statement,
+            prepared.statement,
             Statement::Query(_) | Statement::Show(_) | Statement::Fetch(_)
         ) {
-            return Ok(None);
+            return self.statement_columns(&prepared).await;
         }
         let response = self.take_response(name).await?;
         let columns = self.columns(&response)?;

@@ -1,9 +1,10 @@
 //! Separates the statements about the session from those for the engine.
 
 use super::declared::{Declare, Fetch};
+use crate::catalog::quote_ident;
 use crate::copy::{self, Options, Transfer};
 use crate::error::Error;
-use millstream_sql::{Command, Words};
+use millstream_sql::{Command, Returning, Words, Write};
 
 /// Objects of the `SHOW` statements that the engine answers.
 const SHOWN_BY_ENGINE: [&str; 11] = [
@@ -34,6 +35,10 @@ pub(super) enum Statement {
     Query(String),
     /// Changes topics, views or streams.
     Change(String),
+    /// Changes rows and returns them.
+    Returning(String, Box<Returning>),
+    /// `SELECT set_config(...)` with the name of its setting.
+    SetConfig(String, Control),
     /// Returns a setting.
     Show(String),
     Control(Control),
@@ -89,6 +94,12 @@ impl Statement {
             Some("SHOW") if !SHOWN_BY_ENGINE.iter().any(|object| words.follows(object)) => {
                 Self::Show(name(words)?)
             }
+            Some("SELECT")
+                if words.skip_over("SET_CONFIG (")
+                    || words.skip_over("PG_CATALOG . SET_CONFIG (") =>
+            {
+                set_config(words)?
+            }
             Some("COPY") => {
                 copy::parse(words).map(|(transfer, options)| Self::Copy(transfer, options))?
             }
@@ -96,10 +107,15 @@ impl Statement {
             Some(verb @ ("FETCH" | "MOVE")) => Self::Fetch(Fetch::parse(words, verb == "MOVE")?),
             Some(verb) => match control(verb, words)? {
                 Some(control) => Self::Control(control),
-                None if Command::parse(&sql)? == Command::Query => {
-                    return Ok(Self::Query(sql.clone()));
+                None => {
+                    return Ok(match Command::parse(&sql)? {
+                        Command::Query => Self::Query(sql.clone()),
+                        Command::Write(Write::Returning(rows)) => {
+                            Self::Returning(sql.clone(), rows)
+                        }
+                        _ => Self::Change(sql.clone()),
+                    });
                 }
-                None => return Ok(Self::Change(sql.clone())),
             },
         };
         words.end()?;
@@ -166,15 +182,45 @@ fn set(words: &mut Words<'_>) -> Result<Control, Error> {
             is_local,
         });
     }
+    let is_interval = name.eq_ignore_ascii_case("TimeZone") && words.skip_over("INTERVAL");
     let mut values = vec![words.value()?];
     while words.skip_over(",") {
         values.push(words.value()?);
+    }
+    if is_interval {
+        words.skip_over("HOUR");
+        words.skip_over("TO MINUTE");
+        // An interval has the sign of a number of hours.
+        values[0] = values[0].trim_end_matches(":00").to_owned();
+    } else if name.eq_ignore_ascii_case("search_path") {
+        values = values.iter().map(|schema| quote_ident(schema)).collect();
     }
     Ok(Control::Set {
         name,
         value: Some(values.join(", ")),
         is_local,
     })
+}
+
+/// Parses the arguments of `set_config`, which must be constants.
+fn set_config(words: &mut Words<'_>) -> Result<Statement, Error> {
+    let name = words.value()?;
+    words.require(",")?;
+    let value = (!words.skip_over("NULL"))
+        .then(|| words.value())
+        .transpose()?;
+    let is_local = words.skip_over(", TRUE )");
+    if !is_local {
+        words.require(", FALSE )")?;
+    }
+    Ok(Statement::SetConfig(
+        name.clone(),
+        Control::Set {
+            name,
+            value,
+            is_local,
+        },
+    ))
 }
 
 fn name(words: &mut Words<'_>) -> Result<String, Error> {

@@ -7,7 +7,7 @@ use crate::error::{Error, code};
 use crate::message::{Formats, Message};
 use bytes::{BufMut, Bytes, BytesMut};
 use millstream_schema::UTC;
-use millstream_sql::quoted;
+use millstream_sql::{Words, quoted};
 use millstream_statements::Load;
 use pgwire::messages::copy::{CopyData, CopyDone, CopyInResponse, CopyOutResponse};
 
@@ -40,9 +40,11 @@ impl Session<'_> {
     ) -> Result<Response, Error> {
         let cursor = match transfer {
             Transfer::TableIn(table) => {
+                let head = self.qualify(&format!("COPY {}", table.name)).await?;
+                let topic = Words::new(head.trim_start_matches("COPY"))?.table()?;
                 let load = self
                     .connection
-                    .load(&table.name, &table.columns, &self.changes)?;
+                    .load(&topic, &table.columns, &self.changes)?;
                 let count = load.columns().len();
                 let is_binary = options.is_binary();
                 let width = width(count, &Formats::default())?;
@@ -67,7 +69,7 @@ impl Session<'_> {
                 } else {
                     names.join(", ")
                 };
-                let query = format!("SELECT {list} FROM public.{}", quoted(&table.name));
+                let query = format!("SELECT {list} FROM {}", table.name);
                 let mut cursor = self.open(&query, Vec::new()).await?;
                 let last_field = cursor
                     .columns

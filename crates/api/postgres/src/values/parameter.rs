@@ -141,10 +141,10 @@ fn binary(data_type: &Type, mut bytes: Bytes) -> Option<String> {
     let text = match *data_type {
         Type::BOOL => (bytes.try_get_u8().ok()? != 0).to_string(),
         Type::INT2 => bytes.try_get_i16().ok()?.to_string(),
-        Type::INT4 => bytes.try_get_i32().ok()?.to_string(),
         // A client sends the width that it has declared, and `CREATE TABLE` has widened the column.
-        Type::INT8 if bytes.len() == 2 => return binary(&Type::INT2, bytes),
+        Type::INT4 | Type::INT8 if bytes.len() == 2 => return binary(&Type::INT2, bytes),
         Type::INT8 if bytes.len() == 4 => return binary(&Type::INT4, bytes),
+        Type::INT4 => bytes.try_get_i32().ok()?.to_string(),
         Type::INT8 => bytes.try_get_i64().ok()?.to_string(),
         Type::OID => bytes.try_get_u32().ok()?.to_string(),
         Type::FLOAT4 => format!("{:e}", bytes.try_get_f32().ok()?),
@@ -170,7 +170,10 @@ fn binary(data_type: &Type, mut bytes: Bytes) -> Option<String> {
                 .join("-")
         }
         Type::BYTEA => return Some(hex::encode(bytes)),
-        Type::JSONB => return String::from_utf8(bytes.strip_prefix(&[1])?.to_vec()).ok(),
+        // A client that has declared its column as `json` sends no version.
+        Type::JSONB => {
+            return String::from_utf8(bytes.strip_prefix(&[1]).unwrap_or(&bytes[..]).to_vec()).ok();
+        }
         Type::TEXT | Type::VARCHAR | Type::BPCHAR | Type::NAME | Type::CHAR | Type::JSON => {
             // As in PostgreSQL. This also refuses a binary time for a column that has become text.
             return String::from_utf8(bytes.to_vec())

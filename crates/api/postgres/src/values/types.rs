@@ -82,20 +82,20 @@ pub(crate) static ALL: [Definition; 21] = [
 pub(crate) fn of_field(field: &Field) -> Type {
     let is_json = field.data_type().is_string() && field.metadata().contains_key(JSON_TEXT);
     if is_json {
-        Type::JSON
+        Type::JSONB
     } else {
         of_arrow(field.data_type())
     }
 }
 
-/// Lists of plain values are arrays. All other nested values are JSON.
+/// Lists of plain values are arrays. All other nested values are `jsonb`.
 pub(crate) fn of_arrow(data_type: &DataType) -> Type {
     use DataType as T;
     if let Some(item) = list_item(data_type).filter(|item| !item.data_type().is_nested()) {
-        return definition(&of_field(item)).map_or(Type::JSON, |known| known.array.clone());
+        return definition(&of_field(item)).map_or(Type::JSONB, |known| known.array.clone());
     }
     match data_type {
-        nested if nested.is_nested() => Type::JSON,
+        nested if nested.is_nested() => Type::JSONB,
         T::Boolean => Type::BOOL,
         T::Int8 | T::UInt8 | T::Int16 => Type::INT2,
         T::UInt16 | T::Int32 => Type::INT4,
