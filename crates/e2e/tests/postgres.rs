@@ -1,5 +1,5 @@
 //! PostgreSQL's clients against a node: psql, the JDBC driver, psycopg, SQLAlchemy, asyncpg, pgx,
-//! pandas, polars, ADBC and dbt.
+//! pandas, polars, ADBC, dbt, postgres_fdw, Ibis, Django, Sequelize and Superset.
 
 use millstream_connector_database::testing::{Database, Engine};
 use millstream_e2e::{Cluster, Node, binary, clients_folder, eventually, run_program};
@@ -66,7 +66,7 @@ fn refusal(command: &mut Command) -> String {
 fn psql_describes_and_queries_topics() {
     let node = Node::start(&[]);
     let columns = "who|text|||\namount|double precision|||\n_partition|integer||not null|\n_offset|bigint||not null|\n\
-        _timestamp|timestamp with time zone||not null|\n_key|text|||\n_headers|json||not null|\n";
+        _timestamp|timestamp with time zone||not null|\n_key|text|||\n_headers|jsonb||not null|\n";
     let session = [
         (
             "CREATE TABLE orders (who text, amount float8);",
@@ -319,6 +319,31 @@ fn queries_and_views_use_their_time_zones() {
     script(&Node::start(&[]), "time_zones.py");
 }
 
+#[test]
+fn startup_parameters_apply_or_refuse_the_connection() {
+    script(&Node::start(&[]), "startup.py");
+}
+
+#[test]
+fn all_statements_follow_the_search_path() {
+    script(&Node::start(&[]), "search_path.py");
+}
+
+#[test]
+fn columns_behave_as_their_announced_types() {
+    script(&Node::start(&[]), "announced_types.py");
+}
+
+#[test]
+fn writes_return_their_rows() {
+    script(&Node::start(&[]), "returning.py");
+}
+
+#[test]
+fn catalog_loads_only_the_columns_that_a_query_can_return() {
+    script(&Node::start(&[]), "catalog_cost.py");
+}
+
 /// Runs `comparison.py` with a new node and a new PostgreSQL, and prints its summary.
 fn compare_with_postgres(args: &[&str]) {
     let database = Database::start_with(Engine::Postgres, &[("jit", "off")]);
@@ -362,4 +387,46 @@ fn pandas_polars_and_dbt_write_and_read() {
     for name in ["data_frames.py", "with_dbt.py"] {
         script_in(Path::new(&environment), &node, name);
     }
+}
+
+/// Starts a node with the table and the views that the applications read.
+fn shop() -> Node {
+    let node = Node::start(&[]);
+    script(&node, "apps/shop.py");
+    node
+}
+
+#[test]
+#[ignore = "needs the Python environment that MILLSTREAM_TEST_SQL_APPS names"]
+fn apps_ibis_superset_and_django_read_tables_and_views() {
+    let environment = std::env::var("MILLSTREAM_TEST_SQL_APPS").unwrap();
+    let node = shop();
+    for name in ["ibis", "superset", "django"] {
+        script_in(
+            Path::new(&environment),
+            &node,
+            &format!("apps/with_{name}.py"),
+        );
+    }
+}
+
+#[test]
+#[ignore = "a further client; cargo xtask test --all runs it"]
+fn apps_sequelize_reads_tables_and_views() {
+    let node = shop();
+    let mut command = client("node", &node);
+    command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("clients/node/with-sequelize.js"));
+    run_program(
+        command.env("NODE_PATH", clients_folder().join("node/node_modules")),
+        "",
+    );
+}
+
+#[test]
+#[ignore = "a further client; cargo xtask test --all runs it"]
+fn apps_postgres_fdw_reads_tables_and_views() {
+    let database = Database::start_with(Engine::Postgres, &[]);
+    let node = shop();
+    let mut script = python(&clients_folder().join("python"), &node, "apps/with_fdw.py");
+    run_program(script.arg(database.url("postgres")), "");
 }

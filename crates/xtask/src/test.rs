@@ -43,8 +43,9 @@ const JAVA_PROGRAMS: [(&str, &str); 3] = [
 ];
 
 /// Python environments that are installed in the same way, with the folders of their requirements.
-const PYTHON_ENVIRONMENTS: [(&str, &str); 2] = [
+const PYTHON_ENVIRONMENTS: [(&str, &str); 3] = [
     ("clickhouse", "python/clickhouse"),
+    ("sql-apps", "python/postgres/apps"),
     ("sql-tools", "python/postgres"),
 ];
 
@@ -189,6 +190,10 @@ const LONG: &[Check] = &[
     Check(
         "all-sql-tools",
         "MILLSTREAM_TEST_SQL_TOOLS={sql-tools} cargo test --workspace --test e2e pandas_polars_and_dbt -- --ignored",
+    ),
+    Check(
+        "all-sql-apps",
+        "MILLSTREAM_TEST_SQL_APPS={sql-apps} cargo test --workspace --test e2e postgres::apps_ -- --ignored",
     ),
     Check(
         "all-lake-spark",

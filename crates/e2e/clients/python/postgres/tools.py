@@ -15,7 +15,7 @@ metadata.reflect(engine, views=True)
 same(sorted(metadata.tables), ["slow", "web-hits"])
 hits, slow = metadata.tables["web-hits"], metadata.tables["slow"]
 same(hits.columns.keys(), NAMES)
-same([str(column.type) for column in hits.columns], ["TEXT", "DOUBLE PRECISION", "TIMESTAMP", "ARRAY", "INTEGER", "BIGINT", "TIMESTAMP", "TEXT", "JSON"])
+same([str(column.type) for column in hits.columns], ["TEXT", "DOUBLE PRECISION", "TIMESTAMP", "ARRAY", "INTEGER", "BIGINT", "TIMESTAMP", "TEXT", "JSONB"])
 same((str(slow.c.ms.type), hits.c.page.nullable, hits.c["_offset"].nullable), ("NUMERIC(9, 2)", True, False))
 inspector = sqlalchemy.inspect(engine)
 same((inspector.get_schema_names(), inspector.has_table("nope")), (["information_schema", "public", "system"], False))

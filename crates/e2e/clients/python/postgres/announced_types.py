@@ -1,0 +1,29 @@
+"""A column has its declared type, and takes the operators of the type that it is announced with."""
+import json
+
+from client import Client, same
+
+db = Client()
+db.run("CREATE TABLE t (qty integer PRIMARY KEY, small smallint, large bigint, sizes int[], doc jsonb); ALTER TABLE t ADD COLUMN later int")
+db.run("""INSERT INTO t VALUES (1, 2, 3, ARRAY[4], '{"a": 5}', 2147483647)""")
+for binary in [False, True]:
+    rows = db.run("SELECT *, doc->'a' FROM t WHERE qty = 1", binary=binary)
+    same([column.type_display for column in rows.description], ["int4", "int4", "int8", "int4[]", "jsonb", "int4", "jsonb"])
+    same(rows.fetchall(), [(1, 2, 3, [4], {"a": 5}, 2147483647, 5)])
+db.fails("INSERT INTO t (qty) VALUES (2147483648)", "22003", "2147483648")
+db.fails("INSERT INTO t (qty, small) VALUES (2, 32768)", "22000", "32767")
+db.fails("SELECT later + qty FROM t", "22003")
+
+db.run("""CREATE TABLE nested AS SELECT named_struct('city', 'Oslo', 'at', named_struct('floor', 3)) AS address,
+    ARRAY[named_struct('key', 'trace', 'value', 'x')] AS _headers""")
+for sql, value in [
+    ("address->>'city'", "Oslo"), ("address->'at'", {"floor": 3}), ("address #>> '{at,floor}'", "3"), ("_headers->0->>'value'", "x"),
+    ("address::jsonb->'at'->'floor'", 3), ("jsonb_typeof(address)", "object"), ("jsonb_array_length(_headers)", 1),
+    ("jsonb_array_elements(_headers)", {"key": "trace", "value": "x"}), ("jsonb_extract_path_text(address, 'city')", "Oslo"),
+    ("address - 'at'", {"city": "Oslo"}), ("""address.at = '{"floor": 3}'::jsonb""", True), ("""address.at = '{"floor": 4}'""", False),
+    ("""address.at || '{"door": 1}'""", {"floor": 3, "door": 1}), ("jsonb_object_keys(address.at)", "floor"),
+]:
+    db.lists(f"SELECT {sql} FROM nested", [value])
+for column in ["address", "_headers"]:
+    value, text = db.run(f"SELECT {column}, {column}::text AS text FROM nested").fetchone()
+    same(json.loads(text), value)
