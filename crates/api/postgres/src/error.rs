@@ -9,13 +9,11 @@ pub(crate) mod code {
     pub const PROTOCOL_VIOLATION: &str = "08P01";
     pub const NOT_SUPPORTED: &str = "0A000";
     pub const DATA_EXCEPTION: &str = "22000";
-    pub const DIVISION_BY_ZERO: &str = "22012";
     pub const NOT_IN_ENCODING: &str = "22021";
     pub const INVALID_PARAMETER_VALUE: &str = "22023";
     pub const INVALID_TEXT: &str = "22P02";
     pub const INVALID_BINARY: &str = "22P03";
     pub const BAD_COPY_FORMAT: &str = "22P04";
-    pub const NOT_NULL_VIOLATION: &str = "23502";
     pub const READ_ONLY_TRANSACTION: &str = "25006";
     pub const NO_TRANSACTION: &str = "25P01";
     pub const FAILED_TRANSACTION: &str = "25P02";
@@ -29,7 +27,6 @@ pub(crate) mod code {
     pub const SYNTAX: &str = "42601";
     pub const UNDEFINED_COLUMN: &str = "42703";
     pub const UNDEFINED_OBJECT: &str = "42704";
-    pub const UNDEFINED_FUNCTION: &str = "42883";
     pub const UNDEFINED_TABLE: &str = "42P01";
     pub const DUPLICATE_PORTAL: &str = "42P03";
     pub const DUPLICATE_STATEMENT: &str = "42P05";
@@ -100,18 +97,7 @@ impl From<Sql> for Error {
             Sql::Cancelled { .. } => code::CANCELLED,
             Sql::ConcurrentUpdate { .. } => code::SERIALIZATION_FAILURE,
             Sql::Stopping => code::SHUTDOWN,
-            Sql::Invalid { reason } if reason.starts_with("division by zero") => {
-                code::DIVISION_BY_ZERO
-            }
-            Sql::Invalid { reason } if reason.starts_with("function \"") => {
-                code::UNDEFINED_FUNCTION
-            }
-            Sql::Invalid { reason }
-                if reason.ends_with("is a required property")
-                    || reason.ends_with("of the primary key is null") =>
-            {
-                code::NOT_NULL_VIOLATION
-            }
+            Sql::Coded { state, .. } => state.code(),
             other => of_kind(other.kind()),
         };
         Self::new(code, error.to_string())

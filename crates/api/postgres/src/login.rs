@@ -62,6 +62,12 @@ impl Login<'_> {
         while let Some(name) = Some(packet.text()?).filter(|name| !name.is_empty()) {
             parameters.insert(name, packet.text()?);
         }
+        let application = parameters.get("application_name").map(String::as_str);
+        if let Some(tool @ ("pg_dump" | "pg_dumpall")) = application {
+            let instead = "export rows with COPY ... TO STDOUT, or see docs/operating/backup.md";
+            let error = millstream_sql_dialect::oltp_feature(tool, instead);
+            return Err(Error::fatal(code::NOT_SUPPORTED, error.to_string()));
+        }
         let extensions: Vec<String> = parameters
             .keys()
             .filter(|name| name.starts_with("_pq_."))

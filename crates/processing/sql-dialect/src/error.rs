@@ -7,6 +7,34 @@ use std::sync::{Mutex, PoisonError};
 /// The alias keeps serde from borrowing the text from its input.
 type LimitName = &'static str;
 
+/// A cause of failure for which PostgreSQL has a code of its own.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub enum SqlState {
+    OutOfRange,
+    DivisionByZero,
+    NotNullViolation,
+    UndefinedFunction,
+}
+
+impl SqlState {
+    #[must_use]
+    pub const fn code(self) -> &'static str {
+        match self {
+            Self::OutOfRange => "22003",
+            Self::DivisionByZero => "22012",
+            Self::NotNullViolation => "23502",
+            Self::UndefinedFunction => "42883",
+        }
+    }
+
+    pub fn error(self, reason: impl Into<String>) -> Error {
+        Error::Coded {
+            state: self,
+            reason: reason.into(),
+        }
+    }
+}
+
 /// An error of a statement, with a message for its author.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, serde::Serialize, serde::Deserialize)]
 pub enum Error {
@@ -57,6 +85,9 @@ pub enum Error {
     /// The statement is valid SQL but cannot be planned, or failed on its data.
     #[error("{reason}")]
     Invalid { reason: String },
+    /// Like [`Self::Invalid`], with a cause that clients recognize by its SQLSTATE.
+    #[error("{reason}")]
+    Coded { state: SqlState, reason: String },
     /// A name is already in use.
     #[error("{reason}")]
     AlreadyExists {
@@ -123,6 +154,7 @@ impl Error {
             | Self::Unsupported { .. }
             | Self::UnknownColumn { .. }
             | Self::Invalid { .. }
+            | Self::Coded { .. }
             | Self::Schema { .. } => ErrorKind::Invalid,
             Self::AlreadyExists { .. } | Self::ConcurrentUpdate { .. } | Self::Cancelled { .. } => {
                 ErrorKind::Conflict

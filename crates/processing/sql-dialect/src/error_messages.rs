@@ -1,8 +1,8 @@
 //! Converts DataFusion's errors to messages that name the missing object, its place and existing
-//! alternatives.
+//! alternatives. Only this module reads the words of those errors.
 
-use crate::Error;
-use crate::statement::unsupported;
+use crate::statement::{no_sequences, unsupported};
+use crate::{Error, SqlState};
 use arrow::error::ArrowError;
 use datafusion::common::{Column, SchemaError};
 use datafusion::error::DataFusionError;
@@ -116,9 +116,7 @@ fn explain_ref(error: &DataFusionError, context: &ErrorContext<'_>) -> Error {
             reason: error.to_string(),
         },
         DataFusionError::ArrowError(error, _) => arrow_error(error),
-        other => Error::Invalid {
-            reason: strip_prefixes(&other.strip_backtrace()),
-        },
+        other => invalid(strip_prefixes(&other.strip_backtrace())),
     }
 }
 
@@ -144,6 +142,7 @@ fn not_implemented(reason: &str) -> Error {
         what = rest;
     }
     let what = match what.strip_prefix("Unsupported SQL type ") {
+        Some(name) if name.to_ascii_lowercase().contains("serial") => return no_sequences(),
         Some(name) => format!("the type {name}"),
         // The rest would be the parser's syntax tree.
         None if what.contains(" { ") => match TREE_POSITION.captures(what) {
@@ -193,6 +192,15 @@ fn arrow_error(error: &ArrowError) -> Error {
         },
         other => strip_prefixes(&other.to_string()),
     };
+    invalid(reason)
+}
+
+/// Some of DataFusion's operators pass on only the text of Arrow's error.
+fn invalid(reason: String) -> Error {
+    if reason.starts_with("Divide by zero") {
+        return SqlState::DivisionByZero
+            .error("division by zero; use nullif(x, 0) to get null instead");
+    }
     Error::Invalid { reason }
 }
 
@@ -224,12 +232,7 @@ fn strip_prefixes(text: &str) -> String {
     {
         text = rest;
     }
-    match text.lines().next().unwrap_or_default() {
-        text if text.starts_with("Divide by zero") => {
-            "division by zero; use nullif(x, 0) to get null instead".to_owned()
-        }
-        text => text.to_owned(),
-    }
+    text.lines().next().unwrap_or_default().to_owned()
 }
 
 /// Converts an error of the SQL parser.
@@ -314,13 +317,13 @@ fn plan_error(reason: &str, context: &ErrorContext<'_>) -> Error {
         let function = reason
             .strip_prefix("Invalid function '")
             .and_then(|rest| rest.split_once('\''));
-        let reason = function.map_or_else(
-            || with_sql_types(&strip_prefixes(reason)),
-            |(name, _)| {
-                format!("function {name:?} does not exist; SHOW FUNCTIONS lists all functions")
-            },
-        );
-        return Error::Invalid { reason };
+        return match function {
+            Some(("nextval" | "currval" | "setval" | "lastval", _)) => no_sequences(),
+            Some((name, _)) => SqlState::UndefinedFunction.error(format!(
+                "function {name:?} does not exist; SHOW FUNCTIONS lists all functions"
+            )),
+            None => invalid(with_sql_types(&strip_prefixes(reason))),
+        };
     };
     let table = table
         .strip_prefix(TABLE_PREFIX)

@@ -34,7 +34,7 @@ mod syntax;
 mod tokens;
 
 pub use budget::QueryBudget;
-pub use error::Error;
+pub use error::{Error, SqlState};
 pub use error_messages::{ErrorContext, explain_error};
 pub use functions::internal::{function_parameters, internal_function};
 pub use functions::{
@@ -51,8 +51,8 @@ pub use set_returning::call_with;
 pub use sizes::{array_bytes, constant_bytes_max};
 pub use source_types::{interval_text, time_text, uuid_key};
 pub use statement::{
-    StatementKind, first_words, identifier, parse_continuous_query, parse_query, statement_kind,
-    unsupported,
+    StatementKind, first_words, identifier, oltp_feature, parse_continuous_query, parse_query,
+    statement_kind, unsupported,
 };
 pub use subqueries::SharedRows;
 pub use syntax::calls::cast;

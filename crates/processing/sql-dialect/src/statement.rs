@@ -102,6 +102,11 @@ pub fn parse_query(sql: &str) -> Result<Statement, Error> {
             "a materialized view follows its inputs by itself; leave the statement out",
         ));
     }
+    if matches!(&first_words(&tokens)[..], [verb, noun, ..]
+        if noun == "sequence" && ["create", "alter", "drop"].contains(&verb.as_str()))
+    {
+        return Err(no_sequences());
+    }
     check_set_operations(&tokens)?;
     let mut statement = parse(statement)?;
     check(&statement)?;
@@ -232,7 +237,7 @@ fn check(statement: &Statement) -> Result<(), Error> {
             "CREATE VIEW in this form",
             "use CREATE VIEW name AS SELECT ..., or CREATE STREAM",
         )),
-        Sql::CreateIndex(_) => Err(unsupported(
+        Sql::CreateIndex(_) => Err(oltp_feature(
             "a unique index",
             "only the PRIMARY KEY of CREATE TABLE is unique; leave the statement out",
         )),
@@ -261,6 +266,21 @@ pub fn unsupported(what: &str, instead: &str) -> Error {
         what: what.to_owned(),
         instead: instead.to_owned(),
     }
+}
+
+/// Creates the error for a feature of transactional databases that is left out on purpose.
+pub fn oltp_feature(what: &str, instead: &str) -> Error {
+    unsupported(
+        what,
+        &format!("Millstream is not an OLTP database; {instead}"),
+    )
+}
+
+pub(crate) fn no_sequences() -> Error {
+    oltp_feature(
+        "a sequence or serial column",
+        "make ids in the client or with gen_random_uuid()",
+    )
 }
 
 #[cfg(test)]

@@ -177,7 +177,7 @@ impl Dataflow {
         match advanced {
             Ok(delta) => self.add_pending(delta),
             // In a stream, `count(a) / count(*)` of a table has no result before its first row.
-            Err(Error::Invalid { .. }) if next.is_none() => {}
+            Err(Error::Invalid { .. } | Error::Coded { .. }) if next.is_none() => {}
             Err(error) => return Err(error),
         }
         Ok(())

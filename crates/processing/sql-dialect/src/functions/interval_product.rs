@@ -1,6 +1,6 @@
 //! Products and quotients of an interval and a number: `days * INTERVAL '1 day'`.
 
-use crate::Error;
+use crate::{Error, SqlState};
 use arrow::array::{AsArray, IntervalMonthDayNanoArray};
 use arrow::datatypes::{
     DataType, Float64Type, IntervalMonthDayNano, IntervalMonthDayNanoType, IntervalUnit,
@@ -111,9 +111,8 @@ fn product((interval, factor): (IntervalMonthDayNano, f64)) -> Result<IntervalMo
         (Ok(months), Ok(days), Some(nanos)) if factor.is_finite() => {
             Ok(IntervalMonthDayNano::new(months, days, nanos))
         }
-        _ if factor.is_infinite() => Err(Error::Invalid {
-            reason: "division by zero, or an infinite factor of an interval".to_owned(),
-        }),
+        _ if factor.is_infinite() => Err(SqlState::DivisionByZero
+            .error("division by zero, or an infinite factor of an interval")),
         _ => Err(Error::Invalid {
             reason: format!("an interval times {factor} is out of range; use a smaller factor"),
         }),

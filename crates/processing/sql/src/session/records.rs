@@ -20,8 +20,8 @@ use millstream_schema::{
     json_schema_with_required, value_subject, wire,
 };
 use millstream_sql_dialect::{
-    interval_text, jsonb_text, parse_bytea, parse_instant, text_array, time_text, unsupported,
-    uuid_key, wall_clock_text,
+    SqlState, interval_text, jsonb_text, parse_bytea, parse_instant, text_array, time_text,
+    unsupported, uuid_key, wall_clock_text,
 };
 use millstream_types::TimestampMs;
 use serde_json::Value;
@@ -183,7 +183,7 @@ impl RecordWriter {
         for row in 0..batch.num_rows() {
             let encoded = self
                 .value(&parts.fields, row)
-                .map_err(|error| self.mismatch("a row", &error))?;
+                .map_err(|error| self.row_mismatch(&parts.fields, row, &error))?;
             let value = encoded
                 .as_deref()
                 .or_else(|| bytes(parts.value.as_ref(), row));
@@ -432,10 +432,7 @@ impl RecordWriter {
                 .iter()
                 .find(|(field, texts)| field.name == *name && texts.is_valid(row));
             let (_, texts) = found.ok_or_else(|| {
-                self.mismatch(
-                    "a row",
-                    &format!("the column {name:?} of the primary key is null"),
-                )
+                self.null_violation(&format!("the column {name:?} of the primary key is null"))
             })?;
             members.push(format!(
                 "{}:{}",
@@ -444,6 +441,29 @@ impl RecordWriter {
             ));
         }
         Ok((!members.is_empty()).then(|| format!("{{{}}}", members.join(",")).into_bytes()))
+    }
+
+    /// Explains why the schema has refused a row.
+    fn row_mismatch(
+        &self,
+        fields: &[(&FieldShape, StringArray)],
+        row: usize,
+        reason: &dyn Display,
+    ) -> Error {
+        let has_value = |name: &str| {
+            fields
+                .iter()
+                .any(|(field, texts)| field.name == name && texts.is_valid(row))
+        };
+        let mut all = self.layout.values.iter().flat_map(|table| table.fields());
+        match all.any(|field| field.required && !field.nullable && !has_value(&field.name)) {
+            true => self.null_violation(reason),
+            false => self.mismatch("a row", reason),
+        }
+    }
+
+    fn null_violation(&self, reason: &dyn Display) -> Error {
+        SqlState::NotNullViolation.error(self.mismatch("a row", reason).to_string())
     }
 
     fn mismatch(&self, what: &str, reason: &dyn Display) -> Error {

@@ -6,7 +6,7 @@ use crate::Error;
 use crate::topic::layout::{Layout, METADATA, VALUE};
 use arrow::datatypes::{DataType, FieldRef, Schema, SchemaRef};
 use millstream_schema::{BASE64, Comparison, INT32, SchemaLookup};
-use millstream_sql_dialect::unsupported;
+use millstream_sql_dialect::{oltp_feature, unsupported};
 use std::sync::Arc;
 
 /// Phrases that end the type of a column.
@@ -179,8 +179,8 @@ fn null_of(sql_type: &str) -> String {
 }
 
 fn unsupported_constraint() -> Error {
-    unsupported(
-        "a constraint or default",
+    oltp_feature(
+        "a constraint, default or generated column",
         "write only names, types, NOT NULL and PRIMARY KEY, or register a schema with rules",
     )
 }

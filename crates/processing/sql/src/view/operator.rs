@@ -277,7 +277,7 @@ pub(crate) fn outgrown(bytes_max: usize) -> TaskError {
 
 fn rejection(error: Error) -> Rejection {
     match error {
-        Error::Invalid { reason } => Rejection::Batch(reason),
+        Error::Invalid { reason } | Error::Coded { reason, .. } => Rejection::Batch(reason),
         Error::Service { kind, .. } if kind.is_retriable() => Rejection::Retry(error.into()),
         other => Rejection::Fatal(other.into()),
     }

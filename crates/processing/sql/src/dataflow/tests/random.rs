@@ -179,7 +179,7 @@ fn bisect(view: &mut View, records: &[Record], accepted: &mut Vec<Record>, sql: 
                 accepted.extend((!is_late).then(|| record.clone()));
             }
         }
-        Err(Error::Invalid { .. }) if records.len() > 1 => {
+        Err(Error::Invalid { .. } | Error::Coded { .. }) if records.len() > 1 => {
             records
                 .chunks(records.len().div_ceil(2))
                 .for_each(|half| bisect(view, half, accepted, sql));
