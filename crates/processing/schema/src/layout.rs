@@ -3,7 +3,8 @@
 //!
 //! Keys, header values, and values of topics without a schema are strings. Bytes that are not UTF-8
 //! are shown as `\x` and hexadecimal digits, like PostgreSQL does. No record is lost or skipped
-//! this way, `_value->>'a'` works, and the keys of two topics can be joined.
+//! this way, `_value->>'a'` works, and the keys of two topics can be joined. A value that is
+//! text apart from such bytes stays readable; see [`crate::rows`].
 
 mod declared;
 pub mod source;

@@ -14,6 +14,10 @@ use millstream_record::Columns;
 use std::fmt::Write as _;
 use std::sync::Arc;
 
+/// In a value that is otherwise text, a byte that is not UTF-8 becomes the character for private use
+/// at this code point plus the byte. Unlike U+FFFD, it keeps the byte for copies of the value.
+const STRAY_BYTES: u32 = 0x10_FE00;
+
 /// Converter for the records of one topic.
 pub struct RowBuilder {
     rows: Rows,
@@ -194,9 +198,11 @@ impl RowBuilder {
                 }
                 Part::Key => Arc::new(texts(
                     selected_indexes(selection, count).map(|index| records.keys.get(index)),
+                    push,
                 )),
                 Part::Value => Arc::new(texts(
                     selected_indexes(selection, count).map(|index| records.values.get(index)),
+                    push_value,
                 )),
                 Part::TypedKey => match &self.keys {
                     Some(decoder) => {
@@ -248,10 +254,70 @@ fn selected_indexes(selection: Option<&[u32]>, count: usize) -> impl Iterator<It
     })
 }
 
-fn texts<'a>(values: impl Iterator<Item = Option<&'a [u8]>>) -> StringArray {
+fn texts<'a>(
+    values: impl Iterator<Item = Option<&'a [u8]>>,
+    push: fn(&mut StringBuilder, Option<&[u8]>),
+) -> StringArray {
     let mut column = StringBuilder::new();
     values.for_each(|value| push(&mut column, value));
     column.finish()
+}
+
+/// Appends the value of a record. Keys and headers are often binary ids, and use [`push`].
+fn push_value(column: &mut StringBuilder, value: Option<&[u8]>) {
+    match value.map(std::str::from_utf8) {
+        Some(Ok(text)) => column.append_value(text),
+        _ => match value.and_then(with_stray_bytes) {
+            Some(text) => column.append_value(text),
+            None => push(column, value),
+        },
+    }
+}
+
+/// Returns `None` for binary data, which has control characters that no terminal uses.
+fn with_stray_bytes(bytes: &[u8]) -> Option<String> {
+    let is_binary = |one: char| matches!(one, '\0'..='\x06' | '\x0e'..='\x1a' | '\x1c'..='\x1f');
+    let mut text = String::new();
+    for chunk in bytes.utf8_chunks() {
+        if chunk
+            .valid()
+            .contains(|one: char| is_binary(one) || stray_byte(one).is_some())
+        {
+            return None;
+        }
+        text.push_str(chunk.valid());
+        for byte in chunk.invalid() {
+            text.push(char::from_u32(STRAY_BYTES + u32::from(*byte))?);
+        }
+    }
+    Some(text)
+}
+
+fn stray_byte(character: char) -> Option<u8> {
+    let byte = u8::try_from(u32::from(character).checked_sub(STRAY_BYTES)?).ok()?;
+    (!byte.is_ascii()).then_some(byte)
+}
+
+/// Returns the bytes of a key, value or header that a row shows as this text.
+#[must_use]
+pub fn record_bytes(text: &str) -> Vec<u8> {
+    let binary = text
+        .strip_prefix("\\x")
+        .and_then(|digits| hex::decode(digits).ok());
+    let with_strays = || {
+        let mut bytes = Vec::with_capacity(text.len());
+        for character in text.chars() {
+            match stray_byte(character) {
+                Some(byte) => bytes.push(byte),
+                None => bytes.extend(character.encode_utf8(&mut [0; 4]).bytes()),
+            }
+        }
+        bytes
+    };
+    binary
+        .or_else(|| (!text.is_ascii()).then(with_strays))
+        .filter(|bytes| std::str::from_utf8(bytes).is_err())
+        .unwrap_or_else(|| text.into())
 }
 
 /// Appends bytes as text: unchanged if they are UTF-8, otherwise as `\x` and hexadecimal digits.

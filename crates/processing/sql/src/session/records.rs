@@ -15,6 +15,7 @@ use arrow::datatypes::{DataType, FieldRef, Schema, TimeUnit, TimestampMillisecon
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use millstream_record::Columns;
+use millstream_schema::rows::record_bytes;
 use millstream_schema::{
     Comparison, Encoder, FieldShape, IdHeader, JSON_TEXT, JsonForm, SchemaLookup, SchemaType, UTC,
     json_schema_with_required, value_subject, wire,
@@ -202,7 +203,7 @@ impl RecordWriter {
                 names
                     .iter()
                     .zip(values)
-                    .map(|(name, value)| (name.unwrap_or_default(), value.map(decode_hex)))
+                    .map(|(name, value)| (name.unwrap_or_default(), value.map(record_bytes)))
             });
             let headers: Vec<_> = headers.collect();
             let headers = headers
@@ -609,19 +610,9 @@ fn binary(source: &FieldRef, column: &ArrayRef) -> Result<ArrayRef, String> {
     Ok(Arc::new(
         texts
             .iter()
-            .map(|text| text.map(decode_hex))
+            .map(|text| text.map(record_bytes))
             .collect::<BinaryArray>(),
     ))
-}
-
-/// Decodes the `\xff00` notation, which queries use for bytes that are not UTF-8.
-fn decode_hex(text: &str) -> Vec<u8> {
-    let bytes = text
-        .strip_prefix("\\x")
-        .and_then(|digits| hex::decode(digits).ok());
-    bytes
-        .filter(|bytes| std::str::from_utf8(bytes).is_err())
-        .unwrap_or_else(|| text.into())
 }
 
 fn checked_json(texts: StringArray) -> Result<StringArray, String> {
