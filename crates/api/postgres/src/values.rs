@@ -4,7 +4,6 @@
 
 mod numeric;
 pub(crate) mod parameter;
-mod text;
 pub(crate) mod types;
 
 use crate::error::{Error, code};
@@ -18,6 +17,7 @@ use arrow::datatypes::{
 };
 use bytes::{BufMut, BytesMut};
 use millstream_schema::Encoder;
+use millstream_sql_dialect::value_text as text;
 use pgwire::api::Type;
 use std::borrow::Cow;
 use std::fmt::Display;

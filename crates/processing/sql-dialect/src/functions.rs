@@ -29,6 +29,7 @@ mod postgres_semantics;
 mod regular_expressions;
 mod sum;
 mod template;
+pub(crate) mod text_form;
 mod text_functions;
 mod time_zone;
 mod to_char;
@@ -83,7 +84,7 @@ pub(crate) fn register(state: &mut SessionState) -> Result<()> {
     }
     let definitions = json_functions::ALL.into_iter().chain(text_functions::ALL);
     let definitions = definitions.chain(bytes::ALL);
-    for definition in definitions.chain([array_text::TEXT_AS_ARRAY]) {
+    for definition in definitions.chain([array_text::TEXT_AS_ARRAY, text_form::INTERVAL_WORDS]) {
         state.register_udf(Arc::new(by_row::ByRow::new(definition).into()))?;
     }
     state.register_udf(Arc::new(ScalarUDF::new_from_impl(to_char::ToChar::new())))?;

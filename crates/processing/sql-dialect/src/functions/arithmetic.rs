@@ -2,11 +2,11 @@
 //! wraps around, or returns an infinity.
 
 use super::finite::first_undefined;
-use crate::Error;
+use crate::{Error, SqlState};
 use arrow::array::{Array, ArrayRef, AsArray, Datum, Float64Array};
 use arrow::compute::cast;
 use arrow::compute::kernels::numeric::{add, div, mul, rem, sub};
-use arrow::datatypes::{DataType, Field, FieldRef, Float64Type};
+use arrow::datatypes::{DataType, Decimal128Type, Field, FieldRef, Float64Type};
 use arrow::error::ArrowError;
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TreeNode};
@@ -17,7 +17,7 @@ use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{
     BinaryExpr, ColumnarValue, Expr, ExprSchemable, LogicalPlan, Operator, ReturnFieldArgs,
-    ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility, binary_expr,
+    ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility, binary_expr, lit,
 };
 use datafusion::optimizer::AnalyzerRule;
 use datafusion::physical_expr_common::datum::apply;
@@ -64,6 +64,14 @@ impl AnalyzerRule for Arithmetic {
 }
 
 fn rewrite(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
+    if let Expr::Negative(value) = &expr {
+        let result = type_of(value, schema)?;
+        if result.is_signed_integer() {
+            let zero = lit(ScalarValue::new_zero(&result)?);
+            let negated = Checked::join(zero, Operator::Minus, *value.clone(), result);
+            return Ok(Transformed::yes(negated));
+        }
+    }
     let Expr::BinaryExpr(BinaryExpr { left, op, right }) = expr else {
         return Ok(Transformed::no(expr));
     };
@@ -278,6 +286,7 @@ impl ScalarUDFImpl for Checked {
                 ColumnarValue::Array(results) => results.clone(),
                 ColumnarValue::Scalar(one) => one.to_array()?,
             };
+            check_digits(&results)?;
             match first_undefined(&[left, right], &results)?.as_deref() {
                 Some([left, right]) => {
                     let reason = format!(
@@ -289,6 +298,25 @@ impl ScalarUDFImpl for Checked {
             }
         })
     }
+}
+
+/// Fails for decimals of 39 digits, which fit 128 bits. Arrow would print only the first 38.
+pub(super) fn check_digits(values: &ArrayRef) -> Result<(), Error> {
+    let decimals = values.as_primitive_opt::<Decimal128Type>();
+    match decimals.is_some_and(|all| all.iter().flatten().any(has_too_many_digits)) {
+        true => Err(too_many_digits()),
+        false => Ok(()),
+    }
+}
+
+pub(super) const fn has_too_many_digits(value: i128) -> bool {
+    value.unsigned_abs() >= const { 10_u128.pow(38) }
+}
+
+pub(super) fn too_many_digits() -> Error {
+    SqlState::OutOfRange.error(
+        "a result is out of range for numeric, which has 38 digits with its decimal places; cast the values to fewer places or to DOUBLE PRECISION",
+    )
 }
 
 /// Fails if a quotient is not a finite number because its divisor is zero.

@@ -8,6 +8,7 @@ use super::interval_product::IntervalProduct;
 use super::json_forms::JsonForm;
 use super::json_members::JsonMembers;
 use super::postgres_semantics::RoundEven;
+use super::text_form::{self, TextForm};
 use crate::opaque_filters::OPAQUE;
 use datafusion::logical_expr::ScalarUDF;
 
@@ -36,6 +37,7 @@ pub fn internal_function(name: &str, parameters: &[String]) -> Option<ScalarUDF>
         "json_members" => JsonMembers::new(parameters).into(),
         "opaque" => ScalarUDF::clone(&OPAQUE),
         "round_even" => RoundEven::new().into(),
+        text_form::NAME => TextForm::new().into(),
         _ => match JsonForm::named(name) {
             Some(form) => form.into(),
             None => return crate::source_types::function(name),

@@ -10,6 +10,7 @@ use super::milliseconds::with_finer_constant;
 use super::modulo;
 use super::regular_expressions::with_pattern;
 use super::template::Template;
+use super::text_form::{self, INTERVAL_WORDS};
 use super::time_zone::wall_clock;
 use crate::{Error, guards};
 use arrow::array::{AsArray, Float64Array};
@@ -37,10 +38,13 @@ impl FunctionRewrite for PostgresSemantics {
 
     fn rewrite(
         &self,
-        expr: Expr,
+        mut expr: Expr,
         schema: &DFSchema,
         _config: &ConfigOptions,
     ) -> Result<Transformed<Expr>> {
+        if text_form::rewrite(&mut expr, schema) {
+            return Ok(Transformed::yes(expr));
+        }
         let rewritten = match &expr {
             Expr::ScalarFunction(call) => read_template(call)?
                 .or_else(|| part_of_difference(call, schema))
@@ -315,6 +319,11 @@ fn before_cast(expr: &Expr, to: &DataType, schema: &DFSchema) -> Option<Expr> {
             .then(|| wall_clock(expr))?,
         DataType::List(_) if expr.get_type(schema).ok()?.is_string() => {
             Some(ScalarUDF::new_from_impl(ByRow::new(TEXT_AS_ARRAY)).call(vec![expr.clone()]))
+        }
+        DataType::Interval(_)
+            if text(expr).is_none() && expr.get_type(schema).ok()?.is_string() =>
+        {
+            Some(ScalarUDF::new_from_impl(ByRow::new(INTERVAL_WORDS)).call(vec![expr.clone()]))
         }
         _ => round_before_cast(expr, to, schema),
     }

@@ -52,12 +52,6 @@ fn widened_type(argument: &DataType) -> Result<DataType> {
     })
 }
 
-fn has_narrow(args: &AccumulatorArgs<'_>) -> bool {
-    args.expr_fields
-        .iter()
-        .any(|field| is_narrow(field.data_type()))
-}
-
 impl AggregateUDFImpl for Sum {
     fn name(&self) -> &'static str {
         "sum"
@@ -85,13 +79,8 @@ impl AggregateUDFImpl for Sum {
     }
 
     fn accumulator(&self, args: AccumulatorArgs<'_>) -> Result<Box<dyn Accumulator>> {
-        let is_narrow = has_narrow(&args);
-        let inner = self.inner.accumulator(args)?;
-        Ok(if is_narrow {
-            Box::new(Widened(inner))
-        } else {
-            inner
-        })
+        let is_distinct = args.is_distinct;
+        Ok(Widened::boxed(self.inner.accumulator(args)?, is_distinct))
     }
 
     fn state_fields(&self, args: StateFieldsArgs<'_>) -> Result<Vec<FieldRef>> {
@@ -106,26 +95,19 @@ impl AggregateUDFImpl for Sum {
         &self,
         args: AccumulatorArgs<'_>,
     ) -> Result<Box<dyn GroupsAccumulator>> {
-        let is_narrow = has_narrow(&args);
-        let inner = self.inner.create_groups_accumulator(args)?;
-        Ok(if is_narrow {
-            Box::new(WidenedGroups(inner))
-        } else {
-            inner
-        })
+        Ok(Box::new(match args.return_field.data_type().clone() {
+            result @ DataType::Decimal128(..) => WidenedGroups::of_decimals(&result),
+            _ => WidenedGroups(self.inner.create_groups_accumulator(args)?),
+        }))
     }
 
     fn create_sliding_accumulator(
         &self,
         args: AccumulatorArgs<'_>,
     ) -> Result<Box<dyn Accumulator>> {
-        let is_narrow = has_narrow(&args);
+        let is_distinct = args.is_distinct;
         let inner = self.inner.create_sliding_accumulator(args)?;
-        Ok(if is_narrow {
-            Box::new(Widened(inner))
-        } else {
-            inner
-        })
+        Ok(Widened::boxed(inner, is_distinct))
     }
 
     fn reverse_expr(&self) -> ReversedUDAF {

@@ -500,6 +500,14 @@ fn spelled(column: ArrayRef, target: &FieldRef) -> Result<ArrayRef, String> {
             interval_text(text)
                 .ok_or_else(|| format!("{text:?} is not an interval such as '1 day 02:30:00'"))
         },
+        // Arrow's cast reads no exponent.
+        _ if is_text && target.data_type().is_decimal() => |text| {
+            let float = text
+                .parse::<f64>()
+                .ok()
+                .filter(|_| text.contains(['e', 'E']));
+            Ok(float.map_or_else(|| text.to_owned(), |float| float.to_string()))
+        },
         _ => return Ok(column),
     };
     let texts = cast(&column, &DataType::Utf8)?;

@@ -5,11 +5,11 @@ use arrow::datatypes::IntervalMonthDayNano;
 use chrono::{DateTime, Offset};
 use std::fmt::{Display, LowerExp};
 
-const DAY_MICROS: i64 = 86_400_000_000;
+pub(crate) const DAY_MICROS: i64 = 86_400_000_000;
 
 /// Writes the shortest digits that round-trip. Uses scientific notation if the exponent is below -4
 /// or at least `digits`.
-pub(super) fn float(value: impl Display + LowerExp, digits: i32) -> String {
+pub fn float(value: impl Display + LowerExp, digits: i32) -> String {
     let scientific = format!("{value:e}");
     match scientific
         .split_once('e')
@@ -23,13 +23,13 @@ pub(super) fn float(value: impl Display + LowerExp, digits: i32) -> String {
     }
 }
 
-pub(super) fn date(days: i32) -> Option<String> {
+pub fn date(days: i32) -> Option<String> {
     let date = DateTime::from_timestamp(i64::from(days) * 86_400, 0)?.date_naive();
     Some(date.to_string().trim_start_matches('+').to_owned())
 }
 
 /// Writes a time of day or a duration, without trailing zeros in its fraction.
-pub(super) fn time(micros: i64) -> String {
+pub fn time(micros: i64) -> String {
     let sign = if micros < 0 { "-" } else { "" };
     let seconds = micros.unsigned_abs() / 1_000_000;
     let fraction = format!(".{:06}", micros.unsigned_abs() % 1_000_000);
@@ -42,7 +42,7 @@ pub(super) fn time(micros: i64) -> String {
     )
 }
 
-pub(super) fn timestamp(micros: i64) -> Option<String> {
+pub fn timestamp(micros: i64) -> Option<String> {
     Some(format!(
         "{} {}",
         date(micros.div_euclid(DAY_MICROS).try_into().ok()?)?,
@@ -51,7 +51,7 @@ pub(super) fn timestamp(micros: i64) -> Option<String> {
 }
 
 /// Writes the local time of an instant with its offset, such as `+01` or `+05:30`.
-pub(super) fn instant(micros: i64, zone: Option<Tz>) -> Option<String> {
+pub fn instant(micros: i64, zone: Option<Tz>) -> Option<String> {
     let Some(zone) = zone else {
         return Some(timestamp(micros)? + "+00");
     };
@@ -65,7 +65,7 @@ pub(super) fn instant(micros: i64, zone: Option<Tz>) -> Option<String> {
 
 /// Writes an interval in the style `postgres`, in which a positive part after a negative one has a
 /// sign.
-pub(super) fn interval(
+pub fn interval(
     IntervalMonthDayNano {
         months,
         days,
@@ -96,7 +96,7 @@ pub(super) fn interval(
 }
 
 /// Quotes an element of an array if necessary.
-pub(super) fn element(text: &str) -> String {
+pub fn element(text: &str) -> String {
     let is_special =
         |character: char| character.is_ascii_whitespace() || "{},\"\\".contains(character);
     if text.is_empty() || text.eq_ignore_ascii_case("null") || text.contains(is_special) {

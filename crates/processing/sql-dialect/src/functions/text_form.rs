@@ -1,0 +1,191 @@
+//! Conversions of times, intervals, floats and arrays to text, which Arrow spells differently from
+//! PostgreSQL.
+
+use super::by_row::{Definition, Type, text_field};
+use crate::syntax::time_calls::clock_in_words;
+use crate::{SqlState, value_text};
+use arrow::array::{Array, ArrayRef, AsArray, StringArray};
+use arrow::compute::cast;
+use arrow::datatypes::{
+    DataType, Float32Type, Float64Type, Int64Type, IntervalMonthDayNano, IntervalMonthDayNanoType,
+    TimeUnit,
+};
+use arrow::util::display::array_value_to_string;
+use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
+use datafusion::common::utils::take_function_args;
+use datafusion::common::{DFSchema, Result};
+use datafusion::logical_expr::{
+    ColumnarValue, Expr, ExprSchemable, LogicalPlan, Operator, ScalarFunctionArgs, ScalarUDF,
+    ScalarUDFImpl, Signature, Volatility,
+};
+use std::sync::Arc;
+
+pub(super) const NAME: &str = "text_form";
+
+/// Prepares the text of an interval for Arrow's cast, which cannot read `02:30:00`.
+pub(super) const INTERVAL_WORDS: Definition = Definition {
+    name: "interval_words",
+    usage: "text",
+    arguments: &[Type::Text],
+    required: 1,
+    returns: text_field,
+    body: |row| {
+        let text = row.text(0);
+        Ok(Some(
+            clock_in_words(text)
+                .unwrap_or_else(|| text.to_owned())
+                .into(),
+        ))
+    },
+};
+
+/// Returns whether an analyzed plan has one of these conversions.
+#[must_use]
+pub fn has_text_form(plan: &LogicalPlan) -> bool {
+    let find = |part: &Expr| match part {
+        Expr::ScalarFunction(call) if call.name() == NAME => Ok(TreeNodeRecursion::Stop),
+        _ => Ok(TreeNodeRecursion::Continue),
+    };
+    let found = plan.apply_with_subqueries(|node| node.apply_expressions(|expr| expr.apply(find)));
+    matches!(found, Ok(TreeNodeRecursion::Stop))
+}
+
+/// Converts the operands that an expression takes as text, and returns whether there were any.
+pub(super) fn rewrite(expr: &mut Expr, schema: &DFSchema) -> bool {
+    let type_of = |value: &Expr| value.get_type(schema).unwrap_or(DataType::Null);
+    let operands = match expr {
+        Expr::Cast(cast) if cast.field.data_type().is_string() => vec![cast.expr.as_mut()],
+        Expr::TryCast(cast) if cast.field.data_type().is_string() => vec![cast.expr.as_mut()],
+        Expr::BinaryExpr(both) if both.op == Operator::StringConcat => {
+            let mut sides = vec![both.left.as_mut(), both.right.as_mut()];
+            // The types of a chain would take quadratic time.
+            sides.retain(|side| !matches!(&**side, Expr::BinaryExpr(inner) if inner.op == Operator::StringConcat));
+            if sides.iter().any(|side| type_of(side).is_nested()) {
+                return false;
+            }
+            sides
+        }
+        Expr::ScalarFunction(call) if matches!(call.name(), "concat" | "concat_ws" | "format") => {
+            call.args.iter_mut().collect()
+        }
+        _ => return false,
+    };
+    let mut is_changed = false;
+    for value in operands
+        .into_iter()
+        .filter(|value| differs(&type_of(value)))
+    {
+        *value = ScalarUDF::new_from_impl(TextForm::new()).call(vec![std::mem::take(value)]);
+        is_changed = true;
+    }
+    is_changed
+}
+
+fn differs(data_type: &DataType) -> bool {
+    match data_type {
+        DataType::List(item) => !item.data_type().is_nested() || differs(item.data_type()),
+        DataType::Date32 => false,
+        other => other.is_floating() || other.is_temporal(),
+    }
+}
+
+#[derive(Debug, PartialEq, Eq, Hash)]
+pub(super) struct TextForm(Signature);
+
+impl TextForm {
+    pub(super) fn new() -> Self {
+        Self(Signature::any(1, Volatility::Immutable))
+    }
+}
+
+impl ScalarUDFImpl for TextForm {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    /// Like a cast, it adds nothing to the name of a column.
+    fn schema_name(&self, args: &[Expr]) -> Result<String> {
+        take_function_args(NAME, args).map(|[value]| value.schema_name().to_string())
+    }
+
+    fn signature(&self) -> &Signature {
+        &self.0
+    }
+
+    fn return_type(&self, _types: &[DataType]) -> Result<DataType> {
+        Ok(DataType::Utf8)
+    }
+
+    fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        let [values] = take_function_args(NAME, ColumnarValue::values_to_arrays(&args.args)?)?;
+        Ok(ColumnarValue::Array(Arc::new(texts(&values)?)))
+    }
+}
+
+fn texts(values: &ArrayRef) -> Result<StringArray> {
+    let nulls = values.logical_nulls();
+    let is_valid = |row: usize| nulls.as_ref().is_none_or(|nulls| nulls.is_valid(row));
+    let each = |text: &dyn Fn(usize) -> Result<String>| -> Result<StringArray> {
+        (0..values.len())
+            .map(|row| is_valid(row).then(|| text(row)).transpose())
+            .collect()
+    };
+    let times = |unit: &TimeUnit, text: &dyn Fn(i64) -> Option<String>| -> Result<StringArray> {
+        let ticks = cast(values, &DataType::Int64)?;
+        each(&|row| {
+            let ticks = ticks.as_primitive::<Int64Type>().value(row);
+            let failure = || {
+                SqlState::OutOfRange.error(format!("the time {ticks} ({unit:?}s) is out of range"))
+            };
+            Ok(micros(ticks, *unit).and_then(text).ok_or_else(failure)?)
+        })
+    };
+    match values.data_type() {
+        DataType::Timestamp(unit, None) => times(unit, &value_text::timestamp),
+        DataType::Timestamp(unit, Some(zone)) => {
+            let zone = Some(zone.parse()?);
+            times(unit, &|micros| value_text::instant(micros, zone))
+        }
+        DataType::Time64(unit) => times(unit, &|micros| Some(value_text::time(micros))),
+        DataType::Duration(unit) => times(unit, &|micros| {
+            let days = i32::try_from(micros / value_text::DAY_MICROS).ok()?;
+            let nanos = micros % value_text::DAY_MICROS * 1_000;
+            Some(value_text::interval(IntervalMonthDayNano::new(
+                0, days, nanos,
+            )))
+        }),
+        _ => each(&|row| text(values, row)),
+    }
+}
+
+const fn micros(ticks: i64, unit: TimeUnit) -> Option<i64> {
+    match unit {
+        TimeUnit::Second => ticks.checked_mul(1_000_000),
+        TimeUnit::Millisecond => ticks.checked_mul(1_000),
+        TimeUnit::Microsecond => Some(ticks),
+        TimeUnit::Nanosecond => Some(ticks.div_euclid(1_000)),
+    }
+}
+
+fn text(values: &ArrayRef, row: usize) -> Result<String> {
+    if let Some(intervals) = values.as_primitive_opt::<IntervalMonthDayNanoType>() {
+        return Ok(value_text::interval(intervals.value(row)));
+    }
+    Ok(match values.data_type() {
+        DataType::Float32 => value_text::float(values.as_primitive::<Float32Type>().value(row), 6),
+        DataType::Float64 => value_text::float(values.as_primitive::<Float64Type>().value(row), 15),
+        DataType::Boolean if values.as_boolean().value(row) => "t".to_owned(),
+        DataType::Boolean => "f".to_owned(),
+        DataType::List(item) => {
+            let elements = texts(&values.as_list::<i32>().value(row))?;
+            let elements = elements.iter().map(|element| match element {
+                None => "NULL".to_owned(),
+                Some(inner) if item.data_type().is_nested() => inner.to_owned(),
+                Some(plain) => value_text::element(plain),
+            });
+            format!("{{{}}}", Vec::from_iter(elements).join(","))
+        }
+        bytes if bytes.is_binary() => format!("\\x{}", array_value_to_string(values, row)?),
+        _ => array_value_to_string(values, row)?,
+    })
+}
