@@ -1,14 +1,14 @@
 //! Names for columns that repeat in a SELECT list. PostgreSQL accepts `SELECT at, at::date`;
 //! DataFusion refuses it, because both columns have the name `at`.
 
+mod collisions;
+
+use self::collisions::Collisions;
 use crate::functions::LABEL;
 use crate::set_returning::call_with;
 use crate::statement::identifier;
-use crate::syntax::normalized;
-use datafusion::common::tree_node::TreeNodeRecursion;
-use datafusion::error::DataFusionError;
-use datafusion::logical_expr::utils::grouping_set_to_exprlist;
-use datafusion::logical_expr::{Distinct, LogicalPlan};
+use crate::syntax::{normalized, standard_sql};
+use datafusion::execution::SessionState;
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, Expr, Ident, Query, Select, SelectItem, SetExpr, Statement as Sql, TableFactor,
@@ -18,26 +18,30 @@ use std::collections::HashSet;
 use std::convert::Infallible;
 use std::ops::ControlFlow;
 
-/// Returns whether a statement was refused because names repeat.
-pub(crate) fn is_repeated_name(error: &DataFusionError) -> bool {
-    error
-        .strip_backtrace()
-        .contains("Projections require unique expression names")
-}
-
-/// Adds numbered aliases to the columns whose names repeat: `at`, `at_2`.
-pub(crate) fn number_columns(statement: &mut Statement) {
-    match statement {
-        Statement::Explain(explain) => number_columns(&mut explain.statement),
-        Statement::Statement(sql) => {
-            if let Sql::Query(query) = sql.as_mut() {
-                number_in_query(query);
-            }
-        }
-        _ => {}
+/// Gives different names to the expressions that DataFusion would confuse. Statements without such
+/// expressions keep their names. `star_repeats` is set if a SELECT list repeats a column of its `*`.
+pub(crate) fn make_unique(state: &SessionState, statement: &mut Statement, star_repeats: bool) {
+    let Some(Sql::Query(query)) = standard_sql(statement) else {
+        return;
+    };
+    let found = Collisions::of(query, state);
+    if found.in_columns || star_repeats {
+        number_in_query(query);
+    }
+    if found.in_groups {
+        let ControlFlow::Continue(()) = query.visit(&mut Labeler);
     }
 }
 
+/// Returns an expression without the casts and parentheses around it, which add nothing to its name.
+pub(crate) fn uncast(mut expr: &Expr) -> &Expr {
+    while let Expr::Nested(inner) | Expr::Cast { expr: inner, .. } = expr {
+        expr = inner;
+    }
+    expr
+}
+
+/// Adds numbered aliases to the columns whose names repeat: `at`, `at_2`.
 fn number_in_query(query: &mut Query) {
     for table in query.with.iter_mut().flat_map(|with| &mut with.cte_tables) {
         number_in_query(&mut table.query);
@@ -107,11 +111,7 @@ fn alias(item: &SelectItem) -> Option<String> {
 
 /// Returns the name of an expression, and true if it is a column or the cast of one.
 fn name(expr: &Expr) -> (String, bool) {
-    let mut inner = expr;
-    while let Expr::Nested(next) | Expr::Cast { expr: next, .. } = inner {
-        inner = next;
-    }
-    let column = match inner {
+    let column = match uncast(expr) {
         Expr::Identifier(column) => Some(column),
         Expr::CompoundIdentifier(path) => path.last(),
         _ => None,
@@ -125,50 +125,8 @@ fn name(expr: &Expr) -> (String, bool) {
     }
 }
 
-/// Returns whether a statement was refused because groups, aggregates or window functions have
-/// equal names.
-pub(crate) fn needs_labels(error: &DataFusionError) -> bool {
-    let message = error.strip_backtrace();
-    ["duplicate unqualified field name", "Windows require unique"]
-        .iter()
-        .any(|words| message.contains(words))
-}
-
-/// Returns whether different keys of GROUP BY or DISTINCT ON have one name, as `x` and `x::text`
-/// do. Only the optimizer would fail on them.
-pub(crate) fn repeats_key_name(plan: &LogicalPlan) -> bool {
-    let found = plan.apply_with_subqueries(|node| {
-        let keys = match node {
-            LogicalPlan::Aggregate(aggregate) => grouping_set_to_exprlist(&aggregate.group_expr)?,
-            LogicalPlan::Distinct(Distinct::On(distinct)) => distinct.on_expr.iter().collect(),
-            _ => Vec::new(),
-        };
-        let names: HashSet<String> = keys
-            .iter()
-            .map(|key| key.schema_name().to_string())
-            .collect();
-        Ok(
-            match names.len() < keys.iter().collect::<HashSet<_>>().len() {
-                true => TreeNodeRecursion::Stop,
-                false => TreeNodeRecursion::Continue,
-            },
-        )
-    });
-    matches!(found, Ok(TreeNodeRecursion::Stop))
-}
-
 /// Adds what DataFusion leaves out of the names of expressions: the type of a cast, and the table
 /// of a JSON operator. Without that, `max(id)` and `max(id::text)` have the same name.
-pub(crate) fn label_expressions(statement: &mut Statement) {
-    match statement {
-        Statement::Explain(explain) => label_expressions(&mut explain.statement),
-        Statement::Statement(sql) => {
-            let ControlFlow::Continue(()) = sql.visit(&mut Labeler);
-        }
-        _ => {}
-    }
-}
-
 struct Labeler;
 
 impl VisitorMut for Labeler {
@@ -190,21 +148,7 @@ impl VisitorMut for Labeler {
     }
 
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Infallible> {
-        let label = match &*expr {
-            Expr::Cast {
-                expr, data_type, ..
-            } if !matches!(**expr, Expr::Value(_)) => Some(format!(
-                "{} {data_type}",
-                json_table(expr, false).unwrap_or_default()
-            )),
-            Expr::BinaryOp {
-                left,
-                op: BinaryOperator::LongArrow,
-                ..
-            } => json_table(left, true),
-            _ => None,
-        };
-        if let Some(label) = label {
+        if let Some(label) = label(expr) {
             let value = std::mem::replace(expr, Expr::value(Value::Null));
             *expr = call_with(
                 LABEL,
@@ -212,6 +156,23 @@ impl VisitorMut for Labeler {
             );
         }
         ControlFlow::Continue(())
+    }
+}
+
+fn label(expr: &Expr) -> Option<String> {
+    match expr {
+        Expr::Cast {
+            expr, data_type, ..
+        } if !matches!(**expr, Expr::Value(_)) => Some(format!(
+            "{} {data_type}",
+            json_table(expr, false).unwrap_or_default()
+        )),
+        Expr::BinaryOp {
+            left,
+            op: BinaryOperator::LongArrow,
+            ..
+        } => json_table(left, true),
+        _ => None,
     }
 }
 

@@ -73,6 +73,7 @@ const AGGREGATE_ALIASES: [(&str, &[&str]); 2] = [("var", &["variance"]), ("bool_
 pub(crate) fn register(state: &mut SessionState) -> Result<()> {
     // The first planner or rewrite that supports an expression wins, so these must precede those of
     // the JSON functions.
+    state.register_expr_planner(Arc::new(crate::syntax::arrays::Beside))?;
     state.register_expr_planner(Arc::new(json_path::PathOperators))?;
     state.register_function_rewrite(Arc::new(postgres_semantics::PostgresSemantics))?;
     state.register_expr_planner(Arc::new(operators::JsonOperators))?;

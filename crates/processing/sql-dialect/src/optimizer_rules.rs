@@ -1,10 +1,11 @@
 //! DataFusion's logical optimizer rules, with exceptions and additions.
 
 use crate::{guards, subqueries};
-use datafusion::common::Result;
 use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::common::{DataFusionError, Result};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::{Expr, LogicalPlan};
+use datafusion::optimizer::extract_leaf_expressions::PushDownLeafProjections;
 use datafusion::optimizer::push_down_filter::PushDownFilter;
 use datafusion::optimizer::{ApplyOrder, Optimizer, OptimizerConfig, OptimizerRule};
 use std::sync::Arc;
@@ -22,6 +23,7 @@ pub(crate) fn rules() -> Vec<Shared> {
         "eliminate_duplicated_expr" => vec![rule, ours("distinct_sort_keys", distinct_sort_keys)],
         "push_down_filter" => vec![ours("push_down_filter", push_down_filter)],
         "common_sub_expression_eliminate" => vec![ours("sort_conditions", sort_conditions), rule],
+        "push_down_leaf_projections" => vec![ours("push_down_leaf_projections", push_down_fields)],
         _ => vec![rule],
     });
     rules.collect()
@@ -53,6 +55,23 @@ impl OptimizerRule for Rule {
 
 fn sort_conditions(plan: LogicalPlan, _: &dyn OptimizerConfig) -> Result<Transformed<LogicalPlan>> {
     Ok(guards::sort_conditions(plan))
+}
+
+/// Moves the reading of fields towards the scans, except where DataFusion's rule would give two
+/// columns one name.
+fn push_down_fields(
+    plan: LogicalPlan,
+    config: &dyn OptimizerConfig,
+) -> Result<Transformed<LogicalPlan>> {
+    if !matches!(plan, LogicalPlan::Projection(_)) {
+        return Ok(Transformed::no(plan));
+    }
+    match PushDownLeafProjections::new().rewrite(plan.clone(), config) {
+        Err(error) if matches!(error.find_root(), DataFusionError::SchemaError(..)) => {
+            Ok(Transformed::no(plan))
+        }
+        result => result,
+    }
 }
 
 /// An aggregate panics on a key that its ORDER BY repeats, which `DISTINCT ON` passes to one.

@@ -2,8 +2,9 @@
 //! differently.
 
 mod array_query;
+pub(crate) mod arrays;
 pub(crate) mod calls;
-pub(crate) mod float_literals;
+mod float_literals;
 pub(crate) mod forms;
 mod json_calls;
 mod named_windows;
@@ -22,8 +23,8 @@ use crate::statement::{identifier, unsupported};
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{
     DataType, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, LimitClause,
-    OrderByKind, Query, Select, SetExpr, TableAliasColumnDef, TableFactor, Value, Visit, VisitMut,
-    VisitorMut, visit_expressions,
+    OrderByKind, Query, Select, SetExpr, Statement as Sql, TableAliasColumnDef, TableFactor, Value,
+    Visit, VisitMut, VisitorMut, visit_expressions, visit_expressions_mut,
 };
 use std::collections::HashSet;
 use std::convert::Infallible;
@@ -42,6 +43,23 @@ pub(crate) fn rewrite(statement: &mut Statement) -> Result<(), Error> {
     VisitMut::visit(sql, &mut Rewriter { columns })
         .break_value()
         .map_or(Ok(()), Err)
+}
+
+/// Changes all expressions in a part of a statement, the inner ones first.
+pub(crate) fn for_each(part: &mut impl VisitMut, change: impl Fn(&mut Expr)) {
+    let ControlFlow::Continue(()) = visit_expressions_mut(part, |expr| {
+        change(expr);
+        ControlFlow::<Infallible>::Continue(())
+    });
+}
+
+/// Returns the standard SQL in a statement of DataFusion.
+pub(crate) fn standard_sql(statement: &mut Statement) -> Option<&mut Sql> {
+    match statement {
+        Statement::Explain(explain) => standard_sql(&mut explain.statement),
+        Statement::Statement(sql) => Some(sql),
+        _ => None,
+    }
 }
 
 /// Returns the names that a part of a statement uses as columns.
@@ -284,7 +302,7 @@ fn plain_arguments(call: &Function) -> Option<Vec<&Expr>> {
     args.collect()
 }
 
-fn string(text: &str) -> Expr {
+pub(crate) fn string(text: &str) -> Expr {
     Expr::value(Value::SingleQuotedString(text.to_owned()))
 }
 

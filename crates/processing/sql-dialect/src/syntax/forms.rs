@@ -6,13 +6,10 @@ use super::{normalized, string, string_of};
 use crate::Error;
 use crate::set_returning::call_with;
 use crate::statement::unsupported;
-use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{
     AccessExpr, BinaryOperator, CharacterLength, DataType, Expr, Function, Ident, SelectItem,
-    UnaryOperator, Value, visit_expressions_mut,
+    UnaryOperator, Value,
 };
-use std::convert::Infallible;
-use std::ops::ControlFlow;
 
 /// Gives a result column the name of its field or column, which [`rewrite`] would hide.
 pub(super) fn keep_names(items: &mut [SelectItem]) {
@@ -217,27 +214,4 @@ fn argument_of_all(call: &Function) -> Option<&Expr> {
         [list] => Some(*list),
         _ => None,
     }
-}
-
-/// Converts `table.column.field` to `(table.column).field`, the only form in which DataFusion reads
-/// the field of an outer query's column.
-pub(crate) fn separate_fields(statement: &mut Statement) {
-    let sql = match statement {
-        Statement::Explain(explain) => return separate_fields(&mut explain.statement),
-        Statement::Statement(sql) => sql,
-        _ => return,
-    };
-    let ControlFlow::Continue(()) = visit_expressions_mut(sql, |expr| {
-        if let Expr::CompoundIdentifier(path) = expr
-            && path.len() > 2
-        {
-            let fields = path.split_off(2).into_iter();
-            let fields = fields.map(|field| AccessExpr::Dot(string(&normalized(&field))));
-            *expr = Expr::CompoundFieldAccess {
-                root: Box::new(Expr::CompoundIdentifier(std::mem::take(path))),
-                access_chain: fields.collect(),
-            };
-        }
-        ControlFlow::<Infallible>::Continue(())
-    });
 }

@@ -15,7 +15,7 @@ use std::convert::Infallible;
 use std::ops::ControlFlow;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Kind {
+pub(crate) enum Kind {
     Inner,
     Left,
     Right,
@@ -107,7 +107,7 @@ fn merging_joins(from: &mut TableWithJoins) -> Vec<Kind> {
     kinds
 }
 
-const fn parts(join: &mut JoinOperator) -> Option<(Kind, &mut JoinConstraint)> {
+pub(crate) const fn parts(join: &mut JoinOperator) -> Option<(Kind, &mut JoinConstraint)> {
     match join {
         JoinOperator::Join(on) | JoinOperator::Inner(on) | JoinOperator::CrossJoin(on) => {
             Some((Kind::Inner, on))

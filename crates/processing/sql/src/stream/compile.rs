@@ -24,7 +24,7 @@ use datafusion::physical_expr::PhysicalExpr;
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::Statement as Sql;
 use millstream_sql_dialect::{
-    guard_condition, guard_expression, parse_continuous_query, unsupported,
+    guard_condition, guard_expression, parse_continuous_query, resolve_names, unsupported,
 };
 use std::any::Any;
 use std::sync::Arc;
@@ -121,7 +121,6 @@ pub(crate) async fn logical(
         .is_continuous
         .store(true, Ordering::Relaxed);
     let mut statement = parse_continuous_query(query)?;
-    wildcard::narrow(&mut statement, context, is_view);
     if !matches!(&statement, Statement::Statement(sql) if matches!(sql.as_ref(), Sql::Query(_))) {
         return Err(unsupported(
             if is_view {
@@ -136,6 +135,9 @@ pub(crate) async fn logical(
         if is_view {
             view::bindings::plan_views(state, &statement, context, 0).await?;
         }
+        // The columns of `*` depend on those of natural joins.
+        resolve_names(state, &mut statement).await?;
+        wildcard::narrow(&mut statement, context, is_view);
         let purpose = if is_view {
             Purpose::Read
         } else {

@@ -10,7 +10,7 @@ use datafusion::error::DataFusionError;
 use datafusion::execution::SessionState;
 use datafusion::sql::parser::Statement;
 use futures::future::BoxFuture;
-use millstream_sql_dialect::parse_continuous_query;
+use millstream_sql_dialect::{parse_continuous_query, resolve_names};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -54,10 +54,11 @@ pub(crate) fn plan_views<'a>(
                 return Err(DataFusionError::from(Error::Invalid { reason }));
             }
             let mut inner = parse_continuous_query(&query)?;
+            plan_views(state, &inner, context, depth + 1).await?;
             if context.materialized.spec(name).is_some() {
+                resolve_names(state, &mut inner).await?;
                 wildcard::narrow(&mut inner, context, true);
             }
-            plan_views(state, &inner, context, depth + 1).await?;
             let plan = context.plan(state, inner, Purpose::Read).await?;
             let view = Arc::new(ViewTable::new(plan, Some(query)));
             context.bindings.tables.lock().insert(name.to_owned(), view);

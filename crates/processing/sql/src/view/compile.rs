@@ -19,7 +19,7 @@ use datafusion::datasource::source_as_provider;
 use datafusion::execution::SessionState;
 use datafusion::logical_expr::LogicalPlan;
 use millstream_schema::{key_subject, value_subject};
-use millstream_sql_dialect::unsupported;
+use millstream_sql_dialect::{tokens, unsupported};
 use millstream_task::{StatefulInput, StatefulMode, StatefulOutput, StatefulPlan};
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
@@ -229,6 +229,19 @@ pub(super) fn definition(spec: &StreamSpec, stored: &StateSpec) -> serde_json::V
     ])
 }
 
+/// Returns whether a query in a [`definition`] has a natural join.
+fn has_natural_join(part: &serde_json::Value) -> bool {
+    match part {
+        serde_json::Value::Array(parts) => parts.iter().any(has_natural_join),
+        serde_json::Value::Object(views) => views.values().any(has_natural_join),
+        serde_json::Value::String(query) => tokens(query)
+            .unwrap_or_default()
+            .iter()
+            .any(|one| one.token.to_string().eq_ignore_ascii_case("natural")),
+        _ => false,
+    }
+}
+
 impl Engine {
     /// Compiles a stored query with the schemas that its inputs had when its statement ran.
     pub(super) async fn stored_program(
@@ -280,6 +293,8 @@ impl Engine {
         });
         let options = &stored.options;
         let definition = definition(spec, stored);
+        // The state of 0.1.0 comes from natural joins that also compared the metadata columns.
+        let layout = program.fingerprint() ^ u64::from(has_natural_join(&definition));
         let owned = spec.clone();
         let schemas = self.schemas();
         Ok(StatefulPlan {
@@ -294,7 +309,7 @@ impl Engine {
             dead_letter_topic: spec.dead_letter_topic(),
             commit_interval: spec.commit_interval_ms.map(Duration::from_millis),
             idle_timeout: Duration::from_millis(options.idle_timeout_ms.unsigned_abs()),
-            fingerprint: serde_json::json!([definition, program.fingerprint()]).to_string(),
+            fingerprint: serde_json::json!([definition, layout]).to_string(),
             definition: serde_json::json!([definition, stored.schema_ids]).to_string(),
             operator: Box::new(move || {
                 Ok(Box::new(DataflowOperator::new(

@@ -8,7 +8,7 @@ use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::execution::SessionState;
 use datafusion::logical_expr::{Expr, LogicalPlan, Volatility};
 use datafusion::optimizer::Optimizer;
-use millstream_sql_dialect::{unsupported, with_or_without_extraction};
+use millstream_sql_dialect::unsupported;
 
 /// Rule that turns an aggregate with DISTINCT into two aggregates, which need more state than one.
 const SKIPPED_RULE: &str = "single_distinct_aggregation_to_group_by";
@@ -38,9 +38,7 @@ pub(super) fn optimize(state: &SessionState, plan: &LogicalPlan) -> Result<Logic
     // fingerprint.
     state.mark_start_execution();
     let optimizer = Optimizer::with_rules(rules);
-    let optimized = with_or_without_extraction(&state, |state| {
-        optimizer.optimize(analyzed.clone(), state, |_, _| {})
-    })?;
+    let optimized = optimizer.optimize(analyzed, &state, |_, _| {})?;
     check(&optimized, check_no_subquery)?;
     Ok(optimized)
 }

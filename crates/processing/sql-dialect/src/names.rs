@@ -1,0 +1,428 @@
+//! Resolves the names that DataFusion's planner would miss or misread:
+//!
+//! - `NATURAL` becomes `USING`, without the metadata columns that all topics share.
+//! - `count` can mean `count(*)`. Such an expression gets an alias only if an outer query uses the
+//!   name, because stored views and streams must keep the names of their columns.
+//! - A field of an outer query's column becomes `(table.column).field`.
+
+pub(crate) mod output;
+pub(crate) mod relations;
+
+use self::output::{expr_name, item_name, result_names};
+use self::relations::{Origin, Relation, Relations, address, starred, unnamed};
+use crate::Error;
+use crate::statement::unsupported;
+use crate::syntax::{normalized, standard_sql, string, using};
+use datafusion::common::Result;
+use datafusion::execution::SessionState;
+use datafusion::sql::parser::Statement;
+use datafusion::sql::sqlparser::ast::{
+    AccessExpr, Distinct, Expr, GroupByExpr, Ident, JoinConstraint, ObjectName, OrderByKind, Query,
+    Select, SelectItem, SetExpr, TableFactor, TableWithJoins, Value, VisitMut, VisitorMut,
+};
+use millstream_schema::layout::{METADATA, TYPED_KEY};
+use std::collections::{HashSet, VecDeque};
+use std::ops::ControlFlow;
+
+/// Rewrites a statement, and returns whether a SELECT list repeats a column of its `*`.
+///
+/// # Errors
+/// A table cannot be opened, or the columns of a natural join are unknown.
+pub async fn resolve_names(state: &SessionState, statement: &mut Statement) -> Result<bool> {
+    // Most statements need no columns of tables, which can take a view's plan or a file's footer.
+    let mut resolver = Resolver::default();
+    visit(statement, &mut resolver)?;
+    if !resolver.needs_tables {
+        return Ok(false);
+    }
+    for name in state.resolve_table_references(statement)? {
+        if let Ok(schema) = state.schema_for_ref(name.clone())
+            && let Some(table) = schema.table(name.table()).await?
+        {
+            resolver
+                .relations
+                .tables
+                .insert(name, relation(&table.schema()));
+        }
+    }
+    resolver.has_tables = true;
+    visit(statement, &mut resolver)?;
+    visit(statement, &mut resolver.aliases)?;
+    Ok(resolver.star_repeats)
+}
+
+fn visit(
+    statement: &mut Statement,
+    visitor: &mut impl VisitorMut<Break = Error>,
+) -> Result<(), Error> {
+    let error = standard_sql(statement).and_then(|sql| sql.visit(visitor).break_value());
+    error.map_or(Ok(()), Err)
+}
+
+/// A view that has only some of the metadata columns has chosen them.
+fn relation(table: &arrow::datatypes::Schema) -> Relation {
+    let has_all = METADATA.iter().all(|name| table.index_of(name).is_ok());
+    let names = table.fields().iter().map(|field| field.name().as_str());
+    let columns =
+        names.map(
+            |name| match has_all && (METADATA.contains(&name) || name == TYPED_KEY) {
+                true => (name.to_owned(), Origin::Hidden),
+                false => (name.to_owned(), Origin::Declared),
+            },
+        );
+    Relation {
+        name: String::new(),
+        columns: columns.collect(),
+        is_complete: true,
+    }
+}
+
+/// The names of one query, or of the arguments of one `unnest`.
+#[derive(Default)]
+struct Scope {
+    inputs: Vec<Relation>,
+    /// Queries after `WITH` that the visitor has yet to pass, and that are not visible until then.
+    pending: VecDeque<Relation>,
+    /// Number of visible `WITH` queries outside of this scope.
+    outer_with: usize,
+    is_unnest: bool,
+    /// The inputs while the visitor is in a subquery after `FROM`, which cannot see them.
+    concealed: Vec<Relation>,
+}
+
+#[derive(Default)]
+struct Resolver {
+    relations: Relations,
+    scopes: Vec<Scope>,
+    needs_tables: bool,
+    has_tables: bool,
+    aliases: Aliases,
+    star_repeats: bool,
+}
+
+impl Resolver {
+    /// Returns whether the columns of tables are known, and asks for them otherwise.
+    const fn require_tables(&mut self) -> bool {
+        self.needs_tables = true;
+        self.has_tables
+    }
+
+    /// Notes the use of a column, which may be an expression of a subquery.
+    fn use_column(&mut self, table: Option<&str>, column: &str) {
+        let found = self.scopes.iter().rev().find_map(|scope| {
+            let inputs = scope.inputs.iter();
+            let inputs = inputs.filter(|input| table.is_none_or(|name| name == input.name));
+            let columns = inputs.flat_map(|input| &input.columns);
+            let origins = Vec::from_iter(columns.filter(|one| one.0 == column).map(|one| one.1));
+            (!origins.is_empty()).then_some(origins)
+        });
+        let found = found.unwrap_or_default();
+        if found.iter().all(|one| matches!(one, Origin::Unnamed(_))) {
+            found.into_iter().for_each(|origin| self.name(origin));
+        }
+    }
+
+    fn name(&mut self, origin: Origin) {
+        if let Origin::Unnamed(item) = origin
+            && self.require_tables()
+        {
+            self.aliases.0.insert(item);
+        }
+    }
+
+    fn toggle_inputs(&mut self, table: &TableFactor) {
+        if let TableFactor::Derived { lateral: false, .. } = table
+            && let Some(scope) = self.scopes.last_mut()
+        {
+            std::mem::swap(&mut scope.inputs, &mut scope.concealed);
+        }
+    }
+
+    fn resolve_joins(&mut self, from: &mut TableWithJoins) -> ControlFlow<Error> {
+        let mut left = Relation::joined(&self.relations.of_table(&from.relation));
+        for join in &mut from.joins {
+            let right = Relation::joined(&self.relations.of_table(&join.relation));
+            if let Some((_, constraint)) = using::parts(&mut join.join_operator) {
+                if matches!(constraint, JoinConstraint::Natural) && self.require_tables() {
+                    *constraint = natural_constraint(&left, &right)?;
+                }
+                if let JoinConstraint::Using(names) = constraint {
+                    let names = Vec::from_iter(names.iter().filter_map(relations::last_name));
+                    let columns = left.columns.iter().chain(&right.columns);
+                    for (_, origin) in columns.filter(|one| names.contains(&one.0)) {
+                        self.name(*origin);
+                    }
+                }
+            }
+            left.is_complete &= right.is_complete;
+            left.columns.extend(right.columns);
+        }
+        ControlFlow::Continue(())
+    }
+
+    /// Returns the number of the first parts of a path that name a column of an outer query.
+    fn outer_column(&self, path: &[String]) -> Option<usize> {
+        let find = |name: &String| {
+            let mut scopes = self.scopes.iter().rev().enumerate();
+            scopes.find_map(|(level, scope)| {
+                Some((
+                    level,
+                    scope.inputs.iter().find(|input| input.name == *name)?,
+                ))
+            })
+        };
+        let [first, second, ..] = path else {
+            return None;
+        };
+        match find(first) {
+            Some((0, _)) => None,
+            // The alias of `unnest` names both the table and its column.
+            Some((_, table)) if table.is_complete && table.has(first) && !table.has(second) => {
+                Some(1)
+            }
+            Some(_) => (path.len() > 2).then_some(2),
+            None => (self.scopes.last()?.is_unnest && find(second).is_none()).then_some(1),
+        }
+    }
+}
+
+impl VisitorMut for Resolver {
+    type Break = Error;
+
+    fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<Error> {
+        let mut scope = Scope {
+            outer_with: self.relations.with.len(),
+            ..Scope::default()
+        };
+        self.relations.add_with(query);
+        if query.with.as_ref().is_some_and(|with| !with.recursive) {
+            scope.pending = self.relations.with.split_off(scope.outer_with).into();
+        }
+        self.scopes.push(scope);
+        ControlFlow::Continue(())
+    }
+
+    /// The queries after `WITH` are the first subqueries that the visitor reaches.
+    fn post_visit_query(&mut self, query: &mut Query) -> ControlFlow<Error> {
+        let scope = self.scopes.pop().unwrap_or_default();
+        resolve_order(query, &scope.inputs);
+        self.relations.with.truncate(scope.outer_with);
+        let passed = self
+            .scopes
+            .last_mut()
+            .and_then(|outer| outer.pending.pop_front());
+        self.relations.with.extend(passed);
+        ControlFlow::Continue(())
+    }
+
+    fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<Error> {
+        for from in select.from.iter_mut().filter(|from| !from.joins.is_empty()) {
+            self.resolve_joins(from)?;
+        }
+        let inputs = self.relations.of_select(select);
+        let items = &select.projection;
+        if items.len() > 1
+            && items.iter().any(|item| item_name(item).is_none())
+            && items.iter().any(|item| column_path(item).is_some())
+            && self.require_tables()
+        {
+            self.star_repeats |= items
+                .iter()
+                .any(|item| is_in_star(item, items, &inputs) == Some(true));
+        }
+        if let Some(Distinct::On(keys)) = &mut select.distinct {
+            for key in keys {
+                if let Some((_, expr)) = result_column(key, items, &inputs) {
+                    *key = expr.clone();
+                }
+            }
+        }
+        // In GROUP BY, a column of the input takes precedence.
+        if let GroupByExpr::Expressions(keys, _) = &mut select.group_by {
+            for key in keys {
+                if let Some((_, expr)) = result_column(key, items, &inputs)
+                    && self.require_tables()
+                    && let Some(name) = expr_name(key)
+                    && inputs
+                        .iter()
+                        .all(|input| input.is_complete && !input.has(&name))
+                {
+                    *key = expr.clone();
+                }
+            }
+        }
+        if let Some(scope) = self.scopes.last_mut() {
+            scope.inputs = inputs;
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn pre_visit_table_factor(&mut self, table: &mut TableFactor) -> ControlFlow<Error> {
+        match table {
+            TableFactor::NestedJoin {
+                table_with_joins, ..
+            } => self.resolve_joins(table_with_joins)?,
+            TableFactor::UNNEST { .. } => self.scopes.push(Scope {
+                is_unnest: true,
+                ..Scope::default()
+            }),
+            _ => self.toggle_inputs(table),
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_table_factor(&mut self, table: &mut TableFactor) -> ControlFlow<Error> {
+        self.toggle_inputs(table);
+        if matches!(table, TableFactor::UNNEST { .. }) {
+            self.scopes.pop();
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Error> {
+        match expr {
+            Expr::Identifier(name) => self.use_column(None, &normalized(name)),
+            Expr::CompoundIdentifier(path) if path.len() > 1 => {
+                let names = Vec::from_iter(path.iter().map(normalized));
+                self.use_column(Some(&names[0]), &names[1]);
+                if let Some(parts) = self.outer_column(&names) {
+                    let root = match &path[..parts] {
+                        [column] => Expr::Identifier(column.clone()),
+                        column => Expr::CompoundIdentifier(column.to_vec()),
+                    };
+                    let fields = names[parts..].iter();
+                    *expr = Expr::CompoundFieldAccess {
+                        root: Box::new(root),
+                        access_chain: fields.map(|name| AccessExpr::Dot(string(name))).collect(),
+                    };
+                }
+            }
+            _ => {}
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+fn natural_constraint(left: &Relation, right: &Relation) -> ControlFlow<Error, JoinConstraint> {
+    if !left.is_complete || !right.is_complete {
+        let what = "NATURAL JOIN with a table function, or with a table that does not exist,";
+        return ControlFlow::Break(unsupported(what, "name the columns with USING"));
+    }
+    let mut names: Vec<ObjectName> = Vec::new();
+    for (name, origin) in &left.columns {
+        let mut others = right.columns.iter().filter(|other| other.0 == *name);
+        let column = ObjectName::from(vec![Ident::with_quote('"', name)]);
+        if others.any(|other| [*origin, other.1] != [Origin::Hidden; 2]) && !names.contains(&column)
+        {
+            names.push(column);
+        }
+    }
+    ControlFlow::Continue(match names.is_empty() {
+        true => JoinConstraint::On(Expr::value(Value::Boolean(true))),
+        false => JoinConstraint::Using(names),
+    })
+}
+
+/// Replaces the keys of ORDER BY that name an expression of the result by its position.
+fn resolve_order(query: &mut Query, inputs: &[Relation]) {
+    let Some(OrderByKind::Expressions(keys)) = query.order_by.as_mut().map(|order| &mut order.kind)
+    else {
+        return;
+    };
+    let names = result_names(&query.body);
+    let has_star = names.contains(&None);
+    let position = |index: usize| Expr::value(Value::Number((index + 1).to_string(), false));
+    for key in keys {
+        let found = match (query.body.as_ref(), &key.expr) {
+            (SetExpr::Select(select), key) => result_column(key, &select.projection, inputs)
+                .and_then(|(index, expr)| match has_star {
+                    // A cast has the name of its column, which `*` has too.
+                    true => matches!(expr, Expr::Function(_)).then(|| expr.clone()),
+                    false => Some(position(index)),
+                }),
+            (_, Expr::Identifier(name)) if !has_star => names
+                .iter()
+                .position(|one| *one == Some(normalized(name)))
+                .map(position),
+            _ => None,
+        };
+        if let Some(found) = found {
+            key.expr = found;
+        }
+    }
+}
+
+/// Returns the index and the expression of the only item that `key` names, if it is unnamed.
+fn result_column<'a>(
+    key: &Expr,
+    items: &'a [SelectItem],
+    inputs: &[Relation],
+) -> Option<(usize, &'a Expr)> {
+    let Expr::Identifier(name) = key else {
+        return None;
+    };
+    let name = Some(normalized(name));
+    let mut found = items
+        .iter()
+        .enumerate()
+        .filter(|(_, item)| item_name(item) == name);
+    let (index, item) = found.next().filter(|_| found.next().is_none())?;
+    Some((index, unnamed(item, inputs)?))
+}
+
+/// Returns the path of an item without an alias that is a column, a field, or a cast of one.
+fn column_path(item: &SelectItem) -> Option<Vec<String>> {
+    let SelectItem::UnnamedExpr(expr) = item else {
+        return None;
+    };
+    match crate::column_names::uncast(expr) {
+        Expr::Identifier(name) => Some(vec![normalized(name)]),
+        Expr::CompoundIdentifier(path) => Some(path.iter().map(normalized).collect()),
+        _ => None,
+    }
+}
+
+/// Returns whether a wildcard among `items` has the column of `item`, or `None` if it is no column.
+fn is_in_star(item: &SelectItem, items: &[SelectItem], inputs: &[Relation]) -> Option<bool> {
+    let mut path = column_path(item)?;
+    let column = path.pop()?;
+    let tables = || {
+        inputs
+            .iter()
+            .filter(|input| path.last().is_none_or(|name| *name == input.name))
+    };
+    let owner = tables().find(|input| input.has(&column));
+    let mut owner = owner
+        .or_else(|| tables().find(|input| !input.is_complete))?
+        .clone();
+    owner.columns = vec![(column.clone(), Origin::Declared)];
+    Some(
+        items
+            .iter()
+            .filter_map(|item| starred(item, &owner))
+            .any(|part| part.has(&column)),
+    )
+}
+
+/// Gives PostgreSQL's names to the items with these addresses.
+#[derive(Default)]
+struct Aliases(HashSet<usize>);
+
+impl VisitorMut for Aliases {
+    type Break = Error;
+
+    fn post_visit_select(&mut self, select: &mut Select) -> ControlFlow<Error> {
+        for item in &mut select.projection {
+            if self.0.contains(&address(item))
+                && let Some(name) = item_name(item)
+                && let SelectItem::UnnamedExpr(expr) = item
+            {
+                *item = SelectItem::ExprWithAlias {
+                    expr: std::mem::replace(expr, Expr::value(Value::Null)),
+                    alias: Ident::with_quote('"', name),
+                };
+            }
+        }
+        ControlFlow::Continue(())
+    }
+}

@@ -1,0 +1,213 @@
+//! Finds the names of the columns of everything after `FROM`, without planning it.
+
+use super::output::item_name;
+use crate::syntax::normalized;
+use datafusion::common::TableReference;
+use datafusion::sql::planner::object_name_to_table_reference;
+use datafusion::sql::sqlparser::ast::{
+    ExcludeSelectItem, Expr, ObjectName, Query, Select, SelectItem,
+    SelectItemQualifiedWildcardKind, SetExpr, TableAlias, TableFactor, TableWithJoins,
+};
+use std::collections::HashMap;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Origin {
+    Declared,
+    /// A metadata column of a topic that no SELECT list has named.
+    Hidden,
+    /// An expression without `AS`, which has this name only in PostgreSQL. The number is the
+    /// [`address`] of its item.
+    Unnamed(usize),
+}
+
+pub(super) type Column = (String, Origin);
+
+/// A table, subquery or function after `FROM`.
+#[derive(Clone, Default)]
+pub(super) struct Relation {
+    pub(super) name: String,
+    pub(super) columns: Vec<Column>,
+    /// Unset if it can have more columns, as a table function does.
+    pub(super) is_complete: bool,
+}
+
+impl Relation {
+    pub(super) fn has(&self, column: &str) -> bool {
+        self.columns.iter().any(|(name, _)| name == column)
+    }
+
+    pub(super) fn joined(parts: &[Self]) -> Self {
+        Self {
+            name: String::new(),
+            columns: parts.iter().flat_map(|part| part.columns.clone()).collect(),
+            is_complete: parts.iter().all(|part| part.is_complete),
+        }
+    }
+
+    fn renamed(mut self, alias: &TableAlias) -> Self {
+        self.name = normalized(&alias.name);
+        // DataFusion requires a name for every column.
+        if !alias.columns.is_empty() {
+            let names = alias.columns.iter().map(|column| normalized(&column.name));
+            self.columns = names.map(|name| (name, Origin::Declared)).collect();
+            self.is_complete = true;
+        }
+        self
+    }
+}
+
+/// The relations that a name after `FROM` can mean.
+#[derive(Default)]
+pub(super) struct Relations {
+    pub(super) tables: HashMap<TableReference, Relation>,
+    /// Queries after `WITH`, innermost last.
+    pub(super) with: Vec<Relation>,
+}
+
+impl Relations {
+    pub(super) fn add_with(&mut self, query: &Query) {
+        for table in query.with.iter().flat_map(|with| &with.cte_tables) {
+            let relation = self.of_query(&table.query).renamed(&table.alias);
+            self.with.push(relation);
+        }
+    }
+
+    pub(super) fn of_select(&mut self, select: &Select) -> Vec<Relation> {
+        select
+            .from
+            .iter()
+            .flat_map(|from| self.of_joins(from))
+            .collect()
+    }
+
+    pub(super) fn of_table(&mut self, table: &TableFactor) -> Vec<Relation> {
+        let (parts, alias) = match table {
+            TableFactor::Table {
+                name,
+                alias,
+                args: None,
+                ..
+            } => (vec![self.named(name)], alias),
+            TableFactor::Derived {
+                subquery, alias, ..
+            } => (vec![self.of_query(subquery)], alias),
+            TableFactor::NestedJoin {
+                table_with_joins,
+                alias,
+            } => (self.of_joins(table_with_joins), alias),
+            TableFactor::Table { alias, .. }
+            | TableFactor::Function { alias, .. }
+            | TableFactor::UNNEST { alias, .. } => (vec![Relation::default()], alias),
+            _ => return vec![Relation::default()],
+        };
+        match alias {
+            Some(alias) => vec![Relation::joined(&parts).renamed(alias)],
+            None => parts,
+        }
+    }
+
+    fn of_joins(&mut self, from: &TableWithJoins) -> Vec<Relation> {
+        let joined = from.joins.iter().map(|join| &join.relation);
+        let tables = std::iter::once(&from.relation).chain(joined);
+        tables.flat_map(|table| self.of_table(table)).collect()
+    }
+
+    fn named(&self, path: &ObjectName) -> Relation {
+        let name = last_name(path).unwrap_or_default();
+        let query = self
+            .with
+            .iter()
+            .rfind(|one| path.0.len() == 1 && one.name == name);
+        let table = || {
+            self.tables
+                .get(&object_name_to_table_reference(path.clone(), true).ok()?)
+        };
+        let found = query.or_else(table).cloned().unwrap_or_default();
+        Relation { name, ..found }
+    }
+
+    fn of_query(&mut self, query: &Query) -> Relation {
+        let outer = self.with.len();
+        self.add_with(query);
+        let relation = self.of_body(&query.body);
+        self.with.truncate(outer);
+        relation
+    }
+
+    fn of_body(&mut self, body: &SetExpr) -> Relation {
+        let select = match body {
+            SetExpr::Select(select) => select,
+            SetExpr::Query(query) => return self.of_query(query),
+            SetExpr::SetOperation { left, .. } => return self.of_body(left),
+            _ => return Relation::default(),
+        };
+        let inputs = self.of_select(select);
+        let mut parts = Vec::new();
+        for item in &select.projection {
+            let Some(name) = item_name(item) else {
+                parts.extend(inputs.iter().filter_map(|input| starred(item, input)));
+                continue;
+            };
+            let origin = match unnamed(item, &inputs) {
+                Some(_) => Origin::Unnamed(address(item)),
+                None => Origin::Declared,
+            };
+            parts.push(Relation {
+                name: String::new(),
+                columns: vec![(name, origin)],
+                is_complete: true,
+            });
+        }
+        Relation::joined(&parts)
+    }
+}
+
+/// Returns the expression of an item that has no alias and is more than a column.
+pub(super) fn unnamed<'a>(item: &'a SelectItem, inputs: &[Relation]) -> Option<&'a Expr> {
+    let is_table = |name: String, column: String| {
+        inputs
+            .iter()
+            .any(|input| input.name == name && (!input.is_complete || input.has(&column)))
+    };
+    match item {
+        SelectItem::UnnamedExpr(Expr::Identifier(_)) => None,
+        SelectItem::UnnamedExpr(Expr::CompoundIdentifier(path)) if matches!(&path[..], [.., table, column] if is_table(normalized(table), normalized(column))) => {
+            None
+        }
+        SelectItem::UnnamedExpr(expr) => Some(expr),
+        _ => None,
+    }
+}
+
+/// Returns the part of `input` that an item selects, if it is a wildcard over it.
+pub(super) fn starred(item: &SelectItem, input: &Relation) -> Option<Relation> {
+    let options = match item {
+        SelectItem::Wildcard(options) => options,
+        SelectItem::QualifiedWildcard(
+            SelectItemQualifiedWildcardKind::ObjectName(name),
+            options,
+        ) if last_name(name)? == input.name => options,
+        _ => return None,
+    };
+    let mut left_out = match &options.opt_exclude {
+        Some(ExcludeSelectItem::Single(name)) => Vec::from_iter(last_name(name)),
+        Some(ExcludeSelectItem::Multiple(names)) => names.iter().filter_map(last_name).collect(),
+        None => Vec::new(),
+    };
+    if let Some(except) = &options.opt_except {
+        left_out.push(normalized(&except.first_element));
+        left_out.extend(except.additional_elements.iter().map(normalized));
+    }
+    let mut part = input.clone();
+    part.columns.retain(|(name, _)| !left_out.contains(name));
+    Some(part)
+}
+
+/// Identifies an item while its SELECT list stays in place.
+pub(super) fn address(item: &SelectItem) -> usize {
+    std::ptr::from_ref(item).addr()
+}
+
+pub(crate) fn last_name(name: &ObjectName) -> Option<String> {
+    name.0.last()?.as_ident().map(normalized)
+}
