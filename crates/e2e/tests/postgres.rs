@@ -280,6 +280,11 @@ fn tables_keep_their_rows_and_change_their_shape() {
 }
 
 #[test]
+fn dialect_has_typed_errors_and_stable_names() {
+    script(&Node::start(&[]), "dialect.py");
+}
+
+#[test]
 fn transactions_write_all_rows_or_none() {
     script(
         &Node::start(&["sql.memory.bytes=33554432"]),

@@ -305,7 +305,7 @@ impl VisitorMut for Resolver {
 
 fn natural_constraint(left: &Relation, right: &Relation) -> ControlFlow<Error, JoinConstraint> {
     if !left.is_complete || !right.is_complete {
-        let what = "NATURAL JOIN with a table function, or with a table that does not exist,";
+        let what = "NATURAL JOIN with a table function";
         return ControlFlow::Break(unsupported(what, "name the columns with USING"));
     }
     let mut names: Vec<ObjectName> = Vec::new();

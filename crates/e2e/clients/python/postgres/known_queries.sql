@@ -34,6 +34,47 @@ SELECT id % 2 AS odd, jsonb_agg(v->'n' ORDER BY id) AS list FROM docs GROUP BY 1
 SELECT to_jsonb(ARRAY[v->'n']), to_jsonb(array_agg(v->'ok') OVER (ORDER BY id)) FROM docs
 SELECT x, (SELECT jsonb_agg(v->'n' ORDER BY id) FROM docs WHERE id = x + 4) FROM numbers
 
+-- Natural joins
+CREATE TABLE sold (item text, shop bigint, n bigint)
+INSERT INTO sold VALUES ('Tea', 1, 5), ('tea', 1, 10), ('jam', 2, 7), ('oil', 9, 1)
+CREATE TABLE sites (city text, shop bigint)
+INSERT INTO sites VALUES ('Oslo', 1), ('Rome', 2), ('Bern', 3)
+SELECT city FROM sold NATURAL JOIN sites -- view
+SELECT * FROM sold NATURAL JOIN sites WHERE shop = 1 -- view
+SELECT * FROM sold NATURAL FULL JOIN sites -- view
+SELECT city, x FROM sites NATURAL JOIN numbers
+SELECT city, n FROM (SELECT * FROM sold) a NATURAL RIGHT JOIN (SELECT * FROM sites) b
+WITH sites AS (SELECT city, n FROM sites NATURAL JOIN sold) SELECT * FROM sites NATURAL JOIN sold
+WITH RECURSIVE r AS (SELECT 1::bigint AS shop UNION SELECT shop + 1 FROM r NATURAL JOIN sites) SELECT * FROM r
+
+-- Names of expressions
+SELECT shop, count(*) FROM sold GROUP BY shop ORDER BY count, shop
+SELECT shop, sum(n) FROM sold GROUP BY shop ORDER BY sum DESC LIMIT 1 -- view
+SELECT n::text FROM sold ORDER BY n
+SELECT lower(item), count(*) FROM sold GROUP BY lower -- view
+SELECT DISTINCT ON (lower) lower(item), n FROM sold ORDER BY lower, n
+SELECT max(n) FROM sold UNION SELECT 3 ORDER BY max
+SELECT s.count, max FROM (SELECT count(*), max(n) FROM sold GROUP BY shop) s WHERE count > 1 -- view
+WITH a AS (SELECT upper(item), n::text FROM sold), b AS (SELECT * FROM a) SELECT upper, n FROM b -- view, stream
+SELECT shop FROM sites WHERE shop IN (SELECT shop FROM (SELECT shop::int FROM sold) s)
+SELECT u FROM sold a, unnest(ARRAY[a.shop, a.n % 3]) u -- view, stream
+SELECT a.*, n, city FROM sold a JOIN sites b ON a.shop = b.shop
+SELECT (SELECT count(*) FROM sold), (SELECT count(*) FROM sites)
+SELECT n AS a, n::text AS b, max(shop) AS c, max(shop::text) AS d FROM sold GROUP BY 1, b -- view
+SELECT n::float8 / 2 = ANY (ARRAY[2.5]), ARRAY[n::float8] || 0.5, array_append(ARRAY[n::float8], 0.5) FROM sold
+
+-- Values as text, and large sums
+CREATE TABLE spelled (at timestamptz, f float8, d numeric)
+INSERT INTO spelled VALUES ('2026-01-01 10:00:00.5+00', 2, 9e27), ('2026-01-02 11:00+00', 1e20, 9e27), (NULL, NULL, 1e-5::float8)
+SELECT at::text AS a, at::timestamp::text AS b, at::time::text AS c, f::text AS d, 'x' || at || f AS e, concat(at, f) AS g FROM spelled -- view, stream
+SELECT count(*) AS n FROM spelled WHERE at::text LIKE '2026-01-01 10%' -- view
+SELECT at::text, count(*) FROM spelled GROUP BY ROLLUP (at::text)
+SELECT (at - TIMESTAMPTZ '2026-01-01')::text, (at - TIMESTAMPTZ '2026-01-01')::text::interval, INTERVAL '14 months -1 day 2 hours'::text FROM spelled
+SELECT ARRAY[f, NULL]::text, ARRAY[at]::text, ARRAY['a b', '']::text, ARRAY[ARRAY[true], ARRAY[false]]::text, ARRAY[f] || f || f FROM spelled
+SELECT array_to_string(ARRAY[f], ','), array_to_string(ARRAY[at], ','), ARRAY[f]::text[] FROM spelled
+SELECT sum(DISTINCT d), sum(d) FILTER (WHERE f = 2) FROM spelled
+SELECT f, sum(d) FROM spelled GROUP BY f
+
 -- Bytes, times and intervals in tables
 CREATE TABLE kinds (id bigint, b bytea, t time, i interval)
 INSERT INTO kinds VALUES (1, '\x00ff', '9:00', '1 day'), (2, '\x00FF'::bytea, '09:00:00'::time, INTERVAL '24 hours'), (3, 'abc', '10:00:00.50', '36:00:00'), (4, NULL, NULL, NULL)

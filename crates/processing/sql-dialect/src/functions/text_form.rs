@@ -1,7 +1,8 @@
 //! Conversions of times, intervals, floats and arrays to text, which Arrow spells differently from
 //! PostgreSQL.
 
-use super::by_row::{Definition, Type, text_field};
+use super::array_text::TEXT_AS_ARRAY;
+use super::by_row::{ByRow, Definition, Type, text_field};
 use crate::syntax::time_calls::clock_in_words;
 use crate::{SqlState, value_text};
 use arrow::array::{Array, ArrayRef, AsArray, StringArray};
@@ -53,14 +54,30 @@ pub fn has_text_form(plan: &LogicalPlan) -> bool {
 /// Converts the operands that an expression takes as text, and returns whether there were any.
 pub(super) fn rewrite(expr: &mut Expr, schema: &DFSchema) -> bool {
     let type_of = |value: &Expr| value.get_type(schema).unwrap_or(DataType::Null);
+    let has_such_elements = |array: &Expr| matches!(type_of(array), DataType::List(item) if !item.data_type().is_nested() && differs(item.data_type()));
+    let array = match expr {
+        Expr::Cast(cast) if matches!(cast.field.data_type(), DataType::List(item) if item.data_type().is_string()) => {
+            Some(cast.expr.as_mut())
+        }
+        Expr::ScalarFunction(call) if call.name() == "array_to_string" => call.args.first_mut(),
+        _ => None,
+    };
+    if let Some(array) = array.filter(|array| has_such_elements(array)) {
+        *array = ScalarUDF::new_from_impl(ByRow::new(TEXT_AS_ARRAY)).call(vec![text_form(array)]);
+        return true;
+    }
     let operands = match expr {
         Expr::Cast(cast) if cast.field.data_type().is_string() => vec![cast.expr.as_mut()],
         Expr::TryCast(cast) if cast.field.data_type().is_string() => vec![cast.expr.as_mut()],
         Expr::BinaryExpr(both) if both.op == Operator::StringConcat => {
-            let mut sides = vec![both.left.as_mut(), both.right.as_mut()];
-            // The types of a chain would take quadratic time.
-            sides.retain(|side| !matches!(&**side, Expr::BinaryExpr(inner) if inner.op == Operator::StringConcat));
-            if sides.iter().any(|side| type_of(side).is_nested()) {
+            let sides = vec![both.left.as_mut(), both.right.as_mut()];
+            // The types of all parts of a chain would take quadratic time.
+            let is_chain = |side: &Expr| matches!(side, Expr::BinaryExpr(inner) if inner.op == Operator::StringConcat);
+            if sides
+                .iter()
+                .all(|side| is_chain(side) || !differs(&type_of(side)))
+                || sides.iter().any(|side| type_of(side).is_nested())
+            {
                 return false;
             }
             sides
@@ -75,10 +92,14 @@ pub(super) fn rewrite(expr: &mut Expr, schema: &DFSchema) -> bool {
         .into_iter()
         .filter(|value| differs(&type_of(value)))
     {
-        *value = ScalarUDF::new_from_impl(TextForm::new()).call(vec![std::mem::take(value)]);
+        *value = text_form(value);
         is_changed = true;
     }
     is_changed
+}
+
+fn text_form(value: &mut Expr) -> Expr {
+    ScalarUDF::new_from_impl(TextForm::new()).call(vec![std::mem::take(value)])
 }
 
 fn differs(data_type: &DataType) -> bool {

@@ -122,7 +122,11 @@ impl Relations {
             self.tables
                 .get(&object_name_to_table_reference(path.clone(), true).ok()?)
         };
-        let found = query.or_else(table).cloned().unwrap_or_default();
+        // The planner reports a table that does not exist.
+        let found = query
+            .or_else(table)
+            .cloned()
+            .unwrap_or_else(|| Relation::joined(&[]));
         Relation { name, ..found }
     }
 
@@ -167,7 +171,7 @@ pub(super) fn unnamed<'a>(item: &'a SelectItem, inputs: &[Relation]) -> Option<&
     let is_table = |name: String, column: String| {
         inputs
             .iter()
-            .any(|input| input.name == name && (!input.is_complete || input.has(&column)))
+            .any(|input| input.name == name && (input.has(&column) || !input.has(&name)))
     };
     match item {
         SelectItem::UnnamedExpr(Expr::Identifier(_)) => None,

@@ -9,7 +9,7 @@ use millstream_schema::{Encoder, IdHeader};
 use millstream_task::Output;
 
 /// Returns the new key of each row, or `None` without `PARTITION BY`. One column becomes its text,
-/// so that the key equals `column::text`. Several columns become a JSON object.
+/// so that the key of an id equals `column::text`. Several columns become a JSON object.
 pub(crate) fn keys(
     partition_by: &[String],
     rows: &RecordBatch,

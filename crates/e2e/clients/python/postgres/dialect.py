@@ -1,0 +1,66 @@
+"""Errors with their SQLSTATEs, and answers for which PostgreSQL cannot be the oracle."""
+import subprocess
+
+from client import Client, eventually, same
+
+db = Client()
+db.run("CREATE TABLE large AS SELECT value AS id, '9000000000000000000000000000'::numeric AS d FROM generate_series(1, 4)")
+for query in ["sum(d) FROM large", "sum(d) FROM large GROUP BY id > 0", "sum(DISTINCT d + id), count(*) FROM large",
+              "sum(d) OVER (ORDER BY id ROWS 3 PRECEDING) FROM large", "d + 5000000000000000000000000000 FROM large"]:
+    db.fails(f"SELECT {query}", "22003", "38 digits")
+db.fails("SELECT -(-9223372036854775807 - id) FROM large WHERE id = 1", "22000", "out of range")
+
+for sql in ["CREATE SEQUENCE s", "ALTER SEQUENCE s RESTART", "SELECT nextval('s')", "CREATE TABLE t (id bigserial)",
+            "CREATE TABLE t (id int REFERENCES large)", "ALTER TABLE large ADD CONSTRAINT c UNIQUE (id)", "CREATE UNIQUE INDEX ON large (id)"]:
+    db.fails(sql, "0A000", "not an OLTP database")
+dump = subprocess.run(["pg_dump"], capture_output=True, text=True)
+assert "pg_dump is not supported: Millstream is not an OLTP database" in dump.stderr, dump.stderr
+
+# Only the words of DataFusion's errors tell these cases.
+for sql, state, words in [
+    ("SELECT 1 / 0", "22012", "nullif"),
+    ("SELECT 1 / (id - 1) FROM large", "22012", "nullif"),
+    ("SELECT nope()", "42883", "SHOW FUNCTIONS"),
+    ("SELECT * FROM larg", "42P01", '"large"'),
+    ("SELECT * FROM large NATURAL JOIN larg", "42P01", '"large"'),
+    ("SELECT 1::money", "0A000", "the type money"),
+    ("WITH w AS (SELECT 1) INSERT INTO large SELECT * FROM w", "0A000", "WITH around"),
+    ("SELECT grouping(to_jsonb(id)) FROM large GROUP BY ROLLUP (to_jsonb(id))", "0A000", "grouping of a JSON value"),
+    ("SELECT string_agg('a', ',' ORDER BY id), string_agg('b', ',' ORDER BY d) FROM large", "0A000", "a different ORDER BY"),
+]:
+    db.fails(sql, state, words)
+
+
+def everywhere(name, query, rows):
+    """Checks a query with the column `v`, and its view and its stream."""
+    same(sorted(db.run(query)), rows, query)
+    db.run(f"CREATE MATERIALIZED VIEW {name}_view AS {query}")
+    db.gives(f"SELECT v FROM {name}_view ORDER BY v", rows)
+    db.run(f"CREATE STREAM {name}_stream AS {query}")
+    eventually(lambda: sorted(db.run(f"SELECT v FROM {name}_stream")) == rows)
+
+
+db.run("CREATE TABLE nested AS SELECT [named_struct('lines', [1, 2]), named_struct('lines', [3])] AS groups")
+everywhere("lines", "SELECT v FROM nested, unnest(groups) g, unnest(g.lines) v", [(1,), (2,), (3,)])
+
+db.run("CREATE TABLE cities (id bigint PRIMARY KEY, city text); INSERT INTO cities VALUES (2, 'Oslo')")
+everywhere("joined", "SELECT city AS v FROM large NATURAL JOIN cities", [("Oslo",)])
+
+db.run("CREATE TABLE logs (_value text); CREATE TABLE copies (_value text)")
+for line in [b"ERROR caf\xe9", b'{"level": "ERROR", "in": "caf\xe8"}', b"ERROR \\xe9", b"\x00ERROR\xff"]:
+    db.run(f"INSERT INTO logs (_value) SELECT '\\x{line.hex()}'::bytea")
+everywhere("errors", "SELECT _offset AS v FROM logs WHERE _value LIKE '%ERROR%'", [(0,), (1,), (2,)])
+db.lists("SELECT _offset FROM logs WHERE _value->>'level' = 'ERROR'", [1])
+# A key shows the bytes that a copy writes.
+db.run("INSERT INTO copies (_key) SELECT _value FROM logs WHERE _offset IN (0, 2)")
+db.lists("SELECT _key FROM copies ORDER BY _offset", ["\\x" + b"ERROR caf\xe9".hex(), "ERROR \\xe9"])
+
+# Stored views are planned again at every start, and must get the names of 0.1.0.
+for number, (query, names) in enumerate([
+    ("id, count(*), max(d::text) FROM large GROUP BY id", ["id", "count(*)", "max(large.d)"]),
+    ("max(id), max(id::text) FROM large", ["max(id)", "max(id::TEXT)"]),
+    ("* FROM (SELECT id::text, abs(id) FROM large) s", ["large.id", "abs(large.id)"]),
+    ("a.*, city FROM large a JOIN cities b ON a.id = b.id", ["id", "d", "city"]),
+]):
+    db.run(f"CREATE VIEW named_{number} AS SELECT {query}")
+    same([column.name for column in db.run(f"SELECT * FROM named_{number}").description], names)
