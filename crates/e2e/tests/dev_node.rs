@@ -129,6 +129,14 @@ fn data_and_its_backup_are_closed_to_other_users() {
     let script = format!("umask 022; mkdir backup; {NODE} --set tier.url=$PWD/backup");
     let node = DevNode::start(&script, temporary.path());
     node.run("topic create orders");
+    let produce = [
+        "topic",
+        "produce",
+        "orders",
+        "--http",
+        node.text("http_url"),
+    ];
+    run_program(Command::new(binary()).args(produce), "1\n");
     node.run("tier backup --start");
     node.run("tier backup");
     let backup = temporary.path().join("backup");

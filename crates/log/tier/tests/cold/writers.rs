@@ -132,7 +132,7 @@ async fn a_log_that_lost_its_folder_is_refused() {
     let error = harness.tier.offload(&empty).await.unwrap_err();
     assert_eq!(
         error.to_string(),
-        "orders-0: the object store ends at offset 60, the log here ends at 0; nothing is copied, because the records in the store may be the right ones; `millstream tier restore TOPIC` on empty nodes reads them"
+        "orders-0: the object store ends at offset 60, the log here ends at 0; nothing is copied, because the records in the store may be the right ones; `millstream tier restore TOPIC` on empty nodes reads them; if no other cluster uses this store, `millstream tier offload TOPIC --accept-loss` deletes them and goes on"
     );
 }
 
