@@ -2,10 +2,12 @@
 //! without valid credentials gets an error, and no other client is affected.
 
 mod addresses;
+mod audit;
 mod authors;
 pub mod http;
 mod isolation;
 mod permissions;
+mod teams;
 
 use millstream_e2e::{
     Node, binary, clients_folder, eventually, kafka_tool, kafka_tool_with_input, kafka_tools,

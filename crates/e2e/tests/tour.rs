@@ -22,6 +22,7 @@ const LANGUAGE_GUIDES: &str = "docs/guides/functions-";
 const STORES_GUIDE: &str = "docs/guides/stores.md";
 const TERRAFORM_GUIDE: &str = "docs/guides/terraform.md";
 const QUEUES_GUIDE: &str = "docs/guides/work-queues.md";
+const TEAMS_GUIDE: &str = "docs/guides/teams.md";
 
 const IN_CONNECT: &str = "tour/connect.rs runs it in `cargo xtask test --all`";
 const IN_CONTAINER: &str = "docker run --rm -p 127.0.0.1:19092";
@@ -85,7 +86,14 @@ fn tutorial_runs_as_printed() {
 fn guides_run_as_printed() {
     for guide in guides() {
         if !guide.starts_with(LANGUAGE_GUIDES)
-            && ![TERRAFORM_GUIDE, STORES_GUIDE, QUEUES_GUIDE, DEV_GUIDE].contains(&guide.as_str())
+            && ![
+                TERRAFORM_GUIDE,
+                STORES_GUIDE,
+                QUEUES_GUIDE,
+                DEV_GUIDE,
+                TEAMS_GUIDE,
+            ]
+            .contains(&guide.as_str())
         {
             run_page(&guide);
         }
@@ -111,6 +119,13 @@ fn dev_node_guide_runs_as_printed() {
 #[test]
 fn queues_guide_runs_as_printed() {
     run_page(QUEUES_GUIDE);
+}
+
+#[test]
+fn teams_guide_runs_as_printed() {
+    let terminal = Terminal::open();
+    terminal.printed(&format!("ln -s {:?}", markdown::root().join("functions")));
+    paste_into(terminal, TEAMS_GUIDE).stop_node();
 }
 
 #[test]

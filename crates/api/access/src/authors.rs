@@ -21,6 +21,21 @@ impl Caller {
             has_password: self.access.has_password(&identity.user),
         })
     }
+
+    /// Takes away the rights that `author` does not have.
+    ///
+    /// # Errors
+    /// `Unauthorized` if the author was deleted.
+    pub fn limit_to(&mut self, author: &Author) -> Result<(), Error> {
+        self.limits.push(self.access.on_behalf_of(author)?);
+        Ok(())
+    }
+
+    /// Returns whether the caller is this user, and is limited to the rights of no other.
+    #[must_use]
+    pub fn is_only(&self, user: &str) -> bool {
+        self.name() == user && self.limits.iter().all(|other| other.name() == user)
+    }
 }
 
 impl Access {
@@ -31,7 +46,7 @@ impl Access {
     pub fn on_behalf_of(self: &Arc<Self>, author: &Author) -> Result<Caller, Error> {
         if author.has_password && !self.has_password(&author.user) {
             let message = format!(
-                "the author {:?} was deleted: create it again as another user, with --replace",
+                "the author {:?} was deleted: replace it as another user, or apply its project",
                 author.user
             );
             return Err(Error::new(ErrorKind::Unauthorized, message));

@@ -116,6 +116,8 @@ pub struct Caller {
     was_known: bool,
     /// Name of its API token or access key.
     token: Option<Arc<str>>,
+    /// Other users who must have each right too.
+    pub(crate) limits: Vec<Self>,
 }
 
 impl Caller {
@@ -129,6 +131,7 @@ impl Caller {
             _ => None,
         };
         Self {
+            limits: Vec::new(),
             token: token.map(|token| token.name.into()),
             was_known: access.has_user(&identity.user),
             access,
@@ -156,7 +159,13 @@ impl Caller {
     /// a filter.
     #[must_use]
     pub fn may(&self, right: Right<'_>) -> bool {
-        !self.lacks_login() && Need::from(right).is_met(&self.permissions())
+        self.meets(&right.into())
+    }
+
+    pub(crate) fn meets(&self, need: &Need) -> bool {
+        !self.lacks_login()
+            && need.is_met(&self.permissions())
+            && self.limits.iter().all(|other| other.meets(need))
     }
 
     /// Checks a right and audits a refusal.
@@ -171,7 +180,10 @@ impl Caller {
         self.require_login()?;
         let permissions = self.permissions();
         if need.is_met(&permissions) {
-            return Ok(());
+            return self
+                .limits
+                .iter()
+                .try_for_each(|other| other.require_need(need));
         }
         let denied = permissions.deny(need.operation, need.resource());
         Err(Error::new(ErrorKind::Unauthorized, denied.to_string()))

@@ -129,7 +129,7 @@ impl Access for CallerAccess {
             SystemTable::Connectors => sees(DeploymentKind::Connector),
             SystemTable::Streams | SystemTable::MaterializedViews => sees(DeploymentKind::Stream),
             SystemTable::Rules => sees(DeploymentKind::Rule),
-            SystemTable::Queries => text("user_name") == caller.name() || caller.may(Right::Admin),
+            SystemTable::Queries => caller.is_only(text("user_name")) || caller.may(Right::Admin),
         };
         if table == SystemTable::Topics && !caller.may(Right::DescribeConfigs(name)) {
             row.remove("configs");

@@ -1,18 +1,21 @@
 //! Requests without a connection, as the HTTP API sends them. Their results are encoded as bytes.
 
 use crate::Statements;
+use crate::permissions::Client;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use millstream_access::{Caller, Right};
+use millstream_metadata::deployments::SAVED_VIEW;
 use millstream_operations::{
     Condition, CreatedStream, Format, Matches, QueryResult, SkippedRecords,
 };
 use millstream_record::Columns;
-use millstream_sql::{Command, Outcome, Parameter, Request, split_statements};
-use millstream_task::Error as TaskError;
+use millstream_sql::{Command, Outcome, Parameter, Request, SavedViews, split_statements};
+use millstream_task::{Author, Error as TaskError};
 use millstream_types::ErrorKind;
+use serde::Deserialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -101,7 +104,9 @@ impl Statements {
     ) -> Result<QueryResult, TaskError> {
         let statements = split_statements(sql)?;
         if !statements.iter().all(|one| has_several_steps(one)) {
-            return self.run_all(caller, statements, values, format).await;
+            return self
+                .run_all(self.client(caller.clone()), statements, values, format)
+                .await;
         }
         // A client that disconnects must not leave a view deleted, or its readers stopped.
         let (sender, receiver) = tokio::sync::oneshot::channel();
@@ -109,16 +114,54 @@ impl Statements {
         let caller = caller.clone();
         self.tasks
             .spawn_until_stopped("CREATE or DROP", async move {
-                let _ = sender.send(this.run_all(&caller, statements, values, format).await);
+                let _ = sender.send(
+                    this.run_all(this.client(caller), statements, values, format)
+                        .await,
+                );
             });
         receiver
             .await
             .map_err(|_| millstream_sql::Error::Stopping)?
     }
 
+    /// Runs a stored query and returns JSON lines. Other users can replace its plain views, so it
+    /// reads only what their authors may read too.
+    pub async fn query_unattended(
+        &self,
+        mut caller: Caller,
+        sql: &str,
+    ) -> Result<QueryResult, TaskError> {
+        let statements = split_statements(sql)?;
+        let image = self.views.0.image();
+        let mut views = BTreeMap::new();
+        let mut queries = statements.clone();
+        while let Some(query) = queries.pop() {
+            // A query that does not parse reports that when it runs, and gets no view.
+            let names = self.engine.query_names(query).await;
+            for name in names.map(|names| names.tables).unwrap_or_default() {
+                let stored = image.deployment(SAVED_VIEW, &name);
+                let Some(view) = stored.filter(|_| !views.contains_key(&name)) else {
+                    continue;
+                };
+                if let Ok(author) = Author::deserialize(&view.value["author"]) {
+                    caller.limit_to(&author).map_err(|error| {
+                        TaskError::new(error.kind, format!("view {name:?}: {}", error.message))
+                    })?;
+                }
+                let query = view.value["query"].as_str().unwrap_or_default();
+                queries.push(query.to_owned());
+                views.insert(name, query.to_owned());
+            }
+        }
+        let mut client = self.client(caller);
+        client.session.views = Arc::new(FixedViews(views));
+        self.run_all(client, statements, Vec::new(), Format::Json)
+            .await
+    }
+
     async fn run_all(
         &self,
-        caller: &Caller,
+        client: Client,
         statements: Vec<String>,
         values: Vec<Value>,
         format: Format,
@@ -136,7 +179,6 @@ impl Statements {
             );
             return Err(TaskError::new(ErrorKind::Invalid, message));
         }
-        let client = self.client(caller.clone());
         let parameters: Vec<_> = values
             .into_iter()
             .map(|value| Parameter {
@@ -243,6 +285,19 @@ impl Statements {
         caller.require(Right::Read(topic))?;
         let condition = self.engine.condition(topic, text).await?;
         Ok(Arc::new(CompiledCondition(condition)))
+    }
+}
+
+/// Queries of plain views by name, which a replacement during the statement does not change.
+struct FixedViews(BTreeMap<String, String>);
+
+impl SavedViews for FixedViews {
+    fn names(&self) -> Vec<String> {
+        self.0.keys().cloned().collect()
+    }
+
+    fn query(&self, name: &str) -> Option<String> {
+        self.0.get(name).cloned()
     }
 }
 

@@ -88,8 +88,10 @@ impl Streams {
         let mut result = self.wait_for_results(&view.name, view.generation).await;
         for reader in &view.readers {
             result = result.and(match self.rebuild(client, reader).await {
-                Ok(new) => { steps.done("CREATE MATERIALIZED VIEW", &format!("stream:{}", new.name));
-self.wait_for_results(&new.name, new.generation).await }
+                Ok(new) => {
+                    steps.done("CREATE MATERIALIZED VIEW", &format!("stream:{}", new.name));
+                    self.wait_for_results(&new.name, new.generation).await
+                }
                 Err(error) => {
                     let message = format!(
                         "{:?} was replaced, but its reader {:?} has stopped until you correct it with OR REPLACE: {error}",

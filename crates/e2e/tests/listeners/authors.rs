@@ -2,6 +2,7 @@
 
 use crate::listeners::TIMEOUT;
 use crate::listeners::http::{Curl, USERS};
+use millstream_connector_database::testing::{Database, Engine};
 use millstream_e2e::{Node, eventually};
 use serde_json::json;
 use std::io::{BufRead, BufReader, Read};
@@ -160,4 +161,36 @@ fn quiet_follows_end_with_the_right_to_read() {
         );
         curl.wait().unwrap();
     }
+}
+
+#[test]
+fn a_source_needs_the_rights_on_the_topics_that_it_chooses() {
+    let database = Database::start(Engine::Postgres);
+    database.create_database("shop");
+    database.sql(
+        "shop",
+        "CREATE TABLE items (id int PRIMARY KEY); INSERT INTO items VALUES (1)",
+    );
+    let node = Node::start(&[USERS]);
+    let [root, ann] = ["root", "ann"].map(|name| Curl::user(&node, name));
+    root.create_user("ann", "admin");
+    let denial = |verb: &str| {
+        let line = format!("acl {verb} ann --deny --operation write --topic shop.items");
+        node.ok(&Vec::from_iter(line.split(' ')));
+    };
+    denial("create");
+    let settings = json!({"url": database.url("shop"), "tables": ["items"]});
+    let source = json!({"name": "shop", "type": "postgres-cdc", "settings": settings});
+    ann.expect(201, &format!("POST /v1/connectors {source}"));
+    eventually("the topic is refused", TIMEOUT, || {
+        root.expect(200, "GET /v1/connectors/shop")
+            .contains("lacks the permission write")
+            .then_some(())
+    });
+    root.expect(404, "GET /v1/topics/shop.items");
+    denial("delete");
+    ann.expect(200, "POST /v1/connectors/shop/restart {}");
+    until_copied(&root, "shop.items", 1);
+    denial("create");
+    until_paused(&root, "connectors/shop", "write on topic \"shop.items\"");
 }

@@ -83,7 +83,7 @@ impl Curl {
 
 /// Creates a resource of every kind with the name `secret`, and the topic `open`, which the user
 /// `one` may read.
-fn populate(node: &Node, root: &Curl) {
+pub fn populate(node: &Node, root: &Curl) {
     root.expect(
         400,
         r#"POST /v1/users/early {"password": "has all rights"}"#,
@@ -141,7 +141,7 @@ fn rule(name: &str, input: &str, target: &str) -> String {
 }
 
 /// Returns a request for every route of the OpenAPI document, with the route's example as its body.
-fn all_requests(root: &Curl) -> Vec<String> {
+pub fn all_requests(root: &Curl) -> Vec<String> {
     let mut requests = Vec::new();
     for (path, methods) in root.json(200, "GET /openapi.json")["paths"]
         .as_object()

@@ -5,11 +5,14 @@
 //! once. An alert posts its messages itself: a rule would turn each failed one into a dead letter,
 //! which is a problem that the alert reports with another message.
 
+mod address;
 mod keys;
 mod reader;
 mod rows;
 
-use self::reader::{Position, Reader};
+use self::address::Address;
+use self::reader::{BACKOFF, Position, Reader};
+use crate::Connections;
 use crate::buses::Buses;
 use crate::error::Error;
 use async_trait::async_trait;
@@ -28,11 +31,13 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use std::sync::Arc;
 
-/// Bus that gets the events of all alerts.
+/// Bus that gets the events of the alerts that name no other.
 pub const SYSTEM_BUS: &str = "system";
 
 const DEFAULT_QUERY: &str = "SELECT id, severity, kind, subject, \
     left(message, 700) || '; next: ' || remedy AS message FROM system.problems";
+/// Attempts of the message about a pause, which take about ten minutes.
+const LAST_ATTEMPTS_MAX: usize = 15;
 const SECONDS_MAX: u32 = 7 * 86_400;
 
 /// Spec of an alert.
@@ -45,6 +50,10 @@ pub struct AlertSpec {
     /// URL that gets each message as `{"text": "..."}`. `${env:MILLSTREAM_SECRET_NAME}` refers to
     /// an environment variable of the node.
     pub to: Option<String>,
+    /// Name of a destination that gets the messages, instead of `to`.
+    pub destination: Option<String>,
+    /// Bus that gets the events: by default `a.system` for a new alert `a.x`, and otherwise `system`.
+    pub bus: Option<String>,
     /// URL that gets a request after each run, unless a message waits for its delivery.
     pub heartbeat: Option<String>,
     /// Seconds between two runs; 30 by default.
@@ -68,6 +77,11 @@ impl AlertSpec {
         let spec = Self::deserialize(spec).map_err(|error| {
             invalid(secret::inline_secrets(spec, &[]).mask_in(&error.to_string()))
         })?;
+        if spec.to.is_some() && spec.destination.is_some() {
+            return Err(invalid(
+                "it has both to and destination: remove one".to_owned(),
+            ));
+        }
         for (field, url) in [("to", &spec.to), ("heartbeat", &spec.heartbeat)] {
             if let Some(url) = url.as_ref().filter(|url| !secret::has_reference(url)) {
                 parse_url(field, url).map_err(invalid)?;
@@ -91,6 +105,17 @@ impl AlertSpec {
     #[must_use]
     pub fn query(&self) -> &str {
         self.sql.as_deref().unwrap_or(DEFAULT_QUERY)
+    }
+
+    /// Returns the bus that gets the events.
+    #[must_use]
+    pub fn bus(&self) -> &str {
+        self.bus.as_deref().unwrap_or(SYSTEM_BUS)
+    }
+
+    fn receiver(&self) -> Option<Address> {
+        let destination = self.destination.as_deref().map(Address::destination);
+        destination.or_else(|| self.to.as_deref().map(Address::url))
     }
 
     fn every_ms(&self) -> i64 {
@@ -132,6 +157,7 @@ pub struct Alerts {
     pub clock: Arc<dyn Clock>,
     pub queries: Arc<dyn AlertQueries>,
     pub sender: Arc<Sender>,
+    pub connections: Arc<dyn Connections>,
     /// Source of the secrets that URLs refer to.
     pub environment: Environment,
 }
@@ -144,13 +170,13 @@ impl Alerts {
         position.map_or_else(Vec::new, |position| position.keys.firing())
     }
 
-    fn address(&self, field: &str, url: Option<&str>) -> Result<Option<Address>, TaskError> {
-        let Some(url) = url else { return Ok(None) };
+    /// Checks a URL with the values of its variables.
+    fn check_url(&self, field: &str, url: Option<&str>) -> Result<(), TaskError> {
+        let Some(url) = url else { return Ok(()) };
         let (resolved, secrets) = secret::resolve(&json!({"url": url}), &[], &self.environment)?;
         let url = parse_url(field, resolved["url"].as_str().unwrap_or_default());
-        let url = url.map_err(|text| TaskError::new(ErrorKind::Invalid, secrets.mask_in(&text)))?;
-        let host = url.host_str().unwrap_or_default().to_owned();
-        Ok(Some(Address { url, host, secrets }))
+        url.map(drop)
+            .map_err(|text| TaskError::new(ErrorKind::Invalid, secrets.mask_in(&text)))
     }
 }
 
@@ -162,7 +188,34 @@ impl Kind for Alerts {
 
     async fn validate(&self, deployment: &Deployment) -> Result<(), TaskError> {
         let spec = AlertSpec::parse(&deployment.key.name, &deployment.spec)?;
-        self.queries.check(spec.query())
+        self.queries.check(spec.query())?;
+        if let Some(name) = &spec.destination {
+            Address::destination(name).endpoint(self, &deployment.key.name)?;
+        }
+        Ok(())
+    }
+
+    /// The message has no rows, so it needs none of the rights that have ended.
+    async fn announce_pause(&self, paused: &Deployment) {
+        let name = &paused.key.name;
+        let spec = AlertSpec::parse(name, &paused.spec).ok();
+        let Some(to) = spec.and_then(|spec| spec.receiver()) else {
+            return;
+        };
+        let reason = paused.pause_reason.as_deref().unwrap_or_default();
+        let text = format!("alert {name} sends no more messages. It is {reason}");
+        let mut backoff = BACKOFF;
+        for _ in 0..LAST_ATTEMPTS_MAX {
+            let Some(failure) = to.post(self, name, &text).await else {
+                return;
+            };
+            tracing::warn!(
+                name,
+                reason = failure.reason,
+                "an alert could not report its pause"
+            );
+            self.clock.sleep(backoff.next_delay()).await;
+        }
     }
 
     async fn plan(&self, _: &Deployment) -> Result<Plan, TaskError> {
@@ -174,15 +227,17 @@ impl Kind for Alerts {
 
     async fn work(&self, deployment: &Deployment) -> Result<Work, TaskError> {
         let spec = AlertSpec::parse(&deployment.key.name, &deployment.spec)?;
+        self.check_url("to", spec.to.as_deref())?;
+        self.check_url("heartbeat", spec.heartbeat.as_deref())?;
         let alert = Arc::new(Alert {
             key: deployment.key.clone(),
-            to: self.address("to", spec.to.as_deref())?,
-            heartbeat: self.address("heartbeat", spec.heartbeat.as_deref())?,
+            to: spec.receiver(),
+            heartbeat: spec.heartbeat.as_deref().map(Address::url),
             spec,
             ports: self.clone(),
         });
         Ok(Work::Source(SourcePlan {
-            outputs: vec![Buses::topic(SYSTEM_BUS)],
+            outputs: vec![Buses::topic(alert.spec.bus())],
             partitions: 1,
             policy: ErrorPolicy::Fail,
             dead_letter_topic: None,
@@ -202,13 +257,6 @@ struct Alert {
     to: Option<Address>,
     heartbeat: Option<Address>,
     ports: Alerts,
-}
-
-/// A URL without references to variables. Messages name only its host.
-struct Address {
-    url: Url,
-    host: String,
-    secrets: Secrets,
 }
 
 fn parse_url(field: &str, text: &str) -> Result<Url, String> {

@@ -172,8 +172,9 @@ impl Delivery {
             return Ok(true);
         }
         let body = Bytes::copy_from_slice(output.records.values.get(0).unwrap_or_default());
-        let endpoint = Endpoint::look_up(&services.ports, &self.route.target().to);
-        let endpoint = endpoint.and_then(|endpoint| endpoint.resolve(&services.ports, &rule.name));
+        let endpoint = Endpoint::look_up(&*services.ports.connections, &self.route.target().to);
+        let endpoint =
+            endpoint.and_then(|endpoint| endpoint.resolve(&services.ports.environment, &rule.name));
         let (endpoint, secrets) = endpoint.map_err(Fault::temporary)?;
         let sender = &services.ports.sender;
         let sent = async {

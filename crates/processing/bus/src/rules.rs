@@ -138,7 +138,7 @@ impl Rules {
                 Target::Topic(_) => {}
                 Target::Bus(bus) => drop(self.bus(bus)?),
                 Target::Queue(queue) => self.check_queue(queue)?,
-                to => drop(Endpoint::look_up(ports, to)?),
+                to => drop(Endpoint::look_up(&*ports.connections, to)?),
             }
             if let Content::Function(name) = &target.content {
                 ports
@@ -340,7 +340,7 @@ impl Kind for Rules {
         for target in &rule.targets {
             // A missing variable of the node stops the rule before events use up their attempts.
             if let Target::Http(http) = &target.to {
-                Endpoint::of(http.clone()).resolve(&self.0.ports, &rule.name)?;
+                Endpoint::of(http.clone()).resolve(&self.0.ports.environment, &rule.name)?;
             }
         }
         let waiting = self.0.retries.waiting(&rule.name).await?;

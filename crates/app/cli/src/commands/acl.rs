@@ -31,6 +31,17 @@ const OPERATIONS: [&str; 11] = [
     "idempotent-write",
 ];
 
+/// Resource types, each with the text before a team's name.
+const TEAM_PREFIXES: [(&str, &str); 7] = [
+    ("topic", ""),
+    ("topic", "bus."),
+    ("topic", "queue."),
+    ("topic", "dlq."),
+    ("group", ""),
+    ("group", "millstream-queue-"),
+    ("transactional-id", ""),
+];
+
 /// Access control lists: create, list, delete.
 #[derive(Args)]
 pub struct Acl {
@@ -59,9 +70,13 @@ enum Verb {
 struct Entries {
     /// The name of the user, or * for all clients.
     user: String,
-    /// The operations, separated by commas.
-    #[arg(long, required = true, value_delimiter = ',', value_parser = OPERATIONS)]
+    /// The operations, separated by commas [default with --team: all].
+    #[arg(long, required_unless_present = "team", value_delimiter = ',', value_parser = OPERATIONS)]
     operation: Vec<String>,
+    /// Everything whose name starts with NAME. or NAME-: topics, buses, queues, groups, views,
+    /// functions, projects and all other kinds.
+    #[arg(long, group = "resource", value_name = "NAME", value_parser = team_name)]
+    team: Option<String>,
     /// A topic, or * for all. Can be repeated.
     #[arg(long, group = "resource")]
     topic: Vec<String>,
@@ -96,6 +111,16 @@ impl Entries {
         let named = named
             .into_iter()
             .flat_map(|(kind, names)| names.iter().map(move |name| (kind, pattern, name.as_str())));
+        let of_team = self.team.as_deref().map(team_prefixes).unwrap_or_default();
+        let named = named.chain(
+            of_team
+                .iter()
+                .map(|(kind, prefix)| (*kind, "prefixed", prefix.as_str())),
+        );
+        let mut operations = self.operation.clone();
+        if operations.is_empty() {
+            operations.push("all".to_owned());
+        }
         let principal = format!(
             "User:{}",
             self.user.strip_prefix("User:").unwrap_or(&self.user)
@@ -107,7 +132,7 @@ impl Entries {
             "literal",
             "kafka-cluster",
         ))) {
-            acls.extend(self.operation.iter().map(|operation| {
+            acls.extend(operations.iter().map(|operation| {
                 json!({"principal": principal, "permission": permission, "operation": operation, "resource_type": kind,
                     "pattern_type": pattern, "name": name, "host": self.host})
             }));
@@ -133,4 +158,35 @@ pub async fn run(command: Acl) -> Result<(), Error> {
         }
     };
     print(command.node.output, &COLUMNS, &rows(acls))
+}
+
+fn team_prefixes(team: &str) -> Vec<(&'static str, String)> {
+    let both = |(kind, start)| ['.', '-'].map(|end| (kind, format!("{start}{team}{end}")));
+    TEAM_PREFIXES.into_iter().flat_map(both).collect()
+}
+
+/// Refuses the names whose prefixes would cover those of other teams or of the node.
+fn team_name(name: &str) -> Result<String, String> {
+    let is_word = name.starts_with(|first: char| first.is_ascii_alphabetic())
+        && name
+            .chars()
+            .all(|one| one.is_ascii_alphanumeric() || one == '_');
+    if !is_word {
+        return Err("expected a letter followed by letters, digits and _; with . or -, the prefixes of two teams could overlap".to_owned());
+    }
+    if [
+        "bus",
+        "queue",
+        "dlq",
+        "millstream",
+        "rules",
+        "default",
+        "system",
+        "public",
+    ]
+    .contains(&name)
+    {
+        return Err("the node uses this prefix itself: choose another name".to_owned());
+    }
+    Ok(name.to_owned())
 }

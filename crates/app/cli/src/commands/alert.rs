@@ -50,10 +50,16 @@ struct Create {
     /// system.problems].
     #[arg(long, value_name = "QUERY")]
     sql: Option<String>,
-    /// Post each message to this URL as {"text": "..."}, which Slack takes. The bus `system` always
+    /// Post each message to this URL as {"text": "..."}, which Slack takes. Its bus always
     /// gets the events.
     #[arg(long, value_name = "URL")]
     to: Option<String>,
+    /// Post each message to this destination instead. It needs no administrator.
+    #[arg(long, value_name = "NAME", conflicts_with = "to")]
+    destination: Option<String>,
+    /// The bus that gets the events [default: a.system for the name a.x, and otherwise system].
+    #[arg(long, value_name = "NAME")]
+    bus: Option<String>,
     /// Post to this URL after each run, so that another service notices a silent cluster.
     #[arg(long, value_name = "URL")]
     heartbeat: Option<String>,
@@ -87,6 +93,8 @@ async fn create(node: &Node, options: Create) -> Result<(), Error> {
     let fields = [
         ("sql", json!(options.sql)),
         ("to", json!(options.to)),
+        ("destination", json!(options.destination)),
+        ("bus", json!(options.bus)),
         ("heartbeat", json!(options.heartbeat)),
         ("every_seconds", json!(options.every)),
         ("for_seconds", json!(options.fire_after)),
@@ -96,8 +104,9 @@ async fn create(node: &Node, options: Create) -> Result<(), Error> {
     let spec = Map::from_iter(given.map(|(name, value)| (name.to_owned(), value)));
     let answer = options.new.create(node, PATH, spec.into()).await?;
     let sentence = format!(
-        "{}: created; its events go to the bus system",
-        options.new.name
+        "{}: created; its events go to the bus {}",
+        options.new.name,
+        answer["bus"].as_str().unwrap_or("system")
     );
     print_result(node.output, &sentence, &answer)
 }

@@ -3,7 +3,6 @@
 use async_trait::async_trait;
 use millstream_access::Access;
 use millstream_bus::{AlertQueries, AlertRows};
-use millstream_operations::Format;
 use millstream_sql::{Command, split_statements};
 use millstream_statements::Statements;
 use millstream_task::{DeploymentKey, Error, Host};
@@ -42,9 +41,7 @@ impl AlertQueries for AuthorQueries {
             );
             return Err(Error::new(ErrorKind::Unauthorized, message));
         }
-        let statements = &self.statements;
-        let result = statements.query(&caller, sql, Vec::new(), Format::Json);
-        let mut result = result.await?;
+        let mut result = self.statements.query_unattended(caller, sql).await?;
         // The other warnings are lasting advice, such as about a faster way to read a topic.
         result.warnings.retain(|one| one.contains("is out of date"));
         Ok(AlertRows {

@@ -175,6 +175,7 @@ impl Parts {
                 access: self.access.clone(),
                 host: api.host.clone(),
             }),
+            connections: self.access.clone(),
             sender: api.connectors.sender.clone(),
             environment: self.environment.clone(),
         }));

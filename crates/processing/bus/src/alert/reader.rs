@@ -1,15 +1,15 @@
 //! The task of an alert: runs its query, writes its events, and posts its messages.
 
+use super::Alert;
+use super::address::{Address, Failure};
 use super::keys::{Keys, Sighting};
 use super::rows::Row;
-use super::{Address, Alert};
 use crate::buses::push_event;
 use crate::cloud_event::{CloudEvent, format_time};
 use crate::error::Error;
 use async_trait::async_trait;
 use futures::TryStreamExt;
 use millstream_runtime::Backoff;
-use millstream_sender::Method;
 use millstream_task::{
     Error as TaskError, OperatorError, SourceBatch, SourceHandle, SourceOutput, SourceReader,
 };
@@ -22,14 +22,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const QUERY_TIME_MAX: Duration = Duration::from_secs(30);
-const REQUEST_TIME_MAX: Duration = Duration::from_secs(10);
-const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
+pub const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 /// Maximum number of messages that wait for their delivery. The oldest one is dropped first.
 const OUTBOX_MAX: usize = 20;
 /// Maximum number of rows that a message names.
 const LINES_MAX: usize = 10;
-/// Statuses that refuse the content of one message, which must not hold up the later ones.
-const CONTENT_STATUSES: [u16; 3] = [400, 413, 422];
 /// Longest sleep. The wall clock can jump during it.
 const SLEEP_MS_MAX: i64 = 10_000;
 
@@ -57,12 +54,6 @@ pub struct Reader {
     delivery_error: Option<String>,
     query_error: Option<String>,
     heartbeat_error: Option<String>,
-}
-
-/// A request that the receiver has not taken.
-struct Failure {
-    reason: String,
-    is_content_refused: bool,
 }
 
 impl Reader {
@@ -131,7 +122,8 @@ impl Reader {
         let mut text = self.position.outbox.front().cloned().unwrap_or_default();
         if self.position.dropped > 0 {
             let dropped = self.position.dropped;
-            text += &format!("\n(not sent: {dropped} earlier; bus.system has all events)");
+            let topic = crate::Buses::topic(self.alert.spec.bus());
+            text += &format!("\n(not sent: {dropped} earlier; {topic} has all events)");
         }
         let Some(failure) = self.post(to, &text).await? else {
             self.position.outbox.pop_front();
@@ -159,24 +151,7 @@ impl Reader {
             let message = "the task has stopped this reader";
             return Err(OperatorError::new(ErrorKind::Unavailable, message));
         }
-        let sender = &self.alert.ports.sender;
-        let sent = async {
-            let mut request = sender.request(Method::POST, to.url.clone(), REQUEST_TIME_MAX)?;
-            request.set_header("content-type", "application/json")?;
-            // Slack would take `<!channel>` in a row for a mention.
-            let text = text.replace('<', "&lt;");
-            request.set_body(json!({"text": text}).to_string().into());
-            sender.send(request).await
-        };
-        let (status, reason) = match sent.await {
-            Ok(response) if response.status().is_success() => return Ok(None),
-            Ok(response) => (Some(response.status().as_u16()), response.describe().await),
-            Err(error) => (None, format!("can't be reached: {error}")),
-        };
-        Ok(Some(Failure {
-            reason: format!("{} {}", to.host, to.secrets.mask_in(&reason)),
-            is_content_refused: status.is_some_and(|status| CONTENT_STATUSES.contains(&status)),
-        }))
+        Ok(to.post(&self.alert.ports, &self.alert.key.name, text).await)
     }
 
     fn show_errors(&self) {

@@ -1,11 +1,11 @@
 //! Builds the request for an event from its target, API destination and connection.
 
-use crate::rules::RulePorts;
+use crate::Connections;
 use crate::spec::{DestinationCall, Http, Target};
 use crate::transform::text_at;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
-use millstream_secret::{self as secret, Secrets};
+use millstream_secret::{self as secret, Environment, Secrets};
 use millstream_sender::{Connection, Error as SendError, Method, Request, Sender, Url};
 use millstream_task::Error;
 use millstream_types::ErrorKind;
@@ -42,7 +42,7 @@ impl Endpoint {
     }
 
     /// Reads the destination and the connection of a target.
-    pub fn look_up(ports: &RulePorts, target: &Target) -> Result<Self, Error> {
+    pub fn look_up(connections: &dyn Connections, target: &Target) -> Result<Self, Error> {
         let missing = |kind: &str, name: &str| {
             Error::new(
                 ErrorKind::NotFound,
@@ -52,7 +52,7 @@ impl Endpoint {
         let mut endpoint = match target {
             Target::Http(http) => Self::of(http.clone()),
             Target::Destination(call) => {
-                let found = ports.connections.destination(&call.name);
+                let found = connections.destination(&call.name);
                 let found = found.ok_or_else(|| missing("API destination", &call.name))?;
                 Self {
                     call: Some(call.clone()),
@@ -64,15 +64,15 @@ impl Endpoint {
             }
         };
         if let Some(name) = &endpoint.http.connection {
-            let found = ports.connections.connection(name);
+            let found = connections.connection(name);
             endpoint.credentials = Some(found.ok_or_else(|| missing("connection", name))?);
         }
         Ok(endpoint)
     }
 
     /// Replaces the references to variables of the node.
-    pub fn resolve(self, ports: &RulePorts, rule: &str) -> Result<(Self, Secrets), Error> {
-        let (resolved, secrets) = secret::resolve(&json!(self), &[], &ports.environment)?;
+    pub fn resolve(self, environment: &Environment, rule: &str) -> Result<(Self, Secrets), Error> {
+        let (resolved, secrets) = secret::resolve(&json!(self), &[], environment)?;
         let invalid = |message: String| Error::new(ErrorKind::Invalid, secrets.mask_in(&message));
         let endpoint: Self =
             serde_json::from_value(resolved).map_err(|error| invalid(error.to_string()))?;

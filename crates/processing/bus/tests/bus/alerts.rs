@@ -40,6 +40,7 @@ async fn deploy(harness: &Harness, script: &Arc<Script>, spec: Value) -> Deploym
         sender: Arc::new(Sender::new(clock.clone())),
         clock,
         queries: script.clone(),
+        connections: harness.named.clone(),
         environment: Arc::new(|_: &str| None),
     }));
     let key = DeploymentKey {

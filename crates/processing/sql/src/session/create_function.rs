@@ -14,9 +14,9 @@ const COLUMNS_MAX: usize = 100;
 /// `name ([argument type, ...]) RETURNS type | TABLE (column type, ...) AS 'function'`.
 pub(super) fn create(words: &mut Words<'_>, on_existing: OnExisting) -> Result<Command, Error> {
     let name = words.table()?;
-    if !is_plain_name(&name) {
+    if !name.splitn(2, '.').all(is_plain_name) {
         let reason = format!(
-            "the function's name is {name:?}, expected a letter followed by letters, digits and _, without quotes"
+            "the function's name is {name:?}, expected a letter followed by letters, digits and _, without quotes, and with at most a schema before it"
         );
         return Err(Error::Invalid { reason });
     }

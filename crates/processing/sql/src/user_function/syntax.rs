@@ -4,11 +4,11 @@ use super::{Returns, SqlFunction, quoted};
 use crate::Error;
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{
-    Expr, FunctionArg, FunctionArguments, ObjectName, TableAlias, TableFactor, TableFunctionArgs,
-    Visit, VisitMut, Visitor, VisitorMut, visit_expressions_mut,
+    Expr, FunctionArg, FunctionArguments, Ident, ObjectName, TableAlias, TableFactor,
+    TableFunctionArgs, Visit, VisitMut, Visitor, VisitorMut, visit_expressions_mut,
 };
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
-use millstream_sql_dialect::{Postgres, identifier, unsupported};
+use millstream_sql_dialect::{Postgres, identifier, topic_name, unsupported};
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::ops::ControlFlow;
@@ -49,7 +49,7 @@ impl Visitor for CalledNames {
 
     fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<Infallible> {
         if let Expr::Function(call) = expr {
-            self.0.extend(unqualified(&call.name));
+            self.0.extend(stored_name(&call.name));
         }
         ControlFlow::Continue(())
     }
@@ -62,7 +62,7 @@ impl Visitor for CalledNames {
         }
         | TableFactor::Function { name, .. } = table
         {
-            self.0.extend(unqualified(name));
+            self.0.extend(stored_name(name));
         }
         ControlFlow::Continue(())
     }
@@ -72,6 +72,16 @@ struct TableRewriter<'a>(&'a SqlFunction);
 
 impl VisitorMut for TableRewriter<'_> {
     type Break = Error;
+
+    fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Error> {
+        if let Expr::Function(call) = expr
+            && call.name.0.len() > 1
+            && stored_name(&call.name).as_ref() == Some(&self.0.name)
+        {
+            call.name = ObjectName::from(vec![Ident::with_quote('"', &self.0.name)]);
+        }
+        ControlFlow::Continue(())
+    }
 
     fn post_visit_table_factor(&mut self, table: &mut TableFactor) -> ControlFlow<Error> {
         if let TableFactor::Table {
@@ -88,7 +98,7 @@ impl VisitorMut for TableRewriter<'_> {
             with_ordinality,
             ..
         } = table
-            && unqualified(name).as_ref() == Some(&self.0.name)
+            && stored_name(name).as_ref() == Some(&self.0.name)
         {
             if *with_ordinality {
                 return ControlFlow::Break(unsupported(
@@ -121,9 +131,10 @@ impl TableRewriter<'_> {
             format!("get_field(__row, '{literal}') AS {}", quoted(column))
         };
         let fields = Vec::from_iter(columns.iter().map(field)).join(", ");
+        let alias = quoted(name.rsplit('.').next().unwrap_or(name));
         let name = quoted(name);
         let sql =
-            format!("LATERAL (SELECT {fields} FROM UNNEST({name}()) AS __rows(__row)) AS {name}");
+            format!("LATERAL (SELECT {fields} FROM UNNEST({name}()) AS __rows(__row)) AS {alias}");
         let internal = |error: ParserError| Error::Internal {
             reason: error.to_string(),
         };
@@ -149,10 +160,10 @@ impl TableRewriter<'_> {
     }
 }
 
-fn unqualified(name: &ObjectName) -> Option<String> {
-    let [part] = name.0.as_slice() else {
-        return None;
-    };
-    let name = part.as_ident()?;
-    Some(identifier(&name.value, name.quote_style.is_some()))
+/// Returns the name under which a function is stored: `a.f` for `f` in the schema `a`.
+fn stored_name(name: &ObjectName) -> Option<String> {
+    let parts = name.0.iter().filter_map(|part| part.as_ident());
+    topic_name(&Vec::from_iter(
+        parts.map(|part| identifier(&part.value, part.quote_style.is_some())),
+    ))
 }
