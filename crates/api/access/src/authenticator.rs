@@ -1,12 +1,12 @@
 //! Authentication by password, token or client certificate.
 
 use crate::caller::{Caller, Identity, Proof};
+use crate::objects::Objects;
 use crate::passwords::{Passwords, stored_salt};
 use crate::quotas::ByteQuotas;
 use crate::throttle::Throttle;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use millstream_connect::ConnectorTypes;
 use millstream_metadata::access::{
     ANONYMOUS, Acl, AclFilter, Authorizer, CreateToken, Outcome, Role, Token,
 };
@@ -38,8 +38,7 @@ pub struct AccessConfig {
     pub runtime: Runtime,
     pub quorum: Quorum,
     pub authorizer: Authorizer,
-    /// Connector types, which report the resources that a connector uses.
-    pub connector_types: Arc<ConnectorTypes>,
+    pub objects: Arc<Objects>,
     pub quotas: Arc<dyn ByteQuotas>,
     /// Verifier of JWTs (`sasl.oauthbearer.*`).
     pub jwts: Option<Arc<dyn Verifier>>,

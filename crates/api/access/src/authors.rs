@@ -92,11 +92,7 @@ impl Access {
 
 impl AuthorRights for Access {
     fn missing(&self, author: &Author, deployment: &Deployment) -> Option<String> {
-        let footprint = Footprint::of(
-            &deployment.key,
-            &deployment.spec,
-            &self.config.connector_types,
-        );
+        let footprint = Footprint::of(&deployment.key, &deployment.spec, self.kinds());
         // The right to create the outputs is needed only to deploy.
         self.unmet(
             author,

@@ -391,7 +391,7 @@ impl Caller {
     }
 
     fn footprint(&self, key: &DeploymentKey, spec: &Value) -> Footprint {
-        Footprint::of(key, spec, &self.access.config.connector_types)
+        Footprint::of(key, spec, self.access.kinds())
     }
 
     fn to_run<'a>(&self, footprint: &'a Footprint) -> Vec<Right<'a>> {

@@ -11,6 +11,7 @@ mod authors;
 mod caller;
 mod documents;
 mod footprint;
+mod objects;
 mod passwords;
 mod perform;
 mod quotas;
@@ -23,6 +24,6 @@ pub use authenticator::{
 };
 pub use caller::{Caller, Identity, Proof, Right};
 pub use documents::{Document, DocumentKind};
-pub use footprint::{reads_and_writes, topics_of_deployment};
+pub use objects::Objects;
 pub use perform::{Steps, Target};
 pub use quotas::{ByteQuotas, Transfer};

@@ -11,6 +11,7 @@ use millstream_operations::{
 };
 use millstream_runtime::Runtime;
 use millstream_schema::SchemaLookup;
+use millstream_task::object::Graph;
 use millstream_task::{Error, Host, Topics};
 use millstream_telemetry::Metrics;
 use std::sync::Arc;
@@ -129,6 +130,8 @@ pub trait Sql: Send + Sync + 'static {
         query: &str,
         change: &mut Change,
     ) -> Result<(), Error>;
+    /// Sets the `query_names` of the objects that lack them.
+    async fn find_query_names(&self, graph: &Graph) -> Result<(), Error>;
     /// Returns all streams, views and SQL functions. The route has checked the rights.
     async fn export(&self) -> Result<Export, Error>;
     /// Returns the rows of a query and then their changes, as JSON lines.

@@ -17,6 +17,7 @@ pub mod health;
 pub mod iceberg;
 mod lake;
 mod links;
+mod objects;
 pub mod oidc;
 mod permissions;
 mod projects;
@@ -34,8 +35,6 @@ pub mod traffic;
 mod wait;
 pub mod webhooks;
 
-pub use deployments::DEPLOYMENT_PATHS;
-
 use crate::api::Api;
 
 /// All routes with their descriptions.
@@ -50,6 +49,7 @@ pub fn all() -> Api {
         .merge(resend::routes())
         .merge(groups::routes())
         .merge(deployments::routes())
+        .merge(objects::routes())
         .merge(wait::routes())
         .merge(functions::routes())
         .merge(connectors::routes())

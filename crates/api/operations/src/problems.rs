@@ -2,7 +2,11 @@
 //! `system.problems` and the metrics.
 
 use async_trait::async_trait;
+use millstream_task::State;
+use millstream_task::object::ObjectId;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use utoipa::ToSchema;
 
 /// A state that needs an operator if it lasts.
@@ -90,8 +94,10 @@ kinds! {
     TopicDiffers "topic_differs" Warning "`millstream connector describe` shows all warnings, each with its remedy",
     LakeTable "lake_table" Warning "`millstream lake status` shows the error and all warnings, each with its remedy",
     LogRetained "log_retained" Warning "resume the connector or let it catch up, and end the oldest open transaction of the database; `millstream connector describe` has the details",
-    DeadLetters "dead_letters" Warning "the headers of the records name the cause; remove it, and run `millstream topic resend`",
-    LagGrows "lag_grows" Warning "check that it runs, and give it more partitions or members",
+    DeadLetters "dead_letters" Warning "the headers of the records name the cause; remove it, and run `millstream topic resend` or `queue redrive`, or drop them with `topic empty` or `queue purge`",
+    OldBacklog "old_backlog" Warning "check that it or its workers run, and give it more partitions or workers; delete it if it is not needed",
+    FailedRows "failed_rows" Warning "correct or delete these rows, or replace the view by one whose query accepts them",
+    MessagesExpired "messages_expired" Warning "check that its workers run, or raise its retention with `millstream queue alter`",
 }
 
 impl ProblemKind {
@@ -99,6 +105,24 @@ impl ProblemKind {
     pub const fn as_str(self) -> &'static str {
         self.properties().0
     }
+
+    /// Returns whether the message can quote the records that its subject reads.
+    #[must_use]
+    pub const fn quotes_records(self) -> bool {
+        matches!(self, Self::DeploymentBlocked | Self::FailedRows)
+    }
+}
+
+/// The measured state of an object.
+#[derive(Debug, Clone, Default, Serialize)]
+pub struct ObjectHealth {
+    /// State of its tasks, if it has any.
+    pub state: Option<State>,
+    /// Records that wait for it.
+    pub backlog: Option<u64>,
+    /// Age of the oldest of them, by its timestamp.
+    pub oldest_seconds: Option<u64>,
+    pub problems: Vec<Problem>,
 }
 
 /// Port to the problems of the cluster.
@@ -106,4 +130,8 @@ impl ProblemKind {
 pub trait Problems: Send + Sync + 'static {
     /// Asks all nodes. The most urgent problems come first.
     async fn list(&self) -> Vec<Problem>;
+
+    /// Measures all objects. The result can be some seconds old, and lacks those that have not
+    /// answered yet.
+    async fn health(&self) -> Arc<BTreeMap<ObjectId, ObjectHealth>>;
 }

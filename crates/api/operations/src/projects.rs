@@ -15,8 +15,8 @@ pub const LEASE_MS: u64 = 30_000;
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Proposal {
-    /// `function`, `connector`, `rule`, `schedule`, `alert`, `delay`, `bus`, `webhook`, `connection`,
-    /// `destination` or `sql`. A deletion has `stream`, `view` or `sql-function` instead of `sql`.
+    /// A kind of `GET /v1/objects` that `project.toml` has, or `sql`. A deletion has `stream`, `view`
+    /// or `sql-function` instead of `sql`.
     pub kind: String,
     /// Name of the object. A statement has its own.
     #[serde(default)]
@@ -54,6 +54,9 @@ pub struct Change {
     pub reads: Vec<String>,
     /// Objects that it creates or writes to. `*` in a name stands for any text.
     pub writes: Vec<String>,
+    /// Topics among `writes` that it creates with its own options, and that are deleted with it.
+    #[serde(default)]
+    pub owns: Vec<String>,
     /// Those of `reads` that do not exist.
     pub missing: Vec<String>,
     /// Reason why the step would fail now.
@@ -145,4 +148,7 @@ pub struct ExportedObject {
     pub reads: Vec<String>,
     /// Objects that it creates or writes to.
     pub writes: Vec<String>,
+    /// Topics among `writes` that it creates with its own options, and that are deleted with it.
+    #[serde(default)]
+    pub owns: Vec<String>,
 }

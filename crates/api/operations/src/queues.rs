@@ -140,8 +140,11 @@ pub enum Settled {
 }
 
 /// Numbers of the messages of a queue. Markers and aborted records are no messages.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueueCounts {
+    /// Offset from which on messages wait, for each partition that has some.
+    #[serde(default)]
+    pub first_waiting: Vec<(TopicPartition, Offset)>,
     /// Messages that a request can get.
     pub waiting: u64,
     /// Messages that were delivered and are still hidden.

@@ -3,11 +3,11 @@
 use crate::Statements;
 use crate::dispatch::done;
 use crate::permissions::Client;
-use crate::streams::{describe_for, stream_key};
+use crate::streams::stream_key;
 use crate::tables::require_sql_table;
 use millstream_access::{Caller, Right};
 use millstream_sql::{DropTable, Error, Outcome, StreamSpec};
-use millstream_task::check_not_internal;
+use millstream_task::{DeploymentKind, check_not_internal, matches_pattern};
 
 impl Statements {
     /// Deletes a topic with its schemas. All checks precede the first deletion.
@@ -46,7 +46,7 @@ impl Statements {
         if table.cascades {
             take_readers(name, &mut self.streams.specs(), &mut views);
         }
-        self.check_unused(client, name, &views).await?;
+        self.check_unused(client, name, &views)?;
         for view in &views {
             view.check_cascade(name, self.streams.topics.as_ref())
                 .await?;
@@ -79,18 +79,13 @@ impl Statements {
     }
 
     /// Checks that the caller may drop `views`, and that nothing else uses them or the table.
-    async fn check_unused(
-        &self,
-        client: &Client,
-        name: &str,
-        views: &[StreamSpec],
-    ) -> Result<(), Error> {
+    fn check_unused(&self, client: &Client, name: &str, views: &[StreamSpec]) -> Result<(), Error> {
         for view in views {
             if let Some(stored) = self.streams.host.deployment(&stream_key(&view.name)) {
                 client.require_stored_stream(&stored)?;
             }
         }
-        let Some(user) = self.dependent(&client.caller, name, views).await else {
+        let Some(user) = dependent(&client.caller, name, views) else {
             return Ok(());
         };
         let reason = format!(
@@ -98,50 +93,29 @@ impl Statements {
         );
         Err(Error::Invalid { reason })
     }
+}
 
-    /// Describes a deployment outside of `views` that uses them or the table.
-    pub(crate) async fn dependent(
-        &self,
-        caller: &Caller,
-        name: &str,
-        views: &[StreamSpec],
-    ) -> Option<String> {
-        let statuses = self.streams.host.cluster_status().await;
-        let is_deleted = |topic: &String| {
-            topic == name
-                || views
-                    .iter()
-                    .any(|view| view.output == *topic || view.late_topic.as_ref() == Some(topic))
-        };
-        for deployment in self.streams.host.deployments().iter() {
-            if views
-                .iter()
-                .any(|view| stream_key(&view.name) == deployment.key)
-            {
-                continue;
-            }
-            let (noun, is_user) = match StreamSpec::of(deployment) {
-                Some(spec) => {
-                    let mut topics = spec
-                        .inputs()
-                        .iter()
-                        .chain([&spec.output])
-                        .chain(&spec.late_topic);
-                    (spec.noun(), topics.any(is_deleted))
-                }
-                None => (
-                    deployment.key.kind.as_str(),
-                    statuses
-                        .iter()
-                        .any(|one| one.key == deployment.key && one.inputs.iter().any(is_deleted)),
-                ),
-            };
-            if is_user {
-                return Some(describe_for(caller, noun, deployment));
-            }
-        }
-        None
+/// Describes an object outside of `views` that uses them or the table.
+pub(crate) fn dependent(caller: &Caller, name: &str, views: &[StreamSpec]) -> Option<String> {
+    let mut deleted = vec![name];
+    for view in views {
+        deleted.push(&view.output);
+        deleted.extend(view.late_topic.as_deref());
     }
+    let is_deleted = |used: &String| deleted.iter().any(|topic| matches_pattern(used, topic));
+    let graph = caller.graph();
+    let user = graph.dependents().find(|one| {
+        let reads = one.footprint.inputs.iter().any(is_deleted);
+        match one.kind.about.deployment {
+            Some(DeploymentKind::Lake) => false,
+            Some(DeploymentKind::Stream) => {
+                (reads || one.footprint.outputs.iter().any(is_deleted))
+                    && views.iter().all(|view| view.name != one.id.name)
+            }
+            _ => reads,
+        }
+    })?;
+    Some(caller.mention(user))
 }
 
 /// Moves the materialized views that depend on a topic to `found`, each after its own readers.

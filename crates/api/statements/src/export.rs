@@ -3,7 +3,9 @@
 use crate::Statements;
 use millstream_operations::{Export, ExportedObject};
 use millstream_sql::{SavedViews, StreamOutline, StreamSpec, quoted};
+use millstream_task::object::{Graph, ObjectId};
 use millstream_task::{Deployment, Error};
+use millstream_types::ErrorKind;
 
 pub(crate) const TABLE: &str = "table";
 pub(crate) const STREAM: &str = "stream";
@@ -20,6 +22,7 @@ impl Statements {
         let mut export = Export::default();
         for row in self.functions.rows() {
             export.objects.push(ExportedObject {
+                owns: Vec::new(),
                 kind: SQL_FUNCTION.to_owned(),
                 spec: row.sql.into(),
                 reads: vec![format!("function/{}", row.function)],
@@ -32,6 +35,7 @@ impl Statements {
                 continue;
             };
             export.objects.push(ExportedObject {
+                owns: Vec::new(),
                 kind: VIEW.to_owned(),
                 spec: format!("CREATE VIEW {} AS {query}", quoted(&name)).into(),
                 reads: self.reads(&query).await?,
@@ -51,6 +55,7 @@ impl Statements {
             export.objects.push(ExportedObject {
                 kind: kind_of(&spec).to_owned(),
                 reads: stored_reads(&spec),
+                owns: spec.view.iter().map(|_| topic_id(&spec.output)).collect(),
                 writes: outputs.iter().map(topic_id).collect(),
                 name: spec.name,
                 spec: spec.sql.into(),
@@ -59,12 +64,36 @@ impl Statements {
         Ok(export)
     }
 
+    /// Sets the `query_names` of the objects that lack them.
+    ///
+    /// # Errors
+    /// No worker is available.
+    pub async fn find_query_names(&self, graph: &Graph) -> Result<(), Error> {
+        for object in graph.objects() {
+            if let (Some(query), None) = (&object.footprint.query, object.query_names.get()) {
+                let names = match self.names_in(query).await {
+                    // A query that can't be parsed reads nothing.
+                    Err(error) if error.kind == ErrorKind::Invalid => Vec::new(),
+                    names => names?,
+                };
+                object.query_names.get_or_init(|| names);
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the objects that a query names.
     pub(crate) async fn reads(&self, query: &str) -> Result<Vec<String>, Error> {
+        let names = self.names_in(query).await?;
+        Ok(names.iter().map(ToString::to_string).collect())
+    }
+
+    async fn names_in(&self, query: &str) -> Result<Vec<ObjectId>, Error> {
         let names = self.engine.query_names(query.to_owned()).await?;
+        let tables = names.tables.iter().map(|name| ObjectId::new("topic", name));
         let functions = names.functions.iter();
-        let functions = functions.map(|name| format!("{SQL_FUNCTION}/{name}"));
-        Ok(names.tables.iter().map(topic_id).chain(functions).collect())
+        let functions = functions.map(|name| ObjectId::new(SQL_FUNCTION, name));
+        Ok(tables.chain(functions).collect())
     }
 }
 

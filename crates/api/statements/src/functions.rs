@@ -9,7 +9,8 @@ use millstream_metadata::DeploymentRecord;
 use millstream_metadata::deployments::{Delete, Put, SQL_FUNCTION};
 use millstream_quorum::Handle as Quorum;
 use millstream_sql::system_rows::SqlFunctionRow;
-use millstream_sql::{Error, OnExisting, Outcome, SqlFunction, SqlFunctions, StreamSpec};
+use millstream_sql::{Error, OnExisting, Outcome, SqlFunction, SqlFunctions};
+use millstream_task::object::ObjectId;
 use millstream_task::{DeploymentKey, DeploymentKind};
 use millstream_types::ErrorKind;
 use serde::Deserialize;
@@ -144,22 +145,15 @@ impl Statements {
     }
 
     fn check_function_unused(&self, client: &Client, name: &str) -> Result<(), Error> {
-        for deployment in self.streams.host.deployments() {
-            if let Some(spec) = StreamSpec::of(&deployment)
-                && spec.functions.iter().any(|function| function.name == name)
-            {
-                let user = match client.caller.may_see(&deployment) {
-                    true => format!("the {} {:?}", spec.noun(), spec.name),
-                    false => format!("a {} of another user", spec.noun()),
-                };
-                let message = format!("function {name} is used by {user}; drop that first");
-                return Err(Error::Service {
-                    kind: ErrorKind::Conflict,
-                    message,
-                });
-            }
-        }
-        Ok(())
+        let graph = client.caller.graph();
+        let Some(user) = graph.users(&ObjectId::new(SQL_FUNCTION, name)).pop() else {
+            return Ok(());
+        };
+        let user = client.caller.mention(user);
+        Err(Error::Service {
+            kind: ErrorKind::Conflict,
+            message: format!("function {name} is used by the {user}; drop that first"),
+        })
     }
 }
 

@@ -212,6 +212,7 @@ impl Streams {
             |topic: &String| *topic == of.output || of.late_topic.as_ref() == Some(topic);
         let mut readers = self.host.deployments();
         readers.retain(|deployment| match StreamSpec::of(deployment) {
+            _ if deployment.pause_reason.is_some() => false,
             Some(spec) if except.contains(&spec) => false,
             Some(spec) => spec.inputs().iter().chain(spec.inlined()).any(is_output),
             None => (all.iter())

@@ -99,7 +99,7 @@ impl Access for CallerAccess {
         let name = text("name");
         let topic = text("topic");
         let caller = &self.caller;
-        let sees_named = |kind, name: &str| {
+        let sees = |kind| {
             self.host
                 .deployment(&DeploymentKey {
                     kind,
@@ -107,13 +107,14 @@ impl Access for CallerAccess {
                 })
                 .is_some_and(|stored| caller.may_see(&stored))
         };
-        let sees = |kind| sees_named(kind, name);
         let is_visible = match table {
-            // The error of a deployment can quote its records.
-            SystemTable::Problems if text("kind") == ProblemKind::DeploymentBlocked.as_str() => {
-                let (kind, name) = text("subject").split_once(' ').unwrap_or_default();
-                serde_json::from_value(json!(kind)).is_ok_and(|kind| sees_named(kind, name))
+            SystemTable::Problems => {
+                let kind = serde_json::from_value(json!(text("kind")));
+                let quotes_records = kind.is_ok_and(ProblemKind::quotes_records);
+                (!quotes_records && caller.may(Right::DescribeCluster))
+                    || caller.may_see_subject(text("subject"))
             }
+            SystemTable::Objects => caller.may_list(caller.graph().find(text("kind"), name)?),
             SystemTable::Topics | SystemTable::Views | SystemTable::SqlFunctions => {
                 caller.may(Right::Describe(name))
             }
@@ -121,7 +122,7 @@ impl Access for CallerAccess {
             | SystemTable::Replicas
             | SystemTable::Moves
             | SystemTable::Segments => caller.may(Right::Describe(topic)),
-            SystemTable::Nodes | SystemTable::Problems => caller.may(Right::DescribeCluster),
+            SystemTable::Nodes => caller.may(Right::DescribeCluster),
             SystemTable::Groups => {
                 caller.may(Right::DescribeGroup(name)) && caller.may(Right::Describe(topic))
             }

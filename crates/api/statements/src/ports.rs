@@ -1,6 +1,7 @@
 //! Services that statements use.
 
 use async_trait::async_trait;
+use millstream_access::Objects;
 use millstream_connect::ConnectorTypes;
 use millstream_operations::{Cluster, Groups, Problems, Schemas};
 use millstream_quorum::Handle as Quorum;
@@ -31,6 +32,7 @@ pub struct Ports {
     pub host: Host,
     pub functions: Arc<dyn FunctionRunner>,
     pub cluster: Arc<dyn Cluster>,
+    pub objects: Arc<Objects>,
     pub problems: Arc<dyn Problems>,
     pub groups: Arc<dyn Groups>,
     pub connector_types: Arc<ConnectorTypes>,

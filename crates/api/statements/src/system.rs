@@ -8,7 +8,8 @@ use async_trait::async_trait;
 use millstream_operations::{BrokerRow, MoveStatus, Problem};
 use millstream_schema::value_subject;
 use millstream_sql::system_rows::{
-    ConnectorRow, FunctionRow, GroupRow, MoveRow, NodeRow, ProblemRow, RuleRow, StreamRow, TopicRow,
+    ConnectorRow, FunctionRow, GroupRow, MoveRow, NodeRow, ObjectRow, ProblemRow, RuleRow,
+    StreamRow, TopicRow,
 };
 use millstream_sql::{SystemTable, SystemTables};
 use millstream_task::{Counts, DeploymentKind, DeploymentStatus, Error};
@@ -36,6 +37,7 @@ impl SystemTables for System {
                     .into_iter()
                     .map(problem_row),
             )),
+            SystemTable::Objects => Ok(self.objects().await),
             SystemTable::Topics => Ok(self.topics().await),
             SystemTable::Partitions => Ok(to_rows(self.ports.log_tables.partitions().await?)),
             SystemTable::Replicas => Ok(to_rows(self.ports.log_tables.replicas().await)),
@@ -74,6 +76,30 @@ impl SystemTables for System {
 }
 
 impl System {
+    async fn objects(&self) -> Vec<Row> {
+        let measured = self.ports.problems.health().await;
+        let graph = self.ports.objects.graph();
+        to_rows(graph.objects().map(|one| {
+            let footprint = &one.footprint;
+            let health = measured.get(&one.id).cloned().unwrap_or_default();
+            let problems = health.problems.iter().map(|problem| problem.kind.as_str());
+            ObjectRow {
+                kind: one.id.kind.to_owned(),
+                name: one.id.name.clone(),
+                author: one.author.as_ref().map(|author| author.user.clone()),
+                project: graph.project_of(&one.id).map(str::to_owned),
+                state: health.state,
+                backlog: health.backlog,
+                oldest_seconds: health.oldest_seconds,
+                problems: problems.map(str::to_owned).collect(),
+                inputs: footprint.inputs.clone(),
+                outputs: footprint.all_outputs(),
+                dead_letters: footprint.dead_letters.clone(),
+                uses: footprint.uses.iter().map(ToString::to_string).collect(),
+            }
+        }))
+    }
+
     async fn topics(&self) -> Vec<Row> {
         let image = self.ports.quorum.image();
         let one = |topic: millstream_operations::TopicRow| {
@@ -174,10 +200,6 @@ impl System {
         let lag = status.lag.map(|lag| lag.amount);
         let last_error = status.last_error.map(|error| error.message);
         Some(match status.key.kind {
-            DeploymentKind::Schedule
-            | DeploymentKind::Alert
-            | DeploymentKind::Delay
-            | DeploymentKind::Lake => return None,
             DeploymentKind::Function => FunctionRow {
                 name,
                 generation,
@@ -262,6 +284,7 @@ impl System {
                 }
                 .into()
             }
+            _ => return None,
         })
     }
 }

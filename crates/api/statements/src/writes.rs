@@ -129,7 +129,7 @@ impl Statements {
                 });
             }
             if one.truncated().is_some() {
-                self.check_truncation(caller, topic).await?;
+                self.check_truncation(caller, topic)?;
                 truncated.push(format!("topic:{}", topic.name));
             }
         }
@@ -164,14 +164,14 @@ impl Statements {
     }
 
     /// Checks that the records of a table without a key may be deleted.
-    async fn check_truncation(&self, caller: &Caller, topic: &TopicView) -> Result<(), Error> {
+    fn check_truncation(&self, caller: &Caller, topic: &TopicView) -> Result<(), Error> {
         let name = &topic.name;
         caller.require(Right::Delete(name))?;
         let policy = topic.configs.get("cleanup.policy");
         let obstacle = if policy.is_some_and(|policy| !policy.contains("delete")) {
             Some("its cleanup.policy keeps its records".to_owned())
         } else {
-            let user = self.dependent(caller, name, &[]).await;
+            let user = crate::drop_table::dependent(caller, name, &[]);
             user.map(|user| format!("{user} depends on it and would not see deletes"))
         };
         obstacle.map_or(Ok(()), |obstacle| {
@@ -365,9 +365,7 @@ impl Writing<'_> {
             self.transaction.push(change);
             return Ok(());
         }
-        statements
-            .check_truncation(&self.client.caller, &target.topic)
-            .await?;
+        statements.check_truncation(&self.client.caller, &target.topic)?;
         let config = TopicConfig::parse(&target.topic.configs);
         if config.is_ok_and(|config| config.lake_enable && config.lake_retention_ms != 0) {
             self.client.warnings.lock().insert(format!(

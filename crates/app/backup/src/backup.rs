@@ -23,6 +23,7 @@ use millstream_operations::{BackupStatus, OldTopic};
 use millstream_peer::{Api, Call, Handlers, Service};
 use millstream_router::{Failure, REPORT_TIMEOUT, Router, STORE_TIMEOUT};
 use millstream_task::Error;
+use millstream_task::object::Registry;
 use millstream_telemetry::catalogue::BACKUP_AGE;
 use millstream_tier::UnsavedTopic;
 use millstream_types::{ErrorKind, TimestampMs};
@@ -45,6 +46,7 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Backup {
     router: Router,
     config: Config,
+    pub(crate) kinds: Registry,
     state: Arc<State>,
 }
 
@@ -117,10 +119,11 @@ impl Backup {
     /// Answers the calls of other nodes from now on, and writes checkpoints whenever this node is
     /// the controller.
     #[must_use]
-    pub fn start(router: Router, config: Config, handlers: &Handlers) -> Self {
+    pub fn start(router: Router, config: Config, kinds: Registry, handlers: &Handlers) -> Self {
         let backup = Self {
             router,
             config,
+            kinds,
             state: Arc::default(),
         };
         let node = &Arc::new(backup.clone());

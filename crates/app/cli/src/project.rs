@@ -92,6 +92,7 @@ pub enum Kind {
     Schema,
     Connection,
     Destination,
+    Queue,
     Delay,
     Function,
     /// A statement, until the node has told its kind and name.
@@ -109,13 +110,14 @@ pub enum Kind {
 
 impl Kind {
     /// Names of the kinds, in the order of their declaration.
-    const NAMES: [(Self, &'static str); 17] = [
+    const NAMES: [(Self, &'static str); 18] = [
         (Self::Acl, "acl"),
         (Self::Topic, "topic"),
         (Self::Bus, "bus"),
         (Self::Schema, "schema"),
         (Self::Connection, "connection"),
         (Self::Destination, "destination"),
+        (Self::Queue, "queue"),
         (Self::Delay, "delay"),
         (Self::Function, "function"),
         (Self::Sql, "sql"),

@@ -121,6 +121,7 @@ impl Queues for Router {
         for partition in self.queue_partitions(queue)? {
             let call = CountMessages(Part::new(queue, partition));
             let counts = self.at_leader(partition, &call).await?;
+            total.first_waiting.extend(counts.first_waiting);
             total.waiting += counts.waiting;
             total.in_flight += counts.in_flight;
             total.expired += counts.expired;

@@ -1,12 +1,8 @@
 //! The JSON Schema of `project.toml`, put together from the specs of all kinds.
 
-use crate::connector_types;
-use millstream_bus::{
-    AlertSpec, Connection, DelaySpec, Destination, RuleSpec, ScheduleSpec, Webhook,
-};
+use crate::kinds::registry;
 use millstream_metadata::access::{Operation, PatternType, Permission, ResourceType};
 use millstream_types::TOPIC_CONFIGS;
-use schemars::JsonSchema;
 use serde_json::{Map, Value, json};
 
 /// A text that is only a variable, which takes the variable's type.
@@ -16,19 +12,14 @@ const VARIABLE_PATTERN: &str = r"^\$\{var:[^}]+\}$";
 #[must_use]
 pub fn project_schema() -> Value {
     let partitions = json!({"description": "Number of partitions. It can only grow.", "type": "integer", "minimum": 1});
-    let kinds = [
-        ("topic", topic(&partitions)),
-        ("bus", closed(json!({"partitions": partitions}))),
-        ("function", function()),
-        ("connector", connector()),
-        ("rule", of::<RuleSpec>()),
-        ("schedule", of::<ScheduleSpec>()),
-        ("alert", of::<AlertSpec>()),
-        ("delay", of::<DelaySpec>()),
-        ("webhook", of::<Webhook>()),
-        ("connection", of::<Connection>()),
-        ("destination", of::<Destination>()),
-    ];
+    let mut kinds = vec![("topic", topic(&partitions))];
+    for one in registry().all() {
+        let schema = one.kind.schema();
+        kinds.extend(schema.map(|root| (one.about.noun, inlined(&root, &root))));
+    }
+    // The cluster that gets the project can have functions.
+    #[cfg(not(feature = "functions"))]
+    kinds.push(("function", json!({"type": "object"})));
     let mut schema = closed(json!({
         "name": {"description": "Name of the project in the cluster.", "type": "string"},
         "vars": {"description": "Values for ${var:NAME}, unless --vars has others.", "type": "object"},
@@ -57,36 +48,6 @@ fn topic(partitions: &Value) -> Value {
     }))
 }
 
-#[cfg(feature = "functions")]
-fn function() -> Value {
-    let mut schema = of::<millstream_function::FunctionSpec>();
-    if let Some(properties) = schema["properties"].as_object_mut() {
-        properties.remove("component");
-        properties.remove("schema_ids");
-    }
-    schema["properties"]["source"] = json!({"description": "Folder of the function's code, or a .wasm file, relative to the project.", "type": "string"});
-    schema["required"] = json!(["source"]);
-    schema
-}
-
-#[cfg(not(feature = "functions"))]
-fn function() -> Value {
-    json!({"type": "object"})
-}
-
-fn connector() -> Value {
-    let types = connector_types().list();
-    let mut schema = of::<millstream_connect::Spec>();
-    schema["properties"]["type"]["enum"] = types.iter().map(|kind| kind.name.as_str()).collect();
-    schema["allOf"] = Value::from_iter(types.iter().map(|kind| {
-        json!({
-            "if": {"properties": {"type": {"const": kind.name}}, "required": ["type"]},
-            "then": {"properties": {"settings": inlined(&kind.settings, &kind.settings)}},
-        })
-    }));
-    schema
-}
-
 fn acl() -> Value {
     let mut schema = closed(json!({
         "principal": {"description": "User:NAME, or User:* for all users.", "type": "string"},
@@ -105,17 +66,14 @@ fn closed(properties: Value) -> Value {
     json!({"type": "object", "properties": properties, "additionalProperties": false})
 }
 
-fn of<T: JsonSchema>() -> Value {
-    let root = schemars::schema_for!(T).to_value();
-    inlined(&root, &root)
-}
-
 /// Returns a part of the schema `root` with each definition in the place of its reference. No spec
 /// is recursive.
 fn inlined(part: &Value, root: &Value) -> Value {
     match part {
         Value::Array(items) => items.iter().map(|item| inlined(item, root)).collect(),
         Value::Object(fields) => {
+            // An embedded schema, such as that of a connector type, has its own definitions.
+            let root = fields.get("$defs").map_or(root, |_| part);
             let reference = part["$ref"].as_str().and_then(|one| one.strip_prefix('#'));
             let definition = reference.and_then(|pointer| root.pointer(pointer));
             let mut merged = match definition.map(|definition| inlined(definition, root)) {

@@ -105,6 +105,8 @@ catalogue! {
     GaugeDef EXPORTER_BROKERS = "kafka_brokers", Count, [], "Brokers of the cluster that are alive.";
 
     GaugeDef SHARE_PARTITIONS = "millstream_share_partitions", Count, [], "Share partitions in memory. Unused ones are unloaded after a while.";
+    GaugeDef OBJECT_BACKLOG = "millstream_object_backlog_records", Count, ["kind", "name"], "Records or messages that wait for a queue or a deployment. Only the active controller reports it, and leaves out deployments without a backlog.";
+    GaugeDef OBJECT_BACKLOG_AGE = "millstream_object_backlog_age_seconds", Seconds, ["kind", "name"], "Age of the oldest record of millstream_object_backlog_records, by its timestamp; 0 without one.";
     CounterDef QUEUE_EXPIRED = "millstream_queue_expired_total", Count, ["queue"], "Messages that retention removed before a worker deleted them, counted at the next use of the queue. For unread messages it counts offsets, which can include transaction markers.";
     GaugeDef FETCH_SESSIONS = "kafka_server_fetchsessioncache_numincrementalfetchsessions", Count, [], "Cached fetch sessions.";
     CounterDef FETCH_SESSION_EVICTIONS = "kafka_server_fetchsessioncache_incrementalfetchsessionevictions_total", Count, [], "Fetch sessions evicted from a full cache.";

@@ -1,6 +1,17 @@
 //! Group ids and transactional ids that belong to the node's deployments.
 
-const KINDS: [&str; 6] = ["function", "stream", "view", "connector", "rule", "delay"];
+/// A test of the server compares this list with its registry of kinds.
+const KINDS: [&str; 9] = [
+    "function",
+    "stream",
+    "view",
+    "connector",
+    "rule",
+    "delay",
+    "schedule",
+    "alert",
+    "lake",
+];
 
 /// Returns the kind and the name of the deployment that owns an id of the form
 /// `millstream-KIND-NAME`. Only the node changes such a group, and its offsets never expire.

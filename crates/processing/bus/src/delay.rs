@@ -6,6 +6,7 @@ mod request;
 mod stored;
 
 use async_trait::async_trait;
+use millstream_task::object::{About, Footprint, ObjectId, ObjectKind};
 use millstream_task::{
     Deployment, DeploymentKey, DeploymentKind, Error, ErrorPolicy, Impact, Kind, Plan, StartAt,
     StatefulInput, StatefulMode, StatefulOutput, StatefulPlan, TopicView, Topics, Waiting, Work,
@@ -15,6 +16,7 @@ use millstream_types::ErrorKind;
 use operator::Holder;
 use schemars::JsonSchema;
 use serde::Deserialize;
+use serde_json::Value;
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 use std::sync::Arc;
@@ -70,6 +72,28 @@ impl Delay {
         let input = topics.topic(&Self::topic(target));
         let input = input.and_then(|topic| topic.topic_partitions().next());
         committed_waiting(topics, &Self::key(target), input).await
+    }
+}
+
+impl ObjectKind for Delay {
+    fn about(&self) -> About {
+        About::of_tasks(DeploymentKind::Delay, "delays", &["purge"])
+    }
+
+    fn footprint(&self, target: &str, spec: &Value) -> Footprint {
+        let named = spec["dead_letter_topic"].as_str().map(str::to_owned);
+        Footprint {
+            inputs: vec![Self::topic(target)],
+            outputs: vec![target.to_owned()],
+            dead_letters: vec![named.unwrap_or_else(|| Self::dead_letter_topic(target))],
+            owned: vec![Self::topic(target)],
+            uses: vec![ObjectId::new("topic", target)],
+            ..Footprint::named(target)
+        }
+    }
+
+    fn schema(&self) -> Option<Value> {
+        Some(schemars::schema_for!(DelaySpec).to_value())
     }
 }
 
@@ -283,7 +307,7 @@ impl Kind for Delays {
         Err(Error::new(ErrorKind::Conflict, message))
     }
 
-    fn own_input(&self, key: &DeploymentKey) -> Option<TopicView> {
-        self.topics.topic(&Delay::topic(&key.name))
+    fn footprint(&self, deployment: &Deployment) -> Footprint {
+        Delay.footprint(&deployment.key.name, &deployment.spec)
     }
 }

@@ -18,6 +18,7 @@ mod delivery;
 mod dispatch;
 pub mod envelope;
 mod error;
+mod objects;
 mod operator;
 mod queue;
 mod receive;
@@ -49,4 +50,22 @@ pub use spec::{
 };
 pub use transform::Transform;
 pub use webhook::{SignatureScheme, Webhook, WebhookRequest};
+pub use work_queue::object::QueueSpec;
 pub use work_queue::{RedrivePolicy, WorkQueue};
+
+use millstream_task::object::Registry;
+
+/// Adds the kinds of objects of this crate.
+#[must_use]
+pub fn register(kinds: Registry) -> Registry {
+    kinds
+        .with(objects::BusObjects)
+        .with(objects::RuleObjects)
+        .with(objects::ScheduleObjects)
+        .with(objects::AlertObjects)
+        .with(Delay)
+        .with(work_queue::object::QueueObjects)
+        .with(objects::WebhookObjects)
+        .with(objects::ConnectionObjects)
+        .with(objects::DestinationObjects)
+}

@@ -22,10 +22,10 @@ use async_trait::async_trait;
 use millstream_runtime::Runtime;
 use millstream_secret::Environment;
 use millstream_sender::Sender;
+use millstream_task::object::{Footprint, ObjectKind};
 use millstream_task::{
-    Deployment, DeploymentKey, DeploymentKind, Error as TaskError, FanOutPlan, FunctionReference,
-    FunctionRunner, FunctionUse, Impact, Kind, Lane, Operator, Plan, Span, StartAt, TopicView,
-    Topics, Work,
+    Deployment, DeploymentKey, DeploymentKind, Error as TaskError, FanOutPlan, FunctionRunner,
+    FunctionUse, Impact, Kind, Lane, Operator, Plan, Span, StartAt, TopicView, Topics, Work,
 };
 use millstream_types::{ErrorKind, TopicPartition};
 use serde::Deserialize;
@@ -320,12 +320,8 @@ impl Kind for Rules {
         Ok(spans)
     }
 
-    fn functions(&self, deployment: &Deployment) -> Vec<FunctionReference> {
-        let targets = deployment.spec["targets"].as_array().into_iter().flatten();
-        targets
-            .filter_map(|target| target["function"].as_str())
-            .map(reference)
-            .collect()
+    fn footprint(&self, deployment: &Deployment) -> Footprint {
+        crate::objects::RuleObjects.footprint(&deployment.key.name, &deployment.spec)
     }
 
     async fn plan(&self, _: &Deployment) -> Result<Plan, TaskError> {

@@ -1,5 +1,7 @@
 //! The stored settings of a work queue. SQS's API serves it, and rules can write to it.
 
+pub(crate) mod object;
+
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

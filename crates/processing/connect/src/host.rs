@@ -17,6 +17,7 @@ use masked::MaskedOperator;
 use millstream_runtime::Runtime;
 use millstream_secret::{self as secret, Environment, Secrets};
 use millstream_sender::Sender;
+use millstream_task::object::{Footprint, ObjectKind};
 use millstream_task::{
     Deployment, DeploymentKind, FunctionReference, FunctionRunner, FunctionUse, Guarantee, Impact,
     Kind, Origin, Plan, SourcePlan, SourceProgress, TopicView, Topics, Work,
@@ -188,8 +189,8 @@ impl Kind for ConnectorHost {
         self.types.secret_fields(spec)
     }
 
-    fn functions(&self, deployment: &Deployment) -> Vec<FunctionReference> {
-        Vec::from_iter(deployment.spec["transform"].as_str().map(current_version))
+    fn footprint(&self, deployment: &Deployment) -> Footprint {
+        self.types.footprint(&deployment.key.name, &deployment.spec)
     }
 
     fn reads_patterns(&self) -> bool {

@@ -45,7 +45,7 @@ pub use setup::{Finding, SetupContext, Severity, SinkTopic, Table, TableColumn};
 pub use shared_state::SharedState;
 pub use spec::Spec;
 pub use tls::Tls;
-pub use types::{ConnectorTypes, Resources};
+pub use types::ConnectorTypes;
 
 pub use millstream_secret::{Environment, SECRET_PREFIX};
 pub use millstream_task::{

@@ -1,6 +1,7 @@
 //! Registry of connector types. It answers all questions about a spec that need no I/O.
 
 mod erased;
+mod object;
 
 pub(crate) use erased::{ErasedType, Factory, SinkFactory, SourceFactory};
 
@@ -17,17 +18,6 @@ use std::sync::Arc;
 #[derive(Clone, Default)]
 pub struct ConnectorTypes {
     types: BTreeMap<&'static str, Arc<dyn ErasedType>>,
-}
-
-/// Resources that a connector uses, from which its user's required rights follow.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Resources {
-    /// Input topics.
-    pub reads: Vec<String>,
-    /// Output topics, without the dead-letter topic.
-    pub writes: Vec<String>,
-    /// Set if the connector can reach the node's files, network or secrets.
-    pub needs_admin: bool,
 }
 
 impl ConnectorTypes {
@@ -69,39 +59,6 @@ impl ConnectorTypes {
     #[must_use]
     pub fn direction(&self, name: &str) -> Option<Direction> {
         self.types.get(name).map(|known| known.direction())
-    }
-
-    /// Returns the resources of a spec, which need not be valid. A spec of an unknown type cannot
-    /// run; it counts as a source that needs an administrator.
-    #[must_use]
-    pub fn resources(&self, spec: &Value) -> Resources {
-        let topics = &spec["topics"];
-        let topics = topics
-            .as_array()
-            .map_or(std::slice::from_ref(topics), Vec::as_slice);
-        let topics = topics
-            .iter()
-            .filter_map(Value::as_str)
-            .filter(|name| !name.is_empty())
-            .map(str::to_owned)
-            .collect();
-        let known = self.type_of(spec);
-        let needs_admin = known.is_none_or(|known| known.about().needs_admin)
-            // A function can have secrets and send requests.
-            || !spec["transform"].is_null()
-            || secret::has_reference(&spec.to_string());
-        match known.map(ErasedType::direction) {
-            Some(Direction::Sink) => Resources {
-                reads: topics,
-                writes: Vec::new(),
-                needs_admin,
-            },
-            Some(Direction::Source) | None => Resources {
-                reads: Vec::new(),
-                writes: topics,
-                needs_admin,
-            },
-        }
     }
 
     /// Validates a spec as far as possible without contacting the external system.

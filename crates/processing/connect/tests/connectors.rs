@@ -19,10 +19,11 @@ mod walkthrough;
 use async_trait::async_trait;
 use millstream_connect::testing::{TestNode, until};
 use millstream_connect::{
-    About, Connector, ConnectorTypes, Error, LocalPath, Operator, OperatorError, Outcome,
-    Resources, Sink, SinkContext, Source, SourceBatch, SourceContext, SourceOutput, SourceReader,
+    About, Connector, ConnectorTypes, Error, LocalPath, Operator, OperatorError, Outcome, Sink,
+    SinkContext, Source, SourceBatch, SourceContext, SourceOutput, SourceReader,
 };
 use millstream_record::Columns;
+use millstream_task::object::ObjectKind;
 use millstream_task::{DeploymentKey, DeploymentKind, State};
 use millstream_types::ErrorKind;
 use parking_lot::Mutex;
@@ -237,16 +238,8 @@ fn types_are_listed_with_the_schema_and_docs_of_their_settings() {
 #[test]
 fn resources_follow_from_the_type() {
     let types = connectors(&RecordingSink::default());
-    let source = |needs_admin| Resources {
-        reads: vec![],
-        writes: vec!["t".to_owned()],
-        needs_admin,
-    };
-    let sink = Resources {
-        reads: vec!["t".to_owned()],
-        writes: vec![],
-        needs_admin: true,
-    };
+    let source = |needs_admin| (vec![], vec!["t".to_owned()], needs_admin);
+    let sink = (vec!["t".to_owned()], vec![], true);
     for (kind, text, expected) in [
         ("echo", "", source(false)),
         ("echo", "${env:MILLSTREAM_SECRET_WORD}", source(true)),
@@ -254,7 +247,13 @@ fn resources_follow_from_the_type() {
         ("ear", "", sink),
     ] {
         let spec = json!({"type": kind, "topics": ["t"], "settings": {"text": text}});
-        assert_eq!(types.resources(&spec), expected, "{spec}");
+        let found = types.footprint("x", &spec);
+        let needs_admin = found.needs_admin();
+        assert_eq!(
+            (found.inputs, found.outputs, needs_admin),
+            expected,
+            "{spec}"
+        );
     }
 }
 

@@ -22,6 +22,7 @@ mod files;
 mod limits;
 mod log;
 mod memory_pool;
+pub mod objects;
 mod output;
 mod query;
 mod session;

@@ -33,6 +33,17 @@ pub enum DeploymentKind {
 }
 
 impl DeploymentKind {
+    /// The kinds that users deploy. Their routes are below `/v1`, at the plural of their names.
+    pub const DEPLOYED: [Self; 7] = [
+        Self::Function,
+        Self::Stream,
+        Self::Connector,
+        Self::Rule,
+        Self::Schedule,
+        Self::Alert,
+        Self::Delay,
+    ];
+
     /// Returns the kind's name in group names, metrics and messages.
     #[must_use]
     pub const fn as_str(self) -> &'static str {

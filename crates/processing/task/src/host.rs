@@ -166,15 +166,18 @@ impl Host {
         self.inner.store.watch().borrow().clone()
     }
 
-    /// Returns each function that a stored deployment calls, with the key of that deployment.
+    /// Returns each function that one of the wanted deployments calls, with the key of the caller.
     #[must_use]
-    pub fn function_uses(&self) -> Vec<(DeploymentKey, FunctionReference)> {
+    pub fn function_uses(
+        &self,
+        is_wanted: fn(&Deployment) -> bool,
+    ) -> Vec<(DeploymentKey, FunctionReference)> {
         let mut uses = Vec::new();
-        for deployment in self.watch().borrow().iter() {
+        for deployment in self.watch().borrow().iter().filter(|one| is_wanted(one)) {
             let Ok(kind) = self.kind(deployment.key.kind) else {
                 continue;
             };
-            let functions = kind.functions(deployment).into_iter();
+            let functions = kind.footprint(deployment).functions.into_iter();
             uses.extend(functions.map(|function| (deployment.key.clone(), function)));
         }
         uses

@@ -1,6 +1,7 @@
 //! The deployment that copies a topic to its Iceberg table. One task reads all partitions and keeps
 //! its progress in the table, so this module has only its reads, retries and status.
 
+pub(crate) mod object;
 pub(crate) mod status;
 
 use crate::context::Halt;

@@ -5,7 +5,7 @@
 use crate::middleware::authentication;
 use crate::ports::Node;
 use crate::response::error_response;
-use crate::routes::{DEPLOYMENT_PATHS, aws, session};
+use crate::routes::{aws, session};
 use async_trait::async_trait;
 use axum::Extension;
 use axum::extract::{Request, State};
@@ -130,11 +130,11 @@ fn destination(node: &Node, method: &Method, path: &str) -> Destination {
     let ["", "v1", resource, name, action] = segments[..] else {
         return Destination::Any;
     };
-    match DEPLOYMENT_PATHS
+    match DeploymentKind::DEPLOYED
         .into_iter()
-        .find(|(path, _)| *path == resource)
+        .find(|kind| resource.strip_suffix('s') == Some(kind.as_str()))
     {
-        Some((_, kind)) if method == Method::POST || action == "logs" => {
+        Some(kind) if method == Method::POST || action == "logs" => {
             Destination::Owner(DeploymentKey {
                 kind,
                 name: name.to_owned(),

@@ -9,6 +9,7 @@ mod sqs;
 
 pub use arn::Arn;
 pub use error::AwsError;
+pub use sqs::declared::complete as complete_queue;
 pub use sqs::{error_response as sqs_error_response, is_message_request, refuse_xml_protocol};
 
 use super::buses::event_id;
@@ -70,6 +71,7 @@ pub fn routes() -> Api {
         .needs(Permission::Public)
         .text_response("text/html", "<!doctype html>");
     Api::default()
+        .merge(sqs::declared::routes())
         .post("/", handle, doc)
         .get("/", crate::console::file_or_error, console)
         .post(format!("/{ACCOUNT}/{{name}}"), handle, queue_doc)

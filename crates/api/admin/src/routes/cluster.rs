@@ -9,11 +9,8 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
 use millstream_access::{Caller, Right};
-use millstream_operations::{
-    EffectiveOption, MoveStatus, NodeStatus, Problem, ProblemKind, UncleanElection,
-};
+use millstream_operations::{EffectiveOption, MoveStatus, NodeStatus, Problem, UncleanElection};
 use serde_json::{Value, json};
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 pub fn routes() -> Api {
@@ -90,17 +87,11 @@ async fn problems(
     Extension(caller): Extension<Caller>,
 ) -> Json<Vec<Problem>> {
     let mut problems = node.problems.list().await;
-    let mut deployments = node.host.deployments();
-    deployments.retain(|one| caller.may_see(one));
-    let visible: BTreeSet<String> = deployments
-        .iter()
-        .map(|one| format!("{} {}", one.key.kind.as_str(), one.key.name))
-        .collect();
-    let is_of_deployment = |one: &Problem| one.kind == ProblemKind::DeploymentBlocked;
-    problems.retain(|one| !is_of_deployment(one) || visible.contains(&one.subject));
+    let is_own = |one: &Problem| caller.may_see_subject(&one.subject);
+    problems.retain(|one| !one.kind.quotes_records() || is_own(one));
     if !caller.may(Right::DescribeCluster) {
         // The others name topics and folders.
-        for one in problems.iter_mut().filter(|one| !is_of_deployment(one)) {
+        for one in problems.iter_mut().filter(|one| !is_own(one)) {
             let kind = one.kind.as_str();
             "cluster".clone_into(&mut one.subject);
             one.message =

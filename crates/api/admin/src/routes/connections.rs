@@ -6,10 +6,8 @@ use crate::api::Api;
 use crate::ports::Node;
 use crate::response::{ApiResult, invalid};
 use axum::http::{HeaderName, HeaderValue};
-use millstream_bus::{Authorization, Connection, Destination, Parameters, RuleSpec, TargetSpec};
+use millstream_bus::{Authorization, Connection, Destination, Parameters};
 use millstream_secret::mask_field;
-use millstream_task::{Deployment, DeploymentKind};
-use serde::Deserialize;
 use serde_json::{Value, json};
 
 const METHODS: [&str; 7] = ["POST", "PUT", "PATCH", "GET", "DELETE", "HEAD", "OPTIONS"];
@@ -76,21 +74,6 @@ impl Resource for Connection {
         }
     }
 
-    fn users(node: &Node, name: &str) -> Vec<String> {
-        let mut destinations = node.access.documents::<Destination>();
-        destinations.retain(|one| one.spec.connection.as_deref() == Some(name));
-        let deployments = deployments_where(node, |one| {
-            let is_sink = one.key.kind == DeploymentKind::Connector
-                && one.spec["settings"]["connection"] == name;
-            let mut endpoints = targets(one).into_iter().filter_map(|target| target.http);
-            is_sink || endpoints.any(|http| http.connection.as_deref() == Some(name))
-        });
-        let destinations = destinations
-            .iter()
-            .map(|one| format!("destination {:?}", one.name));
-        destinations.chain(deployments).collect()
-    }
-
     fn row(&self) -> Value {
         let (kind, identity, url) = match &self.authorization {
             Authorization::Basic { username, .. } => ("basic", username, None),
@@ -123,35 +106,9 @@ impl Resource for Destination {
         check_endpoint(&self.method, &self.url)
     }
 
-    fn users(node: &Node, name: &str) -> Vec<String> {
-        deployments_where(node, |one| {
-            let mut calls = targets(one)
-                .into_iter()
-                .filter_map(|target| target.destination);
-            calls.any(|call| call.name == name)
-        })
-    }
-
     fn row(&self) -> Value {
         mask_field("destination", &json!(self))
     }
-}
-
-/// Returns the kind and name of each deployment that `is_user` selects, also of paused ones.
-fn deployments_where(node: &Node, is_user: impl Fn(&Deployment) -> bool) -> Vec<String> {
-    let watch = node.host.watch();
-    let all = watch.borrow();
-    all.iter()
-        .filter(|one| is_user(one))
-        .map(|one| format!("{} {:?}", one.key.kind.as_str(), one.key.name))
-        .collect()
-}
-
-/// Returns the targets of a rule, and none for another deployment.
-fn targets(deployment: &Deployment) -> Vec<TargetSpec> {
-    RuleSpec::deserialize(&deployment.spec)
-        .map(|rule| rule.all_targets())
-        .unwrap_or_default()
 }
 
 /// The message does not show the URL, which may contain a secret.

@@ -11,6 +11,7 @@ use axum::http::StatusCode;
 use axum::{Extension, Json};
 use millstream_access::{Caller, Right};
 use millstream_connect::{ConnectorType, Finding, Severity, Table};
+use millstream_task::object::ObjectKind;
 use millstream_task::{DeploymentKey, DeploymentKind, Error, is_pattern};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -139,7 +140,7 @@ async fn validate(
     node.host.validate(&key, spec.clone()).await?;
     let findings = node.connectors.probe(&key.name, &spec).await;
     let mut findings = findings.map_err(Error::from)?;
-    let inputs = node.connector_types.resources(&spec).reads;
+    let inputs = node.connector_types.footprint(&key.name, &spec).inputs;
     findings.extend(
         inputs
             .iter()

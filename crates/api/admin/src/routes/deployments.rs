@@ -1,9 +1,5 @@
-//! Actions common to functions, streams, connectors, rules, schedules, alerts and delays, under
-//! `/v1/{functions|streams|connectors|rules|schedules|alerts|delays}`.
+//! Actions common to all kinds of deployments, under `/v1/functions`, `/v1/streams` and so on.
 
-mod cycles;
-
-use self::cycles::Step;
 use crate::api::Api;
 use crate::middleware::authorization::Permission;
 use crate::ports::Node;
@@ -18,6 +14,7 @@ use millstream_access::{Caller, Right, Target};
 use millstream_bus::Delay;
 use millstream_connect::Direction;
 use millstream_operations::TopicPosition;
+use millstream_task::object::Object;
 use millstream_task::{
     Deployment, DeploymentKey, DeploymentKind, DeploymentStatus, Error, LoggedError,
 };
@@ -27,23 +24,11 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 use utoipa::ToSchema;
 
-/// Path segment of each kind, below `/v1`.
-pub const DEPLOYMENT_PATHS: [(&str, DeploymentKind); 7] = [
-    ("functions", DeploymentKind::Function),
-    ("streams", DeploymentKind::Stream),
-    ("connectors", DeploymentKind::Connector),
-    ("rules", DeploymentKind::Rule),
-    ("schedules", DeploymentKind::Schedule),
-    ("alerts", DeploymentKind::Alert),
-    ("delays", DeploymentKind::Delay),
-];
-
 pub fn routes() -> Api {
-    DEPLOYMENT_PATHS
-        .into_iter()
-        .fold(Api::default(), |api, (path, kind)| {
-            api.merge(routes_of_kind(&format!("/v1/{path}"), kind))
-        })
+    let kinds = DeploymentKind::DEPLOYED.into_iter();
+    kinds.fold(Api::default(), |api, kind| {
+        api.merge(routes_of_kind(&format!("/v1/{}s", kind.as_str()), kind))
+    })
 }
 
 /// Routes of one kind of deployment. The creation differs by kind and has its own file.
@@ -460,7 +445,7 @@ async fn describe(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResul
     let is_new_author = caller.author().map(|new| new.user).as_deref() != author(&stored);
     described["may_take_over"] =
         json!(is_new_author && caller.may(Right::Admin) && caller.may_change(&stored));
-    described["warning"] = json!(cycle_warning(node, caller, &status).await);
+    described["warning"] = json!(cycle_warning(node, caller, key));
     if !status.shards.is_empty() {
         described["shards"] = json!(status.shards);
     }
@@ -478,22 +463,22 @@ async fn describe(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResul
     Ok(Json(described))
 }
 
-/// Looks for a cycle through this deployment, among those that the caller may see.
-async fn cycle_warning(node: &Node, caller: &Caller, status: &DeploymentStatus) -> Option<String> {
-    let mut all = node.host.cluster_status().await;
+/// Looks for a cycle through this deployment, among those that the caller may see. It is allowed,
+/// because a filter can end it, as in retries.
+fn cycle_warning(node: &Node, caller: &Caller, key: &DeploymentKey) -> Option<String> {
+    let graph = node.access.graph();
+    let start: &Object = graph.find(key.kind.as_str(), &key.name)?;
     // Rules do not forward an event to a bus that it has passed.
-    let is_bus = |topic: &String| node.buses.bus_of(topic).is_some();
-    let forwards = |one: &DeploymentStatus| {
-        one.key.kind == DeploymentKind::Rule && one.inputs.iter().chain(&one.outputs).all(is_bus)
+    let forwards = |one: &Object| {
+        let mut topics = one.footprint.inputs.iter().chain(&one.footprint.outputs);
+        one.id.kind == "rule" && topics.all(|topic| node.buses.bus_of(topic).is_some())
     };
-    all.retain(|one| !(forwards(status) && forwards(one)));
-    all.retain(|one| {
-        node.host
-            .deployment(&one.key)
-            .is_some_and(|stored| caller.may_see(&stored))
-    });
-    let all: Vec<Step> = all.iter().map(Step::from).collect();
-    cycles::warning(&Step::from(status), &all)
+    let path = graph.cycle(start, |one| {
+        !(forwards(start) && forwards(one)) && caller.may_list(one)
+    })?;
+    Some(format!(
+        "its output returns to its input ({path}), so records loop forever unless a step drops them; pause one step if this is a mistake"
+    ))
 }
 
 /// Returns the recent log lines and errors of a deployment.

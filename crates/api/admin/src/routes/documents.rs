@@ -1,4 +1,4 @@
-//! Routes common to connections, destinations and webhooks: list, create and delete.
+//! Routes common to connections, destinations and webhooks: list, describe, create and delete.
 
 use crate::api::Api;
 use crate::middleware::authorization::Permission;
@@ -11,6 +11,7 @@ use axum::{Extension, Json};
 use millstream_access::{Caller, Document, DocumentKind, Right};
 use millstream_secret as secret;
 use millstream_task::Error;
+use millstream_task::object::ObjectId;
 use millstream_types::ErrorKind;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -32,25 +33,20 @@ pub trait Resource: DocumentKind {
     /// Validates a spec whose references to secrets are resolved.
     fn validate(&self, node: &Node) -> ApiResult<()>;
 
-    /// Returns the users of the document `name`, such as `rule "big"`.
-    fn users(_node: &Node, _name: &str) -> Vec<String> {
-        Vec::new()
-    }
-
     /// Returns the fields of its list entry, without secrets.
     fn row(&self) -> Value;
 }
 
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct Create {
+pub struct Create {
     /// Name, unique within the kind.
-    name: String,
+    pub name: String,
     /// Settings. A secret can be `${env:MILLSTREAM_SECRET_NAME}`.
-    spec: Value,
+    pub spec: Value,
     /// `true` replaces the settings if the name exists.
     #[serde(default)]
-    replace: bool,
+    pub replace: bool,
 }
 
 /// Routes of one kind, described with the example `spec`.
@@ -67,7 +63,9 @@ pub fn routes<T: Resource>(spec: Value) -> Api {
         .request::<Create>(json!({"name": "billing", "spec": spec}))
         .status(201)
         .response_like(json!(example));
+    let one_doc = doc(format!("Show a {noun}, without its secrets.")).response_like(json!(example));
     Api::default()
+        .get(format!("{path}/{{name}}"), describe::<T>, one_doc)
         .get(path.as_str(), list::<T>, list_doc)
         .post(path.as_str(), create::<T>, create_doc)
         .delete(
@@ -96,8 +94,10 @@ pub async fn store<T: Resource>(
 }
 
 /// Checks that a document can be deleted.
-pub fn require_unused<T: Resource>(node: &Node, document: &Document<T>) -> Result<(), Error> {
-    let mut users = T::users(node, &document.name);
+pub fn require_unused<T: Resource>(caller: &Caller, document: &Document<T>) -> Result<(), Error> {
+    let graph = caller.graph();
+    let users = graph.users(&ObjectId::new(T::NOUN, &document.name));
+    let mut users = Vec::from_iter(users.into_iter().map(|one| caller.mention(one)));
     if users.is_empty() {
         return Ok(());
     }
@@ -140,6 +140,16 @@ async fn list<T: Resource>(
     Json(all.iter().map(row).collect())
 }
 
+async fn describe<T: Resource>(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+) -> ApiResult<Json<Value>> {
+    let document = node.access.document::<T>(&name)?;
+    require(&caller, &document.spec)?;
+    Ok(Json(row(&document)))
+}
+
 async fn create<T: Resource>(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
@@ -174,7 +184,7 @@ async fn delete<T: Resource>(
 ) -> ApiResult<StatusCode> {
     let document = node.access.document::<T>(&name)?;
     require(&caller, &document.spec)?;
-    require_unused(&node, &document)?;
+    require_unused(&caller, &document)?;
     caller.delete_document(&document).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -12,6 +12,7 @@ use futures::future::join_all;
 use millstream_access::{Caller, Document, Right};
 use millstream_bus::{Delay, WorkQueue};
 use millstream_operations::{QueueRef, Redrive};
+use millstream_task::object::Object;
 use millstream_task::{DeploymentKey, DeploymentState, Error, TopicView};
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -48,7 +49,7 @@ pub fn routes() -> Api {
     });
     let doc = |summary: &str| RouteDoc::new(summary).needs(Permission::Login);
     let list_doc = doc(
-        "List the work queues with the numbers of their messages. SQS's API at `POST /` creates and uses them.",
+        "List the work queues with the numbers of their messages. SQS's API at `POST /` uses them.",
     );
     Api::default()
         .get("/v1/queues", list, list_doc.response_like(json!([row])))
@@ -62,11 +63,11 @@ pub fn routes() -> Api {
 /// Refuses to delete a topic that a queue needs, apart from that queue.
 pub fn check_not_of_queue(node: &Node, topic: &str) -> ApiResult<()> {
     let name = topic.split('.').nth(1).unwrap_or_default();
-    let is_needed = Queue::find(node, name).is_some_and(|queue| {
-        let is_delay = queue.delay(node).is_some() && topic == Delay::topic(&queue.topic);
-        is_delay || (queue.has_own_topic() && topic == queue.topic)
-    });
-    if is_needed {
+    let graph = node.access.graph();
+    let owns = |one: &Arc<Object>| one.footprint.owned.iter().any(|own| own == topic);
+    let mut all = graph.objects();
+    let is_read = all.any(|one| one.footprint.own_input().is_some_and(|own| own == topic));
+    if is_read && graph.find("queue", name).is_some_and(owns) {
         return Err(invalid(format!(
             "topic {topic:?} belongs to the queue {name:?}: use `millstream queue delete {name}` or `millstream queue purge {name}`"
         )));

@@ -194,11 +194,16 @@ impl Traffic {
     }
 
     /// Returns the subjects whose lag has grown during the last minutes, each with its lag.
-    #[must_use]
-    pub fn growing_lags(&self) -> Vec<(Subject, RecordCount)> {
+    fn growing_lags(&self) -> Vec<(Subject, RecordCount)> {
         let history = self.0.lock();
         let growing = history.series.growing();
         growing.map(|(one, lag)| (one.clone(), lag)).collect()
+    }
+
+    /// Returns whether a reader has yet to read records that were waiting a minute ago.
+    #[must_use]
+    pub fn is_behind(&self, subject: &Subject) -> bool {
+        self.0.lock().series.is_behind(subject)
     }
 
     fn last_hour(&self, subject: &Subject) -> LastHour {

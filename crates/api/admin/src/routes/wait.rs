@@ -1,5 +1,6 @@
 //! `/v1/wait`: returns when everything that was written before has passed the pipeline.
 
+use super::objects::graph_with_queries;
 use crate::api::Api;
 use crate::middleware::authorization::Permission;
 use crate::ports::Node;
@@ -7,9 +8,10 @@ use crate::response::{ApiResult, JsonBody, invalid, not_found};
 use crate::route_doc::RouteDoc;
 use axum::extract::State;
 use axum::{Extension, Json};
-use millstream_access::{Caller, Right, reads_and_writes};
+use millstream_access::{Caller, Right};
 use millstream_metadata::deployments::SAVED_VIEW;
-use millstream_task::{Deployment, DeploymentKind, Step, Wait};
+use millstream_task::object::Object;
+use millstream_task::{DeploymentKind, Step, Wait};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -26,8 +28,8 @@ const READ_WAIT_MAX: Duration = Duration::from_secs(1);
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct WaitRequest {
-    /// Deployments and topics, each as NAME or KIND/NAME. The kinds are topic, function, stream,
-    /// view, connector, rule, schedule and delay. Without names, all deployments that the caller may see.
+    /// Deployments and topics, each as NAME or KIND/NAME, such as `view/revenue`.
+    /// Without names, all deployments that the caller may see.
     #[serde(default)]
     names: Vec<String>,
     /// Longest wait: 60000 by default, and at most one day.
@@ -71,7 +73,7 @@ async fn wait(
         )));
     }
     let began = node.runtime.clock.elapsed();
-    let name = |one: &Deployment| caller.may_see(one).then(|| name_of(one));
+    let name = |one: &Object| caller.may_see_errors(one).then(|| one.id.to_string());
     let mut wait = Wait {
         steps: steps(&node, name),
         keys: BTreeSet::new(),
@@ -105,21 +107,17 @@ async fn without_plain_views(
     let mut found = BTreeSet::new();
     while let Some(name) = left.pop() {
         let view = name.strip_prefix("view/").unwrap_or_default().to_owned();
-        let is_visible = is_plain(&view) && caller.may(Right::Describe(&view));
-        let Some(sql) = node.sql.as_ref().filter(|_| is_visible) else {
+        if !is_plain(&view) || !caller.may(Right::Describe(&view)) {
             found.insert(name);
-            continue;
-        };
-        if !expanded.insert(name) {
-            continue;
-        }
-        let mut objects = sql.export().await?.objects;
-        objects.retain(|one| one.kind == "view" && one.name == view);
-        for read in objects.iter().flat_map(|one| &one.reads) {
-            match read.strip_prefix("topic/") {
-                Some(input) if is_plain(input) => left.push(format!("view/{input}")),
-                Some(input) if node.topics.topic(input).is_some() => left.push(read.clone()),
-                _ => {}
+        } else if expanded.insert(name) {
+            let graph = graph_with_queries(node).await?;
+            let inputs = graph.find("view", &view).map(|one| one.inputs());
+            for input in inputs.unwrap_or_default() {
+                if is_plain(&input) {
+                    left.push(format!("view/{input}"));
+                } else if node.topics.topic(&input).is_some() {
+                    left.push(format!("topic/{input}"));
+                }
             }
         }
     }
@@ -127,29 +125,17 @@ async fn without_plain_views(
 }
 
 /// Returns all deployments except the writers of Iceberg tables, on which no other depends.
-fn steps(node: &Node, name: impl Fn(&Deployment) -> Option<String>) -> Vec<Step> {
-    let stored = node.host.watch();
-    let all = stored.borrow();
-    let steps = all
-        .iter()
-        .filter(|one| one.key.kind != DeploymentKind::Lake);
-    let step = |one: &Deployment| {
-        let (reads, writes) = reads_and_writes(&one.key, &one.spec, &node.connector_types);
-        Step {
-            key: one.key.clone(),
+fn steps(node: &Node, name: impl Fn(&Object) -> Option<String>) -> Vec<Step> {
+    let step = |one: &Arc<Object>| {
+        let footprint = &one.footprint;
+        Some(Step {
+            key: (one.key.clone()).filter(|key| key.kind != DeploymentKind::Lake)?,
             name: name(one),
-            reads,
-            writes,
-        }
+            reads: footprint.inputs.clone(),
+            writes: [footprint.all_outputs(), footprint.dead_letters.clone()].concat(),
+        })
     };
-    steps.map(step).collect()
-}
-
-fn name_of(deployment: &Deployment) -> String {
-    let key = &deployment.key;
-    let is_view = key.kind == DeploymentKind::Stream && deployment.spec["view"].is_object();
-    let kind = if is_view { "view" } else { key.kind.as_str() };
-    format!("{kind}/{}", key.name)
+    node.access.graph().objects().filter_map(step).collect()
 }
 
 /// Adds the deployments and the topic that a name stands for.
@@ -169,7 +155,7 @@ fn select(node: &Node, caller: &Caller, name: &str, wait: &mut Wait) -> ApiResul
         && caller.may(Right::Describe(topic));
     if keys.is_empty() && !is_topic {
         return Err(not_found(format!(
-            "there is no deployment or topic {name:?} that you may see: expected NAME or KIND/NAME, with the kind topic, function, stream, view, connector, rule, schedule or delay"
+            "there is no deployment or topic {name:?} that you may see: expected NAME or KIND/NAME, such as topic/orders or view/revenue"
         )));
     }
     wait.keys.extend(keys);

@@ -1,24 +1,20 @@
 //! Keeps deployments paused whose topics do not come back from one moment.
 
-use millstream_access::topics_of_deployment;
 use millstream_metadata::{DeploymentRecord, Image, Record};
-use millstream_task::{DeploymentKey, DeploymentKind, matches_pattern};
-use millstream_types::internal_topics::{
-    COMPONENTS_TOPIC, OFFSETS_TOPIC, RULE_OFFSETS_TOPIC, RULE_RETRIES_TOPIC,
-    SOURCE_POSITIONS_TOPIC, TRANSACTIONS_TOPIC, changelog_topic,
-};
-use serde::Deserialize;
-use serde_json::{Value, json};
+use millstream_task::object::Registry;
+use millstream_task::{DeploymentKind, matches_pattern};
+use millstream_types::internal_topics::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC, changelog_topic};
+use serde_json::Value;
 
 /// Adds a hold to each deployment that uses one of the `old` topics. Returns the reasons.
-pub(super) fn hold(records: &mut [Record], old: &[&str]) -> Vec<String> {
+pub(super) fn hold(kinds: &Registry, records: &mut [Record], old: &[&str]) -> Vec<String> {
     let mut reasons = Vec::new();
     for record in records {
         let Record::Deployment(deployment) = record else {
             continue;
         };
         let mut value = deployment.value.to_value();
-        if let Some(topics) = used_among(deployment, &value["spec"], old) {
+        if let Some(topics) = used_among(kinds, deployment, &value["spec"], old) {
             let cause = format!(
                 "stays paused, because the restore has brought back {topics} older than its other topics, or not at all"
             );
@@ -32,7 +28,11 @@ pub(super) fn hold(records: &mut [Record], old: &[&str]) -> Vec<String> {
 /// Returns the deployments of a running cluster that use one of the `deleted` topics, each with a
 /// hold and its reason. Such a topic returns with its id but without its last records, so neither
 /// its readers nor its writers would notice the loss.
-pub(super) fn hold_users(image: &Image, deleted: &[&str]) -> Vec<(DeploymentRecord, String)> {
+pub(super) fn hold_users(
+    kinds: &Registry,
+    image: &Image,
+    deleted: &[&str],
+) -> Vec<(DeploymentRecord, String)> {
     let mut held = Vec::new();
     for (key, stored) in image.deployments() {
         let mut deployment = DeploymentRecord {
@@ -42,7 +42,7 @@ pub(super) fn hold_users(image: &Image, deleted: &[&str]) -> Vec<(DeploymentReco
             value: stored.value.clone(),
         };
         let mut value = deployment.value.to_value();
-        if let Some(topics) = used_among(&deployment, &value["spec"], deleted) {
+        if let Some(topics) = used_among(kinds, &deployment, &value["spec"], deleted) {
             let cause = format!(
                 "is paused by the restore of {topics}, which lacks the records after the checkpoint"
             );
@@ -67,23 +67,21 @@ fn add_hold(deployment: &mut DeploymentRecord, value: &mut Value, cause: &str) -
 }
 
 /// Lists those of the `topics` that a deployment uses, if there are any.
-fn used_among(deployment: &DeploymentRecord, spec: &Value, topics: &[&str]) -> Option<String> {
+fn used_among(
+    kinds: &Registry,
+    deployment: &DeploymentRecord,
+    spec: &Value,
+    topics: &[&str],
+) -> Option<String> {
     let DeploymentRecord { kind, name, .. } = deployment;
-    let key = DeploymentKey {
-        kind: DeploymentKind::deserialize(json!(kind)).ok()?,
-        name: name.clone(),
-    };
-    let own: &[&str] = match key.kind {
-        DeploymentKind::Function => &[COMPONENTS_TOPIC],
-        DeploymentKind::Stream | DeploymentKind::Delay => &[],
-        // The writer compares its table with the log.
-        DeploymentKind::Lake => return None,
-        DeploymentKind::Connector | DeploymentKind::Schedule | DeploymentKind::Alert => {
-            &[SOURCE_POSITIONS_TOPIC]
-        }
-        DeploymentKind::Rule => &[RULE_OFFSETS_TOPIC, RULE_RETRIES_TOPIC],
-    };
-    let mut used = topics_of_deployment(&key, spec);
+    let about = &kinds.of_stored(kind, spec)?.about;
+    // The writer of a table compares it with the log.
+    about
+        .deployment
+        .filter(|kind| *kind != DeploymentKind::Lake)?;
+    let own = about.internal_topics;
+    let all = kinds.footprint(kind, name, spec);
+    let mut used = [all.inputs, all.outputs, all.chosen, all.dead_letters].concat();
     used.push(changelog_topic(kind, name));
     let shared = [OFFSETS_TOPIC, TRANSACTIONS_TOPIC].iter().chain(own);
     used.extend(shared.map(ToString::to_string));
@@ -95,12 +93,35 @@ fn used_among(deployment: &DeploymentRecord, spec: &Value, topics: &[&str]) -> O
 #[cfg(test)]
 mod tests {
     use super::*;
+    use millstream_task::object::{About, Footprint, ObjectKind, texts};
+    use serde_json::json;
+
+    /// A kind whose specs are their own footprints.
+    struct Listed(DeploymentKind);
+
+    impl ObjectKind for Listed {
+        fn about(&self) -> About {
+            About::of_tasks(self.0, "", &[])
+        }
+
+        fn footprint(&self, name: &str, spec: &Value) -> Footprint {
+            Footprint {
+                inputs: texts(&spec["inputs"]),
+                outputs: texts(&spec["outputs"]),
+                chosen: texts(&spec["chosen"]),
+                ..Footprint::named(name)
+            }
+        }
+    }
 
     #[test]
     fn only_the_users_of_an_old_topic_are_held() {
         let function = json!({"inputs": ["in"], "outputs": ["out"]});
-        let sink = json!({"type": "postgres", "topics": ["shop.*"]});
-        let source = json!({"type": "postgres-cdc", "settings": {}});
+        let sink = json!({"inputs": ["shop.*"]});
+        let source = json!({"chosen": ["x.*"]});
+        let kinds = Registry::default()
+            .with(Listed(DeploymentKind::Function))
+            .with(Listed(DeploymentKind::Connector));
         for (kind, spec, old, is_held) in [
             ("function", &function, "in", true),
             ("function", &function, "out", true),
@@ -124,7 +145,7 @@ mod tests {
                 generation: 1,
                 value: json!({"state": "running", "spec": spec}).into(),
             })];
-            let reasons = hold(&mut records, &[old]);
+            let reasons = hold(&kinds, &mut records, &[old]);
             assert_eq!(reasons.len(), usize::from(is_held), "{spec}: {old}");
         }
     }

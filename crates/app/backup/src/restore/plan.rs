@@ -9,6 +9,7 @@ use millstream_metadata::{AUTOMATIC, Command, DeploymentRecord, Image, Record, T
 use millstream_operations::{RestorePlan, RestoreRequest, RestoredTopic};
 use millstream_router::tier_error;
 use millstream_task::Error;
+use millstream_task::object::Registry;
 use millstream_tier::{Checkpoint, Error as TierError, Manifest, TopicDescription, UnsavedTopic};
 use millstream_types::internal_topics::TRANSACTIONS_TOPIC;
 use millstream_types::{ErrorKind, LeaderEpoch, PartitionIndex, TimestampMs, TopicPartition};
@@ -56,7 +57,7 @@ impl Source {
     }
 
     /// Keeps the deployments paused whose topics are old or left out.
-    fn hold_deployments(&mut self, without: &[String]) {
+    fn hold_deployments(&mut self, kinds: &Registry, without: &[String]) {
         // Topics get new writers for their tables. An old one could repeat a rebuild.
         let lake = millstream_task::DeploymentKind::Lake.as_str();
         self.records
@@ -64,7 +65,8 @@ impl Source {
         let old = self.checkpoint.iter().flat_map(|one| &one.old);
         let old = old.map(|topic| &topic.name).chain(without);
         let old: Vec<&str> = old.map(String::as_str).collect();
-        self.warnings.extend(holds::hold(&mut self.records, &old));
+        self.warnings
+            .extend(holds::hold(kinds, &mut self.records, &old));
         let paused = self.deployments("paused");
         if !paused.is_empty() {
             self.warnings.push(format!(
@@ -75,12 +77,18 @@ impl Source {
     }
 
     /// Returns the deployments of `own` that the undoing of a deletion must pause.
-    fn hold_users(&mut self, own: &Image, topics: &[PlannedTopic]) -> Vec<DeploymentRecord> {
+    fn hold_users(
+        &mut self,
+        kinds: &Registry,
+        own: &Image,
+        topics: &[PlannedTopic],
+    ) -> Vec<DeploymentRecord> {
         if !self.is_whole() || self.takeover.is_some() {
             return Vec::new();
         }
         let names: Vec<&str> = topics.iter().map(|one| one.row.topic.as_str()).collect();
-        let (held, reasons): (Vec<_>, Vec<_>) = holds::hold_users(own, &names).into_iter().unzip();
+        let (held, reasons): (Vec<_>, Vec<_>) =
+            holds::hold_users(kinds, own, &names).into_iter().unzip();
         self.warnings.extend(reasons);
         held
     }
@@ -187,9 +195,9 @@ impl Backup {
         let mut topics: Vec<PlannedTopic> = reads.try_collect().await?;
         let mut held = Vec::new();
         if restore.is_whole {
-            source.hold_deployments(&request.without);
+            source.hold_deployments(&self.kinds, &request.without);
         } else if interrupted.is_none() {
-            held = source.hold_users(&image, &topics);
+            held = source.hold_users(&self.kinds, &image, &topics);
         }
         for topic in &topics {
             let fork = fork(&source.image, topic, self.runtime.clock.now());

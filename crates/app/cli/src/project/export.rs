@@ -105,28 +105,10 @@ struct Exporter<'a> {
 }
 
 impl<'a> Exporter<'a> {
-    /// A queue could not be created where a project has made its topic.
-    async fn leave_out_queues(&mut self, topics: &mut Vec<&str>) -> Result<(), Error> {
-        for queue in rows(self.survey.client.get("/v1/queues").await?) {
-            self.warnings.push(format!(
-                "queue {} is not exported, because projects have no queues: create it with `millstream queue create`",
-                queue["name"]
-            ));
-            if let (Some(own), true) = (queue["topic"].as_str(), queue["own_topic"] == true) {
-                let delayed = format!("{own}.delayed");
-                topics.retain(|name| *name != own && !name.starts_with(&delayed));
-            }
-        }
-        Ok(())
-    }
-
     async fn topics(&mut self) -> Result<(), Error> {
         let listed = rows(self.survey.client.get("/v1/topics").await?);
         let mut names = Vec::from_iter(listed.iter().filter_map(|row| row["name"].as_str()));
         names.retain(|name| !internal_topics::is_hidden(name));
-        if self.members.is_none() {
-            self.leave_out_queues(&mut names).await?;
-        }
         let requests = names.iter().map(|name| self.survey.stored_topic(name));
         let topics = in_parallel(requests.collect()).await?;
         for (name, topic) in names.into_iter().zip(topics) {
@@ -134,7 +116,10 @@ impl<'a> Exporter<'a> {
             let id = Id::new(Kind::Topic, name);
             let configs = own_options(&topic);
             let is_copy = topic["link"]["state"] == "copying";
-            let is_managed = is_copy || self.writers(&id.to_string()).any(manages_topics);
+            let manages = |one: &ExportedObject| {
+                manages_topics(one) || (one.kind != "bus" && !one.owns.is_empty())
+            };
+            let is_managed = is_copy || self.writers(&id.to_string()).any(manages);
             let is_plain_bus = name.starts_with("bus.") && configs.is_empty();
             if self.is_selected(&id, !is_managed && !is_plain_bus) {
                 let mut spec = json!({"partitions": topic["partitions"]});
@@ -147,7 +132,7 @@ impl<'a> Exporter<'a> {
                     .iter()
                     .filter(|one| configs.contains_key(**one));
                 self.warnings.extend(lost.map(|option| {
-                    format!("{option} of {id} is not exported, because a view, a delay or a connector creates that topic: set it with `millstream topic alter`")
+                    format!("{option} of {id} is not exported, because another object creates that topic: set it with `millstream topic alter`")
                 }));
             }
         }
@@ -280,8 +265,7 @@ impl<'a> Exporter<'a> {
 /// Returns whether an object sets the options and schemas of its outputs: a view or a database
 /// source.
 fn manages_topics(object: &ExportedObject) -> bool {
-    ["view", "delay"].contains(&object.kind.as_str())
-        || object.writes.iter().any(|name| name.ends_with('*'))
+    object.kind == "view" || object.writes.iter().any(|name| name.ends_with('*'))
 }
 
 /// Escapes a name. A file that begins with a dot would be hidden.

@@ -70,7 +70,10 @@ impl Call for CountMessages {
         let offsets = Offset(end)..Offset(i64::MAX);
         let unread = log.count_records(offsets, deadline).await;
         let is_full = open.state.lock().is_full();
+        let returned = open.state.lock().visible(node.now()).min();
+        let first = returned.or((unread.records > 0).then_some(end));
         Ok(QueueCounts {
+            first_waiting: Vec::from_iter(first.map(|first| (self.0.partition, Offset(first)))),
             waiting: unread.records + visible,
             in_flight: delivered - visible,
             expired: open.count_expired(0, node.runtime.clock.elapsed()),

@@ -1,7 +1,7 @@
 //! Gauges that are computed when `/metrics` is read: problems, consumer groups and their lag, and
 //! the counts of the metadata.
 
-use super::problems::NodeProblems;
+use super::problems::{NodeProblems, Survey};
 use async_trait::async_trait;
 use millstream_operations::{ComputedGauges, GroupDetail, Problem};
 use millstream_quorum::Handle as Quorum;
@@ -24,8 +24,8 @@ pub struct NodeGauges {
     log: Router,
     metrics: Metrics,
     problems: Arc<NodeProblems>,
-    /// Problems at the last refresh.
-    found: watch::Sender<Vec<Problem>>,
+    /// Problems of this node at the last refresh, and the survey if it is the active controller.
+    found: watch::Sender<(Vec<Problem>, Survey)>,
     /// The series that the last refresh exported. Series that a refresh no longer produces are
     /// removed. The lock is held for a whole refresh, so that two concurrent ones do not mix.
     exported: Mutex<BTreeMap<Series, &'static GaugeDef>>,
@@ -36,10 +36,12 @@ impl NodeGauges {
     pub fn new(problems: Arc<NodeProblems>, metrics: Metrics) -> Self {
         let log = problems.cluster.log.clone();
         let quorum = log.quorum.clone();
-        let (found, latest) = watch::channel(Vec::<Problem>::new());
+        let (found, latest) = watch::channel((Vec::<Problem>::new(), Survey::default()));
         metrics.read_at_export(move |readings| {
             read_metadata(&quorum, readings);
-            for one in latest.borrow().iter() {
+            let (local, survey) = &*latest.borrow();
+            read_backlogs(survey, readings);
+            for one in local.iter().chain(&survey.problems()) {
                 let labels = [one.severity.as_str(), one.kind.as_str(), &one.subject];
                 readings.gauge(&catalogue::PROBLEMS, &labels, 1);
             }
@@ -169,6 +171,21 @@ fn read_metadata(quorum: &Quorum, readings: &mut Readings) {
     }
 }
 
+/// There can be thousands of idle rules, so a deployment without a backlog has no series.
+fn read_backlogs(survey: &Survey, readings: &mut Readings) {
+    for (id, health) in survey.objects.iter() {
+        if let Some(backlog) = health
+            .backlog
+            .filter(|it| *it > 0 || health.state.is_none())
+        {
+            let labels = [id.kind, id.name.as_str()];
+            let age = health.oldest_seconds.unwrap_or(0);
+            readings.gauge(&catalogue::OBJECT_BACKLOG, &labels, backlog.cast_signed());
+            readings.gauge(&catalogue::OBJECT_BACKLOG_AGE, &labels, age.cast_signed());
+        }
+    }
+}
+
 fn count(value: usize) -> i64 {
     i64::try_from(value).unwrap_or(i64::MAX)
 }
@@ -198,8 +215,16 @@ fn export_group(detail: &GroupDetail, export: &mut impl FnMut(&'static GaugeDef,
 impl ComputedGauges for NodeGauges {
     async fn refresh(&self) {
         self.log.coordinator.refresh_metrics();
-        self.found.send_replace(self.problems.local().await);
         self.refresh_free_bytes().await;
-        self.refresh_groups_and_topics().await;
+        let quorum = &self.log.quorum;
+        let survey = async {
+            match quorum.reaches_majority() && quorum.controller() == Some(quorum.node_id()) {
+                true => self.problems.survey().await,
+                false => Survey::default(),
+            }
+        };
+        let (survey, ()) = tokio::join!(survey, self.refresh_groups_and_topics());
+        let local = self.problems.local().await;
+        self.found.send_replace((local, survey));
     }
 }

@@ -6,20 +6,26 @@
 
 mod backlogs;
 
+pub use backlogs::Survey;
+
 use super::cluster::QuorumCluster;
 use super::nodes::describe_partitions;
 use async_trait::async_trait;
+use millstream_access::Access;
 use millstream_admin::Traffic;
 use millstream_backup::Backup;
 use millstream_metadata::Image;
 use millstream_operations::{
-    BackupStatus, Cluster, Problem, ProblemKind as Kind, Problems, Tiering,
+    BackupStatus, Cluster, ObjectHealth, Problem, ProblemKind as Kind, Problems, Records,
+    ResendHistory, Tiering,
 };
 use millstream_peer::{Api, Call, Service};
 use millstream_router::{Failure, partitions_of};
-use millstream_task::{DeploymentKind, DeploymentStatus, Host, State};
+use millstream_task::Host;
+use millstream_task::object::{Finding, FindingKind, Object, ObjectId};
 use millstream_types::BrokerId;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -37,6 +43,10 @@ pub struct NodeProblems {
     pub backup: Backup,
     pub host: Host,
     pub traffic: Arc<Traffic>,
+    pub access: Arc<Access>,
+    pub records: Records,
+    pub resends: ResendHistory,
+    pub last_survey: tokio::sync::Mutex<Survey>,
 }
 
 impl NodeProblems {
@@ -54,12 +64,13 @@ impl NodeProblems {
             problems.push(Problem::new(Kind::NodeNotReady, self.node(), message));
         }
         problems.extend(self.of_replicas(&image));
+        let graph = self.access.graph();
         for status in self.host.shard_status() {
-            problems.extend(of_retained_log(&status));
-            problems.extend(match status.key.kind {
-                DeploymentKind::Lake => of_table(&status),
-                _ => of_deployment(&status).or_else(|| of_copy(&status)),
-            });
+            let key = status.key.deployment();
+            if let Some(object) = graph.find(key.kind.as_str(), &key.name) {
+                let findings = object.kind.kind.findings(&status);
+                problems.extend(findings.iter().map(|one| of_finding(object, one)));
+            }
         }
         if quorum.reaches_majority() {
             problems.extend(of_metadata(&image));
@@ -147,12 +158,15 @@ impl NodeProblems {
 
 #[async_trait]
 impl Problems for NodeProblems {
+    async fn health(&self) -> Arc<BTreeMap<ObjectId, ObjectHealth>> {
+        self.survey().await.objects
+    }
+
     async fn list(&self) -> Vec<Problem> {
         let log = &self.cluster.log;
         let voters = log.quorum.state().voters;
-        let (answers, mut problems) =
-            tokio::join!(log.report_with(self, &ListProblems), self.of_dead_letters());
-        problems.extend(self.of_lags());
+        let (answers, survey) = tokio::join!(log.report_with(self, &ListProblems), self.survey());
+        let mut problems = survey.problems();
         let mut silent_voters = 0;
         for (node, answer) in answers {
             match answer {
@@ -258,56 +272,18 @@ fn of_backup(status: &BackupStatus, age_max: Duration) -> Option<Problem> {
     problem(Kind::BackupBehind, message)
 }
 
-/// A deployment that was paused on purpose has no error. Any other pause shows its reason as one.
-fn of_deployment(status: &DeploymentStatus) -> Option<Problem> {
-    let error = status.error.as_ref().map(|error| error.message.as_str());
-    let state = match status.state {
-        State::Failed => "has failed",
-        State::Retrying => "is retrying",
-        State::Paused => error.and(Some("is stopped"))?,
-        State::Starting | State::Running | State::Finished => error.and(Some("is blocked"))?,
+fn of_finding(object: &Object, finding: &Finding) -> Problem {
+    let kind = match finding.kind {
+        FindingKind::Blocked => Kind::DeploymentBlocked,
+        FindingKind::CopyDiffers => Kind::TopicDiffers,
+        FindingKind::LogRetained => Kind::LogRetained,
+        FindingKind::LakeTable => Kind::LakeTable,
+        FindingKind::FailedRows => Kind::FailedRows,
+        FindingKind::Expired => Kind::MessagesExpired,
     };
-    let key = status.key.deployment();
-    let subject = format!("{} {}", key.kind.as_str(), key.name);
-    let message = format!("{subject} {state}: {}", error.unwrap_or("see its log"));
-    Some(Problem::new(Kind::DeploymentBlocked, subject, message))
-}
-
-/// A source that holds a table back or has missed a change still runs, and so does a sink whose
-/// table lacks rows.
-fn of_copy(status: &DeploymentStatus) -> Option<Problem> {
-    let source = status.progress.as_ref();
-    let warning = match source.filter(|progress| progress.differences > 0) {
-        Some(progress) => progress.warnings.first()?.as_str(),
-        None => status.task_warnings().pop_first()?,
-    };
-    (status.state == State::Running).then(|| {
-        let subject = format!("connector {}", status.key.name);
-        let message = format!("{subject}: {warning}");
-        Problem::new(Kind::TopicDiffers, subject, message)
-    })
-}
-
-/// A paused source counts too, because the disk of its database fills up.
-fn of_retained_log(status: &DeploymentStatus) -> Option<Problem> {
-    let progress = status.progress.as_ref()?;
-    let bytes = progress
-        .retained_bytes
-        .filter(|_| progress.retains_too_much)?;
-    let subject = format!("connector {}", status.key.name);
-    let message = format!(
-        "the database keeps {} MiB of its log for {subject}, which exceeds its limit",
-        bytes >> 20
-    );
-    Some(Problem::new(Kind::LogRetained, subject, message))
-}
-
-fn of_table(status: &DeploymentStatus) -> Option<Problem> {
-    let error = status.error.as_ref().map(|error| &error.message);
-    let cause = error.or_else(|| status.lake.as_ref()?.warnings.first())?;
-    let subject = format!("table {}", status.key.name);
-    let message = format!("{subject}: {cause}");
-    Some(Problem::new(Kind::LakeTable, subject, message))
+    let subject = object.subject();
+    let message = format!("{subject}{}", finding.text);
+    Problem::new(kind, subject, message)
 }
 
 impl Service for NodeProblems {

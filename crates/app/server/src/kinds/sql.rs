@@ -12,6 +12,7 @@ use millstream_operations::{
 use millstream_sql::Limits;
 use millstream_statements::{Ports, Statements};
 use millstream_task::Error as TaskError;
+use millstream_task::object::Graph;
 use serde_json::Value;
 use std::sync::Arc;
 
@@ -79,6 +80,10 @@ impl Sql for HttpSql {
         change: &mut Change,
     ) -> Result<(), TaskError> {
         self.0.try_query(caller, query, change).await
+    }
+
+    async fn find_query_names(&self, graph: &Graph) -> Result<(), TaskError> {
+        self.0.find_query_names(graph).await
     }
 
     async fn export(&self) -> Result<Export, TaskError> {

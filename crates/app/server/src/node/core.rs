@@ -8,11 +8,12 @@ use crate::adapters::quotas::BrokerQuotas;
 use crate::adapters::schemas::QuorumSchemas;
 use crate::audit::{Audit, AuditTopic};
 use crate::cluster::{CoordinatorNodes, Leadership, Links, cluster_ports};
+use crate::kinds::registry;
 use crate::node::dynamic_options::DynamicListener;
 use crate::node::{advertised, copied_folders};
 use crate::settings::{SettingsError, absolute};
 use crate::{Error, Settings};
-use millstream_access::{Access, AccessConfig};
+use millstream_access::{Access, AccessConfig, Objects};
 use millstream_backup::{Backup, open_bucket};
 use millstream_broker::Service as Broker;
 use millstream_connect::ConnectorTypes;
@@ -58,6 +59,7 @@ pub struct Core {
     pub deletions: Deletions,
     pub authorizer: Authorizer,
     pub connector_types: Arc<ConnectorTypes>,
+    pub objects: Arc<Objects>,
     pub cluster_links: Arc<NodeLinks>,
     /// Validates bearer tokens, if the node has an identity provider.
     pub tokens: Option<Arc<dyn Verifier>>,
@@ -145,8 +147,9 @@ impl Core {
             tier,
         };
         let router = Router::new(deps, nodes.links.clone());
-        router.serve(&links.services.handlers);
-        let backup = Backup::start(router.clone(), settings.backup, &links.services.handlers);
+        let handlers = &links.services.handlers;
+        router.serve(handlers);
+        let backup = Backup::start(router.clone(), settings.backup, registry(), handlers);
         router.partitions.start_healing(Arc::new(router.clone()));
         crate::cluster::start_balancing(&router, settings);
         Ok(Self::new(router, backup, deletions, settings, tokens)
@@ -166,6 +169,7 @@ impl Core {
         let link = LinkSource(Some(cluster_links.clone()));
         let connector_types = Arc::new(crate::kinds::connectors::types().with_source(link));
         Self {
+            objects: Arc::new(Objects::new(registry(), router.quorum.clone())),
             quorum: router.quorum.clone(),
             partitions: router.partitions.clone(),
             coordinator: router.coordinator.clone(),
@@ -260,7 +264,7 @@ impl Core {
             runtime: runtime.clone(),
             quorum: self.quorum.clone(),
             authorizer: self.authorizer.clone(),
-            connector_types: self.connector_types.clone(),
+            objects: self.objects.clone(),
             quotas: Arc::new(BrokerQuotas(broker.clone())),
             jwts: self.tokens.clone(),
             requires_login: settings.http_security.authenticates(),

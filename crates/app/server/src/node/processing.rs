@@ -160,6 +160,7 @@ impl Parts {
             lookup: api.lookup.clone(),
             host: api.host.clone(),
             cluster: api.cluster.clone(),
+            objects: self.core.objects.clone(),
             problems: api.problems.clone(),
             groups: api.groups.clone(),
             connector_types: api.connector_types.clone(),
@@ -262,6 +263,14 @@ impl Parts {
             traffic: self.traffic(runtime, cluster.clone(), host),
             cluster,
             backup: self.core.backup.clone(),
+            access: self.access.clone(),
+            records: millstream_operations::Records {
+                runtime: runtime.clone(),
+                topics: Arc::new(self.core.router.clone()),
+                lookup: Arc::new(QuorumSchemas(self.core.quorum.clone())),
+            },
+            resends: Default::default(),
+            last_survey: Default::default(),
             host: host.clone(),
         });
         links.services.handlers.add::<ListProblems>(&problems);

@@ -62,14 +62,16 @@ pub async fn delete_unused(
 }
 
 fn in_use(host: &Host) -> BTreeSet<ComponentHash> {
-    let uses = host.function_uses().into_iter();
+    let uses = host.function_uses(|one| one.key.kind == DeploymentKind::Stream);
     let stored = host.watch();
     let deployments = stored.borrow();
     let functions = deployments
         .iter()
         .filter(|one| one.key.kind == DeploymentKind::Function);
     let current = functions.filter_map(|one| one.spec["component"].as_str()?.parse().ok());
-    let pinned = uses.filter_map(|(_, function)| function.component?.parse().ok());
+    let pinned = uses
+        .into_iter()
+        .filter_map(|(_, function)| function.component?.parse().ok());
     current.chain(pinned).collect()
 }
 

@@ -6,11 +6,10 @@ use super::spec::StreamSpec;
 use crate::topic::source_columns::SourceColumns;
 use crate::worker::continuous;
 use crate::worker::statement::Call;
-use crate::{Engine, Error, SqlFunction};
+use crate::{Engine, Error};
 use async_trait::async_trait;
-use millstream_task::{
-    Deployment, DeploymentKind, Error as TaskError, FunctionReference, Kind, Operator, Plan, Work,
-};
+use millstream_task::object::Footprint;
+use millstream_task::{Deployment, DeploymentKind, Error as TaskError, Kind, Operator, Plan, Work};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -80,9 +79,8 @@ impl Kind for StreamKind {
         }?)
     }
 
-    fn functions(&self, deployment: &Deployment) -> Vec<FunctionReference> {
-        let spec = StreamSpec::of(deployment).unwrap_or_default();
-        spec.functions.iter().map(SqlFunction::reference).collect()
+    fn footprint(&self, deployment: &Deployment) -> Footprint {
+        crate::objects::footprint(&deployment.key.name, &deployment.spec)
     }
 
     async fn work(&self, deployment: &Deployment) -> Result<Work, TaskError> {

@@ -102,6 +102,33 @@ system_tables! {
         /// Next step for the operator.
         remedy: String,
     }
+    /// Objects of all kinds, such as functions, views, rules and queues, with their health.
+    Objects "objects" ObjectRow {
+        /// Kind of the object, such as `queue`.
+        kind: String,
+        /// Name, which is unique within the kind.
+        name: String,
+        /// User who has stored it. NULL if none is known.
+        author: Option<String>,
+        /// Project that it is a member of.
+        project: Option<String>,
+        /// State of its tasks. NULL for a kind without tasks.
+        state: Option<State>,
+        /// Records or messages that wait for it. NULL if it consumes no topic.
+        backlog: Option<u64>,
+        /// Age of the oldest of them, by its timestamp. NULL without a backlog.
+        oldest_seconds: Option<u64>,
+        /// Kinds of its rows in `system.problems`.
+        problems: Vec<String>,
+        /// Topics that it consumes, with `*` for any text. Plain views and alerts only query theirs.
+        inputs: Vec<String>,
+        /// Topics that get its results, with `*` for any text.
+        outputs: Vec<String>,
+        /// Topics that get the records on which it fails.
+        dead_letters: Vec<String>,
+        /// Other objects that its spec refers to, each as `KIND/NAME`.
+        uses: Vec<String>,
+    }
     /// Topics of the cluster.
     Topics "topics" TopicRow {
         /// Name of the topic.

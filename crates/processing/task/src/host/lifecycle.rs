@@ -433,7 +433,7 @@ impl Host {
     }
 
     /// Stops the deployment's tasks, and deletes the deployment and its progress, also in external
-    /// systems. Its topics remain, except for [`Kind::own_input`].
+    /// systems. Its topics remain, except for an input of its own.
     ///
     /// # Errors
     /// `NotFound`, or an error of an external system, the log or the store. After an error, the
@@ -489,7 +489,7 @@ entry.shard.stop_others(&current).await?;
                 })?;
             }
             // Before the progress, without which the records would be processed again.
-            if let Some(input) = behavior.as_ref().and_then(|kind| kind.own_input(key)) {
+            if let Some(input) = self.own_input(&current) {
                 entry.context.topics.delete(&input).await?;
             }
             // A new deployment with this name can take over the entry, and must not appear to have
@@ -510,7 +510,9 @@ entry.shard.stop_others(&current).await?;
         if key.kind != DeploymentKind::Function {
             return Ok(());
         }
-        let mut uses = self.function_uses().into_iter();
+        let mut uses = self
+            .function_uses(|one| one.pause_reason.is_none())
+            .into_iter();
         let Some((user, _)) = uses.find(|(_, function)| function.name == key.name) else {
             return Ok(());
         };

@@ -2,7 +2,7 @@
 
 use super::Host;
 use crate::input::start;
-use crate::{DeploymentKey, Error, OwnerRequest, Waiting};
+use crate::{Deployment, DeploymentKey, Error, OwnerRequest, TopicView, Waiting};
 use millstream_types::{ErrorKind, PartitionIndex, TopicPartition};
 
 impl Host {
@@ -17,11 +17,16 @@ impl Host {
         self.ask(node, OwnerRequest::Purge { key }).await.map(drop)
     }
 
+    pub(super) fn own_input(&self, deployment: &Deployment) -> Option<TopicView> {
+        let footprint = self.kind(deployment.key.kind).ok()?.footprint(deployment);
+        self.inner.context.topics.topic(footprint.own_input()?)
+    }
+
     pub(super) async fn purge_here(&self, key: &DeploymentKey) -> Result<(), Error> {
         let current = self.existing(key)?;
         let entry = self.entry(&current)?;
         let topics = entry.context.topics.as_ref();
-        let input = self.kind(key.kind)?.own_input(key).ok_or_else(|| {
+        let input = self.own_input(&current).ok_or_else(|| {
             let kind = key.kind.as_str();
             let message = format!("{kind} {:?} has no delay topic: create it again", key.name);
             Error::new(ErrorKind::Conflict, message)

@@ -1,9 +1,10 @@
 //! Operator port: processes the batches of a deployment. Wasm, SQL, connectors and the bus
 //! implement it.
 
+use crate::object::Footprint;
 use crate::{
-    Deployment, DeploymentKey, DeploymentKind, Error, FanOutPlan, FunctionReference, Report,
-    SourcePlan, Span, StatefulPlan, TopicView,
+    Deployment, DeploymentKey, DeploymentKind, Error, FanOutPlan, Report, SourcePlan, Span,
+    StatefulPlan,
 };
 use async_trait::async_trait;
 use millstream_record::{Columns, Failure, Outcome};
@@ -291,10 +292,10 @@ pub trait Kind: Send + Sync + 'static {
         &[]
     }
 
-    /// Returns the functions that the deployment calls, which therefore cannot be deleted.
-    fn functions(&self, deployment: &Deployment) -> Vec<FunctionReference> {
-        let _ = deployment;
-        Vec::new()
+    /// Returns the footprint of a deployment that calls functions or has an input of its own. The
+    /// host keeps the former, and deletes the latter with it.
+    fn footprint(&self, deployment: &Deployment) -> Footprint {
+        Footprint::unknown(&deployment.key.name)
     }
 
     /// Returns whether an input with `*` in its name is a pattern, which stands for all topics
@@ -338,12 +339,6 @@ pub trait Kind: Send + Sync + 'static {
     async fn check_deletion(&self, deployment: &Deployment) -> Result<(), Error> {
         let _ = deployment;
         Ok(())
-    }
-
-    /// Returns the input topic that exists only for this deployment, and is deleted with it.
-    fn own_input(&self, key: &DeploymentKey) -> Option<TopicView> {
-        let _ = key;
-        None
     }
 
     /// Removes what a stopped deployment keeps in an external system, such as a replication slot.

@@ -126,6 +126,20 @@ impl From<ApiError> for AwsError {
     }
 }
 
+impl From<AwsError> for ApiError {
+    fn from(error: AwsError) -> Self {
+        let kind = match error.code {
+            DENIED => ErrorKind::Unauthorized,
+            NOT_FOUND | "QueueDoesNotExist" => ErrorKind::NotFound,
+            CONFLICT | "QueueNameExists" | "QueueDeletedRecently" => ErrorKind::Conflict,
+            THROTTLED => ErrorKind::Throttled,
+            INTERNAL => ErrorKind::Unavailable,
+            _ => ErrorKind::Invalid,
+        };
+        Self(Error::new(kind, error.message))
+    }
+}
+
 impl From<serde_json::Error> for AwsError {
     fn from(error: serde_json::Error) -> Self {
         Self::invalid(format!("a parameter is invalid or not supported: {error}"))

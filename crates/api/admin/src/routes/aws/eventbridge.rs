@@ -85,7 +85,7 @@ impl Call {
     /// Deletes the connection or destination in the field `Name`, unless it is in use.
     async fn delete_document<T: Resource>(&self) -> Answer<Document<T>> {
         let document = self.named_document()?;
-        require_unused(&self.node, &document).map_err(|error| {
+        require_unused(&self.caller, &document).map_err(|error| {
             // AWS's SDKs would retry a conflict.
             let mut message = error.message;
             if self.is_declarative() {

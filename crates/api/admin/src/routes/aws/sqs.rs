@@ -3,6 +3,7 @@
 
 mod attributes;
 mod batch;
+pub(super) mod declared;
 mod error;
 mod management;
 mod message;

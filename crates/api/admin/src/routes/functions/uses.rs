@@ -111,8 +111,13 @@ pub fn retain_readable(
 
 /// Returns the deployments that call a function, each with the component that it keeps.
 fn deployments(node: &Node, function: &str) -> Vec<(Deployment, Option<String>)> {
-    let uses = node.host.function_uses().into_iter();
-    uses.filter(|(_, called)| called.name == function)
-        .filter_map(|(key, called)| Some((node.host.deployment(&key)?, called.component)))
-        .collect()
+    let mut found = Vec::new();
+    for object in node.access.graph().objects() {
+        for called in &object.footprint.functions {
+            let key = object.key.as_ref().filter(|_| called.name == function);
+            let user = key.and_then(|key| node.host.deployment(key));
+            found.extend(user.map(|user| (user, called.component.clone())));
+        }
+    }
+    found
 }

@@ -2,14 +2,16 @@
 //! clients never see a stored secret.
 
 use super::fields::Masked;
-use super::objects::{ObjectKind, exists, inventory, key, topic_id};
+use super::objects::{self, exists, is_declared, key, topic_id};
 use crate::api::Api;
 use crate::ports::Node;
 use crate::response::{ApiError, ApiResult, JsonBody, invalid};
 use crate::route_doc::RouteDoc;
+use crate::routes::aws::complete_queue;
 use crate::routes::deployments::require_stored;
 use crate::routes::documents::{self, Resource};
 use crate::routes::functions::uses;
+use crate::routes::objects::graph_with_queries;
 use axum::extract::State;
 use axum::{Extension, Json};
 use millstream_access::Caller;
@@ -18,6 +20,7 @@ use millstream_connect::Severity;
 use millstream_metadata::topics::PARTITIONS_MAX;
 use millstream_operations::{Action, Change, Proposal};
 use millstream_secret as secret;
+use millstream_task::object::About;
 use millstream_task::{Deployment, DeploymentKey, DeploymentKind, Error, is_pattern};
 use millstream_types::ErrorKind;
 use serde::Deserialize;
@@ -59,7 +62,12 @@ async fn dry_run(
     Extension(caller): Extension<Caller>,
     JsonBody(proposal): JsonBody<Proposal>,
 ) -> ApiResult<Json<Change>> {
-    let mut change = match ObjectKind::parse(&proposal.kind) {
+    let kind = node
+        .access
+        .kinds()
+        .named(&proposal.kind)
+        .map(|one| &one.about);
+    let mut change = match kind.filter(|kind| is_declared(kind)) {
         Some(kind) => Trial::run(&node, &caller, kind, proposal).await,
         None if proposal.kind == ACL => {
             let refusal = node.access.require_authorizer().err();
@@ -90,7 +98,9 @@ async fn try_sql(node: &Node, caller: &Caller, proposal: &Proposal) -> ApiResult
     let kind = proposal.kind.as_str();
     let is_deletion = proposal.spec.is_none() && SQL_KINDS.contains(&kind);
     if !is_deletion && (kind != SQL || proposal.spec.is_none()) {
-        let kinds = Vec::from_iter(ObjectKind::all().map(ObjectKind::noun)).join(", ");
+        let all = node.access.kinds().all().iter();
+        let declared = all.filter(|one| is_declared(&one.about));
+        let kinds = Vec::from_iter(declared.map(|one| one.about.noun)).join(", ");
         return Err(invalid(format!(
             "the kind is {kind:?}: expected one of {kinds}, or {SQL} with a statement as the spec, or one of {} without a spec",
             SQL_KINDS.join(", ")
@@ -110,17 +120,29 @@ async fn try_sql(node: &Node, caller: &Caller, proposal: &Proposal) -> ApiResult
 /// Returns the objects that need the one that `deletion` removes.
 async fn users(node: &Node, deletion: &Change) -> ApiResult<Vec<String>> {
     let Change { kind, name, .. } = deletion;
-    let removed = match kind.as_str() {
-        "bus" => topic_id(Buses::topic(name)),
-        "view" => topic_id(name),
-        _ => format!("{kind}/{name}"),
-    };
-    if !deletion.writes.contains(&removed) {
-        return Ok(Vec::new());
+    let graph = graph_with_queries(node).await?;
+    let deleted = graph.find(kind, name);
+    let mut removed = deletion.owns.clone();
+    removed.extend(deleted.map(|one| objects::name_in_plan(&one.id)));
+    removed.retain(|name| deletion.writes.contains(name));
+    let mut users = Vec::new();
+    for one in graph.dependents() {
+        // The writer of a table, and a part of the object, end with their topics.
+        let own_input = one.footprint.own_input().map(topic_id);
+        let ends_too = one.kind.about.deployment == Some(DeploymentKind::Lake)
+            || own_input.is_some_and(|topic| removed.contains(&topic));
+        let mut needed = objects::reads(&one.footprint);
+        needed.extend(
+            one.query_names
+                .get()
+                .into_iter()
+                .flatten()
+                .map(ToString::to_string),
+        );
+        if !ends_too && needed.iter().any(|name| removed.contains(name)) {
+            users.push(one.id.to_string());
+        }
     }
-    let objects = inventory(node).await?.objects;
-    let readers = objects.iter().filter(|one| one.reads.contains(&removed));
-    let mut users = Vec::from_iter(readers.map(|one| format!("{}/{}", one.kind, one.name)));
     if kind == DeploymentKind::Function.as_str() {
         let uses = millstream_metadata::functions::uses(&node.access.image(), name);
         users.extend(uses.iter().map(|(kind, name)| format!("{kind}/{name}")));
@@ -138,7 +160,7 @@ struct BusSpec {
 struct Trial<'a> {
     node: &'a Node,
     caller: &'a Caller,
-    kind: ObjectKind,
+    kind: &'a About,
     stored: Option<Value>,
     change: Change,
 }
@@ -147,12 +169,12 @@ impl<'a> Trial<'a> {
     async fn run(
         node: &'a Node,
         caller: &'a Caller,
-        kind: ObjectKind,
+        kind: &'a About,
         proposal: Proposal,
     ) -> Change {
-        let stored = kind.stored(node, &proposal.name);
+        let stored = objects::stored(node, kind, &proposal.name);
         let described = proposal.spec.clone().or_else(|| stored.clone());
-        let object = kind.object(node, &proposal.name, described.unwrap_or_default());
+        let object = objects::object(node, kind, &proposal.name, described.unwrap_or_default());
         let change = Change {
             action: match (&stored, &proposal.spec) {
                 (None, None) => Action::None,
@@ -164,6 +186,7 @@ impl<'a> Trial<'a> {
             name: object.name,
             reads: object.reads,
             writes: object.writes,
+            owns: object.owns,
             ..Change::default()
         };
         let mut trial = Self {
@@ -190,23 +213,28 @@ impl<'a> Trial<'a> {
     }
 
     async fn try_spec(&mut self, spec: &Value) -> ApiResult<()> {
-        match self.kind {
-            ObjectKind::Bus => self.try_bus(spec),
-            ObjectKind::Connection => self.try_document::<Connection>(spec),
-            ObjectKind::Destination => self.try_document::<Destination>(spec),
-            ObjectKind::Webhook => self.try_document::<Webhook>(spec),
-            ObjectKind::Deployment(kind) => {
-                let key = key(kind, &self.change.name);
-                self.try_deployment(key, spec.clone()).await
-            }
+        if let Some(kind) = self.kind.deployment {
+            let key = key(kind, &self.change.name);
+            return self.try_deployment(key, spec.clone()).await;
+        }
+        match self.kind.noun {
+            "bus" => self.try_bus(spec),
+            "queue" => self.try_queue(spec),
+            "connection" => self.try_document::<Connection>(spec),
+            "destination" => self.try_document::<Destination>(spec),
+            "webhook" => self.try_document::<Webhook>(spec),
+            other => Err(invalid(format!("the kind {other} has no dry run"))),
         }
     }
 
     async fn try_deletion(&mut self) -> ApiResult<()> {
-        if self.kind == ObjectKind::Bus && self.stored.is_some() {
-            self.change.losses.push("its events".to_owned());
+        match self.kind.noun {
+            _ if self.stored.is_none() => {}
+            "bus" => self.change.losses.push("its events".to_owned()),
+            "queue" => self.change.losses.push("its messages".to_owned()),
+            _ => {}
         }
-        if let ObjectKind::Deployment(kind) = self.kind
+        if let Some(kind) = self.kind.deployment
             && let Some(current) = self.node.host.deployment(&key(kind, &self.change.name))
         {
             self.describe(&current, None).await?;
@@ -234,6 +262,23 @@ impl<'a> Trial<'a> {
             ))),
             None => Ok(()),
         }
+    }
+
+    fn try_queue(&mut self, spec: &Value) -> ApiResult<()> {
+        let spec = json!(complete_queue(&self.change.name, spec)?);
+        self.compare(&spec);
+        let Some(stored) = &self.stored else {
+            return Ok(());
+        };
+        let retention = |spec: &Value| spec["retention_seconds"].as_i64().unwrap_or(i64::MAX);
+        self.change.recreate = stored["topic"] != spec["topic"];
+        if self.change.recreate {
+            self.change.losses.push("its messages".to_owned());
+        } else if retention(&spec) < retention(stored) {
+            let loss = format!("its messages that are older than {} s", retention(&spec));
+            self.change.losses.push(loss);
+        }
+        Ok(())
     }
 
     fn try_document<T: Resource>(&mut self, spec: &Value) -> ApiResult<()> {
@@ -340,9 +385,9 @@ impl<'a> Trial<'a> {
         };
         let old = Masked {
             spec: stored,
-            shown: &self.kind.masked(self.node, stored),
+            shown: &objects::masked(self.node, self.kind, stored),
         };
-        let shown = &self.kind.masked(self.node, spec);
+        let shown = &objects::masked(self.node, self.kind, spec);
         self.change.fields = old.changes(Masked { spec, shown });
         if self.change.fields.is_empty() {
             self.change.action = Action::None;
@@ -359,7 +404,7 @@ impl<'a> Trial<'a> {
 
     /// Lists the credentials in the proposed spec, and masks its secrets in the error.
     fn find_secrets(&mut self, spec: &Value) {
-        let shown = &self.kind.masked(self.node, spec);
+        let shown = &objects::masked(self.node, self.kind, spec);
         for hidden in (Masked { spec, shown }).hidden() {
             if hidden.is_credential() {
                 self.change.inline_secrets.push(hidden.path.join("."));

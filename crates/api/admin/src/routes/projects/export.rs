@@ -1,19 +1,21 @@
 //! `/v1/export`: the stored objects in the form that a project has. No secret leaves the node.
 
 use super::fields::{Masked, drop_nulls};
-use super::objects::{ObjectKind, inventory};
+use super::objects;
 use crate::api::Api;
 use crate::ports::Node;
 use crate::response::ApiResult;
 use crate::route_doc::RouteDoc;
 use axum::Json;
 use axum::extract::State;
-use millstream_bus::{SYSTEM_BUS, WorkQueue};
+use millstream_bus::SYSTEM_BUS;
 use millstream_metadata::{Image, Record, links};
 use millstream_operations::{Export, ExportedObject};
 use millstream_secret::SECRET_PREFIX;
 use millstream_task::DeploymentKind;
+use millstream_task::object::ObjectId;
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 pub fn routes() -> Api {
@@ -29,31 +31,37 @@ pub fn routes() -> Api {
 }
 
 async fn export(State(node): State<Arc<Node>>) -> ApiResult<Json<Export>> {
-    let mut export = inventory(&node).await?;
-    let objects = &mut export.objects;
-    // Alerts create this bus by themselves.
-    objects.retain(|one| one.kind != ObjectKind::Bus.noun() || one.name != SYSTEM_BUS);
-    // Projects have no queues, and a queue creates its delay.
-    let queues = node.access.document_names::<WorkQueue>();
-    let topics = Vec::from_iter(queues.iter().map(|name| WorkQueue::own_topic(name)));
-    objects.retain(|one| one.kind != DeploymentKind::Delay.as_str() || !topics.contains(&one.name));
+    let mut export = match &node.sql {
+        Some(sql) => sql.export().await?,
+        None => Export::default(),
+    };
+    let graph = node.access.graph();
     let image = node.schemas.image();
-    for object in objects {
+    let owned = graph.objects().map(|one| &one.footprint.owned);
+    let parts = BTreeSet::from_iter(owned.flat_map(|topics| topics.iter().skip(1)));
+    for one in graph.objects() {
+        let kind = &one.kind.about;
+        // Alerts create their bus, and the owner of a topic creates the deployment that reads it.
+        let is_implied = one.id == ObjectId::new("bus", SYSTEM_BUS)
+            || (one.footprint.own_input()).is_some_and(|topic| parts.contains(topic));
+        let stored = objects::stored(&node, kind, &one.id.name);
+        let Some(spec) = stored.filter(|_| objects::is_declared(kind) && !is_implied) else {
+            continue;
+        };
+        let mut object = objects::object(&node, kind, &one.id.name, spec);
         if object.kind == links::KIND {
             object.writes.extend(copied_subjects(&image, &object.name));
         }
-        let Some(kind) = ObjectKind::parse(&object.kind) else {
-            continue;
-        };
-        let shown = kind.masked(&node, &object.spec);
-        object.spec = with_references(object, shown, &mut export.variables);
+        let shown = objects::masked(&node, kind, &object.spec);
+        object.spec = with_references(&object, shown, &mut export.variables);
         drop_nulls(&mut object.spec);
-        if kind == ObjectKind::Deployment(DeploymentKind::Function)
+        if kind.deployment == Some(DeploymentKind::Function)
             && let Some(fields) = object.spec.as_object_mut()
         {
             // Each deploy sets them, and another cluster has other ids.
             fields.remove("schema_ids");
         }
+        export.objects.push(object);
     }
     Ok(Json(export))
 }

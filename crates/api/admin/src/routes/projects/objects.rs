@@ -1,142 +1,73 @@
-//! The kinds of objects that a project holds besides SQL: their stored specs, their secrets, and
-//! the names that they read and write.
+//! The objects that a project declares as tables: their stored specs, their secrets, and their
+//! footprints as the names by which a plan is ordered.
 
 use crate::ports::Node;
-use crate::response::ApiResult;
-use crate::routes::{DEPLOYMENT_PATHS, connections};
-use millstream_access::{DocumentKind, reads_and_writes};
-use millstream_bus::{Buses, Connection, Destination, Webhook};
-use millstream_metadata::deployments::{SAVED_VIEW, SQL_FUNCTION};
-use millstream_operations::{Export, ExportedObject};
+use crate::routes::connections;
+use crate::routes::queues::Queue;
+use millstream_bus::{Buses, QueueSpec};
+use millstream_operations::ExportedObject;
 use millstream_secret::mask_field;
+use millstream_task::object::{About, Footprint, ObjectId};
 use millstream_task::{DeploymentKey, DeploymentKind, is_pattern};
 use serde_json::{Value, json};
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum ObjectKind {
-    Bus,
-    Connection,
-    Destination,
-    Webhook,
-    Deployment(DeploymentKind),
+/// Returns whether `project.toml` has a kind. Statements and options of topics create the others.
+pub fn is_declared(kind: &About) -> bool {
+    !kind.path.is_empty() && kind.deployment != Some(DeploymentKind::Stream)
 }
 
-impl ObjectKind {
-    pub fn all() -> impl Iterator<Item = Self> {
-        let deployments = DEPLOYMENT_PATHS.into_iter().map(|(_, kind)| kind);
-        let deployments = deployments.filter(|kind| *kind != DeploymentKind::Stream);
-        [
-            Self::Bus,
-            Self::Connection,
-            Self::Destination,
-            Self::Webhook,
-        ]
-        .into_iter()
-        .chain(deployments.map(Self::Deployment))
-    }
+/// Returns the spec of an object as its route takes it, with its secrets.
+pub fn stored(node: &Node, kind: &About, name: &str) -> Option<Value> {
+    let image = node.access.image();
+    Some(match kind.noun {
+        "bus" => json!({"partitions": node.topics.topic(&Buses::topic(name))?.partitions}),
+        "queue" => json!(QueueSpec::from(&Queue::find(node, name)?.document.spec)),
+        _ => image.deployment(kind.stored_as, name)?.value.to_value()["spec"].take(),
+    })
+}
 
-    pub fn parse(noun: &str) -> Option<Self> {
-        Self::all().find(|kind| kind.noun() == noun)
-    }
-
-    pub const fn noun(self) -> &'static str {
-        match self {
-            Self::Bus => "bus",
-            Self::Connection => Connection::NOUN,
-            Self::Destination => Destination::NOUN,
-            Self::Webhook => Webhook::NOUN,
-            Self::Deployment(kind) => kind.as_str(),
-        }
-    }
-
-    /// Returns the spec of an object with its secrets.
-    pub fn stored(self, node: &Node, name: &str) -> Option<Value> {
-        let access = &node.access;
-        Some(match self {
-            Self::Bus => json!({"partitions": node.topics.topic(&Buses::topic(name))?.partitions}),
-            Self::Connection => json!(access.document::<Connection>(name).ok()?.spec),
-            Self::Destination => json!(access.document::<Destination>(name).ok()?.spec),
-            Self::Webhook => json!(access.document::<Webhook>(name).ok()?.spec),
-            Self::Deployment(kind) => node.host.deployment(&key(kind, name))?.spec,
-        })
-    }
-
-    pub fn masked(self, node: &Node, spec: &Value) -> Value {
-        match self {
-            Self::Deployment(kind) => node.host.masked_spec(kind, spec),
-            Self::Connection => connections::masked(spec),
-            Self::Bus | Self::Destination | Self::Webhook => mask_field(self.noun(), spec),
-        }
-    }
-
-    /// Returns an object with the names in its spec, which need not be valid.
-    pub fn object(self, node: &Node, name: &str, spec: Value) -> ExportedObject {
-        let own = vec![format!("{}/{name}", self.noun())];
-        let (reads, writes) = match self {
-            Self::Bus => (Vec::new(), vec![topic_id(Buses::topic(name))]),
-            Self::Connection => (Vec::new(), own),
-            Self::Destination => (Vec::from_iter(id("connection", &spec["connection"])), own),
-            Self::Webhook => {
-                let bus = spec["bus"].as_str().map(Buses::topic);
-                (Vec::from_iter(bus.map(topic_id)), Vec::new())
-            }
-            Self::Deployment(kind) => deployment_names(node, &key(kind, name), &spec),
-        };
-        ExportedObject {
-            kind: self.noun().to_owned(),
-            name: name.to_owned(),
-            spec,
-            reads,
-            writes,
-        }
-    }
-
-    fn names(self, node: &Node) -> Vec<String> {
-        match self {
-            Self::Bus => {
-                let topics = node.topics.topics();
-                let buses = topics.iter().filter_map(|one| Buses::bus_of(&one.name));
-                buses.map(str::to_owned).collect()
-            }
-            Self::Connection => node.access.document_names::<Connection>(),
-            Self::Destination => node.access.document_names::<Destination>(),
-            Self::Webhook => node.access.document_names::<Webhook>(),
-            Self::Deployment(kind) => {
-                let watch = node.host.watch();
-                let all = watch.borrow();
-                let of_kind = all.iter().filter(|one| one.key.kind == kind);
-                of_kind.map(|one| one.key.name.clone()).collect()
-            }
-        }
+pub fn masked(node: &Node, kind: &About, spec: &Value) -> Value {
+    match kind.deployment {
+        Some(kind) => node.host.masked_spec(kind, spec),
+        None if kind.noun == "connection" => connections::masked(spec),
+        None => mask_field(kind.noun, spec),
     }
 }
 
-/// Returns all stored objects, also those of SQL, with their secrets.
-pub async fn inventory(node: &Node) -> ApiResult<Export> {
-    let mut all = match &node.sql {
-        Some(sql) => sql.export().await?,
-        None => Export::default(),
-    };
-    for kind in ObjectKind::all() {
-        for name in kind.names(node) {
-            let object = (kind.stored(node, &name)).map(|spec| kind.object(node, &name, spec));
-            all.objects.extend(object);
-        }
+/// Returns an object with the names in its spec, which need not be valid.
+pub fn object(node: &Node, kind: &About, name: &str, spec: Value) -> ExportedObject {
+    let footprint = node.access.kinds().footprint(kind.stored_as, name, &spec);
+    let used = Vec::from_iter(footprint.uses.iter().map(name_in_plan));
+    let topics = footprint.writes().chain(&footprint.chosen);
+    let mut writes = Vec::from_iter(topics.chain(&footprint.owned).map(topic_id));
+    writes.retain(|topic| !used.contains(topic));
+    writes.extend(kind.is_referenced.then(|| format!("{}/{name}", kind.noun)));
+    ExportedObject {
+        kind: kind.noun.to_owned(),
+        name: name.to_owned(),
+        spec,
+        reads: reads(&footprint),
+        writes,
+        owns: footprint.owned.iter().map(topic_id).collect(),
     }
-    Ok(all)
+}
+
+/// Returns the names that must exist before an object.
+pub fn reads(footprint: &Footprint) -> Vec<String> {
+    let inputs = footprint.inputs.iter();
+    let foreign = inputs.filter(|topic| !footprint.owned.contains(topic));
+    let used = footprint.uses.iter().map(name_in_plan);
+    foreign.map(topic_id).chain(used).collect()
 }
 
 /// Returns whether an entry of `reads` exists. A pattern needs no match.
 pub fn exists(node: &Node, id: &str) -> bool {
-    let is_stored = |kind, name| node.access.image().deployment(kind, name).is_some();
+    let is_stored = |kind, name| node.access.graph().find(kind, name).is_some();
     match id.split_once('/').unwrap_or_default() {
         ("topic", name) => {
-            is_pattern(name) || node.topics.topic(name).is_some() || is_stored(SAVED_VIEW, name)
+            is_pattern(name) || node.topics.topic(name).is_some() || is_stored("view", name)
         }
-        (SQL_FUNCTION, name) => is_stored(SQL_FUNCTION, name),
-        (kind, name) => {
-            ObjectKind::parse(kind).is_some_and(|kind| kind.stored(node, name).is_some())
-        }
+        (kind, name) => is_stored(kind, name),
     }
 }
 
@@ -149,36 +80,11 @@ pub fn topic_id(topic: impl AsRef<str>) -> String {
     format!("topic/{}", topic.as_ref())
 }
 
-fn id(kind: &str, name: &Value) -> Option<String> {
-    Some(format!("{kind}/{}", name.as_str()?))
-}
-
-fn deployment_names(node: &Node, key: &DeploymentKey, spec: &Value) -> (Vec<String>, Vec<String>) {
-    let (mut inputs, mut outputs) = reads_and_writes(key, spec, &node.connector_types);
-    if matches!(key.kind, DeploymentKind::Rule | DeploymentKind::Schedule) {
-        // They create missing topics, but no buses.
-        inputs.extend(outputs.extract_if(.., |topic| Buses::bus_of(topic).is_some()));
+/// A plan knows buses and views as topics, because specs can read them as such.
+pub fn name_in_plan(id: &ObjectId) -> String {
+    match id.kind {
+        "bus" => topic_id(Buses::topic(&id.name)),
+        "view" => topic_id(&id.name),
+        _ => id.to_string(),
     }
-    if key.kind == DeploymentKind::Delay {
-        // It needs its target, and creates its input.
-        std::mem::swap(&mut inputs[0], &mut outputs[0]);
-    }
-    let mut reads = Vec::from_iter(inputs.iter().map(topic_id));
-    let mut writes = Vec::from_iter(outputs.iter().map(topic_id));
-    match key.kind {
-        DeploymentKind::Function => writes.push(format!("function/{}", key.name)),
-        DeploymentKind::Connector => {
-            reads.extend(id("function", &spec["transform"]));
-            reads.extend(id("connection", &spec["settings"]["connection"]));
-        }
-        _ => {
-            let targets = spec["targets"].as_array().into_iter().flatten();
-            for target in targets.chain([&spec["target"]]) {
-                reads.extend(id("function", &target["function"]));
-                reads.extend(id("connection", &target["http"]["connection"]));
-                reads.extend(id("destination", &target["destination"]["name"]));
-            }
-        }
-    }
-    (reads, writes)
 }

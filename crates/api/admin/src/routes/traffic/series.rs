@@ -109,6 +109,19 @@ impl Series {
         }
     }
 
+    /// A reader beyond the limit of series counts as behind, because nothing shows that it is not.
+    #[expect(clippy::cast_precision_loss, reason = "the rates are not exact either")]
+    pub fn is_behind(&self, subject: &Subject) -> bool {
+        let Some(samples) = self.samples.get(subject) else {
+            return self.samples.len() >= SERIES_MAX;
+        };
+        let mut recent = samples.iter().rev();
+        let minute = recent.by_ref().take(*TREND_SAMPLES.start());
+        let read = minute.map(|one| one.records_in).sum::<f32>() * INTERVAL.as_secs_f32();
+        let before = recent.find_map(|one| one.lag);
+        before.is_some_and(|lag| lag.records as f32 > read)
+    }
+
     /// Returns the subjects whose lag grows, each with its last lag.
     pub fn growing(&self) -> impl Iterator<Item = (&Subject, RecordCount)> {
         let growing = self.samples.iter().filter(|(_, one)| is_growing(one));
@@ -176,6 +189,32 @@ mod tests {
         let is_listed = series.growing().count() == 1;
         assert_eq!(is_listed, series.last_hour(&group(0)).lag_growing);
         is_listed
+    }
+
+    #[test]
+    fn a_reader_is_behind_while_records_of_a_minute_ago_wait() {
+        let subject = Subject::Group("g".to_owned());
+        for (count, records_in, expected) in [
+            (7, 0.0, true),
+            (7, 10.0, true),
+            (7, 20.0, false),
+            (6, 0.0, false),
+        ] {
+            let mut series = Series::default();
+            let sample = Sample {
+                records_in,
+                lag: Some(RecordCount::exact(1_000)),
+                ..Sample::default()
+            };
+            for at in 0..count {
+                series.add(at, [(subject.clone(), sample)].into());
+            }
+            assert_eq!(
+                series.is_behind(&subject),
+                expected,
+                "{count} at {records_in}"
+            );
+        }
     }
 
     #[test]

@@ -94,6 +94,23 @@ impl ResendHistory {
         ))
     }
 
+    /// Counts the records of a topic that were not sent.
+    pub async fn unsent(&self, log: &Records, topic: &TopicView) -> Result<u64, Error> {
+        let sent = self.sent(log, topic).await?;
+        let mut count = 0;
+        for partition in topic.topic_partitions() {
+            let bounds = log.topics.bounds(partition).await?;
+            let offsets = bounds.log_start..bounds.high_watermark;
+            let mut left = log.topics.count(partition, offsets).await?.records;
+            for ((_, first), range) in sent.0.range((partition, 0)..(partition, i64::MAX)) {
+                let stored = range.end - bounds.log_start.0.max(*first);
+                left = left.saturating_sub(u64::try_from(stored).unwrap_or(0));
+            }
+            count += left;
+        }
+        Ok(count)
+    }
+
     /// Writes records that are stored in the partition `from`, in the order of their offsets, and
     /// remembers the dead letters among them. Returns one outcome per record.
     pub(super) async fn send(

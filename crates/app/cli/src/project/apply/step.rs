@@ -175,8 +175,10 @@ impl Runner<'_> {
                     format!("{all}/delete"),
                     json!([self.survey.acl(name).await?]),
                 ),
-                // The plan has shown the waiting records as a loss.
-                Kind::Delay => (Method::DELETE, format!("{one}?force=true"), Value::Null),
+                // The plan has shown the records of its own topics as a loss.
+                _ if !change.owns.is_empty() => {
+                    (Method::DELETE, format!("{one}?force=true"), Value::Null)
+                }
                 _ => deletion,
             }]);
         };

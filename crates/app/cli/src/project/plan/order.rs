@@ -173,10 +173,8 @@ fn need(step: &Step, other: &Step, all: &[Step]) -> Option<Need> {
                 !step.id.kind.is_storage() && (shares_output || step.reads_output_of(other));
             is_user.then_some(Need::Required)
         }
-        // The step would create the delay topic with other options.
-        (false, false) if other.id.kind == Kind::Delay && writes_delayed(step, other) => {
-            Some(Need::Required)
-        }
+        // The step would create the topic with other options.
+        (false, false) if writes_topic_of(step, other) => Some(Need::Required),
         (false, false) => {
             let is_written =
                 |name: &&String| other.change.writes.iter().any(|one| is_same(one, name));
@@ -188,9 +186,9 @@ fn need(step: &Step, other: &Step, all: &[Step]) -> Option<Need> {
     }
 }
 
-fn writes_delayed(step: &Step, delay: &Step) -> bool {
-    let topic = format!("topic/{}.delayed", delay.id.name);
-    !step.id.kind.is_storage() && step.change.writes.contains(&topic)
+fn writes_topic_of(step: &Step, owner: &Step) -> bool {
+    let is_written = |topic| step.change.writes.contains(topic);
+    step.id != owner.id && !step.id.kind.is_storage() && owner.change.owns.iter().any(is_written)
 }
 
 /// Decides whether a step follows the writer of one of its inputs.

@@ -1,97 +1,321 @@
-//! Problems that belong to no node: new dead letters, and lags that grow.
+//! Measures the objects and the groups, whose backlogs and dead letters belong to no node.
+//!
+//! A survey is one such measurement of the cluster. An object that can't be measured in time keeps
+//! its result of the previous survey, so that a failover resolves no problem.
 
-use super::NodeProblems;
+use super::{NodeProblems, distinct, of_finding};
+use async_trait::async_trait;
+use futures::StreamExt;
 use millstream_admin::TrafficSubject as Subject;
-use millstream_bus::DEAD_LETTER_TOPIC;
-use millstream_operations::{Problem, ProblemKind as Kind};
-use millstream_task::{Deployment, DeploymentKind, DeploymentState, TopicView, Topics};
-use millstream_types::{TimestampMs, TopicPartition};
-use std::collections::BTreeSet;
+use millstream_bus::WorkQueue;
+use millstream_coordinator::group::deployment_of;
+use millstream_operations::{
+    GroupDetail, Groups, ObjectHealth, Problem, ProblemKind as Kind, QueueRef, Queues,
+};
+use millstream_task::object::{FindingKind, Graph, Health, Object, ObjectId, Probe};
+use millstream_task::{DeploymentKey, DeploymentStatus, Error};
+use millstream_types::{ErrorKind, Offset, PartitionIndex, TopicPartition};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
-/// Time for which a dead letter is a problem. It is longer than the wait of an alert.
-const NEW_MINUTES: i64 = 10;
-/// Longest wait for one partition. A partition that does not answer is another problem.
-const PARTITION_TIME_MAX: Duration = Duration::from_secs(2);
+/// Age from which a backlog is a problem.
+const OLD_SECONDS: u64 = 300;
+/// Time limit of each of the two phases of a survey.
+const PHASE_TIME_MAX: Duration = Duration::from_secs(3);
+/// A survey is reused for this multiple of its own duration, which limits its share of the CPU.
+const REUSE_FACTOR: u32 = 4;
+const PARALLEL_MAX: usize = 32;
+/// Number of reads in which the first waiting record must follow markers and aborted batches.
+const READS_MAX: usize = 4;
+const READ_BYTES: usize = 4 << 10;
+
+#[derive(Clone, Default)]
+pub struct Survey {
+    pub objects: Arc<BTreeMap<ObjectId, ObjectHealth>>,
+    /// Problem of each group.
+    groups: BTreeMap<String, Option<Problem>>,
+    /// Health of each object without its dead letters.
+    own: Arc<BTreeMap<ObjectId, ObjectHealth>>,
+    /// Unsent dead letters by topic.
+    letters: BTreeMap<String, u64>,
+    graph: Arc<Graph>,
+    expires_at: Duration,
+}
+
+impl Survey {
+    /// Returns the problems that no node finds in the status of its own tasks.
+    pub fn problems(&self) -> Vec<Problem> {
+        let mut problems = Vec::from_iter(self.groups.values().flatten().cloned());
+        for health in self.objects.values() {
+            let is_wanted = |one: &&Problem| {
+                health.state.is_none() || matches!(one.kind, Kind::DeadLetters | Kind::OldBacklog)
+            };
+            problems.extend(health.problems.iter().filter(is_wanted).cloned());
+        }
+        distinct(problems)
+    }
+}
+
+struct Surveyor<'a> {
+    node: &'a NodeProblems,
+    statuses: BTreeMap<DeploymentKey, DeploymentStatus>,
+}
 
 impl NodeProblems {
-    /// Reads the topics instead of the tasks' counters, which a failover resets.
-    pub(super) async fn of_dead_letters(&self) -> Vec<Problem> {
-        let names: BTreeSet<String> = {
-            let stored = self.host.watch();
-            let stored = stored.borrow();
-            stored.iter().flat_map(dead_letter_topics).collect()
+    pub async fn survey(&self) -> Survey {
+        let log = &self.cluster.log;
+        let mut last = self.last_survey.lock().await;
+        let began = log.runtime.clock.elapsed();
+        let graph = self.access.graph();
+        let is_fresh = began < last.expires_at && Arc::ptr_eq(&graph, &last.graph);
+        if !is_fresh && log.quorum.reaches_majority() {
+            *last = self.next_survey(graph, &last).await;
+            let ended = log.runtime.clock.elapsed();
+            last.expires_at = ended + (ended - began) * REUSE_FACTOR;
+        }
+        last.clone()
+    }
+
+    async fn next_survey(&self, graph: Arc<Graph>, last: &Survey) -> Survey {
+        let (statuses, groups) = tokio::join!(
+            self.in_time(self.host.counted_status()),
+            self.in_time(self.cluster.log.describe_all()),
+        );
+        let statuses = statuses.into_iter().flatten();
+        let surveyor = Surveyor {
+            node: self,
+            statuses: statuses.map(|one| (one.key.clone(), one)).collect(),
         };
-        let log: &dyn Topics = &self.cluster.log;
-        let topics: Vec<TopicView> = names.iter().filter_map(|name| log.topic(name)).collect();
-        let problems = topics.iter().map(|topic| self.of_dead_letter_topic(topic));
-        let problems = futures::future::join_all(problems).await;
-        problems.into_iter().flatten().collect()
+        let groups = groups.and_then(Result::ok);
+        let topics = graph.objects().flat_map(|one| &one.footprint.dead_letters);
+        let topics = BTreeSet::from_iter(topics).into_iter();
+        let letters = Vec::from_iter(topics.map(|one| (one.clone(), surveyor.letters(one))));
+        let own = Vec::from_iter(
+            graph
+                .objects()
+                .map(|one| (one.id.clone(), surveyor.object(one))),
+        );
+        let all = groups.iter().flatten();
+        let lags = Vec::from_iter(all.map(|one| (one.row.group.clone(), surveyor.group(one))));
+        let (own, lags, letters) = tokio::join!(
+            self.measure(own, &last.own),
+            self.measure(lags, &last.groups),
+            self.measure(letters, &last.letters),
+        );
+        Survey {
+            objects: Arc::new(with_dead_letters(&graph, &own, &letters)),
+            groups: groups.as_ref().map_or(&last.groups, |_| &lags).clone(),
+            own: Arc::new(own),
+            letters,
+            graph: graph.clone(),
+            expires_at: Duration::ZERO,
+        }
     }
 
-    /// The lag of a paused deployment grows on purpose.
-    pub(super) fn of_lags(&self) -> Vec<Problem> {
-        let stored = self.host.watch();
-        let stored = stored.borrow();
-        let growing = self.traffic.growing_lags().into_iter();
-        let problems = growing.filter_map(|(subject, lag)| {
-            let subject = match subject {
-                Subject::Topic(_) => return None,
-                Subject::Deployment(key) => {
-                    let one = stored.iter().find(|one| one.key == key)?;
-                    let is_running = one.state == DeploymentState::Running;
-                    is_running.then(|| format!("{} {}", key.kind.as_str(), key.name))?
-                }
-                Subject::Group(group) if stored.iter().any(|one| one.key.group() == group) => {
-                    return None;
-                }
-                Subject::Group(group) => format!("group {group}"),
-            };
-            let message = format!("the lag of {subject} grows, and is {} now", lag.records);
-            Some(Problem::new(Kind::LagGrows, subject, message))
-        });
-        problems.collect()
-    }
-
-    async fn of_dead_letter_topic(&self, topic: &TopicView) -> Option<Problem> {
-        let partitions: Vec<TopicPartition> = topic.topic_partitions().collect();
-        let counts = partitions.into_iter().map(|one| self.new_records(one));
-        let counts = futures::future::join_all(counts).await;
-        let count: u64 = counts.into_iter().flatten().sum();
-        let subject = format!("topic {}", topic.name);
-        let noun = if count == 1 { "letter" } else { "letters" };
-        let message =
-            format!("{subject} got {count} dead {noun} in the last {NEW_MINUTES} minutes");
-        (count > 0).then(|| Problem::new(Kind::DeadLetters, subject, message))
-    }
-
-    async fn new_records(&self, partition: TopicPartition) -> Option<u64> {
-        let log: &dyn Topics = &self.cluster.log;
-        let clock = &self.cluster.log.runtime.clock;
-        let since = TimestampMs(clock.now().0 - NEW_MINUTES * 60_000);
-        let count = async {
-            let start = log.offset_for_time(partition, since).await.ok()??;
-            let end = log.log_end(partition).await.ok()?;
-            Some(log.count(partition, start..end).await.ok()?.records)
+    /// Runs measurements. A key whose measurement fails or is too late keeps its value in `last`.
+    async fn measure<K: Ord + Clone, V: Clone>(
+        &self,
+        mut all: Vec<(K, impl Future<Output = Result<V, Error>>)>,
+        last: &BTreeMap<K, V>,
+    ) -> BTreeMap<K, V> {
+        // Otherwise the same ones would be too late each time.
+        let first = self.cluster.log.runtime.random.below(all.len() as u64 + 1);
+        all.rotate_left(usize::try_from(first).unwrap_or(0));
+        let mut found = BTreeMap::new();
+        let mut runs = Vec::new();
+        for (key, run) in all {
+            found.extend(last.get(&key).map(|value| (key.clone(), value.clone())));
+            runs.push(async move { Some((key, run.await.ok()?)) });
+        }
+        let mut results = futures::stream::iter(runs).buffer_unordered(PARALLEL_MAX);
+        let collect = async {
+            while let Some(result) = results.next().await {
+                found.extend(result);
+            }
         };
+        self.in_time(collect).await;
+        found
+    }
+
+    async fn in_time<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;
-            count = count => count,
-            () = clock.sleep(PARTITION_TIME_MAX) => None,
+            done = work => Some(done),
+            () = self.cluster.log.runtime.clock.sleep(PHASE_TIME_MAX) => None,
         }
     }
 }
 
-/// Returns the topics that may hold dead letters of a deployment.
-fn dead_letter_topics(deployment: &Deployment) -> Vec<String> {
-    let Deployment { key, spec, .. } = deployment;
-    let targets = spec["targets"].as_array().into_iter().flatten();
-    let named = targets
-        .chain([spec])
-        .filter_map(|one| one["dead_letter_topic"].as_str());
-    let default = match key.kind {
-        DeploymentKind::Rule => DEAD_LETTER_TOPIC.to_owned(),
-        _ => format!("{}-dead-letters", key.name),
-    };
-    named.map(str::to_owned).chain([default]).collect()
+impl Surveyor<'_> {
+    async fn object(&self, object: &Object) -> Result<ObjectHealth, Error> {
+        let health = object.kind.kind.health(object, self).await?;
+        let oldest_seconds = self.age_seconds(&health).await?;
+        let subject = object.subject();
+        let findings = health.findings.iter();
+        let mut problems = Vec::from_iter(findings.map(|one| of_finding(object, one)));
+        // The backlog of a paused deployment grows on purpose.
+        if !object.is_paused && !self.keeps_up(&health, object.key.clone().map(Subject::Deployment))
+        {
+            problems.extend(old_backlog(subject, &health, oldest_seconds));
+        }
+        Ok(ObjectHealth {
+            state: health.state,
+            backlog: health.backlog,
+            oldest_seconds,
+            problems,
+        })
+    }
+
+    async fn group(&self, group: &GroupDetail) -> Result<Option<Problem>, Error> {
+        let name = &group.row.group;
+        let mut health = Health {
+            backlog: Some(group.row.lag.unsigned_abs()),
+            is_reading: group.row.members > 0,
+            ..Health::default()
+        };
+        for one in &group.offsets {
+            let offset = one.offset.filter(|_| one.lag > Some(0)).map(Offset);
+            let partition = self.partition(&one.topic, one.partition);
+            health.unread.extend(partition.zip(offset));
+        }
+        if deployment_of(name).is_some()
+            || self.keeps_up(&health, Some(Subject::Group(name.clone())))
+        {
+            return Ok(None);
+        }
+        let age = self.age_seconds(&health).await?;
+        Ok(old_backlog(format!("group {name}"), &health, age))
+    }
+
+    /// Producers can set old timestamps, so the age alone does not show that a reader is behind.
+    fn keeps_up(&self, health: &Health, subject: Option<Subject>) -> bool {
+        health.is_reading && !subject.is_some_and(|one| self.node.traffic.is_behind(&one))
+    }
+
+    /// Returns the age of the oldest among the first waiting batches of the partitions.
+    async fn age_seconds(&self, health: &Health) -> Result<Option<u64>, Error> {
+        let mut oldest = None;
+        for (partition, offset) in &health.unread {
+            oldest = oldest.max(self.age_at(*partition, *offset).await?);
+        }
+        Ok(oldest)
+    }
+
+    async fn age_at(
+        &self,
+        partition: TopicPartition,
+        mut from: Offset,
+    ) -> Result<Option<u64>, Error> {
+        let topics = &self.node.records.topics;
+        let now = self.node.cluster.log.runtime.clock.now();
+        for _ in 0..READS_MAX {
+            for bytes in topics.read(partition, from, READ_BYTES).await?.batches {
+                for batch in millstream_record::split(bytes).unwrap_or_default() {
+                    if !batch.is_control() && batch.record_count() > 0 {
+                        let age_ms = now.0.saturating_sub(batch.max_timestamp().0);
+                        return Ok(Some(u64::try_from(age_ms / 1_000).unwrap_or(0)));
+                    }
+                    from = batch.next_offset();
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Reads the topic instead of the tasks' counters, which a failover resets.
+    async fn letters(&self, topic: &str) -> Result<u64, Error> {
+        let records = &self.node.records;
+        match records.topics.topic(topic) {
+            Some(topic) => self.node.resends.unsent(records, &topic).await,
+            None => Ok(0),
+        }
+    }
+}
+
+#[async_trait]
+impl Probe for Surveyor<'_> {
+    fn status(&self, key: &DeploymentKey) -> Result<&DeploymentStatus, Error> {
+        let silent = || Error::new(ErrorKind::Unavailable, "its node has not answered");
+        self.statuses.get(key).ok_or_else(silent)
+    }
+
+    fn partition(&self, topic: &str, index: i32) -> Option<TopicPartition> {
+        let topic = self.node.access.image().topic_id(topic)?;
+        Some(TopicPartition::new(topic, PartitionIndex(index)))
+    }
+
+    async fn queue(&self, name: &str) -> Result<Health, Error> {
+        let spec = self.node.access.document::<WorkQueue>(name)?.spec;
+        let queue = QueueRef {
+            name: name.to_owned(),
+            id: spec.id,
+            topic: spec.read_topic(name),
+        };
+        let mut health = Health::default();
+        let blocked = |cause: &str| FindingKind::Blocked.with(format!(" is blocked: {cause}"));
+        let counts = match self.node.cluster.log.counts(&queue).await {
+            Err(error) if error.kind == ErrorKind::NotFound => {
+                health.findings.push(blocked(&error.message));
+                return Ok(health);
+            }
+            counts => counts?,
+        };
+        if counts.is_full {
+            let cause = "it has its maximum of messages that were received and not deleted";
+            health.findings.push(blocked(cause));
+        }
+        if counts.expired > 0 {
+            let text = format!(": {} of its messages have expired", counts.expired);
+            health.findings.push(FindingKind::Expired.with(text));
+        }
+        health.backlog = Some(counts.waiting);
+        health.is_reading = counts.in_flight > 0;
+        health.unread = counts.first_waiting;
+        Ok(health)
+    }
+}
+
+fn old_backlog(subject: String, health: &Health, age_seconds: Option<u64>) -> Option<Problem> {
+    let minutes = age_seconds.filter(|age| *age >= OLD_SECONDS)? / 60;
+    let message = format!(
+        "{subject} has a backlog of {}, whose oldest record is {minutes} minutes old",
+        health.backlog?
+    );
+    Some(Problem::new(Kind::OldBacklog, subject, message))
+}
+
+fn with_dead_letters(
+    graph: &Graph,
+    own: &BTreeMap<ObjectId, ObjectHealth>,
+    letters: &BTreeMap<String, u64>,
+) -> BTreeMap<ObjectId, ObjectHealth> {
+    let mut unsent: BTreeMap<&String, (String, u64)> = BTreeMap::new();
+    for (topic, count) in letters {
+        unsent.insert(topic, (format!("topic {topic}"), *count));
+    }
+    // The topic of a dead-letter queue also has the messages that workers have deleted.
+    for owner in graph.objects() {
+        if let Some(entry) = owner
+            .footprint
+            .own_input()
+            .and_then(|one| unsent.get_mut(one))
+        {
+            let backlog = own.get(&owner.id).and_then(|health| health.backlog);
+            *entry = (owner.subject(), backlog.unwrap_or(0));
+        }
+    }
+    let mut all = own.clone();
+    for object in graph.objects() {
+        for topic in &object.footprint.dead_letters {
+            if let Some((subject, count @ 1..)) = unsent.get(topic).cloned()
+                && let Some(health) = all.get_mut(&object.id)
+            {
+                let noun = if count == 1 { "letter" } else { "letters" };
+                let message = format!("{subject} has {count} dead {noun}");
+                (health.problems).push(Problem::new(Kind::DeadLetters, subject, message));
+            }
+        }
+    }
+    all
 }

@@ -16,7 +16,7 @@ pub const COUNT_PREFIX: &str = "Approximate";
 const RETENTION_SECONDS: RangeInclusive<u32> = 60..=1_209_600;
 const MESSAGE_BYTES: RangeInclusive<u32> = 1_024..=WorkQueue::MESSAGE_BYTES_MAX;
 const RECEIVES: RangeInclusive<u32> = 1..=1_000;
-const RECEIVES_DEFAULT: u32 = 10;
+pub const RECEIVES_DEFAULT: u32 = 10;
 const FIFO: [&str; 4] = [
     "FifoQueue",
     "ContentBasedDeduplication",
@@ -205,7 +205,7 @@ fn allowed_sources(text: &str) -> Answer<Option<Vec<String>>> {
     }
 }
 
-fn text_of(value: &Value) -> String {
+pub fn text_of(value: &Value) -> String {
     value
         .as_str()
         .map_or_else(|| value.to_string(), str::to_owned)

@@ -10,10 +10,10 @@ use super::error::{missing, no_fifo, unknown_operation};
 use super::move_tasks::MoveTasks;
 use super::{Answer, AwsError, Call, DESCRIBE, is_identifier, name_in};
 use crate::routes::queues::{Counts, Queue};
-use millstream_access::{Document, Right, Target, random_text, reads_and_writes};
+use millstream_access::{Document, Right, Target, random_text};
 use millstream_bus::{Delay, WorkQueue};
 use millstream_operations::{AlterTopic, NewTopic};
-use millstream_task::{DeploymentKind, Error};
+use millstream_task::Error;
 use millstream_types::ErrorKind;
 use millstream_types::internal_topics::is_internal;
 use serde::Deserialize;
@@ -307,24 +307,20 @@ impl Call {
     /// A rule writes to the topic directly, and would create it again after a deletion.
     fn require_no_rule(&self, name: &str, action: &str) -> Answer<()> {
         let topic = WorkQueue::own_topic(name);
-        let watch = self.node.host.watch();
-        let deployments = watch.borrow();
-        let mut rules = (deployments.iter()).filter(|one| one.key.kind == DeploymentKind::Rule);
-        let writer = rules.find(|rule| {
-            let (_, writes) = reads_and_writes(&rule.key, &rule.spec, &self.node.connector_types);
-            writes.contains(&topic)
-        });
+        let graph = self.node.access.graph();
+        let mut rules = graph.dependents().filter(|one| one.id.kind == "rule");
+        let writer = rules.find(|rule| rule.footprint.writes().any(|one| *one == topic));
         match writer {
             None => Ok(()),
             Some(rule) => Err(AwsError::invalid(format!(
-                "queue {name:?} can't {action} while it is a target of the rule {:?}: remove the target first",
-                rule.key.name
+                "queue {name:?} can't {action} while it is a target of the {}: remove the target first",
+                self.caller.mention(rule)
             ))),
         }
     }
 }
 
-fn check_name(name: &str) -> Answer<()> {
+pub(super) fn check_name(name: &str) -> Answer<()> {
     if name.ends_with(".fifo") {
         return Err(no_fifo());
     }

@@ -1,0 +1,172 @@
+//! The graph of objects. It is derived from the metadata and only cached, so it cannot differ from
+//! the stored specs.
+
+use crate::{Access, Caller, Right};
+use millstream_bus::Buses;
+use millstream_metadata::deployments::DOCUMENT_PREFIX;
+use millstream_metadata::{DeploymentKey as StoredKey, Image};
+use millstream_quorum::Handle as Quorum;
+use millstream_task::object::{Graph, Object, ObjectId, Registry, texts};
+use millstream_task::{Author, Deployment, DeploymentKey};
+use parking_lot::Mutex;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+
+/// The kinds of a node, and the objects of its cluster.
+pub struct Objects {
+    pub kinds: Registry,
+    quorum: Quorum,
+    cache: Mutex<Cache>,
+}
+
+#[derive(Default)]
+struct Cache {
+    image: Option<Arc<Image>>,
+    stored: BTreeMap<StoredKey, Arc<Object>>,
+    graph: Arc<Graph>,
+}
+
+impl Objects {
+    #[must_use]
+    pub fn new(kinds: Registry, quorum: Quorum) -> Self {
+        Self {
+            kinds,
+            quorum,
+            cache: Mutex::default(),
+        }
+    }
+
+    /// Returns the graph of the current metadata. It parses only the records that have changed.
+    pub fn graph(&self) -> Arc<Graph> {
+        let mut cache = self.cache.lock();
+        let image = self.quorum.image();
+        let known = cache.image.replace(image.clone());
+        let changed = match &known {
+            Some(known) if Arc::ptr_eq(known, &image) => return cache.graph.clone(),
+            Some(known) => known.deployments().changed_keys(image.deployments()),
+            None => image.deployments().keys().collect(),
+        };
+        for key in changed {
+            cache.stored.remove(key);
+            if let Some(stored) = image.deployments().get(key)
+                && let Some(object) = self.object(key, stored.generation, &stored.value.to_value())
+            {
+                cache.stored.insert(key.clone(), object);
+            }
+        }
+        let mut all = Vec::from_iter(cache.stored.values().cloned());
+        // Without tasks to create it again, an object ends with its own topic.
+        let exists = |topic: &String| image.topic_named(topic).is_some();
+        all.retain(|one| one.key.is_some() || one.footprint.owned.first().is_none_or(exists));
+        all.extend(image.topics().filter_map(|topic| {
+            let key = StoredKey {
+                kind: String::new(),
+                name: Buses::bus_of(&topic.name)?.to_owned(),
+            };
+            self.object(&key, 1, &json!({}))
+        }));
+        cache.graph = Arc::new(Graph::new(all, projects(&image)));
+        cache.graph.clone()
+    }
+
+    fn object(&self, key: &StoredKey, generation: u32, value: &Value) -> Option<Arc<Object>> {
+        let spec = value.get("spec").unwrap_or(value);
+        let kind = self.kinds.of_stored(&key.kind, spec)?.clone();
+        let name = key.name.clone();
+        Some(Arc::new(Object {
+            id: ObjectId::new(kind.about.noun, &name),
+            footprint: self.kinds.footprint(&key.kind, &name, spec),
+            key: (kind.about.deployment).map(|kind| DeploymentKey { kind, name }),
+            kind,
+            generation,
+            author: Author::deserialize(&value["author"]).ok(),
+            is_paused: value["state"] == "paused",
+            has_lost_rights: value["pause_reason"].is_string(),
+            query_names: OnceLock::new(),
+        }))
+    }
+}
+
+impl Access {
+    pub fn kinds(&self) -> &Registry {
+        &self.config.objects.kinds
+    }
+
+    pub fn graph(&self) -> Arc<Graph> {
+        self.config.objects.graph()
+    }
+}
+
+impl Caller {
+    /// Returns all objects, also those that the caller may not list.
+    #[must_use]
+    pub fn graph(&self) -> Arc<Graph> {
+        self.access.graph()
+    }
+
+    /// Returns whether the caller may see the name and the footprint of an object.
+    #[must_use]
+    pub fn may_list(&self, object: &Object) -> bool {
+        self.may_see_errors(object)
+    }
+
+    /// Returns whether the caller may see the problems of an object, which can quote its records.
+    #[must_use]
+    pub fn may_see_errors(&self, object: &Object) -> bool {
+        let footprint = &object.footprint;
+        let Some(key) = &object.key else {
+            return self.may(match footprint.outputs.first() {
+                Some(topic) => Right::Write(topic),
+                None if footprint.needs_admin() => Right::Admin,
+                None => Right::Describe(&footprint.acl_name),
+            });
+        };
+        let image = self.access.image();
+        let stored = image.deployment(key.kind.as_str(), &key.name);
+        let stored = stored.and_then(|one| Deployment::deserialize(one.value.to_value()).ok());
+        stored.is_some_and(|stored| self.may_see(&stored))
+    }
+
+    /// Returns whether the caller may see the object, topic or group that a problem is about.
+    #[must_use]
+    pub fn may_see_subject(&self, subject: &str) -> bool {
+        match subject.split_once(' ').unwrap_or_default() {
+            ("topic", name) => self.may(Right::Describe(name)),
+            ("group", name) => self.may(Right::DescribeGroup(name)),
+            (kind, name) => {
+                let graph = self.graph();
+                let object = graph.find(kind, name);
+                object.is_some_and(|one| self.may_see_errors(one))
+            }
+        }
+    }
+
+    /// Names an object in a message, unless the caller may not list it.
+    #[must_use]
+    pub fn mention(&self, object: &Object) -> String {
+        let ObjectId { kind, name } = &object.id;
+        let is_materialized = *kind == "view" && object.key.is_some();
+        let adjective = if is_materialized { "materialized " } else { "" };
+        match self.may_list(object) {
+            true => format!("{adjective}{kind} {name:?}"),
+            false => format!("{adjective}{kind} of another user"),
+        }
+    }
+}
+
+/// Returns the project of each member.
+fn projects(image: &Image) -> BTreeMap<String, String> {
+    let first = StoredKey {
+        kind: format!("{DOCUMENT_PREFIX}project"),
+        name: String::new(),
+    };
+    let mut projects = BTreeMap::new();
+    let all = image.deployments().iter_from(&first);
+    for (key, stored) in all.take_while(|(key, _)| key.kind == first.kind) {
+        let members = texts(&stored.value["spec"]["members"]).into_iter();
+        projects.extend(members.map(|member| (member, key.name.clone())));
+    }
+    projects
+}

@@ -1,0 +1,93 @@
+//! Work queues as a kind of objects.
+
+use crate::{Delay, WorkQueue};
+use async_trait::async_trait;
+use millstream_task::Error;
+use millstream_task::object::{About, Footprint, Health, Object, ObjectId, ObjectKind, Probe};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+/// Settings of a work queue.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct QueueSpec {
+    /// Existing topic whose records are the messages. By default, the queue has its own topic.
+    pub topic: Option<String>,
+    /// Seconds that a worker has for a message before it is delivered again; 30 by default.
+    pub visibility_seconds: Option<u32>,
+    /// Seconds for which every new message is held back; 0 by default.
+    pub delay_seconds: Option<u32>,
+    /// Seconds for which a request waits for a message; 0 by default.
+    pub wait_seconds: Option<u32>,
+    /// Maximum size of a message; 1 MiB by default.
+    pub message_bytes_max: Option<u32>,
+    /// Age in seconds at which a message is dropped; 4 days by default.
+    pub retention_seconds: Option<i64>,
+    /// Queue that gets a message after `max_receives` deliveries.
+    pub dead_letter_queue: Option<String>,
+    /// Number of deliveries before a message moves to `dead_letter_queue`; 10 by default.
+    pub max_receives: Option<u32>,
+}
+
+impl From<&WorkQueue> for QueueSpec {
+    fn from(queue: &WorkQueue) -> Self {
+        let policy = queue.redrive.as_ref();
+        Self {
+            topic: queue.topic.clone(),
+            visibility_seconds: Some(queue.visibility_seconds),
+            delay_seconds: Some(queue.delay_seconds),
+            wait_seconds: Some(queue.wait_seconds),
+            message_bytes_max: Some(queue.message_bytes_max),
+            retention_seconds: queue.retention_seconds,
+            dead_letter_queue: policy.map(|policy| policy.queue.clone()),
+            max_receives: policy.map(|policy| policy.receives_max),
+        }
+    }
+}
+
+pub struct QueueObjects;
+
+#[async_trait]
+impl ObjectKind for QueueObjects {
+    fn about(&self) -> About {
+        About {
+            has_progress: true,
+            is_referenced: true,
+            ..About::of_settings("queue", "document:queue", "queues")
+        }
+    }
+
+    /// The spec is a [`QueueSpec`] or a stored [`WorkQueue`].
+    fn footprint(&self, name: &str, spec: &Value) -> Footprint {
+        let own = WorkQueue::own_topic(name);
+        let other = spec["topic"].as_str();
+        let mut footprint = Footprint::named(other.unwrap_or(&own));
+        footprint.inputs.push(footprint.acl_name.clone());
+        if other.is_none() {
+            let of_delay = Delay.footprint(&own, &Value::Null);
+            footprint.owned = [vec![own], of_delay.owned, of_delay.dead_letters].concat();
+        }
+        let stored = spec["redrive"]["queue"].as_str();
+        if let Some(target) = spec["dead_letter_queue"].as_str().or(stored) {
+            footprint.dead_letters.push(WorkQueue::own_topic(target));
+            footprint.uses.push(ObjectId::new("queue", target));
+        }
+        footprint
+    }
+
+    fn has(&self, spec: &Value) -> bool {
+        spec["is_deleted"] != true
+    }
+
+    fn schema(&self) -> Option<Value> {
+        Some(schemars::schema_for!(QueueSpec).to_value())
+    }
+
+    async fn health(&self, object: &Object, probe: &dyn Probe) -> Result<Health, Error> {
+        let mut health = probe.queue(&object.id.name).await?;
+        // Its own topic has the times of the appends.
+        health.is_reading &= object.footprint.owned.is_empty();
+        Ok(health)
+    }
+}

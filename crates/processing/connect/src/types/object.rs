@@ -1,0 +1,83 @@
+//! Connectors as a kind of objects.
+
+use crate::{ConnectorTypes, Direction, Spec};
+use millstream_task::object::{About, Finding, FindingKind, Footprint, ObjectKind, texts};
+use millstream_task::{DeploymentKind, DeploymentStatus, State};
+use millstream_types::internal_topics::SOURCE_POSITIONS_TOPIC;
+use serde_json::{Value, json};
+
+impl ObjectKind for ConnectorTypes {
+    fn about(&self) -> About {
+        let verbs = ["snapshot", "accept"];
+        About {
+            internal_topics: &[SOURCE_POSITIONS_TOPIC],
+            ..About::of_tasks(DeploymentKind::Connector, "connectors", &verbs)
+        }
+    }
+
+    /// A spec of an unknown type cannot run, and counts as a source.
+    fn footprint(&self, name: &str, spec: &Value) -> Footprint {
+        let known = self.type_of(spec);
+        let settings = &spec["settings"];
+        let topics = texts(&spec["topics"]);
+        let mut footprint = Footprint::named(name);
+        footprint.is_unknown = known.is_none();
+        if known.is_some_and(|known| known.direction() == Direction::Sink) {
+            footprint.inputs = topics;
+        } else if topics.is_empty() {
+            let prefix = settings["prefix"].as_str().unwrap_or(name);
+            footprint.chosen.push(format!("{prefix}.*"));
+        } else {
+            footprint.outputs = topics;
+        }
+        if known.is_some_and(|known| known.about().needs_admin) {
+            footprint.addresses.push("/settings".to_owned());
+        }
+        if let Some(function) = spec["transform"].as_str() {
+            footprint.add_function(function, None);
+        }
+        footprint.add_error_policy(name, spec);
+        footprint.add_references(spec, "/settings");
+        footprint.add_connection(settings["connection"].as_str(), "/settings/connection");
+        footprint
+    }
+
+    fn schema(&self) -> Option<Value> {
+        let types = self.list();
+        let mut schema = Spec::schema().clone();
+        let names = types.iter().map(|kind| kind.name.as_str());
+        schema["properties"]["type"]["enum"] = names.collect();
+        schema["allOf"] = Value::from_iter(types.iter().map(|kind| {
+            json!({
+                "if": {"properties": {"type": {"const": kind.name}}, "required": ["type"]},
+                "then": {"properties": {"settings": kind.settings}},
+            })
+        }));
+        Some(schema)
+    }
+
+    fn findings(&self, status: &DeploymentStatus) -> Vec<Finding> {
+        let of_tasks = Finding::blocked(status).or_else(|| difference(status));
+        of_tasks.into_iter().chain(retained_log(status)).collect()
+    }
+}
+
+/// A source that holds a table back or has missed a change still runs, and so does a sink whose
+/// table lacks rows.
+fn difference(status: &DeploymentStatus) -> Option<Finding> {
+    let source = status.progress.as_ref();
+    let warning = match source.filter(|progress| progress.differences > 0) {
+        Some(progress) => progress.warnings.first()?.as_str(),
+        None => status.task_warnings().pop_first()?,
+    };
+    (status.state == State::Running).then(|| FindingKind::CopyDiffers.with(format!(": {warning}")))
+}
+
+/// A paused source counts too, because the disk of its database fills up.
+fn retained_log(status: &DeploymentStatus) -> Option<Finding> {
+    let progress = status.progress.as_ref()?;
+    let size = progress.retained_bytes? >> 20;
+    let text =
+        format!(": the database keeps {size} MiB of its log for it, which exceeds its limit");
+    (progress.retains_too_much).then(|| FindingKind::LogRetained.with(text))
+}

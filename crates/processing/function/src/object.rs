@@ -1,0 +1,45 @@
+//! Functions as a kind of objects.
+
+use crate::FunctionSpec;
+use millstream_task::DeploymentKind;
+use millstream_task::object::{About, Footprint, ObjectKind, texts};
+use millstream_types::internal_topics::COMPONENTS_TOPIC;
+use serde_json::{Value, json};
+
+/// Describes functions.
+pub struct FunctionObjects;
+
+impl ObjectKind for FunctionObjects {
+    fn about(&self) -> About {
+        About {
+            is_referenced: true,
+            internal_topics: &[COMPONENTS_TOPIC],
+            ..About::of_tasks(DeploymentKind::Function, "functions", &[])
+        }
+    }
+
+    fn footprint(&self, name: &str, spec: &Value) -> Footprint {
+        let tables = texts(&spec["tables"]);
+        let has_http = !texts(&spec["http"]).is_empty();
+        let mut footprint = Footprint {
+            inputs: [texts(&spec["inputs"]), tables.clone()].concat(),
+            by_key: tables,
+            outputs: texts(&spec["outputs"]),
+            addresses: Vec::from_iter(has_http.then(|| "/http".to_owned())),
+            ..Footprint::named(name)
+        };
+        footprint.add_error_policy(name, spec);
+        footprint.add_references(spec, "/settings");
+        footprint
+    }
+
+    fn schema(&self) -> Option<Value> {
+        let mut schema = schemars::schema_for!(FunctionSpec).to_value();
+        let properties = schema["properties"].as_object_mut()?;
+        properties.remove("component");
+        properties.remove("schema_ids");
+        schema["properties"]["source"] = json!({"description": "Folder of the function's code, or a .wasm file, relative to the project.", "type": "string"});
+        schema["required"] = json!(["source"]);
+        Some(schema)
+    }
+}

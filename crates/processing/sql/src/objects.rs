@@ -1,0 +1,114 @@
+//! Streams, views and SQL functions as kinds of objects.
+
+use crate::StreamSpec;
+use millstream_task::object::{
+    About, Finding, FindingKind, Footprint, ObjectId, ObjectKind, Registry,
+};
+use millstream_task::{DeploymentKind, DeploymentStatus};
+use serde_json::Value;
+
+const VIEW: &str = "view";
+const SQL_FUNCTION: &str = "sql-function";
+
+/// Adds the kinds that statements create.
+#[must_use]
+pub fn register(kinds: Registry) -> Registry {
+    kinds
+        .with(Continuous { is_view: false })
+        .with(Continuous { is_view: true })
+        .with(PlainViews)
+        .with(Signatures)
+}
+
+/// Returns the footprint of a stream or a materialized view.
+pub(crate) fn footprint(name: &str, spec: &Value) -> Footprint {
+    let Ok(spec) = StreamSpec::from_value(spec) else {
+        return Footprint::unknown(name);
+    };
+    let mut footprint = Footprint {
+        inputs: spec.inputs().to_vec(),
+        outputs: vec![spec.output.clone()],
+        dead_letters: Vec::from_iter(spec.dead_letter_topic()),
+        ..Footprint::named(name)
+    };
+    footprint.outputs.extend(spec.late_topic.clone());
+    if spec.view.is_some() {
+        footprint.owned = footprint.outputs.clone();
+    }
+    if let Some(state) = &spec.state {
+        footprint.by_key = footprint.inputs.clone();
+        (footprint.by_key).retain(|topic| !state.record_inputs.contains(topic));
+        let views = state.plain_views.keys();
+        footprint.uses = views.map(|view| ObjectId::new(VIEW, view)).collect();
+    }
+    for one in &spec.functions {
+        footprint.uses.push(ObjectId::new(SQL_FUNCTION, &one.name));
+        footprint.add_function(&one.function, one.component.clone());
+    }
+    footprint
+}
+
+/// Streams or materialized views, which are the same kind of deployment.
+struct Continuous {
+    is_view: bool,
+}
+
+impl ObjectKind for Continuous {
+    fn about(&self) -> About {
+        let about = About::of_tasks(DeploymentKind::Stream, "streams", &[]);
+        let noun = if self.is_view { VIEW } else { about.noun };
+        About { noun, ..about }
+    }
+
+    fn footprint(&self, name: &str, spec: &Value) -> Footprint {
+        footprint(name, spec)
+    }
+
+    fn has(&self, spec: &Value) -> bool {
+        spec["view"].is_object() == self.is_view
+    }
+
+    fn findings(&self, status: &DeploymentStatus) -> Vec<Finding> {
+        let failing = status.query.iter().filter(|query| query.failed_rows > 0);
+        let failed = failing.map(|query| {
+            FindingKind::FailedRows.with(format!(
+                ": its query fails on {} of its rows: {}",
+                query.failed_rows,
+                query.row_error.as_deref().unwrap_or("see its log")
+            ))
+        });
+        Finding::blocked(status).into_iter().chain(failed).collect()
+    }
+}
+
+struct PlainViews;
+
+impl ObjectKind for PlainViews {
+    fn about(&self) -> About {
+        About::of_settings(VIEW, "sql-view", "")
+    }
+
+    fn footprint(&self, name: &str, spec: &Value) -> Footprint {
+        Footprint {
+            query: spec["query"].as_str().map(str::to_owned),
+            ..Footprint::named(name)
+        }
+    }
+}
+
+struct Signatures;
+
+impl ObjectKind for Signatures {
+    fn about(&self) -> About {
+        About {
+            is_referenced: true,
+            ..About::of_settings(SQL_FUNCTION, SQL_FUNCTION, "")
+        }
+    }
+
+    fn footprint(&self, name: &str, spec: &Value) -> Footprint {
+        let mut footprint = Footprint::named(name);
+        footprint.add_function(spec["function"].as_str().unwrap_or_default(), None);
+        footprint
+    }
+}

@@ -1,0 +1,157 @@
+//! Objects: everything with a name that users create, except topics, schemas and ACLs.
+//!
+//! Each kind describes itself as an [`ObjectKind`], and the node has one [`Registry`] of them. The
+//! [`Footprint`] of an object is all that its spec lets it touch. The [`Graph`] has the stored
+//! objects with their footprints, so that other features need no list of kinds.
+
+mod footprint;
+mod graph;
+mod health;
+
+pub use footprint::{Footprint, texts};
+pub use graph::{Graph, Object, ObjectId};
+pub use health::{Finding, FindingKind, Health, Probe};
+
+use crate::{DeploymentKind, DeploymentStatus, Error};
+use async_trait::async_trait;
+use serde_json::Value;
+use std::sync::Arc;
+
+/// A kind of objects. Only [`Self::health`] may wait, and all methods take invalid specs too.
+#[async_trait]
+pub trait ObjectKind: Send + Sync + 'static {
+    /// Describes the kind.
+    fn about(&self) -> About;
+
+    /// Returns all that an object with this spec can touch. Rights follow from it, so a topic that
+    /// is missing here is open to every user.
+    fn footprint(&self, name: &str, spec: &Value) -> Footprint;
+
+    /// Returns whether a spec that is stored under [`About::stored_as`] is an object of this kind.
+    fn has(&self, spec: &Value) -> bool {
+        let _ = spec;
+        true
+    }
+
+    /// Returns the JSON Schema of its table in `project.toml`, if it has one.
+    fn schema(&self) -> Option<Value> {
+        None
+    }
+
+    /// Returns the problems that the status of its tasks shows.
+    fn findings(&self, status: &DeploymentStatus) -> Vec<Finding> {
+        Vec::from_iter(Finding::blocked(status))
+    }
+
+    /// Measures an object. The node adds the age of the backlog and the dead letters.
+    async fn health(&self, object: &Object, probe: &dyn Probe) -> Result<Health, Error> {
+        let Some(key) = &object.key else {
+            return Ok(Health::default());
+        };
+        let status = probe.status(key)?;
+        Ok(Health::of_tasks(status, self.findings(status), probe))
+    }
+}
+
+/// Properties of a kind.
+#[derive(Debug, Clone, Default)]
+pub struct About {
+    /// Name in commands, projects and messages. Plain and materialized views share theirs.
+    pub noun: &'static str,
+    /// Kind of its records in the metadata log; empty if its topic is all that is stored.
+    pub stored_as: &'static str,
+    /// Segment of its routes below `/v1`; empty without routes.
+    pub path: &'static str,
+    /// Operations of its routes.
+    pub verbs: Vec<&'static str>,
+    /// Set if the task host runs it.
+    pub deployment: Option<DeploymentKind>,
+    /// Set if it has progress that a copy of its topics lacks.
+    pub has_progress: bool,
+    /// Set if other specs refer to it by its name, and not by that of a topic.
+    pub is_referenced: bool,
+    /// Internal topics that it needs, besides those of offsets, transactions and its state.
+    pub internal_topics: &'static [&'static str],
+}
+
+impl About {
+    /// Describes a kind without tasks.
+    #[must_use]
+    pub fn of_settings(noun: &'static str, stored_as: &'static str, path: &'static str) -> Self {
+        let verbs = (!path.is_empty()).then(|| vec!["create", "list", "describe", "delete"]);
+        Self {
+            noun,
+            stored_as,
+            path,
+            verbs: verbs.unwrap_or_default(),
+            ..Self::default()
+        }
+    }
+
+    /// Describes a kind with tasks. `own_verbs` are those that not all such kinds have.
+    #[must_use]
+    pub fn of_tasks(kind: DeploymentKind, path: &'static str, own_verbs: &[&'static str]) -> Self {
+        let mut about = Self::of_settings(kind.as_str(), kind.as_str(), path);
+        if !path.is_empty() {
+            about.verbs.extend(["pause", "resume", "restart", "logs"]);
+            about.verbs.extend(["rollback", "reset", "take-over"]);
+            about.verbs.extend(own_verbs);
+        }
+        about.deployment = Some(kind);
+        about.has_progress = true;
+        about
+    }
+}
+
+/// A kind in the registry.
+pub struct Registered {
+    /// Its properties.
+    pub about: About,
+    /// Its behavior.
+    pub kind: Box<dyn ObjectKind>,
+}
+
+/// All kinds of a node.
+#[derive(Clone, Default)]
+pub struct Registry(Vec<Arc<Registered>>);
+
+impl Registry {
+    /// Adds a kind.
+    #[must_use]
+    pub fn with(mut self, kind: impl ObjectKind) -> Self {
+        self.0.push(Arc::new(Registered {
+            about: kind.about(),
+            kind: Box::new(kind),
+        }));
+        self
+    }
+
+    /// Returns the kinds in the order of their registration.
+    #[must_use]
+    pub fn all(&self) -> &[Arc<Registered>] {
+        &self.0
+    }
+
+    /// Returns the first kind with this noun.
+    #[must_use]
+    pub fn named(&self, noun: &str) -> Option<&Arc<Registered>> {
+        self.0.iter().find(|one| one.about.noun == noun)
+    }
+
+    /// Returns the kind of a record of the metadata log.
+    #[must_use]
+    pub fn of_stored(&self, stored_as: &str, spec: &Value) -> Option<&Arc<Registered>> {
+        let mut all = self.0.iter();
+        all.find(|one| one.about.stored_as == stored_as && one.kind.has(spec))
+    }
+
+    /// Returns the footprint of a spec that is or would be stored under this kind.
+    #[must_use]
+    pub fn footprint(&self, stored_as: &str, name: &str, spec: &Value) -> Footprint {
+        // Serde also reads a struct from an array, in which a kind would find none of its fields.
+        match self.of_stored(stored_as, spec).filter(|_| spec.is_object()) {
+            Some(known) => known.kind.footprint(name, spec),
+            None => Footprint::unknown(name),
+        }
+    }
+}

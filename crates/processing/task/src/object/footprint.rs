@@ -1,0 +1,123 @@
+//! The topics, objects, addresses and secrets that a spec names.
+
+use super::ObjectId;
+use crate::{ErrorPolicy, FunctionReference};
+use serde::Deserialize;
+use serde_json::Value;
+
+/// All that an object can touch, besides internal topics.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Footprint {
+    /// Name of the topic whose ACLs cover the object itself.
+    pub acl_name: String,
+    /// Names and patterns of the topics that it reads.
+    pub inputs: Vec<String>,
+    /// Inputs of which only the newest record of each key counts.
+    pub by_key: Vec<String>,
+    /// Topics that get its results.
+    pub outputs: Vec<String>,
+    /// Patterns of the outputs that a source chooses while it runs.
+    pub chosen: Vec<String>,
+    /// Topics that get the records on which it fails.
+    pub dead_letters: Vec<String>,
+    /// Topics that are deleted with it. The first one is also created with it.
+    pub owned: Vec<String>,
+    /// Objects that must exist first. The kind `topic` stands for an output that it cannot create.
+    pub uses: Vec<ObjectId>,
+    /// Functions that it calls, which are among `uses` too.
+    pub functions: Vec<FunctionReference>,
+    /// JSON pointers to the parts of the spec that choose hosts, ports or files.
+    pub addresses: Vec<String>,
+    /// JSON pointers to the parts of the spec that name credentials of the node.
+    pub secrets: Vec<String>,
+    /// Query whose tables are not among `inputs`, because only a worker may parse it.
+    pub query: Option<String>,
+    /// Set if the spec has an unknown form, so that it may touch anything.
+    pub is_unknown: bool,
+}
+
+impl Footprint {
+    /// Creates the footprint of an object that touches nothing.
+    #[must_use]
+    pub fn named(acl_name: &str) -> Self {
+        Self {
+            acl_name: acl_name.to_owned(),
+            ..Self::default()
+        }
+    }
+
+    /// Creates the footprint of a spec that can't be parsed.
+    #[must_use]
+    pub fn unknown(acl_name: &str) -> Self {
+        Self {
+            is_unknown: true,
+            ..Self::named(acl_name)
+        }
+    }
+
+    /// Returns the outputs and the dead-letter topics.
+    pub fn writes(&self) -> impl Iterator<Item = &String> {
+        self.outputs.iter().chain(&self.dead_letters)
+    }
+
+    /// Returns the names and patterns of all outputs.
+    #[must_use]
+    pub fn all_outputs(&self) -> Vec<String> {
+        [self.outputs.as_slice(), &self.chosen].concat()
+    }
+
+    /// Returns the input that exists only for this object.
+    #[must_use]
+    pub fn own_input(&self) -> Option<&String> {
+        self.owned.iter().find(|topic| self.inputs.contains(topic))
+    }
+
+    /// Returns whether the spec can reach the node's network, files or secrets.
+    #[must_use]
+    pub fn needs_admin(&self) -> bool {
+        self.is_unknown || !self.addresses.is_empty() || !self.secrets.is_empty()
+    }
+
+    /// Adds the dead-letter topic of a spec with the fields `on_error` and `dead_letter_topic`.
+    pub fn add_error_policy(&mut self, name: &str, spec: &Value) {
+        if let Ok(ErrorPolicy::DeadLetter) = ErrorPolicy::deserialize(&spec["on_error"]) {
+            let named = spec["dead_letter_topic"].as_str().map(str::to_owned);
+            let topic = named.unwrap_or_else(|| format!("{name}-dead-letters"));
+            self.dead_letters.push(topic);
+        }
+    }
+
+    /// Adds a called function, with the hash of its component if the object keeps that.
+    pub fn add_function(&mut self, name: &str, component: Option<String>) {
+        self.uses.push(ObjectId::new("function", name));
+        let name = name.to_owned();
+        self.functions.push(FunctionReference { name, component });
+    }
+
+    /// Adds a connection, whose name is in the part of the spec at `pointer`.
+    pub fn add_connection(&mut self, name: Option<&str>, pointer: &str) {
+        if let Some(name) = name {
+            self.uses.push(ObjectId::new("connection", name));
+            self.secrets.push(pointer.to_owned());
+        }
+    }
+
+    /// Adds the part of the spec at `pointer` if it refers to a variable or a file of the node.
+    pub fn add_references(&mut self, spec: &Value, pointer: &str) {
+        let part = spec.pointer(pointer).map(Value::to_string);
+        if part.is_some_and(|text| millstream_secret::has_reference(&text)) {
+            self.secrets.push(pointer.to_owned());
+        }
+    }
+}
+
+/// Returns the texts that are not empty in a field that has one text or a list of them.
+#[must_use]
+pub fn texts(field: &Value) -> Vec<String> {
+    let list = field.as_array();
+    let values = list.map_or(std::slice::from_ref(field), Vec::as_slice);
+    let all = values.iter().filter_map(Value::as_str);
+    all.filter(|text| !text.is_empty())
+        .map(str::to_owned)
+        .collect()
+}
