@@ -1,12 +1,16 @@
 //! Authors of deployments, whose rights must last as long as the deployment runs.
 
 use crate::caller::Need;
-use crate::footprint::Footprint;
+use crate::rights::{Intent, to_run};
 use crate::{Access, Caller, Proof, Right};
+use millstream_metadata::DeploymentRecord;
 use millstream_metadata::access;
+use millstream_metadata::deployments::Put;
+use millstream_task::object::Object;
 use millstream_task::{Author, AuthorRights, Deployment, DeploymentKey, Error, Host};
 use millstream_types::ErrorKind;
 use serde::Deserialize;
+use serde_json::json;
 use std::sync::Arc;
 
 impl Caller {
@@ -20,6 +24,38 @@ impl Caller {
             host: identity.host,
             has_password: self.access.has_password(&identity.user),
         })
+    }
+
+    /// Makes the caller the author of an object without tasks.
+    ///
+    /// # Errors
+    /// `Unauthorized`, `NotFound`, or an error of the controller.
+    pub async fn take_over(&self, noun: &str, name: &str) -> Result<(), Error> {
+        let image = self.access.image();
+        let target = self.target(Intent::Control, noun, name);
+        self.check(&target)?;
+        let graph = self.graph();
+        let object = graph
+            .find(noun, name)
+            .filter(|one| one.key.is_none() && one.author.is_some());
+        let kind = object.map_or("", |one| one.kind.about.stored_as);
+        let stored = image.deployment(kind, name).ok_or_else(|| {
+            let message = format!(
+                "{noun} {name:?} does not exist, has no author, or has tasks and so its own route"
+            );
+            Error::new(ErrorKind::NotFound, message)
+        })?;
+        let generation = stored.generation + 1;
+        let mut value = stored.value.to_value();
+        value["author"] = json!(self.author());
+        value["generation"] = json!(generation);
+        let record = DeploymentRecord {
+            kind: kind.to_owned(),
+            name: name.to_owned(),
+            generation,
+            value: value.into(),
+        };
+        self.command("take-over", target, Put(record)).await
     }
 
     /// Takes away the rights that `author` does not have.
@@ -66,9 +102,27 @@ impl Access {
             }
         }
     }
-}
 
-impl Access {
+    /// Returns why the author of an object may not do its work any more, such as `its author "ann"
+    /// was deleted`.
+    pub fn lost_right(&self, object: &Object) -> Option<String> {
+        let author = object.author.as_ref()?;
+        let mut needs = to_run(object.id.kind, &object.footprint);
+        let image = self.image();
+        let queried = object.query_names.get().into_iter().flatten();
+        let topics =
+            queried.filter(|id| id.kind == "topic" && image.topic_named(&id.name).is_some());
+        needs.extend(topics.map(|id| Need::from(Right::Read(&id.name))));
+        let missing = self.unmet(author, needs)?;
+        Some(format!("its author {:?} {missing}", author.user))
+    }
+
+    /// Like [`Self::lost_right`], for work with these rights.
+    pub fn lost_right_of(&self, author: &Author, rights: &[Right<'_>]) -> Option<String> {
+        let missing = self.unmet(author, rights.iter().map(|right| Need::from(*right)))?;
+        Some(format!("its author {:?} {missing}", author.user))
+    }
+
     /// Describes the first need that `author` does not meet, in words that follow the user's name.
     fn unmet(&self, author: &Author, needs: impl IntoIterator<Item = Need>) -> Option<String> {
         // The ACLs of a deleted user remain, and the role of `*` would apply to it.
@@ -92,12 +146,11 @@ impl Access {
 
 impl AuthorRights for Access {
     fn missing(&self, author: &Author, deployment: &Deployment) -> Option<String> {
-        let footprint = Footprint::of(&deployment.key, &deployment.spec, self.kinds());
-        // The right to create the outputs is needed only to deploy.
-        self.unmet(
-            author,
-            footprint.to_run(|_| true).into_iter().map(Need::from),
-        )
+        let DeploymentKey { kind, name } = &deployment.key;
+        let footprint = self
+            .kinds()
+            .footprint(kind.as_str(), name, &deployment.spec);
+        self.unmet(author, to_run(kind.as_str(), &footprint))
     }
 
     fn missing_output(&self, source: &DeploymentKey, topic: &str) -> Option<String> {

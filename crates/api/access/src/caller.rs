@@ -1,15 +1,13 @@
 //! An authenticated client, and the checks of its rights against the current roles and ACLs.
 
 use crate::authenticator::{Access, expired};
-use crate::footprint::Footprint;
 use crate::passwords;
 use millstream_metadata::access::{self, Operation, Permissions, Resource, ResourceType};
 use millstream_runtime::Claimant;
-use millstream_task::{Deployment, DeploymentKey, Error};
+use millstream_task::Error;
 use millstream_types::ErrorKind;
 use millstream_types::internal_topics::AUDIT_TOPIC;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -58,20 +56,27 @@ pub(crate) struct Need {
     pub(crate) operation: Operation,
     kind: ResourceType,
     name: String,
+    /// Set if it takes an administrator, or an ACL for the name or a prefix of it.
+    pub(crate) is_by_name: bool,
 }
 
 impl From<Right<'_>> for Need {
     fn from(right: Right<'_>) -> Self {
+        Self::new(right, false)
+    }
+}
+
+impl Need {
+    pub(crate) fn new(right: Right<'_>, is_by_name: bool) -> Self {
         let (operation, Resource { kind, name }) = right.in_acls();
         Self {
             operation,
             kind,
             name: name.to_owned(),
+            is_by_name,
         }
     }
-}
 
-impl Need {
     pub(crate) fn resource(&self) -> Resource<'_> {
         Resource {
             kind: self.kind,
@@ -80,6 +85,9 @@ impl Need {
     }
 
     pub(crate) fn is_met(&self, permissions: &Permissions) -> bool {
+        if self.is_by_name && !permissions.allows(Operation::Alter, Resource::CLUSTER) {
+            return permissions.allows_by_name(self.operation, self.resource());
+        }
         // As in Kafka, Create on the cluster covers every topic.
         let creates = self.operation == Operation::Create && self.name != AUDIT_TOPIC;
         permissions.allows(self.operation, self.resource())
@@ -189,77 +197,6 @@ impl Caller {
         Err(Error::new(ErrorKind::Unauthorized, denied.to_string()))
     }
 
-    /// Returns whether the caller may see a deployment with its errors and logs, which can quote
-    /// the records of earlier generations too.
-    #[must_use]
-    pub fn may_see(&self, deployment: &Deployment) -> bool {
-        let mut specs = deployment
-            .history
-            .iter()
-            .map(|(_, spec)| spec)
-            .chain([&deployment.spec]);
-        specs.all(|spec| {
-            self.footprint(&deployment.key, spec)
-                .to_see()
-                .into_iter()
-                .all(|right| self.may(right))
-        })
-    }
-
-    /// Checks the rights to change or delete a stored deployment. The caller must also be allowed
-    /// to read the inputs of earlier generations, because new generations push those out of the
-    /// history that [`Self::may_see`] checks.
-    ///
-    /// # Errors
-    /// `Unauthorized`. It names a topic only if the caller may see the deployment.
-    pub fn require_stored(&self, stored: &Deployment) -> Result<(), Error> {
-        let mut checked = self.require_deployment(&stored.key, &stored.spec);
-        for topic in stored
-            .history
-            .iter()
-            .flat_map(|(_, spec)| self.footprint(&stored.key, spec).reads)
-        {
-            checked = checked.and_then(|()| self.require(Right::Read(&topic)));
-        }
-        if checked.is_ok() || self.may_see(stored) {
-            return checked;
-        }
-        let user = self.name();
-        let kind = stored.key.kind.as_str();
-        let name = &stored.key.name;
-        let message = format!(
-            "user {user:?} lacks the permission to change {kind} {name:?}: ask an administrator"
-        );
-        Err(Error::new(ErrorKind::Unauthorized, message))
-    }
-
-    /// Checks the rights to deploy, change or delete a deployment with this spec.
-    ///
-    /// # Errors
-    /// `Unauthorized`, with the first missing right.
-    pub fn require_deployment(&self, key: &DeploymentKey, spec: &Value) -> Result<(), Error> {
-        let footprint = self.footprint(key, spec);
-        self.to_run(&footprint).into_iter().try_for_each(|right| {
-            self.require(right).map_err(|error| {
-                let needs = match right {
-                    Right::Admin => {
-                        "an administrator, because it can reach the node's disk, network or secrets"
-                    }
-                    _ => "the rights on its topics",
-                };
-                Error::new(
-                    error.kind,
-                    format!(
-                        "{} {:?} needs {needs}: {}",
-                        key.kind.as_str(),
-                        key.name,
-                        error.message
-                    ),
-                )
-            })
-        })
-    }
-
     /// Returns the caller's permissions as they are now.
     pub(crate) fn permissions(&self) -> Permissions {
         let Identity { user, host, .. } = &self.identity;
@@ -350,12 +287,6 @@ impl Caller {
         })
     }
 
-    pub fn may_change(&self, deployment: &Deployment) -> bool {
-        self.to_run(&self.footprint(&deployment.key, &deployment.spec))
-            .into_iter()
-            .all(|right| self.may(right))
-    }
-
     /// Returns whether the caller has the operation on at least one topic.
     pub fn may_on_some_topic(&self, operation: Operation) -> bool {
         !self.lacks_login()
@@ -388,14 +319,5 @@ impl Caller {
                 return std::future::pending().await;
             }
         }
-    }
-
-    fn footprint(&self, key: &DeploymentKey, spec: &Value) -> Footprint {
-        Footprint::of(key, spec, self.access.kinds())
-    }
-
-    fn to_run<'a>(&self, footprint: &'a Footprint) -> Vec<Right<'a>> {
-        let image = self.access.image();
-        footprint.to_run(|topic| image.topic_named(topic).is_some())
     }
 }

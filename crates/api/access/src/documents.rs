@@ -166,6 +166,17 @@ impl Caller {
         document: &mut Document<T>,
     ) -> Result<(), Error> {
         document.author = self.author();
+        self.amend_document(document).await
+    }
+
+    /// Like [`Self::store_document`], for a change that lends no rights and so keeps the author.
+    ///
+    /// # Errors
+    /// As for [`Self::store_document`].
+    pub async fn amend_document<T: DocumentKind>(
+        &self,
+        document: &mut Document<T>,
+    ) -> Result<(), Error> {
         let put = self.access.next_record(document)?;
         let action = if document.generation == 1 {
             "create"

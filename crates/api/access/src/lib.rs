@@ -10,11 +10,11 @@ mod authenticator;
 mod authors;
 mod caller;
 mod documents;
-mod footprint;
 mod objects;
 mod passwords;
 mod perform;
 mod quotas;
+mod rights;
 mod throttle;
 
 pub use access_keys::{ACCESS_KEY_PREFIX, SIGV4_SCHEME, SignatureError, SignedRequest};
@@ -27,3 +27,4 @@ pub use documents::{Document, DocumentKind};
 pub use objects::Objects;
 pub use perform::{Steps, Target};
 pub use quotas::{ByteQuotas, Transfer};
+pub use rights::Intent;

@@ -1,13 +1,13 @@
 //! The graph of objects. It is derived from the metadata and only cached, so it cannot differ from
 //! the stored specs.
 
-use crate::{Access, Caller, Right};
+use crate::{Access, Caller, Intent, Right};
 use millstream_bus::Buses;
 use millstream_metadata::deployments::DOCUMENT_PREFIX;
 use millstream_metadata::{DeploymentKey as StoredKey, Image};
 use millstream_quorum::Handle as Quorum;
 use millstream_task::object::{Graph, Object, ObjectId, Registry, texts};
-use millstream_task::{Author, Deployment, DeploymentKey};
+use millstream_task::{Author, DeploymentKey};
 use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -109,24 +109,24 @@ impl Caller {
     /// Returns whether the caller may see the name and the footprint of an object.
     #[must_use]
     pub fn may_list(&self, object: &Object) -> bool {
-        self.may_see_errors(object)
+        self.may(Right::Describe(&object.footprint.acl_name))
     }
 
     /// Returns whether the caller may see the problems of an object, which can quote its records.
     #[must_use]
     pub fn may_see_errors(&self, object: &Object) -> bool {
-        let footprint = &object.footprint;
-        let Some(key) = &object.key else {
-            return self.may(match footprint.outputs.first() {
-                Some(topic) => Right::Write(topic),
-                None if footprint.needs_admin() => Right::Admin,
-                None => Right::Describe(&footprint.acl_name),
-            });
-        };
-        let image = self.access.image();
-        let stored = image.deployment(key.kind.as_str(), &key.name);
-        let stored = stored.and_then(|one| Deployment::deserialize(one.value.to_value()).ok());
-        stored.is_some_and(|stored| self.may_see(&stored))
+        match &object.key {
+            Some(key) => self.allows(&self.target_of(Intent::Inspect, key)),
+            None => self.may_list(object),
+        }
+    }
+
+    /// Returns whether an object protects its inputs from deletion. One whose author has lost the
+    /// rights does not, also if a user has paused it before.
+    #[must_use]
+    pub fn must_respect(&self, object: &Object) -> bool {
+        let runs = object.key.is_some() || object.footprint.query.is_some();
+        !runs || self.access.lost_right(object).is_none()
     }
 
     /// Returns whether the caller may see the object, topic or group that a problem is about.

@@ -4,8 +4,8 @@
 use crate::caller::Need;
 use crate::{Caller, Right};
 use millstream_metadata::Command;
-use millstream_metadata::access::Outcome;
-use millstream_task::{DeploymentKey, Error};
+use millstream_metadata::access::{Outcome, Resource};
+use millstream_task::Error;
 use millstream_types::ErrorKind;
 use tokio::sync::oneshot;
 
@@ -14,6 +14,8 @@ pub struct Target {
     /// `KIND:NAME`, as in the audit log.
     id: String,
     pub(crate) needs: Vec<Need>,
+    /// Set if the new spec can't be parsed.
+    pub(crate) is_unknown: bool,
 }
 
 impl Target {
@@ -22,12 +24,8 @@ impl Target {
         Self {
             id: format!("{kind}:{name}"),
             needs: Vec::new(),
+            is_unknown: false,
         }
-    }
-
-    #[must_use]
-    pub fn deployment(key: &DeploymentKey) -> Self {
-        Self::new(key.kind.as_str(), &key.name)
     }
 
     /// Adds a right that the change needs.
@@ -52,6 +50,41 @@ impl Steps {
 }
 
 impl Caller {
+    /// Returns whether the caller has all rights of `target`. A refusal is not audited.
+    #[must_use]
+    pub fn allows(&self, target: &Target) -> bool {
+        target.needs.iter().all(|need| self.meets(need))
+    }
+
+    /// Checks the rights of `target` before work that could reveal something, and audits a refusal.
+    ///
+    /// # Errors
+    /// `Unauthorized`, with the first missing right.
+    pub fn check(&self, target: &Target) -> Result<(), Error> {
+        for need in &target.needs {
+            let Err(error) = self.require_need(need) else {
+                continue;
+            };
+            let (kind, name) = target.id.split_once(':').unwrap_or_default();
+            let is_admin =
+                need.resource() == Resource::CLUSTER && self.access.kinds().named(kind).is_some();
+            let needs = if is_admin && target.is_unknown {
+                "has an unknown or missing field, and such a spec needs an administrator"
+            } else if is_admin {
+                "needs an administrator, because it can reach the node's disk, network or secrets"
+            } else if need.is_by_name {
+                "needs an administrator, or an ACL for a name or a prefix; no role is enough"
+            } else {
+                return Err(error);
+            };
+            return Err(Error::new(
+                error.kind,
+                format!("{kind} {name:?} {needs}: {}", error.message),
+            ));
+        }
+        Ok(())
+    }
+
     /// Checks the rights of `target`, runs `work` to its end even if the returned future is
     /// dropped, and audits the refusal or the success.
     ///
@@ -63,10 +96,7 @@ impl Caller {
         target: Target,
         work: impl Future<Output = Result<T, Error>> + Send + 'static,
     ) -> Result<T, Error> {
-        target
-            .needs
-            .iter()
-            .try_for_each(|need| self.require_need(need))?;
+        self.check(&target)?;
         let action = action.to_owned();
         let work = Box::pin(work);
         self.perform_steps(|steps| async move {

@@ -13,7 +13,7 @@ use utoipa::openapi::{
 };
 
 /// Descriptions of the path parameters.
-const PARAMETERS: [(&str, &str); 9] = [
+const PARAMETERS: [(&str, &str); 10] = [
     (
         "name",
         "Name of the topic, group, bus, queue, user, token, connector type, project or deployment.",
@@ -22,6 +22,7 @@ const PARAMETERS: [(&str, &str); 9] = [
         "verb",
         "Action: pause, resume, restart, restart-failed, rollback or reset.",
     ),
+    ("kind", "Kind of the object, such as `queue`."),
     ("id", "Schema id."),
     ("guid", "GUID of the schema."),
     ("hash", "Hash of the component, as its upload returns it."),

@@ -133,7 +133,7 @@ pub trait Sql: Send + Sync + 'static {
     /// Sets the `query_names` of the objects that lack them.
     async fn find_query_names(&self, graph: &Graph) -> Result<(), Error>;
     /// Returns all streams, views and SQL functions. The route has checked the rights.
-    async fn export(&self) -> Result<Export, Error>;
+    async fn export(&self, caller: &Caller) -> Result<Export, Error>;
     /// Returns the rows of a query and then their changes, as JSON lines.
     async fn follow(
         &self,

@@ -61,6 +61,10 @@ pub struct Change {
     pub missing: Vec<String>,
     /// Reason why the step would fail now.
     pub error: Option<String>,
+    /// Reason why the caller may not make the change. The dry run has then checked less.
+    pub refusal: Option<String>,
+    /// Path to which a POST makes the caller the author, if that is the whole change.
+    pub take_over: Option<String>,
     /// Set if the error can end when something in `reads` is created or changed.
     pub may_resolve: bool,
     /// Readers and users of the object that must be deleted first.

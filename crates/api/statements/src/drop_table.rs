@@ -106,14 +106,15 @@ pub(crate) fn dependent(caller: &Caller, name: &str, views: &[StreamSpec]) -> Op
     let graph = caller.graph();
     let user = graph.dependents().find(|one| {
         let reads = one.footprint.inputs.iter().any(is_deleted);
-        match one.kind.about.deployment {
+        let is_user = match one.kind.about.deployment {
             Some(DeploymentKind::Lake) => false,
             Some(DeploymentKind::Stream) => {
                 (reads || one.footprint.outputs.iter().any(is_deleted))
                     && views.iter().all(|view| view.name != one.id.name)
             }
             _ => reads,
-        }
+        };
+        is_user && caller.must_respect(one)
     })?;
     Some(caller.mention(user))
 }

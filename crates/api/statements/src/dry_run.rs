@@ -8,8 +8,8 @@ use crate::materialized_views::ViewPlan;
 use crate::permissions::Client;
 use crate::queries::Destination;
 use crate::streams::stream_key;
-use crate::tables::{check_new_name, for_writing};
-use millstream_access::Caller;
+use crate::tables::{check_name, check_new_name, for_writing};
+use millstream_access::{Caller, Right};
 use millstream_operations::{Action, Change, DeclaredTable, FieldChange, Proposal};
 use millstream_sql::{
     Command, CreateTable, CreateView, Creation, Request, SavedViews, SqlFunction, SqlFunctions,
@@ -35,7 +35,16 @@ impl Statements {
             }
             None => self.try_drop(&client, &mut change).await,
         };
-        change.error = checked.err().map(|error| error.message);
+        match checked {
+            Err(error)
+                if error.kind == ErrorKind::Unauthorized
+                    && change.kind != TABLE
+                    && !caller.may(Right::Admin) =>
+            {
+                change.refusal = Some(error.message)
+            }
+            checked => change.error = checked.err().map(|error| error.message),
+        }
         change
     }
 
@@ -103,7 +112,7 @@ impl Statements {
                 "the table {name:?} would copy the rows of a query once, which a project cannot repeat: list its columns, or write CREATE MATERIALIZED VIEW"
             )));
         }
-        check_new_name(client, name)?;
+        check_name(name)?;
         client.check_no_view(name)?;
         self.streams.topics.check_writable(name)?;
         TopicConfig::parse(&table.configs).map_err(|error| invalid(error.to_string()))?;
@@ -164,6 +173,7 @@ impl Statements {
             None => change.action = Action::Create,
         }
         check_new_name(client, &function.name)?;
+        client.require_function(&function.function)?;
         let checked = self.engine.check_function(function).await;
         change.may_resolve = !matches!(checked, Err(millstream_sql::Error::AlreadyExists { .. }));
         Ok(checked?)
@@ -390,7 +400,7 @@ impl Statements {
         });
         if drops_topic {
             change.losses.push(self.parts_of_topic(&old.output));
-            let readers = self.streams.readers(old, &[]).await;
+            let readers = self.streams.readers(&client.caller, old, &[]).await;
             change.blockers = readers.iter().map(id_of).collect();
         }
         Ok(())

@@ -1,6 +1,7 @@
 //! The stored statements as objects of a project, with the names that they read and write.
 
 use crate::Statements;
+use millstream_access::{Caller, Right};
 use millstream_operations::{Export, ExportedObject};
 use millstream_sql::{SavedViews, StreamOutline, StreamSpec, quoted};
 use millstream_task::object::{Graph, ObjectId};
@@ -14,13 +15,17 @@ pub(crate) const VIEW: &str = "view";
 pub(crate) const SQL_FUNCTION: &str = "sql-function";
 
 impl Statements {
-    /// Returns all streams, views and SQL functions. It checks no right.
+    /// Returns the streams, views and SQL functions that the caller may list.
     ///
     /// # Errors
     /// The engine cannot parse a stored statement now.
-    pub async fn export(&self) -> Result<Export, Error> {
+    pub async fn export(&self, caller: &Caller) -> Result<Export, Error> {
         let mut export = Export::default();
+        let is_listed = |name: &str| caller.may(Right::Describe(name));
         for row in self.functions.rows() {
+            if !is_listed(&row.name) {
+                continue;
+            }
             export.objects.push(ExportedObject {
                 owns: Vec::new(),
                 kind: SQL_FUNCTION.to_owned(),
@@ -31,7 +36,7 @@ impl Statements {
             });
         }
         for name in self.views.names() {
-            let Some(query) = self.views.query(&name) else {
+            let Some(query) = self.views.query(&name).filter(|_| is_listed(&name)) else {
                 continue;
             };
             export.objects.push(ExportedObject {
@@ -44,6 +49,9 @@ impl Statements {
             });
         }
         for spec in self.streams.specs() {
+            if !is_listed(&spec.name) {
+                continue;
+            }
             if let Some(zone) = (spec.semantics.time_zone.as_ref()).filter(|zone| *zone != "UTC") {
                 export.warnings.push(format!(
                     "the {} {:?} runs in the time zone {zone}, but a project's statements run in UTC: add AT TIME ZONE '{zone}' to its query",

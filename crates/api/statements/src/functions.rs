@@ -80,8 +80,8 @@ impl Statements {
             kind: DeploymentKind::Function,
             name: function.function.clone(),
         };
-        let deployed = self
-            .streams
+        client.require_function(&key.name)?;
+        self.streams
             .host
             .deployment(&key)
             .ok_or_else(|| Error::Service {
@@ -91,8 +91,6 @@ impl Statements {
                     key.name
                 ),
             })?;
-        // The signature lets others call the function with its settings and secrets.
-        client.caller.require_stored(&deployed)?;
         self.engine.check_function(function.clone()).await?;
         let _guard = self.streams.ddl_lock.lock().await;
         let image = self.functions.0.image();

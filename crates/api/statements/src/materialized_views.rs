@@ -200,23 +200,33 @@ impl Streams {
             let noun = (stream.as_ref()).map_or(reader.key.kind.as_str(), StreamSpec::noun);
             describe_for(caller, noun, reader)
         };
-        let readers = self.readers(view, except).await;
+        let readers = self.readers(caller, view, except).await;
         let readers = Vec::from_iter(readers.iter().map(describe));
         Ok(refuse_if_read(&view.name, action, &readers)?)
     }
 
     /// Returns the deployments other than `except` that read a stream or a view.
-    pub(crate) async fn readers(&self, of: &StreamSpec, except: &[StreamSpec]) -> Vec<Deployment> {
+    pub(crate) async fn readers(
+        &self,
+        caller: &Caller,
+        of: &StreamSpec,
+        except: &[StreamSpec],
+    ) -> Vec<Deployment> {
         let all = self.host.cluster_status().await;
         let is_output =
             |topic: &String| *topic == of.output || of.late_topic.as_ref() == Some(topic);
         let mut readers = self.host.deployments();
         readers.retain(|deployment| match StreamSpec::of(deployment) {
-            _ if deployment.pause_reason.is_some() => false,
             Some(spec) if except.contains(&spec) => false,
             Some(spec) => spec.inputs().iter().chain(spec.inlined()).any(is_output),
             None => (all.iter())
                 .any(|one| one.key == deployment.key && one.inputs.iter().any(is_output)),
+        });
+        let graph = caller.graph();
+        readers.retain(|one| {
+            graph
+                .find(one.key.kind.as_str(), &one.key.name)
+                .is_none_or(|one| caller.must_respect(one))
         });
         readers
     }

@@ -1,7 +1,7 @@
 //! Permissions of a caller inside SQL.
 
 use crate::streams::stream_key;
-use millstream_access::{Caller, Right};
+use millstream_access::{Caller, Intent, Right};
 use millstream_operations::ProblemKind;
 use millstream_runtime::Claimant;
 use millstream_sql::{Access, Error, Right as TableRight, Session, StreamSpec, SystemTable};
@@ -34,7 +34,7 @@ impl Client {
         stored: Option<&Deployment>,
     ) -> Result<(), Error> {
         self.caller
-            .require_deployment(&stream_key(&spec.name), &json!(spec))?;
+            .require_for(Intent::Store(&json!(spec)), &stream_key(&spec.name))?;
         // If an empty topic with the view's name exists, the materialized view deletes and
         // recreates that topic.
         if spec.view.is_some() {
@@ -46,10 +46,16 @@ impl Client {
         }
     }
 
-    /// Checks that the caller may replace or drop a stream. That deletes the topics of a
-    /// materialized view.
+    /// Checks that the caller may give a function a signature, which lets others call it with its
+    /// settings and secrets.
+    pub(crate) fn require_function(&self, name: &str) -> Result<(), Error> {
+        let target = self.caller.target(Intent::Control, "function", name);
+        Ok(self.caller.check(&target)?)
+    }
+
+    /// Checks that the caller may delete the topics of a materialized view, as replacing or dropping
+    /// it does.
     pub(crate) fn require_stored_stream(&self, stored: &Deployment) -> Result<(), Error> {
-        self.caller.require_stored(stored)?;
         let Some(view) = StreamSpec::of(stored).filter(|spec| spec.view.is_some()) else {
             return Ok(());
         };
@@ -99,13 +105,18 @@ impl Access for CallerAccess {
         let name = text("name");
         let topic = text("topic");
         let caller = &self.caller;
-        let sees = |kind| {
+        let inspects = |kind| {
             self.host
                 .deployment(&DeploymentKey {
                     kind,
                     name: name.to_owned(),
                 })
                 .is_some_and(|stored| caller.may_see(&stored))
+        };
+        let mut shows_errors = true;
+        let mut sees = |kind| {
+            shows_errors = inspects(kind);
+            caller.may(Right::Describe(name))
         };
         let is_visible = match table {
             SystemTable::Problems => {
@@ -135,6 +146,7 @@ impl Access for CallerAccess {
         if table == SystemTable::Topics && !caller.may(Right::DescribeConfigs(name)) {
             row.remove("configs");
         }
+        row.retain(|column, _| shows_errors || !column.ends_with("_error"));
         is_visible.then_some(row)
     }
 }

@@ -78,7 +78,7 @@ pub(crate) fn stream_key(name: &str) -> DeploymentKey {
 
 /// Names a deployment in a message, unless the caller may not see it.
 pub(crate) fn describe_for(caller: &Caller, noun: &str, deployment: &Deployment) -> String {
-    if caller.may_see(deployment) {
+    if caller.may(Right::Describe(&deployment.key.name)) {
         format!("{noun} {:?}", deployment.key.name)
     } else {
         format!("{noun} of another user")
@@ -137,6 +137,7 @@ impl Streams {
         steps: &Steps,
     ) -> Result<String, TaskError> {
         let (name, if_exists) = drop_stream_name(sql)?;
+        client.caller.require(Right::Delete(&name))?;
         let noun = if drops_view(sql)? {
             "materialized view"
         } else {

@@ -267,9 +267,13 @@ pub(crate) fn require_sql_table(
 
 /// Checks that the caller may give this name to a topic or view.
 pub(crate) fn check_new_name(client: &Client, name: &str) -> Result<(), Error> {
+    check_name(name)?;
+    Ok(client.caller.require(Right::Create(name))?)
+}
+
+pub(crate) fn check_name(name: &str) -> Result<(), Error> {
     millstream_metadata::topics::check_name(name).map_err(|error| Error::Invalid {
         reason: error.to_string(),
     })?;
-    check_not_internal(name)?;
-    Ok(client.caller.require(Right::Create(name))?)
+    Ok(check_not_internal(name)?)
 }

@@ -44,7 +44,7 @@ impl Streams {
         (old, spec): (&StreamSpec, &StreamSpec),
     ) -> Vec<Deployment> {
         if spec.breaking_change(old).is_some() {
-            return self.readers(old, &[]).await;
+            return self.readers(&client.caller, old, &[]).await;
         }
         let mut blockers = Vec::new();
         if spec.needs_new_topic(old).is_some() {
@@ -55,7 +55,7 @@ impl Streams {
                 &mut rebuilt,
             );
             for view in std::iter::once(old).chain(&rebuilt) {
-                blockers.extend(self.readers(view, &rebuilt).await);
+                blockers.extend(self.readers(&client.caller, view, &rebuilt).await);
             }
         }
         blockers
@@ -68,6 +68,7 @@ impl Streams {
         own.retain(|one| {
             one.state == DeploymentState::Running
                 && one.author.as_ref().map(|author| &author.user) == user.as_ref()
+                && client.caller.may_change(one)
                 && client.require_stored_stream(one).is_ok()
         });
         own.iter().filter_map(StreamSpec::of).collect()

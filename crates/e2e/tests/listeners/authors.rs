@@ -107,7 +107,7 @@ fn deployments_pause_when_the_rights_of_their_author_end() {
     until_copied(&root, "other", 2);
     assert_eq!(count(&root, "copy"), 1);
     bob.expect(409, "POST /v1/streams/copy/resume {}");
-    bob.expect(403, "POST /v1/streams/copy/take-over {}");
+    ann.expect(403, "POST /v1/streams/copy/take-over {}");
     read_right(&node, "create");
     ann.expect(200, "POST /v1/streams/copy/resume {}");
     until_copied(&root, "copy", 2);

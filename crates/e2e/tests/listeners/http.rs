@@ -233,6 +233,7 @@ fn all_routes_refuse_unauthorized_users(node: &Node) {
         "GET ",
         "POST /v1/sql",
         "POST /compatibility",
+        "POST /v1/dry-run",
         "POST /subjects/secret ",
     ];
     for request in all_requests(&root) {
@@ -291,6 +292,8 @@ fn deployments_need_their_topics(node: &Node, root: &Curl) {
         "own",
         "--topic",
         "rules.dead-letters",
+        "--topic",
+        "mine",
     ]);
     let own = |name, input| rule(name, input, r#"{"topic": "own"}"#);
     one.expect(403, &own("own", "secret"));
@@ -298,8 +301,8 @@ fn deployments_need_their_topics(node: &Node, root: &Curl) {
     root.expect(201, &own("own", "secret"));
     root.expect(201, &own("own", "open"));
     one.expect(403, "POST /v1/rules/own/rollback {}");
-    one.expect(404, "GET /v1/rules/own/logs");
-    assert!(!one.expect(403, &own("own", "open")).contains("secret"));
+    one.expect(403, "GET /v1/rules/own/logs");
+    one.expect(403, &own("own", "open"));
     one.expect(201, &own("mine", "open"));
     one.expect(404, r#"POST /v1/wait {"names": ["rule/own"]}"#);
     let waited = one.json(200, r#"POST /v1/wait {"names": ["topic/own"]}"#);

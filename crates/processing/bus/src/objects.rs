@@ -63,7 +63,17 @@ impl ObjectKind for RuleObjects {
                     Target::Topic(topic) => Buses::bus_of(topic).map(|bus| ("bus", bus)),
                     Target::Bus(bus) => Some(("bus", bus.as_str())),
                     Target::Queue(queue) => Some(("queue", queue.as_str())),
-                    Target::Destination(call) => Some(("destination", call.name.as_str())),
+                    Target::Destination(call) => {
+                        // A shared proxy would pass the credentials on to that host.
+                        if call
+                            .headers
+                            .keys()
+                            .any(|name| name.eq_ignore_ascii_case("host"))
+                        {
+                            footprint.addresses.push(pointer.clone());
+                        }
+                        Some(("destination", call.name.as_str()))
+                    }
                     Target::Http(http) => {
                         footprint.addresses.push(format!("{pointer}/http"));
                         footprint.add_connection(http.connection.as_deref(), &pointer);
@@ -119,7 +129,12 @@ impl ObjectKind for AlertObjects {
 
     fn footprint(&self, name: &str, spec: &Value) -> Footprint {
         let mut footprint = Footprint {
-            outputs: vec![Buses::topic(SYSTEM_BUS)],
+            outputs: vec![Buses::topic(spec["bus"].as_str().unwrap_or(SYSTEM_BUS))],
+            uses: Vec::from_iter(
+                spec["destination"]
+                    .as_str()
+                    .map(|name| ObjectId::new("destination", name)),
+            ),
             query: spec["sql"].as_str().map(str::to_owned),
             ..Footprint::named(name)
         };

@@ -48,7 +48,7 @@ pub struct RuleSpec {
     #[serde(default)]
     pub retry: Retry,
     /// Topic for events that could not be delivered or read, with headers that name the cause.
-    /// Without it, such events go to the topic `rules.dead-letters`.
+    /// Without it, such events go to `rules.dead-letters`, or `a.rules.dead-letters` for a new rule `a.x`.
     #[serde(default)]
     pub dead_letter_topic: Option<String>,
     /// Start position of a new target. By default, the topics and buses of a new rule get all stored

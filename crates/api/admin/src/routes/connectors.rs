@@ -5,11 +5,11 @@ use crate::middleware::authorization::Permission;
 use crate::ports::Node;
 use crate::response::{ApiResult, JsonBody, not_found};
 use crate::route_doc::RouteDoc;
-use crate::routes::deployments::{Deploy, deploy, require_stored};
+use crate::routes::deployments::{Deploy, deploy};
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
-use millstream_access::{Caller, Right};
+use millstream_access::{Caller, Intent, Right};
 use millstream_connect::{ConnectorType, Finding, Severity, Table};
 use millstream_task::object::ObjectKind;
 use millstream_task::{DeploymentKey, DeploymentKind, Error, is_pattern};
@@ -189,8 +189,7 @@ fn authorized_spec(
         name: connector.name,
     };
     let spec = Value::Object(connector.spec);
-    require_stored(node, caller, &key)?;
-    caller.require_deployment(&key, &spec)?;
+    caller.require_for(Intent::Store(&spec), &key)?;
     let spec = node.host.with_stored_secrets(&key, spec)?;
     Ok((key, spec))
 }

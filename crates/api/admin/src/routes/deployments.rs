@@ -10,8 +10,8 @@ use crate::routes::functions::uses;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
-use millstream_access::{Caller, Right, Target};
-use millstream_bus::Delay;
+use millstream_access::{Caller, Intent, Right};
+use millstream_bus::{DEAD_LETTER_TOPIC, Delay, SYSTEM_BUS};
 use millstream_connect::Direction;
 use millstream_operations::TopicPosition;
 use millstream_task::object::Object;
@@ -47,7 +47,7 @@ fn routes_of_kind(path: &str, kind: DeploymentKind) -> Api {
                        Path(name): Path<String>,
                        Query(deletion): Query<Deletion>| async move {
         let key = key(name);
-        require_stored(&node, &caller, &key)?;
+        caller.require_for(Intent::Delete, &key)?;
         uses::check_deletion(&node, &key)?;
         if kind == DeploymentKind::Rule {
             super::schedules::delete_of_rule(&node, &caller, &key).await?;
@@ -60,8 +60,14 @@ fn routes_of_kind(path: &str, kind: DeploymentKind) -> Api {
                            Path((name, verb)): Path<(String, String)>,
                            body: axum::body::Bytes| async move {
         let key = key(name);
-        require_stored(&node, &caller, &key)?;
-        let target = Target::deployment(&key);
+        let intent = match verb.as_str() {
+            // A rollback also needs the rights for its spec.
+            "pause" | "resume" | "restart" | "restart-failed" | "accept" | "rollback" => {
+                Intent::Operate
+            }
+            _ => Intent::Control,
+        };
+        let target = caller.target_of(intent, &key);
         let action = verb.clone();
         let user = caller.clone();
         let work = async move { Ok(run_action(&node, &user, key, &verb, &body).await?) };
@@ -131,6 +137,7 @@ impl KindDocs {
         described["group"] = json!(format!("millstream-{}-large", self.kind));
         described["last_error"] = json!({"time": "2026-01-31T12:00:00.000Z", "kind": "unavailable", "message": "the receiver responded with 503"});
         described["may_change"] = json!(true);
+        described["may_operate"] = json!(true);
         described["may_take_over"] = json!(false);
         described["warning"] = Value::Null;
         described["status"] = json!({});
@@ -181,7 +188,7 @@ impl KindDocs {
             ""
         };
         RouteDoc::new(format!(
-            "Pause, resume, restart, roll back, reset or take over {}. `take-over` makes the caller, an administrator, its author. A rollback can name a `generation`; a reset needs a position in `to`, and moves only one partition with `partition` (such as `orders:2`), where `skip` passes the next record. `restart-failed` restarts only the failed tasks and lists them in `restarted`. `snapshot` makes a database source copy its `tables` again, or all of them; a database sink empties them and writes their topics again. `accept` ends the lasting warnings of a database source about its `tables` or about all of them, and those of a sink.{own}",
+            "Pause, resume, restart, roll back, reset or take over {}. `take-over` makes the caller its author. A rollback can name a `generation`; a reset needs a position in `to`, and moves only one partition with `partition` (such as `orders:2`), where `skip` passes the next record. `restart-failed` restarts only the failed tasks and lists them in `restarted`. `snapshot` makes a database source copy its `tables` again, or all of them; a database sink empties them and writes their topics again. `accept` ends the lasting warnings of a database source about its `tables` or about all of them, and those of a sink.{own}",
             with_article(self.kind)
         ))
         .untyped_request("application/json", json!({"to": "earliest"}))
@@ -248,7 +255,6 @@ async fn run_action(
         "resume" => drop(node.host.resume(&key).await?),
         "restart" => drop(node.host.restart(&key).await?),
         "take-over" => {
-            caller.require(Right::Admin)?;
             result["author"] = json!(author(&node.host.take_over(&key, caller.author()).await?));
         }
         "restart-failed" => {
@@ -275,7 +281,7 @@ async fn run_action(
                 .iter()
                 .rfind(|(generation, _)| is_wanted(*generation))
             {
-                caller.require_deployment(&key, spec)?;
+                caller.require_for(Intent::Store(spec), &key)?;
                 uses::check_generation(node, caller, &key, spec)?;
             }
             drop(
@@ -366,7 +372,8 @@ fn parse<T: serde::de::DeserializeOwned>(body: &[u8]) -> ApiResult<T> {
 
 /// List entries of the deployments of one kind that the caller may see.
 async fn rows(node: &Node, caller: &Caller, kind: DeploymentKind) -> Vec<Value> {
-    let is_visible = |one: &&Deployment| one.key.kind == kind && caller.may_see(one);
+    let is_visible =
+        |one: &&Deployment| one.key.kind == kind && caller.may(Right::Describe(&one.key.name));
     let keys = node
         .host
         .watch()
@@ -378,6 +385,7 @@ async fn rows(node: &Node, caller: &Caller, kind: DeploymentKind) -> Vec<Value> 
     let all = node.host.counted_status_of(keys).await.into_iter();
     let rows = all.filter_map(|status| {
         let stored = node.host.deployment(&status.key)?;
+        let status = shown(caller, &stored, status);
         let mut row = row(&stored, &status);
         super::alerts::extend_row(node, &stored, &status, &mut row);
         Some(super::schedules::extend_row(node, &stored, &status, row))
@@ -390,6 +398,28 @@ async fn rows(node: &Node, caller: &Caller, kind: DeploymentKind) -> Vec<Value> 
         futures::future::join_all(Vec::from_iter(counts)).await;
     }
     rows
+}
+
+/// Removes the texts that can quote records, unless the caller may read these records.
+fn shown(caller: &Caller, stored: &Deployment, mut status: DeploymentStatus) -> DeploymentStatus {
+    if caller.may_see(stored) {
+        return status;
+    }
+    let hidden = "the details need the permission to read its inputs";
+    for error in status.error.iter_mut().chain(&mut status.last_error) {
+        stored
+            .pause_reason
+            .as_deref()
+            .unwrap_or(hidden)
+            .clone_into(&mut error.message);
+    }
+    DeploymentStatus {
+        query: None,
+        progress: None,
+        lake: None,
+        tasks: Vec::new(),
+        ..status
+    }
 }
 
 fn author(stored: &Deployment) -> Option<&str> {
@@ -420,10 +450,8 @@ async fn describe(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResul
             key.kind.as_str()
         ))
     };
-    let stored = node
-        .host
-        .deployment(key)
-        .filter(|stored| caller.may_see(stored));
+    caller.require_for(Intent::List, key)?;
+    let stored = node.host.deployment(key);
     let (status, stored) = node
         .host
         .counted_status_of(Vec::from_iter(stored.as_ref().map(|_| key.clone())))
@@ -431,6 +459,7 @@ async fn describe(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResul
         .pop()
         .zip(stored)
         .ok_or_else(missing)?;
+    let status = shown(caller, &stored, status);
     let mut described = row(&stored, &status);
     super::alerts::extend_row(node, &stored, &status, &mut described);
     if key.kind == DeploymentKind::Delay {
@@ -442,9 +471,9 @@ async fn describe(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResul
     ));
     described["group"] = json!((key.kind != DeploymentKind::Rule).then(|| key.group()));
     described["may_change"] = json!(caller.may_change(&stored));
+    described["may_operate"] = json!(caller.allows(&caller.target_of(Intent::Operate, key)));
     let is_new_author = caller.author().map(|new| new.user).as_deref() != author(&stored);
-    described["may_take_over"] =
-        json!(is_new_author && caller.may(Right::Admin) && caller.may_change(&stored));
+    described["may_take_over"] = json!(is_new_author && caller.may_change(&stored));
     described["warning"] = json!(cycle_warning(node, caller, key));
     if !status.shards.is_empty() {
         described["shards"] = json!(status.shards);
@@ -490,6 +519,7 @@ async fn logs(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResult<Js
             key.name
         ))
     };
+    caller.require_for(Intent::Inspect, key)?;
     let stored = node
         .host
         .deployment(key)
@@ -548,14 +578,15 @@ pub async fn deploy(
     node: &Node,
     caller: &Caller,
     kind: DeploymentKind,
-    JsonBody(deploy): JsonBody<Deploy>,
+    JsonBody(mut deploy): JsonBody<Deploy>,
 ) -> ApiResult<(StatusCode, Json<Value>)> {
     let key = DeploymentKey {
         kind,
         name: deploy.name,
     };
-    require_stored(node, caller, &key)?;
-    caller.require_deployment(&key, &deploy.spec)?;
+    add_defaults(node, &key, &key.name, &mut deploy.spec);
+    let target = caller.target_of(Intent::Store(&deploy.spec), &key);
+    caller.check(&target)?;
     uses::check_generation(node, caller, &key, &deploy.spec)?;
     if deploy.replace == Some(false)
         && node
@@ -570,7 +601,6 @@ pub async fn deploy(
         );
         return Err(Error::new(ErrorKind::Conflict, message).into());
     }
-    let target = Target::deployment(&key);
     let host = node.host.clone();
     let author = caller.author();
     let work = async move { host.deploy_as(key, deploy.spec, author).await };
@@ -582,12 +612,24 @@ pub async fn deploy(
     Ok((StatusCode::CREATED, Json(answer)))
 }
 
-/// Checks the rights to change the deployment, if it exists.
-pub fn require_stored(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResult<()> {
-    Ok(node
-        .host
-        .deployment(key)
-        .map_or(Ok(()), |stored| caller.require_stored(&stored))?)
+/// Writes the defaults that follow the prefix of `name` into a spec. A stored deployment without
+/// the field keeps the default that it has had.
+pub fn add_defaults(node: &Node, key: &DeploymentKey, name: &str, spec: &mut Value) {
+    let (field, default) = match key.kind {
+        DeploymentKind::Rule => ("dead_letter_topic", DEAD_LETTER_TOPIC),
+        DeploymentKind::Alert => ("bus", SYSTEM_BUS),
+        _ => return,
+    };
+    if let Some((prefix, _)) = name.split_once('.')
+        && spec.is_object()
+        && spec[field].is_null()
+        && node
+            .host
+            .deployment(key)
+            .is_none_or(|stored| !stored.spec[field].is_null())
+    {
+        spec[field] = json!(format!("{prefix}.{default}"));
+    }
 }
 
 /// Checks the caller's right, and deletes a deployment.
@@ -597,8 +639,7 @@ pub async fn remove(
     key: DeploymentKey,
     force: bool,
 ) -> ApiResult<()> {
-    require_stored(node, caller, &key)?;
-    let target = Target::deployment(&key);
+    let target = caller.target_of(Intent::Delete, &key);
     let host = node.host.clone();
     let sql = node.sql.clone();
     let user = caller.clone();

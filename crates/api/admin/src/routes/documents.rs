@@ -8,7 +8,7 @@ use crate::route_doc::RouteDoc;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
-use millstream_access::{Caller, Document, DocumentKind, Right};
+use millstream_access::{Caller, Document, DocumentKind, Intent, Right};
 use millstream_secret as secret;
 use millstream_task::Error;
 use millstream_task::object::ObjectId;
@@ -25,11 +25,6 @@ const USERS_SHOWN_MAX: usize = 10;
 
 /// A kind of documents that users manage.
 pub trait Resource: DocumentKind {
-    /// Returns the topic whose writers may see and change it. Without one, administrators do.
-    fn topic(&self) -> Option<String> {
-        None
-    }
-
     /// Validates a spec whose references to secrets are resolved.
     fn validate(&self, node: &Node) -> ApiResult<()>;
 
@@ -84,10 +79,7 @@ pub async fn store<T: Resource>(
     caller: &Caller,
     document: &mut Document<T>,
 ) -> ApiResult<()> {
-    require(caller, &document.spec)?;
-    if secret::has_reference(&json!(document.spec).to_string()) {
-        caller.require(Right::Admin)?;
-    }
+    require::<T>(caller, Intent::Store(&json!(document.spec)), &document.name)?;
     check_name(T::NOUN, &document.name)?;
     resolved(node, &document.spec)?.validate(node)?;
     Ok(caller.store_document(document).await?)
@@ -136,7 +128,7 @@ async fn list<T: Resource>(
     Extension(caller): Extension<Caller>,
 ) -> Json<Vec<Value>> {
     let mut all = node.access.documents::<T>();
-    all.retain(|one| caller.may(right(one.spec.topic().as_deref())));
+    all.retain(|one| caller.may(Right::Describe(&one.name)));
     Json(all.iter().map(row).collect())
 }
 
@@ -145,8 +137,8 @@ async fn describe<T: Resource>(
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
 ) -> ApiResult<Json<Value>> {
+    require::<T>(&caller, Intent::List, &name)?;
     let document = node.access.document::<T>(&name)?;
-    require(&caller, &document.spec)?;
     Ok(Json(row(&document)))
 }
 
@@ -159,7 +151,7 @@ async fn create<T: Resource>(
     let mut document = match node.access.document::<T>(&create.name) {
         Err(_) => Document::new(&create.name, spec),
         Ok(mut stored) => {
-            require(&caller, &stored.spec)?;
+            require::<T>(&caller, Intent::Operate, &create.name)?;
             if !create.replace {
                 let message = format!(
                     "{} {:?} already exists: choose another name, or change it with --replace (\"replace\": true)",
@@ -182,8 +174,8 @@ async fn delete<T: Resource>(
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
 ) -> ApiResult<StatusCode> {
+    require::<T>(&caller, Intent::Delete, &name)?;
     let document = node.access.document::<T>(&name)?;
-    require(&caller, &document.spec)?;
     require_unused(&caller, &document)?;
     caller.delete_document(&document).await?;
     Ok(StatusCode::NO_CONTENT)
@@ -195,12 +187,8 @@ pub fn parse<T: Resource>(spec: &Value) -> ApiResult<T> {
         .map_err(|error| invalid(format!("the spec of the {} is invalid: {error}", T::NOUN)))
 }
 
-fn right(topic: Option<&str>) -> Right<'_> {
-    topic.map_or(Right::Admin, Right::Write)
-}
-
-fn require(caller: &Caller, spec: &impl Resource) -> Result<(), Error> {
-    caller.require(right(spec.topic().as_deref()))
+fn require<T: Resource>(caller: &Caller, intent: Intent<'_>, name: &str) -> Result<(), Error> {
+    caller.check(&caller.target(intent, T::NOUN, name))
 }
 
 fn row<T: Resource>(document: &Document<T>) -> Value {

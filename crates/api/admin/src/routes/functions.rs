@@ -11,13 +11,13 @@ use crate::response::{ApiError, ApiResult, JsonBody};
 use crate::route_doc::RouteDoc;
 use crate::routes::deployments::{Deploy, deploy, deploy_doc};
 use axum::extract::{Path, Request, State};
-use axum::http::{StatusCode, header};
+use axum::http::{Method, StatusCode, header};
 use axum::response::IntoResponse;
 use axum::{Extension, Json};
 use millstream_access::{Caller, Right};
 use millstream_metadata::access::Operation;
 use millstream_operations::Components;
-use millstream_task::{DeploymentKind, Error};
+use millstream_task::{Deployment, DeploymentKind, Error};
 use millstream_types::ErrorKind;
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -43,7 +43,8 @@ pub fn routes() -> Api {
         .get(
             "/v1/components/{hash}",
             download,
-            RouteDoc::new("Download a Wasm component.")
+            RouteDoc::new("Download the Wasm component of a function that the caller may list.")
+                .needs(Permission::Login)
                 .text_response("application/wasm", "(the component)"),
         )
         .post(
@@ -98,8 +99,18 @@ async fn upload(
 
 async fn download(
     State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    method: Method,
     Path(hash): Path<String>,
 ) -> ApiResult<impl IntoResponse> {
+    let runs_it = |one: &Deployment| {
+        one.key.kind == DeploymentKind::Function
+            && one.spec["component"] == hash
+            && caller.may(Right::Describe(&one.key.name))
+    };
+    if method != Method::HEAD && !node.host.watch().borrow().iter().any(runs_it) {
+        caller.require(Right::Admin)?;
+    }
     let component = components(&node)?.get(&hash).await?;
     Ok(([(header::CONTENT_TYPE, "application/wasm")], component))
 }

@@ -9,7 +9,7 @@ use crate::route_doc::RouteDoc;
 use crate::routes::permissions::add_acls;
 use axum::extract::{Path, State};
 use axum::{Extension, Json};
-use millstream_access::Caller;
+use millstream_access::{Caller, Intent};
 use millstream_operations::{AclCopy, LinkReport, LinkTopicState, Promotion, PromotionRequest};
 use millstream_task::{Deployment, DeploymentKey, DeploymentKind, State as RunState};
 use serde::{Deserialize, Serialize};
@@ -182,6 +182,7 @@ fn stored_link(node: &Node, caller: &Caller, name: String) -> ApiResult<Deployme
         kind: DeploymentKind::Connector,
         name,
     };
+    caller.require_for(Intent::Inspect, &key)?;
     let stored = node.host.deployment(&key);
     let stored = stored.filter(|one| is_link(one) && caller.may_see(one));
     stored.ok_or_else(|| {

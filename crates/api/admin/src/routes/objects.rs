@@ -6,7 +6,8 @@ use crate::ports::Node;
 use crate::query::Query;
 use crate::response::ApiResult;
 use crate::route_doc::RouteDoc;
-use axum::extract::State;
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
 use axum::{Extension, Json};
 use millstream_access::{Caller, Right};
 use millstream_operations::ObjectHealth;
@@ -34,7 +35,16 @@ pub fn routes() -> Api {
     .needs(Permission::Login)
     .query("health", "`false` measures nothing, and asks no other node.")
     .response_like(json!({"kinds": [kind], "objects": [object]}));
-    Api::default().get("/v1/objects", list, doc)
+    let take_doc = RouteDoc::new(
+        "Become the author of a plain view, a queue, a webhook or another object without tasks.",
+    )
+    .needs(Permission::Login)
+    .status(204);
+    Api::default().get("/v1/objects", list, doc).post(
+        "/v1/objects/{kind}/{name}/take-over",
+        take_over,
+        take_doc,
+    )
 }
 
 /// Returns the graph with the names that the queries of plain views and alerts read.
@@ -62,6 +72,14 @@ async fn list(
     Ok(Json(
         json!({"kinds": kinds, "objects": Value::from_iter(rows)}),
     ))
+}
+
+async fn take_over(
+    Extension(caller): Extension<Caller>,
+    Path((kind, name)): Path<(String, String)>,
+) -> ApiResult<StatusCode> {
+    caller.take_over(&kind, &name).await?;
+    Ok(StatusCode::NO_CONTENT)
 }
 
 fn path(about: &About) -> Option<String> {

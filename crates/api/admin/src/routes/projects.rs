@@ -5,15 +5,17 @@ mod dry_run;
 mod export;
 mod fields;
 mod objects;
+mod rights;
 
 use super::documents::check_name;
 use crate::api::Api;
+use crate::middleware::authorization::Permission;
 use crate::ports::Node;
 use crate::response::{ApiResult, JsonBody};
 use crate::route_doc::RouteDoc;
 use axum::extract::{Path, State};
 use axum::{Extension, Json};
-use millstream_access::{Caller, Document, DocumentKind};
+use millstream_access::{Caller, Document, DocumentKind, Intent, Right};
 use millstream_operations::{LEASE_MS, Project, ProjectUpdate};
 use millstream_task::Error;
 use millstream_types::ErrorKind;
@@ -28,11 +30,12 @@ pub fn routes() -> Api {
     let project = json!({"name": "shop", "generation": 4, "members": members, "components": {}, "holder": holder, "lease_ms": LEASE_MS});
     let update = json!({"generation": 3, "holder": holder, "members": members});
     let list_doc = RouteDoc::new("List the projects with their members and leases.")
+        .needs(Permission::Login)
         .response::<Vec<Project>>(json!([project]));
     let update_doc = RouteDoc::new(
         "Store the members of a project, and take, renew or release its lease. Status 409 means another generation, another holder of the lease, or a member of another project.",
     )
-    .unaudited()
+    .needs(Permission::Login)
     .request::<ProjectUpdate>(update)
     .response::<Project>(project);
     Api::default()
@@ -71,8 +74,12 @@ impl Stored {
     }
 }
 
-async fn list(State(node): State<Arc<Node>>) -> Json<Vec<Project>> {
-    let all = node.access.documents::<Stored>();
+async fn list(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+) -> Json<Vec<Project>> {
+    let mut all = node.access.documents::<Stored>();
+    all.retain(|one| caller.may(Right::Describe(&acl_name(&one.name))));
     let all = all.iter().map(|document| shown(&node, document));
     Json(all.filter(|project| project.generation > 0).collect())
 }
@@ -85,12 +92,21 @@ async fn put(
 ) -> ApiResult<Json<Project>> {
     check_name(Stored::NOUN, &name)?;
     let stored = node.access.document::<Stored>(&name);
+    let own = acl_name(&name);
+    caller.require(if stored.is_ok() {
+        Right::Alter(&own)
+    } else {
+        Right::Create(&own)
+    })?;
     let mut document = stored.unwrap_or_else(|_| Document::new(&name, Stored::default()));
     let next = decide(&shown(&node, &document), &update, node.access.now_ms())?;
     let previous = std::mem::replace(&mut document.spec, next);
     let mut claimed = update.members;
     claimed.retain(|member| update.adopt || !previous.members.contains(member));
-    let owners = || former_owners(&node, &name, &claimed, update.adopt);
+    claimed
+        .iter()
+        .try_for_each(|member| require_member(&caller, member))?;
+    let owners = || former_owners(&node, &caller, &name, &claimed, update.adopt);
     owners()?;
     let written = caller.store_document(&mut document).await;
     written.map_err(|error| match error.kind {
@@ -112,6 +128,22 @@ async fn put(
         }
     }
     Ok(Json(shown(&node, &document)))
+}
+
+/// The dot makes the ACLs of the team `a` cover the project `a`.
+fn acl_name(project: &str) -> String {
+    format!("{project}.")
+}
+
+/// A later `apply --prune`, also that of an administrator, deletes a member that is not declared.
+fn require_member(caller: &Caller, member: &str) -> Result<(), Error> {
+    match member.split_once('/') {
+        None | Some(("acl", _)) => caller.require(Right::Admin),
+        Some(("schema", subject)) => {
+            caller.require(Right::Delete(super::registry::topic_of(subject)))
+        }
+        Some((kind, name)) => caller.check(&caller.target(Intent::Delete, kind, name)),
+    }
 }
 
 fn shown(node: &Node, document: &Document<Stored>) -> Project {
@@ -139,6 +171,7 @@ fn decide(current: &Project, update: &ProjectUpdate, now_ms: i64) -> Result<Stor
 /// Returns the other projects that have one of the `claimed` members, if they may lose them.
 fn former_owners(
     node: &Node,
+    caller: &Caller,
     name: &str,
     claimed: &BTreeSet<String>,
     adopts: bool,
@@ -149,6 +182,15 @@ fn former_owners(
         let Some(member) = shared.filter(|_| other.name != name) else {
             continue;
         };
+        if caller
+            .require(Right::Alter(&acl_name(&other.name)))
+            .is_err()
+        {
+            let message = format!(
+                "{member} belongs to a project that you may not change: choose another name"
+            );
+            return Err(Error::new(ErrorKind::Unauthorized, message));
+        }
         if !adopts {
             let message = format!(
                 "{member} belongs to the project {:?}: choose another name, or take it over with --adopt",

@@ -125,9 +125,12 @@ impl Queue {
         (self.has_own_topic() && node.host.deployment(&key).is_some()).then_some(key)
     }
 
-    /// Returns the redrive policy while its target exists. Otherwise the messages stay.
+    /// Returns the redrive policy while its target exists and its author has the rights. Otherwise the messages stay.
     pub fn redrive(&self, node: &Node) -> Option<Redrive> {
         let policy = self.document.spec.redrive.as_ref()?;
+        if self.lost_right(node).is_some() {
+            return None;
+        }
         Some(Redrive {
             receives_max: i16::try_from(policy.receives_max).ok()?,
             topic: self.dead_letter_queue(node)?.topic,
@@ -151,6 +154,14 @@ impl Queue {
             expired: stored.expired,
             is_full: stored.is_full,
         })
+    }
+
+    /// Returns why the author of the redrive policy may not move messages any more.
+    fn lost_right(&self, node: &Node) -> Option<String> {
+        let target = WorkQueue::own_topic(&self.document.spec.redrive.as_ref()?.queue);
+        let rights = [Right::Read(&self.topic), Right::Write(&target)];
+        node.access
+            .lost_right_of(self.document.author.as_ref()?, &rights)
     }
 
     fn dead_letter_queue(&self, node: &Node) -> Option<Self> {
@@ -200,6 +211,11 @@ impl Queue {
                 }
             }
             _ => {}
+        }
+        if let Some(reason) = self.lost_right(node) {
+            problem = Some(format!(
+                "it moves no dead letters, because {reason}: give the right back, or set the dead-letter queue again"
+            ));
         }
         let counted = self.counts(node).await;
         let counts = counted.as_ref().ok();

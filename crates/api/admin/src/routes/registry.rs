@@ -42,7 +42,7 @@ pub fn challenge(error: Error) -> Response {
 
 /// Returns the topic whose rights apply to a subject. A subject without a known suffix counts as a
 /// topic of its name.
-fn topic_of(subject: &str) -> &str {
+pub fn topic_of(subject: &str) -> &str {
     subject
         .strip_suffix("-value")
         .or_else(|| subject.strip_suffix("-key"))

@@ -10,7 +10,7 @@ use crate::routes::deployments::{Deploy, deploy, deploy_doc};
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
-use millstream_access::{Caller, Right, Target};
+use millstream_access::{Caller, Intent, Right};
 use millstream_bus::Repeat;
 use millstream_task::{Deployment, DeploymentKey, DeploymentKind, Error};
 use millstream_types::{ErrorKind, TimestampMs};
@@ -181,7 +181,11 @@ async fn trace(
         .await?;
     if let Some(deliveries) = traced["deliveries"].as_array_mut() {
         deliveries.retain(|one| {
-            visible(&node, &caller, one["rule"].as_str().unwrap_or_default()).is_ok()
+            caller.allows(&caller.target(
+                Intent::Inspect,
+                "rule",
+                one["rule"].as_str().unwrap_or_default(),
+            ))
         });
     }
     Ok(Json(traced))
@@ -232,12 +236,11 @@ async fn repeat(
     what: Repeat,
 ) -> ApiResult<Json<Value>> {
     let stored = visible(node, caller, name)?;
-    caller.require_stored(&stored)?;
     let action = match what {
         Repeat::DeadLetters => "redeliver",
         _ => "replay",
     };
-    let rule = Target::deployment(&stored.key);
+    let rule = caller.target_of(Intent::Control, &stored.key);
     let generation = stored.generation;
     let rules = node.rules.clone();
     let host = node.host.clone();
@@ -253,9 +256,7 @@ fn visible(node: &Node, caller: &Caller, name: &str) -> ApiResult<Deployment> {
         kind: DeploymentKind::Rule,
         name: name.to_owned(),
     };
-    let stored = node
-        .host
-        .deployment(&key)
-        .filter(|stored| caller.may_see(stored));
+    caller.require_for(Intent::Inspect, &key)?;
+    let stored = node.host.deployment(&key);
     stored.ok_or_else(|| not_found(format!("rule {name:?} does not exist")))
 }

@@ -239,7 +239,8 @@ pub fn deployment_route(path: &str, kind: DeploymentKind) -> Api {
         let missing = not_found(format!("{} {name:?} does not exist", kind.as_str()));
         let key = DeploymentKey { kind, name };
         let stored = node.host.deployment(&key);
-        stored.filter(|one| caller.may_see(one)).ok_or(missing)?;
+        caller.require(Right::Describe(&key.name))?;
+        stored.ok_or(missing)?;
         ApiResult::Ok(Json(node.traffic.last_hour(&Subject::Deployment(key))))
     };
     let doc = last_hour_doc(kind.as_str()).needs(Permission::Login);
@@ -317,7 +318,7 @@ async fn growing_lags(node: &Node, caller: &Caller) -> Vec<GrowingLag> {
             }
             Subject::Deployment(key) => {
                 let stored = node.host.deployment(&key);
-                let is_shown = stored.is_some_and(|one| caller.may_see(&one));
+                let is_shown = stored.is_some_and(|one| caller.may(Right::Describe(&one.key.name)));
                 (key.kind.as_str(), key.name, is_shown)
             }
         };

@@ -154,6 +154,8 @@ fn select(node: &Node, caller: &Caller, name: &str, wait: &mut Wait) -> ApiResul
     let is_topic = (node.topics.topic(topic).is_some() || wait.steps.iter().any(is_output))
         && caller.may(Right::Describe(topic));
     if keys.is_empty() && !is_topic {
+        // This audits a hidden name.
+        let _ = caller.require(Right::Describe(name.rsplit('/').next().unwrap_or(name)));
         return Err(not_found(format!(
             "there is no deployment or topic {name:?} that you may see: expected NAME or KIND/NAME, such as topic/orders or view/revenue"
         )));

@@ -33,10 +33,6 @@ pub fn routes() -> Api {
 }
 
 impl Resource for Webhook {
-    fn topic(&self) -> Option<String> {
-        Some(Buses::topic(&self.bus))
-    }
-
     fn validate(&self, node: &Node) -> ApiResult<()> {
         require_bus(node, &self.bus)?;
         Ok(self.check().map_err(Error::from)?)

@@ -56,7 +56,7 @@ enum Verb {
         /// The name, as `list` shows it.
         name: String,
     },
-    /// Become the author, whose rights it needs to run. For administrators.
+    /// Become the author, whose rights it needs to run.
     TakeOver(NameArgument),
     /// Delete the delay and TOPIC.delayed, if no record waits.
     Delete(Delete),

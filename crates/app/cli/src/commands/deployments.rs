@@ -41,7 +41,7 @@ pub enum Verb<D: Deletion = NameArgument> {
     Rollback(Rollback),
     /// Move the progress to the earliest or latest record, an offset, or a time.
     Reset(Reset),
-    /// Become the author, whose rights it needs to run. For administrators.
+    /// Become the author, whose rights it needs to run.
     TakeOver(NameArgument),
     /// Print the latest log lines.
     Logs(NameArgument),

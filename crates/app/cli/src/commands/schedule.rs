@@ -44,7 +44,7 @@ enum Verb {
     Pause(NameArgument),
     /// Continue after a pause.
     Resume(NameArgument),
-    /// Become the author, whose rights it needs to run. For administrators.
+    /// Become the author, whose rights it needs to run.
     TakeOver(NameArgument),
 }
 

@@ -38,6 +38,9 @@ pub struct Options {
 /// Prints the changes that [`apply`] would make, and returns whether there are any.
 pub async fn diff(client: &Client, project: &Project, options: &Options) -> Result<bool, Error> {
     let plan = checked_plan(client, project, options).await?;
+    for refusal in plan.refusals() {
+        eprintln!("warning: you can't apply this, so it is checked only in part: {refusal}");
+    }
     if let Some(format) = options.report {
         Report::new(format, &plan).plan(&plan, &options.allow_loss)?;
     }
@@ -71,6 +74,7 @@ pub async fn apply(client: &Client, project: &Project, options: &Options) -> Res
     let survey = Survey::new(client).await?;
     let (mut plan, update) =
         prepare(&survey, project, &projects, options, Components::Upload).await?;
+    refuse(&plan.refusals())?;
     check(&plan, options)?;
     let mut report = options.report.map(|format| Report::new(format, &plan));
     if let Some(missing) = missing_options(&plan, &options.allow_loss) {
@@ -224,6 +228,8 @@ async fn add_components(
             if work == Components::Skip {
                 return Ok::<_, Error>((NO_COMPONENT.to_owned(), false));
             }
+            code::forget_unless_deployed(client, &function.id.name, &function.spec, code, known)
+                .await?;
             let mut component = code::component(client, code, known).await?;
             if let Some(content) = component.missing.take_if(|_| work == Components::Upload) {
                 code::upload(client, content).await?;

@@ -222,6 +222,15 @@ impl<'a> Exporter<'a> {
     }
 
     async fn acls(&mut self) -> Result<(), Error> {
+        if self.survey.client.get("/v1/session").await?["user"]["is_admin"] == false {
+            let has_acls = self
+                .members
+                .as_ref()
+                .is_none_or(|all| all.iter().any(|id| id.starts_with("acl/")));
+            self.warnings
+                .extend(has_acls.then(|| "only an administrator exports ACLs".to_owned()));
+            return Ok(());
+        }
         let acls: Vec<Acl> = typed(self.survey.client.get("/v1/acls").await?)?;
         for acl in acls {
             if self.is_selected(&Id::new(Kind::Acl, &acl.to_string()), true) {

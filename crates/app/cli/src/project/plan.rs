@@ -152,6 +152,17 @@ impl Plan {
         }
     }
 
+    /// Returns the changes that the caller may not make, each with the missing right.
+    pub fn refusals(&self) -> Vec<String> {
+        let changes = self
+            .steps
+            .iter()
+            .filter(|step| step.change.action != Action::None);
+        changes
+            .filter_map(|step| Some(step.problem(step.change.refusal.as_ref()?)))
+            .collect()
+    }
+
     pub fn changes(&self) -> impl Iterator<Item = &Step> {
         self.steps.iter().filter(|step| step.is_change())
     }

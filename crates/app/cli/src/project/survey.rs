@@ -159,6 +159,21 @@ impl<'a> Survey<'a> {
                 users.retain(|one| one.reads.contains(&name) || one.writes.contains(&name));
                 let users = users.iter().map(|one| format!("{}/{}", one.kind, one.name));
                 change.blockers.extend(users);
+                let all = self.client.get("/v1/objects?health=false").await?;
+                let is_hidden_reader = |one: &Value| {
+                    let mut inputs = one["inputs"].as_array().into_iter().flatten();
+                    one["name"].is_null()
+                        && one["paused"] == false
+                        && inputs.any(|topic| *topic == id.name)
+                };
+                if all["objects"]
+                    .as_array()
+                    .into_iter()
+                    .flatten()
+                    .any(is_hidden_reader)
+                {
+                    change.blockers.push("an object of another user".to_owned());
+                }
             }
             Kind::Schema if exists => change.losses.push("all its versions".to_owned()),
             _ => {}

@@ -86,8 +86,8 @@ impl Sql for HttpSql {
         self.0.find_query_names(graph).await
     }
 
-    async fn export(&self) -> Result<Export, TaskError> {
-        self.0.export().await
+    async fn export(&self, caller: &Caller) -> Result<Export, TaskError> {
+        self.0.export(caller).await
     }
 
     async fn follow(

@@ -8,7 +8,7 @@ use crate::route_doc::RouteDoc;
 use crate::routes::functions::components;
 use axum::extract::State;
 use axum::{Extension, Json};
-use millstream_access::{Caller, Right, Transfer};
+use millstream_access::{Caller, Intent, Right, Transfer};
 use millstream_operations::{Decode, Decoder};
 use millstream_record::Outcome;
 use millstream_task::{Deployment, DeploymentKey, DeploymentKind, Error};
@@ -72,7 +72,7 @@ async fn test(
         name,
     };
     caller.require(Right::Read(&topic))?;
-    caller.require_deployment(&key, &spec)?;
+    caller.require_for(Intent::Store(&spec), &key)?;
     let count = last.unwrap_or(RECORDS_DEFAULT);
     if !(1..=RECORDS_MAX).contains(&count) {
         return Err(invalid(format!(

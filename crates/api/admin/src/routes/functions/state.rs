@@ -11,7 +11,7 @@ use crate::routes::functions::components;
 use axum::extract::{Path, State};
 use axum::{Extension, Json};
 use base64::prelude::{BASE64_STANDARD, Engine};
-use millstream_access::Caller;
+use millstream_access::{Caller, Intent};
 use millstream_task::{DeploymentKey, DeploymentKind};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -38,6 +38,8 @@ async fn state(
     Path(name): Path<String>,
     Query(Lookup { key }): Query<Lookup>,
 ) -> ApiResult<Json<Value>> {
+    // State can have more than the topics show, such as the token of an API.
+    caller.check(&caller.target(Intent::Control, "function", &name))?;
     let stored = node.host.deployment(&DeploymentKey {
         kind: DeploymentKind::Function,
         name: name.clone(),
@@ -49,8 +51,6 @@ async fn state(
                 "function {name:?} does not exist; `millstream function list` shows all"
             ))
         })?;
-    // State can have more than the topics show, such as the token of an API.
-    caller.require_stored(&function)?;
     let state = components(&node)?.state(&function, key.as_bytes()).await?;
     let state = state.ok_or_else(|| {
         not_found(format!(

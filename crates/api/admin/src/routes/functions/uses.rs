@@ -14,12 +14,12 @@ pub fn visible(node: &Node, caller: &Caller, function: &Deployment) -> Vec<Value
     let name = &function.key.name;
     let mut rows = Vec::new();
     for (kind, name) in functions::uses(&node.access.image(), name) {
-        if kind != "topic" || caller.may(Right::Describe(&name)) {
+        if caller.may(Right::Describe(&name)) {
             rows.push(json!({"kind": kind, "name": name, "outdated": false}));
         }
     }
     for (user, component) in deployments(node, name) {
-        if caller.may_see(&user) {
+        if caller.may(Right::Describe(&user.key.name)) {
             let outdated = component.is_some_and(|hash| function.spec["component"] != hash);
             rows.push(json!({"kind": user.key.kind.as_str(), "name": user.key.name, "outdated": outdated}));
         }
@@ -85,6 +85,8 @@ fn require_rights(node: &Node, caller: &Caller, name: &str) -> ApiResult<()> {
     if has_topics && has_deployments {
         return Ok(());
     }
+    // This audits the refusal.
+    let _ = caller.require(Right::Admin);
     let message = format!(
         "function {name:?} is used by a topic, connector or rule that user {:?} may not change: deploy it under another name, or ask an administrator",
         caller.name()

@@ -3,18 +3,20 @@
 
 use super::fields::Masked;
 use super::objects::{self, exists, is_declared, key, topic_id};
+use super::rights;
 use crate::api::Api;
+use crate::middleware::authorization::Permission;
 use crate::ports::Node;
 use crate::response::{ApiError, ApiResult, JsonBody, invalid};
 use crate::route_doc::RouteDoc;
 use crate::routes::aws::complete_queue;
-use crate::routes::deployments::require_stored;
+use crate::routes::deployments::add_defaults;
 use crate::routes::documents::{self, Resource};
 use crate::routes::functions::uses;
 use crate::routes::objects::graph_with_queries;
 use axum::extract::State;
 use axum::{Extension, Json};
-use millstream_access::Caller;
+use millstream_access::{Caller, Intent, Right};
 use millstream_bus::{Buses, Connection, Destination, Webhook};
 use millstream_connect::Severity;
 use millstream_metadata::topics::PARTITIONS_MAX;
@@ -35,6 +37,7 @@ const ACL: &str = "acl";
 const SQL_KINDS: [&str; 3] = ["stream", "view", "sql-function"];
 /// Fields of a deployment in which the node resolves no reference to a secret.
 const LITERAL_FIELDS: [&str; 4] = ["pattern", "data", "sql", "labels"];
+const NOT_PROBED: &str = "not probed, because a dry run uses only stored addresses and code";
 /// Minimum length of a secret that is masked in an error. Shorter texts occur in too many words.
 const MASKED_BYTES_MIN: usize = 4;
 
@@ -51,7 +54,7 @@ pub fn routes() -> Api {
     let doc = RouteDoc::new(
         "Show what a spec, a CREATE statement or a deletion would change and lose, without changing anything. The status is 200 even if the step would fail: see `error` and `blockers`.",
     )
-    .unaudited()
+    .needs(Permission::Login)
     .request::<Proposal>(json!({"kind": "rule", "name": "big", "spec": spec}))
     .response::<Change>(json!(change));
     Api::default().post("/v1/dry-run", dry_run, doc)
@@ -68,8 +71,12 @@ async fn dry_run(
         .named(&proposal.kind)
         .map(|one| &one.about);
     let mut change = match kind.filter(|kind| is_declared(kind)) {
-        Some(kind) => Trial::run(&node, &caller, kind, proposal).await,
+        Some(kind) => {
+            caller.check(&caller.target(Intent::List, kind.noun, &proposal.name))?;
+            Trial::run(&node, &caller, kind, proposal).await
+        }
         None if proposal.kind == ACL => {
+            caller.require(Right::Admin)?;
             let refusal = node.access.require_authorizer().err();
             Change {
                 kind: proposal.kind,
@@ -81,15 +88,16 @@ async fn dry_run(
         None => try_sql(&node, &caller, &proposal).await?,
     };
     if change.action == Action::Delete {
-        let users = users(&node, &change).await?;
+        let users = users(&node, &caller, &change).await?;
         change.blockers.extend(users);
     }
+    rights::finish(&node, &caller, &mut change);
     for names in [&mut change.reads, &mut change.writes, &mut change.blockers] {
         names.sort();
         names.dedup();
     }
     change.missing = change.reads.clone();
-    change.missing.retain(|id| !exists(&node, id));
+    change.missing.retain(|id| !exists(&node, &caller, id));
     change.may_resolve &= change.error.is_some();
     Ok(Json(change))
 }
@@ -110,15 +118,18 @@ async fn try_sql(node: &Node, caller: &Caller, proposal: &Proposal) -> ApiResult
         invalid("this binary was built without SQL; build it with the feature `sql`")
     })?;
     let mut change = sql.dry_run(caller, proposal).await;
-    if change.error.is_none() {
+    if !change.name.is_empty() {
+        caller.require(Right::Describe(&change.name))?;
+    }
+    if change.error.is_none() && change.refusal.is_none() {
         // The remaining names of a valid query are part of the dialect.
-        change.reads.retain(|id| exists(node, id));
+        change.reads.retain(|id| exists(node, caller, id));
     }
     Ok(change)
 }
 
 /// Returns the objects that need the one that `deletion` removes.
-async fn users(node: &Node, deletion: &Change) -> ApiResult<Vec<String>> {
+async fn users(node: &Node, caller: &Caller, deletion: &Change) -> ApiResult<Vec<String>> {
     let Change { kind, name, .. } = deletion;
     let graph = graph_with_queries(node).await?;
     let deleted = graph.find(kind, name);
@@ -139,7 +150,8 @@ async fn users(node: &Node, deletion: &Change) -> ApiResult<Vec<String>> {
                 .flatten()
                 .map(ToString::to_string),
         );
-        if !ends_too && needed.iter().any(|name| removed.contains(name)) {
+        if !ends_too && needed.iter().any(|name| removed.contains(name)) && caller.must_respect(one)
+        {
             users.push(one.id.to_string());
         }
     }
@@ -162,6 +174,8 @@ struct Trial<'a> {
     caller: &'a Caller,
     kind: &'a About,
     stored: Option<Value>,
+    /// Without it, the dry run could confirm a guessed secret, or use one.
+    may_store: bool,
     change: Change,
 }
 
@@ -170,8 +184,14 @@ impl<'a> Trial<'a> {
         node: &'a Node,
         caller: &'a Caller,
         kind: &'a About,
-        proposal: Proposal,
+        mut proposal: Proposal,
     ) -> Change {
+        let name = &proposal.name;
+        if let (Some(kind), Some(spec)) = (kind.deployment, &mut proposal.spec) {
+            add_defaults(node, &key(kind, name), name, spec);
+        }
+        let intent = proposal.spec.as_ref().map_or(Intent::List, Intent::Store);
+        let target = caller.target(intent, kind.noun, name);
         let stored = objects::stored(node, kind, &proposal.name);
         let described = proposal.spec.clone().or_else(|| stored.clone());
         let object = objects::object(node, kind, &proposal.name, described.unwrap_or_default());
@@ -194,6 +214,7 @@ impl<'a> Trial<'a> {
             caller,
             kind,
             stored,
+            may_store: caller.allows(&target),
             change,
         };
         let checked = match &proposal.spec {
@@ -203,6 +224,9 @@ impl<'a> Trial<'a> {
         trial.change.error = checked
             .err()
             .map(|ApiError(error)| error.message.replace(" and then resume", " and try again"));
+        if trial.change.action != Action::None {
+            trial.change.refusal = caller.check(&target).err().map(|error| error.message);
+        }
         if let Some(spec) = &proposal.spec {
             trial.find_secrets(spec);
             if spec["type"] == "link" {
@@ -238,7 +262,6 @@ impl<'a> Trial<'a> {
             && let Some(current) = self.node.host.deployment(&key(kind, &self.change.name))
         {
             self.describe(&current, None).await?;
-            self.caller.require_stored(&current)?;
         }
         Ok(())
     }
@@ -284,7 +307,7 @@ impl<'a> Trial<'a> {
     fn try_document<T: Resource>(&mut self, spec: &Value) -> ApiResult<()> {
         documents::check_name(T::NOUN, &self.change.name)?;
         let parsed: T = documents::parse(spec)?;
-        if self.compare(&json!(parsed)) {
+        if self.compare(&json!(parsed)) && self.may_store {
             let checked = documents::resolved(self.node, &parsed)?.validate(self.node);
             self.defer(checked)?;
         }
@@ -306,17 +329,28 @@ impl<'a> Trial<'a> {
             }
             return Ok(());
         }
-        if let Some(current) = &current {
+        // The impact of a connector can depend on its secrets.
+        let is_connector = next.key.kind == DeploymentKind::Connector;
+        if let Some(current) = current.as_ref().filter(|_| self.may_store || !is_connector) {
             self.describe(current, Some(&next)).await?;
         }
-        require_stored(node, caller, &next.key)?;
-        caller.require_deployment(&next.key, &next.spec)?;
+        if !self.may_store {
+            return Ok(self.try_query(&next.spec).await?);
+        }
         check_variables(node, &next.spec)?;
         uses::check_generation(node, caller, &next.key, &next.spec)?;
         let outputs = self.change.writes.iter();
         let outputs = outputs.filter_map(|id| id.strip_prefix("topic/"));
         for topic in outputs.filter(|topic| !is_pattern(topic)) {
             node.topics.check_writable(topic)?;
+        }
+        let may_probe = rights::may_probe(node, current.as_ref(), &next);
+        if !may_probe {
+            self.change.effects.push(NOT_PROBED.to_owned());
+            // The check of a function runs its code with its secrets.
+            if !is_connector {
+                return Ok(());
+            }
         }
         let checked = node.host.dry_run(&next).await;
         if checked
@@ -327,7 +361,7 @@ impl<'a> Trial<'a> {
             self.change.fields.clear();
         }
         self.defer(checked.map_err(ApiError))?;
-        if next.key.kind == DeploymentKind::Connector {
+        if is_connector && may_probe {
             self.probe(&next).await?;
         }
         Ok(self.try_query(&next.spec).await?)
@@ -338,7 +372,7 @@ impl<'a> Trial<'a> {
         let Self { node, caller, .. } = *self;
         if let Some((sql, query)) = node.sql.as_ref().zip(spec["sql"].as_str()) {
             sql.try_query(caller, query, &mut self.change).await?;
-            self.change.reads.retain(|id| exists(node, id));
+            self.change.reads.retain(|id| exists(node, caller, id));
         }
         Ok(())
     }
@@ -383,12 +417,22 @@ impl<'a> Trial<'a> {
         let Some(stored) = &self.stored else {
             return true;
         };
-        let old = Masked {
-            spec: stored,
-            shown: &objects::masked(self.node, self.kind, stored),
+        let [before, shown] = &[stored, spec].map(|one| objects::masked(self.node, self.kind, one));
+        let (old, new) = if self.may_store {
+            (stored, spec)
+        } else {
+            (before, shown)
         };
-        let shown = &objects::masked(self.node, self.kind, spec);
-        self.change.fields = old.changes(Masked { spec, shown });
+        let old = Masked {
+            spec: old,
+            shown: before,
+        };
+        self.change.fields = old.changes(Masked { spec: new, shown });
+        if new != spec {
+            self.change
+                .effects
+                .push("its secrets are not compared, because you may not change it".to_owned());
+        }
         if self.change.fields.is_empty() {
             self.change.action = Action::None;
         }

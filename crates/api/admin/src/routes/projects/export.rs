@@ -3,17 +3,18 @@
 use super::fields::{Masked, drop_nulls};
 use super::objects;
 use crate::api::Api;
+use crate::middleware::authorization::Permission;
 use crate::ports::Node;
 use crate::response::ApiResult;
 use crate::route_doc::RouteDoc;
-use axum::Json;
 use axum::extract::State;
+use axum::{Extension, Json};
+use millstream_access::Caller;
 use millstream_bus::SYSTEM_BUS;
 use millstream_metadata::{Image, Record, links};
 use millstream_operations::{Export, ExportedObject};
 use millstream_secret::SECRET_PREFIX;
 use millstream_task::DeploymentKind;
-use millstream_task::object::ObjectId;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,23 +27,33 @@ pub fn routes() -> Api {
     let doc = RouteDoc::new(
         "Get the specs and statements of everything that a project can hold, except topics, schemas and ACLs. References to variables replace the secrets.",
     )
-    .response::<Export>(json!({"objects": [webhook], "variables": [variable], "warnings": []}));
+    .needs(Permission::Login).response::<Export>(json!({"objects": [webhook], "variables": [variable], "warnings": []}));
     Api::default().get("/v1/export", export, doc)
 }
 
-async fn export(State(node): State<Arc<Node>>) -> ApiResult<Json<Export>> {
+async fn export(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+) -> ApiResult<Json<Export>> {
     let mut export = match &node.sql {
-        Some(sql) => sql.export().await?,
+        Some(sql) => sql.export(&caller).await?,
         None => Export::default(),
     };
     let graph = node.access.graph();
     let image = node.schemas.image();
     let owned = graph.objects().map(|one| &one.footprint.owned);
+    let alerts = graph.objects().filter(|one| one.id.kind == "alert");
+    let of_alerts = BTreeSet::from_iter(
+        alerts
+            .flat_map(|one| &one.footprint.outputs)
+            .filter(|topic| topic.ends_with(".system")),
+    );
     let parts = BTreeSet::from_iter(owned.flat_map(|topics| topics.iter().skip(1)));
-    for one in graph.objects() {
+    for one in graph.objects().filter(|one| caller.may_list(one)) {
         let kind = &one.kind.about;
         // Alerts create their bus, and the owner of a topic creates the deployment that reads it.
-        let is_implied = one.id == ObjectId::new("bus", SYSTEM_BUS)
+        let is_implied = (one.id.kind == "bus"
+            && (one.id.name == SYSTEM_BUS || of_alerts.contains(&one.footprint.acl_name)))
             || (one.footprint.own_input()).is_some_and(|topic| parts.contains(topic));
         let stored = objects::stored(&node, kind, &one.id.name);
         let Some(spec) = stored.filter(|_| objects::is_declared(kind) && !is_implied) else {

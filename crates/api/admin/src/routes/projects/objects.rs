@@ -4,6 +4,7 @@
 use crate::ports::Node;
 use crate::routes::connections;
 use crate::routes::queues::Queue;
+use millstream_access::{Caller, Intent};
 use millstream_bus::{Buses, QueueSpec};
 use millstream_operations::ExportedObject;
 use millstream_secret::mask_field;
@@ -60,8 +61,11 @@ pub fn reads(footprint: &Footprint) -> Vec<String> {
     foreign.map(topic_id).chain(used).collect()
 }
 
-/// Returns whether an entry of `reads` exists. A pattern needs no match.
-pub fn exists(node: &Node, id: &str) -> bool {
+/// Returns whether an entry of `reads` exists and the caller may list it. A pattern needs no match.
+pub fn exists(node: &Node, caller: &Caller, id: &str) -> bool {
+    if !is_listed(caller, id) {
+        return false;
+    }
     let is_stored = |kind, name| node.access.graph().find(kind, name).is_some();
     match id.split_once('/').unwrap_or_default() {
         ("topic", name) => {
@@ -69,6 +73,12 @@ pub fn exists(node: &Node, id: &str) -> bool {
         }
         (kind, name) => is_stored(kind, name),
     }
+}
+
+/// Returns whether the caller may list the object or topic `KIND/NAME`.
+pub fn is_listed(caller: &Caller, id: &str) -> bool {
+    let (kind, name) = id.split_once('/').unwrap_or_default();
+    caller.allows(&caller.target(Intent::List, kind, name))
 }
 
 pub fn key(kind: DeploymentKind, name: &str) -> DeploymentKey {

@@ -156,6 +156,9 @@ impl Runner<'_> {
 
     async fn requests(&self, step: &Step, change: &Change) -> Result<Vec<Request>, Error> {
         let Id { kind, name } = &step.id;
+        if let Some(path) = &change.take_over {
+            return Ok(vec![(Method::POST, path.clone(), json!({}))]);
+        }
         if kind.is_sql() {
             let request =
                 |sql: &String| (Method::POST, "/v1/sql".to_owned(), json!({"query": sql}));

@@ -8,10 +8,10 @@ use super::paging::Listing;
 use super::tags::{Tag, TagChange};
 use super::{Answer, AwsError, Call, items};
 use crate::response::not_found;
-use crate::routes::deployments::remove;
+use crate::routes::deployments::{add_defaults, remove};
 use crate::routes::documents::check_name;
 use crate::routes::schedules;
-use millstream_access::Target;
+use millstream_access::{Intent, Right};
 use millstream_bus::envelope::ACCOUNT;
 use millstream_task::{Deployment, DeploymentKey, DeploymentKind};
 use serde::Deserialize;
@@ -80,7 +80,7 @@ impl Call {
         let scheduled = schedule
             .is_some()
             .then(|| json!({"source": [SCHEDULE_SOURCE], "resources": [arn]}));
-        let spec = json!({
+        let mut spec = json!({
             "input": {"bus": bus}, "envelope": "eventbridge", "from": "latest",
             "pattern": pattern(text.as_deref(), scheduled)?,
             "disabled": input.state == Some(RuleState::Disabled),
@@ -88,6 +88,7 @@ impl Call {
             "labels": {"name": input.name, "arn": arn, "pattern": text, "schedule": schedule,
                 "description": input.description, "role": input.role_arn, "tags": tags},
         });
+        add_defaults(&self.node, &key, bus, &mut spec);
         self.store_rule(key, stored.as_ref(), spec).await?;
         Ok(json!({"RuleArn": arn}))
     }
@@ -116,7 +117,7 @@ impl Call {
         let Some(rule) = self.stored_rule(bus, &input.name) else {
             return Ok(json!({}));
         };
-        self.caller.require_stored(&rule)?;
+        self.caller.require_for(Intent::Delete, &rule.key)?;
         if !items(&rule.spec["targets"]).is_empty() {
             // Terraform's provider knows AWS's sentence, and retries while it removes the targets.
             return Err(AwsError::invalid(format!(
@@ -139,7 +140,7 @@ impl Call {
         self.visible_bus(Some(bus))?;
         let rule = self
             .stored_rule(bus, name)
-            .filter(|rule| self.caller.may_see(rule));
+            .filter(|rule| self.caller.require_for(Intent::List, &rule.key).is_ok());
         rule.ok_or_else(|| {
             not_found(format!("rule {name:?} does not exist on event bus {bus:?}")).into()
         })
@@ -156,8 +157,9 @@ impl Call {
         let watch = self.node.host.watch();
         let all = watch.borrow();
         let rules = all.iter().filter_map(|one| Some((name_on(bus, one)?, one)));
-        let shown =
-            |rule: &Deployment| (is_wanted(rule) && self.caller.may_see(rule)).then(|| row(rule));
+        let shown = |rule: &Deployment| {
+            (is_wanted(rule) && self.caller.may(Right::Describe(&rule.key.name))).then(|| row(rule))
+        };
         listing.page(field, rules, shown)
     }
 
@@ -168,13 +170,12 @@ impl Call {
         stored: Option<&Deployment>,
         spec: Value,
     ) -> Answer<()> {
-        stored.map_or(Ok(()), |stored| self.caller.require_stored(stored))?;
-        self.caller.require_deployment(&key, &spec)?;
+        let target = self.caller.target_of(Intent::Store(&spec), &key);
+        self.caller.check(&target)?;
         if stored.is_none_or(|stored| stored.spec != spec) {
             let author = self.caller.author();
             let host = self.node.host.clone();
             let stored = stored.cloned();
-            let target = Target::deployment(&key);
             let work = async move { host.deploy_after(stored.as_ref(), key, spec, author).await };
             self.caller.perform("deploy", target, work).await?;
         }
@@ -189,20 +190,21 @@ impl Call {
         spec: Value,
     ) -> Answer<()> {
         let host = &self.node.host;
-        self.caller.require_deployment(&key, &spec)?;
+        self.caller.require_for(Intent::Store(&spec), &key)?;
         self.create_if_default(spec["input"]["bus"].as_str().unwrap_or_default())
             .await?;
         let schedule_key = schedules::key_of_rule(&key);
         let current = schedules::of_rule(&self.node, &key, &spec);
         current
             .iter()
-            .try_for_each(|one| self.caller.require_stored(one))?;
+            .try_for_each(|one| self.caller.require_for(Intent::Delete, &one.key))?;
         let wanted = schedule_spec(&spec);
         if let Some(wanted) = &wanted {
             if current.is_none() && host.deployment(&schedule_key).is_some() {
                 return Err(taken(&schedule_key));
             }
-            self.caller.require_deployment(&schedule_key, wanted)?;
+            self.caller
+                .require_for(Intent::Store(wanted), &schedule_key)?;
             // A schedule whose last time has passed is invalid, but its rule can still be changed.
             if current.as_ref().is_none_or(|one| one.spec != *wanted) {
                 host.validate(&schedule_key, wanted.clone()).await?;

@@ -175,14 +175,19 @@ impl Call {
             let reason = "it can't be changed; create another queue";
             return Err(attributes::invalid("Topic", reason));
         }
-        if spec.redrive != document.spec.redrive {
+        let sets_policy = input
+            .attributes
+            .keys()
+            .any(|name| name.trim() == "RedrivePolicy");
+        if sets_policy {
             self.check_redrive(&document.name, &spec)?;
+            document.author = self.caller.author();
         }
         if spec.delay_seconds > 0 {
             self.require_no_rule(&document.name, "have DelaySeconds")?;
         }
         document.spec = spec;
-        self.caller.store_document(&mut document).await?;
+        self.caller.amend_document(&mut document).await?;
         if input.attributes.keys().any(|name| name.trim() == RETENTION) {
             let options =
                 retention_options(&document.spec).map(|(name, value)| (name, Some(value)));
@@ -308,7 +313,9 @@ impl Call {
     fn require_no_rule(&self, name: &str, action: &str) -> Answer<()> {
         let topic = WorkQueue::own_topic(name);
         let graph = self.node.access.graph();
-        let mut rules = graph.dependents().filter(|one| one.id.kind == "rule");
+        let mut rules = graph
+            .dependents()
+            .filter(|one| one.id.kind == "rule" && self.caller.must_respect(one));
         let writer = rules.find(|rule| rule.footprint.writes().any(|one| *one == topic));
         match writer {
             None => Ok(()),

@@ -40,7 +40,7 @@ impl Call {
             _ => tags.retain(|key, _| !change.tag_keys.contains(key)),
         }
         check(&document.name, tags)?;
-        self.caller.store_document(&mut document).await?;
+        self.caller.amend_document(&mut document).await?;
         Ok(json!({}))
     }
 }

@@ -1,0 +1,65 @@
+//! The parts of a dry run that depend on its caller.
+
+use super::objects::is_listed;
+use crate::ports::Node;
+use millstream_access::{Caller, Intent};
+use millstream_operations::{Action, Change};
+use millstream_task::{Deployment, DeploymentKind};
+use serde_json::{Value, json};
+
+/// Hides the names of others, checks a deletion, and takes over an object whose author is gone.
+pub fn finish(node: &Node, caller: &Caller, change: &mut Change) {
+    for blocker in change
+        .blockers
+        .iter_mut()
+        .filter(|id| !is_listed(caller, id))
+    {
+        "an object of another user".clone_into(blocker);
+    }
+    let Change { kind, name, .. } = &*change;
+    if change.action == Action::Delete || change.recreate {
+        let refusal = caller
+            .check(&caller.target(Intent::Delete, kind, name))
+            .err();
+        change.refusal = change.refusal.take().or(refusal.map(|error| error.message));
+    } else if change.action == Action::None
+        && let Some(object) = node.access.graph().find(kind, name)
+        && let Some(reason) = node.access.lost_right(object)
+        && caller.allows(&caller.target(Intent::Control, kind, name))
+    {
+        change.take_over = Some(match &object.key {
+            Some(key) => format!("/v1/{}s/{name}/take-over", key.kind.as_str()),
+            None => format!("/v1/objects/{kind}/{name}/take-over"),
+        });
+        change.action = Action::Update;
+        change
+            .effects
+            .push(format!("apply takes it over, because {reason}"));
+    }
+}
+
+/// Returns whether a connector may be probed, or a function started, before `next` is deployed.
+/// Nobody may have reviewed that spec yet, so the node's credentials go only where they go today.
+pub fn may_probe(node: &Node, current: Option<&Deployment>, next: &Deployment) -> bool {
+    let access = &node.access;
+    let kind = next.key.kind;
+    let footprint = access
+        .kinds()
+        .footprint(kind.as_str(), &next.key.name, &next.spec);
+    let has_users = access.needs_login() || access.is_enforced();
+    let runs_code = matches!(kind, DeploymentKind::Connector | DeploymentKind::Function);
+    !(has_users && runs_code && footprint.needs_admin())
+        || current.is_some_and(|current| recipient(&current.spec) == recipient(&next.spec))
+}
+
+/// Almost any setting can redirect a secret, such as one for a proxy or for TLS.
+fn recipient(spec: &Value) -> Value {
+    let mut settings = spec["settings"].clone();
+    if let Some(fields) = settings
+        .as_object_mut()
+        .filter(|_| spec["type"].is_string())
+    {
+        fields.remove("tables");
+    }
+    json!([spec["type"], spec["component"], spec["http"], settings])
+}
