@@ -175,6 +175,11 @@ fn flights_example_runs_as_printed() {
 }
 
 #[test]
+fn logs_example_runs_as_printed() {
+    run_page("examples/logs/README.md");
+}
+
+#[test]
 fn database_example_runs_as_printed() {
     run_page("examples/postgres-to-postgres/README.md");
 }

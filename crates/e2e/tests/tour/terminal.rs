@@ -125,7 +125,7 @@ exec '{python}/bin/duckdb' "$@"
         let path = format!("{}:{}", tools.display(), std::env::var("PATH").unwrap());
         let ports = std::fs::File::create(PORTS).unwrap();
         ports.lock().unwrap();
-        let network = Network::with_free(&[9092, 9080, 5432, 5433, 6379, 9000, 1883]);
+        let network = Network::with_free(&[9092, 9080, 5432, 5433, 6379, 9000, 1883, 4318]);
         let ports = matches!(network, Network::Host).then_some(ports);
         Self {
             network,
