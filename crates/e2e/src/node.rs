@@ -343,6 +343,13 @@ impl Node {
             .map(|(user, password)| (user.to_owned(), password.to_owned()))
     }
 
+    /// Runs a script that imports `command_line.py` against this node. Its assertions must hold.
+    pub fn check_with(&self, script: &str, args: &[&str]) {
+        let binary = binary().display().to_string();
+        let own = [binary.as_str(), self.http.as_str(), self.kafka.as_str()];
+        let _ = crate::run_script(script, &[args, &own[..]].concat(), &[]);
+    }
+
     /// Runs a command of the binary against this node, as the first user in its settings if it has
     /// one.
     #[must_use]

@@ -340,6 +340,9 @@ fn a_following_reader_gets_each_record_once_through_a_failover() {
     // A paused node keeps its connections open.
     cluster.nodes[0].signal("STOP");
     cluster.until_fenced(0);
+    eventually("the metric counts the living nodes", PATIENCE, || {
+        (other.metric("kafka_brokers") == 2).then_some(())
+    });
     produce("2\n3\n4\n5\n6\n");
     assert!(eventually("the reader ends", PATIENCE, || follower.try_wait().unwrap()).success());
     let mut rest: Vec<String> = lines.collect();

@@ -25,6 +25,7 @@ mod differential;
 mod dry_runs;
 mod event_ruler;
 mod eventbridge;
+mod expansion;
 mod function_state;
 mod function_uses;
 mod kafka_cli;

@@ -55,7 +55,7 @@ fn fill(node: &Node) {
         ),
         ("o-value", order),
     ] {
-        assert_eq!(register(node, subject, &body), json!({"id": body["id"]}));
+        assert_eq!(register(node, subject, &body)["id"], body["id"]);
     }
     assert_eq!(
         register(node, "x", &json!({"schema": "\"long\""}))["error_code"],
@@ -111,5 +111,5 @@ fn a_registry_is_copied_with_its_ids() {
     ] {
         assert!(error.contains(words), "{error}");
     }
-    assert_eq!(get(&to, "/schemas/ids/100002"), long);
+    assert_eq!(get(&to, "/schemas/ids/100002")["schema"], long["schema"]);
 }

@@ -380,3 +380,16 @@ fn all_formats_pass_through_functions_across_schema_changes() {
     let expected = ["avro", "json_schema", "protobuf", "tables"];
     assert_eq!(passed, expected.map(|name| json!({"passed": name})));
 }
+
+#[test]
+fn all_readers_find_the_schema_in_a_header() {
+    let guest = millstream_e2e::guest::conformance("rust");
+    let folder = tempfile::tempdir().unwrap();
+    let other = Node::start(&[]);
+    let args = [
+        guest.to_str().unwrap(),
+        folder.path().to_str().unwrap(),
+        other.http.as_str(),
+    ];
+    Node::start(&[]).check_with("schema_headers.py", &args);
+}

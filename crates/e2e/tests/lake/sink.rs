@@ -122,6 +122,21 @@ fn the_sink_conforms() {
 }
 
 #[test]
+fn a_hostile_manifest_list_stops_only_its_sink() {
+    let lake = Lake::on_s3(&["task.commit.interval.ms=20"]);
+    let store = lake.s3().unwrap();
+    let server = Interactive::script("rest_catalog.py", &[&store]);
+    let catalog = started(&lake, &server);
+    create_topic(&lake, "lists");
+    let settings = "--set bearer_token=fixed-token --set commit_ms=20";
+    lake.node
+        .ok(&words(&command("create", "lists", &catalog, settings)));
+    let uri = catalog["uri"].as_str().unwrap();
+    lake.node
+        .check_with("expansion.py", &["manifest_list", &store, uri]);
+}
+
+#[test]
 fn each_record_arrives_once_with_every_login() {
     let mut lake = Lake::on_s3(&["task.commit.interval.ms=20"]);
     let server = Interactive::script("rest_catalog.py", &[&lake.s3().unwrap()]);
