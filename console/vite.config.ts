@@ -32,7 +32,7 @@ export default defineConfig({
   build: {
     outDir: output,
     emptyOutDir: true,
-    chunkSizeWarningLimit: 800,
+    chunkSizeWarningLimit: 900,
     rollupOptions: {
       output: {
         entryFileNames: 'app.js',

@@ -195,10 +195,6 @@ export interface GroupDetail extends Group {
   offsets: { topic: string; partition: number; offset: number | null; high_watermark: number | null; lag: number | null; lag_estimated: boolean; member: string | null }[]
 }
 
-/** Kinds of deployments, as in the API's paths. */
-export const KINDS = ['functions', 'streams', 'connectors', 'rules'] as const
-export type Kind = (typeof KINDS)[number]
-
 export interface Deployment {
   name: string
   state: string

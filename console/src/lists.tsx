@@ -8,6 +8,7 @@ import { mutate } from 'swr'
 import { useApi } from './api'
 import { Card, DataTable, Empty, Problem, attempt, confirm, type Column } from './components'
 import { text } from './format'
+import { useObjects } from './objects'
 
 type Values = Record<string, string>
 
@@ -30,10 +31,13 @@ export function Remove({ what, effect, typed, action }: { what: string; effect: 
 
 export function List<T>({ path, noun, plural = `${noun}s`, about, add, columns }: { path: string; noun: string; plural?: string; about: string; add?: () => void; columns: Column<T>[] }) {
   const { data, error } = useApi<T[]>(path)
+  const projects = new Map(useObjects().map((one) => [one.path, one.project]))
+  const projectOf = (row: T) => projects.get(`${path}/${(row as { name?: string }).name}`) ?? ''
+  const shown = data?.some(projectOf) ? columns.toSpliced(1, 0, { title: 'Project', cell: projectOf, by: projectOf, optional: true }) : columns
   if (error && !data) return <Problem title={`The ${plural} cannot be loaded`} error={error} />
   return (
     <Card p={0} title={<Text span size="sm" c="dimmed">{about}</Text>} right={add && <Button size="xs" leftSection={<IconPlus size={15} />} onClick={add}>New {noun}</Button>}>
-      <DataTable rows={data} id={text} filter={(row) => text(Object.values(row as object))} columns={columns} empty={<Empty title={`No ${plural} yet`} />} />
+      <DataTable rows={data} id={text} filter={(row) => text(Object.values(row as object))} columns={shown} empty={<Empty title={`No ${plural} yet`} />} />
     </Card>
   )
 }

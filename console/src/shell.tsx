@@ -6,16 +6,16 @@ import {
 } from '@mantine/core'
 import { useDisclosure, useHotkeys } from '@mantine/hooks'
 import {
-  IconArrowsSplit2, IconBinaryTree2, IconBolt, IconBraces, IconDatabaseSearch, IconFunction, IconGauge, IconListCheck, IconMoon, IconPlugConnected,
+  IconArrowsSplit2, IconBell, IconBinaryTree2, IconBolt, IconBraces, IconDatabaseSearch, IconFunction, IconGauge, IconListCheck, IconMoon, IconPlugConnected,
   IconSearch, IconServer2, IconShieldLock, IconStack2, IconSun, IconUsersGroup, IconWaveSine,
 } from '@tabler/icons-react'
 import { Suspense, lazy, useEffect, type ComponentType } from 'react'
-import { KINDS, useApi, type Kind } from './api'
+import { useApi } from './api'
 import { Boundary, Problem } from './components'
 import Access from './pages/access'
-import Buses from './pages/buses'
+import Buses, { Alerts } from './pages/buses'
 import Cluster from './pages/cluster'
-import Deployments from './pages/deployments'
+import Deployments, { isKind } from './pages/deployments'
 import Groups from './pages/groups'
 import { Overview } from './pages/overview'
 import Queues from './pages/queues'
@@ -34,6 +34,7 @@ const Sql = lazy(() => import('./pages/sql'))
 const PAGES: { path: string; label: string; icon: ComponentType<{ size?: number; stroke?: number }>; section?: string }[] = [
   { path: '', label: 'Overview', icon: IconGauge },
   { path: 'flow', label: 'Flow', icon: IconBinaryTree2 },
+  { path: 'alerts', label: 'Alerts', icon: IconBell },
   { path: 'topics', label: 'Topics', icon: IconStack2, section: 'Data' },
   { path: 'groups', label: 'Consumer groups', icon: IconUsersGroup },
   { path: 'queues', label: 'Queues', icon: IconListCheck },
@@ -57,8 +58,9 @@ function Page() {
   if (page === 'groups') return <Groups name={name} />
   if (page === 'queues') return <Queues />
   if (page === 'buses') return <Buses />
+  if (page === 'alerts') return <Alerts />
   if (page === 'sql') return <Sql />
-  if ((KINDS as readonly string[]).includes(page)) return <Deployments key={page} kind={page as Kind} name={name} />
+  if (isKind(page)) return <Deployments key={page} kind={page} name={name} />
   if (page === 'schemas') return <Schemas name={name} />
   if (page === 'access') return <Access name={name} />
   if (page === 'cluster') return <Cluster />

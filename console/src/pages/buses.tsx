@@ -2,14 +2,14 @@
 
 import { Button, Code, NativeSelect, PasswordInput, Tabs, Text, TextInput } from '@mantine/core'
 import { notifications } from '@mantine/notifications'
-import { useState } from 'react'
+import { useState, type ReactNode } from 'react'
 import { ApiError, send, url, useApi } from '../api'
 import { Heading, State, attempt, type Column } from '../components'
 import { count } from '../format'
 import { parse } from '../json'
 import { List, Remove, ask, refresh } from '../lists'
+import { ProjectWarning, stateOf } from '../objects'
 import { link, useQuery } from '../route'
-import { useSession } from '../session'
 
 type Named = { name: string }
 
@@ -18,6 +18,10 @@ const NAME: Column<Named> = { title: 'Name', cell: (one) => <b>{one.name}</b>, b
 const BusLink = ({ name }: { name: string }) => <a className="name-link" href={link(['topics', `bus.${name}`])}>{name}</a>
 const NameInput = ({ of }: { of?: Named }) => <TextInput name="name" label="Name" required defaultValue={of?.name} readOnly={Boolean(of)} data-autofocus />
 const SecretInput = ({ label }: { label: string }) => <PasswordInput name="secret" label={label} required autoComplete="new-password" description="It is never shown again. ${env:MILLSTREAM_SECRET_NAME} reads it from the node's environment." />
+
+/** Opens the dialog that creates an object, or replaces `old`. */
+const askFor = (noun: string, old: Named | undefined, inputs: ReactNode, action: Parameters<typeof ask>[2]) =>
+  ask(old ? `Replace ${old.name}` : `New ${noun}`, <>{old && <ProjectWarning path={at(`${noun}s`, old.name)} />}{inputs}</>, action)
 
 function actions<T extends Named>(kind: string, effect: string, edit: (one: T) => void): Column<T> {
   return { title: '', right: true, cell: (one) => (
@@ -53,7 +57,7 @@ function parseData(text: string): unknown {
   }
 }
 
-const editSchedule = (old?: Schedule) => ask(old ? `Replace ${old.name}` : 'New schedule', (
+const editSchedule = (old?: Schedule) => askFor('schedule', old, (
   <>
     <NameInput of={old} />
     <Choice path="/v1/buses" name="bus" label="Bus" value={old?.spec.bus} />
@@ -95,16 +99,18 @@ const Delays = () => <List<Delay> path="/v1/delays" noun="delay" about="A record
   { title: '', right: true, cell: (one) => <Remove what={one.name} typed={one.name} effect={`The topic ${one.name}.delayed and all waiting records (${count(one.waiting)}) are deleted.`} action={() => send('DELETE', `${at('delays', one.name)}?force=true`)} /> },
 ]} />
 
-type Alert = Named & { state: string; firing: string[]; error: string | null; spec: { sql?: string | null; to?: string | null } }
+type Alert = Named & { state: string; firing: string[]; error: string | null; spec: { sql?: string | null; to?: string | null; destination?: string | null; bus?: string | null } }
 
-const Alerts = () => <List<Alert> path="/v1/alerts" noun="alert" about="An alert sends a message when a problem appears and when it ends. `millstream alert create` adds one." columns={[
+const AlertList = () => <List<Alert> path="/v1/alerts" noun="alert" about="An alert sends a message when a problem appears and when it ends. `millstream alert create` adds one." columns={[
   NAME,
-  { title: 'State', cell: (one) => <><State state={one.state} /> <Switch kind="alerts" of={one} /></>, by: (one) => one.state },
+  { title: 'State', cell: (one) => <><State state={stateOf(one)!} /> <Switch kind="alerts" of={one} /></>, by: (one) => one.state },
   { title: 'Query', cell: ({ spec }) => <Code>{spec.sql ?? 'system.problems'}</Code>, optional: true },
-  { title: 'To', cell: ({ spec }) => spec.to ?? <BusLink name="system" />, optional: true },
+  { title: 'To', cell: ({ spec }) => spec.to ?? spec.destination ?? <BusLink name={spec.bus ?? 'system'} />, optional: true },
   { title: 'Firing', cell: (one) => <>{one.firing.join(', ')}{one.error && <Text size="sm" c="red">{one.error}</Text>}</>, by: (one) => one.firing.length },
   { title: '', right: true, cell: (one) => <Remove what={one.name} effect="It sends no more messages. Its events remain." action={() => send('DELETE', at('alerts', one.name))} /> },
 ]} />
+
+export const Alerts = () => <><Heading title="Alerts" /><AlertList /></>
 
 type Webhook = Named & { bus: string; signature: string }
 
@@ -123,7 +129,7 @@ function WebhookInputs({ old }: { old?: Webhook }) {
   )
 }
 
-const editWebhook = (old?: Webhook) => ask(old ? `Replace ${old.name}` : 'New webhook', <WebhookInputs old={old} />, ({ name, ...spec }) => send('POST', '/v1/webhooks', { name, spec, replace: Boolean(old) }))
+const editWebhook = (old?: Webhook) => askFor('webhook', old, <WebhookInputs old={old} />, ({ name, ...spec }) => send('POST', '/v1/webhooks', { name, spec, replace: Boolean(old) }))
 
 const Webhooks = () => <List<Webhook> path="/v1/webhooks" noun="webhook" about="A webhook turns the signed JSON of another service into events." add={() => editWebhook()} columns={[
   NAME,
@@ -152,7 +158,7 @@ function ConnectionInputs({ old }: { old?: Connection }) {
   )
 }
 
-const editConnection = (old?: Connection) => ask(old ? `Replace ${old.name}` : 'New connection', <ConnectionInputs old={old} />, ({ name, type, identity, secret, token_url, scope, url, region, endpoint }) => {
+const editConnection = (old?: Connection) => askFor('connection', old, <ConnectionInputs old={old} />, ({ name, type, identity, secret, token_url, scope, url, region, endpoint }) => {
   const credentials = {
     api_key: { header: identity, value: secret },
     basic: { username: identity, password: secret },
@@ -171,7 +177,7 @@ const Connections = () => <List<Connection> path="/v1/connections" noun="connect
 
 type Destination = Named & { url: string; method: string; connection: string | null; rate_per_second: number | null }
 
-const editDestination = (old?: Destination) => ask(old ? `Replace ${old.name}` : 'New destination', (
+const editDestination = (old?: Destination) => askFor('destination', old, (
   <>
     <NameInput of={old} />
     <TextInput name="url" label="URL" required placeholder={old?.url ?? 'https://example.com/events'} />
@@ -189,18 +195,17 @@ const Destinations = () => <List<Destination> path="/v1/destinations" noun="dest
   actions<Destination>('destinations', 'It is not deleted while a rule uses it.', editDestination),
 ]} />
 
-const TABS = [['buses', 'Buses', BusList], ['schedules', 'Schedules', Schedules], ['delays', 'Delays', Delays], ['webhooks', 'Webhooks', Webhooks]] as const
-const ADMIN_TABS = [['alerts', 'Alerts', Alerts], ['connections', 'Connections', Connections], ['destinations', 'Destinations', Destinations]] as const
+const TABS = [['buses', 'Buses', BusList], ['schedules', 'Schedules', Schedules], ['delays', 'Delays', Delays], ['webhooks', 'Webhooks', Webhooks],
+  ['connections', 'Connections', Connections], ['destinations', 'Destinations', Destinations]] as const
 
 export default function Buses() {
   const [tab, setTab] = useQuery('tab', 'buses')
-  const tabs = [...TABS, ...(useSession().user.is_admin ? ADMIN_TABS : [])]
   return (
     <>
       <Heading title="Event buses" about={<>Buses take CloudEvents, and the events of AWS's SDKs with the EventBridge endpoint <Code>{url('')}</Code>.</>} />
       <Tabs value={tab} onChange={(value) => setTab(value ?? 'buses')} keepMounted={false}>
-        <Tabs.List mb="sm">{tabs.map(([value, label]) => <Tabs.Tab key={value} value={value}>{label}</Tabs.Tab>)}</Tabs.List>
-        {tabs.map(([value, , Panel]) => <Tabs.Panel key={value} value={value}><Panel /></Tabs.Panel>)}
+        <Tabs.List mb="sm">{TABS.map(([value, label]) => <Tabs.Tab key={value} value={value}>{label}</Tabs.Tab>)}</Tabs.List>
+        {TABS.map(([value, , Panel]) => <Tabs.Panel key={value} value={value}><Panel /></Tabs.Panel>)}
       </Tabs>
     </>
   )

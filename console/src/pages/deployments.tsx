@@ -5,10 +5,11 @@ import { useDisclosure } from '@mantine/hooks'
 import { IconBinaryTree2, IconChevronDown, IconPlus } from '@tabler/icons-react'
 import { useState } from 'react'
 import useSWR from 'swr'
-import { ApiError, errorText, identifier, send, sql, useApi, type Answer, type Deployment, type DeploymentDetail, type Kind, type TaskStatus } from '../api'
+import { ApiError, errorText, identifier, send, sql, useApi, type Answer, type Deployment, type DeploymentDetail, type TaskStatus } from '../api'
 import { Block } from '../code'
 import { Card, DataTable, Empty, Figure, Heading, Problem, State, attempt, confirm, succeeded } from '../components'
 import { bytes, count, many } from '../format'
+import { ProjectBadge, ProjectWarning } from '../objects'
 import { go, link } from '../route'
 import { useSession } from '../session'
 import { moment } from '../time'
@@ -24,12 +25,16 @@ import { Rows } from './rows'
 import { Deliveries, TraceCard } from './rule-deliveries'
 import RuleForm from './rule-form'
 
-const WORDS: Record<Kind, { title: string; one: string; about: string; empty: React.ReactNode }> = {
+const WORDS = {
   functions: { title: 'Functions', one: 'function', about: 'WebAssembly that transforms records inside the broker.', empty: <>Make one with <code>millstream function new</code>, build it, and try it here on real records before you deploy it.</> },
   streams: { title: 'Streams', one: 'stream', about: 'Streams and materialized views: SQL queries that stay up to date.', empty: <>Write a query on the <Anchor href="#/sql" size="sm">SQL page</Anchor> and choose “Keep this up to date”.</> },
   connectors: { title: 'Connectors', one: 'connector', about: 'Data from and to other systems.', empty: 'Create one to follow or fill a database, read files, receive HTTP requests or write to an object store.' },
   rules: { title: 'Event rules', one: 'rule', about: 'Patterns that send matching events on.', empty: 'Create one to send matching records to a topic or a URL.' },
 }
+
+/** A kind that this page shows, as in the API's paths. */
+type Kind = keyof typeof WORDS
+export const isKind = (page: string): page is Kind => Object.hasOwn(WORDS, page)
 
 const FORMS = { functions: FunctionForm, streams: undefined, connectors: ConnectorForm, rules: RuleForm }
 /** Failed tasks whose errors are shown above the table of all tasks. */
@@ -184,7 +189,7 @@ function Detail({ kind, name }: { kind: Kind; name: string }) {
   ].filter(Boolean).join(', ')
   return (
     <>
-      <Heading title={name} parent={[words.title, link([kind])]} state={data.state} about={<>{about}, {data.shards ? `${data.shards.length} shards on nodes ${[...new Set(data.shards)].join(', ')}` : `on node ${data.node}`}{data.author && <>, by {user.is_admin ? <a className="name-link" href={link(['access', data.author])}>{data.author}</a> : data.author}</>}</>}>
+      <Heading title={name} parent={[words.title, link([kind])]} state={data.state} about={<>{about}, {data.shards ? `${data.shards.length} shards on nodes ${[...new Set(data.shards)].join(', ')}` : `on node ${data.node}`}{data.author && <>, by {user.is_admin ? <a className="name-link" href={link(['access', data.author])}>{data.author}</a> : data.author}</>}<ProjectBadge path={path} /></>}>
         <Button size="xs" variant="default" component="a" leftSection={<IconBinaryTree2 size={14} />} href={link(['flow'], { focus: `${kind}/${name}` })}>Flow</Button>
         {data.may_take_over && data.pause_reason && <Button size="xs" onClick={takeOver}>Take over</Button>}
         {data.may_change && (data.state === 'paused' ? <Button size="xs" onClick={act('resume', `${name} runs again.`)}>Resume</Button> : <Button size="xs" variant="default" onClick={act('pause', `${name} is paused.`)}>Pause</Button>)}
@@ -244,8 +249,9 @@ function Detail({ kind, name }: { kind: Kind; name: string }) {
         {hasKeys && <Text size="sm" c="red" mb="sm">This deletes the state and the timers of all keys.</Text>}
         {resetting && <Reset path={path} name={name} only={resetting.only} close={() => setResetting(undefined)} />}
       </Modal>
-      <Modal opened={removing} onClose={() => setRemoving(false)} size="lg" title={`Delete ${name}?`}><Removal kind={kind} name={name} close={() => setRemoving(false)} /></Modal>
+      <Modal opened={removing} onClose={() => setRemoving(false)} size="lg" title={`Delete ${name}?`}><ProjectWarning path={path} /><Removal kind={kind} name={name} close={() => setRemoving(false)} /></Modal>
       <Modal opened={editing} onClose={() => setEditing(false)} closeOnClickOutside={false} size={kind === 'functions' ? 860 : 'lg'} title={`Edit ${name}`}>
+        <ProjectWarning path={path} />
         {editing && Form && <Form name={name} spec={data.spec} close={() => setEditing(false)} />}
       </Modal>
     </>

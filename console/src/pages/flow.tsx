@@ -1,28 +1,29 @@
-// The graph of everything that moves records: databases, sources, topics, functions, streams, rules, sinks and groups.
+// The graph of everything that moves records: objects, topics, groups and databases.
 
 import { Badge, Button, CloseButton, Group, Text, TextInput, useComputedColorScheme } from '@mantine/core'
 import { useElementSize } from '@mantine/hooks'
 import { IconFocus2, IconSearch, IconX } from '@tabler/icons-react'
-import { Background, Controls, Handle, MarkerType, Position, ReactFlow, type Edge, type Node, type NodeProps } from '@xyflow/react'
+import { Background, BaseEdge, Controls, Handle, MarkerType, Position, ReactFlow, type Edge, type EdgeProps, type Node, type NodeProps } from '@xyflow/react'
 import '@xyflow/react/dist/style.css'
 import { useMemo } from 'react'
 import useSWR from 'swr'
-import { KINDS, errorText, polling, send, useApi, type Deployment, type DeploymentDetail, type Group as ConsumerGroup, type Kind, type Topic, type Traffic } from '../api'
+import { polling, send, useApi, type DeploymentDetail, type Group as ConsumerGroup, type Topic, type Traffic } from '../api'
 import { Card, Empty, Heading, Problem, State } from '../components'
-import { SIZE, neighbours, place } from '../flow-graph'
+import { SIZE, neighbours, place, type Route } from '../flow-graph'
 import { count, many, rate } from '../format'
+import { collectionOf, hasTopics, isFailing, loadLiveObjects, pageOf, stateOf, type LiveObject } from '../objects'
 import { go, link, useQuery } from '../route'
 
-type Delay = Deployment & { waiting: number | null }
-type Part = { kind: string; name: string; path: string[]; tab?: string; note: string; state?: string; behind?: string; failed?: boolean; isFocus?: boolean }
+type Part = { kind: string; name: string; page: string; note: string; state?: string; behind?: string; failed?: boolean; isFocus?: boolean }
 type Database = { name: string; server: string; isSource: boolean }
-type Graph = { parts: Map<string, Part>; links: Edge[] }
+type Graph = { parts: Map<string, Part>; links: Edge[]; owners: Map<string, string> }
 
 const COLOURS: Record<string, string> = {
-  topic: '#12a594', function: '#8e4ec6', stream: '#3b82f6', connector: '#e8833a', rule: '#d6409f', delay: '#c2a01b', group: '#7c8794', database: '#a07553',
+  topic: '#12a594', function: '#8e4ec6', stream: '#3b82f6', connector: '#e8833a', rule: '#d6409f', view: '#5b5bd6', queue: '#3e9b4f', bus: '#0797b9', group: '#7c8794', database: '#a07553',
 }
+const colourOf = (kind: string) => COLOURS[kind] ?? '#a88a12'
 /** Smallest zoom of the first view. A larger graph is panned, or fitted with the button. */
-const READABLE_ZOOM = 0.55
+const READABLE_ZOOM = 0.72
 /** Pixels around the graph. */
 const MARGIN = 20
 /** Parts in the graph. The filter finds the others. */
@@ -33,13 +34,13 @@ const FAILED_MAX = 6
 const FOCUS_STEPS = 2
 
 /** Cuts the middle of a long name, because names often differ only at their end. */
-const shortened = (name: string) => (name.length > 20 ? `${name.slice(0, 5)}…${name.slice(-10)}` : name)
+const shortened = (name: string) => (name.length > 18 ? `${name.slice(0, 5)}…${name.slice(-10)}` : name)
 
-function PartNode({ id, data, sourcePosition = Position.Right, targetPosition = Position.Left }: NodeProps<Node<Part>>) {
+function PartNode({ id, data }: NodeProps<Node<Part>>) {
   return (
-    <div className="flow-node" data-failed={data.failed} data-focus={data.isFocus} style={{ '--kind': COLOURS[data.kind] } as React.CSSProperties}>
-      <Handle type="target" position={targetPosition} style={{ opacity: 0 }} />
-      <a href={link(data.path, data.tab ? { tab: data.tab } : undefined)} title={data.name} draggable={false}>
+    <div className="flow-node" data-failed={data.failed} data-focus={data.isFocus} style={{ '--kind': colourOf(data.kind) } as React.CSSProperties}>
+      <Handle type="target" position={Position.Left} style={{ opacity: 0 }} />
+      <a href={data.page} title={data.name} draggable={false}>
         <Group justify="space-between" wrap="nowrap" gap={4} h={16}>
           <span className="kind">{data.kind}</span>
           {data.state && data.state !== 'running' ? <State state={data.state} /> : <span className="behind">{data.behind}</span>}
@@ -48,12 +49,15 @@ function PartNode({ id, data, sourcePosition = Position.Right, targetPosition = 
         <div className="cut note">{data.note}</div>
       </a>
       <a className="focus" href={link(['flow'], { focus: id })} title="Show only this part and its neighbours" aria-label={`Focus on the ${data.kind} ${data.name}`}><IconFocus2 size={16} /></a>
-      <Handle type="source" position={sourcePosition} style={{ opacity: 0 }} />
+      <Handle type="source" position={Position.Right} style={{ opacity: 0 }} />
     </div>
   )
 }
 
+const RoutedEdge = ({ data, label, style, markerEnd }: EdgeProps<Edge<Route>>) => <BaseEdge {...data!} {...{ label, style, markerEnd }} labelBgBorderRadius={4} />
+
 const TYPES = { part: PartNode }
+const EDGE_TYPES = { routed: RoutedEdge }
 
 /** The database of a connector: the one that a source reports, or else the one in its URL. */
 function databaseOf({ spec, status, inputs }: DeploymentDetail): Database | undefined {
@@ -63,8 +67,8 @@ function databaseOf({ spec, status, inputs }: DeploymentDetail): Database | unde
 }
 
 /** Databases by the name of their connector. The list of connectors lacks them, so each connector is read once for each of its states. */
-function useDatabases(deployments: (Deployment & { kind: Kind })[], isLoaded: boolean) {
-  const connectors = deployments.filter((one) => one.kind === 'connectors').slice(0, PARTS_MAX).map(({ name, generation, state }) => ({ name, generation, state }))
+function useDatabases(objects: LiveObject[], isLoaded: boolean) {
+  const connectors = objects.filter((one) => one.kind === 'connector').slice(0, PARTS_MAX).map(({ name, status: { generation, state } }) => ({ name, generation, state }))
   const load = async () => {
     const details = await Promise.all(connectors.map(({ name }) => send<DeploymentDetail>('GET', `/v1/connectors/${encodeURIComponent(name)}`).catch(() => undefined)))
     return new Map(details.flatMap((one) => (one && databaseOf(one) ? [[one.name, databaseOf(one)!] as const] : [])))
@@ -72,49 +76,63 @@ function useDatabases(deployments: (Deployment & { kind: Kind })[], isLoaded: bo
   return useSWR(isLoaded ? ['databases', connectors] : null, load, { keepPreviousData: true }).data
 }
 
-/** The id of a part is its page, such as `topics/orders`. */
-function build(topics: Topic[], deployments: (Deployment & { kind: Kind })[], delays: Delay[], groups: ConsumerGroup[], rates: Traffic['topics'], databases: Map<string, Database>): Graph {
+function noteOf({ status, project }: LiveObject): string | undefined {
+  if (status.firing) return status.firing.join(', ') || 'nothing fires'
+  if (status.waiting !== undefined) return `${count(status.waiting)} waiting`
+  if (status.records_in !== undefined) return `${count(status.records_in)} in, ${count(status.records_out)} out`
+  return project ? `project ${project}` : undefined
+}
+
+/** The id of a part is its address below `/v1`, such as `topics/orders`. An object and the topics that it owns are one part. */
+function build(topics: Topic[], objects: LiveObject[], groups: ConsumerGroup[], rates: Traffic['topics'], databases: Map<string, Database>): Graph {
   const parts = new Map<string, Part>()
   const links = new Map<string, Edge>()
   const known = new Map(topics.map((topic) => [topic.name, topic]))
-  const add = (part: Part, id = part.path.join('/')) => (parts.set(id, part), id)
-  const topic = (name: string) => add({ kind: 'topic', name, path: ['topics', name], note: `${count(known.get(name)?.records ?? 0, known.get(name)?.records_estimated)} record${known.get(name)?.records === 1 ? '' : 's'}` })
-  const connect = (source: string, target: string, speed: number, lag = '', dashed = false) => links.set(`${source}>${target}`, {
-    id: `${source}>${target}`, source, target, animated: speed > 0, label: lag ? `${lag} behind` : speed > 0 ? rate(speed) : undefined, labelBgBorderRadius: 4,
+  const idOf = (one: LiveObject) => `${collectionOf(one) ?? one.kind}/${one.name}`
+  // Queries read a plain view by its name, like a topic.
+  const owners = new Map(objects.flatMap((one) => (one.kind === 'view' ? [one.name, ...one.owned] : one.owned).map((name) => [name, idOf(one)] as const)))
+  const add = (id: string, part: Part) => (parts.set(id, part), id)
+  const records = (name: string) => many(known.get(name)?.records ?? 0, 'record', known.get(name)?.records_estimated)
+  const topic = (name: string) => owners.get(name) ?? add(`topics/${name}`, { kind: 'topic', name, page: link(['topics', name]), note: records(name) })
+  const draw = (one: LiveObject) => add(idOf(one), {
+    kind: one.kind, name: one.name, page: pageOf(one), state: stateOf(one.status), failed: isFailing(one.status),
+    note: noteOf(one) ?? one.owned.map(records).join(', '), behind: one.status.lag ? `${count(one.status.lag, one.status.lag_estimated)} behind` : undefined,
+  })
+  const byId = new Map(objects.map((one) => [`${one.kind}/${one.name}`, one]))
+  const connect = (source: string, target: string, speed: number, lag = '', dashed = false) => source !== target && links.set(`${source}>${target}`, {
+    id: `${source}>${target}`, source, target, animated: speed > 0, label: lag ? `${lag} behind` : speed > 0 ? rate(speed) : undefined,
     markerEnd: { type: MarkerType.ArrowClosed }, style: { stroke: lag ? '#e8833a' : speed ? '#12a594' : '#98a2ab', strokeWidth: speed || lag ? 2 : 1.4, strokeDasharray: dashed ? '2 4' : undefined },
   })
   const speedOf = (name: string, isActive: boolean) => (isActive && rates[name]?.records_in) || 0
-  for (const one of deployments) {
-    const id = add({
-      kind: one.kind.slice(0, -1), name: one.name, path: [one.kind, one.name], state: one.state, failed: one.state === 'failed' || errorText(one.error) !== null,
-      note: `${count(one.records_in)} in, ${count(one.records_out)} out`, behind: one.lag ? `${count(one.lag, one.lag_estimated)} behind` : undefined,
-    })
-    const speed = (name: string) => speedOf(name, one.state === 'running')
-    one.inputs.forEach((name) => connect(topic(name), id, speed(name)))
-    one.outputs.forEach((name) => connect(id, topic(name), speed(name)))
-    const database = one.kind === 'connectors' && databases.get(one.name)
+  for (const one of objects.filter((one) => one.has_tasks || hasTopics(one) || one.kind === 'view')) {
+    const id = draw(one)
+    const speed = (name: string) => speedOf(name, (one.status.state ?? 'running') === 'running')
+    // The graph has the patterns of topics, and the status has the topics that match them now.
+    const names = (side: 'inputs' | 'outputs') => [...new Set([...one[side].filter((name) => known.has(name) || owners.has(name)), ...(one.status[side] ?? [])])]
+    const total = (side: 'inputs' | 'outputs') => names(side).reduce((sum, name) => sum + speed(name), 0)
+    names('inputs').forEach((name) => connect(topic(name), id, speed(name)))
+    names('outputs').forEach((name) => connect(id, topic(name), speed(name)))
+    for (const used of one.uses.flatMap((name) => byId.get(name) ?? [])) {
+      if (used.kind === 'destination') connect(id, draw(used), 0)
+      if (used.kind === 'view' && !used.has_tasks) connect(idOf(used), id, 0)
+    }
+    const database = one.kind === 'connector' && databases.get(one.name)
     if (database) {
       // A database that is read and written is drawn twice, so that records flow in one direction.
-      const other = add({ kind: 'database', name: database.name, note: database.server, path: [one.kind, one.name] }, `databases/${database.isSource}/${database.server}/${database.name}`)
-      if (database.isSource) connect(other, id, one.outputs.reduce((sum, name) => sum + speed(name), 0))
-      else connect(id, other, one.inputs.reduce((sum, name) => sum + speed(name), 0))
+      const other = add(`databases/${database.isSource}/${database.server}/${database.name}`, { kind: 'database', name: database.name, note: database.server, page: pageOf(one) })
+      if (database.isSource) connect(other, id, total('outputs'))
+      else connect(id, other, total('inputs'))
     }
     // Rules share one dead-letter topic, which would connect all of them.
-    if (one.dead_letter_topic && (one.kind !== 'rules' || one.records_failed > 0)) connect(id, topic(one.dead_letter_topic), speed(one.dead_letter_topic), '', true)
+    if (one.kind !== 'rule' || one.status.records_failed) one.dead_letters.filter((name) => known.has(name)).forEach((name) => connect(id, topic(name), speed(name), '', true))
   }
-  for (const one of delays) {
-    const id = add({ kind: 'delay', name: one.name, path: ['buses'], tab: 'delays', state: one.state, failed: one.state === 'failed', note: `${count(one.waiting)} waiting` }, `delays/${one.name}`)
-    const speed = (name: string) => speedOf(name, one.state === 'running')
-    one.inputs.forEach((name) => connect(topic(name), id, speed(name)))
-    one.outputs.forEach((name) => connect(id, topic(name), speed(name)))
-    if (one.dead_letter_topic) connect(id, topic(one.dead_letter_topic), speed(one.dead_letter_topic), '', true)
-  }
-  for (const group of groups.filter((one) => !/^millstream-(function|stream|connector|rule|delay)-/.test(one.group))) {
-    const id = add({ kind: 'group', name: group.group, path: ['groups', group.group], note: many(group.members, 'member') })
+  const prefixes = [...new Set(objects.map((one) => `millstream-${collectionOf(one)?.slice(0, -1) ?? one.kind}-`))]
+  for (const group of groups.filter((one) => !prefixes.some((prefix) => one.group.startsWith(prefix)))) {
+    const id = add(`groups/${group.group}`, { kind: 'group', name: group.group, page: link(['groups', group.group]), note: many(group.members, 'member') })
     for (const [name, lag] of Object.entries(group.topics)) connect(topic(name), id, speedOf(name, group.members > 0), lag ? count(lag, group.lag_estimated) : '')
   }
   topics.filter((one) => !one.internal).forEach((one) => topic(one.name))
-  return { parts, links: [...links.values()] }
+  return { parts, links: [...links.values()], owners }
 }
 
 /** Ids of the parts to draw. Those that were asked for and those that have failed come first, because the list may be cut. */
@@ -133,13 +151,11 @@ function Drawing({ graph, ids, failed, focus, frame }: { graph: Graph; ids: stri
   const inner = { width: frame.width - 2 * MARGIN, height: frame.height - 2 * MARGIN }
   // The numbers change every few seconds. Parts move only if the shape of the graph changes.
   // eslint-disable-next-line react-hooks/exhaustive-deps
-  const { places, view } = useMemo(() => place(ids.toSorted(), edges, first, inner, READABLE_ZOOM), [ids.toSorted().join(), edges.map((edge) => edge.id).join()])
-  const nodes = ids.map((id): Node<Part> => {
-    const { isDown, ...position } = places.get(id)!
-    return { id, type: 'part', position, ...SIZE, data: { ...graph.parts.get(id)!, isFocus: id === focus }, sourcePosition: isDown ? Position.Bottom : Position.Right, targetPosition: isDown ? Position.Top : Position.Left }
-  })
+  const { places, routes, view } = useMemo(() => place(ids.toSorted(), edges, first, inner, READABLE_ZOOM), [ids.toSorted().join(), edges.map((edge) => edge.id).join()])
+  const nodes = ids.map((id): Node<Part> => ({ id, type: 'part', position: places.get(id)!, ...SIZE, data: { ...graph.parts.get(id)!, isFocus: id === focus } }))
+  const routed = edges.map((edge) => ({ ...edge, type: 'routed', data: routes.get(edge.id)! }))
   return (
-    <ReactFlow nodes={nodes} edges={edges} nodeTypes={TYPES} defaultViewport={{ x: view.x + MARGIN, y: view.y + MARGIN, zoom: view.zoom }} minZoom={Math.min(0.1, view.zoom)}
+    <ReactFlow nodes={nodes} edges={routed} nodeTypes={TYPES} edgeTypes={EDGE_TYPES} panOnScroll defaultViewport={{ x: view.x + MARGIN, y: view.y + MARGIN, zoom: view.zoom }} minZoom={Math.min(0.1, view.zoom)}
       style={{ colorScheme: dark ? 'dark' : 'light' }} nodesConnectable={false} nodesDraggable={false} nodesFocusable={false} edgesFocusable={false} proOptions={{ hideAttribution: true }}>
       <Background gap={22} />
       <Controls showInteractive={false} position="bottom-right" />
@@ -149,22 +165,22 @@ function Drawing({ graph, ids, failed, focus, frame }: { graph: Graph; ids: stri
 
 /** Loads all counts together, so that those of neighbouring parts are from the same moment. */
 async function loadParts() {
-  const ofKind = async (kind: Kind) => (await send<Deployment[]>('GET', `/v1/${kind}`)).map((one) => ({ ...one, kind }))
-  const [topics, delays, ...deployments] = await Promise.all([send<Topic[]>('GET', '/v1/topics'), send<Delay[]>('GET', '/v1/delays'), ...KINDS.map(ofKind)])
-  return { topics, delays, deployments: deployments.flat() }
+  const [topics, objects] = await Promise.all([send<Topic[]>('GET', '/v1/topics'), loadLiveObjects()])
+  return { topics, objects }
 }
 
 export default function Flow() {
   const { data, error } = useSWR(['flow'], loadParts, polling(3000))
   const traffic = useApi<Traffic>('/v1/traffic', 3000)
   const groups = useApi<ConsumerGroup[]>('/v1/groups')
-  const deployments = data?.deployments ?? []
-  const databases = useDatabases(deployments, data !== undefined)
+  const objects = data?.objects ?? []
+  const databases = useDatabases(objects, data !== undefined)
   const [filter, setFilter] = useQuery('filter')
-  const [focus, setFocus] = useQuery('focus')
+  const [asked, setFocus] = useQuery('focus')
   const { ref, ...frame } = useElementSize()
   if (error && !data) return <Problem title="The flow cannot be loaded" error={error} />
-  const graph = build(data?.topics ?? [], deployments, data?.delays ?? [], groups.data ?? [], traffic.data?.topics ?? {}, databases ?? new Map())
+  const graph = build(data?.topics ?? [], objects, groups.data ?? [], traffic.data?.topics ?? {}, databases ?? new Map())
+  const focus = graph.owners.get(asked.replace(/^topics\//, '')) ?? asked
   const failed = [...graph.parts].filter(([, part]) => part.failed).map(([id]) => id)
   const ids = choose(graph, focus, filter, failed)
   const isReady = data && databases && (groups.data || groups.error) && frame.width > 0
@@ -189,8 +205,8 @@ export default function Flow() {
         </div>
       </Card>
       <Group gap="md" mt="xs">
-        {Object.entries(COLOURS).map(([kind, colour]) => (
-          <Group key={kind} gap={5}><span style={{ width: 9, height: 9, borderRadius: 3, background: colour }} /><Text size="xs" c="dimmed">{kind}</Text></Group>
+        {[...new Set([...graph.parts.values()].map((part) => part.kind))].sort().map((kind) => (
+          <Group key={kind} gap={5}><span style={{ width: 9, height: 9, borderRadius: 3, background: colourOf(kind) }} /><Text size="xs" c="dimmed">{kind}</Text></Group>
         ))}
         {ids.length > PARTS_MAX && <Text size="xs" c="dimmed">{count(ids.length - PARTS_MAX)} more parts are not drawn. The filter finds them.</Text>}
       </Group>

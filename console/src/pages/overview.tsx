@@ -4,10 +4,11 @@ import { Alert, Anchor, Code, List, SimpleGrid, Skeleton, Stack, Text } from '@m
 import { IconAlertTriangle, IconCircleCheck, IconCircleX } from '@tabler/icons-react'
 import { Suspense, lazy, useState } from 'react'
 import useSWR from 'swr'
-import { KINDS, SESSION, lines, request, send, useApi, type Broker, type Deployment, type Group as ConsumerGroup, type GroupDetail, type Record_, type Topic, type Traffic } from '../api'
+import { SESSION, lines, request, send, useApi, type Broker, type Group as ConsumerGroup, type GroupDetail, type Record_, type Topic, type Traffic } from '../api'
 import { Card, Empty, Figure, Heading, Problem, State } from '../components'
 import { isDemoIncomplete } from '../demo'
 import { bytes, count, many, measure, rate } from '../format'
+import { isFailing, pageOf, stateOf, useLiveObjects, type LiveObject } from '../objects'
 import { address } from '../records'
 import { link } from '../route'
 import { useRights, useSession } from '../session'
@@ -33,17 +34,6 @@ interface ClusterProblem {
   subject: string
   message: string
   remedy: string
-}
-
-export function useDeployments() {
-  const lists = {
-    functions: useApi<Deployment[]>('/v1/functions'),
-    streams: useApi<Deployment[]>('/v1/streams'),
-    connectors: useApi<Deployment[]>('/v1/connectors'),
-    rules: useApi<Deployment[]>('/v1/rules'),
-  }
-  const all = KINDS.flatMap((kind) => (lists[kind].data ?? []).map((one) => ({ ...one, kind })))
-  return { all, loaded: KINDS.every((kind) => lists[kind].data) }
 }
 
 /** Describes the dead letters of a topic that were not sent back. Returns an empty text if there are none. */
@@ -95,16 +85,19 @@ function Health({ needs, deadLetters, growing }: { needs: Need[]; deadLetters: T
   )
 }
 
-/** The problems of the cluster, each with the page that helps. */
-function useNeeds(): Need[] {
+/** The firing alerts and the problems of the cluster, each with the page that helps. */
+function useNeeds(objects: LiveObject[]): Need[] {
   const { data = [], error } = useApi<ClusterProblem[]>('/v1/cluster/problems', 5000)
   if (error) return [{ text: 'The node does not list the problems of the cluster', to: '#/cluster' }]
-  // `Health` shows these two kinds apart, with their links.
-  return data.filter(({ kind }) => !['dead_letters', 'lag_grows'].includes(kind)).map(({ kind, subject, message, remedy }) => {
-    const [noun, name] = subject.split(' ')
-    const page = kind === 'deployment_blocked' && KINDS.find((one) => one === `${noun}s`)
-    return { text: `${message.charAt(0).toUpperCase()}${message.slice(1)}`, remedy, to: page ? link([page, name ?? '']) : noun === 'alert' || noun === 'delay' ? `#/buses?tab=${noun}s` : '#/cluster' }
+  const alerts = objects.filter((one) => stateOf(one.status) === 'firing').map((one) => ({ text: `The alert ${one.name} is firing: ${one.status.firing?.join(', ')}`, to: pageOf(one) }))
+  const problems = data.flatMap(({ kind, subject, message, remedy }) => {
+    const object = objects.find((one) => `${one.kind} ${one.name}` === subject)
+    // `Health` shows the dead-letter topics of deployments apart, with their links.
+    if (kind === 'dead_letters' && object?.has_tasks) return []
+    const group = /^group (.*)/.exec(subject)?.[1]
+    return { text: `${message.charAt(0).toUpperCase()}${message.slice(1)}`, remedy, to: object ? pageOf(object) : group ? link(['groups', group]) : '#/cluster' }
   })
+  return [...alerts, ...problems]
 }
 
 /** Free space, and how long it lasts at the rate of the last hour if retention deletes nothing. */
@@ -130,16 +123,18 @@ export function Overview() {
   const topics = useApi<Topic[]>('/v1/topics')
   const groups = useApi<ConsumerGroup[]>('/v1/groups', 5000)
   const traffic = useApi<Traffic>('/v1/traffic', 5000)
-  const { all: deployments, loaded } = useDeployments()
+  const objects = useLiveObjects()
+  const deployments = objects.data?.filter((one) => one.status.state) ?? []
   const { user } = useSession()
   const [progress, setStep] = useState<string>()
-  const needs = useNeeds()
+  const needs = useNeeds(objects.data ?? [])
+  if (objects.error) needs.push({ text: `The deployments cannot be loaded: ${objects.error.message}`, to: '#/flow' })
   if (topics.error && !topics.data) return <Problem title="The overview cannot be loaded" error={topics.error} />
-  if (!topics.data || !loaded) return <Stack>{[70, 90, 220].map((height) => <Skeleton key={height} height={height} />)}</Stack>
+  if (!topics.data || !(objects.data || objects.error)) return <Stack>{[70, 90, 220].map((height) => <Skeleton key={height} height={height} />)}</Stack>
   const own = topics.data.filter((topic) => !topic.internal)
   const step = progress ?? (isDemoIncomplete(own) ? STOPPED : undefined)
   const behind = (groups.data ?? []).filter((group) => group.lag > 0).sort((a, b) => b.lag - a.lag).slice(0, 6)
-  const deadLetters = own.filter((topic) => topic.records > 0 && deployments.some((one) => one.dead_letter_topic === topic.name))
+  const deadLetters = own.filter((topic) => topic.records > 0 && deployments.some((one) => one.dead_letters.includes(topic.name)))
   const history = traffic.data?.history ?? []
   const now = (of: 'records_in' | 'bytes_in') => traffic.data && own.reduce((sum, { name }) => sum + (traffic.data?.topics[name]?.[of] ?? 0), 0)
   return (
@@ -188,12 +183,12 @@ export function Overview() {
           {deployments.length === 0 ? <Empty title="No functions, streams, connectors or rules">Create one on its page, or with the <Code>millstream</Code> command.</Empty> : (
             <div className="scroll" style={{ maxHeight: 260 }}>
               <table className="table">
-                <tbody>{deployments.toSorted((a, b) => Number(Boolean(b.error)) - Number(Boolean(a.error))).map((one) => (
-                  <tr key={one.kind + one.name}>
-                    <td><a className="name-link" href={link([one.kind, one.name])}>{one.name}</a></td>
-                    <td><State state={one.state} /></td>
-                    <td className="right optional">{count(one.records_in)} in</td>
-                    <td className="right optional">{one.lag ? `${count(one.lag, one.lag_estimated)} behind` : ''}</td>
+                <tbody>{deployments.toSorted((a, b) => Number(isFailing(b.status)) - Number(isFailing(a.status))).map(({ status, ...one }) => (
+                  <tr key={one.path}>
+                    <td><a className="name-link" href={pageOf(one)}>{one.name}</a> <Text span size="xs" c="dimmed">{one.kind}</Text></td>
+                    <td><State state={stateOf(status)!} /></td>
+                    <td className="right optional">{count(status.records_in)} in</td>
+                    <td className="right optional">{status.lag ? `${count(status.lag, status.lag_estimated)} behind` : ''}</td>
                   </tr>
                 ))}</tbody>
               </table>

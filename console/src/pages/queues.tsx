@@ -4,6 +4,7 @@ import { Text } from '@mantine/core'
 import { useApi } from '../api'
 import { Card, DataTable, Empty, Heading, Problem, type Column } from '../components'
 import { exact } from '../format'
+import { ProjectBadge } from '../objects'
 import { link } from '../route'
 
 /** The counts are null if `problem` says why they cannot be read. `dead` is also null without a dead-letter queue. */
@@ -31,7 +32,7 @@ export default function Queues() {
       {data?.map(({ name, problem }) => problem && <Problem key={name} title={`The queue ${name} needs attention`} error={problem} />)}
       <Card p={0}>
         <DataTable rows={data} id={(queue) => queue.name} filter={(queue) => queue.name} empty={<Empty title="No queues yet">Create one with <code>millstream queue create</code>, or point a client of SQS at this node.</Empty>} columns={[
-          { title: 'Queue', cell: (queue) => <Text size="sm" fw={600}>{queue.name}</Text>, by: (queue) => queue.name },
+          { title: 'Queue', cell: (queue) => <Text size="sm" fw={600}>{queue.name}<ProjectBadge path={`/v1/queues/${queue.name}`} /></Text>, by: (queue) => queue.name },
           counter('Waiting', 'waiting'),
           counter('Running', 'running'),
           counter('Delayed', 'delayed'),

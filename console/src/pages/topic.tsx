@@ -6,6 +6,7 @@ import { useRef, useState } from 'react'
 import { identifier, send, useApi, type Deployment, type DeploymentDetail, type Group as ConsumerGroup, type Option, type TopicDetail } from '../api'
 import { Card, DataTable, Empty, Heading, Problem, attempt, confirm, succeeded } from '../components'
 import { bytes, exact, many } from '../format'
+import { ProjectBadge, ProjectWarning } from '../objects'
 import { parseOption, shortensRetention, showOption } from '../options'
 import { go, link, useQuery } from '../route'
 import { useRights } from '../session'
@@ -144,6 +145,7 @@ export default function Topic({ name }: { name: string }) {
   return (
     <>
       <Heading title={name} parent={['Topics', '#/topics']} about={data && `${many(data.records, 'record', data.records_estimated)}, ${bytes(data.bytes)} on disk, ${many(data.partitions, 'partition')}, cleanup policy: ${data.cleanup_policy}${data.cold ? ', cold storage' : ''}`}>
+        <ProjectBadge path={`/v1/topics/${name}`} />
         <ViewLink topic={name} />
         {data?.link?.state === 'copying' && <Button size="xs" variant="default" component="a" href={link(['connectors', data.link.name])}>Read-only copy of link {data.link.name}</Button>}
         {data && !data.internal && data.records > 0 && <InferSchema topic={name} />}
@@ -173,7 +175,7 @@ export default function Topic({ name }: { name: string }) {
         <Tabs.Panel value="traffic"><LastHour path={`/v1/topics/${encodeURIComponent(name)}`} labels={{ records_in: 'Written', lag: 'Slowest group', bytes_in: 'Written', bytes_out: 'Read by Kafka clients' }} /></Tabs.Panel>
         <Tabs.Panel value="partitions">{data && <Partitions topic={data} />}</Tabs.Panel>
         <Tabs.Panel value="lake">{data && <Lake topic={data} changed={() => void topic.mutate()} />}</Tabs.Panel>
-        <Tabs.Panel value="options">{data && <Options key={data.partitions} topic={data} changed={() => void topic.mutate()} />}</Tabs.Panel>
+        <Tabs.Panel value="options"><ProjectWarning path={`/v1/topics/${name}`} />{data && <Options key={data.partitions} topic={data} changed={() => void topic.mutate()} />}</Tabs.Panel>
       </Tabs>
     </>
   )

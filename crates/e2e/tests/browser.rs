@@ -45,7 +45,7 @@ fn everyday_jobs_in_the_console() {
         ],
         &[],
     );
-    assert_eq!(jobs.len(), 36, "{jobs:?}");
+    assert_eq!(jobs.len(), 38, "{jobs:?}");
 }
 
 /// Runs the demo in `folder` on the first rows of its data.

@@ -359,7 +359,8 @@ async function main() {
     const numbers = Array.from({ length: 50 }, (_, at) => at)
     // Five chains of ten topics. The last stream of the last chain has failed.
     const streams = numbers.filter((at) => at % 10 > 0).map((at) => ({ ...stream, name: `copy-${at}`, inputs: [`step-${at - 1}`], outputs: [`step-${at}`], state: at === 49 ? 'failed' : 'running' }))
-    const lists = { topics: numbers.map((at) => ({ ...topic, internal: false, name: `step-${at}` })), streams, connectors: [] }
+    const objects = streams.map(({ name, inputs, outputs }) => ({ kind: 'stream', name, path: `/v1/streams/${name}`, inputs, outputs, dead_letters: [], owned: [], uses: [] }))
+    const lists = { topics: numbers.map((at) => ({ ...topic, internal: false, name: `step-${at}` })), streams, 'objects*': { objects } }
     for (const [name, json] of Object.entries(lists)) await page.route(`**/v1/${name}`, (route) => route.fulfill({ json }))
     await open('flow')
     await page.reload()
@@ -411,6 +412,49 @@ async function main() {
     await open('topics/flights?live=yes')
     await column('carrier').waitFor()
     assert.equal((await api('GET', 'topics/departures')).records, 6000)
+  })
+  await job('see a firing alert of a project', async () => {
+    await api('POST', 'buses', { name: 'gate' })
+    await api('POST', 'queues', { name: 'gate-jobs', spec: {} })
+    await api('POST', 'delays', { name: 'departures', spec: {} })
+    await api('POST', 'schedules', { name: 'gate-clock', spec: { bus: 'gate', expression: 'rate(1 day)' } })
+    await api('POST', 'rules', { name: 'gate-rule', spec: { input: { bus: 'gate' }, pattern: { id: ['1'] }, target: { queue: 'gate-jobs' } } })
+    await api('POST', 'alerts', { name: 'gate-alert', spec: { sql: 'SELECT min(country) FROM revenue, (SELECT 1 FROM departures LIMIT 1)', for_seconds: 0 } })
+    await api('PUT', 'projects/airport', { generation: 0, members: ['alert/gate-alert', 'rule/gate-rule', 'topic/flights'] })
+    for (const path of ['topics/flights?tab=options', 'rules/gate-rule']) {
+      await open(path)
+      await see('project airport')
+    }
+    await click('Edit')
+    await see('will undo your change')
+    await open('')
+    await page.getByRole('link', { name: 'The alert gate-alert is firing' }).click()
+    await row(/gate-alert\s*airport\s*firing/i).waitFor()
+    await page.keyboard.press('/')
+    for (const { kind, name } of (await api('GET', 'objects')).objects) {
+      await page.getByPlaceholder('Topics, groups').fill(name)
+      await page.getByRole('dialog').getByRole('button', { name: new RegExp(`^${name} ${kind}$`, 'i') }).waitFor()
+    }
+    await page.keyboard.press('Escape')
+  })
+  await job('read a flow of 20 parts', async () => {
+    await open('flow')
+    await page.reload()
+    await page.locator('.flow-node[data-failed=true]', { hasText: 'gate-alert' }).waitFor()
+    assert.deepEqual(await part('revenue').locator('.kind').allTextContents(), ['view'])
+    await page.locator('.react-flow__edge-path').first().waitFor({ state: 'attached' })
+    const { parts, hidden, outside, height } = await page.evaluate(() => {
+      const all = (selector) => [...document.querySelectorAll(selector)]
+      const [frame, ...boxes] = all('.react-flow, .flow-node').map((one) => one.getBoundingClientRect())
+      const isIn = (box, { x, y }) => x > box.left + 2 && x < box.right - 2 && y > box.top + 2 && y < box.bottom - 2
+      const along = (edge) => Array.from({ length: 100 }, (_, at) => edge.getPointAtLength((edge.getTotalLength() * at) / 100).matrixTransform(edge.getScreenCTM()))
+      const hidden = all('.react-flow__edge-path').flatMap(along).filter((point) => boxes.some((box) => isIn(box, point)))
+      const outside = boxes.filter((box) => !isIn(frame, box) || !isIn(frame, { x: box.right, y: box.bottom }))
+      return { parts: boxes.length, hidden: hidden.length, outside: outside.length, height: boxes[0].height }
+    })
+    assert(parts >= 20 && height > 40, `${parts} parts of ${height} pixels`)
+    assert.deepEqual({ hidden, outside }, { hidden: 0, outside: 0 })
+    await api('DELETE', 'alerts/gate-alert')
   })
   await job('see the rows and the SQL of a view', async () => {
     await open('sql')
