@@ -12,6 +12,7 @@ mod events;
 mod function_state;
 mod links;
 mod machine;
+mod operations;
 mod produce_consume;
 mod projects;
 mod queues;
@@ -117,6 +118,7 @@ fn every_command_and_option_is_run() {
                 wait::all(shell);
                 delays::all(shell);
                 queues::all(shell);
+                operations::all(shell);
             });
             with_node(&line, &of("databases"), &[], databases::source);
             with_node(&line, &of("functions"), &[], |shell| {

@@ -8,6 +8,7 @@ mod backend;
 mod commands;
 mod duration;
 mod error;
+mod help;
 mod http;
 mod output;
 mod profiles;
@@ -20,7 +21,7 @@ mod temporary;
 mod test_node;
 
 use args::{Args, Command};
-use clap::Parser;
+use clap::FromArgMatches;
 use error::Error;
 use millstream_os::use_short_time_slice;
 use std::process::ExitCode;
@@ -47,7 +48,8 @@ fn run() -> Result<(), Error> {
     if let Some(served) = millstream_server::run_as_sql_worker() {
         return Ok(served?);
     }
-    let args = Args::parse();
+    let args = Args::from_arg_matches(&help::command_line().get_matches());
+    let args = args.unwrap_or_else(|error| error.exit());
     match args.command {
         Command::Completions(command) => return commands::completions::run(&command),
         Command::Version => return commands::version::run(),

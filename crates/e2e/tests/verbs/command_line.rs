@@ -220,7 +220,10 @@ fn section<'a>(help: &'a str, heading: &str) -> impl Iterator<Item = &'a str> {
 
 /// Returns the commands in a help text. Continuation lines of descriptions are indented further.
 fn commands(help: &str) -> Vec<String> {
-    let words = section(help, "Commands:")
+    let words = help
+        .lines()
+        .skip_while(|line| !line.starts_with("Usage:"))
+        .take_while(|line| !["Arguments:", "Options:"].contains(line))
         .filter(|line| line.starts_with("  ") && !line.starts_with("   "));
     words
         .filter_map(|line| line.split_whitespace().next().map(str::to_owned))

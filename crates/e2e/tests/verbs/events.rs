@@ -98,6 +98,7 @@ pub fn webhooks_and_connections(shell: &Shell<'_>) {
         "{refusal}"
     );
     for noun in ["webhook", "destination", "connection"] {
+        assert_eq!(shell.rows(&[noun, "describe", "a"])[0]["name"], "a");
         shell.ok(&[noun, "delete", "a"]);
         assert!(shell.rows(&[noun, "list"]).is_empty());
     }

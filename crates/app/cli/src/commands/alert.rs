@@ -1,7 +1,7 @@
 //! `millstream alert`: messages when a problem appears and when it ends.
 
 use crate::args::Node;
-use crate::commands::deployments::{self, NameArgument};
+use crate::commands::deployments;
 use crate::commands::documents::{self, NewName};
 use crate::error::Error;
 use crate::output::print_result;
@@ -30,16 +30,8 @@ enum Verb {
     Create(Create),
     #[command(flatten)]
     Shared(documents::Verb),
-    /// Show the settings, the firing keys and the last error.
-    Describe(NameArgument),
-    /// Stop running the query and sending messages.
-    Pause(NameArgument),
-    /// Continue after a pause or a failure.
-    Resume(NameArgument),
-    /// Become the author, with whose rights the query runs.
-    TakeOver(NameArgument),
-    /// Print the latest errors of the query and of the messages.
-    Logs(NameArgument),
+    #[command(flatten)]
+    Operation(deployments::Operation<deployments::NameArgument>),
 }
 
 #[derive(Args)]
@@ -77,16 +69,11 @@ struct Create {
 /// Runs the command.
 pub async fn run(command: Alert) -> Result<(), Error> {
     let node = &command.node;
-    let verb: deployments::Verb = match command.verb {
-        Verb::Create(options) => return create(node, options).await,
-        Verb::Shared(verb) => return documents::run(node, PATH, COLUMNS, verb).await,
-        Verb::Describe(name) => deployments::Verb::Describe(name),
-        Verb::Pause(name) => deployments::Verb::Pause(name),
-        Verb::Resume(name) => deployments::Verb::Resume(name),
-        Verb::TakeOver(name) => deployments::Verb::TakeOver(name),
-        Verb::Logs(name) => deployments::Verb::Logs(name),
-    };
-    deployments::run(node, "alerts", verb).await
+    match command.verb {
+        Verb::Create(options) => create(node, options).await,
+        Verb::Shared(verb) => documents::run(node, PATH, COLUMNS, verb).await,
+        Verb::Operation(operation) => deployments::operate(node, PATH, operation).await,
+    }
 }
 
 async fn create(node: &Node, options: Create) -> Result<(), Error> {

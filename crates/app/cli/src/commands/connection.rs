@@ -16,7 +16,7 @@ const CREATE_EXAMPLES: &str = r"Examples:
   millstream connection create crm --oauth https://example.com/token --client-id shop
   millstream connection create exports --s3 s3://shop/exports --access-key-id AKIA123 --region eu-west-1";
 
-/// Credentials for HTTP targets, sinks and read_parquet: create, list, delete.
+/// Credentials for HTTP targets, sinks and read_parquet: create, list, describe, delete.
 #[derive(Args)]
 pub struct Connection {
     #[command(flatten)]

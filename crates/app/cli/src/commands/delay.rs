@@ -42,12 +42,8 @@ enum Verb {
     List,
     /// Show the settings, the waiting records and the last error.
     Describe(NameArgument),
-    /// Stop delivering. The records keep waiting.
-    Pause(NameArgument),
-    /// Continue after a pause or a failure.
-    Resume(NameArgument),
-    /// Restart the task.
-    Restart(deployments::Restart),
+    #[command(flatten)]
+    Operation(deployments::Operation),
     /// Move the position in TOPIC.delayed, and keep the waiting records. Records that are read again
     /// are delivered again.
     Reset(Reset),
@@ -56,8 +52,6 @@ enum Verb {
         /// The name, as `list` shows it.
         name: String,
     },
-    /// Become the author, whose rights it needs to run.
-    TakeOver(NameArgument),
     /// Delete the delay and TOPIC.delayed, if no record waits.
     Delete(Delete),
 }
@@ -107,11 +101,8 @@ pub async fn run(command: Delay) -> Result<(), Error> {
         Verb::List => return documents::run(node, PATH, COLUMNS, documents::Verb::List).await,
         Verb::Purge { name } => return purge(node, &name).await,
         Verb::Describe(name) => deployments::Verb::Describe(name),
-        Verb::Pause(name) => deployments::Verb::Pause(name),
-        Verb::Resume(name) => deployments::Verb::Resume(name),
-        Verb::Restart(restart) => deployments::Verb::Restart(restart),
+        Verb::Operation(operation) => deployments::Verb::Operation(operation),
         Verb::Reset(reset) => deployments::Verb::Reset(reset),
-        Verb::TakeOver(name) => deployments::Verb::TakeOver(name),
         Verb::Delete(deletion) => deployments::Verb::Delete(deletion),
     };
     deployments::run(node, "delays", shared).await

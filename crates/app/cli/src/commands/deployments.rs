@@ -1,5 +1,4 @@
-//! The subcommands that functions, streams, connectors and rules share, because all of them are
-//! deployments.
+//! The subcommands that all kinds with tasks share.
 
 use crate::args::Node;
 use crate::commands::source_progress;
@@ -31,22 +30,29 @@ pub enum Verb<D: Deletion = NameArgument> {
     List,
     /// Show the settings, tasks, progress and last error.
     Describe(NameArgument),
+    #[command(flatten)]
+    Operation(Operation),
+    /// Move the progress to the earliest or latest record, an offset, or a time.
+    Reset(Reset),
+    /// Stop and delete the deployment. Its topics remain.
+    Delete(D),
+}
+
+// A kind with one task takes only a name for `restart`.
+#[derive(Subcommand)]
+pub enum Operation<R: ClapArgs = Restart> {
     /// Stop the tasks and keep the progress.
     Pause(NameArgument),
     /// Continue after a pause.
     Resume(NameArgument),
     /// Restart the tasks, for example after a failure.
-    Restart(Restart),
+    Restart(R),
     /// Return to the settings of an earlier generation.
     Rollback(Rollback),
-    /// Move the progress to the earliest or latest record, an offset, or a time.
-    Reset(Reset),
     /// Become the author, whose rights it needs to run.
     TakeOver(NameArgument),
     /// Print the latest log lines.
     Logs(NameArgument),
-    /// Stop and delete the deployment. Its topics remain.
-    Delete(D),
 }
 
 /// Arguments of `delete`, which differ by kind.
@@ -81,6 +87,15 @@ pub struct Restart {
     failed: bool,
 }
 
+impl From<NameArgument> for Restart {
+    fn from(NameArgument { name }: NameArgument) -> Self {
+        Self {
+            name,
+            failed: false,
+        }
+    }
+}
+
 #[derive(ClapArgs)]
 pub struct Rollback {
     /// The name, as `list` shows it.
@@ -111,43 +126,7 @@ pub async fn run(node: &Node, path: &str, verb: Verb<impl Deletion>) -> Result<(
     match verb {
         Verb::List => list(node, rows(client.get(&format!("/v1/{path}")).await?)),
         Verb::Describe(named) => describe(node, &client.get(&at(&named.name)).await?),
-        Verb::Pause(named) => {
-            post_action(&client, node, &named.name, &at(&named.name), "pause").await
-        }
-        Verb::Resume(named) => {
-            post_action(&client, node, &named.name, &at(&named.name), "resume").await
-        }
-        Verb::TakeOver(named) => {
-            post_action(&client, node, &named.name, &at(&named.name), "take-over").await
-        }
-        Verb::Restart(Restart { name, failed }) => {
-            post_action(
-                &client,
-                node,
-                &name,
-                &at(&name),
-                if failed { "restart-failed" } else { "restart" },
-            )
-            .await
-        }
-        Verb::Rollback(rollback) => {
-            let body = json!({"generation": rollback.generation});
-            let answer = client
-                .call(
-                    Method::POST,
-                    &format!("{}/rollback", at(&rollback.name)),
-                    &body,
-                )
-                .await?;
-            print_result(
-                node.output,
-                &format!(
-                    "{}: rolled back, now generation {}",
-                    rollback.name, answer["generation"]
-                ),
-                &answer,
-            )
-        }
+        Verb::Operation(operation) => operate(node, &format!("/v1/{path}"), operation).await,
         Verb::Reset(reset) => {
             let answer = client
                 .call(
@@ -162,17 +141,44 @@ pub async fn run(node: &Node, path: &str, verb: Verb<impl Deletion>) -> Result<(
                 &answer,
             )
         }
-        Verb::Logs(named) => print(
-            node.output,
-            &["time", "level", "message"],
-            &rows(client.get(&format!("{}/logs", at(&named.name))).await?),
-        ),
         Verb::Delete(deletion) => {
             let name = deletion.name();
             let answer = client.delete(&(at(name) + deletion.query())).await?;
             print_result(node.output, &format!("{name}: deleted"), &answer)
         }
     }
+}
+
+/// Runs an operation on one of the objects at `path`, such as `/v1/rules`.
+pub async fn operate(
+    node: &Node,
+    path: &str,
+    operation: Operation<impl ClapArgs + Into<Restart>>,
+) -> Result<(), Error> {
+    let client = Client::new(&node.http);
+    let at = |name: &str| format!("{path}/{}", segment(name));
+    let (name, verb) = match operation {
+        Operation::Pause(named) => (named.name, "pause"),
+        Operation::Resume(named) => (named.name, "resume"),
+        Operation::TakeOver(named) => (named.name, "take-over"),
+        Operation::Restart(restart) => {
+            let Restart { name, failed } = restart.into();
+            (name, if failed { "restart-failed" } else { "restart" })
+        }
+        Operation::Rollback(Rollback { name, generation }) => {
+            let path = at(&name) + "/rollback";
+            let body = json!({"generation": generation});
+            let answer = client.call(Method::POST, &path, &body).await?;
+            let generation = &answer["generation"];
+            let sentence = format!("{name}: rolled back, now generation {generation}");
+            return print_result(node.output, &sentence, &answer);
+        }
+        Operation::Logs(named) => {
+            let lines = rows(client.get(&(at(&named.name) + "/logs")).await?);
+            return print(node.output, &["time", "level", "message"], &lines);
+        }
+    };
+    post_action(&client, node, &name, &at(&name), verb).await
 }
 
 /// Posts `verb`, such as `pause`, to the deployment at `path`.
@@ -207,7 +213,8 @@ fn list(node: &Node, mut listed: Vec<Value>) -> Result<(), Error> {
     print(node.output, &columns, &listed)
 }
 
-fn describe(node: &Node, one: &Value) -> Result<(), Error> {
+/// Prints the details of one object.
+pub fn describe(node: &Node, one: &Value) -> Result<(), Error> {
     if node.output == crate::output::Format::Table {
         if let Some(progress) = source_progress::of(&one["status"]) {
             return source_progress::describe(one, &progress);

@@ -12,7 +12,7 @@ const COLUMNS: &[&str] = &["name", "method", "url", "connection", "rate_per_seco
 const CREATE_EXAMPLES: &str = r"Examples:
   millstream destination create invoices https://example.com/invoices --connection billing --rate 10";
 
-/// HTTP endpoints that rules share: create, list, delete.
+/// HTTP endpoints that rules share: create, list, describe, delete.
 #[derive(Args)]
 pub struct Destination {
     #[command(flatten)]

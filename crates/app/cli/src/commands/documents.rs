@@ -1,6 +1,7 @@
 //! The subcommands and options that connections, destinations and webhooks share.
 
 use crate::args::Node;
+use crate::commands::deployments;
 use crate::error::Error;
 use crate::http::{Client, rows, segment};
 use crate::output::{print, print_result};
@@ -12,6 +13,11 @@ use serde_json::{Value, json};
 pub enum Verb {
     /// List all, without their secrets.
     List,
+    /// Show the settings of one, without its secrets, and its state.
+    Describe {
+        /// The name, as `list` shows it.
+        name: String,
+    },
     /// Delete one.
     Delete {
         /// The name, as `list` shows it.
@@ -44,6 +50,10 @@ pub async fn run(node: &Node, path: &str, columns: &[&str], verb: Verb) -> Resul
     let client = Client::new(&node.http);
     match verb {
         Verb::List => print(node.output, columns, &rows(client.get(path).await?)),
+        Verb::Describe { name } => {
+            let one = client.get(&format!("{path}/{}", segment(&name))).await?;
+            deployments::describe(node, &one)
+        }
         Verb::Delete { name } => {
             let answer = client.delete(&format!("{path}/{}", segment(&name))).await?;
             print_result(node.output, &format!("{name}: deleted"), &answer)

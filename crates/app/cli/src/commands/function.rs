@@ -54,7 +54,7 @@ enum Verb {
     #[command(flatten)]
     Project(project::Verb),
     /// Deploy a component: a new function, or a new generation of an existing one.
-    #[command(after_help = DEPLOY_EXAMPLES)]
+    #[command(after_help = DEPLOY_EXAMPLES, visible_alias = "create")]
     Deploy(Box<Deploy>),
     /// Print the committed state of one key: its value, timer and expiry.
     State {

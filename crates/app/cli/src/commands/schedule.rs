@@ -1,7 +1,7 @@
 //! `millstream schedule`: events at fixed times.
 
 use crate::args::Node;
-use crate::commands::deployments::{self, NameArgument};
+use crate::commands::deployments;
 use crate::commands::documents::{self, NewName};
 use crate::error::Error;
 use crate::output::print_result;
@@ -38,14 +38,8 @@ enum Verb {
     Create(Create),
     #[command(flatten)]
     Shared(documents::Verb),
-    /// Show the settings, the last firing and the last error.
-    Describe(NameArgument),
-    /// Stop firing.
-    Pause(NameArgument),
-    /// Continue after a pause.
-    Resume(NameArgument),
-    /// Become the author, whose rights it needs to run.
-    TakeOver(NameArgument),
+    #[command(flatten)]
+    Operation(deployments::Operation<deployments::NameArgument>),
 }
 
 #[derive(Args)]
@@ -75,10 +69,7 @@ pub async fn run(command: Schedule) -> Result<(), Error> {
     match command.verb {
         Verb::Create(options) => create(node, options).await,
         Verb::Shared(verb) => documents::run(node, PATH, COLUMNS, verb).await,
-        Verb::Describe(name) => operate(node, deployments::Verb::Describe(name)).await,
-        Verb::Pause(name) => operate(node, deployments::Verb::Pause(name)).await,
-        Verb::Resume(name) => operate(node, deployments::Verb::Resume(name)).await,
-        Verb::TakeOver(name) => operate(node, deployments::Verb::TakeOver(name)).await,
+        Verb::Operation(operation) => deployments::operate(node, PATH, operation).await,
     }
 }
 
@@ -96,8 +87,4 @@ async fn create(node: &Node, options: Create) -> Result<(), Error> {
         .map(|time| format!("; it fires next at {time}"));
     let sentence = format!("{}: created{}", options.new.name, next.unwrap_or_default());
     print_result(node.output, &sentence, &answer)
-}
-
-async fn operate(node: &Node, verb: deployments::Verb) -> Result<(), Error> {
-    deployments::run(node, "schedules", verb).await
 }

@@ -12,7 +12,7 @@ const COLUMNS: &[&str] = &["name", "bus", "signature", "author"];
 const CREATE_EXAMPLES: &str = r"Examples:
   millstream webhook create payments --bus shop --signature stripe < secret.txt";
 
-/// Incoming webhooks, which turn signed JSON into events: create, list, delete.
+/// Incoming webhooks, which turn signed JSON into events: create, list, describe, delete.
 #[derive(Args)]
 pub struct Webhook {
     #[command(flatten)]
