@@ -61,7 +61,10 @@ fn operands(expr: &mut Expr) -> Vec<&mut Expr> {
             left,
             right,
             op: B::AtArrow | B::ArrowAt | B::PGOverlap | B::StringConcat,
-        } if !matches!(**right, Expr::Subquery(_)) => vec![left.as_mut(), right.as_mut()],
+        } => match **right {
+            Expr::Subquery(_) => Vec::new(),
+            _ => vec![left.as_mut(), right.as_mut()],
+        },
         Expr::Function(call)
             if call
                 .name
