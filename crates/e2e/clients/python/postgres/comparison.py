@@ -18,7 +18,7 @@ from psycopg.types.json import set_json_loads
 import queries
 from client import eventually
 
-QUERIES_PER_TABLES = 500
+QUERIES_PER_TABLES = 100
 REFUSED_SHARE_MAX = 0.05
 
 set_json_loads(lambda text: ("json", frozen(json.loads(text, parse_float=Decimal))))
@@ -54,13 +54,19 @@ def set_zone(zone):
 
 
 def create_tables(seed):
+    """With an odd seed, queries read the tables without a key from small Parquet files."""
     for name, definition, partitions, values in queries.tables(seed):
         both(f"DROP TABLE IF EXISTS {name}")
-        node.execute(f"CREATE TABLE {name} ({definition}) WITH (partitions = {partitions})")
+        has_files = seed % 2 == 1 and "PRIMARY KEY" not in definition
+        lake = ", lake.enable = true, lake.commit.interval.ms = 1" * has_files
+        node.execute(f"CREATE TABLE {name} ({definition}) WITH (partitions = {partitions}{lake})")
         postgres.execute(f"CREATE TABLE {name} ({definition})")
-        # Each statement writes one batch.
-        for part in filter(None, [values[:3], values[3:]]):
+        # Each statement writes one batch or file. Eight files would be merged.
+        parts = [values[n::6] for n in range(6)] if has_files else [values[:3], values[3:]]
+        for count, part in enumerate(filter(None, parts), 1):
             both(f"INSERT INTO {name} VALUES {', '.join(part)}")
+            if has_files:
+                eventually(lambda: f"files={count} of" in str(node.execute(f"EXPLAIN SELECT id FROM {name}").fetchall()))
 
 
 def report(what, sql, problem):

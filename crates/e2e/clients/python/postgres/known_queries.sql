@@ -114,6 +114,36 @@ CREATE TABLE reals (id bigint, f real, fs real[], d float)
 INSERT INTO reals VALUES (1, 0.1, '{0.1}', 0.1), (2, 16777217, NULL, 16777217), (3, NULL, NULL, NULL)
 SELECT id, f, f = 0.1::real AS a, f = 0.1 AS b, fs[1] = 0.1::real AS c, f = d AS e FROM reals -- view, stream
 
+-- Correlated subqueries
+SELECT x, (SELECT s FROM dirty WHERE id = x) AS s FROM numbers -- view
+SELECT x, (SELECT v FROM pairs WHERE k = x ORDER BY v DESC LIMIT 1) AS v FROM numbers -- view
+SELECT k, (SELECT count(*) FROM numbers WHERE x < k OR k IS NULL) AS n FROM pairs -- view
+SELECT x, CASE WHEN x > 1 THEN (SELECT v FROM pairs WHERE k = x) END FROM numbers
+SELECT x FROM numbers WHERE x > 1 AND (SELECT v FROM pairs WHERE k = x) = 20
+SELECT x, (SELECT v FROM docs WHERE id = x), (SELECT d FROM reals WHERE id = x), (SELECT x + 1) FROM numbers
+SELECT k, (SELECT x FROM numbers WHERE x = k) IS NULL FROM pairs
+SELECT id FROM docs WHERE EXISTS (SELECT 1 FROM jsonb_array_elements(v->'l') e WHERE e = '"a"') -- view
+SELECT id FROM docs WHERE EXISTS (SELECT 1 FROM numbers, jsonb_array_elements_text(v->'l') e WHERE e = x::text)
+SELECT k, (SELECT count(*) FROM (SELECT DISTINCT e FROM unnest(ARRAY[k, 1, 2]) e) t) FROM pairs GROUP BY k
+SELECT x, ARRAY(SELECT v FROM pairs WHERE k = x AND v > 0 ORDER BY v DESC) AS a FROM numbers
+SELECT ARRAY(SELECT s FROM dirty ORDER BY n DESC), ARRAY(SELECT x FROM numbers WHERE x > 5)
+SELECT id, ARRAY(SELECT jsonb_array_elements_text(v->'l')), to_jsonb(ARRAY(SELECT e FROM jsonb_array_elements(v->'l') e LIMIT 2)) FROM docs
+SELECT x, (SELECT jsonb_agg(id) FROM (SELECT id FROM dirty WHERE id > x ORDER BY n DESC LIMIT 3) t) FROM numbers
+SELECT x, id FROM numbers LEFT JOIN LATERAL (SELECT id FROM dirty WHERE n > x ORDER BY id LIMIT 2) t ON true -- view
+SELECT x, y FROM numbers, LATERAL (VALUES (x), (x * 10)) t (y)
+SELECT x, v FROM numbers, LATERAL (SELECT DISTINCT ON (k) v FROM pairs WHERE k >= x ORDER BY k, v) t
+SELECT x, v FROM numbers, LATERAL (SELECT DISTINCT v FROM pairs WHERE k >= x) t
+SELECT x, p.v FROM numbers LEFT JOIN pairs p ON p.k = x AND p.v = (SELECT max(v) FROM pairs WHERE k = x)
+SELECT x, p.v FROM numbers JOIN pairs p ON p.k = x AND NOT EXISTS (SELECT 1 FROM pairs q WHERE q.k = x AND q.v > p.v)
+SELECT s FROM dirty ORDER BY (SELECT count(*) FROM pairs WHERE k = id), s
+SELECT count(*) FILTER (WHERE k NOT IN (SELECT g FROM gaps)), sum((SELECT n FROM dirty WHERE id = k)) FROM pairs
+SELECT (SELECT s FROM dirty WHERE id = k) AS s, count(*) FROM pairs GROUP BY 1
+SELECT k FROM pairs GROUP BY k HAVING count(*) > (SELECT n FROM dirty WHERE id = k)
+SELECT x FROM numbers WHERE EXISTS (SELECT 1 FROM gaps WHERE EXISTS (SELECT 1 FROM pairs WHERE k = x AND v > g * 10))
+SELECT x FROM numbers WHERE (SELECT n FROM dirty WHERE id = x) IN (SELECT k FROM pairs WHERE k <= x ORDER BY k LIMIT 2)
+SELECT (SELECT count(*) FROM numbers WHERE x > r) FROM (SELECT random() AS r FROM pairs) t
+SELECT id = (SELECT d.id FROM dirty d WHERE d.id = t.id) FROM (SELECT id FROM dirty ORDER BY random() LIMIT 2) t
+
 -- NULL and empty groups in subqueries
 SELECT v FROM (SELECT x AS v FROM numbers UNION ALL SELECT 1.5) a WHERE EXISTS (SELECT 1 FROM gaps WHERE EXISTS (SELECT 1 FROM numbers WHERE x = a.v)) -- refused
 SELECT x FROM numbers WHERE 3 NOT IN (SELECT id FROM gaps) -- 25340, view
@@ -127,22 +157,22 @@ SELECT k FROM pairs WHERE k NOT IN (SELECT id FROM gaps WHERE false)
 SELECT k FROM pairs WHERE k = 2 AND k NOT IN (SELECT id FROM gaps)
 SELECT k FROM pairs WHERE k NOT IN (SELECT g FROM gaps) -- view
 SELECT k, k IN (SELECT id FROM gaps), k > ALL (SELECT g FROM gaps), k = ANY (SELECT id FROM gaps WHERE g = k) FROM pairs
-SELECT x FROM numbers WHERE EXISTS (SELECT count(*) FROM gaps WHERE id = x) -- 24960, refused
+SELECT x FROM numbers WHERE EXISTS (SELECT count(*) FROM gaps WHERE id = x) -- 24960
 SELECT x FROM numbers WHERE 0 IN (SELECT count(*) FROM gaps WHERE id = x) -- 24960
 SELECT x FROM numbers WHERE EXISTS (SELECT 1 FROM gaps WHERE id = x GROUP BY ROLLUP (id)) -- 25519, refused
 SELECT x, (SELECT regr_count(id, g) FROM gaps WHERE id = x) FROM numbers -- 22317
 SELECT x, (SELECT CASE WHEN max(g) > 0 THEN 'a' ELSE 'b' END FROM gaps WHERE id = x) AS y FROM numbers -- 15032, view
-SELECT x, (SELECT count(*) FROM gaps WHERE id = x GROUP BY id) FROM numbers -- refused
-SELECT x, (SELECT max(n) FROM (SELECT count(*) AS n FROM gaps WHERE id = x) t) FROM numbers -- refused
-SELECT x, (SELECT count(*) + x FROM gaps WHERE id = x) FROM numbers -- refused
-SELECT x, (SELECT count(*) FROM pairs WHERE k = x AND x > 1) FROM numbers -- refused
-SELECT k, (SELECT count(*) FROM gaps WHERE id IS NOT DISTINCT FROM k) FROM pairs -- refused
-SELECT x, (SELECT count(*) FROM pairs WHERE k % 2 = x) FROM numbers -- refused
+SELECT x, (SELECT count(*) FROM gaps WHERE id = x GROUP BY id) FROM numbers
+SELECT x, (SELECT max(n) FROM (SELECT count(*) AS n FROM gaps WHERE id = x) t) FROM numbers
+SELECT x, (SELECT count(*) + x FROM gaps WHERE id = x) FROM numbers
+SELECT x, (SELECT count(*) FROM pairs WHERE k = x AND x > 1) FROM numbers
+SELECT k, (SELECT count(*) FROM gaps WHERE id IS NOT DISTINCT FROM k) FROM pairs
+SELECT x, (SELECT count(*) FROM pairs WHERE k % 2 = x) FROM numbers
 SELECT x, n FROM numbers, LATERAL (SELECT count(*) AS n FROM gaps WHERE id = x) t
-SELECT x, n FROM numbers LEFT JOIN LATERAL (SELECT count(*) AS n FROM gaps WHERE id = x) t ON n > 0 -- refused
-SELECT x FROM numbers WHERE x * 20 IN (SELECT v FROM pairs WHERE k = x ORDER BY v LIMIT 1) -- refused
-SELECT x FROM numbers WHERE EXISTS (SELECT 1 FROM pairs WHERE k >= x GROUP BY v HAVING count(*) > 1) -- refused
-SELECT x FROM numbers WHERE EXISTS (SELECT 1 FROM (SELECT * FROM pairs WHERE k = x ORDER BY v LIMIT 1) t WHERE v = 20) -- refused
+SELECT x, n FROM numbers LEFT JOIN LATERAL (SELECT count(*) AS n FROM gaps WHERE id = x) t ON n > 0
+SELECT x FROM numbers WHERE x * 20 IN (SELECT v FROM pairs WHERE k = x ORDER BY v LIMIT 1)
+SELECT x FROM numbers WHERE EXISTS (SELECT 1 FROM pairs WHERE k >= x GROUP BY v HAVING count(*) > 1)
+SELECT x FROM numbers WHERE EXISTS (SELECT 1 FROM (SELECT * FROM pairs WHERE k = x ORDER BY v LIMIT 1) t WHERE v = 20)
 SELECT x FROM numbers WHERE (SELECT x FROM numbers WHERE x > 5) IS NULL
 SELECT (SELECT x FROM numbers WHERE x > 5) IS NULL, coalesce((SELECT x FROM numbers WHERE x > 5), 7)
 SELECT count(*), k FROM pairs WHERE false GROUP BY ROLLUP (k)
@@ -229,7 +259,7 @@ SELECT id % 2 AS odd, max(s::int) FILTER (WHERE s ~ '^[0-9]+$') AS top FROM dirt
 SELECT x, (SELECT max(s::int) FROM dirty WHERE id = x AND s ~ '^[0-9]+$') FROM numbers
 WITH c AS MATERIALIZED (SELECT s::int AS n FROM dirty JOIN numbers ON id = x * 2 - 1) SELECT n FROM c WHERE n > 5 -- view
 SELECT n FROM (SELECT s::int AS n FROM dirty WHERE id IN (SELECT x * 2 - 1 FROM numbers) OFFSET 0) c WHERE n > 5
-SELECT (SELECT min(id * m) FROM (SELECT id, s::bigint AS m FROM dirty WHERE s ~ '^[0-9]+$') q WHERE m < x) FROM numbers -- refused
+SELECT (SELECT min(id * m) FROM (SELECT id, s::bigint AS m FROM dirty WHERE s ~ '^[0-9]+$') q WHERE m < x) FROM numbers
 
 -- Time zones
 CREATE TABLE lists (id bigint, day date, tags text[], counts bigint[], spelled text)

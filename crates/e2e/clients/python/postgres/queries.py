@@ -140,25 +140,54 @@ class Generator:
         depth = int(kind == JSON or self.chance(0.2))
         return f"{self.value(left, kind, depth)} {self.pick(*operators)} {self.value(right, self.comparable(kind), depth)}"
 
-    def subquery(self, outer, output, operators=("=", "=", "=", "<", "<>"), correlated=0.5):
+    def subquery(self, outer, output, operators=("=", "=", "=", "<", "<>"), correlated=0.5, rest=""):
         source, scope = self.source(0) if self.chance(0.2) else self.derived(*self.query(0)) if self.chance(0.1) else self.table()
         conditions = [self.link(scope, outer, operators)] * self.chance(correlated) + [self.condition(scope, 0)] * self.chance(0.4)
-        conditions += [self.test(scope)] if self.chance(0.07) else []
-        return f"(SELECT {output(scope)} FROM {source}{' WHERE ' * bool(conditions)}{' AND '.join(conditions)})"
+        conditions += [self.test(scope + outer * self.chance(0.5))] if self.chance(0.1) else []
+        return f"(SELECT {output(scope)} FROM {source}{' WHERE ' * bool(conditions)}{' AND '.join(conditions)}{rest})"
+
+    def dependent(self, outer, kind):
+        """Returns a query with the column c0 that uses the outer query below other operators."""
+        part = lambda output, rest="": self.subquery(outer, lambda scope: f"{output(scope)} AS c0", correlated=0.9, rest=rest)[1:-1]
+        plain = lambda rest="": part(lambda scope: self.value(scope + outer * self.chance(0.3), kind), rest)
+
+        def joined():
+            (left, first), (right, second) = self.pick(self.table, lambda: self.derived(plain(), [kind])), self.derived(plain(), [kind])
+            return (f"SELECT {self.column(first + second, kind)} AS c0 FROM {left} {self.pick('', 'LEFT ', 'RIGHT ')}JOIN {right} "
+                    f"ON {self.link(first + outer, second, ('=', '=', '<'))}")
+
+        return self.pick(
+            plain, joined, lambda: self.limited(plain(), [kind]), lambda: plain().replace("SELECT", "SELECT DISTINCT", 1),
+            lambda: f"{plain()} {self.pick('UNION', 'UNION ALL', 'INTERSECT', 'EXCEPT')} {plain()}",
+            lambda: plain(" GROUP BY 1 HAVING count(*) < 2"),
+            *[lambda: part(self.aggregate, self.pick("", " HAVING count(*) <> 1")),
+              lambda: part(lambda scope: f"rank() OVER (ORDER BY {self.column(scope, INT)})")] * (kind == INT))
+
+    def first(self, outer, kind):
+        """Returns a scalar subquery without an aggregate."""
+        source, scope = self.table()
+        return self.pick(
+            lambda: f"(SELECT {self.value(scope, kind)} FROM {source} WHERE {scope[0][0]} = {self.value(outer, INT)})",
+            lambda: f"(SELECT c0 FROM ({self.dependent(outer, kind)}) {self.alias()} ORDER BY c0{self.direction()} LIMIT 1)")
+
+    def array(self, outer):
+        return f"array_to_string(ARRAY({self.limited(f'SELECT c0 FROM ({self.dependent(outer, INT)}) {self.alias()}', [INT])}), ',', '-')"
 
     def scalar(self, outer):
         total = lambda scope: self.pick("{}", "{}", "coalesce({}, 7)", "{} + 1", "CASE WHEN {} > 1 THEN 1 ELSE 0 END").format(self.aggregate(scope))
-        return self.subquery(outer, total, ("=",) * 12 + ("<",), 0.7)
+        return self.first(outer, INT) if self.chance(0.3) else self.subquery(outer, total, correlated=0.7)
 
     def test(self, scope):
         """Returns a condition with a subquery."""
         kind = self.kind(scope)
         left = self.literal(kind) if self.chance(0.2) else self.value(scope, kind)
-        rows = lambda: self.subquery(scope, lambda inner: self.value(inner, self.comparable(kind)))
+        rows = lambda: (f"({self.dependent(scope, kind)})" if self.chance(0.3)
+                        else self.subquery(scope, lambda inner: self.value(inner, self.comparable(kind))))
         test = self.pick(
             lambda: f"{left} IN {rows()}", lambda: f"{left} NOT IN {rows()}", lambda: f"{left} NOT IN {rows()}",
             lambda: f"{left} {self.pick('=', '<>', '<', '>=')} {self.pick('ANY', 'ALL')} {rows()}",
             lambda: f"{self.pick('', 'NOT ')}EXISTS {self.subquery(scope, lambda _: '1', correlated=0.9)}",
+            lambda: f"{self.pick('', 'NOT ')}EXISTS {rows()}",
             lambda: f"{self.value(scope, INT, 0)} {self.pick(*COMPARISONS)} {self.scalar(scope)}")
         return self.pick(test, test, test, test, f"NOT ({test})", f"({test}) IS NULL", lambda: f"({test} OR {self.condition(scope, 0)})",
                          lambda: f"{test} AND {self.condition(scope, 0)}")
@@ -217,16 +246,24 @@ class Generator:
             f"SELECT c0, c1 FROM (SELECT {columns}, row_number() OVER (PARTITION BY {self.column(scope, INT)} {order}) AS n "
             f"FROM {source}) {self.alias()} WHERE n {self.pick('= 1', '<= 2', '> 1')}"), [INT, kind]
 
+    def natural(self):
+        (left, first), (right, second) = self.table(), self.table()
+        return f"{left} NATURAL {self.pick('', '', 'LEFT ', 'RIGHT ', 'FULL ')}JOIN {right}", first + second
+
     def source(self, depth):
         single = lambda: self.pick(self.table, self.table, lambda: self.derived(*self.query(depth - 1)) if depth > 0 else self.table(),
                                    lambda: self.derived(*self.pick(self.guarded, self.picked)) if self.chance(0.6) else self.table())
         if depth > 0 and self.chance(0.35):
             return self.derived(*self.query(depth - 1))
-        text, scope = single()
+        text, scope = self.natural() if self.chance(0.06) else single()
         for _ in range(self.pick(0, 0, 0, 0, 0, 1, 1, 1, 2) if depth > 0 else self.pick(0, 0, 0, 1)):
             right, columns = single()
             kind = self.pick("JOIN", "JOIN", "LEFT JOIN", "LEFT JOIN", "RIGHT JOIN", "FULL JOIN")
             on = self.link(scope, columns, ("=",) if kind == "FULL JOIN" else ("=", "=", "=", "<", "IS NOT DISTINCT FROM"))
+            if kind in ("JOIN", "LEFT JOIN") and self.chance(0.2):
+                output = self.kind(scope)
+                right, columns = self.derived(self.dependent(scope, output), [output])
+                right, on = f"LATERAL {right}", "true"
             scope = scope + columns
             text += f" {kind} {right} ON {on}" + f" AND {self.condition(scope, 0)}" * self.chance(0.3)
         return text, scope
@@ -245,6 +282,9 @@ class Generator:
             test = lambda: self.pick("> 1", "<= 1", lambda: f"NOT IN {self.subquery([], lambda inner: self.column(inner, INT), correlated=0)}")
             rest += f" HAVING {self.aggregate(scope)} {test()}" * self.chance(0.2)
             items += [(self.aggregate(scope), INT) for _ in range(self.pick(1, 1, 2))]
+            if self.chance(0.1):
+                number = self.column(scope, INT)
+                items[-1:] = self.pick([(f"min({number})", INT), (f"max({number})", INT)], lambda: [(f"max({self.scalar(scope)})", INT)])
         elif shape == "window":
             windows = [self.window(scope) for _ in range(self.pick(1, 1, 2))]
             # A subquery can have equal rows. Two windows that tell them apart could pair their results in any way.
@@ -252,7 +292,8 @@ class Generator:
                 windows[1:] = [(by_peers(text), kind) for text, kind in windows[1:]]
             items += windows
         elif shape == "scalar":
-            items.append(self.pick(lambda: (self.scalar(scope), INT), lambda: (self.scalar(scope), INT), lambda: (f"({self.test(scope)})", BOOL)))
+            items.append(self.pick(lambda: (self.scalar(scope), INT), lambda: (self.scalar(scope), INT), lambda: (f"({self.test(scope)})", BOOL),
+                                   lambda: (self.first(scope, kind := self.kind(scope)), kind), lambda: (self.array(scope), TEXT)))
         columns = ", ".join(f"{text} AS c{n}" for n, (text, _) in enumerate(items))
         return f"SELECT {'DISTINCT ' * self.chance(0.2)}{columns} FROM {source}{where}{rest}", [kind for _, kind in items]
 
