@@ -10,6 +10,7 @@ type LimitName = &'static str;
 /// A cause of failure for which PostgreSQL has a code of its own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum SqlState {
+    CardinalityViolation,
     OutOfRange,
     DivisionByZero,
     NotNullViolation,
@@ -20,6 +21,7 @@ impl SqlState {
     #[must_use]
     pub const fn code(self) -> &'static str {
         match self {
+            Self::CardinalityViolation => "21000",
             Self::OutOfRange => "22003",
             Self::DivisionByZero => "22012",
             Self::NotNullViolation => "23502",

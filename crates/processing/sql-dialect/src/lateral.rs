@@ -86,7 +86,9 @@ fn unnest(join: &Join, list: Expr, columns: Vec<Expr>) -> Result<LogicalPlan> {
         }
     };
     let list = list.transform(|expr| match expr {
-        Expr::OuterReferenceColumn(_, column) => Ok(Transformed::yes(Expr::Column(column))),
+        Expr::OuterReferenceColumn(_, column) if join.left.schema().has_column(&column) => {
+            Ok(Transformed::yes(Expr::Column(column)))
+        }
         other => Ok(Transformed::no(other)),
     })?;
     let left = || join.left.schema().columns().into_iter().map(Expr::Column);

@@ -1,6 +1,6 @@
 //! Functions in the plans of subqueries that have become joins.
 
-use crate::Error;
+use crate::error::SqlState;
 use arrow::array::AsArray;
 use arrow::datatypes::{DataType, Field, FieldRef, Int64Type};
 use arrow::row::{RowConverter, SortField};
@@ -76,7 +76,7 @@ impl ScalarUDFImpl for Function {
             let reason = format!(
                 "more than one row returned by a subquery used as an expression: it has {rows}; use an aggregate, or ORDER BY with LIMIT 1"
             );
-            return Err(Error::Invalid { reason }.into());
+            return Err(SqlState::CardinalityViolation.error(reason).into());
         }
         Ok(ColumnarValue::Array(arrays[0].clone()))
     }
