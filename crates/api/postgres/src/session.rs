@@ -233,9 +233,9 @@ impl<'a> Session<'a> {
                     .map(|tag| Response::Done(tag.to_owned()));
             }
             Statement::Show(name) => return Ok(Response::Rows(Box::new(self.show(name)?))),
-            Statement::SetConfig(name, set) => {
-                self.control(set).await?;
-                return Ok(Response::Rows(Box::new(self.show_config(name)?)));
+            Statement::SetConfig(arguments) => {
+                let cursor = self.set_config(arguments, &parameters)?;
+                return Ok(Response::Rows(Box::new(cursor)));
             }
             Statement::Change(_)
             | Statement::Returning(..)

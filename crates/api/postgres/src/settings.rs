@@ -366,16 +366,20 @@ fn check_value(name: &str, value: &str) -> Result<String, &'static str> {
         "statement_timeout" => duration(value)
             .map(|_| value)
             .ok_or("a duration such as 500ms, 30s or 5min"),
-        "transaction_read_only" | "default_transaction_read_only" => {
-            match value.to_ascii_lowercase().as_str() {
-                "on" | "true" | "yes" | "1" => Ok("on"),
-                "off" | "false" | "no" | "0" => Ok("off"),
-                _ => Err("on or off"),
-            }
-        }
+        "transaction_read_only" | "default_transaction_read_only" => boolean(value)
+            .map(|is_on| if is_on { "on" } else { "off" })
+            .ok_or("on or off"),
         _ => Ok(value),
     };
     checked.map(str::to_owned)
+}
+
+pub(crate) fn boolean(text: &str) -> Option<bool> {
+    match text.to_ascii_lowercase().as_str() {
+        "on" | "true" | "t" | "yes" | "1" => Some(true),
+        "off" | "false" | "f" | "no" | "0" => Some(false),
+        _ => None,
+    }
 }
 
 fn duration(text: &str) -> Option<Duration> {

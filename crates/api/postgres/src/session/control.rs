@@ -2,12 +2,13 @@
 
 use super::Session;
 use super::cursor::Cursor;
-use super::statement::{Control, Modes};
+use super::statement::{Argument, Control, Modes};
 use crate::error::{Error, code};
+use crate::settings::boolean;
 use crate::values::Column;
 use arrow::array::{ArrayRef, RecordBatch, StringArray};
 use futures::StreamExt;
-use millstream_sql::Rows;
+use millstream_sql::{Parameter, Rows};
 use pgwire::messages::response::TransactionStatus;
 use std::sync::Arc;
 
@@ -81,24 +82,26 @@ impl Session<'_> {
             let (name, value) = self.settings.get(name)?;
             vec![(name, vec![value])]
         };
-        let columns = columns
-            .into_iter()
-            .map(|(name, texts)| (name, Arc::new(StringArray::from(texts)) as ArrayRef));
-        let batch = RecordBatch::try_from_iter(columns)
-            .map_err(|error| Error::new(code::INTERNAL, error.to_string()))?;
-        let rows = Rows {
-            schema: batch.schema(),
-            batches: futures::stream::iter([Ok(batch)]).boxed(),
-            left_out: Box::new(Vec::new),
-        };
-        Ok(Cursor::new(Column::all(&rows.schema), rows, None))
+        texts(columns)
     }
 
-    /// Returns the result of `set_config`.
-    pub(super) fn show_config(&self, name: &str) -> Result<Cursor, Error> {
-        let mut cursor = self.show(name)?;
-        cursor.columns[0].name = "set_config".to_owned();
-        Ok(cursor)
+    pub(super) fn set_config(
+        &mut self,
+        arguments: &[Argument; 3],
+        parameters: &[Parameter],
+    ) -> Result<Cursor, Error> {
+        let [name, value, is_local] = arguments.each_ref().map(|argument| match argument {
+            Argument::Constant(text) => Some(text.as_deref()),
+            Argument::Parameter(index) => parameters.get(*index).map(|one| one.value.as_str()),
+        });
+        let (Some(Some(name)), Some(value), Some(is_local)) =
+            (name, value, is_local.flatten().and_then(boolean))
+        else {
+            let message = "set_config takes a name, a value, and true or false";
+            return Err(Error::new(code::INVALID_PARAMETER_VALUE, message));
+        };
+        self.settings.set(name, value, is_local)?;
+        set_config_result(self.settings.get(name)?.1)
     }
 
     fn set_modes(&mut self, modes: &Modes, is_default: bool) -> Result<(), Error> {
@@ -116,4 +119,22 @@ impl Session<'_> {
         self.settings
             .set(name, Some(if is_read_only { "on" } else { "off" }), false)
     }
+}
+
+pub(super) fn set_config_result(value: &str) -> Result<Cursor, Error> {
+    texts(vec![("set_config", vec![value])])
+}
+
+fn texts(columns: Vec<(&str, Vec<&str>)>) -> Result<Cursor, Error> {
+    let columns = columns
+        .into_iter()
+        .map(|(name, texts)| (name, Arc::new(StringArray::from(texts)) as ArrayRef));
+    let batch = RecordBatch::try_from_iter(columns)
+        .map_err(|error| Error::new(code::INTERNAL, error.to_string()))?;
+    let rows = Rows {
+        schema: batch.schema(),
+        batches: futures::stream::iter([Ok(batch)]).boxed(),
+        left_out: Box::new(Vec::new),
+    };
+    Ok(Cursor::new(Column::all(&rows.schema), rows, None))
 }

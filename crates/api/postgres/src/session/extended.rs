@@ -1,6 +1,7 @@
 //! The extended query protocol: prepared statements, parameters and portals. A statement is planned
 //! at every use, with the values of its parameters and the current topics.
 
+use super::control::set_config_result;
 use super::cursor::description;
 use super::statement::Statement;
 use super::{Response, Session};
@@ -215,7 +216,7 @@ impl Session<'_> {
                 Ok(Some(frontend.columns(&schema)))
             }
             Statement::Show(name) => Ok(Some(self.show(name)?.columns)),
-            Statement::SetConfig(name, _) => Ok(Some(self.show_config(name)?.columns)),
+            Statement::SetConfig(_) => Ok(Some(set_config_result("")?.columns)),
             Statement::Fetch(fetch) => self.columns(&Response::Fetch(fetch.clone())),
             Statement::Empty
             | Statement::Change(_)

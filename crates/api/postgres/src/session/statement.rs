@@ -4,7 +4,7 @@ use super::declared::{Declare, Fetch};
 use crate::catalog::quote_ident;
 use crate::copy::{self, Options, Transfer};
 use crate::error::Error;
-use millstream_sql::{Command, Returning, Words, Write};
+use millstream_sql::{Command, Returning, Words, Write, parameter_count};
 
 /// Objects of the `SHOW` statements that the engine answers.
 const SHOWN_BY_ENGINE: [&str; 11] = [
@@ -37,14 +37,21 @@ pub(super) enum Statement {
     Change(String),
     /// Changes rows and returns them.
     Returning(String, Box<Returning>),
-    /// `SELECT set_config(...)` with the name of its setting.
-    SetConfig(String, Control),
+    /// `SELECT set_config(name, value, is_local)`.
+    SetConfig([Argument; 3]),
     /// Returns a setting.
     Show(String),
     Control(Control),
     Copy(Transfer, Options),
     Declare(Declare),
     Fetch(Fetch),
+}
+
+pub(super) enum Argument {
+    /// `None` for NULL.
+    Constant(Option<String>),
+    /// Index of a parameter.
+    Parameter(usize),
 }
 
 /// A statement that changes only the session.
@@ -202,25 +209,26 @@ fn set(words: &mut Words<'_>) -> Result<Control, Error> {
     })
 }
 
-/// Parses the arguments of `set_config`, which must be constants.
 fn set_config(words: &mut Words<'_>) -> Result<Statement, Error> {
-    let name = words.value()?;
-    words.require(",")?;
-    let value = (!words.skip_over("NULL"))
-        .then(|| words.value())
-        .transpose()?;
-    let is_local = words.skip_over(", TRUE )");
-    if !is_local {
-        words.require(", FALSE )")?;
-    }
-    Ok(Statement::SetConfig(
-        name.clone(),
-        Control::Set {
-            name,
-            value,
-            is_local,
-        },
-    ))
+    let mut argument = |end: &str| -> Result<Argument, Error> {
+        let argument = if words.skip_over("NULL") {
+            Argument::Constant(None)
+        } else if let Ok(value) = words.value() {
+            Argument::Constant(Some(value))
+        } else {
+            let error = words.expected("a constant or a parameter in set_config");
+            let token = words.next().map(|token| token.to_string());
+            let number = parameter_count(&token.unwrap_or_default())?;
+            Argument::Parameter(number.checked_sub(1).ok_or(error)?)
+        };
+        words.require(end)?;
+        Ok(argument)
+    };
+    Ok(Statement::SetConfig([
+        argument(",")?,
+        argument(",")?,
+        argument(")")?,
+    ]))
 }
 
 fn name(words: &mut Words<'_>) -> Result<String, Error> {

@@ -15,11 +15,11 @@ db.fails("INSERT INTO t (qty, small) VALUES (2, 32768)", "22000", "32767")
 db.fails("SELECT later + qty FROM t", "22003")
 
 db.run("""CREATE TABLE nested AS SELECT named_struct('city', 'Oslo', 'at', named_struct('floor', 3)) AS address,
-    ARRAY[named_struct('key', 'trace', 'value', 'x')] AS _headers""")
+    ARRAY[named_struct('name', 'trace', 'value', 'x')] AS _headers""")
 for sql, value in [
     ("address->>'city'", "Oslo"), ("address->'at'", {"floor": 3}), ("address #>> '{at,floor}'", "3"), ("_headers->0->>'value'", "x"),
-    ("address::jsonb->'at'->'floor'", 3), ("jsonb_typeof(address)", "object"), ("jsonb_array_length(_headers)", 1),
-    ("jsonb_array_elements(_headers)", {"key": "trace", "value": "x"}), ("jsonb_extract_path_text(address, 'city')", "Oslo"),
+    ("address::jsonb->'at'->'floor'", 3), ("jsonb_typeof(address)", "object"), ("jsonb_array_length(_headers::jsonb)", 1),
+    ("jsonb_array_elements(_headers)", {"name": "trace", "value": "x"}), ("jsonb_extract_path_text(address, 'city')", "Oslo"),
     ("address - 'at'", {"city": "Oslo"}), ("""address.at = '{"floor": 3}'::jsonb""", True), ("""address.at = '{"floor": 4}'""", False),
     ("""address.at || '{"door": 1}'""", {"floor": 3, "door": 1}), ("jsonb_object_keys(address.at)", "floor"),
 ]:

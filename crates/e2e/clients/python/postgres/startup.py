@@ -23,6 +23,6 @@ for zone, hour in [("INTERVAL '+00:00' HOUR TO MINUTE", 12), ("INTERVAL '+02:00'
     db.run(f"SET TIME ZONE {zone}")
     db.lists("SELECT extract(hour FROM '2026-01-01T12:00:00Z'::timestamptz)", [hour])
 db.fails("SET TIME ZONE INTERVAL '+05:30' HOUR TO MINUTE", "22023", "Europe/Oslo")
-db.lists("SELECT set_config('TimeZone', 'Asia/Tokyo', false)", ["Asia/Tokyo"])
+db.gives("SELECT set_config('TimeZone', %s, %s)", [("Asia/Tokyo",)], "Asia/Tokyo", False)
 db.lists("SELECT pg_catalog.set_config('TimeZone', 'UTC', true)", ["UTC"])
 db.lists("SHOW TimeZone", ["Asia/Tokyo"])

@@ -3,6 +3,7 @@
 
 use super::by_row::ByRow;
 use super::json_functions::{self, CONCAT};
+use super::nested_as_json;
 use crate::jsonb;
 use crate::statement::unsupported;
 use arrow::datatypes::DataType;
@@ -19,9 +20,17 @@ pub(super) struct JsonOperators;
 impl ExprPlanner for JsonOperators {
     fn plan_binary_op(
         &self,
-        expr: RawBinaryExpr,
+        mut expr: RawBinaryExpr,
         schema: &DFSchema,
     ) -> Result<PlannerResult<RawBinaryExpr>> {
+        // The type of a long chain of operators is costly to find.
+        if matches!(expr.op, Op::Minus | Op::StringConcat | Op::Eq | Op::NotEq)
+            && !matches!(expr.left, Expr::BinaryExpr(_))
+            && let Some(json) = nested_as_json(&expr.left, schema)
+            && type_of(&expr.right, schema).is_string()
+        {
+            expr.left = json;
+        }
         let name = function(&expr, schema);
         let mut all = json_functions::ALL.into_iter();
         let Some(definition) = name.and_then(|name| all.find(|one| one.name == name)) else {

@@ -44,6 +44,12 @@ pub(crate) fn rewrite(statement: &mut Statement) {
             if let Sql::ExplainTable { table_name, .. } = sql.as_mut() {
                 join(table_name);
             }
+            if let Sql::ShowColumns { show_options, .. } = sql.as_mut()
+                && let Some(source) = &mut show_options.show_in
+                && let Some(name) = &mut source.parent_name
+            {
+                join(name);
+            }
             let mut tables = Tables::default();
             let ControlFlow::Continue(()) = sql.visit(&mut tables);
             if !tables.0.is_empty() {
