@@ -41,14 +41,14 @@ async function failure(response: Response): Promise<ApiError> {
 }
 
 /** Sends `body` as JSON, or a `Blob` as a Wasm component. */
-export async function request(method: string, path: string, body?: unknown, signal?: AbortSignal): Promise<Response> {
+export async function request(method: string, path: string, body?: unknown, signal?: AbortSignal, headers?: Record<string, string>): Promise<Response> {
   let response: Response
   try {
     response = await fetch(url(path), {
       method,
       signal,
       // The prefix limits the session's cookie to this console.
-      headers: method === 'GET' ? {} : { 'content-type': body instanceof Blob ? 'application/wasm' : 'application/json', 'x-forwarded-prefix': PREFIX },
+      headers: method === 'GET' ? {} : { 'content-type': body instanceof Blob ? 'application/wasm' : 'application/json', 'x-forwarded-prefix': PREFIX, ...headers },
       body: body === undefined || body instanceof Blob ? body : JSON.stringify(body),
     })
   } catch (error) {
@@ -58,7 +58,7 @@ export async function request(method: string, path: string, body?: unknown, sign
   if (response.status === 401 && path !== SESSION) {
     logins.dispatchEvent(new Event('needed'))
     await new Promise((resolve) => logins.addEventListener('valid', resolve, { once: true }))
-    return request(method, path, body, signal)
+    return request(method, path, body, signal, headers)
   }
   // A reverse proxy answers for a node that it cannot reach. The node's own errors are JSON.
   if ([502, 503, 504].includes(response.status) && !response.headers.get('content-type')?.includes('json')) throw unreachable()

@@ -1,6 +1,6 @@
 """Celery tasks with a countdown and with retries, on a queue of a Millstream node.
 
-    pip install 'celery[sqs]'
+    pip install 'celery[sqs]' kombu==5.6.2
     celery --workdir examples/celery -A tasks worker      in one terminal
     python examples/celery/tasks.py                       in another
 

@@ -1,15 +1,17 @@
 // Work queues with the numbers of their messages.
 
-import { Text } from '@mantine/core'
-import { useApi } from '../api'
-import { Card, DataTable, Empty, Heading, Problem, type Column } from '../components'
-import { exact } from '../format'
+import { Button, Text } from '@mantine/core'
+import { useState } from 'react'
+import { ApiError, request, useApi } from '../api'
+import { Card, DataTable, Empty, Heading, Problem, attempt, confirm, succeeded, type Column } from '../components'
+import { exact, many } from '../format'
 import { ProjectBadge } from '../objects'
 import { link } from '../route'
 
 /** The counts are null if `problem` says why they cannot be read. `dead` is also null without a dead-letter queue. */
 interface Queue {
   name: string
+  arn: string
   topic: string
   waiting: number | null
   running: number | null
@@ -22,6 +24,31 @@ interface Queue {
 }
 
 const counter = (title: string, field: 'waiting' | 'running' | 'delayed' | 'dead'): Column<Queue> => ({ title, cell: (queue) => exact(queue[field]), by: (queue) => queue[field] ?? -1, right: true })
+
+const sqs = async (operation: string, body: object) => (await request('POST', '/', body, undefined, { 'x-amz-target': `AmazonSQS.${operation}` })).json()
+
+/** Starts a move task, and waits for its end. */
+async function redrive({ name, arn }: Queue) {
+  const { TaskHandle } = await sqs('StartMessageMoveTask', { SourceArn: arn })
+  for (;;) {
+    await new Promise((resolve) => setTimeout(resolve, 500))
+    const { Results } = await sqs('ListMessageMoveTasks', { SourceArn: arn, MaxResults: 10 })
+    const task = Results.find((one: { TaskHandle: string }) => one.TaskHandle === TaskHandle) ?? {}
+    const moved = `Moved ${many(task.ApproximateNumberOfMessagesMoved ?? 0, 'message')} from ${name}`
+    if (task.Status === 'COMPLETED') return succeeded(`${moved}.`)
+    if (!['RUNNING', 'CANCELLING'].includes(task.Status)) throw new ApiError('unknown', `${moved}, but ${task.FailureReason ?? 'the task was cancelled'}.`, 0)
+  }
+}
+
+function Redrive({ queue }: { queue: Queue }) {
+  const [isBusy, setBusy] = useState(false)
+  const action = () => {
+    setBusy(true)
+    return attempt('move all messages', () => redrive(queue)).finally(() => setBusy(false))
+  }
+  const ask = () => confirm({ title: `Redrive ${queue.name}`, children: 'Each waiting message goes back to the queue that it came from, and its job runs again.', label: 'Move the messages', action })
+  return <Button size="compact-xs" variant="default" loading={isBusy} disabled={!queue.waiting} onClick={ask}>Redrive</Button>
+}
 
 export default function Queues() {
   const { data, error } = useApi<Queue[]>('/v1/queues')
@@ -40,6 +67,7 @@ export default function Queues() {
           { title: 'Dead-letter queue', cell: (queue) => queue.dead_letter_queue && `${queue.dead_letter_queue}, after delivery ${queue.max_receives}`, optional: true },
           { title: 'Visibility', cell: (queue) => `${exact(queue.visibility_seconds)} s`, by: (queue) => queue.visibility_seconds, right: true, optional: true },
           { title: 'Topic', cell: (queue) => <a className="name-link" href={link(['topics', queue.topic])}>{queue.topic}</a>, by: (queue) => queue.topic, optional: true },
+          { title: '', cell: (queue) => data?.some((one) => one.dead_letter_queue === queue.name) && <Redrive queue={queue} />, right: true },
         ]} />
       </Card>
     </>

@@ -179,6 +179,13 @@ async function main() {
     for (const MessageBody of ['a', 'b', 'c']) await sqs('SendMessage', { QueueUrl: 'jobs', MessageBody })
     await sqs('ReceiveMessage', { QueueUrl: 'jobs', VisibilityTimeout: 600 })
     await row(/^jobs\s*2\s*1\s*0\s*–/).getByRole('link', { name: 'queue.jobs' }).waitFor()
+    await sqs('CreateQueue', { QueueName: 'failed' })
+    await sqs('SetQueueAttributes', { QueueUrl: 'jobs', Attributes: { RedrivePolicy: JSON.stringify({ deadLetterTargetArn: 'arn:aws:sqs:us-east-1:000000000000:failed', maxReceiveCount: 1 }) } })
+    for (let round = 0; round < 2; round++) await sqs('ReceiveMessage', { QueueUrl: 'jobs', VisibilityTimeout: 0, MaxNumberOfMessages: 10 })
+    await row(/^failed\s*2/).getByRole('button', { name: 'Redrive' }).click()
+    await page.getByRole('button', { name: 'Move the messages' }).click()
+    await see('Moved 2 messages from failed')
+    await sqs('DeleteQueue', { QueueUrl: 'failed' })
     await sqs('DeleteQueue', { QueueUrl: 'jobs' })
   })
   await job('set up an event bus', async () => {

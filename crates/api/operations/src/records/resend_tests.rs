@@ -435,3 +435,41 @@ async fn a_record_follows_its_key_to_another_partition() {
         world.topics.append(first, &moved).await.unwrap();
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_message_is_copied_once_although_a_crash_prevented_its_deletion() {
+    let world = World::new().await;
+    let dead = world.topics.topic("dead").unwrap();
+    let orders = world.topics.topic("orders").unwrap();
+    let from = partition(&dead, 1).unwrap();
+    let content = record(b"k", b"job");
+    let offset = Offset(world.append("dead", &content).await);
+    let mut received = crate::Received::default();
+    content.push_to(&mut received.records, 0);
+    received.deliveries.push(crate::Delivery {
+        id: uuid::Uuid::nil(),
+        sent_at: millstream_types::TimestampMs(0),
+        first_received_at: millstream_types::TimestampMs(0),
+        receipt: crate::Receipt {
+            queue: 1,
+            partition: from,
+            offset,
+            count: 1,
+        },
+    });
+    let mut ends = Vec::new();
+    for _ in 0..2 {
+        let history = ResendHistory::default();
+        let log = Records {
+            runtime: world.log.runtime.clone(),
+            topics: world.topics.clone(),
+            lookup: world.log.lookup.clone(),
+        };
+        let mut copier = MessageCopier::new(log, &history, "ann");
+        let refused = copier.copy(from, &received, |_| Ok(orders.clone())).await;
+        assert!(refused.unwrap().is_empty());
+        let to = partition(&orders, 0).unwrap();
+        ends.push(world.topics.log_end(to).await.unwrap());
+    }
+    assert!(ends[0] > Offset::ZERO && ends[1] == ends[0], "{ends:?}");
+}
