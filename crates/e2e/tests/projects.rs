@@ -1,6 +1,7 @@
 //! `millstream apply`, `diff` and `export` against real nodes.
 
 mod interruptions;
+mod kinds;
 mod preview;
 mod readers;
 mod traps;
