@@ -3,6 +3,7 @@
 mod bad_input;
 mod copies;
 mod from_kafka;
+mod standby;
 
 use millstream_e2e::{Node, eventually, run_script};
 use serde_json::{Value, json};

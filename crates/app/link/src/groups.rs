@@ -3,7 +3,7 @@
 use crate::link::{CONCURRENCY, Link};
 use crate::offsets::{Activity, Commit, Memo, Situation, plan};
 use crate::position::Bookmark;
-use crate::selection::{selects_group, selects_topic};
+use crate::selection::{is_of_deployment, selects_group, selects_topic};
 use crate::state::{Presence, State, TopicCopy};
 use futures::StreamExt;
 use millstream_client::{GroupList, GroupListing, GroupProgress};
@@ -112,6 +112,7 @@ impl Link {
             let missing = named.filter(|name| !names.contains(*name));
             rows.extend(missing.map(|name| not_copied(name, reason)));
         }
+        state.objects.are_likely |= groups.keys().any(|name| is_of_deployment(name));
         state.has_groups = true;
         state.groups = rows;
         state.group_warning = error.map(|error| format!("some groups are not copied now: {error}"));

@@ -20,6 +20,7 @@ mod drain;
 mod groups;
 mod link;
 mod links;
+mod objects;
 mod offsets;
 mod partition;
 mod position;

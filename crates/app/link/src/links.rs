@@ -67,7 +67,11 @@ impl NodeLinks {
 
     pub(crate) fn describe(&self, name: &str) -> LinkReport {
         if let Some(link) = self.running(name) {
-            return link.report();
+            let mut report = link.report();
+            report
+                .warnings
+                .extend(crate::objects::warnings(&link.state.lock()));
+            return report;
         }
         let mut state = State::default();
         state.follow_image(&self.router.quorum.image(), name);

@@ -163,6 +163,7 @@ impl NodeLinks {
         warnings.extend(report.groups.iter().filter_map(group_warning));
         if let Some(link) = self.running(name) {
             let state = link.state.lock();
+            warnings.extend(crate::objects::warnings(&state));
             warnings.extend(
                 state
                     .schema_warnings

@@ -41,11 +41,14 @@ pub fn is_internal(topic: &str) -> bool {
 
 /// Groups of deployments are left out: they would set the progress of a deployment here.
 pub fn selects_group(settings: &Settings, group: &str) -> bool {
+    matches_any(&settings.groups, group) && !is_of_deployment(group)
+}
+
+pub fn is_of_deployment(group: &str) -> bool {
     let kind = group
         .strip_prefix("millstream-")
         .and_then(|rest| rest.split_once('-'));
-    matches_any(&settings.groups, group)
-        && kind.is_none_or(|(kind, _)| DeploymentKind::deserialize(Value::from(kind)).is_err())
+    kind.is_some_and(|(kind, _)| DeploymentKind::deserialize(Value::from(kind)).is_ok())
 }
 
 /// Returns the group of the stream or view that would write a topic in a Millstream source.

@@ -1,5 +1,6 @@
 //! The state of a running link, and the work that follows from it. It has no I/O.
 
+use crate::objects::SourceObjects;
 use crate::offsets::Activity;
 use crate::partition::{Chunk, PartitionCopy, Step, Time};
 use crate::position::{
@@ -31,6 +32,7 @@ pub struct State {
     /// Set after the first round of the groups.
     pub has_groups: bool,
     pub groups: Vec<LinkGroup>,
+    pub objects: SourceObjects,
     pub memos: Memos,
     pub bookmarks: Bookmarks,
     pub activities: BTreeMap<String, Activity>,

@@ -27,6 +27,7 @@ impl Link {
     pub async fn follow_topics(self: &Arc<Self>) -> Result<(), Error> {
         let _round = self.signals.topics_round.lock().await;
         let listed = self.reach(self.source.list_topics(None).await)?;
+        self.follow_objects(listed.keys().collect()).await;
         self.follow_image();
         let mut refusals = self.missing_topics(&listed);
         let mut wanted = self.followed_topics(&listed);
@@ -219,7 +220,13 @@ impl Link {
         let mut room = TOPICS_MAX.saturating_sub(linked);
         new.retain(|name| {
             let is_named = self.settings.topics.contains(name);
-            let refusal = if !is_named && groups.groups.contains_key(&stream_group(name)) {
+            let owner = self.state.lock().objects.owners.get(name).cloned();
+            let refusal = if let Some(owner) = owner.filter(|_| !is_named) {
+                Refusal {
+                    cause: format!("it belongs to {owner} in the source; to have its records here, name it in full in the setting `topics`"),
+                    is_warning: false,
+                }
+            } else if !is_named && groups.groups.contains_key(&stream_group(name)) {
                 Refusal {
                     cause: "a stream or view of the source writes it; create that here, or name the topic in full in the setting `topics`".to_owned(),
                     is_warning: false,

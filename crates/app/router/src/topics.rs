@@ -113,6 +113,13 @@ impl Topics for Router {
         topics
     }
 
+    fn is_copy(&self, name: &str) -> bool {
+        let image = self.quorum.image();
+        image
+            .topic_named(name)
+            .is_some_and(|topic| topic.link.is_some())
+    }
+
     fn forks(&self, partition: TopicPartition) -> Vec<Fork> {
         let image = self.quorum.image();
         let index = usize::try_from(partition.partition.0).unwrap_or(usize::MAX);

@@ -80,6 +80,11 @@ struct Ids {
 
 impl Mirror {
     #[must_use]
+    pub fn source(&self) -> &Source {
+        &self.source
+    }
+
+    #[must_use]
     pub fn new(
         link: &str,
         source: Source,

@@ -228,7 +228,11 @@ impl Source {
         found.ok_or_else(|| self.error(path, "it is not found, so this may be no schema registry"))
     }
 
-    async fn find<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>, Error> {
+    /// Reads the JSON at a path, or returns `None` if it is not found.
+    ///
+    /// # Errors
+    /// See [`Source`].
+    pub async fn find<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>, Error> {
         for _ in 0..ATTEMPTS_MAX {
             let response = self.request(path).send().await;
             let response = response.map_err(|error| self.error(path, &reason(error)))?;

@@ -20,6 +20,7 @@ const SCHEMA_ID_STEP: i32 = 100_000_000;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Link {
+    /// Empty after the deletion of the link. The topic still counts as a copy.
     pub name: String,
     /// Id of the topic in the source, or zero if the source has no ids.
     pub source: TopicId,
@@ -124,9 +125,12 @@ pub fn check_deletable(image: &Image, kind: &str, name: &str) -> Result<(), Erro
 
 /// Returns the records that free the topics and subjects of a deleted link.
 pub(crate) fn release(image: &Image, link: &str) -> Vec<Record> {
-    let topics = topics(image, link).map(|(topic, _)| Record::Link {
+    let topics = topics(image, link).map(|(topic, own)| Record::Link {
         topic: topic.id,
-        link: None,
+        link: Some(Link {
+            name: String::new(),
+            ..own.clone()
+        }),
     });
     let subjects = image.linked_subjects().iter();
     let subjects = subjects

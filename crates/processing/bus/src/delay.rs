@@ -107,6 +107,11 @@ pub struct DelaySpec {
     state_bytes: Option<NonZeroU64>,
     /// Size of all waiting records, beyond which new ones become dead letters; 1 GiB by default.
     waiting_bytes: Option<NonZeroU64>,
+    /// Start on topics that a link has copied: "earliest", or a time such as 2027-03-01T09:00:00Z.
+    /// Records that were written and due before that time count as delivered.
+    from: Option<String>,
+    #[serde(skip)]
+    from_ms: Option<i64>,
 }
 
 impl DelaySpec {
@@ -119,7 +124,15 @@ impl DelaySpec {
         if !deployment.spec.is_object() {
             return Err(invalid("the spec must be an object, such as {}".to_owned()));
         }
-        Self::deserialize(&deployment.spec).map_err(|error| invalid(error.to_string()))
+        let mut spec =
+            Self::deserialize(&deployment.spec).map_err(|error| invalid(error.to_string()))?;
+        if let Some(from) = spec.from.as_ref().filter(|from| *from != "earliest") {
+            let expected = "expected \"earliest\", or a time such as 2027-03-01T09:00:00Z";
+            let time = request::parse_time(from.as_bytes());
+            spec.from_ms =
+                Some(time.map_err(|_| invalid(format!("`from` is {from:?}, {expected}")))?);
+        }
+        Ok(spec)
     }
 
     fn dead_letter_topic(&self, target: &str) -> String {

@@ -69,6 +69,10 @@ struct Create {
     /// Size of all waiting records, beyond which new ones become dead letters [default: 1 GiB].
     #[arg(long, value_name = "BYTES")]
     waiting_bytes: Option<u64>,
+    /// The start on topics that a link has copied: `earliest`, or a time such as
+    /// 2027-03-01T09:00:00Z. Records that were written and due before it count as delivered.
+    #[arg(long, value_name = "TIME")]
+    from: Option<String>,
     /// Replace the settings if the delay exists. The records keep waiting.
     #[arg(long)]
     replace: bool,
@@ -110,7 +114,7 @@ pub async fn run(command: Delay) -> Result<(), Error> {
 
 async fn create(node: &Node, options: Create) -> Result<(), Error> {
     let topic = &options.topic;
-    let mut spec = json!({"dead_letter_topic": options.dead_letter_topic,
+    let mut spec = json!({"dead_letter_topic": options.dead_letter_topic, "from": options.from,
         "state_bytes": options.state_bytes, "waiting_bytes": options.waiting_bytes});
     if let Some(fields) = spec.as_object_mut() {
         fields.retain(|_, value| !value.is_null());

@@ -127,6 +127,9 @@ struct Deploy {
     /// offsets.
     #[arg(long)]
     from_latest: bool,
+    /// Start with the earliest records. This is the default, unless a link has copied an output.
+    #[arg(long, conflicts_with = "from_latest")]
+    from_earliest: bool,
     #[command(flatten)]
     values: super::schema::ValueArgs,
     #[command(flatten)]
@@ -209,11 +212,12 @@ async fn deploy(node: &Node, deploy: Deploy) -> Result<(), Error> {
         "on_error": on_error, "dead_letter_topic": deploy.dead_letter_topic,
         "processing_guarantee": if deploy.at_least_once { "at-least-once" } else { "exactly-once" },
         "commit_interval_ms": deploy.commit_interval_ms,
-        "from": if deploy.from_latest { "latest" } else { "earliest" },
     });
     // Fields without a value keep their defaults.
     for (name, value) in [
         ("state", json!(deploy.state.spec())),
+        ("from", json!(deploy.from_earliest.then_some("earliest"))),
+        ("from", json!(deploy.from_latest.then_some("latest"))),
         ("tables", json!(deploy.tables)),
         (
             "current_tables",

@@ -100,19 +100,23 @@ impl QuorumCluster {
             configs: topic.overrides.clone(),
             options: effective(options),
             partition_details: partitions,
-            link: topic.link.as_ref().map(|link| TopicLink {
-                name: link.name.clone(),
-                state: if link.is_copying() {
-                    "copying"
-                } else {
-                    "promoted"
-                }
-                .to_owned(),
-                promoted_at: link
-                    .promoted_at
-                    .as_ref()
-                    .map(|ends| ends.iter().map(|end| end.0).collect()),
-            }),
+            link: topic
+                .link
+                .as_ref()
+                .filter(|link| !link.name.is_empty())
+                .map(|link| TopicLink {
+                    name: link.name.clone(),
+                    state: if link.is_copying() {
+                        "copying"
+                    } else {
+                        "promoted"
+                    }
+                    .to_owned(),
+                    promoted_at: link
+                        .promoted_at
+                        .as_ref()
+                        .map(|ends| ends.iter().map(|end| end.0).collect()),
+                }),
         }
     }
 

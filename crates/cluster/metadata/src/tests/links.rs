@@ -106,7 +106,8 @@ fn only_its_link_changes_a_copy_until_the_promotion() {
     assert!(run(image, &follow("t", 9, 2)).is_err());
     assert_eq!(run(image, &grow), Ok(5));
     run(image, &delete).unwrap();
-    assert_eq!(image.topic(COPY).unwrap().link, None);
+    assert_eq!(links::topics(image, "old").count(), 0);
+    assert!(image.topic(COPY).unwrap().link.is_some());
 }
 
 #[test]

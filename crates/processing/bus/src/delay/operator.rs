@@ -146,7 +146,11 @@ impl Holder {
         appended: i64,
         pass: &mut Pass,
     ) -> Result<(), Error> {
+        let from_ms = self.spec.from_ms.unwrap_or(i64::MIN);
         let (due, id) = match Request::parse(records, index, appended) {
+            // Another cluster has delivered or refused these. A delivered one still replaces its id.
+            Ok(Request::Deliver { due, id }) if due.max(appended) < from_ms => (None, id),
+            Err(_) if appended < from_ms => return Ok(()),
             Ok(Request::Deliver { due, id }) => (Some(due), id),
             Ok(Request::Cancel { id }) => (None, Some(id)),
             Err(reason) => {

@@ -90,7 +90,7 @@ impl<'a> Request<'a> {
     }
 }
 
-fn parse_time(value: &[u8]) -> Result<i64, String> {
+pub fn parse_time(value: &[u8]) -> Result<i64, String> {
     let text = String::from_utf8_lossy(value);
     let invalid = |problem: &str| format!("the header {} is \"{text:.100}\": {problem}", Delay::AT);
     // A fraction of a millisecond is rounded up, so that the record is not early.

@@ -24,7 +24,7 @@ pub(crate) struct Header {
     pub(crate) topic: Option<String>,
     pub(crate) partitions: Option<i32>,
     pub(crate) on_error: ErrorPolicy,
-    pub(crate) start_at: StartAt,
+    pub(crate) start_at: Option<StartAt>,
     pub(crate) guarantee: Guarantee,
     pub(crate) commit_interval_ms: Option<u64>,
     pub(crate) shards: Option<u32>,
@@ -132,7 +132,7 @@ impl Header {
             output,
             partitions: self.partitions,
             on_error: self.on_error,
-            start_at: self.start_at,
+            start_at: self.start_at.unwrap_or_default(),
             guarantee: self.guarantee,
             commit_interval_ms: self.commit_interval_ms,
             shards: self.shards,
@@ -206,8 +206,8 @@ impl Header {
             }
             "start" => {
                 self.start_at = match value {
-                    "earliest" => StartAt::Earliest,
-                    "latest" => StartAt::Latest,
+                    "earliest" => Some(StartAt::Earliest),
+                    "latest" => Some(StartAt::Latest),
                     _ => return Err(invalid("'earliest' or 'latest'")),
                 };
             }
@@ -390,7 +390,7 @@ mod tests {
                 topic: Some("late.flights".into()),
                 partitions: Some(3),
                 on_error: ErrorPolicy::DeadLetter,
-                start_at: StartAt::Latest,
+                start_at: Some(StartAt::Latest),
                 guarantee: Guarantee::AtLeastOnce,
                 commit_interval_ms: Some(20),
                 query: "select 'as', \"A\" from f".into(),

@@ -222,6 +222,12 @@ pub trait Topics: Send + Sync + 'static {
         check_not_internal(name)
     }
 
+    /// Returns whether a link has copied the topic from another cluster, also after its promotion.
+    fn is_copy(&self, name: &str) -> bool {
+        let _ = name;
+        false
+    }
+
     /// Returns the state of a partition's compaction, or `None` if its topic is not compacted.
     async fn compaction(&self, partition: TopicPartition) -> Result<Option<Compaction>, Error> {
         let _ = partition;
