@@ -298,14 +298,13 @@ fn logs_without_ids_are_told_apart_and_moved_groups_are_not_set_back() {
         );
         create_topic(&source, name, &[]);
         produce(&source, name, 7);
+        commit(&source, name, 1);
     }
     produce(&source, "kept", 2);
     commit(&node, "kept", 5);
     commit(&node, "recreated", 5);
     node.ok(&["connector", "resume", "old"]);
-    let link = until(&node, "the link has caught up", |link| {
-        link["lag"] == 0 && row(link, "group", "kept-readers")["state"] == "moved"
-    });
+    let link = until(&node, "the link has caught up", |link| link["lag"] == 0);
     for name in ["emptied", "recreated"] {
         assert_has(
             row(&link, "topic", name),
@@ -333,10 +332,14 @@ fn logs_without_ids_are_told_apart_and_moved_groups_are_not_set_back() {
 
 #[test]
 fn a_new_password_is_read_and_a_silent_source_has_no_lag() {
+    // The proxy keeps its port through a restart.
+    let tap = Tap::new();
     let mut source = Node::start(&[
         "listeners=SASL_PLAINTEXT://127.0.0.1:0",
         "sasl.users=root:first",
+        &format!("advertised.listeners=SASL_PLAINTEXT://{}", tap.address),
     ]);
+    tap.forward_to(&source.kafka);
     let folder = tempfile::tempdir().unwrap();
     let node = Node::start(&[&format!("connector.folders={}", folder.path().display())]);
     let file = folder.path().join("password");
@@ -347,11 +350,12 @@ fn a_new_password_is_read_and_a_silent_source_has_no_lag() {
     let password = format!("${{file:{}}}", file.display());
     create(
         &node,
-        &json!({"url": source.kafka, "topics": ["*"], "user": "root", "password": password}),
+        &json!({"url": tap.address, "topics": ["*"], "user": "root", "password": password}),
     );
     until(&node, "the link has caught up", |link| link["lag"] == 0);
     assert!(source.stop());
     source.restart_with("sasl.users=root:second");
+    tap.forward_to(&source.kafka);
     until(&node, "the login fails", |link| {
         link["error"].to_string().contains("password is wrong")
     });

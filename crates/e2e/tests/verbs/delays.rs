@@ -64,7 +64,7 @@ fn commands(shell: &Shell<'_>) {
         "delay create later --dead-letter-topic later",
         "another topic",
     );
-    shell.ok(&words("delay create later"));
+    shell.ok(&words("delay create later --from earliest"));
     fails("delay create later --waiting-bytes 9", "--replace");
     shell.ok(&words(
         "delay create later --replace --dead-letter-topic undelivered --state-bytes 9999999 --waiting-bytes 99999",

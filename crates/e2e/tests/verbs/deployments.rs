@@ -190,6 +190,7 @@ pub fn functions(shell: &Shell<'_>) {
         "payments",
         "--to",
         "discounted",
+        "--from-earliest",
         "--settings",
         "{\"min\":100}",
         "--on-error",

@@ -53,7 +53,7 @@ pub fn all(shell: &Shell<'_>) {
     let event = r#"{"specversion":"1.0","id":"1","source":"test","type":"due","data":{"n":7}}"#;
     shell.ok_with_input(&["bus", "put", "work"], event);
     assert!(ok("queue receive jobs --wait 20s").contains(r#""n":7"#));
-    ok("queue create copies --topic bus.work");
+    ok("queue create copies --topic bus.work --from earliest");
     assert_eq!(shell.rows(&["queue", "list"])[0]["waiting"], 1);
 
     for (line, expected) in [

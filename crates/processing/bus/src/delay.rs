@@ -24,6 +24,7 @@ use std::time::Duration;
 
 /// Version of the state's entries.
 const FINGERPRINT: &str = "delay 1";
+const STARTS: &str = "--from earliest delivers all records again, and --from TIME those that are due from that time on, such as 2027-03-01T09:00:00Z";
 const READ_BYTES_MAX: usize = 1 << 20;
 /// Room for the headers that a dead letter has in addition to its record.
 const CAUSE_BYTES: i32 = 64 << 10;
@@ -88,6 +89,7 @@ impl ObjectKind for Delay {
             dead_letters: vec![named.unwrap_or_else(|| Self::dead_letter_topic(target))],
             owned: vec![Self::topic(target)],
             uses: vec![ObjectId::new("topic", target)],
+            unstated_start: spec["from"].is_null().then_some(STARTS),
             ..Footprint::named(target)
         }
     }

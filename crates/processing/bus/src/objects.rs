@@ -49,6 +49,8 @@ impl ObjectKind for RuleObjects {
             return Footprint::unknown(name);
         };
         let mut footprint = Footprint::named(name);
+        let starts = "--from earliest routes all events again, and --from latest only new ones";
+        footprint.unstated_start = rule.from.is_none().then_some(starts);
         footprint.inputs.push(rule.input.topic());
         let short = rule.target.iter().map(|_| "/target".to_owned());
         let pointers = short.chain((0..rule.targets.len()).map(|at| format!("/targets/{at}")));

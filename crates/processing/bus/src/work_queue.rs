@@ -2,6 +2,7 @@
 
 pub(crate) mod object;
 
+use millstream_task::StartAt;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -14,6 +15,8 @@ pub struct WorkQueue {
     pub receipt_key: String,
     /// Existing topic that the queue reads, instead of its own one.
     pub topic: Option<String>,
+    /// Start in a topic that is older than the queue.
+    pub from: Option<StartAt>,
     pub visibility_seconds: u32,
     pub delay_seconds: u32,
     /// Default duration of a long poll.
@@ -54,6 +57,7 @@ impl WorkQueue {
             id,
             receipt_key: receipt_key.to_owned(),
             topic: None,
+            from: None,
             visibility_seconds: 30,
             delay_seconds: 0,
             wait_seconds: 0,

@@ -7,6 +7,7 @@ use crate::{Caller, Error, FunctionSpec, KeyState, LogLine, Ports, Values};
 use async_trait::async_trait;
 use millstream_record::{Columns, Failure, Outcome, Output};
 use millstream_secret as secret;
+use millstream_task::object::{Footprint, ObjectKind};
 use millstream_task::{
     Deployment, DeploymentKey, DeploymentKind, ErrorPolicy, Impact, InputPartition, Kind,
     MergedBatch, MergedResult, MergedStop, Operator, Plan, StatefulOperator, Work,
@@ -212,6 +213,10 @@ fn without_timers(result: MergedResult) -> Outcome {
 impl Kind for Functions {
     fn kind(&self) -> DeploymentKind {
         DeploymentKind::Function
+    }
+
+    fn footprint(&self, deployment: &Deployment) -> Footprint {
+        crate::FunctionObjects.footprint(&deployment.key.name, &deployment.spec)
     }
 
     async fn complete(&self, spec: &mut serde_json::Value) -> Result<(), millstream_task::Error> {

@@ -28,6 +28,8 @@ impl ObjectKind for FunctionObjects {
             addresses: Vec::from_iter(has_http.then(|| "/http".to_owned())),
             ..Footprint::named(name)
         };
+        let starts = "--from-earliest processes all records again, and --from-latest only new ones; a project has the field `from`";
+        footprint.unstated_start = spec["from"].is_null().then_some(starts);
         footprint.add_error_policy(name, spec);
         footprint.add_references(spec, "/settings");
         footprint

@@ -1,6 +1,7 @@
 //! Streams, views and SQL functions as kinds of objects.
 
 use crate::StreamSpec;
+use crate::stream::header::Header;
 use millstream_task::object::{
     About, Finding, FindingKind, Footprint, ObjectId, ObjectKind, Registry,
 };
@@ -34,6 +35,10 @@ pub(crate) fn footprint(name: &str, spec: &Value) -> Footprint {
     footprint.outputs.extend(spec.late_topic.clone());
     if spec.view.is_some() {
         footprint.owned = footprint.outputs.clone();
+    } else if Header::parse(&spec.sql).is_ok_and(|header| header.start_at.is_none()) {
+        footprint.unstated_start = Some(
+            "WITH (start = 'earliest') processes all rows again, and start = 'latest' only new ones",
+        );
     }
     if let Some(state) = &spec.state {
         footprint.by_key = footprint.inputs.clone();

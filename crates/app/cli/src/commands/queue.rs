@@ -51,9 +51,13 @@ enum Verb {
     Create {
         /// The name: up to 80 letters, digits, `-` and `_`.
         name: String,
-        /// An existing topic whose records are the messages, from its start.
+        /// An existing topic whose records are the messages.
         #[arg(long)]
         topic: Option<String>,
+        /// The start in an existing topic [default: earliest]. A topic that a link has copied needs
+        /// it, also the promoted copy of queue.NAME.
+        #[arg(long, value_parser = ["earliest", "latest"])]
+        from: Option<String>,
         #[command(flatten)]
         settings: Settings,
     },
@@ -154,9 +158,13 @@ pub async fn run(command: Queue) -> Result<(), Error> {
         Verb::Create {
             name,
             topic,
+            from,
             settings,
         } => {
             let mut attributes = settings.attributes(&client).await?;
+            if let Some(from) = from {
+                attributes["From"] = from.into();
+            }
             if let Some(topic) = topic {
                 attributes["Topic"] = topic.into();
             }

@@ -2,8 +2,8 @@
 
 use crate::{Delay, WorkQueue};
 use async_trait::async_trait;
-use millstream_task::Error;
 use millstream_task::object::{About, Footprint, Health, Object, ObjectId, ObjectKind, Probe};
+use millstream_task::{Error, StartAt};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -14,6 +14,8 @@ use serde_json::Value;
 pub struct QueueSpec {
     /// Existing topic whose records are the messages. By default, the queue has its own topic.
     pub topic: Option<String>,
+    /// Start of a new queue in an existing topic. A topic that a link has copied needs it.
+    pub from: Option<StartAt>,
     /// Seconds that a worker has for a message before it is delivered again; 30 by default.
     pub visibility_seconds: Option<u32>,
     /// Seconds for which every new message is held back; 0 by default.
@@ -35,6 +37,7 @@ impl From<&WorkQueue> for QueueSpec {
         let policy = queue.redrive.as_ref();
         Self {
             topic: queue.topic.clone(),
+            from: queue.from,
             visibility_seconds: Some(queue.visibility_seconds),
             delay_seconds: Some(queue.delay_seconds),
             wait_seconds: Some(queue.wait_seconds),

@@ -572,6 +572,7 @@ entry.shard.stop_others(&current).await?;
     }
 
     async fn check(&self, next: &Deployment) -> Result<(), Error> {
+        self.check_start(next)?;
         self.kind(next.key.kind)?.validate(next).await?;
         self.check_claim(next)
     }

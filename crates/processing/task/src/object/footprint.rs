@@ -32,6 +32,8 @@ pub struct Footprint {
     pub secrets: Vec<String>,
     /// Query whose tables are not among `inputs`, because only a worker may parse it.
     pub query: Option<String>,
+    /// The ways to state a start in the inputs, if the spec could state one and does not.
+    pub unstated_start: Option<&'static str>,
     /// Set if the spec has an unknown form, so that it may touch anything.
     pub is_unknown: bool,
 }

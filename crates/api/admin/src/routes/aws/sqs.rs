@@ -3,6 +3,7 @@
 
 mod attributes;
 mod batch;
+mod copies;
 pub(super) mod declared;
 mod error;
 mod management;

@@ -50,6 +50,12 @@ pub fn apply(mut spec: WorkQueue, given: &BTreeMap<String, String>) -> Answer<Wo
             }
             KEY_REUSE if value.is_empty() => spec.key_reuse_seconds = None,
             KEY_REUSE => spec.key_reuse_seconds = Some(number(KEY_REUSE_SECONDS)?),
+            "From" if value.is_empty() => spec.from = None,
+            "From" => {
+                let reason = format!("it is {value:?}, expected earliest or latest");
+                spec.from =
+                    serde_json::from_value(json!(value)).map_err(|_| invalid(name, &reason))?;
+            }
             "Topic" => spec.topic = Some(value.clone()),
             _ if is_missing_feature(name) && matches!(value.as_str(), "" | "false") => {}
             _ if FIFO.contains(&name) => return Err(no_fifo()),
@@ -93,6 +99,7 @@ pub fn select(document: &Document<WorkQueue>, counts: Counts, names: &[String]) 
         KEY_REUSE: spec.key_reuse_seconds,
         "SqsManagedSseEnabled": false,
         "Topic": spec.topic,
+        "From": spec.from,
         "ApproximateNumberOfMessages": counts.waiting,
         "ApproximateNumberOfMessagesNotVisible": counts.running,
         "ApproximateNumberOfMessagesDelayed": counts.delayed,

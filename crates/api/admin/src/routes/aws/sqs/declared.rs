@@ -98,6 +98,10 @@ fn attributes_of(spec: &QueueSpec) -> BTreeMap<String, String> {
         json!({"deadLetterTargetArn": Arn::Queue(target).format(), "maxReceiveCount": count})
     });
     let all = [
+        (
+            "From",
+            spec.from.map_or_else(|| json!(""), |from| json!(from)),
+        ),
         ("Topic", json!(spec.topic)),
         ("VisibilityTimeout", json!(spec.visibility_seconds)),
         ("DelaySeconds", json!(spec.delay_seconds)),

@@ -73,7 +73,9 @@ impl Call {
         super::tags::check(name, &input.tags)?;
         // A concurrent creation stores its document first, so the topics are looked up before it.
         let mut topics = [topic.clone(), Delay::topic(&topic)].into_iter();
-        let taken = topics.find(|one| self.node.topics.topic(one).is_some());
+        let log = &self.node.topics;
+        let is_taken_over = |one: &str| log.is_copy(&topic) && log.is_copy(one);
+        let taken = topics.find(|one| log.topic(one).is_some() && !is_taken_over(one));
         match (Queue::stored(&self.node, name), taken) {
             (Some(queue), _) if queue.exists() => check_same(&queue.document, input)?,
             (Some(queue), _) if queue.document.spec.is_deleted => {
@@ -126,6 +128,7 @@ impl Call {
             }
         }
         self.check_redrive(&document.name, &spec)?;
+        self.set_start(&document.name, &spec).await?;
         if document.generation() == 0 || document.spec != spec {
             document.spec = spec;
             self.caller.store_document(&mut document).await?;
@@ -136,8 +139,25 @@ impl Call {
         let options = TOPIC_OPTIONS.map(|(name, value)| (name.to_owned(), value.to_owned()));
         let mut configs = BTreeMap::from(options);
         configs.extend(retention_options(&document.spec));
+        let name = WorkQueue::own_topic(&document.name);
+        if self.node.topics.is_copy(&name) {
+            // The default retention could delete messages that the source has kept.
+            if !input.attributes.keys().any(|name| name.trim() == RETENTION) {
+                configs.remove("retention.ms");
+            }
+            let change = AlterTopic {
+                configs: configs
+                    .into_iter()
+                    .map(|(name, value)| (name, Some(value)))
+                    .collect(),
+                replicas: None,
+                partitions: None,
+            };
+            self.node.cluster.alter_topic(&name, change).await?;
+            return Ok(());
+        }
         let topic = NewTopic {
-            name: WorkQueue::own_topic(&document.name),
+            name,
             partitions: Some(1),
             replicas: None,
             configs,

@@ -147,10 +147,11 @@ impl Call {
     async fn delay_topic(&self, queue: &Queue) -> Result<TopicId, Error> {
         if queue.delay(&self.node).is_none() {
             let key = Delay::key(&queue.topic);
-            self.node
-                .host
-                .deploy_after(None, key, json!({}), None)
-                .await?;
+            let spec = match self.node.topics.is_copy(&queue.topic) {
+                true => json!({"from": "earliest"}),
+                false => json!({}),
+            };
+            self.node.host.deploy_after(None, key, spec, None).await?;
         }
         let name = Delay::topic(&queue.topic);
         let topic = self.node.topics.topic(&name);
