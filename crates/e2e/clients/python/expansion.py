@@ -161,6 +161,11 @@ def manifest_list():
         name = max(table["snapshots"], key=lambda one: one["sequence-number"])["manifest-list"]
         return name, name.replace("s3:/", store)
 
+    def file(schema, count, block, codec=b"null"):
+        text = lambda content: long(len(content)) + content
+        header = b"".join(map(text, [b"avro.schema", schema, b"avro.codec", codec]))
+        return b"Obj\1" + long(2) + header + bytes(17) + long(count) + text(block) + bytes(16)
+
     produce = lambda: run("topic produce lists", stdin='{"n": 1}')
     produce()
     for count, codec in enumerate(["deflate", "snappy", "zstandard"], 1):
@@ -168,14 +173,15 @@ def manifest_list():
         reader = fastavro.reader(io.BytesIO(http.get(url, headers=login).content))
         manifests, out = list(reader), io.BytesIO()
         equal(len(manifests), count)
-        fastavro.writer(out, reader.writer_schema, manifests, codec)
+        if codec == "zstandard":
+            # fastavro would need another package for this codec.
+            for manifest in manifests:
+                fastavro.schemaless_writer(out, reader.writer_schema, manifest)
+            out = io.BytesIO(file(reader.metadata["avro.schema"].encode(), count, zstandard.compress(out.getvalue()), b"zstandard"))
+        else:
+            fastavro.writer(out, reader.writer_schema, manifests, codec)
         assert http.put(url, out.getvalue(), headers=login).ok
         produce()
-
-    def file(schema, count, block, codec=b"null"):
-        text = lambda content: long(len(content)) + content
-        header = b"".join(map(text, [b"avro.schema", schema, b"avro.codec", codec]))
-        return b"Obj\1" + long(2) + header + bytes(17) + long(count) + text(block) + bytes(16)
 
     name, url = newest()
     act = produce

@@ -15,7 +15,7 @@ from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerialize
 from confluent_kafka.schema_registry.json_schema import JSONDeserializer, JSONSerializer
 from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer, ProtobufSerializer
 from confluent_kafka.serialization import MessageField, SerializationContext
-from google.protobuf.wrappers_pb2 import StringValue
+from google.rpc.error_details_pb2 import LocalizedMessage
 
 from command_line import KAFKA, URL, equal, eventually, parsed, run, sql
 
@@ -67,7 +67,7 @@ def guids_are_those_of_confluent():
 
 def all_formats_are_checked_and_read():
     for topic in ["avro", "json", "proto"]:
-        run(f"topic create {topic} --partitions 1 --config produce.schema.validation=key-and-value")
+        run(f"topic create {topic} --partitions 1 --config produce.schema.validation=key-and-value --config cleanup.policy=compact")
     # Only the header tells the order of the fields.
     write("avro", avro("user", "email"), ADA, "ada")
     write("avro", avro("email", "user"), BOB, "bob")
@@ -79,9 +79,10 @@ def all_formats_are_checked_and_read():
         equal(parsed(run(f"topic consume {topic}")), [ADA, BOB])
         equal(sql(f'SELECT _typed_key AS "user", email FROM "{topic}" ORDER BY 1'), [ADA, BOB])
     # This is not the first message of its file.
-    write("proto", ProtobufSerializer(StringValue, registry(), IN_HEADER), StringValue(value="ada"))
-    equal(read("proto", ProtobufDeserializer(StringValue, {}, registry()), 1), [StringValue(value="ada")])
-    equal(parsed(run("topic consume proto")), ["ada"])
+    greeting = {"locale": "en", "message": "hello"}
+    write("proto", ProtobufSerializer(LocalizedMessage, registry(), IN_HEADER), LocalizedMessage(**greeting))
+    equal(read("proto", ProtobufDeserializer(LocalizedMessage, {}, registry()), 1), [LocalizedMessage(**greeting)])
+    equal(parsed(run("topic consume proto")), [greeting])
 
 
 def outputs_have_no_stale_header():
@@ -90,7 +91,7 @@ def outputs_have_no_stale_header():
     run(f"function deploy found {GUEST} -i json -t found --decode --table avro --current-tables --settings", '{"mode": "lookup"}')
     equal([row["found"] for row in parsed(run("topic consume found"))], [ADA, BOB])
     run("stream create", "CREATE STREAM streamed AS SELECT email FROM avro")
-    run("sql -c", 'CREATE TABLE inserted (email text, "user" text); INSERT INTO inserted SELECT * FROM avro')
+    run("sql -c", 'CREATE TABLE inserted (email text); INSERT INTO inserted (email, _headers) SELECT email, _headers FROM avro')
     run("sql -c", "CREATE MATERIALIZED VIEW viewed AS SELECT DISTINCT email FROM avro")
     run("wait --timeout 120")
     for topic in ["found", "streamed", "inserted", "viewed"]:
@@ -130,8 +131,10 @@ def an_unknown_guid_is_never_guessed():
     headers = [("__value_schema_id", b"\1" + bytes(16))]
     # These bytes look like a prefix and a value.
     value = registry().get_latest_version("masked-value").schema_id.to_bytes(5, "big") + b"\0\0"
-    equal(send("avro", value, None, headers).name(), "INVALID_RECORD")
-    equal(send("masked", value, None, headers), None)
+    key = registry().get_latest_version("avro-key").schema_id.to_bytes(5, "big") + b"\0"
+    equal(send("avro", value, key, headers).name(), "INVALID_RECORD")
+    equal(send("avro", value, key, []), None)
+    equal(send("masked", value, key, headers), None)
     eventually(lambda: "a GUID in a header" in str(sql('SELECT * FROM "masked$quarantine"')))
 
 
