@@ -6,7 +6,7 @@ export type Link = { id: string; source: string; target: string }
 export type Place = { x: number; y: number }
 type Size = { width: number; height: number }
 
-export const SIZE = { width: 176, height: 58 }
+export const SIZE = { width: 196, height: 58 }
 /** Space between pipelines that have no connection. */
 const GAP = 26
 
@@ -57,7 +57,9 @@ function route(centres: Place[], isDown: boolean) {
     const middle = (from[along] + to[along]) / 2
     return `${at(from, from[along] + half)} C${at(from, middle)} ${at(to, middle)} ${at(to, to[along] - half)}`
   })
-  return { path: `M${bends.join(' L')}`, labelX: (centres[0]!.x + centres[1]!.x) / 2, labelY: (centres[0]!.y + centres[1]!.y) / 2 }
+  // A label on a short, straight edge would hide it.
+  const aside = isDown && Math.abs(centres[0]!.x - centres[1]!.x) < SIZE.width / 2 ? 44 : 0
+  return { path: `M${bends.join(' L')}`, labelX: aside + (centres[0]!.x + centres[1]!.x) / 2, labelY: (centres[0]!.y + centres[1]!.y) / 2 }
 }
 
 export type Route = ReturnType<typeof route>

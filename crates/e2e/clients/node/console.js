@@ -17,7 +17,7 @@ let fullDisks = []
 async function api(method, path, body) {
   const response = await fetch(new URL(path, `${base}v1/`), { method, headers: { 'content-type': 'application/json' }, body: JSON.stringify(body) })
   assert(response.ok, `${method} ${path}: ${response.ok || (await response.text())}`)
-  return response.json()
+  return response.status === 204 ? null : response.json()
 }
 
 const write = (topic, records, schema) => api('POST', `topics/${topic}/records`, { records, schema })
