@@ -1,14 +1,16 @@
 //! Names for columns that repeat in a SELECT list. PostgreSQL accepts `SELECT at, at::date`;
 //! DataFusion refuses it, because both columns have the name `at`.
 
-mod collisions;
-
-use self::collisions::Collisions;
+use crate::error_messages::{is_repeated_aggregate, is_repeated_column};
 use crate::functions::LABEL;
 use crate::set_returning::call_with;
 use crate::statement::identifier;
-use crate::syntax::{normalized, standard_sql};
+use crate::syntax::{arrays, normalized, standard_sql};
+use datafusion::common::Result;
+use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::execution::SessionState;
+use datafusion::logical_expr::utils::grouping_set_to_exprlist;
+use datafusion::logical_expr::{Distinct, LogicalPlan};
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, Expr, Ident, Query, Select, SelectItem, SetExpr, Statement as Sql, TableFactor,
@@ -18,27 +20,31 @@ use std::collections::HashSet;
 use std::convert::Infallible;
 use std::ops::ControlFlow;
 
-/// Gives different names to the expressions that DataFusion would confuse. Statements without such
-/// expressions keep their names. `star_repeats` is set if a SELECT list repeats a column of its `*`.
-pub(crate) fn make_unique(state: &SessionState, statement: &mut Statement, star_repeats: bool) {
-    let Some(Sql::Query(query)) = standard_sql(statement) else {
-        return;
+/// Runs DataFusion's planner. If it gives two expressions one name, it runs again with aliases or
+/// labels. Only the planner knows these names, and aliases for every statement would rename the
+/// columns of stored views.
+pub(crate) async fn plan(state: &SessionState, mut statement: Statement) -> Result<LogicalPlan> {
+    // Aliases are the texts of expressions, and must not show the rewrite of arrays.
+    let attempt = |mut statement: Statement| {
+        arrays::rewrite(&mut statement);
+        state.statement_to_plan(statement)
     };
-    let found = Collisions::of(query, state);
-    if found.in_columns || star_repeats {
+    let mut planned = attempt(statement.clone()).await;
+    if planned.as_ref().is_err_and(is_repeated_column)
+        && let Some(Sql::Query(query)) = standard_sql(&mut statement)
+    {
         number_in_query(query);
+        planned = attempt(statement.clone()).await;
     }
-    if found.in_groups {
-        let ControlFlow::Continue(()) = query.visit(&mut Labeler);
+    if planned
+        .as_ref()
+        .map_or_else(is_repeated_aggregate, repeats_key_name)
+        && let Some(sql) = standard_sql(&mut statement)
+    {
+        let ControlFlow::Continue(()) = sql.visit(&mut Labeler);
+        planned = attempt(statement).await.or(planned);
     }
-}
-
-/// Returns an expression without the casts and parentheses around it, which add nothing to its name.
-pub(crate) fn uncast(mut expr: &Expr) -> &Expr {
-    while let Expr::Nested(inner) | Expr::Cast { expr: inner, .. } = expr {
-        expr = inner;
-    }
-    expr
+    planned
 }
 
 /// Adds numbered aliases to the columns whose names repeat: `at`, `at_2`.
@@ -111,7 +117,11 @@ fn alias(item: &SelectItem) -> Option<String> {
 
 /// Returns the name of an expression, and true if it is a column or the cast of one.
 fn name(expr: &Expr) -> (String, bool) {
-    let column = match uncast(expr) {
+    let mut inner = expr;
+    while let Expr::Nested(next) | Expr::Cast { expr: next, .. } = inner {
+        inner = next;
+    }
+    let column = match inner {
         Expr::Identifier(column) => Some(column),
         Expr::CompoundIdentifier(path) => path.last(),
         _ => None,
@@ -123,6 +133,29 @@ fn name(expr: &Expr) -> (String, bool) {
         ),
         None => (expr.to_string(), false),
     }
+}
+
+/// Returns whether different keys of GROUP BY or DISTINCT ON have one name, as `x` and `x::text`
+/// do. Only the optimizer would fail on them.
+fn repeats_key_name(plan: &LogicalPlan) -> bool {
+    let found = plan.apply_with_subqueries(|node| {
+        let keys = match node {
+            LogicalPlan::Aggregate(aggregate) => grouping_set_to_exprlist(&aggregate.group_expr)?,
+            LogicalPlan::Distinct(Distinct::On(distinct)) => distinct.on_expr.iter().collect(),
+            _ => Vec::new(),
+        };
+        let names: HashSet<String> = keys
+            .iter()
+            .map(|key| key.schema_name().to_string())
+            .collect();
+        Ok(
+            match names.len() < keys.iter().collect::<HashSet<_>>().len() {
+                true => TreeNodeRecursion::Stop,
+                false => TreeNodeRecursion::Continue,
+            },
+        )
+    });
+    matches!(found, Ok(TreeNodeRecursion::Stop))
 }
 
 /// Adds what DataFusion leaves out of the names of expressions: the type of a cast, and the table
@@ -148,7 +181,21 @@ impl VisitorMut for Labeler {
     }
 
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Infallible> {
-        if let Some(label) = label(expr) {
+        let label = match &*expr {
+            Expr::Cast {
+                expr, data_type, ..
+            } if !matches!(**expr, Expr::Value(_)) => Some(format!(
+                "{} {data_type}",
+                json_table(expr, false).unwrap_or_default()
+            )),
+            Expr::BinaryOp {
+                left,
+                op: BinaryOperator::LongArrow,
+                ..
+            } => json_table(left, true),
+            _ => None,
+        };
+        if let Some(label) = label {
             let value = std::mem::replace(expr, Expr::value(Value::Null));
             *expr = call_with(
                 LABEL,
@@ -156,23 +203,6 @@ impl VisitorMut for Labeler {
             );
         }
         ControlFlow::Continue(())
-    }
-}
-
-fn label(expr: &Expr) -> Option<String> {
-    match expr {
-        Expr::Cast {
-            expr, data_type, ..
-        } if !matches!(**expr, Expr::Value(_)) => Some(format!(
-            "{} {data_type}",
-            json_table(expr, false).unwrap_or_default()
-        )),
-        Expr::BinaryOp {
-            left,
-            op: BinaryOperator::LongArrow,
-            ..
-        } => json_table(left, true),
-        _ => None,
     }
 }
 

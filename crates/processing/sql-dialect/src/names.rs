@@ -6,10 +6,10 @@
 //! - A field of an outer query's column becomes `(table.column).field`.
 
 pub(crate) mod output;
-pub(crate) mod relations;
+mod relations;
 
 use self::output::{expr_name, item_name, result_names};
-use self::relations::{Origin, Relation, Relations, address, starred, unnamed};
+use self::relations::{Origin, Relation, Relations, address, unnamed};
 use crate::Error;
 use crate::statement::unsupported;
 use crate::syntax::{normalized, standard_sql, string, using};
@@ -24,16 +24,16 @@ use millstream_schema::layout::{METADATA, TYPED_KEY};
 use std::collections::{HashSet, VecDeque};
 use std::ops::ControlFlow;
 
-/// Rewrites a statement, and returns whether a SELECT list repeats a column of its `*`.
+/// Rewrites a statement.
 ///
 /// # Errors
 /// A table cannot be opened, or the columns of a natural join are unknown.
-pub async fn resolve_names(state: &SessionState, statement: &mut Statement) -> Result<bool> {
+pub async fn resolve_names(state: &SessionState, statement: &mut Statement) -> Result<()> {
     // Most statements need no columns of tables, which can take a view's plan or a file's footer.
     let mut resolver = Resolver::default();
     visit(statement, &mut resolver)?;
     if !resolver.needs_tables {
-        return Ok(false);
+        return Ok(());
     }
     for name in state.resolve_table_references(statement)? {
         if let Ok(schema) = state.schema_for_ref(name.clone())
@@ -48,7 +48,7 @@ pub async fn resolve_names(state: &SessionState, statement: &mut Statement) -> R
     resolver.has_tables = true;
     visit(statement, &mut resolver)?;
     visit(statement, &mut resolver.aliases)?;
-    Ok(resolver.star_repeats)
+    Ok(())
 }
 
 fn visit(
@@ -97,7 +97,6 @@ struct Resolver {
     needs_tables: bool,
     has_tables: bool,
     aliases: Aliases,
-    star_repeats: bool,
 }
 
 impl Resolver {
@@ -221,15 +220,6 @@ impl VisitorMut for Resolver {
         }
         let inputs = self.relations.of_select(select);
         let items = &select.projection;
-        if items.len() > 1
-            && items.iter().any(|item| item_name(item).is_none())
-            && items.iter().any(|item| column_path(item).is_some())
-            && self.require_tables()
-        {
-            self.star_repeats |= items
-                .iter()
-                .any(|item| is_in_star(item, items, &inputs) == Some(true));
-        }
         if let Some(Distinct::On(keys)) = &mut select.distinct {
             for key in keys {
                 if let Some((_, expr)) = result_column(key, items, &inputs) {
@@ -305,7 +295,7 @@ impl VisitorMut for Resolver {
 
 fn natural_constraint(left: &Relation, right: &Relation) -> ControlFlow<Error, JoinConstraint> {
     if !left.is_complete || !right.is_complete {
-        let what = "NATURAL JOIN with a table function";
+        let what = "NATURAL JOIN with a table function or unnamed VALUES";
         return ControlFlow::Break(unsupported(what, "name the columns with USING"));
     }
     let mut names: Vec<ObjectName> = Vec::new();
@@ -323,7 +313,7 @@ fn natural_constraint(left: &Relation, right: &Relation) -> ControlFlow<Error, J
     })
 }
 
-/// Replaces the keys of ORDER BY that name an expression of the result by its position.
+/// Resolves the keys of ORDER BY that name an expression of the result.
 fn resolve_order(query: &mut Query, inputs: &[Relation]) {
     let Some(OrderByKind::Expressions(keys)) = query.order_by.as_mut().map(|order| &mut order.kind)
     else {
@@ -332,22 +322,35 @@ fn resolve_order(query: &mut Query, inputs: &[Relation]) {
     let names = result_names(&query.body);
     let has_star = names.contains(&None);
     let position = |index: usize| Expr::value(Value::Number((index + 1).to_string(), false));
-    for key in keys {
-        let found = match (query.body.as_ref(), &key.expr) {
-            (SetExpr::Select(select), key) => result_column(key, &select.projection, inputs)
-                .and_then(|(index, expr)| match has_star {
-                    // A cast has the name of its column, which `*` has too.
-                    true => matches!(expr, Expr::Function(_)).then(|| expr.clone()),
-                    false => Some(position(index)),
-                }),
-            (_, Expr::Identifier(name)) if !has_star => names
-                .iter()
-                .position(|one| *one == Some(normalized(name)))
-                .map(position),
-            _ => None,
+    for key in keys.iter_mut().map(|key| &mut key.expr) {
+        let Expr::Identifier(alias) = key.clone() else {
+            continue;
         };
-        if let Some(found) = found {
-            key.expr = found;
+        let SetExpr::Select(select) = query.body.as_mut() else {
+            let index = names
+                .iter()
+                .position(|one| *one == Some(normalized(&alias)));
+            if let Some(index) = index.filter(|_| !has_star) {
+                *key = position(index);
+            }
+            continue;
+        };
+        let Some((index, expr)) = result_column(key, &select.projection, inputs) else {
+            continue;
+        };
+        let expr = expr.clone();
+        let is_cast_column = matches!(&expr, Expr::Cast { expr, .. }
+            if matches!(**expr, Expr::Identifier(_) | Expr::CompoundIdentifier(_)));
+        match expr {
+            Expr::Function(_) if has_star => *key = expr,
+            // `*` can have a column of this name too.
+            _ if has_star => {}
+            _ if matches!(select.distinct, Some(Distinct::On(_))) => *key = expr,
+            // Without an alias, DataFusion confuses a cast with its column.
+            _ if is_cast_column => {
+                select.projection[index] = SelectItem::ExprWithAlias { expr, alias }
+            }
+            _ => *key = position(index),
         }
     }
 }
@@ -368,40 +371,6 @@ fn result_column<'a>(
         .filter(|(_, item)| item_name(item) == name);
     let (index, item) = found.next().filter(|_| found.next().is_none())?;
     Some((index, unnamed(item, inputs)?))
-}
-
-/// Returns the path of an item without an alias that is a column, a field, or a cast of one.
-fn column_path(item: &SelectItem) -> Option<Vec<String>> {
-    let SelectItem::UnnamedExpr(expr) = item else {
-        return None;
-    };
-    match crate::column_names::uncast(expr) {
-        Expr::Identifier(name) => Some(vec![normalized(name)]),
-        Expr::CompoundIdentifier(path) => Some(path.iter().map(normalized).collect()),
-        _ => None,
-    }
-}
-
-/// Returns whether a wildcard among `items` has the column of `item`, or `None` if it is no column.
-fn is_in_star(item: &SelectItem, items: &[SelectItem], inputs: &[Relation]) -> Option<bool> {
-    let mut path = column_path(item)?;
-    let column = path.pop()?;
-    let tables = || {
-        inputs
-            .iter()
-            .filter(|input| path.last().is_none_or(|name| *name == input.name))
-    };
-    let owner = tables().find(|input| input.has(&column));
-    let mut owner = owner
-        .or_else(|| tables().find(|input| !input.is_complete))?
-        .clone();
-    owner.columns = vec![(column.clone(), Origin::Declared)];
-    Some(
-        items
-            .iter()
-            .filter_map(|item| starred(item, &owner))
-            .any(|part| part.has(&column)),
-    )
 }
 
 /// Gives PostgreSQL's names to the items with these addresses.

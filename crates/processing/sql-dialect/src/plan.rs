@@ -23,15 +23,13 @@ pub fn build_session(builder: SessionStateBuilder) -> Result<SessionState> {
     Ok(state)
 }
 
-/// Converts a statement to a plan that is not yet optimized. Each pass runs once: first those over
-/// the syntax tree, then DataFusion's planner, then those over its plan.
+/// Converts a statement to a plan that is not yet optimized. The passes over the syntax tree come
+/// first, then DataFusion's planner, then the passes over its plan.
 pub async fn logical_plan(state: &SessionState, mut statement: Statement) -> Result<LogicalPlan> {
-    let star_repeats = names::resolve_names(state, &mut statement).await?;
+    names::resolve_names(state, &mut statement).await?;
     syntax::rewrite(&mut statement)?;
     syntax::time_series::rewrite(&mut statement);
-    column_names::make_unique(state, &mut statement, star_repeats);
-    syntax::arrays::rewrite(&mut statement);
-    let planned = state.statement_to_plan(statement).await?;
+    let planned = column_names::plan(state, statement).await?;
     result_types::check(planned.schema().fields())?;
     let planned = lateral::rewrite(crate::source_types::rewrite(planned)?)?;
     subqueries::check(&planned)?;

@@ -46,7 +46,7 @@ pub(crate) fn rewrite(statement: &mut Statement) -> Result<(), Error> {
 }
 
 /// Changes all expressions in a part of a statement, the inner ones first.
-pub(crate) fn for_each(part: &mut impl VisitMut, change: impl Fn(&mut Expr)) {
+fn for_each(part: &mut impl VisitMut, change: impl Fn(&mut Expr)) {
     let ControlFlow::Continue(()) = visit_expressions_mut(part, |expr| {
         change(expr);
         ControlFlow::<Infallible>::Continue(())

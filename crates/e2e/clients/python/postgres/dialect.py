@@ -4,6 +4,8 @@ import subprocess
 from client import Client, eventually, same
 
 db = Client()
+# A stream joins a record only with older rows.
+db.run("CREATE TABLE cities (id bigint PRIMARY KEY, city text); INSERT INTO cities VALUES (2, 'Oslo')")
 db.run("CREATE TABLE large AS SELECT value AS id, '9000000000000000000000000000'::numeric AS d FROM generate_series(1, 4)")
 for query in ["sum(d) FROM large", "sum(d) FROM large GROUP BY id > 0", "sum(DISTINCT d + id), count(*) FROM large",
               "sum(d) OVER (ORDER BY id ROWS 3 PRECEDING) FROM large", "d + 5000000000000000000000000000 FROM large"]:
@@ -43,7 +45,6 @@ def everywhere(name, query, rows):
 db.run("CREATE TABLE nested AS SELECT [named_struct('lines', [1, 2]), named_struct('lines', [3])] AS groups")
 everywhere("lines", "SELECT v FROM nested, unnest(groups) g, unnest(g.lines) v", [(1,), (2,), (3,)])
 
-db.run("CREATE TABLE cities (id bigint PRIMARY KEY, city text); INSERT INTO cities VALUES (2, 'Oslo')")
 everywhere("joined", "SELECT city AS v FROM large NATURAL JOIN cities", [("Oslo",)])
 
 db.run("CREATE TABLE logs (_value text); CREATE TABLE copies (_value text)")

@@ -51,6 +51,8 @@ WITH RECURSIVE r AS (SELECT 1::bigint AS shop UNION SELECT shop + 1 FROM r NATUR
 SELECT shop, count(*) FROM sold GROUP BY shop ORDER BY count, shop
 SELECT shop, sum(n) FROM sold GROUP BY shop ORDER BY sum DESC LIMIT 1 -- view
 SELECT n::text FROM sold ORDER BY n
+SELECT n::text, count(*) FROM sold GROUP BY n ORDER BY n
+SELECT max(n) OVER (), max(n::text) OVER () FROM sold
 SELECT lower(item), count(*) FROM sold GROUP BY lower -- view
 SELECT DISTINCT ON (lower) lower(item), n FROM sold ORDER BY lower, n
 SELECT max(n) FROM sold UNION SELECT 3 ORDER BY max

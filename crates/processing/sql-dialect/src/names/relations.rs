@@ -184,7 +184,7 @@ pub(super) fn unnamed<'a>(item: &'a SelectItem, inputs: &[Relation]) -> Option<&
 }
 
 /// Returns the part of `input` that an item selects, if it is a wildcard over it.
-pub(super) fn starred(item: &SelectItem, input: &Relation) -> Option<Relation> {
+fn starred(item: &SelectItem, input: &Relation) -> Option<Relation> {
     let options = match item {
         SelectItem::Wildcard(options) => options,
         SelectItem::QualifiedWildcard(
@@ -212,6 +212,6 @@ pub(super) fn address(item: &SelectItem) -> usize {
     std::ptr::from_ref(item).addr()
 }
 
-pub(crate) fn last_name(name: &ObjectName) -> Option<String> {
+pub(super) fn last_name(name: &ObjectName) -> Option<String> {
     name.0.last()?.as_ident().map(normalized)
 }
