@@ -245,7 +245,7 @@ def alerts_read_what_the_authors_of_views_may():
 
 def secrets():
     def sink(url, **more):
-        return {"type": "opensearch", "topics": ["a.in"], "settings": {"url": url, "username": "b", "password": SECRET}} | more
+        return {"type": "search", "topics": ["a.in"], "settings": {"url": url, "user": "b", "password": SECRET}} | more
 
     def dry_run(user, kind, name, spec):
         return api(user, "POST dry-run", {"kind": kind, "name": name, "spec": spec}).json()

@@ -175,7 +175,8 @@ fn a_deletion_is_audited_although_its_client_hangs_up() {
 
 #[test]
 fn every_route_audits_its_refusal_and_its_change() {
-    let node = Node::start(&[USERS]);
+    // The example of a connector reads this folder.
+    let node = Node::start(&[USERS, "connector.folders=/data"]);
     let curl = Curl::user(&node, "root");
     populate(&node, &curl);
     let [root, one] = ["root", "one"].map(|user| Program::new(&node, user));
@@ -193,6 +194,7 @@ fn every_route_audits_its_refusal_and_its_change() {
         "/dry-run ",
         "/compatibility",
         "/records {",
+        "/resend {",
         "/events {",
         "POST /subjects/secret ",
         "\"dry_run\":true",

@@ -175,7 +175,7 @@ fn a_source_needs_the_rights_on_the_topics_that_it_chooses() {
     let [root, ann] = ["root", "ann"].map(|name| Curl::user(&node, name));
     root.create_user("ann", "admin");
     let denial = |verb: &str| {
-        let line = format!("acl {verb} ann --deny --operation write --topic shop.items");
+        let line = format!("acl {verb} ann --deny --operation write --topic shop.public.items");
         node.ok(&Vec::from_iter(line.split(' ')));
     };
     denial("create");
@@ -187,10 +187,14 @@ fn a_source_needs_the_rights_on_the_topics_that_it_chooses() {
             .contains("lacks the permission write")
             .then_some(())
     });
-    root.expect(404, "GET /v1/topics/shop.items");
+    root.expect(404, "GET /v1/topics/shop.public.items");
     denial("delete");
     ann.expect(200, "POST /v1/connectors/shop/restart {}");
-    until_copied(&root, "shop.items", 1);
+    until_copied(&root, "shop.public.items", 1);
     denial("create");
-    until_paused(&root, "connectors/shop", "write on topic \"shop.items\"");
+    until_paused(
+        &root,
+        "connectors/shop",
+        "write on topic \"shop.public.items\"",
+    );
 }

@@ -282,19 +282,17 @@ fn deployments_need_their_topics(node: &Node, root: &Curl) {
         403,
         r#"PATCH /v1/topics/open {"configs": {"remote.storage.enable": "false"}}"#,
     );
-    node.ok(&[
-        "acl",
-        "create",
-        "one",
-        "--operation",
-        "all",
-        "--topic",
-        "own",
-        "--topic",
-        "rules.dead-letters",
-        "--topic",
-        "mine",
-    ]);
+    for name in ["own", "mine", "rules.dead-letters"] {
+        node.ok(&[
+            "acl",
+            "create",
+            "one",
+            "--operation",
+            "all",
+            "--topic",
+            name,
+        ]);
+    }
     let own = |name, input| rule(name, input, r#"{"topic": "own"}"#);
     one.expect(403, &own("own", "secret"));
     one.expect(403, &own("secret", "open"));
