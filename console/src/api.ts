@@ -255,6 +255,7 @@ export interface DeploymentDetail extends Deployment {
   history: { generation: number }[]
   last_error: unknown
   may_change: boolean
+  may_operate: boolean
   may_take_over: boolean
   /** The node of each shard, if there are several. */
   shards?: number[]

@@ -140,7 +140,7 @@ function Tokens() {
     { title: 'Access key', cell: (one) => one.access_key_id, optional: true },
     { title: 'Created', cell: (one) => one.created.slice(0, 10), by: (one) => one.created, optional: true },
     { title: 'Expires', cell: (one) => one.expires?.slice(0, 10) ?? 'never' },
-    { title: '', right: true, cell: (one) => <Remove what={one.name} effect="Programs that use this token are refused at once." action={() => send('DELETE', `/v1/tokens/${encodeURIComponent(one.name)}`)} /> },
+    { title: '', right: true, cell: (one) => <Remove what={one.name} effect="Programs that use this token are refused at once." action={() => send('DELETE', `/v1/tokens/${encodeURIComponent(one.name)}?user=${encodeURIComponent(one.user)}`)} /> },
   ]} />
 }
 

@@ -192,17 +192,17 @@ function Detail({ kind, name }: { kind: Kind; name: string }) {
       <Heading title={name} parent={[words.title, link([kind])]} state={data.state} about={<>{about}, {data.shards ? `${data.shards.length} shards on nodes ${[...new Set(data.shards)].join(', ')}` : `on node ${data.node}`}{data.author && <>, by {user.is_admin ? <a className="name-link" href={link(['access', data.author])}>{data.author}</a> : data.author}</>}<ProjectBadge path={path} /></>}>
         <Button size="xs" variant="default" component="a" leftSection={<IconBinaryTree2 size={14} />} href={link(['flow'], { focus: `${kind}/${name}` })}>Flow</Button>
         {data.may_take_over && data.pause_reason && <Button size="xs" onClick={takeOver}>Take over</Button>}
-        {data.may_change && (data.state === 'paused' ? <Button size="xs" onClick={act('resume', `${name} runs again.`)}>Resume</Button> : <Button size="xs" variant="default" onClick={act('pause', `${name} is paused.`)}>Pause</Button>)}
+        {data.may_operate && (data.state === 'paused' ? <Button size="xs" onClick={act('resume', `${name} runs again.`)}>Resume</Button> : <Button size="xs" variant="default" onClick={act('pause', `${name} is paused.`)}>Pause</Button>)}
         {data.may_change && Form && <Button size="xs" variant="default" onClick={() => setEditing(true)}>Edit</Button>}
-        {data.may_change && data.state === 'failed' && <Button size="xs" onClick={act('restart-failed', `The failed tasks of ${name} start again.`)}>{isPartly ? `Restart ${many(failed.length, 'failed task')}` : 'Restart'}</Button>}
-        {data.may_change && data.state === 'retrying' && <Button size="xs" onClick={act('restart', `${name} starts again.`)}>Restart</Button>}
-        {data.may_change && (
+        {data.may_operate && data.state === 'failed' && <Button size="xs" onClick={act('restart-failed', `The failed tasks of ${name} start again.`)}>{isPartly ? `Restart ${many(failed.length, 'failed task')}` : 'Restart'}</Button>}
+        {data.may_operate && data.state === 'retrying' && <Button size="xs" onClick={act('restart', `${name} starts again.`)}>Restart</Button>}
+        {data.may_operate && (
           <Menu position="bottom-end">
             <Menu.Target><Button size="xs" variant="default" rightSection={<IconChevronDown size={14} />}>More</Button></Menu.Target>
             <Menu.Dropdown>
               <Menu.Item onClick={act('restart', `${name} starts again.`)}>Restart all tasks</Menu.Item>
-              <Menu.Item onClick={() => setResetting({})}>Process records again…</Menu.Item>
-              {data.history.length > 0 && <Menu.Item onClick={act('rollback', `${name} is back at its previous generation.`)}>Roll back to the previous generation</Menu.Item>}
+              {data.may_change && <Menu.Item onClick={() => setResetting({})}>Process records again…</Menu.Item>}
+              {data.may_change && data.history.length > 0 && <Menu.Item onClick={act('rollback', `${name} is back at its previous generation.`)}>Roll back to the previous generation</Menu.Item>}
               {data.may_take_over && <Menu.Item onClick={takeOver}>Take over…</Menu.Item>}
               <Menu.Item color="red" onClick={() => setRemoving(true)}>Delete</Menu.Item>
             </Menu.Dropdown>

@@ -65,7 +65,7 @@ export function TargetInputs({ draft, names, change, remove }: { draft: Draft; n
   const { user } = useSession()
   const [isOpen, setOpen] = useState(Boolean(draft.content))
   const bind = (field: Exclude<keyof Draft, 'rest'>) => ({ value: draft[field], onChange: (event: ChangeEvent<{ value: string }>) => change({ ...draft, [field]: event.currentTarget.value }) })
-  const kinds = [{ value: 'topic', label: 'Topic' }, { value: 'bus', label: 'Bus' }, { value: 'http', label: 'URL', disabled: !user.is_admin }, { value: 'destination', label: 'Destination', disabled: !user.is_admin }]
+  const kinds = [{ value: 'topic', label: 'Topic' }, { value: 'bus', label: 'Bus' }, { value: 'http', label: 'URL', disabled: !user.is_admin }, { value: 'destination', label: 'Destination' }]
   const contents = [{ value: '', label: 'The event' }, ...Object.entries(CONTENTS).map(([value, { label }]) => ({ value, label }))]
   return (
     <Paper withBorder p="sm">

@@ -203,7 +203,7 @@ fn bad_objects_are_explained(api: &Api, hash: &Value) {
         ["rule", rule("shop", unset), {"error": "is not set", "may_resolve": false}],
         ["schedule", {"bus": "later", "expression": "never"}, {"error": "never", "may_resolve": false}],
         ["destination", {"url": "http://a", "method": "GET", "conection": "crm"}, {"error": "conection"}],
-        ["connector", {"type": "postgres-cdc", "settings": {"url": "postgres://app:hush@127.0.0.1:9/db", "tables": ["a"]}}, {"error": "127.0.0.1", "inline_secrets": ["settings.url"], "writes": ["topic/new.*"]}],
+        ["connector", {"type": "postgres-cdc", "settings": {"url": "postgres://app:hush@127.0.0.1:9/db", "tables": ["a"]}}, {"effects": "not probed", "inline_secrets": ["settings.url"], "writes": ["topic/new.*"]}],
         ["sql", "CREATE VIEW v AS SELEC 1", {"error": "SELEC", "may_resolve": false}],
         ["sql", "INSERT INTO raw VALUES ('a')", {"error": "a project has only"}],
         ["sql", "CREATE TABLE copy AS SELECT 1 AS a", {"error": "list its columns"}],
@@ -424,9 +424,11 @@ fn the_export_has_no_secret(api: &Api, hash: &Value) {
     api.root
         .expect(404, &format!("GET /v1/components/{}", "0".repeat(64)));
     api.root.create_user("reader", "read-only");
-    for request in [&path[..], "GET /v1/export", "GET /v1/projects"] {
-        Curl::user(api.node, "reader").expect(403, request);
-    }
+    api.root.create_user("stranger", "none");
+    let export = |user| Curl::user(api.node, user).json(200, "GET /v1/export")["objects"].take();
+    assert_eq!(export("reader"), export("root"));
+    assert_eq!(export("stranger"), json!([]));
+    Curl::user(api.node, "stranger").expect(403, &path);
 }
 
 fn leases_and_members_exclude_others(api: &Api) {

@@ -144,7 +144,8 @@ impl Statements {
 
     fn check_function_unused(&self, client: &Client, name: &str) -> Result<(), Error> {
         let graph = client.caller.graph();
-        let Some(user) = graph.users(&ObjectId::new(SQL_FUNCTION, name)).pop() else {
+        let mut users = graph.users(&ObjectId::new(SQL_FUNCTION, name)).into_iter();
+        let Some(user) = users.find(|one| client.caller.must_respect(one)) else {
             return Ok(());
         };
         let user = client.caller.mention(user);

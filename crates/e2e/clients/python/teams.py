@@ -230,6 +230,7 @@ def redrives_end():
     cli("root", "queue alter a-jobs --retention 1d")
     assert dead_after_two_receives() == 1
     has(api("amy", "GET queues/a-jobs").json()["problem"], "write on topic", "queue.b-dead")
+    has(sql("amy", "SELECT message FROM system.problems"), "queue a-jobs moves no dead letters")
     api("ann", "PATCH groups/a.workers", {"configs": {"errors.deadletterqueue.topic.name": "dlq.b.jobs"}}, 403)
 
 
@@ -267,6 +268,12 @@ def secrets():
     count = len(received)
     probed = dry_run("root", "connector", "a.sink", sink(URL, on_error="skip"))
     assert len(received) > count and "not probed" not in str(probed), probed
+
+    # New code could put the secret into the error of its start.
+    cli("root", f"function deploy a.guest {GUEST}")
+    code = api("root", "GET functions/a.guest").json()["spec"]["component"]
+    started = dry_run("root", "function", "a.guest", {"component": code, "settings": {"mode": SECRET}})
+    assert started["error"] is None and "not probed" in str(started["effects"]), started
 
     write("a/project.toml", 'name = "a"\n[topic."a.in"]')
     write("a/specs/sink.json", json.dumps({"connector": {"a.sink": sink(URL)}}))

@@ -2,7 +2,7 @@
 
 use super::objects::is_listed;
 use crate::ports::Node;
-use millstream_access::{Caller, Intent};
+use millstream_access::{Caller, Intent, Right};
 use millstream_operations::{Action, Change};
 use millstream_task::{Deployment, DeploymentKind};
 use serde_json::{Value, json};
@@ -35,6 +35,10 @@ pub fn finish(node: &Node, caller: &Caller, change: &mut Change) {
         change
             .effects
             .push(format!("apply takes it over, because {reason}"));
+    }
+    // Nobody else could make the change either.
+    if change.error.is_none() && caller.may(Right::Admin) {
+        change.error = change.refusal.take();
     }
 }
 

@@ -149,7 +149,15 @@ impl NodeProblems {
 
 impl Surveyor<'_> {
     async fn object(&self, object: &Object) -> Result<ObjectHealth, Error> {
-        let health = object.kind.kind.health(object, self).await?;
+        let mut health = object.kind.kind.health(object, self).await?;
+        // An object with tasks reports this through its pause.
+        if object.key.is_none()
+            && !object.footprint.dead_letters.is_empty()
+            && let Some(reason) = self.node.access.lost_right(object)
+        {
+            let text = format!(" moves no dead letters, because {reason}");
+            health.findings.push(FindingKind::Blocked.with(text));
+        }
         let oldest_seconds = self.age_seconds(&health).await?;
         let subject = object.subject();
         let findings = health.findings.iter();
