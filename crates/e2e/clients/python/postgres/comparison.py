@@ -58,7 +58,7 @@ def create_tables(seed):
     for name, definition, partitions, values in queries.tables(seed):
         both(f"DROP TABLE IF EXISTS {name}")
         has_files = seed % 2 == 1 and "PRIMARY KEY" not in definition
-        lake = ", lake.enable = true, lake.commit.interval.ms = 1" * has_files
+        lake = ", lake.enable = true, lake.commit.interval.ms = 50" * has_files
         node.execute(f"CREATE TABLE {name} ({definition}) WITH (partitions = {partitions}{lake})")
         postgres.execute(f"CREATE TABLE {name} ({definition})")
         # Each statement writes one batch or file. Eight files would be merged.
