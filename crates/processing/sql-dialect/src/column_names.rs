@@ -5,7 +5,7 @@ use crate::error_messages::{is_repeated_aggregate, is_repeated_column};
 use crate::functions::LABEL;
 use crate::set_returning::call_with;
 use crate::statement::identifier;
-use crate::syntax::{arrays, normalized, standard_sql};
+use crate::syntax::{arrays, normalized, plain_arguments, standard_sql};
 use datafusion::common::Result;
 use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::execution::SessionState;
@@ -158,8 +158,9 @@ fn repeats_key_name(plan: &LogicalPlan) -> bool {
     matches!(found, Ok(TreeNodeRecursion::Stop))
 }
 
-/// Adds what DataFusion leaves out of the names of expressions: the type of a cast, and the table
-/// of a JSON operator. Without that, `max(id)` and `max(id::text)` have the same name.
+/// Adds what DataFusion leaves out of the names of expressions: the type of a cast, the table
+/// of a JSON operator, and the text of a subquery.
+/// Without that, `max(id)` and `max(id::text)` have the same name.
 struct Labeler;
 
 impl VisitorMut for Labeler {
@@ -193,8 +194,20 @@ impl VisitorMut for Labeler {
                 op: BinaryOperator::LongArrow,
                 ..
             } => json_table(left, true),
+            Expr::Exists { .. } | Expr::InSubquery { .. } | Expr::Subquery(_) => {
+                Some(expr.to_string())
+            }
             _ => None,
         };
+        // The query of ANY and ALL is not a value, so it loses its label again.
+        if let Expr::AnyOp { right, .. } | Expr::AllOp { right, .. } = expr
+            && let Expr::Function(call) = right.as_ref()
+            && call.name.to_string() == LABEL
+            && let Some(query @ Expr::Subquery(_)) =
+                plain_arguments(call).and_then(|args| args.into_iter().next().cloned())
+        {
+            **right = query;
+        }
         if let Some(label) = label {
             let value = std::mem::replace(expr, Expr::value(Value::Null));
             *expr = call_with(

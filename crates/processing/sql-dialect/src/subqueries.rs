@@ -11,7 +11,7 @@ pub(crate) mod outer_types;
 mod shared;
 
 use crate::statement::unsupported;
-use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::functions_aggregate::expr_fn::{count, max};
 use datafusion::logical_expr::expr::{Exists, InList, InSubquery, SetComparison, SetQuantifier};
@@ -46,11 +46,7 @@ pub(crate) fn rewrite(plan: LogicalPlan) -> Result<LogicalPlan> {
             let expr = expr.transform_up(three_valued)?.data;
             Ok(Transformed::yes(expr.alias_qualified(table, name)))
         }),
-        _ if node
-            .expressions()
-            .iter()
-            .any(|expr| has_part(expr, is_test)) =>
-        {
+        _ if has_expression(&node, |expr| has_part(expr, is_test)) => {
             keeping_names(node, |expr| Ok(expr.transform_up(three_valued)?.data))
                 .map(Transformed::yes)
         }
@@ -154,6 +150,16 @@ fn keeping_names(
 fn refuse<T>(what: &str) -> Result<T> {
     let what = format!("{what} in a subquery that uses columns of the outer query");
     Err(unsupported(&what, "write the subquery as a join").into())
+}
+
+fn has_expression(node: &LogicalPlan, matches: impl Fn(&Expr) -> bool) -> bool {
+    let found = node.apply_expressions(|expr| {
+        Ok(match matches(expr) {
+            true => TreeNodeRecursion::Stop,
+            false => TreeNodeRecursion::Continue,
+        })
+    });
+    matches!(found, Ok(TreeNodeRecursion::Stop))
 }
 
 fn has_part(expr: &Expr, matches: impl Fn(&Expr) -> bool) -> bool {

@@ -291,7 +291,7 @@ fn has_row_argument(call: &Function) -> bool {
 }
 
 /// Returns the arguments of a call, unless one has a name or is a wildcard.
-fn plain_arguments(call: &Function) -> Option<Vec<&Expr>> {
+pub(crate) fn plain_arguments(call: &Function) -> Option<Vec<&Expr>> {
     let FunctionArguments::List(list) = &call.args else {
         return None;
     };

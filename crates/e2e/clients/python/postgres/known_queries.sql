@@ -145,6 +145,15 @@ SELECT x FROM numbers WHERE EXISTS (SELECT 1 FROM gaps WHERE EXISTS (SELECT 1 FR
 SELECT x FROM numbers WHERE (SELECT n FROM dirty WHERE id = x) IN (SELECT k FROM pairs WHERE k <= x ORDER BY k LIMIT 2)
 SELECT (SELECT count(*) FROM numbers WHERE x > r) FROM (SELECT random() AS r FROM pairs) t
 SELECT id = (SELECT d.id FROM dirty d WHERE d.id = t.id) FROM (SELECT id FROM dirty ORDER BY random() LIMIT 2) t
+SELECT x, (SELECT max(v) FROM (SELECT v FROM pairs WHERE k = x) t), (SELECT max(v) AS k FROM pairs WHERE k = x) FROM numbers
+SELECT x, k FROM numbers, LATERAL (SELECT v AS k FROM pairs WHERE k = x) t
+SELECT x FROM numbers WHERE EXISTS (SELECT 1 FROM pairs p, pairs q WHERE p.k = x AND q.k = x + 1)
+SELECT count(*) FILTER (WHERE EXISTS (SELECT 1 FROM gaps WHERE id = x)), count(*) FILTER (WHERE EXISTS (SELECT 1 FROM gaps WHERE g = x)) FROM numbers
+SELECT sum((SELECT g FROM gaps WHERE id = x)), sum((SELECT g FROM gaps WHERE g = x)) FROM numbers WHERE x = ANY (SELECT k FROM pairs)
+SELECT x, (SELECT sum(n) FROM generate_series(1, x) n) FROM numbers
+SELECT x, (SELECT d FROM reals WHERE id = x) AS d FROM numbers -- view
+SELECT to_jsonb(ARRAY(SELECT v->'n' FROM docs ORDER BY id)), to_jsonb((SELECT array_agg(v ORDER BY id) FROM docs))
+SELECT (SELECT 1 FROM numbers WHERE x > 5) IS NULL, coalesce((SELECT 2 FROM numbers WHERE x > 5), 7), (SELECT 3 FROM numbers LIMIT 0)
 
 -- NULL and empty groups in subqueries
 SELECT v FROM (SELECT x AS v FROM numbers UNION ALL SELECT 1.5) a WHERE EXISTS (SELECT 1 FROM gaps WHERE EXISTS (SELECT 1 FROM numbers WHERE x = a.v)) -- refused

@@ -224,7 +224,7 @@ fn json_list(list: Expr) -> Expr {
     )
 }
 
-fn is_json_list(data_type: &DataType) -> bool {
+pub(crate) fn is_json_list(data_type: &DataType) -> bool {
     matches!(data_type, DataType::List(item) if is_json(item))
 }
 
@@ -431,7 +431,8 @@ fn choice<'a>(
         .into_iter()
         .partition(|result| has_json(result, schema));
     if json.is_empty() {
-        return Ok(None);
+        let has_list = others.iter().any(|one| is_json_list(&type_of(one, schema)));
+        return Ok(has_list.then(|| json_list(expr.clone())));
     }
     if others.iter().any(|result| result.any_column_refs()) {
         return Err(mixed_with_text());

@@ -49,14 +49,7 @@ pub(super) fn takes_order(call: &Expr) -> bool {
 }
 
 pub(super) fn is_volatile(node: &LogicalPlan) -> Result<bool> {
-    let stop_at = |expr: &Expr| {
-        if expr.is_volatile() {
-            TreeNodeRecursion::Stop
-        } else {
-            TreeNodeRecursion::Continue
-        }
-    };
-    Ok(node.apply_expressions(|expr| Ok(stop_at(expr)))? == TreeNodeRecursion::Stop)
+    Ok(super::has_expression(node, Expr::is_volatile))
 }
 
 fn check_order(calls: &[Expr], input: &LogicalPlan) -> Result<()> {

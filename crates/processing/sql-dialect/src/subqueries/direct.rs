@@ -18,7 +18,7 @@ pub(super) fn is_direct(expr: &Expr, outer: &DFSchema) -> bool {
         return true;
     };
     let plan = subquery.subquery.as_ref();
-    if subquery.outer_ref_columns.is_empty() || !refers_only_to(plan, outer) {
+    if subquery.outer_ref_columns.is_empty() || !has_clear_names(plan, outer) {
         return false;
     }
     match (expr, plan) {
@@ -51,7 +51,7 @@ pub(super) fn is_direct_join(join: &Join) -> bool {
     let pads_no_row =
         join.join_type == JoinType::Inner || join.filter.as_ref().is_none_or(|on| *on == lit(true));
     join.on.is_empty()
-        && refers_only_to(plan, join.left.schema())
+        && has_clear_names(plan, join.left.schema())
         && (conditions_move(plan, false) || pads_no_row && is_total(plan))
 }
 
@@ -66,12 +66,39 @@ pub(super) fn compute_keys(plan: LogicalPlan) -> Result<LogicalPlan> {
     Ok(rewritten?.data)
 }
 
-fn refers_only_to(plan: &LogicalPlan, outer: &DFSchema) -> bool {
-    references(plan).iter().all(|one| outer.has_column(one))
+/// Returns whether the join finds the columns of the conditions: the outer ones in `outer`, and the
+/// inner ones by their names alone, among the results of the subquery.
+fn has_clear_names(plan: &LogicalPlan, outer: &DFSchema) -> bool {
+    let inner = compared_columns(plan);
+    let all = [inner.clone(), plan.schema().columns()].concat();
+    let is_clear = |one: &Column| {
+        all.iter()
+            .all(|other| other == one || other.name != one.name)
+    };
+    inner.iter().all(is_clear) && references(plan).iter().all(|one| outer.has_column(one))
+}
+
+/// Returns the inner columns in the conditions on the outer query.
+fn compared_columns(plan: &LogicalPlan) -> Vec<Column> {
+    let mut found = Vec::from_iter(plan.inputs().into_iter().flat_map(compared_columns));
+    if let LogicalPlan::SubqueryAlias(node) = plan {
+        found
+            .iter_mut()
+            .for_each(|one| one.relation = Some(node.alias.clone()));
+    } else if let LogicalPlan::Filter(filter) = plan {
+        let parts = split_conjunction(&filter.predicate).into_iter();
+        found.extend(
+            parts
+                .filter(|part| part.contains_outer())
+                .flat_map(Expr::column_refs)
+                .cloned(),
+        );
+    }
+    found
 }
 
 /// Matches an aggregate without groups that can be grouped by the columns of its conditions.
-fn is_total(plan: &LogicalPlan) -> bool {
+pub(super) fn is_total(plan: &LogicalPlan) -> bool {
     match plan {
         _ if plan.contains_outer_reference() || plan.expressions().iter().any(has_subquery) => {
             false
@@ -100,7 +127,11 @@ fn conditions_move(plan: &LogicalPlan, is_grouped: bool) -> bool {
             split_conjunction(&filter.predicate).into_iter().all(moves) && below(is_grouped)
         }
         _ if plan.contains_outer_reference() => false,
-        LogicalPlan::Projection(_) | LogicalPlan::SubqueryAlias(_) => below(is_grouped),
+        LogicalPlan::Projection(_) => below(is_grouped),
+        LogicalPlan::SubqueryAlias(node) => {
+            let is_selected = |one: &Column| node.input.schema().has_column(one);
+            compared_columns(&node.input).iter().all(is_selected) && below(is_grouped)
+        }
         LogicalPlan::Distinct(Distinct::All(_)) => below(true),
         LogicalPlan::Aggregate(groups) => {
             !matches!(groups.group_expr[..], [] | [Expr::GroupingSet(_)]) && below(true)

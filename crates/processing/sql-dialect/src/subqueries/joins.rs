@@ -2,11 +2,12 @@
 //! [domain](super::domain). Inner subqueries come first. For them, the columns of queries further
 //! out are constants.
 
-use super::direct::{is_direct, is_direct_join};
+use super::direct::{is_direct, is_direct_join, is_total};
 use super::domain::{Domain, columns, lateral_columns, project, references};
-use super::functions::single_value;
+use super::functions::{row_id, single_value};
 use super::shared::repeatable;
-use super::{has_part, is_array, is_test, keeping_names, subquery_of};
+use super::{has_expression, has_part, is_array, is_test, keeping_names, subquery_of};
+use crate::semantics::json::is_json_list;
 use crate::statement::unsupported;
 use datafusion::common::alias::AliasGenerator;
 use datafusion::common::config::ConfigOptions;
@@ -35,7 +36,7 @@ impl AnalyzerRule for SubqueryJoins {
         let mut is_changed = false;
         let rewritten = plan.transform_up_with_subqueries(|node| {
             let node = if is_changed { with_nulls(node)? } else { node };
-            let rewritten = rewrite(node, &names)?;
+            let rewritten = rewrite(node, &names)?.transform_data(nullable_subqueries)?;
             is_changed |= rewritten.transformed;
             Ok(rewritten)
         });
@@ -43,7 +44,28 @@ impl AnalyzerRule for SubqueryJoins {
     }
 }
 
-/// Updates which columns can be null. DataFusion overlooks that a scalar subquery can have no row.
+/// DataFusion overlooks that a scalar subquery without a row is null, also if its column never is.
+fn nullable_subqueries(node: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
+    let field = |part: &Expr| match part {
+        Expr::ScalarSubquery(one) if !is_total(&one.subquery) => {
+            Some(one.subquery.schema().field(0).clone()).filter(|field| !field.is_nullable())
+        }
+        _ => None,
+    };
+    if !has_expression(&node, |expr| has_part(expr, |part| field(part).is_some())) {
+        return Ok(Transformed::no(node));
+    }
+    let nullable = |part: Expr| -> Result<Transformed<Expr>> {
+        Ok(match field(&part) {
+            Some(field) => Transformed::yes(single_value(&field, [part, lit(1i64)])),
+            None => Transformed::no(part),
+        })
+    };
+    let node = keeping_names(node, |expr| Ok(expr.transform_up(nullable)?.data))?;
+    node.recompute_schema().map(Transformed::yes)
+}
+
+/// Updates which columns can be null.
 fn with_nulls(mut node: LogicalPlan) -> Result<LogicalPlan> {
     if let LogicalPlan::Union(union) = &mut node {
         let fields = union.schema.iter().map(|(table, field)| {
@@ -60,11 +82,7 @@ fn with_nulls(mut node: LogicalPlan) -> Result<LogicalPlan> {
 }
 
 fn rewrite(node: LogicalPlan, names: &AliasGenerator) -> Result<Transformed<LogicalPlan>> {
-    let mut has_subquery = false;
-    node.apply_expressions(|expr| {
-        has_subquery |= needs_join(expr, &node);
-        Ok(TreeNodeRecursion::Continue)
-    })?;
+    let has_subquery = has_expression(&node, |expr| needs_join(expr, &node));
     let joined = match &node {
         LogicalPlan::Join(join) if has_subquery => in_join_condition(join.clone(), names)?,
         LogicalPlan::Join(join) if !lateral_columns(join).is_empty() && !is_direct_join(join) => {
@@ -95,12 +113,26 @@ fn rewrite(node: LogicalPlan, names: &AliasGenerator) -> Result<Transformed<Logi
 /// Returns whether an expression of `node` has a subquery that DataFusion cannot run.
 fn needs_join(expr: &Expr, node: &LogicalPlan) -> bool {
     has_part(expr, |part| match node {
+        LogicalPlan::Join(_) => is_correlated(part),
+        _ if returns_json_list(part) => true,
         LogicalPlan::Filter(_) | LogicalPlan::Projection(_) => {
             is_correlated(part) && !is_direct(part, node.inputs()[0].schema())
         }
-        LogicalPlan::Join(_) => is_correlated(part),
         _ => is_correlated(part) || is_test(part),
     })
+}
+
+/// DataFusion's own scalar subqueries lose the mark of JSON on the elements of a list.
+fn returns_json_list(expr: &Expr) -> bool {
+    let has_list = |node: &LogicalPlan| {
+        Ok(node
+            .schema()
+            .fields()
+            .iter()
+            .any(|one| is_json_list(one.data_type())))
+    };
+    matches!(expr, Expr::ScalarSubquery(one)
+        if one.subquery.schema().field(0).data_type().is_nested() && matches!(one.subquery.exists(has_list), Ok(true)))
 }
 
 fn is_correlated(expr: &Expr) -> bool {
@@ -208,7 +240,8 @@ struct Input<'a> {
 impl Input<'_> {
     /// Replaces a subquery by an expression over aggregates of its rows.
     fn replace(&mut self, expr: Expr) -> Result<Expr> {
-        let Some(subquery) = subquery_of(&expr).filter(|_| is_test(&expr) || is_correlated(&expr))
+        let Some(subquery) = subquery_of(&expr)
+            .filter(|_| is_test(&expr) || is_correlated(&expr) || returns_json_list(&expr))
         else {
             return Ok(expr);
         };
@@ -250,7 +283,9 @@ impl Input<'_> {
                 // `max` is cheaper for a view, but changes NaN and does not take every type.
                 let any = match kind.is_string() || kind.is_primitive() && !kind.is_floating() {
                     true => max(value),
-                    false => first_value(value, Vec::new()),
+                    false => {
+                        first_value(value.clone(), vec![row_id(vec![value]).sort(true, false)])
+                    }
                 };
                 (single_value(field, self.join(&plan, [any, rows])?), false)
             }

@@ -8,11 +8,12 @@ use super::{has_part, refuse};
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
+use datafusion::catalog::cte_worktable::CteWorkTable;
 use datafusion::catalog::streaming::StreamingTable;
 use datafusion::catalog::{Session, TableProvider};
 use datafusion::common::tree_node::{Transformed, TreeNodeRecursion};
 use datafusion::common::{DataFusionError, Result, internal_err};
-use datafusion::datasource::provider_as_source;
+use datafusion::datasource::{provider_as_source, source_as_provider};
 use datafusion::execution::memory_pool::{MemoryConsumer, MemoryReservation};
 use datafusion::execution::{
     SendableRecordBatchStream, SessionState, SessionStateBuilder, TaskContext,
@@ -23,6 +24,7 @@ use datafusion::physical_plan::streaming::PartitionStream;
 use datafusion::physical_plan::{ExecutionPlan, execute_stream};
 use futures::future::{BoxFuture, Shared};
 use futures::{FutureExt, TryFutureExt, TryStreamExt, stream};
+use std::any::Any;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -46,6 +48,9 @@ struct Run {
 
 /// Returns a plan that has the same rows each time that a query runs it.
 pub(super) fn repeatable(plan: LogicalPlan) -> Result<LogicalPlan> {
+    if reads_recursion(&plan) {
+        return refuse("reading the rows of a recursive query in this way");
+    }
     let rewritten = plan.transform_down_with_subqueries(|node| {
         if !ends_varying_part(&node)? {
             return Ok(Transformed::no(node));
@@ -75,6 +80,16 @@ pub(super) fn repeatable(plan: LogicalPlan) -> Result<LogicalPlan> {
         ))
     });
     Ok(rewritten?.data)
+}
+
+/// The rows of the last round of a recursive query can be read only once.
+fn reads_recursion(plan: &LogicalPlan) -> bool {
+    match plan {
+        LogicalPlan::RecursiveQuery(_) => false,
+        LogicalPlan::TableScan(scan) => source_as_provider(&scan.source)
+            .is_ok_and(|table| (table.as_ref() as &dyn Any).is::<CteWorkTable>()),
+        _ => plan.inputs().into_iter().any(reads_recursion),
+    }
 }
 
 /// Includes the filters and projections above an operator that varies, which save memory.

@@ -1,5 +1,5 @@
-//! `generate_series` of times in FROM. DataFusion's takes only literals of one type, and steps in
-//! UTC while it plans, so it becomes the function that returns a list.
+//! `generate_series` of times or columns in FROM. DataFusion's takes only literals of one type, and
+//! steps in UTC while it plans, so it becomes the function that returns a list.
 
 use crate::set_returning::{alias_of, call_with};
 use datafusion::sql::parser::Statement;
@@ -36,7 +36,7 @@ impl VisitorMut for Rewriter {
             ..
         } = table
             && name.to_string().eq_ignore_ascii_case(NAME)
-            && let Some(args) = time_arguments(&call.args)
+            && let Some(args) = list_arguments(&call.args)
         {
             let mut alias = alias.take().unwrap_or_else(|| alias_of(Ident::new(NAME)));
             if alias.columns.is_empty() {
@@ -54,13 +54,19 @@ impl VisitorMut for Rewriter {
     }
 }
 
-/// Returns the arguments of a series whose step is an interval.
-fn time_arguments(args: &[FunctionArg]) -> Option<Vec<Expr>> {
-    let step = args.get(2)?.to_string().to_ascii_lowercase();
+/// Returns the arguments of a series whose step is an interval, or that uses a column.
+fn list_arguments(args: &[FunctionArg]) -> Option<Vec<Expr>> {
+    let step = args
+        .get(2)
+        .map(ToString::to_string)
+        .unwrap_or_default()
+        .to_ascii_lowercase();
+    let has_column = args.iter().any(|arg| !super::column_names(arg).is_empty());
     let plain = |arg: &FunctionArg| match arg {
         FunctionArg::Unnamed(FunctionArgExpr::Expr(arg)) => Some(arg.clone()),
         _ => None,
     };
     let is_quoted = step.starts_with('\'') && step.contains(char::is_alphabetic);
-    (step.contains("interval") || is_quoted).then(|| args.iter().map(plain).collect())?
+    (step.contains("interval") || is_quoted || has_column)
+        .then(|| args.iter().map(plain).collect())?
 }
