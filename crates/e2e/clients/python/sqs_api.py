@@ -305,6 +305,8 @@ def share_dead_letters():
     allow("true")
     assert name("dlq.work").ok
     native("POST", "v1/topics/work/records", {"records": [{"value": "job"}]})
+    acl = {"principal": "User:ANONYMOUS", "permission": "allow", "operation": "all", "pattern_type": "prefixed", "name": "work", "host": "*"}
+    native("POST", "v1/acls", [{**acl, "resource_type": kind} for kind in ("topic", "group")])
     worker = ShareConsumer({"bootstrap.servers": KAFKA, "group.id": "workers", "share.acknowledgement.mode": "explicit"})
     worker.subscribe(["work"])
 
