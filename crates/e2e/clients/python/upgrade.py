@@ -331,6 +331,10 @@ def set_timers():
 
 
 def assert_within(old, new, path):
+    if path == "/v1/export.objects":
+        # Later releases export more kinds, and the references to them, in any order.
+        names = lambda one: {field: dict.fromkeys(one[field]) for field in ["reads", "writes"]}
+        old, new = [{f"{one['kind']}/{one['name']}": one | names(one) for one in side} for side in [old, new]]
     if isinstance(old, dict):
         for name, value in old.items():
             assert name in new, f"{path} lacks {name}"

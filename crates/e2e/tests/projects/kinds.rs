@@ -303,15 +303,40 @@ fn problems_last_as_long_as_their_cause() {
     folder.root().expect(404, "DELETE /v1/queues/jobs");
     until_rows(&folder, query, &[]);
     only_the_steps_of_a_cycle_get_a_warning(&folder);
+    changes_of_queues_are_checked_first(&Folder::new(&node, "queues"));
+}
+
+fn changes_of_queues_are_checked_first(folder: &Folder<'_>) {
+    folder
+        .declare("[queue.q]\ndelay_seconds = 5")
+        .converge("apply");
+    folder.declare("[queue.q]").converge("apply");
+    folder.expect("queue send q kept", 0, &[]);
+    folder.expect("topic create queue.taken", 0, &[]);
+    for (more, words) in [
+        ("topic = 'none'", "needs topic/none"),
+        ("dead_letter_queue = 'none'", "needs queue/none"),
+        ("topic = 'old'", "its messages"),
+        ("retention_seconds = 60", "older than 60 s"),
+        ("max_receives = 1", "needs a dead_letter_queue"),
+        ("[queue.taken]", "choose another name, or delete the topic"),
+    ] {
+        folder.declare(&format!("[queue.q]\n{more}"));
+        folder.expect("apply", 1, &[words]);
+    }
+    assert_eq!(folder.get("/v1/queues/q")["waiting"], 1);
+    folder.declare("[queue.q]\ntopic = 'old'");
+    folder.converge("apply --allow-loss queue/q");
+    assert_eq!(folder.get("/v1/queues/q")["waiting"], 1_000);
 }
 
 fn others_see_only_their_own(folder: &Folder<'_>) {
-    folder.root().create_user("ann", "none");
     let acls = ["queue.jobs", "parts"].map(|name| json!({"principal": "User:ann", "permission": "allow", "operation": "read", "resource_type": "topic", "name": name}));
     let (status, body) = folder
         .root()
         .send(&format!("POST /v1/acls {}", json!(acls)));
     assert!(status < 300, "{body}");
+    folder.root().create_user("ann", "none");
     let ann = Curl::user(folder.node, "ann");
     let all = ann.json(200, "GET /v1/objects")["objects"].take();
     let rows = all.as_array().unwrap().iter();

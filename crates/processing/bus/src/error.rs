@@ -45,7 +45,11 @@ pub enum Error {
     #[error("bus {bus:?} does not exist; `millstream bus create {bus}` creates it")]
     NoBus { bus: String },
     #[error("queue {queue:?} can't be a target: {reason}")]
-    Queue { queue: String, reason: &'static str },
+    Queue {
+        queue: String,
+        exists: bool,
+        reason: &'static str,
+    },
     /// An entry of `PutEvents` lacks a field.
     #[error("{field} is required and must not be empty")]
     Required { field: &'static str },
@@ -134,9 +138,9 @@ impl Error {
             | Self::TooLarge { .. }
             | Self::Spec { .. }
             | Self::Field { .. }
-            | Self::Queue { .. }
+            | Self::Queue { exists: true, .. }
             | Self::Loop { .. } => ErrorKind::Invalid,
-            Self::NoBus { .. } => ErrorKind::NotFound,
+            Self::NoBus { .. } | Self::Queue { exists: false, .. } => ErrorKind::NotFound,
             Self::Undelivered { .. } => ErrorKind::Conflict,
         }
     }

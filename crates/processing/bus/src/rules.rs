@@ -156,6 +156,7 @@ impl Rules {
             None => Ok(()),
             Some(reason) => Err(Error::Queue {
                 queue: name.to_owned(),
+                exists: queue.is_some(),
                 reason,
             }),
         }

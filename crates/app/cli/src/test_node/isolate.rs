@@ -6,7 +6,8 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
 /// Kinds that reach other systems, or that only matter to them.
-const LEFT_OUT: [Kind; 6] = [
+const LEFT_OUT: [Kind; 7] = [
+    Kind::Queue,
     Kind::Connector,
     Kind::Alert,
     Kind::Webhook,

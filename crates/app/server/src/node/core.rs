@@ -134,10 +134,8 @@ impl Core {
         runtime
             .tasks
             .spawn_until_stopped("coordinator follows the partitions", leadership);
-        runtime.tasks.spawn_until_stopped(
-            "disk faults",
-            watch_disks(quorum.clone(), partitions.clone()),
-        );
+        let faults = watch_disks(quorum.clone(), partitions.clone());
+        runtime.tasks.spawn_until_stopped("disk faults", faults);
         let deps = RouterDeps {
             runtime: runtime.clone(),
             metrics: metrics.clone(),

@@ -7,7 +7,7 @@ use super::rights;
 use crate::api::Api;
 use crate::middleware::authorization::Permission;
 use crate::ports::Node;
-use crate::response::{ApiError, ApiResult, JsonBody, invalid};
+use crate::response::{ApiError, ApiResult, JsonBody, invalid, not_found};
 use crate::route_doc::RouteDoc;
 use crate::routes::aws::complete_queue;
 use crate::routes::deployments::add_defaults;
@@ -289,9 +289,25 @@ impl<'a> Trial<'a> {
 
     fn try_queue(&mut self, spec: &Value) -> ApiResult<()> {
         let spec = json!(complete_queue(&self.change.name, spec)?);
-        self.compare(&spec);
-        let Some(stored) = &self.stored else {
+        if !self.compare(&spec) {
             return Ok(());
+        }
+        let exists = |id: &&String| exists(self.node, self.caller, id);
+        let missing = self.change.reads.iter().find(|id| !exists(id));
+        let checked = missing.map_or(Ok(()), |id| {
+            Err(not_found(format!(
+                "it needs {id}, which does not exist: declare or create it"
+            )))
+        });
+        let Some(stored) = &self.stored else {
+            let own = self.change.owns.iter().take(1).find(exists);
+            let own = own.and_then(|id| id.strip_prefix("topic/"));
+            if let Some(topic) = own.filter(|topic| !self.node.topics.is_copy(topic)) {
+                return Err(invalid(format!(
+                    "the topic {topic:?} exists and belongs to no queue: choose another name, or delete the topic"
+                )));
+            }
+            return self.defer(checked);
         };
         let retention = |spec: &Value| spec["retention_seconds"].as_i64().unwrap_or(i64::MAX);
         self.change.recreate = stored["topic"] != spec["topic"];
@@ -301,7 +317,7 @@ impl<'a> Trial<'a> {
             let loss = format!("its messages that are older than {} s", retention(&spec));
             self.change.losses.push(loss);
         }
-        Ok(())
+        self.defer(checked)
     }
 
     fn try_document<T: Resource>(&mut self, spec: &Value) -> ApiResult<()> {
