@@ -326,7 +326,11 @@ fn logs_without_ids_are_told_apart_and_moved_groups_are_not_set_back() {
         )),
         5
     );
-    until_problem(&node, "the group had moved here");
+    until(&node, "the other group has a warning", |link| {
+        link["warnings"]
+            .to_string()
+            .contains("the group had moved here")
+    });
     assert_eq!(offset("recreated-readers"), None);
 }
 
@@ -357,11 +361,9 @@ fn a_new_password_is_read_and_a_silent_source_has_no_lag() {
     source.restart_with("sasl.users=root:second");
     tap.forward_to(&source.kafka);
     until(&node, "the login fails", |link| {
-        link["error"].to_string().contains("password is wrong")
+        link["error"].to_string().contains("password is wrong") && link["lag"].is_null()
     });
     std::fs::write(&file, "second").unwrap();
-    produce(&source, "a", 2);
-    until_end(&node, "a", 2);
     until(&node, "the link has caught up", |link| link["lag"] == 0);
 
     let force = |topic: &str| promote(&node, &json!({"topics": [topic], "force": true}));

@@ -26,7 +26,7 @@ fn produce(node: &Node, arguments: &str, value: &str) {
 /// Waits for the value `last`, and returns all values.
 fn values_up_to(node: &Node, topic: &str, last: &str) -> String {
     eventually(&format!("{topic} has {last}"), TIMEOUT, || {
-        let values = ok(node, &format!("topic consume {topic} -f %v;"));
+        let values = ok(node, &format!("topic consume {topic} -f %v")).replace('\n', ";");
         values.contains(last).then_some(values)
     })
 }
@@ -121,6 +121,14 @@ fn objects_on_copied_topics_must_state_their_start() {
     let error = node.fails(&["sql", "-c", STREAM]);
     assert!(error.contains("start = 'latest'"), "{error}");
     node.ok(&["sql", "-c", &STREAM.replace(')', ", start = 'latest')")]);
+    eventually("the stream has started", TIMEOUT, || {
+        (get(&node, "/v1/streams/big")["caught_up"] == true).then_some(())
+    });
     produce(&node, "orders", r#"{"n":2}"#);
     assert_eq!(values_up_to(&node, "big", "2"), r#"{"n":1};{"n":2};"#);
+
+    ok(&node, "bus create shop");
+    let rule = r#"rule create r --bus shop --pattern {"type":["a"]} --to-topic reminders"#;
+    assert_refused(&node, rule, "must state its start");
+    ok(&node, &format!("{rule} --from latest"));
 }
