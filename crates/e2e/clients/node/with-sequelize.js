@@ -18,7 +18,7 @@ async function main() {
 
   const order = await db.transaction((transaction) => Order.create({ id: 4, qty: 1, at, details: { a: 1 } }, { transaction }));
   await order.increment("qty");
-  same(order.get(), { id: 4, qty: 2, at, details: { a: 1 } });
+  same(order.get(), { id: 4, city: null, qty: 2, price: null, at, details: { a: 1 } });
   same(await Order.destroy({ where: { id: 4 } }), 1);
   await db.close();
 }

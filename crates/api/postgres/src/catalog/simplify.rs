@@ -156,11 +156,20 @@ fn has_groups(select: &Select) -> bool {
     matches!(&select.group_by, GroupByExpr::Expressions(keys, _) if !keys.iter().all(has_total))
 }
 
-/// Recognizes a query that the simplifier has emptied.
+/// Recognizes a query that the simplifier has emptied, or would have but for its `*`.
 fn is_empty(body: &SetExpr) -> bool {
     let is_emptied =
         |item: &SelectItem| matches!(item, SelectItem::ExprWithAlias { expr, .. } if is_null(expr));
     match body {
+        SetExpr::Select(select)
+            if select
+                .projection
+                .iter()
+                .any(|item| item_name(item).is_none()) =>
+        {
+            matches!(&select.group_by, GroupByExpr::Expressions(keys, _) if keys.is_empty())
+                && select.from.iter().any(is_empty_join)
+        }
         SetExpr::Select(select) => {
             select.selection == Some(boolean(false)) && select.projection.iter().all(is_emptied)
         }

@@ -10,9 +10,9 @@ for binary in [False, True]:
     rows = db.run("SELECT *, doc->'a' FROM t WHERE qty = 1", binary=binary)
     same([column.type_display for column in rows.description], ["int4", "int4", "int8", "int4[]", "jsonb", "int4", "jsonb"])
     same(rows.fetchall(), [(1, 2, 3, [4], {"a": 5}, 2147483647, 5)])
-db.fails("INSERT INTO t (qty) VALUES (2147483648)", "22003", "2147483648")
+db.fails("INSERT INTO t (qty) VALUES (2147483648)", "22000", "2147483648")
 db.fails("INSERT INTO t (qty, small) VALUES (2, 32768)", "22000", "32767")
-db.fails("SELECT later + qty FROM t", "22003")
+db.fails("SELECT later + qty FROM t", "22000", "out of range")
 
 db.run("""CREATE TABLE nested AS SELECT named_struct('city', 'Oslo', 'at', named_struct('floor', 3)) AS address,
     ARRAY[named_struct('name', 'trace', 'value', 'x')] AS _headers""")

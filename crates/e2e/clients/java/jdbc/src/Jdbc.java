@@ -53,7 +53,7 @@ public class Jdbc {
         expect(List.of("millstream"), column(metadata.getCatalogs(), "TABLE_CAT"));
         expect(List.of("information_schema", "pg_catalog", "public", "system"), column(metadata.getSchemas(), "TABLE_SCHEM"));
         expect(List.of("trips"), column(metadata.getTables(null, "public", "tr%", new String[] {"TABLE"}), "TABLE_NAME"));
-        expect(List.of("int8", "text", "timestamptz", "date", "int4", "int8", "timestamptz", "text", "json"),
+        expect(List.of("int8", "text", "timestamptz", "date", "int4", "int8", "timestamptz", "text", "jsonb"),
             column(metadata.getColumns(null, "public", "trips", "%"), "TYPE_NAME"));
         expect(false, metadata.getPrimaryKeys(null, "public", "trips").next());
         expect(false, metadata.getImportedKeys(null, "public", "trips").next());

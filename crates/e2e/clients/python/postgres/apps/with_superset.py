@@ -9,9 +9,11 @@ os.environ.update(SUPERSET_HOME=home.name, SUPERSET_SECRET_KEY=secrets.token_hex
 from superset.app import create_app
 
 with create_app().app_context():
-    from superset.models.core import Database
+    from superset.extensions import db as metadata
+    from superset.models.core import Database, Log
     from superset.sql.parse import Table
 
+    Log.__table__.create(metadata.engine)
     db = Database(database_name="node", sqlalchemy_uri="postgresql://ada@{PGHOST}:{PGPORT}/millstream".format(**os.environ), extra="{}")
     assert "shop" in db.get_all_schema_names()
     assert {name for name, *_ in db.get_all_table_names_in_schema(catalog=None, schema="shop")} == {"orders"}
