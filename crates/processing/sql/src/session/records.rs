@@ -172,7 +172,10 @@ impl RecordWriter {
         let error_of = |row: usize| {
             let error = self.convert(&batch.slice(row, 1), now).err()?;
             let reason = format!("row {}: {error}", rows_before + row + 1);
-            Some(Error::Invalid { reason })
+            Some(match error {
+                Error::Coded { state, .. } => state.error(reason),
+                _ => Error::Invalid { reason },
+            })
         };
         self.convert(batch, now)
             .map_err(|error| (0..batch.num_rows()).find_map(error_of).unwrap_or(error))

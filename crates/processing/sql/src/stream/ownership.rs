@@ -234,6 +234,8 @@ fn describe_change(column: &FieldShape, old: &Shape, new: &Shape) -> String {
 /// Returns whether a column of shape `reader` accepts the values of a column of shape `writer`.
 fn can_read(reader: &Shape, writer: &Shape) -> bool {
     match (reader, writer) {
+        // The schema of a stream has no widths. A query reports the records that are out of range.
+        (Shape::Int32, Shape::Int64) => true,
         (Shape::Json, _)
         | (Shape::Float64, Shape::Int64 | Shape::Int32 | Shape::Float32 | Shape::Decimal(..))
         | (Shape::Int64, Shape::Int32)
