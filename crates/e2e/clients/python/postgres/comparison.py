@@ -19,7 +19,7 @@ import queries
 from client import eventually
 
 QUERIES_PER_TABLES = 100
-REFUSED_SHARE_MAX = 0.05
+REFUSED_SHARE_MAX = 0.02
 
 set_json_loads(lambda text: ("json", frozen(json.loads(text, parse_float=Decimal))))
 node, postgres = psycopg.connect(autocommit=True), psycopg.connect(sys.argv[1], autocommit=True)

@@ -161,7 +161,7 @@ class Generator:
             lambda: f"{plain()} {self.pick('UNION', 'UNION ALL', 'INTERSECT', 'EXCEPT')} {plain()}",
             lambda: plain(" GROUP BY 1 HAVING count(*) < 2"),
             *[lambda: part(self.aggregate, self.pick("", " HAVING count(*) <> 1")),
-              lambda: part(lambda scope: f"rank() OVER (ORDER BY {self.column(scope, INT)})")] * (kind == INT))
+              lambda: part(lambda scope: f"rank() OVER (ORDER BY {self.column(scope, INT)})::bigint")] * (kind == INT))
 
     def first(self, outer, kind):
         """Returns a scalar subquery without an aggregate."""

@@ -1,7 +1,7 @@
 //! Functions in the plans of subqueries that have become joins.
 
 use crate::error::SqlState;
-use arrow::array::AsArray;
+use arrow::array::{ArrayRef, AsArray, new_null_array};
 use arrow::datatypes::{DataType, Field, FieldRef, Int64Type};
 use arrow::row::{RowConverter, SortField};
 use datafusion::common::Result;
@@ -20,8 +20,16 @@ pub(super) fn row_id(values: Vec<Expr>) -> Expr {
     ScalarUDF::from(Function::RowId).call(values)
 }
 
-/// Returns the value of a scalar subquery with the column `field`, or fails if the count of its rows
-/// is above one.
+/// Returns a form of a value that `max` passes on unchanged, unlike NaN and the marks in a list.
+pub(super) fn packed(value: Expr, field: &Field) -> Expr {
+    match is_plain(field.data_type()) {
+        true => value,
+        false => row_id(vec![value]),
+    }
+}
+
+/// Returns the value of a scalar subquery with the column `field` from its [`packed`] form, or fails
+/// if the count of its rows is above one.
 pub(super) fn single_value(field: &Field, value_and_count: [Expr; 2]) -> Expr {
     let field = Arc::new(field.clone().with_nullable(true));
     ScalarUDF::from(Function::SingleValue(field)).call(value_and_count.into())
@@ -78,6 +86,23 @@ impl ScalarUDFImpl for Function {
             );
             return Err(SqlState::CardinalityViolation.error(reason).into());
         }
-        Ok(ColumnarValue::Array(arrays[0].clone()))
+        unpack(&arrays[0], self.field().data_type()).map(ColumnarValue::Array)
     }
+}
+
+fn is_plain(kind: &DataType) -> bool {
+    kind.is_string() || kind.is_primitive() && !kind.is_floating()
+}
+
+fn unpack(values: &ArrayRef, kind: &DataType) -> Result<ArrayRef> {
+    if is_plain(kind) {
+        return Ok(values.clone());
+    }
+    let converter = RowConverter::new(vec![SortField::new(kind.clone())])?;
+    let null = converter.convert_columns(&[new_null_array(kind, 1)])?;
+    let parser = converter.parser();
+    let rows = values.as_binary::<i32>().iter();
+    let rows = rows.map(|bytes| bytes.map_or(null.row(0), |bytes| parser.parse(bytes)));
+    let columns = converter.convert_rows(rows)?;
+    Ok(arrow::compute::cast(&columns[0], kind)?)
 }

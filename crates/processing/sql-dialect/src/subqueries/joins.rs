@@ -4,7 +4,7 @@
 
 use super::direct::{is_direct, is_direct_join, is_total};
 use super::domain::{Domain, columns, lateral_columns, project, references};
-use super::functions::{row_id, single_value};
+use super::functions::{packed, single_value};
 use super::shared::repeatable;
 use super::{has_expression, has_part, is_array, is_test, keeping_names, subquery_of};
 use crate::semantics::json::is_json_list;
@@ -13,7 +13,7 @@ use datafusion::common::alias::AliasGenerator;
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::common::{Column, DFSchema, JoinType, Result, ScalarValue};
-use datafusion::functions_aggregate::expr_fn::{count, first_value, max};
+use datafusion::functions_aggregate::expr_fn::{count, max};
 use datafusion::logical_expr::expr::SetQuantifier;
 use datafusion::logical_expr::utils::{conjunction, split_conjunction_owned};
 use datafusion::logical_expr::{
@@ -57,7 +57,9 @@ fn nullable_subqueries(node: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     }
     let nullable = |part: Expr| -> Result<Transformed<Expr>> {
         Ok(match field(&part) {
-            Some(field) => Transformed::yes(single_value(&field, [part, lit(1i64)])),
+            Some(field) => {
+                Transformed::yes(single_value(&field, [packed(part, &field), lit(1i64)]))
+            }
             None => Transformed::no(part),
         })
     };
@@ -279,14 +281,7 @@ impl Input<'_> {
             }
             _ => {
                 let field = plan.schema().field(0);
-                let kind = field.data_type();
-                // `max` is cheaper for a view, but changes NaN and does not take every type.
-                let any = match kind.is_string() || kind.is_primitive() && !kind.is_floating() {
-                    true => max(value),
-                    false => {
-                        first_value(value.clone(), vec![row_id(vec![value]).sort(true, false)])
-                    }
-                };
+                let any = max(packed(value, field));
                 (single_value(field, self.join(&plan, [any, rows])?), false)
             }
         };

@@ -65,10 +65,11 @@ pub(super) fn repeatable(plan: LogicalPlan) -> Result<LogicalPlan> {
         }
         let schema = node.schema().clone();
         let name = format!("__shared_{}", TABLES.fetch_add(1, Ordering::Relaxed));
-        let exprs = columns(&schema).into_iter().enumerate();
-        let exprs = exprs.map(|(index, column)| column.alias(format!("{name}_{index}")));
+        // The alias renames only the columns whose names repeat.
         let table = Arc::new(SharedRows {
-            plan: project(node, exprs.collect())?,
+            plan: LogicalPlanBuilder::from(node)
+                .alias(name.as_str())?
+                .build()?,
             run: OnceLock::new(),
         });
         let scan = LogicalPlanBuilder::scan(name, provider_as_source(table), None)?.build()?;

@@ -245,7 +245,8 @@ async fn files_of_nulls_do_not_hide_the_minimum() {
     let mut pair = Pair::new().await;
     let files: [&[i64]; 6] = [&[], &[], &[50, 900], &[60, 800], &[40, 70], &[5, 30]];
     for ids in files {
-        let values = ids.iter().map(|id| json!({"id": id})).chain([json!({})]);
+        let null = ids.is_empty().then(|| json!({}));
+        let values = ids.iter().map(|id| json!({"id": id})).chain(null);
         for value in values.map(|value| value.to_string()) {
             pair.without
                 .append("t", 0, &[(0, None, Some(value.as_bytes()))])
