@@ -386,13 +386,13 @@ fn the_export_has_no_secret(api: &Api, hash: &Value) {
     let export = api.root.json(200, "GET /v1/export");
     assert!(!export.to_string().contains(SECRET), "{export}");
     let variables = [
+        "ALERT_LOW_TO",
         "CONNECTION_CRM_AUTHORIZATION_API_KEY_VALUE",
         "CONNECTION_CRM_PARAMETERS_QUERY_K",
-        "DESTINATION_CRM_URL",
-        "WEBHOOK_PAY_SECRET",
         "CONNECTOR_OUT_SETTINGS_URL",
+        "DESTINATION_CRM_URL",
         "RULE_BIG_TARGETS_1_HTTP_URL",
-        "ALERT_LOW_TO",
+        "WEBHOOK_PAY_SECRET",
     ];
     let variables = variables.map(|name| format!("MILLSTREAM_SECRET_{name}"));
     assert_eq!(export["variables"], json!(variables));

@@ -18,7 +18,7 @@ for start in ["EXPLAIN ANALYZE", "INSERT INTO ann_copy"] + [f"CREATE {kind} ann_
     ann.fails(start + " SELECT n FROM listed", "42501", "listed")
 for start in ["INSERT INTO open", "CREATE OR REPLACE STREAM ann_copy AS"] + [f"CREATE {kind} new AS" for kind in ["TABLE", "VIEW", "STREAM", "MATERIALIZED VIEW"]]:
     ann.fails(start + " SELECT n FROM open", "42501")
-for sql in ["DROP VIEW private", "DROP STREAM ann_copy", "CREATE TABLE ann_cold (n int) WITH (remote.storage.enable = true)"]:
+for sql in ["DROP VIEW private", "DROP STREAM private", "CREATE TABLE ann_cold (n int) WITH (remote.storage.enable = true)"]:
     ann.fails(sql, "42501")
 
 ann.lists("SHOW TOPICS", ["ann_copy", "listed", "open"])
@@ -26,6 +26,9 @@ ann.lists("SELECT topic FROM system.partitions ORDER BY 1", ["ann_copy", "listed
 ann.lists("SELECT name FROM system.topics WHERE configs IS NOT NULL", ["ann_copy"])
 ann.lists("SELECT table_name FROM information_schema.columns WHERE column_name = 'n' ORDER BY 1", ["ann_copy", "ann_listed", "listed", "open"])
 ann.lists("SHOW VIEWS", ["ann_listed"])
+ann.lists("SELECT name FROM system.streams", ["ann_copy"])
+# The name is hers, although she may not read its input.
+ann.run("DROP STREAM ann_copy")
 for table in ["streams", "groups", "nodes"]:
     ann.lists(f"SELECT * FROM system.{table}", [])
 assert ann.run("DESCRIBE listed").fetchone()[0] == "n"
