@@ -122,7 +122,7 @@ fn objects_on_copied_topics_must_state_their_start() {
     assert!(error.contains("start = 'latest'"), "{error}");
     node.ok(&["sql", "-c", &STREAM.replace(')', ", start = 'latest')")]);
     eventually("the stream has started", TIMEOUT, || {
-        (get(&node, "/v1/streams/big")["caught_up"] == true).then_some(())
+        (get(&node, "/v1/streams/big")["status"]["caught_up"] == true).then_some(())
     });
     produce(&node, "orders", r#"{"n":2}"#);
     assert_eq!(values_up_to(&node, "big", "2"), r#"{"n":1};{"n":2};"#);
