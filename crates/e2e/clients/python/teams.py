@@ -286,6 +286,14 @@ def secrets():
     assert dry_run("ann", "connection", "a.crm", right) == dry_run("ann", "connection", "a.crm", wrong)
     assert [dry_run("root", "connection", "a.crm", spec)["action"] for spec in [right, wrong]] == ["none", "update"]
 
+    # With this user name, a password with = looks like a parameter of the URL.
+    stored, crafted, same = ({"type": "postgres-cdc", "settings": {"tables": ["t"], "url": f"postgres://{login}@127.0.0.1:1/shop"}} for login in ["app:hunter2=", "x/?y:***", "app:***"])
+    api("root", "POST connectors", {"name": "a.pg"} | stored)
+    for user, is_refused in [("reader", False), ("root", True)]:
+        change = dry_run(user, "connector", "a.pg", crafted)
+        assert "hunter2" not in str(change) and bool(change["error"]) == is_refused, change
+        assert dry_run(user, "connector", "a.pg", same)["action"] == "none"
+
     for user, call, status in [("writer", {}, 403), ("ann", {"query": {"k": SECRET}}, 403), ("ann", {"headers": {"Host": "other"}}, 403), ("ann", {}, 201)]:
         target = {"id": "1", "destination": {"name": "a.chat"} | call}
         create(user, "rules", "a.r", {"input": {"topic": "a.in"}, "pattern": {"n": [1]}, "targets": [target]}, status)

@@ -333,10 +333,7 @@ impl<'a> Trial<'a> {
     async fn try_deployment(&mut self, key: DeploymentKey, spec: Value) -> ApiResult<()> {
         let Self { node, caller, .. } = *self;
         let current = node.host.deployment(&key);
-        let next = node
-            .host
-            .next_generation(current.as_ref(), key, spec)
-            .await?;
+        let next = self.next_generation(current.clone(), key, spec).await?;
         if !self.compare(&next.spec) {
             // The cause can be a paused view, which must not hold up other changes.
             if let Err(error) = self.try_query(&next.spec).await {
@@ -381,6 +378,32 @@ impl<'a> Trial<'a> {
             self.probe(&next).await?;
         }
         Ok(self.try_query(&next.spec).await?)
+    }
+
+    /// Puts the stored secrets in the place of each `***`, for a caller who may store the spec.
+    async fn next_generation(
+        &self,
+        mut current: Option<Deployment>,
+        key: DeploymentKey,
+        spec: Value,
+    ) -> ApiResult<Deployment> {
+        let masked = |spec: &Value| objects::masked(self.node, self.kind, spec);
+        if let Some(current) = current.as_mut().filter(|_| !self.may_store) {
+            current.spec = masked(&current.spec);
+        }
+        let proposed = masked(&spec);
+        let next = self
+            .node
+            .host
+            .next_generation(current.as_ref(), key, spec)
+            .await?;
+        // The text around a password in a URL can make it look like a part that is shown.
+        if masked(&next.spec)["settings"] != proposed["settings"] {
+            return Err(invalid(
+                "a *** in its settings would not be masked again: write ${env:MILLSTREAM_SECRET_NAME} in its place",
+            ));
+        }
+        Ok(next)
     }
 
     /// Plans the query of an alert, and notes the names that it reads.
