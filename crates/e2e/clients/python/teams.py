@@ -301,6 +301,15 @@ def secrets():
     has(cli("root", "acl create ann --team a.b", fails=True), "overlap")
     assert other[7:] not in str(received), received
 
+    # An administrator does not take a team's word for the component of some sources.
+    for user, trusted in [("ann", {}), ("root", {"sources": code})]:
+        api(user, f"PUT projects/a.{user}", {"generation": 0, "members": [f"topic/a.{user}", f"bus/a.{user}"], "components": {"sources": code}})
+        api("root", f"PUT projects/after-{user}", {"generation": 0, "members": [f"bus/a.{user}"], "adopt": True})
+        known = [one["components"] for reader in ["amy", "root"] for one in api(reader, "GET projects").json() if one["name"] == f"a.{user}"]
+        assert known == [{"sources": code}, trusted], known
+    for user, name, warns in [("root", "a.all", True), ("root", "all", False), ("ann", "a.all", False)]:
+        assert ("other teams" in str(dry_run(user, "alert", name, {"destination": "a.chat"}))) == warns, (user, name)
+
 
 def share_groups():
     def first_answer():

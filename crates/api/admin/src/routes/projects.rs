@@ -17,7 +17,7 @@ use axum::extract::{Path, State};
 use axum::{Extension, Json};
 use millstream_access::{Caller, Document, DocumentKind, Intent, Right};
 use millstream_operations::{LEASE_MS, Project, ProjectUpdate};
-use millstream_task::Error;
+use millstream_task::{Author, Error};
 use millstream_types::ErrorKind;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -80,6 +80,13 @@ async fn list(
 ) -> Json<Vec<Project>> {
     let mut all = node.access.documents::<Stored>();
     all.retain(|one| caller.may(Right::Describe(&acl_name(&one.name))));
+    // A team must not choose the code that an administrator deploys for reviewed sources.
+    let is_team = |author: &Author| node.access.lost_right_of(author, &[Right::Admin]).is_some();
+    for one in &mut all {
+        if caller.may(Right::Admin) && one.author.as_ref().is_some_and(is_team) {
+            one.spec.components.clear();
+        }
+    }
     let all = all.iter().map(|document| shown(&node, document));
     Json(all.filter(|project| project.generation > 0).collect())
 }
@@ -101,6 +108,7 @@ async fn put(
     let mut document = stored.unwrap_or_else(|_| Document::new(&name, Stored::default()));
     let next = decide(&shown(&node, &document), &update, node.access.now_ms())?;
     let previous = std::mem::replace(&mut document.spec, next);
+    let previous_author = document.author.clone();
     let mut claimed = update.members;
     claimed.retain(|member| update.adopt || !previous.members.contains(member));
     claimed
@@ -118,12 +126,13 @@ async fn put(
         Ok(owners) => {
             for mut owner in owners {
                 owner.spec.members.retain(|one| !claimed.contains(one));
-                caller.store_document(&mut owner).await?;
+                caller.amend_document(&mut owner).await?;
             }
         }
         Err(error) => {
             document.spec = previous;
-            caller.store_document(&mut document).await?;
+            document.author = previous_author;
+            caller.amend_document(&mut document).await?;
             return Err(error.into());
         }
     }

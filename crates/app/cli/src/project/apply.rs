@@ -228,8 +228,6 @@ async fn add_components(
             if work == Components::Skip {
                 return Ok::<_, Error>((NO_COMPONENT.to_owned(), false));
             }
-            code::forget_unless_deployed(client, &function.id.name, &function.spec, code, known)
-                .await?;
             let mut component = code::component(client, code, known).await?;
             if let Some(content) = component.missing.take_if(|_| work == Components::Upload) {
                 code::upload(client, content).await?;

@@ -57,29 +57,6 @@ pub async fn component(
     })
 }
 
-/// Removes the known component of a function with HTTP or secrets, unless it is the deployed one.
-/// A team writes `known` too, and must not choose the code that an administrator deploys.
-pub async fn forget_unless_deployed(
-    client: &Client,
-    name: &str,
-    spec: &serde_json::Value,
-    code: &Code,
-    known: &mut BTreeMap<String, String>,
-) -> Result<(), Error> {
-    let has_grants = !spec["http"].is_null() || spec["settings"].to_string().contains("${");
-    let (Code::Folder(folder), true) = (code, has_grants) else {
-        return Ok(());
-    };
-    let path = format!("/v1/functions/{}", crate::http::segment(name));
-    let stored = client
-        .find(client.request(Method::GET, &path))
-        .await?
-        .unwrap_or_default();
-    let sources = hash_sources(folder)?;
-    known.retain(|of, hash| *of != sources || stored["spec"]["component"] == *hash);
-    Ok(())
-}
-
 /// Uploads a component, which the node compiles and checks.
 pub async fn upload(client: &Client, content: Bytes) -> Result<(), Error> {
     let request = client.request(Method::PUT, "/v1/components");

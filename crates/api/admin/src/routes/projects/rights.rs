@@ -3,6 +3,7 @@
 use super::objects::is_listed;
 use crate::ports::Node;
 use millstream_access::{Caller, Intent, Right};
+use millstream_metadata::access::PatternType;
 use millstream_operations::{Action, Change};
 use millstream_task::{Deployment, DeploymentKind};
 use serde_json::{Value, json};
@@ -36,6 +37,15 @@ pub fn finish(node: &Node, caller: &Caller, change: &mut Change) {
             .effects
             .push(format!("apply takes it over, because {reason}"));
     }
+    let is_stored = matches!(change.action, Action::Create | Action::Update);
+    if is_stored
+        && change.kind == "alert"
+        && caller.may(Right::Admin)
+        && has_team(node, &change.name)
+    {
+        let warning = "warning: it reads with your rights, so its team can get the names and errors of other teams; let a member apply it or take it over";
+        change.effects.push(warning.to_owned());
+    }
     // Nobody else could make the change either.
     if change.error.is_none() && caller.may(Right::Admin) {
         change.error = change.refusal.take();
@@ -54,6 +64,13 @@ pub fn may_probe(node: &Node, current: Option<&Deployment>, next: &Deployment) -
     let runs_code = matches!(kind, DeploymentKind::Connector | DeploymentKind::Function);
     !(has_users && runs_code && footprint.needs_admin())
         || current.is_some_and(|current| recipient(&current.spec) == recipient(&next.spec))
+}
+
+/// Returns whether the ACLs have a prefix of this name.
+fn has_team(node: &Node, name: &str) -> bool {
+    let image = node.access.image();
+    let mut acls = image.access().acls();
+    acls.any(|acl| acl.pattern_type == PatternType::Prefixed && name.starts_with(&acl.name))
 }
 
 /// Almost any setting can redirect a secret, such as one for a proxy or for TLS.
