@@ -122,23 +122,31 @@ impl Caller {
     }
 
     /// Returns whether an object protects its inputs from deletion. One whose author has lost the
-    /// rights does not, also if a user has paused it before.
+    /// rights does not, also if a user has paused it before. A queue works without its author, so
+    /// it still counts for those who can see it.
     #[must_use]
     pub fn must_respect(&self, object: &Object) -> bool {
         let runs = object.key.is_some() || object.footprint.query.is_some();
-        !runs || self.access.lost_right(object).is_none()
+        (!runs && self.may_list(object)) || self.access.lost_right(object).is_none()
     }
 
-    /// Returns whether the caller may see the object, topic or group that a problem is about.
+    /// Returns the message of a problem as the caller may see it, or `None` if the caller may not
+    /// list the object, topic or group that the problem is about.
     #[must_use]
-    pub fn may_see_subject(&self, subject: &str) -> bool {
+    pub fn problem_message(&self, subject: &str, message: String) -> Option<String> {
         match subject.split_once(' ').unwrap_or_default() {
-            ("topic", name) => self.may(Right::Describe(name)),
-            ("group", name) => self.may(Right::DescribeGroup(name)),
+            ("topic", name) => self.may(Right::Describe(name)).then_some(message),
+            ("group", name) => self.may(Right::DescribeGroup(name)).then_some(message),
             (kind, name) => {
                 let graph = self.graph();
-                let object = graph.find(kind, name);
-                object.is_some_and(|one| self.may_see_errors(one))
+                let object = graph.find(kind, name).filter(|one| self.may_list(one))?;
+                Some(if self.may_see_errors(object) {
+                    message
+                } else {
+                    format!(
+                        "{subject} has a problem, whose details need the permission to read its inputs"
+                    )
+                })
             }
         }
     }

@@ -42,17 +42,13 @@ impl Caller {
             |one| one.kind.footprint(name, &json!({})).acl_name,
         );
         let of = |spec: &Value| kinds.footprint(stored_as, name, spec);
+        let rights = [Right::Describe, Right::Create, Right::Alter, Right::Delete];
+        let is_stranger = !rights.into_iter().any(|right| self.may(right(&own)));
         let stored = image
             .deployment(stored_as, name)
-            .filter(|_| !matches!(intent, Intent::List));
-        let generations = stored.map_or_else(Vec::new, |stored| {
-            let value = stored.value.to_value();
-            let earlier = value["history"].as_array().into_iter().flatten();
-            let current = std::iter::once(value.get("spec").unwrap_or(&value));
-            current
-                .chain(earlier.map(|entry| &entry[1]))
-                .map(of)
-                .collect::<Vec<_>>()
+            .filter(|_| !is_stranger && !matches!(intent, Intent::List));
+        let generations = stored.map_or_else(Vec::new, |one| {
+            specs(&one.value.to_value()).map(of).collect()
         });
         let current = generations.first();
         let on_name =
@@ -100,6 +96,8 @@ impl Caller {
                 target.is_unknown = next.is_unknown;
             }
         }
+        // The needs lack those of the stored spec, and an ACL can arrive before they are checked.
+        needs.extend(is_stranger.then(|| Need::from(Right::Admin)));
         target
     }
 
@@ -151,6 +149,12 @@ pub(crate) fn to_run(noun: &str, footprint: &Footprint) -> Vec<Need> {
         _ => None,
     }));
     needs
+}
+
+/// Returns the current spec of a stored object, and then the earlier ones.
+fn specs(stored: &Value) -> impl Iterator<Item = &Value> {
+    let earlier = stored["history"].as_array().into_iter().flatten();
+    std::iter::once(stored.get("spec").unwrap_or(stored)).chain(earlier.map(|entry| &entry[1]))
 }
 
 /// The errors of a source quote its outputs.

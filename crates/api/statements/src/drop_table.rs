@@ -44,7 +44,10 @@ impl Statements {
         }
         let mut views = Vec::new();
         if table.cascades {
-            take_readers(name, &mut self.streams.specs(), &mut views);
+            // A hidden view counts like any other reader, and no error names it.
+            let mut listed = self.streams.specs();
+            listed.retain(|one| client.caller.may(Right::Describe(&one.name)));
+            take_readers(name, &mut listed, &mut views);
         }
         self.check_unused(client, name, &views)?;
         for view in &views {

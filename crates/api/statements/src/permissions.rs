@@ -122,8 +122,12 @@ impl Access for CallerAccess {
             SystemTable::Problems => {
                 let kind = serde_json::from_value(json!(text("kind")));
                 let quotes_records = kind.is_ok_and(ProblemKind::quotes_records);
-                (!quotes_records && caller.may(Right::DescribeCluster))
-                    || caller.may_see_subject(text("subject"))
+                if quotes_records || !caller.may(Right::DescribeCluster) {
+                    let message =
+                        caller.problem_message(text("subject"), text("message").to_owned())?;
+                    row.insert("message".to_owned(), message.into());
+                }
+                return Some(row);
             }
             SystemTable::Objects => caller.may_list(caller.graph().find(text("kind"), name)?),
             SystemTable::Topics | SystemTable::Views | SystemTable::SqlFunctions => {

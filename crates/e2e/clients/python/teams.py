@@ -311,6 +311,37 @@ def secrets():
         assert ("other teams" in str(dry_run(user, "alert", name, {"destination": "a.chat"}))) == warns, (user, name)
 
 
+def sharing():
+    """The team a reads a table and calls a function of the team b, until b ends that."""
+    sql("bob", "CREATE TABLE b.shared (word text)")
+    cli("bob", f"function deploy b.guest {GUEST}")
+    acl("acls", "read", "b.shared")
+    acl("acls", "write", "b.guest")
+    sql("ann", "CREATE MATERIALIZED VIEW a.hidden AS SELECT count(*) AS n FROM b.shared")
+    create("ann", "queues", "a-hidden", {"topic": "b.shared"})
+    rule = {"input": {"topic": "b.shared"}, "pattern": {"n": [1]}, "targets": [{"id": "1", "topic": "a.out", "function": "b.guest"}]}
+    create("ann", "rules", "a.hidden", rule)
+    refusals = [sql("bob", "DROP TABLE b.shared CASCADE", 400), api("bob", "DELETE functions/b.guest", status=409).text]
+    for text in refusals + [api("bob", f"GET {path}").text for path in ["queues", "objects", "export"]]:
+        assert "hidden" not in text, text
+    for name, refusal in [
+        ("a-hidden", lambda name: api("bob", f"GET queues/{name}", status=403).text),
+        ("a-hidden", lambda name: cli("bob", f"queue receive {name}", fails=True)),
+        ("a.hidden", lambda name: api("bob", f"DELETE rules/{name}", status=403).text),
+        ("a.hidden", lambda name: create("bob", "rules", name, rule, 403).text),
+        ("a.chat", lambda name: create("bob", "destinations", name, {"url": URL, "method": "POST"}, 403).text),
+    ]:
+        assert refusal(name) == refusal("a-absent").replace("a-absent", name), refusal(name)
+
+    acl("acls/delete", "read", "b.shared")
+    until("the team sees the pause", lambda: "rule a.hidden has a problem" in api("ann", "GET cluster/problems").text)
+    has(sql("ann", "SELECT message FROM system.problems"), "rule a.hidden has a problem")
+    assert "hidden" not in api("bob", "GET cluster/problems").text + sql("bob", "SELECT * FROM system.problems")
+    has(api("ann", "GET queues").text, "a-hidden")
+    sql("bob", "DROP TABLE b.shared CASCADE")
+    api("bob", "DELETE functions/b.guest")
+
+
 def share_groups():
     def first_answer():
         errors = []

@@ -54,6 +54,11 @@ fn later_work_ends_with_each_right_of_its_author() {
 }
 
 #[test]
+fn sharing_reveals_no_names_and_its_end_is_a_problem() {
+    run("sharing");
+}
+
+#[test]
 fn only_administrators_choose_addresses_and_secrets() {
     run("secrets");
 }

@@ -87,18 +87,22 @@ async fn problems(
     Extension(caller): Extension<Caller>,
 ) -> Json<Vec<Problem>> {
     let mut problems = node.problems.list().await;
-    let is_own = |one: &Problem| caller.may_see_subject(&one.subject);
-    problems.retain(|one| !one.kind.quotes_records() || is_own(one));
-    if !caller.may(Right::DescribeCluster) {
-        // The others name topics and folders.
-        for one in problems.iter_mut().filter(|one| !is_own(one)) {
-            let kind = one.kind.as_str();
-            "cluster".clone_into(&mut one.subject);
-            one.message =
-                format!("{kind}: the details need the permission to describe the cluster");
+    problems.retain_mut(|one| {
+        let quotes_records = one.kind.quotes_records();
+        if !quotes_records && caller.may(Right::DescribeCluster) {
+            return true;
         }
-        problems.dedup();
-    }
+        if let Some(message) = caller.problem_message(&one.subject, one.message.clone()) {
+            one.message = message;
+            return true;
+        }
+        // The others name topics and folders.
+        let kind = one.kind.as_str();
+        "cluster".clone_into(&mut one.subject);
+        one.message = format!("{kind}: the details need the permission to describe the cluster");
+        !quotes_records
+    });
+    problems.dedup();
     Json(problems)
 }
 

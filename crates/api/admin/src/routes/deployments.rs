@@ -48,7 +48,7 @@ fn routes_of_kind(path: &str, kind: DeploymentKind) -> Api {
                        Query(deletion): Query<Deletion>| async move {
         let key = key(name);
         caller.require_for(Intent::Delete, &key)?;
-        uses::check_deletion(&node, &key)?;
+        uses::check_deletion(&node, &caller, &key)?;
         if kind == DeploymentKind::Rule {
             super::schedules::delete_of_rule(&node, &caller, &key).await?;
         }

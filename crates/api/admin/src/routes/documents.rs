@@ -151,7 +151,7 @@ async fn create<T: Resource>(
     let mut document = match node.access.document::<T>(&create.name) {
         Err(_) => Document::new(&create.name, spec),
         Ok(mut stored) => {
-            require::<T>(&caller, Intent::Operate, &create.name)?;
+            require::<T>(&caller, Intent::Store(&json!(spec)), &create.name)?;
             if !create.replace {
                 let message = format!(
                     "{} {:?} already exists: choose another name, or change it with --replace (\"replace\": true)",

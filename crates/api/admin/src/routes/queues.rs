@@ -103,6 +103,18 @@ impl Queue {
         !self.document.spec.is_deleted && (self.view.is_some() || !self.has_own_topic())
     }
 
+    /// Returns whether the caller may see its name. The workers of a queue that reads another topic
+    /// have rights only on that topic and on the group.
+    pub fn is_listed(&self, caller: &Caller) -> bool {
+        caller.may(Right::Describe(&WorkQueue::own_topic(&self.document.name)))
+            || (caller.may(Right::Describe(&self.topic))
+                && caller.may(Right::DescribeGroup(&self.group())))
+    }
+
+    pub fn group(&self) -> String {
+        format!("millstream-queue-{}", self.document.name)
+    }
+
     pub fn has_own_topic(&self) -> bool {
         self.document.spec.topic.is_none()
     }
@@ -246,7 +258,7 @@ async fn list(
     let mut queues = Vec::new();
     for name in node.access.document_names::<WorkQueue>() {
         let queue = Queue::find(&node, &name);
-        queues.extend(queue.filter(|queue| caller.may(Right::Describe(&queue.topic))));
+        queues.extend(queue.filter(|queue| queue.is_listed(&caller)));
     }
     let mut rows = Vec::with_capacity(queues.len());
     for some in queues.chunks(PARALLEL_MAX) {
@@ -261,12 +273,11 @@ async fn describe(
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
 ) -> ApiResult<Json<Value>> {
-    let Some(queue) = Queue::find(&node, &name) else {
+    let Some(queue) = Queue::find(&node, &name).filter(|one| one.is_listed(&caller)) else {
         caller.require(Right::Describe(&WorkQueue::own_topic(&name)))?;
         return Err(not_found(format!(
             "queue {name:?} does not exist; `millstream queue create {name}` creates it, and `millstream queue list` shows all"
         )));
     };
-    caller.require(Right::Describe(&queue.topic))?;
     Ok(Json(queue.row(&node, &caller).await))
 }

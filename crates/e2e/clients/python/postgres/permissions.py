@@ -34,7 +34,7 @@ for table in ["streams", "groups", "nodes"]:
 assert ann.run("DESCRIBE listed").fetchone()[0] == "n"
 ann.run("CREATE TABLE ann_table AS SELECT n FROM open; CREATE STREAM ann_stream AS SELECT n FROM ann_table; DROP STREAM ann_stream")
 
-root.run("CREATE TABLE open_keyed (id int PRIMARY KEY, n int); CREATE MATERIALIZED VIEW reader AS SELECT count(*) AS n FROM ann_table")
+root.run("CREATE TABLE open_keyed (id int PRIMARY KEY, n int); CREATE MATERIALIZED VIEW listed_reader AS SELECT count(*) AS n FROM ann_table")
 ann.run("CREATE TABLE ann_keyed (id int PRIMARY KEY, n int)")
 for sql in ["COPY listed TO STDOUT", "COPY open FROM STDIN", "DECLARE c CURSOR FOR SELECT n FROM listed", "DROP TABLE open", "DROP TABLE ann_table CASCADE",
             "UPDATE open_keyed SET n = 1", "DELETE FROM open_keyed", "UPDATE ann_keyed SET n = (SELECT max(n) FROM listed)", "CREATE INDEX ON open (n)"]:

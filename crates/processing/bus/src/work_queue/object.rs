@@ -65,8 +65,8 @@ impl ObjectKind for QueueObjects {
     fn footprint(&self, name: &str, spec: &Value) -> Footprint {
         let own = WorkQueue::own_topic(name);
         let other = spec["topic"].as_str();
-        let mut footprint = Footprint::named(other.unwrap_or(&own));
-        footprint.inputs.push(footprint.acl_name.clone());
+        let mut footprint = Footprint::named(&own);
+        footprint.inputs.push(other.unwrap_or(&own).to_owned());
         if other.is_none() {
             let of_delay = Delay.footprint(&own, &Value::Null);
             footprint.owned = [vec![own], of_delay.owned, of_delay.dead_letters].concat();

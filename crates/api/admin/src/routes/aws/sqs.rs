@@ -68,13 +68,14 @@ impl Call {
     /// Returns the queue in the last segment of a URL, if the caller has a right on its topic.
     async fn queue(&self, url: &str, need: Need) -> Answer<Queue> {
         let name = name_in(url)?;
-        if let Some(queue) = Queue::find(&self.node, name)
+        let is_known = |one: &Queue| one.has_own_topic() || one.is_listed(&self.caller);
+        if let Some(queue) = Queue::find(&self.node, name).filter(is_known)
             && self.caller.may(need(&queue.topic))
         {
             return Ok(queue);
         }
         self.node.forwarding.catch_up().await;
-        let Some(queue) = Queue::find(&self.node, name) else {
+        let Some(queue) = Queue::find(&self.node, name).filter(is_known) else {
             self.caller.require(need(&WorkQueue::own_topic(name)))?;
             return Err(error::no_queue());
         };
@@ -86,7 +87,7 @@ impl Call {
     /// queue's group would not do, because read-only users have it.
     async fn queue_to_consume(&self, url: &str) -> Answer<Queue> {
         let queue = self.queue(url, READ).await?;
-        let group = format!("millstream-queue-{}", queue.document.name);
+        let group = queue.group();
         if !self.caller.may(Right::ChangeGroup(&group)) {
             self.node.forwarding.catch_up().await;
             self.caller.require(Right::ChangeGroup(&group))?;

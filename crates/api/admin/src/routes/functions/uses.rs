@@ -64,9 +64,25 @@ pub fn check_generation(
 
 /// Refuses to delete a function that a topic or an SQL function uses. The controller would refuse
 /// too, but only when the function's offsets are gone.
-pub fn check_deletion(node: &Node, key: &DeploymentKey) -> ApiResult<()> {
+pub fn check_deletion(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResult<()> {
     if key.kind != DeploymentKind::Function {
         return Ok(());
+    }
+    let name = &key.name;
+    let mut users = Vec::from_iter(
+        functions::uses(&node.access.image(), name)
+            .into_iter()
+            .map(|(_, user)| user),
+    );
+    let callers = deployments(node, name)
+        .into_iter()
+        .filter(|(user, _)| user.pause_reason.is_none());
+    users.extend(callers.map(|(user, _)| user.key.name));
+    // The later checks would name that user.
+    if users.iter().any(|user| !caller.may(Right::Describe(user))) {
+        let message =
+            format!("function {name:?} is used by an object of another user: ask an administrator");
+        return Err(Error::new(ErrorKind::Conflict, message).into());
     }
     functions::check_unused(&node.access.image(), &key.name)
         .map_err(|error| Error::new(ErrorKind::Conflict, error.to_string()).into())

@@ -299,7 +299,7 @@ impl Call {
         let all = names.iter().map(|name| (name.as_str(), name.as_str()));
         self.input::<Listing>()?.page_of_queues(field, all, |name| {
             let queue = Queue::find(&self.node, name)?;
-            (is_wanted(&queue.document.spec) && self.caller.may(Right::Describe(&queue.topic)))
+            (is_wanted(&queue.document.spec) && queue.is_listed(&self.caller))
                 .then(|| json!(self.queue_url(name)))
         })
     }

@@ -95,7 +95,7 @@ impl Mover {
         partition: TopicPartition,
         range: &Range<Offset>,
     ) -> Result<Received, Error> {
-        let group = format!("millstream-queue-{}", self.queue.document.name);
+        let group = self.queue.group();
         self.caller.require_not_revoked()?;
         self.caller.require(Right::Read(&self.queue.topic))?;
         self.caller.require(Right::ChangeGroup(&group))?;
