@@ -106,6 +106,17 @@ impl Access {
         self.ask(self.next_record(document)?).await
     }
 
+    /// Removes a document whose deletion was audited.
+    ///
+    /// # Errors
+    /// An error of the controller.
+    pub async fn finish_deletion<T: DocumentKind>(
+        &self,
+        document: &Document<T>,
+    ) -> Result<(), Error> {
+        self.ask(deletion(document)).await.map(drop)
+    }
+
     /// Returns the command that stores a new document, or a changed one that [`Self::document`] has
     /// returned.
     pub(crate) fn next_record<T: DocumentKind>(
@@ -195,10 +206,7 @@ impl Caller {
         &self,
         document: &Document<T>,
     ) -> Result<(), Error> {
-        let delete = Delete {
-            kind: kind::<T>(),
-            name: document.name.clone(),
-        };
+        let delete = deletion(document);
         self.command("delete", Target::new(T::NOUN, &document.name), delete)
             .await
             .map(drop)
@@ -216,6 +224,13 @@ impl Connections for Access {
 
     fn queue(&self, name: &str) -> Option<WorkQueue> {
         Some(self.document::<WorkQueue>(name).ok()?.spec)
+    }
+}
+
+fn deletion<T: DocumentKind>(document: &Document<T>) -> Delete {
+    Delete {
+        kind: kind::<T>(),
+        name: document.name.clone(),
     }
 }
 

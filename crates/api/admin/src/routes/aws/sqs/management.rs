@@ -249,7 +249,16 @@ impl Call {
                 self.require_no_rule(name, "be deleted")?;
             }
             queue.document.spec.is_deleted = true;
-            self.caller.store_document(&mut queue.document).await?;
+            // The queue ends with this mark, also if the rest is interrupted.
+            let access = self.node.access.clone();
+            let mark = async move {
+                access.store_progress(&mut queue.document).await?;
+                Ok(queue)
+            };
+            queue = self
+                .caller
+                .perform("delete", Target::new("queue", name), mark)
+                .await?;
         }
         self.remove_queue(&queue).await?;
         Ok(json!({}))
@@ -271,12 +280,12 @@ impl Call {
         self.remove_delay(queue).await?;
         node.queues.delete(&queue.reference()).await?;
         if let Ok(tasks) = node.access.document::<MoveTasks>(&queue.document.name) {
-            unless_gone(self.caller.delete_document(&tasks).await)?;
+            unless_gone(node.access.finish_deletion(&tasks).await)?;
         }
         if let Some(topic) = queue.own_topic() {
             unless_gone(node.topics.delete(topic).await)?;
         }
-        unless_gone(self.caller.delete_document(&queue.document).await)
+        unless_gone(node.access.finish_deletion(&queue.document).await)
     }
 
     fn list_queues(&self) -> Answer {
