@@ -68,12 +68,13 @@ pub(super) async fn query(sql: &str, context: &Context) -> Result<Option<String>
     };
     let name = words.table()?;
     words.end()?;
-    if !context
-        .system
-        .rows(table)
-        .await?
-        .iter()
-        .any(|row| row.get("name").is_some_and(|found| *found == name))
+    if !context.log.reveals(&name)
+        || !context
+            .system
+            .rows(table)
+            .await?
+            .iter()
+            .any(|row| row.get("name").is_some_and(|found| *found == name))
     {
         if table == SystemTable::SqlFunctions {
             return Err(SqlFunction::not_found(&name));
