@@ -16,6 +16,7 @@ from confluent_kafka.schema_registry.json_schema import JSONDeserializer, JSONSe
 from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer, ProtobufSerializer
 from confluent_kafka.serialization import MessageField, SerializationContext
 from google.rpc.error_details_pb2 import LocalizedMessage
+from pyiceberg.catalog.rest import RestCatalog
 
 from command_line import KAFKA, URL, equal, eventually, parsed, run, sql
 
@@ -99,6 +100,41 @@ def outputs_have_no_stale_header():
         assert "__value_schema_id" not in run(f"topic consume {topic} -o json"), topic
 
 
+def a_key_has_one_row_in_all_its_forms():
+    def put(value, names, conf, user="ada"):
+        schema = {"type": "record", "name": "K", "fields": [{"name": name, "type": "string"} for name in names]}
+        headers = [("trace", b"1")]
+        key = AvroSerializer(registry(), json.dumps(schema), conf=conf)(ADA | {"user": user}, SerializationContext("forms", MessageField.KEY, headers))
+        equal(send("forms", value, key, headers), None)
+        return key
+
+    def expect(*values):
+        run("wait --timeout 120")
+        run("lake commit forms")
+        for source in ["latest(forms)", "newest"]:
+            equal([row["_value"] for row in sql(f"SELECT _value FROM {source} ORDER BY 1")], list(values))
+        table = RestCatalog("node", uri=f"{URL}/iceberg").load_table("public.forms")
+        equal(sorted(table.scan().to_arrow()["_value"].to_pylist()), list(values))
+
+    run("topic create forms --partitions 1 --config cleanup.policy=compact")
+    put("1", ["user", "email"], {})
+    put("2", ["user", "email"], IN_HEADER)
+    put("bob", ["user", "email"], IN_HEADER, "bob")
+    run("topic alter forms --config lake.enable=true")
+    run("sql -c", "CREATE MATERIALIZED VIEW newest AS SELECT DISTINCT _value FROM latest(forms)")
+    expect("2", "bob")
+    key = put("3", ["email", "user"], IN_HEADER)
+    put(None, ["email", "user"], {}, "bob")
+    expect("3")
+    equal(sql(f"SELECT _value FROM latest(forms) WHERE _key = '{key.decode()}'"), [{"_value": "3"}])
+    # A key without a header is stored by its bytes, as version 0.1.0 stored one with a header.
+    equal(send("forms", "old", b"\6eve\6a@x", []), None)
+    run("wait --timeout 120")
+    put("new", ["user", "email"], IN_HEADER, "eve")
+    run("wait --timeout 120")
+    equal(sql("SELECT _value FROM newest ORDER BY 1"), [{"_value": "3"}, {"_value": "new"}])
+
+
 def sinks_decode():
     run(f"connector create files --type object-store --topic avro --set url=file://{FOLDER}/out --set format=parquet --set roll_records=2")
     file = eventually(lambda: next(pathlib.Path(FOLDER).rglob("*.parquet"), None))
@@ -141,6 +177,7 @@ def an_unknown_guid_is_never_guessed():
 guids_are_those_of_confluent()
 all_formats_are_checked_and_read()
 outputs_have_no_stale_header()
+a_key_has_one_row_in_all_its_forms()
 sinks_decode()
 an_edit_keeps_its_schema()
 a_link_imports_a_schema_before_its_records()

@@ -1,9 +1,15 @@
 //! Identity of record keys for `latest()`. A serializer writes the id of its schema into each key,
-//! so a new version of the schema gives the same key other bytes.
+//! so a new version of the schema gives the same key other bytes. It can also name the schema in
+//! a header, which then counts as that prefix.
 
-use crate::layout::Layout;
-use crate::{JsonForm, Schema, SchemaLookup, SchemaType, key_subject, wire};
+use crate::layout::{Layout, header_item};
+use crate::rows::record_bytes;
+use crate::{IdHeader, JsonForm, Schema, SchemaLookup, SchemaType, key_subject, wire};
 use arrow::array::{ArrayRef, AsArray, StringArray};
+use arrow::compute::cast;
+use arrow::datatypes::DataType;
+use arrow::error::ArrowError;
+use millstream_record::Columns;
 use parking_lot::Mutex;
 use serde_json::value::RawValue;
 use std::borrow::Cow;
@@ -18,6 +24,7 @@ pub struct KeyIdentity {
     /// `None` for a topic without a schema for its keys.
     schemas: Option<Arc<dyn SchemaLookup>>,
     subject: String,
+    needs_headers: bool,
     writers: Mutex<HashMap<i32, Option<Writer>>>,
 }
 
@@ -40,29 +47,94 @@ impl KeyIdentity {
         Self {
             schemas: layout.keys.as_ref().map(|_| schemas.clone()),
             subject: key_subject(&layout.topic),
+            needs_headers: (layout.keys.as_ref())
+                .is_some_and(|keys| keys.schema_type() != SchemaType::Json),
             writers: Mutex::default(),
         }
     }
 
+    /// Returns whether a header can change an identity. That of a JSON key is its text.
+    #[must_use]
+    pub const fn needs_headers(&self) -> bool {
+        self.needs_headers
+    }
+
+    /// Returns the identities of rows, given their column `_key`, and `_headers` if it is needed.
+    ///
+    /// # Errors
+    /// `headers` has another type.
+    pub fn of_rows(
+        &self,
+        keys: &ArrayRef,
+        headers: Option<&ArrayRef>,
+    ) -> Result<ArrayRef, ArrowError> {
+        let plain = self.identities(keys);
+        let Some(headers) = headers.filter(|_| self.needs_headers) else {
+            return Ok(plain);
+        };
+        let lists = cast(headers, &DataType::List(header_item()))?;
+        let lists = lists.as_list::<i32>();
+        let [names, values] =
+            [0, 1].map(|at| lists.values().as_struct().column(at).as_string::<i32>());
+        let name = IdHeader::Key.name();
+        if !names.iter().any(|other| other == Some(name)) {
+            return Ok(plain);
+        }
+        let mut records = Columns::default();
+        for (key, ends) in keys
+            .as_string::<i32>()
+            .iter()
+            .zip(lists.value_offsets().windows(2))
+        {
+            let mut places = (ends[0]..ends[1]).filter_map(|at| usize::try_from(at).ok());
+            let place = places.rfind(|at| names.value(*at) == name);
+            let header = place.map(|at| record_bytes(values.value(at)));
+            let key = key.map(record_bytes);
+            records.push(
+                0,
+                key.as_deref(),
+                None,
+                std::iter::once((name, header.as_deref())),
+            );
+        }
+        Ok(self.with_headers(&plain, &records).unwrap_or(plain))
+    }
+
+    /// Corrects `plain`, the [`Self::identities`] of records, for keys whose schema is named in a
+    /// header. Returns `None` if there is no such key.
+    pub fn with_headers(&self, plain: &ArrayRef, records: &Columns) -> Option<ArrayRef> {
+        let schemas = self.schemas.as_deref().filter(|_| self.needs_headers)?;
+        let Cow::Owned(keys) = IdHeader::Key.prefixed(records, schemas) else {
+            return None;
+        };
+        let pairs = keys.iter().zip(plain.as_string::<i32>().iter());
+        let identities = pairs.map(|(key, plain)| {
+            let identity = self.identity(key?, schemas);
+            identity.map(Cow::Owned).or(plain.map(Cow::Borrowed))
+        });
+        Some(Arc::new(identities.collect::<StringArray>()))
+    }
+
+    /// Returns the identities of keys without regard to headers.
     pub fn identities(&self, keys: &ArrayRef) -> ArrayRef {
         let (Some(schemas), Some(texts)) = (&self.schemas, keys.as_string_opt::<i32>()) else {
             return keys.clone();
         };
         let identities = texts.iter().map(|key| {
             let key = key?;
-            let identity = self.identity(key, schemas.as_ref());
+            let bytes = match key.strip_prefix("\\x") {
+                Some(digits) => Cow::Owned(hex::decode(digits).unwrap_or_default()),
+                None => Cow::Borrowed(key.as_bytes()),
+            };
+            let identity = self.identity(&bytes, schemas.as_ref());
             Some(identity.map_or(Cow::Borrowed(key), Cow::Owned))
         });
         Arc::new(identities.collect::<StringArray>())
     }
 
     /// Returns `None` for a key that no registered schema has written.
-    fn identity(&self, key: &str, schemas: &dyn SchemaLookup) -> Option<String> {
-        let bytes = match key.strip_prefix("\\x") {
-            Some(digits) => Cow::Owned(hex::decode(digits).ok()?),
-            None => Cow::Borrowed(key.as_bytes()),
-        };
-        let framed = wire::split(&bytes);
+    fn identity(&self, key: &[u8], schemas: &dyn SchemaLookup) -> Option<String> {
+        let framed = wire::split(key);
         let id = framed.id?;
         let mut writers = self.writers.lock();
         if writers.len() > WRITERS_MAX {

@@ -48,8 +48,8 @@ pub(crate) struct Input<'a> {
     pub(crate) rows: &'a RecordBatch,
     /// One flag per row. Only `latest` sources need them.
     pub(crate) tombstones: &'a [bool],
-    /// Timestamp of each row's record. Only `latest` sources need them.
-    pub(crate) timestamps: &'a [i64],
+    /// The record of each row. Only `latest` sources need them.
+    pub(crate) records: &'a millstream_record::Columns,
     pub(crate) now_ms: i64,
 }
 

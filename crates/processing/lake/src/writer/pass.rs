@@ -4,7 +4,7 @@ use super::cursor::{Cursor, take_oldest};
 use super::decoding::Decoding;
 use super::schedule::PASS_BYTES;
 use super::unknown::Sample;
-use super::upsert::{Keys, SCANNED};
+use super::upsert::Keys;
 use super::{WriterPorts, internal};
 use crate::{BadRows, Encoder, Pick, Table};
 use arrow::array::RecordBatch;
@@ -159,6 +159,7 @@ impl Pass {
             return Ok(tally);
         };
         keys.starts = starts;
+        let columns = keys.scanned_columns();
         let scan = Arc::new(Mutex::new((keys, Ok(()))));
         let shared = scan.clone();
         let pick: Pick = Arc::new(move |rows: &RecordBatch| {
@@ -169,7 +170,7 @@ impl Pass {
                 vec![false; rows.num_rows()]
             })
         });
-        table.delete_rows(&SCANNED, pick).await?;
+        table.delete_rows(&columns, pick).await?;
         let scan = scan.lock();
         tally.has_spread_keys = scan.0.is_spread;
         tally.newest_dropped = scan.0.newest_dropped();

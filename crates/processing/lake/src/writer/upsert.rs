@@ -9,12 +9,12 @@ use arrow::compute::{cast, filter_record_batch};
 use arrow::datatypes::{DataType, Int64Type, TimestampMillisecondType};
 use arrow::error::ArrowError;
 use millstream_schema::key_identity::KeyIdentity;
-use millstream_schema::layout::{KEY, OFFSET, PARTITION, TIMESTAMP};
+use millstream_schema::layout::{HEADERS, KEY, OFFSET, PARTITION, TIMESTAMP};
 use millstream_types::TimestampMs;
 use std::collections::HashMap;
 
 /// Columns of the stored rows that [`Keys::superseded`] takes.
-pub(super) const SCANNED: [&str; 4] = [KEY, PARTITION, OFFSET, TIMESTAMP];
+const SCANNED: [&str; 4] = [KEY, PARTITION, OFFSET, TIMESTAMP];
 /// Memory of the keys after which a pass ends.
 const BYTES_MAX: usize = 64 << 20;
 /// Estimated memory of an entry, without its key.
@@ -52,6 +52,12 @@ impl Keys {
             newest_tombstone: None,
             doubted: None,
         }
+    }
+
+    /// Returns the columns that [`Self::superseded`] reads.
+    pub fn scanned_columns(&self) -> Vec<&'static str> {
+        let headers = self.identity.needs_headers().then_some(HEADERS);
+        SCANNED.into_iter().chain(headers).collect()
     }
 
     pub fn is_empty(&self) -> bool {
@@ -97,7 +103,9 @@ impl Keys {
     /// store, without that column.
     pub fn note(&mut self, rows: &RecordBatch, partition: i32) -> Result<RecordBatch, ArrowError> {
         let column = |name| rows.schema().index_of(name).map(|at| rows.column(at));
-        let keys = self.identity.identities(column(KEY)?);
+        let keys = self
+            .identity
+            .of_rows(column(KEY)?, rows.column_by_name(HEADERS))?;
         let keys = keys.as_string::<i32>();
         let offsets = column(OFFSET)?.as_primitive::<Int64Type>();
         let times = column(TIMESTAMP)?.as_primitive::<TimestampMillisecondType>();
@@ -127,9 +135,10 @@ impl Keys {
     /// Returns for each stored row whether it must be deleted. The rows of earlier commits must come
     /// first, because one of them can be newer than a noted row of another partition.
     pub fn superseded(&mut self, rows: &RecordBatch) -> Result<Vec<bool>, ArrowError> {
-        let keys = self
-            .identity
-            .identities(&cast(rows.column(0), &DataType::Utf8)?);
+        let keys = self.identity.of_rows(
+            &cast(rows.column(0), &DataType::Utf8)?,
+            rows.columns().get(SCANNED.len()),
+        )?;
         let numbers = |at| {
             let column = cast(rows.column(at), &DataType::Int64)?;
             Ok::<_, ArrowError>(column.as_primitive::<Int64Type>().values().clone())

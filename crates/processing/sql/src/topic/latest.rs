@@ -14,6 +14,8 @@ use super::key_identity::KeyIdentity;
 use super::layout::Part;
 use super::table::TopicTable;
 use crate::Error;
+use arrow::array::{ArrayRef, AsArray, RecordBatch};
+use arrow::compute::filter_record_batch;
 use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
 use datafusion::catalog::{Session, TableProvider};
@@ -81,10 +83,11 @@ impl TableProvider for LatestTable {
             .cloned()
             .unwrap_or_else(|| (0..self.table.layout.parts.len()).collect());
         let layout = Arc::new(self.table.layout.with_tombstones());
-        let leading = LEADING_COLUMNS
-            .iter()
-            .filter_map(|part| layout.parts.iter().position(|other| other == part));
-        let read: Vec<usize> = leading.chain(columns.iter().copied()).collect();
+        let index_of = |part: Part| layout.parts.iter().position(|other| *other == part);
+        let leading = LEADING_COLUMNS.into_iter().filter_map(index_of);
+        let mut read: Vec<usize> = leading.chain(columns.iter().copied()).collect();
+        let identity = self.table.key_identity();
+        read.extend(index_of(Part::Headers).filter(|_| identity.needs_headers()));
         let table = TopicTable {
             context: self.table.context.clone(),
             topic: self.table.topic.clone(),
@@ -92,9 +95,8 @@ impl TableProvider for LatestTable {
         };
         let schema = Arc::new(self.schema().project(&columns)?);
         let records = table.scan(state, Some(&read), &[], None).await?;
-        let identity = self.table.key_identity();
         let is_large = is_large(&table).await?;
-        let named = wanted::named(filters, &identity);
+        let named = wanted::named(filters, &identity).filter(|_| !identity.needs_headers());
         let condition = match named.is_none() && is_large {
             true => wanted::condition(filters, state, &schema),
             false => None,
@@ -177,13 +179,14 @@ impl LatestScan {
             return Ok(self);
         };
         let mut found = Identities::default();
-        let columns = Vec::from_iter(LEADING_COLUMNS.len()..self.records.schema().fields().len());
+        let columns = Vec::from_iter(LEADING_COLUMNS.len()..self.width());
         for partition in 0..self.records.output_partitioning().partition_count() {
             let mut batches = self.records.execute(partition, context.clone())?;
             while let Some(batch) = batches.try_next().await? {
-                let keys =
-                    wanted::matching(&condition, &batch.project(&columns)?, batch.column(0))?;
-                found.extend(&self.identity.identities(&keys));
+                let matches = condition.evaluate(&batch.project(&columns)?)?;
+                let matches = matches.into_array(batch.num_rows())?;
+                let rows = filter_record_batch(&batch, matches.as_boolean())?;
+                found.extend(&self.identities(&rows)?);
                 if found.is_too_large() {
                     return Ok(self);
                 }
@@ -205,7 +208,8 @@ impl LatestScan {
         for partition in 0..self.records.output_partitioning().partition_count() {
             let mut batches = self.records.execute(partition, context.clone())?;
             while let Some(batch) = batches.try_next().await? {
-                let keys = self.identity.identities(batch.column(0));
+                let keys = self.identities(&batch)?;
+                let batch = batch.project(&Vec::from_iter(0..self.width()))?;
                 newest.push(batch, keys, self.wanted.as_deref())?;
             }
             newest.end_partition();
@@ -214,6 +218,16 @@ impl LatestScan {
             self.check_compaction().await?;
         }
         Ok(newest)
+    }
+
+    /// Returns the number of leading and selected columns. The headers for the keys can follow.
+    fn width(&self) -> usize {
+        LEADING_COLUMNS.len() + self.schema.fields().len()
+    }
+
+    fn identities(&self, batch: &RecordBatch) -> Result<ArrayRef, DataFusionError> {
+        let headers = batch.columns().get(self.width());
+        Ok(self.identity.of_rows(batch.column(0), headers)?)
     }
 
     /// Fails if compaction can have removed records for newer ones, which the query does not read.

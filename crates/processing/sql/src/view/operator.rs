@@ -199,7 +199,7 @@ impl StatefulOperator for DataflowOperator {
             partition,
             rows: &rows,
             tombstones: &tombstones,
-            timestamps: &records.timestamps,
+            records,
             now_ms: now.0,
         };
         let pushed = self.dataflow.push(input).map_err(rejection)?;

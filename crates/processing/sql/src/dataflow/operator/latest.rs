@@ -13,6 +13,8 @@ use crate::dataflow::codec::Codec;
 use crate::dataflow::delta::Delta;
 use crate::dataflow::store::{Blob, NEVER, Slot, Store, after_number, number, sortable, time_of};
 use crate::topic::key_identity::KeyIdentity;
+use arrow::array::{ArrayRef, BooleanArray};
+use arrow::compute::kernels::zip::zip;
 use datafusion::common::{HashSet, Result};
 use std::collections::BTreeMap;
 
@@ -34,7 +36,7 @@ impl Latest {
         delta: &Delta,
         step: &mut Step<'_>,
     ) -> Result<()> {
-        let key = self.identity.identities(&column(input, &self.key_column)?);
+        let key = self.identities(input, step.store)?;
         let keys = self.keys.encode(std::slice::from_ref(&key))?;
         let rows = self.rows.encode(delta.columns())?;
         let mut seen = HashSet::<&[u8]>::with_capacity(delta.len());
@@ -50,7 +52,7 @@ impl Latest {
         for at in last {
             let slot = Slot::permanent(self.table, keys.get(at));
             let row = (!input.tombstones[at]).then(|| rows.get(at));
-            let time_ms = input.timestamps[at];
+            let time_ms = input.records.timestamps[at];
             write_cell((time_ms, input.partition), row, &mut cell);
             let stored = step.store.get(slot, &[])?.unwrap_or_default();
             let others = cells(&stored).filter(|other| partition_of(other) != input.partition);
@@ -111,6 +113,22 @@ impl Latest {
         Ok(())
     }
 
+    /// Version 0.1.0 stored a key whose schema is named in a header by its bytes. Such a key keeps
+    /// that identity for as long as it has a row.
+    fn identities(&self, input: Input<'_>, store: &Store) -> Result<ArrayRef> {
+        let plain = self.identity.identities(&column(input, &self.key_column)?);
+        let Some(named) = self.identity.with_headers(&plain, input.records) else {
+            return Ok(plain);
+        };
+        let keys = self.keys.encode(std::slice::from_ref(&plain))?;
+        let mut has_row = Vec::new();
+        for at in 0..plain.len() {
+            let stored = store.get(Slot::permanent(self.table, keys.get(at)), &[])?;
+            has_row.push(stored.is_some_and(|value| newest(&value).is_some()));
+        }
+        Ok(zip(&BooleanArray::from(has_row), &plain, &named)?)
+    }
+
     const fn tombstones(&self) -> Slot<'static> {
         Slot::permanent(self.table, &[])
     }
@@ -132,7 +150,13 @@ impl ReadTimes {
             .get_mut(&(input.source, input.partition))
             .filter(|time| **time != NEVER)
         {
-            *time = input.timestamps.iter().copied().min().unwrap_or(*time);
+            *time = input
+                .records
+                .timestamps
+                .iter()
+                .copied()
+                .min()
+                .unwrap_or(*time);
         }
     }
 

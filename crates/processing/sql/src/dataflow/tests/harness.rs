@@ -185,7 +185,7 @@ impl View {
                 partition,
                 rows: &rows,
                 tombstones: &tombstones,
-                timestamps: &columns.timestamps,
+                records: &columns,
                 now_ms: self.now_ms,
             })?;
         }

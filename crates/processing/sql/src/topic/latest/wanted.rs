@@ -4,12 +4,10 @@ use crate::topic::key_identity::KeyIdentity;
 use crate::topic::layout::{KEY, TYPED_KEY};
 use crate::topic::primary_key::primary_key;
 use crate::topic::table::TopicTable;
-use arrow::array::{ArrayRef, AsArray, RecordBatch, StringArray};
-use arrow::compute::filter;
+use arrow::array::{ArrayRef, AsArray, StringArray};
 use arrow::datatypes::SchemaRef;
 use datafusion::catalog::Session;
 use datafusion::common::{DFSchema, ScalarValue};
-use datafusion::error::DataFusionError;
 use datafusion::logical_expr::{BinaryExpr, Expr, Operator};
 use datafusion::physical_expr::PhysicalExpr;
 use std::collections::HashSet;
@@ -91,16 +89,6 @@ pub(super) fn condition(
     let all = filters.iter().cloned().reduce(Expr::and)?;
     let schema = DFSchema::try_from(schema.clone()).ok()?;
     state.create_physical_expr(all, &schema).ok()
-}
-
-/// Returns the keys of the rows that match a condition.
-pub(super) fn matching(
-    condition: &Arc<dyn PhysicalExpr>,
-    rows: &RecordBatch,
-    keys: &ArrayRef,
-) -> Result<ArrayRef, DataFusionError> {
-    let matches = condition.evaluate(rows)?.into_array(rows.num_rows())?;
-    Ok(filter(keys, matches.as_boolean())?)
 }
 
 /// Returns the operand of `=`, of `IN`, or of several of them with `OR`, and its constants.
