@@ -17,7 +17,7 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-pub use masking::{mask_field, mask_spec, restore};
+pub use masking::{check_new_urls, mask_field, mask_spec, restore};
 
 /// Prefix of the environment variables that deployments may read. Without it, anyone who can create
 /// a deployment could send any variable to an external system.
@@ -109,7 +109,7 @@ pub fn resolve_with_files(
     environment: &Environment,
     files: &BTreeMap<String, String>,
 ) -> Result<(Value, Secrets), Error> {
-    masking::check_urls("settings", settings)?;
+    masking::check_stored_urls(settings)?;
     let mut secrets = Secrets::default();
     let resolved = resolve_value(settings, &mut |reference| {
         let value = match reference {

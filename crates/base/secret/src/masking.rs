@@ -162,19 +162,42 @@ fn without_scheme(text: &str) -> String {
     }
 }
 
-/// Refuses the URLs in the field `name` whose password cannot be told from their host.
-pub(super) fn check_urls(name: &str, value: &Value) -> Result<(), Error> {
+fn has_split_password(text: &str) -> bool {
+    Url::parse(text).is_some_and(|url| url.has_split_password())
+}
+
+fn split_password_error(name: &str) -> Error {
+    let message = format!(
+        "the URL in {name:?} has an @ after its host, so its password can't be recognized: in a password, write / as %2F, ? as %3F and # as %23; in a path, write @ as %40"
+    );
+    Error::new(ErrorKind::Invalid, message)
+}
+
+/// Checks the URLs of new settings that do not pass [`restore`].
+///
+/// # Errors
+/// `Invalid` for a URL whose password cannot be told from its host.
+pub fn check_new_urls(settings: &Value) -> Result<(), Error> {
+    refuse_urls("settings", settings, has_split_password)
+}
+
+/// Refuses only the URLs that have a part of their password as the port. One that is merely
+/// ambiguous may be stored and running.
+pub(super) fn check_stored_urls(settings: &Value) -> Result<(), Error> {
+    refuse_urls("settings", settings, |text| {
+        Url::parse(text).is_some_and(|url| url.has_split_password() && url.has_invalid_port())
+    })
+}
+
+fn refuse_urls(name: &str, value: &Value, is_bad: fn(&str) -> bool) -> Result<(), Error> {
     match value {
-        Value::String(text) if Url::parse(text).is_some_and(|url| url.has_split_password()) => {
-            let message = format!(
-                "the URL in {name:?} has an @ after its host, so its password can't be recognized: in a password, write / as %2F, ? as %3F and # as %23; in a path, write @ as %40"
-            );
-            Err(Error::new(ErrorKind::Invalid, message))
-        }
-        Value::Array(values) => values.iter().try_for_each(|value| check_urls(name, value)),
+        Value::String(text) if is_bad(text) => Err(split_password_error(name)),
+        Value::Array(values) => values
+            .iter()
+            .try_for_each(|value| refuse_urls(name, value, is_bad)),
         Value::Object(fields) => fields
             .iter()
-            .try_for_each(|(name, value)| check_urls(name, value)),
+            .try_for_each(|(name, value)| refuse_urls(name, value, is_bad)),
         _ => Ok(()),
     }
 }
@@ -228,7 +251,8 @@ fn collect_value(name: &str, value: &Value, parent: Parent, secrets: &mut Secret
 /// restored only if the address or component that receives it is unchanged.
 ///
 /// # Errors
-/// `Invalid` for a `***` without a stored secret, or with a secret for another address.
+/// `Invalid` for a `***` without a stored secret, or with a secret for another address, and for a
+/// new URL that cannot be masked.
 pub fn restore(spec: Value, stored: Option<&Value>, declared: &[&str]) -> Result<Value, Error> {
     let Value::Object(fields) = spec else {
         return Ok(spec);
@@ -284,9 +308,10 @@ fn restore_value(
     parent: Parent,
 ) -> Result<Value, Error> {
     let name = path.rsplit('.').next().unwrap_or(path);
+    let known = stored.and_then(Value::as_str);
     match value {
+        Value::String(text) if has_split_password(&text) && known != Some(text.as_str()) => Err(split_password_error(name)),
         Value::String(text) if text.contains(MASK) => {
-            let known = stored.and_then(Value::as_str);
             restore_text(name, &text, known, parent).map(Value::String).ok_or_else(|| {
                 let message = format!(
                     "{path} is {MASK}, the mask of a stored secret, but no secret is stored for this address or component: write the secret itself or ${{env:{}...}}",
@@ -331,7 +356,7 @@ fn restore_value(
 /// Returns the text with its secrets restored. A field that cannot be secret is returned unchanged.
 /// Returns `None` if a secret is missing.
 fn restore_text(name: &str, text: &str, stored: Option<&str>, parent: Parent) -> Option<String> {
-    if is_secret(name, parent) {
+    if is_secret(name, parent) || (text == MASK && stored.is_some_and(has_split_password)) {
         return if text == MASK {
             stored.map(str::to_owned)
         } else {
@@ -359,6 +384,7 @@ fn has_same_address(fields: &Map<String, Value>, stored: &Value) -> bool {
             fields.get(*name).and_then(Value::as_str),
             stored.get(name).and_then(Value::as_str),
         ) {
+            (Some(MASK), Some(other)) => has_split_password(other),
             (Some(one), Some(other)) => match (Url::parse(one), Url::parse(other)) {
                 (Some(one), Some(other)) => one.has_origin_of(&other),
                 (one, other) => one == other,

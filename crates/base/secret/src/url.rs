@@ -216,12 +216,16 @@ impl<'a> Url<'a> {
         {
             return false;
         }
-        let may_be_user =
-            |name: &str| self.path.contains('@') && !name.contains('.') && name != "localhost";
-        match self.host.split_once(':') {
-            Some((name, port)) => port.parse::<u16>().is_err() || may_be_user(name),
-            None => self.user.is_some() && may_be_user(self.host),
-        }
+        let may_be_user = |(name, _): (&str, &str)| !name.contains('.') && name != "localhost";
+        let has_login = self.user.is_some() || self.host.split_once(':').is_some_and(may_be_user);
+        let has_later_host =
+            self.path.contains('@') || self.fragment.is_some_and(|text| text.contains('@'));
+        self.has_invalid_port() || (has_login && has_later_host)
+    }
+
+    pub fn has_invalid_port(&self) -> bool {
+        let parts = self.host.split_once(':');
+        parts.is_some_and(|(_, port)| port.parse::<u16>().is_err())
     }
 
     /// Returns whether both URLs have the same origin.
@@ -301,8 +305,9 @@ mod tests {
 
     #[test]
     fn a_password_that_ends_the_host_early_is_masked_and_refused() {
-        let environment: crate::Environment = std::sync::Arc::new(|_| None);
         for (text, is_refused) in [
+            ("https://key:x@SECRET.x/x@host", true),
+            ("https://key:x@SECRET#x@host", true),
             ("https://key:SECRET/x@host", true),
             ("https://key:SECRET?x@host", true),
             ("https://key:SECRET#x@host", true),
@@ -316,11 +321,27 @@ mod tests {
             ("http://mail:80/send?to=a@b", false),
         ] {
             let settings = serde_json::json!({"registry": text});
-            let error = crate::resolve(&settings, &[], &environment).err();
+            let error = crate::restore(serde_json::json!({"settings": settings}), None, &[]).err();
             let shown = format!("{} {error:?}", crate::mask_field("settings", &settings));
             assert_eq!(error.is_some(), is_refused, "{text}");
+            assert_eq!(crate::check_new_urls(&settings).is_err(), is_refused);
             assert!(!shown.contains("SECRET"), "{shown}");
         }
+    }
+
+    #[test]
+    fn a_stored_url_with_an_at_sign_in_its_path_runs_and_survives_a_change() {
+        let environment: crate::Environment = std::sync::Arc::new(|_| None);
+        let spec = |url: &str| serde_json::json!({"settings": {"api": url}});
+        let stored = spec("http://users:8080/by-mail/ada@example.com");
+        assert_eq!(
+            crate::resolve(&stored, &[], &environment).unwrap().0,
+            stored
+        );
+        for written in [stored.clone(), crate::mask_spec(&stored, &[])] {
+            assert_eq!(crate::restore(written, Some(&stored), &[]).unwrap(), stored);
+        }
+        assert!(crate::resolve(&spec("http://key:x/y@host"), &[], &environment).is_err());
     }
 
     #[test]

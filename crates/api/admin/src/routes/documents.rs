@@ -106,8 +106,9 @@ pub fn require_unused<T: Resource>(caller: &Caller, document: &Document<T>) -> R
     Err(Error::new(ErrorKind::Conflict, message))
 }
 
-/// Returns a spec with the value of each `${env:...}`.
+/// Checks the URLs of a spec, and returns it with the value of each `${env:...}`.
 pub fn resolved<T: Resource>(node: &Node, spec: &T) -> ApiResult<T> {
+    secret::check_new_urls(&json!(spec)).map_err(Error::from)?;
     let resolved = secret::resolve(&json!(spec), &[], &node.connectors.environment);
     parse(&resolved.map_err(Error::from)?.0)
 }
