@@ -442,23 +442,28 @@ async fn a_message_is_copied_once_although_a_crash_prevented_its_deletion() {
     let dead = world.topics.topic("dead").unwrap();
     let orders = world.topics.topic("orders").unwrap();
     let from = partition(&dead, 1).unwrap();
-    let content = record(b"k", b"job");
-    let offset = Offset(world.append("dead", &content).await);
+    let mut content = record(b"k", b"job");
+    let source = crate::MESSAGE_SOURCE_HEADER.to_owned();
+    content.headers.push((source, Some(b"orders".to_vec())));
     let mut received = crate::Received::default();
-    content.push_to(&mut received.records, 0);
-    received.deliveries.push(crate::Delivery {
-        id: uuid::Uuid::nil(),
-        sent_at: millstream_types::TimestampMs(0),
-        first_received_at: millstream_types::TimestampMs(0),
-        receipt: crate::Receipt {
-            queue: 1,
-            partition: from,
-            offset,
-            count: 1,
-        },
-    });
     let mut ends = Vec::new();
-    for _ in 0..2 {
+    // Before the third task, the copy fails too and becomes a second dead letter.
+    for has_failed in [true, false, true] {
+        if has_failed {
+            let offset = Offset(world.append("dead", &content).await);
+            content.push_to(&mut received.records, 0);
+            received.deliveries.push(crate::Delivery {
+                id: uuid::Uuid::nil(),
+                sent_at: millstream_types::TimestampMs(0),
+                first_received_at: millstream_types::TimestampMs(0),
+                receipt: crate::Receipt {
+                    queue: 1,
+                    partition: from,
+                    offset,
+                    count: 1,
+                },
+            });
+        }
         let history = ResendHistory::default();
         let log = Records {
             runtime: world.log.runtime.clone(),
@@ -472,4 +477,5 @@ async fn a_message_is_copied_once_although_a_crash_prevented_its_deletion() {
         ends.push(world.topics.log_end(to).await.unwrap());
     }
     assert!(ends[0] > Offset::ZERO && ends[1] == ends[0], "{ends:?}");
+    assert_eq!(ends[2].0, 2 * ends[0].0);
 }

@@ -87,10 +87,12 @@ impl<'a> MessageCopier<'a> {
                 .send(&self.log, (from, next.as_slice()), self.user, false)
                 .await?;
             for (one, result) in next.iter().zip(results) {
-                if let Resent::Refused(error) = result {
-                    refused.insert(one.offset, error);
-                } else if let Some(origin) = one.origin {
-                    self.origins.add(origin);
+                match (result, one.origin) {
+                    (Resent::Refused(error), _) => drop(refused.insert(one.offset, error)),
+                    (Resent::At(_), Some(origin)) => self.origins.add(origin),
+                    // The copy of an earlier task can have failed again. Its new dead letter has
+                    // the same origin, and is no duplicate.
+                    (Resent::Before, _) | (Resent::At(_), None) => {}
                 }
             }
         }
