@@ -154,6 +154,8 @@ SELECT x, (SELECT sum(n) FROM generate_series(1, x) n) FROM numbers
 SELECT x, (SELECT d FROM reals WHERE id = x) AS d FROM numbers -- view
 SELECT to_jsonb(ARRAY(SELECT v->'n' FROM docs ORDER BY id)), to_jsonb((SELECT array_agg(v ORDER BY id) FROM docs))
 SELECT (SELECT 1 FROM numbers WHERE x > 5) IS NULL, coalesce((SELECT 2 FROM numbers WHERE x > 5), 7), (SELECT 3 FROM numbers LIMIT 0)
+SELECT x FROM numbers WHERE EXISTS (SELECT k::text FROM pairs WHERE k > x)
+SELECT k FROM pairs WHERE k NOT IN (SELECT n FROM numbers, LATERAL (SELECT count(*) AS n FROM gaps WHERE id = x) t)
 
 -- NULL and empty groups in subqueries
 SELECT v FROM (SELECT x AS v FROM numbers UNION ALL SELECT 1.5) a WHERE EXISTS (SELECT 1 FROM gaps WHERE EXISTS (SELECT 1 FROM numbers WHERE x = a.v)) -- refused

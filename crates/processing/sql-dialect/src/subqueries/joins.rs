@@ -90,6 +90,16 @@ fn rewrite(node: LogicalPlan, names: &AliasGenerator) -> Result<Transformed<Logi
         LogicalPlan::Join(join) if !lateral_columns(join).is_empty() && !is_direct_join(join) => {
             lateral(join.clone(), names)?
         }
+        // DataFusion would take the conditions of a direct lateral join for those of the subquery.
+        LogicalPlan::Subquery(_) => {
+            return node.transform_up(|part| match part {
+                LogicalPlan::Join(join) if !lateral_columns(&join).is_empty() => {
+                    let results = columns(&join.schema);
+                    project(lateral(join, names)?, results).map(Transformed::yes)
+                }
+                other => Ok(Transformed::no(other)),
+            });
+        }
         // The other conditions come first: they shrink the domain, and can guard the subquery.
         LogicalPlan::Filter(filter) if has_subquery => {
             let parts = split_conjunction_owned(filter.predicate.clone()).into_iter();
