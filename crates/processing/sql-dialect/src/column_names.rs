@@ -1,7 +1,7 @@
 //! Names for columns that repeat in a SELECT list. PostgreSQL accepts `SELECT at, at::date`;
 //! DataFusion refuses it, because both columns have the name `at`.
 
-use crate::error_messages::{is_repeated_aggregate, is_repeated_column};
+use crate::error_messages::{is_repeated_column, needs_labels};
 use crate::functions::LABEL;
 use crate::set_returning::call_with;
 use crate::statement::identifier;
@@ -36,9 +36,7 @@ pub(crate) async fn plan(state: &SessionState, mut statement: Statement) -> Resu
         number_in_query(query);
         planned = attempt(statement.clone()).await;
     }
-    if planned
-        .as_ref()
-        .map_or_else(is_repeated_aggregate, repeats_key_name)
+    if planned.as_ref().map_or_else(needs_labels, repeats_key_name)
         && let Some(sql) = standard_sql(&mut statement)
     {
         let ControlFlow::Continue(()) = sql.visit(&mut Labeler);

@@ -67,11 +67,15 @@ pub(crate) fn is_repeated_column(error: &DataFusionError) -> bool {
 }
 
 /// Returns whether a statement was refused because groups, aggregates or window functions have
-/// equal names.
-pub(crate) fn is_repeated_aggregate(error: &DataFusionError) -> bool {
+/// equal names, or because a scalar subquery has the name of a column.
+pub(crate) fn needs_labels(error: &DataFusionError) -> bool {
     match error.find_root() {
         DataFusionError::SchemaError(error, _) => {
-            matches!(**error, SchemaError::DuplicateUnqualifiedField { .. })
+            matches!(
+                **error,
+                SchemaError::DuplicateUnqualifiedField { .. }
+                    | SchemaError::AmbiguousReference { .. }
+            )
         }
         other => other.strip_backtrace().contains("Windows require unique"),
     }

@@ -7,6 +7,7 @@
 
 pub(crate) mod output;
 mod relations;
+pub(crate) mod stored;
 
 use self::output::{expr_name, item_name, result_names};
 use self::relations::{Origin, Relation, Relations, address, unnamed};
@@ -24,16 +25,19 @@ use millstream_schema::layout::{METADATA, TYPED_KEY};
 use std::collections::{HashSet, VecDeque};
 use std::ops::ControlFlow;
 
-/// Rewrites a statement.
+/// Rewrites a statement, and returns the columns that its subqueries name without a table.
 ///
 /// # Errors
 /// A table cannot be opened, or the columns of a natural join are unknown.
-pub async fn resolve_names(state: &SessionState, statement: &mut Statement) -> Result<()> {
+pub async fn resolve_names(
+    state: &SessionState,
+    statement: &mut Statement,
+) -> Result<HashSet<String>> {
     // Most statements need no columns of tables, which can take a view's plan or a file's footer.
     let mut resolver = Resolver::default();
     visit(statement, &mut resolver)?;
     if !resolver.needs_tables {
-        return Ok(());
+        return Ok(resolver.bare_names);
     }
     for name in state.resolve_table_references(statement)? {
         if let Ok(schema) = state.schema_for_ref(name.clone())
@@ -48,7 +52,7 @@ pub async fn resolve_names(state: &SessionState, statement: &mut Statement) -> R
     resolver.has_tables = true;
     visit(statement, &mut resolver)?;
     visit(statement, &mut resolver.aliases)?;
-    Ok(())
+    Ok(resolver.bare_names)
 }
 
 fn visit(
@@ -97,6 +101,7 @@ struct Resolver {
     needs_tables: bool,
     has_tables: bool,
     aliases: Aliases,
+    bare_names: HashSet<String>,
 }
 
 impl Resolver {
@@ -108,6 +113,9 @@ impl Resolver {
 
     /// Notes the use of a column, which may be an expression of a subquery.
     fn use_column(&mut self, table: Option<&str>, column: &str) {
+        if table.is_none() && self.scopes.len() > 1 {
+            self.bare_names.insert(column.to_owned());
+        }
         let found = self.scopes.iter().rev().find_map(|scope| {
             let inputs = scope.inputs.iter();
             let inputs = inputs.filter(|input| table.is_none_or(|name| name == input.name));
@@ -298,6 +306,8 @@ fn natural_constraint(left: &Relation, right: &Relation) -> ControlFlow<Error, J
         let what = "NATURAL JOIN with a table function or unnamed VALUES";
         return ControlFlow::Break(unsupported(what, "name the columns with USING"));
     }
+    stored::check_natural_join(left, right)?;
+    stored::check_natural_join(right, left)?;
     let mut names: Vec<ObjectName> = Vec::new();
     for (name, origin) in &left.columns {
         let mut others = right.columns.iter().filter(|other| other.0 == *name);

@@ -26,10 +26,11 @@ pub fn build_session(builder: SessionStateBuilder) -> Result<SessionState> {
 /// Converts a statement to a plan that is not yet optimized. The passes over the syntax tree come
 /// first, then DataFusion's planner, then the passes over its plan.
 pub async fn logical_plan(state: &SessionState, mut statement: Statement) -> Result<LogicalPlan> {
-    names::resolve_names(state, &mut statement).await?;
+    let bare_names = names::resolve_names(state, &mut statement).await?;
     syntax::rewrite(&mut statement)?;
     syntax::time_series::rewrite(&mut statement);
     let planned = column_names::plan(state, statement).await?;
+    names::stored::check_outer_columns(&planned, &bare_names)?;
     result_types::check(planned.schema().fields())?;
     let planned = lateral::rewrite(crate::source_types::rewrite(planned)?)?;
     subqueries::check(&planned)?;
