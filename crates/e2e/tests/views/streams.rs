@@ -58,6 +58,17 @@ fn streams_change_keys_and_join_two_topics_within_an_interval() {
         shop.rows("SELECT keyed._typed_key + 1, amount FROM latest(keyed)"),
         ["2,3.0"]
     );
+    // Only the second copy has a field for `_typed_key`.
+    for (copy, columns) in [("narrow", "* EXCLUDE (_typed_key)"), ("wide", "*")] {
+        shop.sql(&format!(
+            "CREATE TABLE {copy} AS SELECT {columns} FROM keyed LIMIT 0"
+        ));
+        shop.sql(&format!("INSERT INTO {copy} SELECT * FROM latest(keyed)"));
+        assert_eq!(
+            shop.rows(&format!("SELECT _key, amount FROM {copy}")),
+            ["1,3.0"]
+        );
+    }
     assert_eq!(
         shop.rows("SELECT count(*), count(_typed_key) FROM orders"),
         ["3,0"]

@@ -39,7 +39,7 @@ pub use budget::QueryBudget;
 pub use error::{Error, SqlState};
 pub use error_messages::{ErrorContext, explain_error};
 pub use functions::internal::{function_parameters, internal_function};
-pub use functions::text_form::has_text_form;
+pub use functions::text_form::{has_text_form, postgres_texts};
 pub use functions::{
     ARRAY_ELEMENTS_MAX, parse_bytea, parse_instant, text_array, unchecked_formula, wall_clock_text,
 };

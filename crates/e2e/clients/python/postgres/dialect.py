@@ -65,3 +65,21 @@ for number, (query, names) in enumerate([
 ]):
     db.run(f"CREATE VIEW named_{number} AS SELECT {query}")
     same([column.name for column in db.run(f"SELECT * FROM named_{number}").description], names)
+
+# In PostgreSQL, these queries would use the columns "large.id" and "count(*)" of the views.
+for query in ["cities NATURAL JOIN named_2", "named_0 NATURAL JOIN (SELECT 1 AS count) one", "cities WHERE id IN (SELECT id FROM named_2)"]:
+    db.fails(f"SELECT * FROM {query}", "22000", "name that column with AS")
+db.lists("""SELECT city FROM cities c WHERE EXISTS (SELECT 1 FROM named_2 WHERE "large.id" = c.id::text)""", ["Oslo"])
+db.gives("SELECT id, (SELECT id FROM large l WHERE l.id = c.id + 1) FROM cities c", [(2, 3)])
+db.lists("SELECT city FROM large NATURAL JOIN latest(cities)", ["Oslo"])
+
+db.run("CREATE TABLE prices (price numeric, cents numeric(5, 2)); INSERT INTO prices VALUES (1.5, 1.5), (100, 100), (0, 0)")
+everywhere("prices", "SELECT price::text || ' ' || cents AS v FROM prices", [("0 0.00",), ("1.5 1.50",), ("100 100.00",)])
+
+db.run("CREATE TABLE notes (id int PRIMARY KEY, inserted text, updated text); SET TIME ZONE 'Asia/Tokyo'")
+for number, (value, text) in enumerate([
+    ("timestamptz '2026-01-01 10:00Z'", "2026-01-01 19:00:00+09"), ("interval '1 day 2 hours'", "1 day 02:00:00"),
+    ("2::float8", "2"), ("1.5::numeric", "1.5"), ("ARRAY[1, 2]", "{1,2}"),
+]):
+    db.run(f"INSERT INTO notes (id, inserted) SELECT {number}, {value}")
+    db.gives(f"UPDATE notes SET updated = {value} WHERE id = {number} RETURNING inserted, updated", [(text, text)])

@@ -1,5 +1,5 @@
-//! Conversions of times, intervals, floats and arrays to text, which Arrow spells differently from
-//! PostgreSQL.
+//! Conversions of times, intervals, numbers and arrays to text, which Arrow spells differently
+//! from PostgreSQL.
 
 use super::array_text::TEXT_AS_ARRAY;
 use super::by_row::{ByRow, Definition, Type, text_field};
@@ -22,6 +22,8 @@ use datafusion::logical_expr::{
 use std::sync::Arc;
 
 pub(super) const NAME: &str = "text_form";
+/// Type of a `numeric` without a scale, whose trailing zeros are padding.
+const NUMERIC: DataType = DataType::Decimal128(38, 10);
 
 /// Prepares the text of an interval for Arrow's cast, which cannot read `02:30:00`.
 pub(super) const INTERVAL_WORDS: Definition = Definition {
@@ -49,6 +51,13 @@ pub fn has_text_form(plan: &LogicalPlan) -> bool {
     };
     let found = plan.apply_with_subqueries(|node| node.apply_expressions(|expr| expr.apply(find)));
     matches!(found, Ok(TreeNodeRecursion::Stop))
+}
+
+/// Returns the values as a cast to text spells them, or `None` if Arrow's cast does the same.
+pub fn postgres_texts(values: &ArrayRef) -> Result<Option<StringArray>> {
+    differs(values.data_type())
+        .then(|| texts(values))
+        .transpose()
 }
 
 /// Converts the operands that an expression takes as text, and returns whether there were any.
@@ -106,7 +115,7 @@ fn differs(data_type: &DataType) -> bool {
     match data_type {
         DataType::List(item) => !item.data_type().is_nested() || differs(item.data_type()),
         DataType::Date32 => false,
-        other => other.is_floating() || other.is_temporal(),
+        other => other.is_floating() || other.is_temporal() || *other == NUMERIC,
     }
 }
 
@@ -205,6 +214,13 @@ fn text(values: &ArrayRef, row: usize) -> Result<String> {
                 Some(plain) => value_text::element(plain),
             });
             format!("{{{}}}", Vec::from_iter(elements).join(","))
+        }
+        numeric if *numeric == NUMERIC => {
+            let padded = array_value_to_string(values, row)?;
+            padded
+                .trim_end_matches('0')
+                .trim_end_matches('.')
+                .to_owned()
         }
         bytes if bytes.is_binary() => format!("\\x{}", array_value_to_string(values, row)?),
         _ => array_value_to_string(values, row)?,

@@ -4,7 +4,7 @@
 use super::table_columns::marked;
 use super::{CreateTable, Insert};
 use crate::Error;
-use crate::topic::layout::{KEY, Layout, METADATA, OFFSET, PARTITION, Part, VALUE};
+use crate::topic::layout::{KEY, Layout, METADATA, OFFSET, PARTITION, Part, TYPED_KEY, VALUE};
 use crate::topic::primary_key::{key_partitions, primary_key, with_primary_key};
 use arrow::array::{
     Array, ArrayRef, AsArray, BinaryArray, ListBuilder, RecordBatch, StringArray, StringBuilder,
@@ -21,8 +21,8 @@ use millstream_schema::{
     json_schema_with_required, value_subject, wire,
 };
 use millstream_sql_dialect::{
-    SqlState, interval_text, jsonb_text, parse_bytea, parse_instant, text_array, time_text,
-    unsupported, uuid_key, wall_clock_text,
+    SqlState, interval_text, jsonb_text, parse_bytea, parse_instant, postgres_texts, text_array,
+    time_text, unsupported, uuid_key, wall_clock_text,
 };
 use millstream_types::TimestampMs;
 use serde_json::Value;
@@ -72,8 +72,8 @@ pub fn target_columns(insert: &Insert, schemas: &dyn SchemaLookup) -> Result<Vec
 /// Converter of the rows of one statement.
 pub struct RecordWriter {
     layout: Layout,
-    /// Index in the layout for each column of the rows.
-    targets: Vec<usize>,
+    /// Index in the layout for each column of the rows, or `None` if it is left out.
+    targets: Vec<Option<usize>>,
     form: Option<JsonForm>,
     /// Id of the schema, if it is Avro or Protobuf.
     binary_id: Option<i32>,
@@ -104,7 +104,8 @@ impl RecordWriter {
         let targets = if insert.columns.is_empty() {
             match_by_position(&layout, rows)
         } else {
-            match_by_name(&layout, &insert.columns)?
+            let named = match_by_name(&layout, &insert.columns)?;
+            named.into_iter().map(Some).collect()
         };
         if targets.len() != rows.fields().len() {
             let given = rows.fields().len();
@@ -118,6 +119,7 @@ impl RecordWriter {
         check_distinct(
             targets
                 .iter()
+                .flatten()
                 .map(|index| layout.schema.field(*index).name()),
         )?;
         let latest = schemas.latest(&value_subject(&insert.topic));
@@ -234,6 +236,7 @@ impl RecordWriter {
             .zip(batch.columns())
             .zip(&self.targets)
         {
+            let Some(index) = index else { continue };
             let target = &self.layout.schema.fields()[*index];
             let misfit = |reason: String| {
                 self.mismatch(
@@ -328,6 +331,11 @@ impl RecordWriter {
             }
             return checked_json(texts);
         }
+        let is_plain_text =
+            target.data_type().is_string() && !takes_json && Comparison::of(target).is_none();
+        if is_plain_text && let Some(texts) = self.cast_to_text(column)? {
+            return json(target, &texts);
+        }
         if takes_json || column.data_type().is_nested() {
             // The encoder writes bytes as hexadecimal digits, which Avro and Protobuf would take
             // for other bytes.
@@ -364,6 +372,18 @@ impl RecordWriter {
             );
         }
         self.scalar_texts(&cast(column, target.data_type())?, target)
+    }
+
+    /// Returns the result of `::text`, or `None` if Arrow's cast gives the same.
+    fn cast_to_text(&self, column: &ArrayRef) -> Result<Option<ArrayRef>, String> {
+        let column = match (column.data_type(), self.time_zone.as_deref()) {
+            (DataType::Timestamp(unit, Some(_)), Some(zone)) => {
+                cast(column, &DataType::Timestamp(*unit, Some(zone.into())))?
+            }
+            _ => column.clone(),
+        };
+        let texts = postgres_texts(&column).map_err(|error| error.to_string())?;
+        Ok(texts.map(|texts| -> ArrayRef { Arc::new(texts) }))
     }
 
     /// Returns the JSON form of values that have the type of `target`.
@@ -549,12 +569,17 @@ fn value_columns(layout: &Layout) -> Vec<usize> {
         .collect()
 }
 
-/// Assigns metadata columns by name, and the others to the fields in order.
-fn match_by_position(layout: &Layout, rows: &Schema) -> Vec<usize> {
+/// Assigns metadata columns by name, and the others to the fields in order. `_typed_key` only
+/// repeats `_key`, unless `CREATE TABLE ... AS` has made a field for it.
+fn match_by_position(layout: &Layout, rows: &Schema) -> Vec<Option<usize>> {
+    let mut declared = layout.values.iter().flat_map(|table| table.fields());
+    let skips_typed_key =
+        rows.index_of(KEY).is_ok() && declared.all(|field| field.name != TYPED_KEY);
     let mut fields = value_columns(layout).into_iter();
-    let target = |column: &FieldRef| match METADATA.contains(&column.name().as_str()) {
-        true => layout.schema.index_of(column.name()).ok(),
-        false => fields.next(),
+    let target = |column: &FieldRef| match column.name().as_str() {
+        TYPED_KEY if skips_typed_key => Some(None),
+        name if METADATA.contains(&name) => layout.schema.index_of(name).ok().map(Some),
+        _ => fields.next().map(Some),
     };
     rows.fields().iter().filter_map(target).collect()
 }

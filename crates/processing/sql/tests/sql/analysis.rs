@@ -130,7 +130,7 @@ async fn numbers_keep_their_digits() {
         ),
         (
             "(id * 19999999.99)::numeric::text v FROM t WHERE id = 1",
-            "19999999.9900000000",
+            "19999999.99",
         ),
         ("1e-300::numeric(3, 1)::text v", "0.0"),
         ("count(*) v FROM raw WHERE _value->>'n' > 2", "2"),
