@@ -1,10 +1,11 @@
 //! Every release leaves a data folder and a bucket in `tests/upgrade`, which all later commits must
 //! open. `clients/python/upgrade.py` makes and checks their content.
 
-use millstream_e2e::{Node, binary, run_program, run_script};
+use millstream_e2e::{Node, binary, eventually, run_program, run_script};
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 const ARCHIVES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/upgrade");
 /// Iceberg tables and connectors store absolute paths. So each node has a mount namespace, in which
@@ -64,17 +65,51 @@ fn unpack(archive: &Path, folder: &Path) {
     run_program(command.current_dir(folder), "");
 }
 
+fn start_on_copy(archive: &Path) -> Node {
+    start_node(|folder| {
+        unpack(archive, folder);
+        let mut command = Command::new(binary());
+        command.args(["cluster", "accept-copy"]);
+        run_program(command.arg(folder.join("data")), "");
+    })
+}
+
 #[test]
 fn the_data_folder_of_every_release_continues() {
     for archive in archives() {
-        let node = start_node(|folder| {
-            unpack(&archive, folder);
-            let mut command = Command::new(binary());
-            command.args(["cluster", "accept-copy"]);
-            run_program(command.arg(folder.join("data")), "");
-        });
-        run_step(&node, "verify", &[]);
+        run_step(&start_on_copy(&archive), "verify", &[]);
     }
+}
+
+/// Version 0.1.0 has made the archive from the file `views.sql` in it.
+#[test]
+fn a_view_whose_meaning_has_changed_stops_until_its_reset() {
+    let node = start_on_copy(&Path::new(ARCHIVES).with_file_name("changed_views.tar.zst"));
+    let sql = |query: &str| node.ok(&["sql", "-o", "csv", "-c", query]);
+    let wait_for = |query: &str, words: &str| {
+        eventually(query, Duration::from_mins(1), || {
+            sql(query).contains(words).then_some(())
+        });
+    };
+    sql("INSERT INTO sales SELECT * FROM sales");
+    for (view, row) in [
+        ("joined", "Oslo,2"),
+        ("times", "2026-01-01 10:00:00+00,2"),
+        ("prices", "1.5,2"),
+    ] {
+        let status = format!("SELECT * FROM system.materialized_views WHERE name = '{view}'");
+        wait_for(&status, "reset it to earliest");
+        node.ok(&["stream", "reset", view, "--to", "earliest"]);
+        wait_for(&status, "running");
+        assert_eq!(
+            sql(&format!("SELECT * FROM {view}"))
+                .lines()
+                .skip(1)
+                .collect::<String>(),
+            row
+        );
+    }
+    assert_eq!(sql("SELECT * FROM unchanged"), "v,n\nOslo,2\n");
 }
 
 #[test]
