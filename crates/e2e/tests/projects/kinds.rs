@@ -314,8 +314,8 @@ fn changes_of_queues_are_checked_first(folder: &Folder<'_>) {
     folder.expect("queue send q kept", 0, &[]);
     folder.expect("topic create queue.taken", 0, &[]);
     for (more, words) in [
-        ("topic = 'none'", "needs topic/none"),
-        ("dead_letter_queue = 'none'", "needs queue/none"),
+        ("topic = 'none'", "reads topic/none"),
+        ("dead_letter_queue = 'none'", "reads queue/none"),
         ("topic = 'old'", "its messages"),
         ("retention_seconds = 60", "older than 60 s"),
         ("max_receives = 1", "needs a dead_letter_queue"),
@@ -331,7 +331,7 @@ fn changes_of_queues_are_checked_first(folder: &Folder<'_>) {
 }
 
 fn others_see_only_their_own(folder: &Folder<'_>) {
-    let acls = ["queue.jobs", "parts"].map(|name| json!({"principal": "User:ann", "permission": "allow", "operation": "read", "resource_type": "topic", "name": name}));
+    let acls = ["queue.jobs", "parts"].map(|name| json!({"principal": "User:ann", "permission": "allow", "operation": "read", "resource_type": "topic", "pattern_type": "literal", "host": "*", "name": name}));
     let (status, body) = folder
         .root()
         .send(&format!("POST /v1/acls {}", json!(acls)));
