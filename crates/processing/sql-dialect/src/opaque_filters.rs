@@ -8,7 +8,7 @@ use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::error::DataFusionError;
 use datafusion::logical_expr::utils::{conjunction, split_conjunction};
 use datafusion::logical_expr::{
-    ColumnarValue, Expr, LogicalPlan, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF,
+    ColumnarValue, Expr, LogicalPlan, Operator, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF,
     ScalarUDFImpl, Signature, Volatility,
 };
 use std::sync::{Arc, LazyLock};
@@ -50,12 +50,16 @@ pub(crate) fn rewrite(plan: LogicalPlan) -> Result<LogicalPlan, DataFusionError>
     Ok(rewritten.data)
 }
 
-/// Returns whether a condition has a cast or arithmetic, or a column that the optimizer has
-/// extracted from one.
+/// Returns whether a condition has a cast, arithmetic or a subquery, or a column that the optimizer
+/// has extracted from one.
 fn is_computed(condition: &Expr) -> bool {
     let found = condition.exists(|expr| {
         Ok(match expr {
-            Expr::Cast(_) | Expr::TryCast(_) | Expr::Negative(_) => true,
+            Expr::Cast(_) | Expr::TryCast(_) | Expr::Negative(_) | Expr::ScalarSubquery(_) => true,
+            // After `-n = n`, DataFusion would sort by one side and expect the order of the other.
+            Expr::BinaryExpr(binary) if binary.op == Operator::Eq => {
+                !(binary.left.column_refs()).is_disjoint(&binary.right.column_refs())
+            }
             Expr::BinaryExpr(binary) => binary.op.is_numerical_operators(),
             Expr::Column(column) => column.name.starts_with("__common_expr"),
             _ => false,

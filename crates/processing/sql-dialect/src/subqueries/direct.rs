@@ -126,7 +126,7 @@ fn conditions_move(plan: &LogicalPlan, is_grouped: bool) -> bool {
             };
             split_conjunction(&filter.predicate).into_iter().all(moves) && below(is_grouped)
         }
-        _ if plan.contains_outer_reference() || casts_compared_column(plan) => false,
+        _ if plan.contains_outer_reference() || hides_compared_column(plan) => false,
         LogicalPlan::Projection(_) => below(is_grouped),
         LogicalPlan::SubqueryAlias(node) => {
             let is_selected = |one: &Column| node.input.schema().has_column(one);
@@ -140,15 +140,15 @@ fn conditions_move(plan: &LogicalPlan, is_grouped: bool) -> bool {
     }
 }
 
-/// The cast of a column has the name of that column, so a node cannot return both.
-fn casts_compared_column(node: &LogicalPlan) -> bool {
+/// A node cannot also return a column whose name it has given to an alias or a cast.
+fn hides_compared_column(node: &LogicalPlan) -> bool {
     let compared = compared_columns(node);
     super::has_expression(node, |expr| {
         let name = expr.schema_name().to_string();
         !matches!(expr, Expr::Column(_))
             && compared
                 .iter()
-                .any(|one| one.relation.is_some() && one.flat_name() == name)
+                .any(|one| one.relation.is_some() && (one.flat_name() == name || one.name == name))
     })
 }
 

@@ -155,10 +155,6 @@ async fn clauses_take_effect_or_are_refused() {
             "TABLESAMPLE is not supported",
         ),
         ("SELECT 1e30 * interval '1 day'", "out of range"),
-        (
-            "SELECT bool_or(_key IN (SELECT _value FROM raw)) FROM raw",
-            "write it as a join",
-        ),
     ] {
         let error = harness.fails(sql).await;
         assert!(error.to_string().contains(words), "{sql}: {error}");
