@@ -375,7 +375,9 @@ fn restore_text(name: &str, text: &str, stored: Option<&str>, parent: Parent) ->
     let known = stored
         .and_then(Url::parse)
         .filter(|known| known.has_origin_of(&url));
-    url.restored(known.as_ref()).map(|url| url.join())
+    let restored = url.restored(known.as_ref())?;
+    // With the secret in it, the text could split in another way, and show it or name another host.
+    Some(restored.join()).filter(|joined| Url::parse(joined).is_some_and(|again| again == restored))
 }
 
 fn has_same_address(fields: &Map<String, Value>, stored: &Value) -> bool {

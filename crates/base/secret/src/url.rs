@@ -345,6 +345,18 @@ mod tests {
     }
 
     #[test]
+    fn a_password_is_not_restored_into_another_part() {
+        let spec = |url: &str| serde_json::json!({"settings": {"url": url}});
+        let stored = spec("postgres://app:a=b@host/shop");
+        let restore = |url| crate::restore(spec(url), Some(&stored), &[]).ok();
+        assert_eq!(restore("postgres://x/?y:***@host"), None);
+        assert_eq!(
+            restore("postgres://app:***@host/shop").as_ref(),
+            Some(&stored)
+        );
+    }
+
+    #[test]
     fn everything_after_the_host_is_masked_and_restored() {
         for (text, shown) in [
             (
