@@ -1,6 +1,6 @@
 // Parts that several pages share.
 
-import { Alert, Badge, Box, Button, Group, Skeleton, Stack, Text, TextInput, Title } from '@mantine/core'
+import { Alert, Badge, Box, Button, Code, Group, Skeleton, Stack, Text, TextInput, Title } from '@mantine/core'
 import { modals } from '@mantine/modals'
 import { notifications } from '@mantine/notifications'
 import { IconAlertTriangle, IconSearch } from '@tabler/icons-react'
@@ -26,6 +26,9 @@ export function Heading({ title, children, about, parent, state }: { title: Reac
     </Group>
   )
 }
+
+/** Shows the parts of a text between backticks as code. */
+export const withCode = (text: string) => text.split(/`([^`]+)`/).map((part, at) => (at % 2 ? <Code key={at}>{part}</Code> : part))
 
 export function Problem({ title, error }: { title: string; error: unknown }) {
   const text = error instanceof Error ? error.message : String(error)

@@ -6,7 +6,7 @@ import { IconPlus } from '@tabler/icons-react'
 import type { FormEvent, ReactNode } from 'react'
 import { mutate } from 'swr'
 import { useApi } from './api'
-import { Card, DataTable, Empty, Problem, attempt, confirm, type Column } from './components'
+import { Card, DataTable, Empty, Problem, attempt, confirm, withCode, type Column } from './components'
 import { text } from './format'
 import { useObjects } from './objects'
 
@@ -36,7 +36,7 @@ export function List<T>({ path, noun, plural = `${noun}s`, about, add, columns }
   const shown = data?.some(projectOf) ? columns.toSpliced(1, 0, { title: 'Project', cell: projectOf, by: projectOf, optional: true }) : columns
   if (error && !data) return <Problem title={`The ${plural} cannot be loaded`} error={error} />
   return (
-    <Card p={0} title={<Text span size="sm" c="dimmed">{about}</Text>} right={add && <Button size="xs" leftSection={<IconPlus size={15} />} onClick={add}>New {noun}</Button>}>
+    <Card p={0} title={<Text span size="sm" c="dimmed">{withCode(about)}</Text>} right={add && <Button size="xs" leftSection={<IconPlus size={15} />} onClick={add}>New {noun}</Button>}>
       <DataTable rows={data} id={text} filter={(row) => text(Object.values(row as object))} columns={shown} empty={<Empty title={`No ${plural} yet`} />} />
     </Card>
   )

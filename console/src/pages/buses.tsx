@@ -4,7 +4,7 @@ import { Button, Code, NativeSelect, PasswordInput, Tabs, Text, TextInput } from
 import { notifications } from '@mantine/notifications'
 import { useState, type ReactNode } from 'react'
 import { ApiError, send, url, useApi } from '../api'
-import { Heading, State, attempt, type Column } from '../components'
+import { Heading, State, attempt, withCode, type Column } from '../components'
 import { count } from '../format'
 import { parse } from '../json'
 import { List, Remove, ask, refresh } from '../lists'
@@ -82,7 +82,7 @@ const Schedules = () => <List<Schedule> path="/v1/schedules" noun="schedule" abo
   { title: 'State', cell: (one) => <><State state={one.state} /> <Switch kind="schedules" of={one} /></>, by: (one) => one.state },
   { title: 'When', cell: ({ spec }) => <><Code>{spec.expression}</Code> {spec.time_zone}</> },
   { title: 'Bus', cell: (one) => <BusLink name={one.spec.bus} />, optional: true },
-  { title: 'Next', cell: (one) => (one.error ? <Text size="sm" c="red" title={one.error}>{one.error}</Text> : one.next), by: (one) => one.next ?? '' },
+  { title: 'Next', cell: (one) => (one.error ? <Text size="sm" c="red" title={one.error}>{withCode(one.error)}</Text> : one.next), by: (one) => one.next ?? '' },
   actions<Schedule>('schedules', 'It stops firing. Its events remain.', editSchedule),
 ]} />
 
@@ -95,7 +95,7 @@ const Delays = () => <List<Delay> path="/v1/delays" noun="delay" about="A record
   { title: 'State', cell: (one) => <><State state={one.state} /> <Switch kind="delays" of={one} /></>, by: (one) => one.state },
   { title: 'Waiting', right: true, cell: (one) => count(one.waiting), by: (one) => one.waiting ?? 0 },
   { title: 'Dead letters', right: true, cell: (one) => count(one.records_failed), optional: true },
-  { title: 'Next due', cell: (one) => (one.error ? <Text size="sm" c="red" title={one.error}>{one.error}</Text> : one.next_due), by: (one) => one.next_due ?? '' },
+  { title: 'Next due', cell: (one) => (one.error ? <Text size="sm" c="red" title={one.error}>{withCode(one.error)}</Text> : one.next_due), by: (one) => one.next_due ?? '' },
   { title: '', right: true, cell: (one) => <Remove what={one.name} typed={one.name} effect={`The topic ${one.name}.delayed and all waiting records (${count(one.waiting)}) are deleted.`} action={() => send('DELETE', `${at('delays', one.name)}?force=true`)} /> },
 ]} />
 
@@ -106,7 +106,7 @@ const AlertList = () => <List<Alert> path="/v1/alerts" noun="alert" about="An al
   { title: 'State', cell: (one) => <><State state={stateOf(one)!} /> <Switch kind="alerts" of={one} /></>, by: (one) => one.state },
   { title: 'Query', cell: ({ spec }) => <Code>{spec.sql ?? 'system.problems'}</Code>, optional: true },
   { title: 'To', cell: ({ spec }) => spec.to ?? spec.destination ?? <BusLink name={spec.bus ?? 'system'} />, optional: true },
-  { title: 'Firing', cell: (one) => <>{one.firing.join(', ')}{one.error && <Text size="sm" c="red">{one.error}</Text>}</>, by: (one) => one.firing.length },
+  { title: 'Firing', cell: (one) => <>{one.firing.join(', ')}{one.error && <Text size="sm" c="red">{withCode(one.error)}</Text>}</>, by: (one) => one.firing.length },
   { title: '', right: true, cell: (one) => <Remove what={one.name} effect="It sends no more messages. Its events remain." action={() => send('DELETE', at('alerts', one.name))} /> },
 ]} />
 

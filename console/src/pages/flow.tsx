@@ -173,6 +173,7 @@ export default function Flow() {
   const { data, error } = useSWR(['flow'], loadParts, polling(3000))
   const traffic = useApi<Traffic>('/v1/traffic', 3000)
   const groups = useApi<ConsumerGroup[]>('/v1/groups')
+  const problems = useApi<{ subject: string }[]>('/v1/cluster/problems', 5000).data ?? []
   const objects = data?.objects ?? []
   const databases = useDatabases(objects, data !== undefined)
   const [filter, setFilter] = useQuery('filter')
@@ -182,6 +183,9 @@ export default function Flow() {
   const graph = build(data?.topics ?? [], objects, groups.data ?? [], traffic.data?.topics ?? {}, databases ?? new Map())
   const focus = graph.owners.get(asked.replace(/^topics\//, '')) ?? asked
   const failed = [...graph.parts].filter(([, part]) => part.failed).map(([id]) => id)
+  // The subject `queue jobs` is the part `queues/jobs`. Such a part is marked, but does not move the first view.
+  const marked = [...new Set([...failed, ...problems.map(({ subject }) => subject.replace(' ', 's/')).filter((id) => graph.parts.has(id))])]
+  for (const id of marked) graph.parts.get(id)!.failed = true
   const ids = choose(graph, focus, filter, failed)
   const isReady = data && databases && (groups.data || groups.error) && frame.width > 0
   const empty = graph.parts.size === 0 ? <Empty title="Nothing flows yet">Write to a topic, or create a connector.</Empty> : <Empty title="No part has this name" />
@@ -192,15 +196,15 @@ export default function Flow() {
         <TextInput size="xs" w={220} aria-label="Filter" placeholder={`Filter ${many(graph.parts.size, 'part')} by name`} leftSection={<IconSearch size={14} />} value={filter} onChange={(event) => { setFilter(event.currentTarget.value); setFocus('') }}
           rightSection={filter && <CloseButton size="sm" aria-label="Clear the filter" onClick={() => setFilter('')} />} />
       </Heading>
-      {failed.length > 0 && (
+      {marked.length > 0 && (
         <Group gap={6} mb="xs">
-          <Text size="sm" c="red" fw={600}>Failing:</Text>
-          {failed.slice(0, FAILED_MAX).map((id) => <Badge key={id} component="a" href={link(['flow'], { focus: id })} color="red" variant="light" tt="none" style={{ cursor: 'pointer' }}>{graph.parts.get(id)!.name}</Badge>)}
-          {failed.length > FAILED_MAX && <Text size="sm" c="dimmed">and {failed.length - FAILED_MAX} more</Text>}
+          <Text size="sm" c="red" fw={600}>Needs attention:</Text>
+          {marked.slice(0, FAILED_MAX).map((id) => <Badge key={id} component="a" href={link(['flow'], { focus: id })} color="red" variant="light" tt="none" style={{ cursor: 'pointer' }}>{graph.parts.get(id)!.name}</Badge>)}
+          {marked.length > FAILED_MAX && <Text size="sm" c="dimmed">and {marked.length - FAILED_MAX} more</Text>}
         </Group>
       )}
       <Card p={0}>
-        <div ref={ref} style={{ height: `calc(100vh - ${failed.length > 0 ? 216 : 186}px)`, minHeight: 360 }}>
+        <div ref={ref} style={{ height: `calc(100vh - ${marked.length > 0 ? 216 : 186}px)`, minHeight: 360 }}>
           {isReady && (ids.length === 0 ? empty : <Drawing key={`${focus} ${filter}`} {...{ graph, failed, focus, frame }} ids={ids.slice(0, PARTS_MAX)} />)}
         </div>
       </Card>

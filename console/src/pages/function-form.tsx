@@ -35,6 +35,12 @@ const STATES = [
   { value: 'event', label: 'By key, with timers in event time' },
 ]
 
+const DEFAULTS = { inputs: [], outputs: [], settings: {}, on_error: 'fail', dead_letter_topic: null, from: 'earliest', tables: [], current_tables: false, http: [], time: 'wall-clock', key_by: null } as Record<string, unknown>
+
+/** Adds no default that `old` leaves out, because `millstream diff` would show it as a change. */
+const merged = (old: object | null | undefined, fields: object) =>
+  ({ ...old, ...Object.fromEntries(Object.entries(fields).filter(([key, value]) => !old || key in old || JSON.stringify(value) !== JSON.stringify(DEFAULTS[key]))) })
+
 const Value = ({ value }: { value: unknown }) => <Text className="mono" lineClamp={3} style={{ overflowWrap: 'anywhere' }}><Coloured text={text(value).slice(0, PREVIEW)} /></Text>
 
 function Results({ trial: { records, untried, log }, outputs }: { trial: Trial; outputs: number }) {
@@ -114,11 +120,11 @@ export default function FunctionForm({ name: edited, spec = {}, close }: { name?
     if (!file && !edited) throw new ApiError('invalid', 'Choose the .wasm file of the function.', 400)
     if (file && !uploads.current.has(file)) uploads.current.set(file, (await send<{ hash: string }>('PUT', '/v1/components', file)).hash)
     const { name, inputs, outputs, policy, deadLetters, from, time, keyBy, tables, http } = form
-    const state = time ? { ...stored, time, key_by: keyBy || null } : undefined
+    const state = time ? merged(stored, { time, key_by: keyBy || null }) : undefined
     const dead_letter_topic = policy === 'dead-letter' ? deadLetters || `${name}-dead-letters` : null
     const shards = canShard && form.shards ? Number(form.shards) : undefined
     // Fields that this form does not show, such as the limits, stay as they are.
-    return { name, spec: { ...spec, component: file ? uploads.current.get(file) : spec.component, inputs, outputs, settings, on_error: policy, dead_letter_topic, from, state, tables, current_tables: form.currentTables, http, shards } }
+    return { name, spec: merged(edited ? spec : null, { component: file ? uploads.current.get(file) : spec.component, inputs, outputs, settings, on_error: policy, dead_letter_topic, from, state, tables, current_tables: form.currentTables, http, shards }) }
   }
   const run = (verb: 'try' | 'deploy', action: () => Promise<void>) => {
     if (!frame.current?.reportValidity()) return

@@ -5,7 +5,7 @@ import { IconAlertTriangle, IconCircleCheck, IconCircleX } from '@tabler/icons-r
 import { Suspense, lazy, useState } from 'react'
 import useSWR from 'swr'
 import { SESSION, lines, request, send, useApi, type Broker, type Group as ConsumerGroup, type GroupDetail, type Record_, type Topic, type Traffic } from '../api'
-import { Card, Empty, Figure, Heading, Problem, State } from '../components'
+import { Card, Empty, Figure, Heading, Problem, State, withCode } from '../components'
 import { isDemoIncomplete } from '../demo'
 import { bytes, count, many, measure, rate } from '../format'
 import { isFailing, pageOf, stateOf, useLiveObjects, type LiveObject } from '../objects'
@@ -27,6 +27,8 @@ interface Need {
   text: string
   remedy?: string
   to: string
+  /** Set if the user may not see the details, and so cannot act. */
+  isHidden?: boolean
 }
 
 interface ClusterProblem {
@@ -55,9 +57,11 @@ function useDeadLetters(topics: Topic[]) {
 }
 
 /** `deadLetters` has the dead-letter topics that hold records. */
-function Health({ needs, deadLetters, growing }: { needs: Need[]; deadLetters: Topic[]; growing: Traffic['growing_lags'] }) {
+function Health({ needs: all, deadLetters, growing }: { needs: Need[]; deadLetters: Topic[]; growing: Traffic['growing_lags'] }) {
   const letters = useDeadLetters(deadLetters)
-  const calm = `The node serves clients, and no deployment ${useSession().user.is_admin ? '' : 'that you may see '}has failed.`
+  const needs = all.filter((need) => !need.isHidden)
+  const hidden = needs.length < all.length ? ' The cluster has a problem that an administrator can see.' : ''
+  const calm = `The node serves clients, and no deployment ${useSession().user.is_admin ? '' : 'that you may see '}has failed.${hidden}`
   const lags = growing.slice(0, GROWING_MAX).map(({ kind, name, lag, lag_estimated }) => (
     <Text key={`${kind} ${name}`} size="sm">The lag of the {kind} <a className="name-link" href={link([`${kind}s`, name])}>{name}</a> grows: it is {many(lag, 'record', lag_estimated)} behind.</Text>
   ))
@@ -72,12 +76,13 @@ function Health({ needs, deadLetters, growing }: { needs: Need[]; deadLetters: T
     )
   }
   if (needs.length === 0) {
-    return <Alert color="teal" icon={<IconCircleCheck />} title="All is well" mb="md" styles={{ body: { gap: 2 } }}>{calm}</Alert>
+    return <Alert color="teal" icon={<IconCircleCheck />} title={hidden ? 'Nothing to do for you' : 'All is well'} mb="md" styles={{ body: { gap: 2 } }}>{calm}</Alert>
   }
   return (
     <Alert color="red" icon={<IconCircleX />} title={needs.length === 1 ? 'One thing needs you' : `${needs.length} things need you`} mb="md">
-      <List size="sm">{needs.slice(0, NEEDS_MAX).map((need) => <List.Item key={need.text}><Anchor href={need.to} size="sm" c="inherit" underline="always" lineClamp={2} style={{ overflowWrap: 'anywhere' }}>{need.text}</Anchor>{need.remedy && <Text size="xs" c="dimmed">Next: {need.remedy}</Text>}</List.Item>)}</List>
+      <List size="sm">{needs.slice(0, NEEDS_MAX).map((need) => <List.Item key={need.text}><Anchor href={need.to} size="sm" c="inherit" underline="always" lineClamp={2} style={{ overflowWrap: 'anywhere' }}>{withCode(need.text)}</Anchor>{need.remedy && <Text size="xs" c="dimmed">Next: {withCode(need.remedy)}</Text>}</List.Item>)}</List>
       {needs.length > NEEDS_MAX && <Text size="sm" c="dimmed">and {needs.length - NEEDS_MAX} more</Text>}
+      {hidden && <Text size="sm" c="dimmed">{hidden}</Text>}
       {lags.length + letters.length > 0 && <Text size="sm" fw={600} mt="xs">Also worth a look</Text>}
       {lags}
       {letters}
@@ -93,9 +98,9 @@ function useNeeds(objects: LiveObject[]): Need[] {
   const problems = data.flatMap(({ kind, subject, message, remedy }) => {
     const object = objects.find((one) => `${one.kind} ${one.name}` === subject)
     // `Health` shows the dead-letter topics of deployments apart, with their links.
-    if (kind === 'dead_letters' && object?.has_tasks) return []
+    if (kind === 'dead_letters' && objects.some((one) => one.status.state && one.dead_letters.some((name) => `topic ${name}` === subject))) return []
     const group = /^group (.*)/.exec(subject)?.[1]
-    return { text: `${message.charAt(0).toUpperCase()}${message.slice(1)}`, remedy, to: object ? pageOf(object) : group ? link(['groups', group]) : '#/cluster' }
+    return { text: `${message.charAt(0).toUpperCase()}${message.slice(1)}`, remedy, isHidden: subject === 'cluster' && message.startsWith(`${kind}:`), to: object ? pageOf(object) : group ? link(['groups', group]) : '#/cluster' }
   })
   return [...alerts, ...problems]
 }
@@ -134,7 +139,7 @@ export function Overview() {
   const own = topics.data.filter((topic) => !topic.internal)
   const step = progress ?? (isDemoIncomplete(own) ? STOPPED : undefined)
   const behind = (groups.data ?? []).filter((group) => group.lag > 0).sort((a, b) => b.lag - a.lag).slice(0, 6)
-  const deadLetters = own.filter((topic) => topic.records > 0 && deployments.some((one) => one.dead_letters.includes(topic.name)))
+  const deadLetters = own.filter((topic) => topic.records > 0 && !objects.data?.some((one) => one.kind === 'queue' && one.owned.includes(topic.name)) && deployments.some((one) => one.dead_letters.includes(topic.name)))
   const history = traffic.data?.history ?? []
   const now = (of: 'records_in' | 'bytes_in') => traffic.data && own.reduce((sum, { name }) => sum + (traffic.data?.topics[name]?.[of] ?? 0), 0)
   return (

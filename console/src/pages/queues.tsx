@@ -63,7 +63,7 @@ export default function Queues() {
           counter('Waiting', 'waiting'),
           counter('Running', 'running'),
           counter('Delayed', 'delayed'),
-          counter('Dead', 'dead'),
+          counter('In dead-letter queue', 'dead'),
           { title: 'Dead-letter queue', cell: (queue) => queue.dead_letter_queue && `${queue.dead_letter_queue}, after delivery ${queue.max_receives}`, optional: true },
           { title: 'Visibility', cell: (queue) => `${exact(queue.visibility_seconds)} s`, by: (queue) => queue.visibility_seconds, right: true, optional: true },
           { title: 'Topic', cell: (queue) => <a className="name-link" href={link(['topics', queue.topic])}>{queue.topic}</a>, by: (queue) => queue.topic, optional: true },
