@@ -364,6 +364,7 @@ fn certificates_of_version_1_work_with_a_pin() {
     let file = rig.broker.server.folder().join("pem");
     let findings = rig.probe(json!({"url": url, "tls": {"ca_file": file}}));
     assert_finding(&findings, Severity::Error, "`tls.pinned_file` in place of");
+    assert_finding(&findings, Severity::Error, "it is not of X.509 version 3");
     rig.run(json!({"url": url, "tls": {"pinned_file": file}}), "fail");
 }
 

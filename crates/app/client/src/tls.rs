@@ -51,7 +51,7 @@ fn handshake_failed(address: &str, error: &io::Error, wording: Wording) -> Error
         .get_ref()
         .and_then(|inner| inner.downcast_ref::<rustls::Error>())
     {
-        Some(rustls::Error::InvalidCertificate(_)) => (
+        Some(_) if !remedy.is_empty() => (
             ErrorKind::Unauthorized,
             wording.pick("its certificate must be of X.509 version 3; use one of its alternative names, and name its authority with --ca-file", &remedy),
         ),

@@ -115,7 +115,7 @@ pub fn remedy(reason: &str, prefix: &str) -> Option<String> {
     let (_, cause) = reason.split_once("invalid peer certificate")?;
     let pin = format!("put the certificate itself into `{prefix}pinned_file`");
     let has = |words: &str| cause.contains(words);
-    Some(if has("NotPinned") {
+    Some(if has("not pinned") {
         format!("if the server has a new certificate, add it to `{prefix}pinned_file`")
     } else if has("UnknownIssuer") {
         format!("name its authority with `{prefix}ca_file`, or {pin}")

@@ -61,9 +61,10 @@ fn assert_outcome(client: &ClientConfig, server: &str, words: &str) {
         let from = ClientConnection::new(Arc::new(client.clone()), "host".try_into().unwrap());
         let outcome = match handshake(from.unwrap().into(), to.into()) {
             Ok(()) => "connected".to_owned(),
-            Err(error) => remedy(&error.to_string(), "").unwrap(),
+            Err(error) => format!("{error}; {}", remedy(&error.to_string(), "").unwrap()),
         };
         assert!(outcome.contains(words), "{version:?}: {outcome}");
+        assert!(!outcome.contains("OtherError"), "{outcome}");
     }
 }
 

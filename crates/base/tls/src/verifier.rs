@@ -22,10 +22,22 @@ pub struct Verifier {
     pub algorithms: WebPkiSupportedAlgorithms,
 }
 
-/// rustls shows the name of this type, which [`crate::remedy`] looks for.
-#[derive(Debug, thiserror::Error)]
-#[error("NotPinned")]
-struct NotPinned;
+/// Returns an error with the words that [`crate::remedy`] looks for.
+fn refusal(cause: &str) -> Error {
+    let error = crate::Error(format!("invalid peer certificate: {cause}"));
+    Error::Other(OtherError(Arc::new(error)))
+}
+
+/// Replaces the errors that rustls shows in their `Debug` form.
+fn readable(error: Error) -> Error {
+    let Error::InvalidCertificate(CertificateError::Other(cause)) = &error else {
+        return error;
+    };
+    match cause.to_string().as_str() {
+        "UnsupportedCertVersion" => refusal("it is not of X.509 version 3"),
+        other => refusal(other),
+    }
+}
 
 impl ServerCertVerifier for Verifier {
     fn verify_server_cert(
@@ -38,12 +50,12 @@ impl ServerCertVerifier for Verifier {
     ) -> Result<ServerCertVerified, Error> {
         let is_listed = self.trusted.contains(end_entity);
         if self.is_pinned && !is_listed {
-            return Err(CertificateError::Other(OtherError(Arc::new(NotPinned))).into());
+            return Err(refusal("it is not pinned"));
         }
         if self.is_pinned || self.verification < Verification::Chain {
             return Ok(ServerCertVerified::assertion());
         }
-        let parsed = ParsedCertificate::try_from(end_entity)?;
+        let parsed = ParsedCertificate::try_from(end_entity).map_err(readable)?;
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(self.trusted.iter().cloned());
         let all = self.algorithms.all;
@@ -57,7 +69,7 @@ impl ServerCertVerifier for Verifier {
         );
         // Many manuals suggest a self-signed certificate that is its own root.
         if !is_listed || is_out_of_date {
-            chain?;
+            chain.map_err(readable)?;
         }
         if self.verification == Verification::Name {
             verify_server_name(&parsed, self.name.as_ref().unwrap_or(host))?;

@@ -278,8 +278,8 @@ impl ConnectorHost {
             return Ok(());
         }
         let message = format!(
-            "connector {name:?}: the settings refer to the file {file:?}, expected a path below one of {:?}; add its folder to the node's option connector.folders",
-            self.folders.folders
+            "connector {name:?}: the settings refer to the file {file:?}, {}",
+            self.folders.refusal()
         );
         Err(Error::external(ErrorKind::Unauthorized, message))
     }
@@ -312,8 +312,8 @@ impl ConnectorHost {
             }
             let written = field.split('.').fold(&settings, |value, name| &value[name]);
             let message = format!(
-                "connector {name:?}: settings.{field} is {written}, expected a path below one of {:?}; add its folder to the node's option connector.folders",
-                self.folders.folders
+                "connector {name:?}: settings.{field} is {written}, {}",
+                self.folders.refusal()
             );
             let error = Error::external(ErrorKind::Unauthorized, message);
             let declared = self.types.get(&spec.kind)?.about().secret_fields;

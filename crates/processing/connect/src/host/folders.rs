@@ -18,6 +18,15 @@ impl AllowedFolders {
         !self.folders.is_empty() || (self.has_users)()
     }
 
+    /// Returns the end of the message for a path that is not allowed.
+    pub(super) fn refusal(&self) -> String {
+        let reason = match self.folders.as_slice() {
+            [] => "but a node with users allows no files by default".to_owned(),
+            folders => format!("expected a path below one of {folders:?}"),
+        };
+        format!("{reason}; add its folder to the node's option connector.folders")
+    }
+
     pub(super) async fn allows(&self, path: &Path) -> bool {
         if !self.are_enforced() {
             return true;

@@ -122,7 +122,9 @@ async fn a_stored_connector_is_confined_once_the_node_has_users() {
     let host = node.start();
     let error = until_state(&host, State::Failed).await.error.unwrap();
     assert!(
-        error.message.contains("connector.folders"),
+        error
+            .message
+            .contains("no files by default; add its folder"),
         "{}",
         error.message
     );
