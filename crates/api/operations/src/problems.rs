@@ -94,7 +94,7 @@ kinds! {
     TopicDiffers "topic_differs" Warning "`millstream connector describe` shows all warnings, each with its remedy",
     LakeTable "lake_table" Warning "`millstream lake status` shows the error and all warnings, each with its remedy",
     LogRetained "log_retained" Warning "resume the connector or let it catch up, and end the oldest open transaction of the database; `millstream connector describe` has the details",
-    DeadLetters "dead_letters" Warning "the headers of the records name the cause; remove it, and run `millstream topic resend` or `queue redrive`, or drop them with `topic empty` or `queue purge`",
+    DeadLetters "dead_letters" Warning "find the cause in the headers of a topic's records, or in the logs of a queue's workers; remove it, and run `millstream topic resend` or `queue redrive`, or drop them with `topic empty` or `queue purge`",
     OldBacklog "old_backlog" Warning "check that it or its workers run, and give it more partitions or workers; delete it if it is not needed",
     FailedRows "failed_rows" Warning "correct or delete these rows, or replace the view by one whose query accepts them",
     MessagesExpired "messages_expired" Warning "check that its workers run, or raise its retention with `millstream queue alter`",

@@ -120,7 +120,11 @@ fn csv(columns: &[&str], rows: &[Value]) -> Result<Vec<u8>, Error> {
 }
 
 fn table(columns: &[&str], rows: &[Value]) -> String {
-    let heading = |column: &&str| column.rsplit('/').next().unwrap_or(column).to_uppercase();
+    let heading = |column: &&str| match *column {
+        // The field counts the whole dead-letter queue, which several queues can share.
+        "dead" => "DLQ_SIZE".to_owned(),
+        path => path.rsplit('/').next().unwrap_or(path).to_uppercase(),
+    };
     let mut lines: Vec<Vec<String>> = vec![columns.iter().map(heading).collect()];
     lines.extend(rows.iter().map(|row| {
         columns

@@ -278,6 +278,11 @@ def forged_sources():
     status, moved, reason = move("a-dead")
     assert (status, moved, bodies("unrelated")) == ("FAILED", 1, []) and "does not send its dead letters here" in reason, reason
     assert move("a-dead", DestinationArn=ARN + "unrelated") == ("COMPLETED", 1, None) and bodies("unrelated") == ["u"]
+    native("POST", "v1/topics", {"name": "a-events"})
+    create("a-reader", Topic="a-events", RedrivePolicy=policy("a-dead"))
+    write_letters("a-dead", ("a-reader", "r"))
+    assert "name a queue that has its own topic" in move("a-dead")[2]
+    assert move("a-dead", DestinationArn=ARN + "a-jobs") == ("COMPLETED", 1, None)
 
 
 def cancelled_move():

@@ -302,8 +302,26 @@ fn problems_last_as_long_as_their_cause() {
     folder.root().expect(204, "DELETE /v1/queues/jobs");
     folder.root().expect(404, "DELETE /v1/queues/jobs");
     until_rows(&folder, query, &[]);
+    old_dead_letters_are_one_problem(&folder, query);
     only_the_steps_of_a_cycle_get_a_warning(&folder);
     changes_of_queues_are_checked_first(&Folder::new(&node, "queues"));
+    folder.expect("destination create chat http://127.0.0.1:1/", 0, &[]);
+    folder.expect("alert create health --destination chat", 0, &[]);
+    folder.expect("alert list", 0, &["  chat"]);
+}
+
+fn old_dead_letters_are_one_problem(folder: &Folder<'_>, query: &str) {
+    folder.expect("queue create failed", 0, &[]);
+    let times = "--config retention.ms=-1 --config message.timestamp.type=CreateTime";
+    folder.expect(&format!("topic alter queue.failed {times}"), 0, &[]);
+    let records = json!([{"value": "job", "timestamp": LONG_AGO_MS}]);
+    write(folder, "queue.failed", &records);
+    until_rows(folder, query, &["queue failed: old_backlog"]);
+    let create = "queue create work --dead-letter-queue failed --max-receives 1";
+    folder.expect(create, 0, &[]);
+    until_rows(folder, query, &["queue failed: dead_letters"]);
+    folder.expect("queue list", 0, &["DLQ_SIZE"]);
+    folder.expect("queue purge failed --yes", 0, &[]);
 }
 
 fn changes_of_queues_are_checked_first(folder: &Folder<'_>) {

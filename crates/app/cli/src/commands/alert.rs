@@ -9,7 +9,15 @@ use clap::{Args, Subcommand};
 use serde_json::{Map, json};
 
 const PATH: &str = "/v1/alerts";
-const COLUMNS: &[&str] = &["name", "state", "firing", "spec/to", "node", "error"];
+const COLUMNS: &[&str] = &[
+    "name",
+    "state",
+    "firing",
+    "spec/to",
+    "spec/destination",
+    "node",
+    "error",
+];
 const CREATE_EXAMPLES: &str = r"Examples:
   millstream alert create health --to https://hooks.slack.com/services/T0/B0/secret
   millstream alert create low --sql 'SELECT sku, n FROM stock WHERE n < 5' --to '${env:MILLSTREAM_SECRET_SLACK}'";

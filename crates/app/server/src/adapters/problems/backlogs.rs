@@ -302,6 +302,7 @@ fn with_dead_letters(
     for (topic, count) in letters {
         unsent.insert(topic, (format!("topic {topic}"), *count));
     }
+    let mut all = own.clone();
     // The topic of a dead-letter queue also has the messages that workers have deleted.
     for owner in graph.objects() {
         if let Some(entry) = owner
@@ -309,11 +310,16 @@ fn with_dead_letters(
             .own_input()
             .and_then(|one| unsent.get_mut(one))
         {
-            let backlog = own.get(&owner.id).and_then(|health| health.backlog);
+            let backlog = all.get_mut(&owner.id).and_then(|health| {
+                // Its backlog is reported as dead letters.
+                health
+                    .problems
+                    .retain(|one| !matches!(one.kind, Kind::OldBacklog));
+                health.backlog
+            });
             *entry = (owner.subject(), backlog.unwrap_or(0));
         }
     }
-    let mut all = own.clone();
     for object in graph.objects() {
         for topic in &object.footprint.dead_letters {
             if let Some((subject, count @ 1..)) = unsent.get(topic).cloned()

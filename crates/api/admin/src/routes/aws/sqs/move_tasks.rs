@@ -195,7 +195,7 @@ fn movable(name: &str, found: Answer<Queue>) -> Answer<Queue> {
             format!("queue {name:?} does not exist"),
         )),
         Ok(queue) if !queue.has_own_topic() => Err(unsupported(format!(
-            "queue {name:?} only reads a topic, and a move task needs queues with their own topics"
+            "queue {name:?} only reads a topic, and a move task needs queues with their own topics: name one that was created without --topic (Topic)"
         ))),
         found => found,
     }

@@ -169,7 +169,9 @@ impl Mover {
     /// Returns the topic for a message. Every writer of the queue's topic can forge `source`.
     fn target(&self, source: Option<&str>) -> Result<TopicView, Error> {
         let refusal = |reason: &str| {
-            let message = format!("{reason}; name a destination with --to (DestinationArn)");
+            let message = format!(
+                "{reason}; name a queue that has its own topic with --to (DestinationArn), or let a worker read the dead-letter queue"
+            );
             Error::new(ErrorKind::Invalid, message)
         };
         let name = self
