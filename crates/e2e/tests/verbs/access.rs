@@ -94,6 +94,9 @@ const STEPS: &[(&str, &str, &str)] = &[
         "",
         "AWS_ACCESS_KEY_ID=MSAK",
     ),
+    ("token delete sdk --user ann", "", "deleted"),
+    ("acl create ann --team shop", "", "shop."),
+    ("acl delete ann --team shop", "", "shop."),
     ("token create ci --user ann --days 1", "", "mst_"),
     (
         "profile login URL --name ann --user ann --ca-file @/node.pem",

@@ -5,13 +5,18 @@ use super::shell::Shell;
 pub fn all(shell: &Shell<'_>) {
     shell.ok(&["topic", "create", "operated"]);
     shell.ok(&["bus", "create", "operated"]);
+    shell.ok(&["destination", "create", "operated", "http://127.0.0.1:1"]);
     for (kind, options, values) in [
         (
             "schedule",
             &["--bus", "operated"][..],
             ["0 1 * * *", "0 2 * * *"],
         ),
-        ("alert", &["--every"], ["1m", "2m"]),
+        (
+            "alert",
+            &["--bus", "operated", "--destination", "operated", "--every"],
+            ["1m", "2m"],
+        ),
         ("delay", &["--waiting-bytes"], ["100000", "200000"]),
     ] {
         let run =
@@ -30,6 +35,7 @@ pub fn all(shell: &Shell<'_>) {
         run("logs", &[]);
         run("delete", &[]);
     }
+    shell.ok(&["destination", "delete", "operated"]);
     shell.ok(&["bus", "delete", "operated"]);
     shell.ok(&["topic", "delete", "operated"]);
 }
