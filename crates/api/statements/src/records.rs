@@ -48,10 +48,19 @@ pub(crate) struct Collector {
 pub(crate) struct Records {
     /// Batches by partition.
     pub(crate) batches: BTreeMap<i32, Vec<Batch>>,
+    /// Partition of each row, in the order of the statement.
+    partitions: Vec<i32>,
     pub(crate) count: usize,
     /// Memory of this statement and the earlier ones of its transaction.
     pub(crate) usage: Usage,
     permits: Vec<OwnedSemaphorePermit>,
+}
+
+/// The place of a record in its topic and in its statement.
+pub(crate) struct Place {
+    pub(crate) partition: i32,
+    pub(crate) key: Vec<u8>,
+    pub(crate) row: usize,
 }
 
 /// Memory that a transaction uses.
@@ -188,6 +197,28 @@ impl Collector {
 }
 
 impl Records {
+    /// Returns the places of the records, by partition and offset.
+    pub(crate) async fn places(&self) -> Result<Vec<Place>, Error> {
+        let mut rows = Vec::from_iter(0..self.count);
+        rows.sort_by_key(|row| self.partitions[*row]);
+        let mut places = Vec::new();
+        for (&partition, batches) in &self.batches {
+            for batch in batches {
+                let records = batch.load().await?;
+                for index in 0..records.len() {
+                    let key = records.keys.get(index).unwrap_or_default().to_vec();
+                    let row = rows[places.len()];
+                    places.push(Place {
+                        partition,
+                        key,
+                        row,
+                    });
+                }
+            }
+        }
+        Ok(places)
+    }
+
     /// Adds records and returns their size.
     fn add(&mut self, new: &Columns, placement: Placement) -> usize {
         let mut total = 0;
@@ -203,12 +234,11 @@ impl Records {
                 .map(|(name, value)| size(name.len(), value))
                 .sum();
             let bytes = size(key.map_or(0, <[u8]>::len), value) + headers;
-            let batches = self
-                .batches
-                .entry(key.map_or(placement.keyless, |key| {
-                    partition_of(key, placement.partitions)
-                }))
-                .or_default();
+            let partition = key.map_or(placement.keyless, |key| {
+                partition_of(key, placement.partitions)
+            });
+            self.partitions.push(partition);
+            let batches = self.batches.entry(partition).or_default();
             let mut batch = batches
                 .pop_if(|last| {
                     last.spooled.is_none() && last.bytes + bytes <= placement.batch_bytes_max

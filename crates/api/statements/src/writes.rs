@@ -7,6 +7,8 @@ use crate::records::{Records, Usage};
 use crate::tables::{for_writing, require_sql_table};
 use crate::transaction::{Change, Changes, Target};
 use crate::{Statements, Transaction};
+use arrow::array::RecordBatch;
+use arrow::compute::interleave_record_batch;
 use arrow::util::display::array_value_to_string;
 use futures::{StreamExt, TryStreamExt};
 use millstream_access::{Caller, Right};
@@ -31,6 +33,8 @@ struct Writing<'a> {
     /// Rows that it has written.
     count: usize,
     left_out: Vec<LeftOut>,
+    /// Rows of an `INSERT` before `ON CONFLICT` has changed or dropped them.
+    proposed: Option<Arc<Change>>,
 }
 
 impl Statements {
@@ -80,6 +84,7 @@ impl Statements {
             request,
             transaction,
             count: 0,
+            proposed: None,
             left_out: Vec::new(),
         };
         if let Write::Returning(returning) = write {
@@ -231,12 +236,16 @@ impl Writing<'_> {
                     limit: RETURNED_BYTES_MAX,
                 });
             }
-            batches.push(Ok(batch));
+            batches.push(batch);
+        }
+        if self.count > 1 && !matches!(returning.write, Write::Modify(_)) {
+            let written = self.transaction.since(start);
+            batches = in_insert_order(batches, written, self.proposed.as_deref()).await?;
         }
         let left_out = self.left_out;
         Ok(Rows {
             schema: rows.schema,
-            batches: futures::stream::iter(batches).boxed(),
+            batches: futures::stream::iter(batches).map(Ok).boxed(),
             left_out: Box::new(move || left_out.clone()),
         })
     }
@@ -317,6 +326,7 @@ impl Writing<'_> {
         let proposed = Arc::new(self.records(target.clone(), &upsert.insert).await?);
         let mut changes = self.transaction.changes();
         changes.add(EXCLUDED, &proposed);
+        self.proposed = Some(proposed.clone());
         (self.client, self.request) = changes.show(&self.client, &self.request);
         if let Some(query) = upsert.repeated_key().filter(|_| proposed.records.count > 1) {
             self.refuse_repeated_key(&query).await?;
@@ -381,4 +391,39 @@ impl Writing<'_> {
         });
         Ok(())
     }
+}
+
+/// Sorts the rows of `RETURNING`, which come by partition and offset, as the `INSERT` has given
+/// them. ORMs match them with their objects by position.
+async fn in_insert_order(
+    batches: Vec<RecordBatch>,
+    written: &[Arc<Change>],
+    proposed: Option<&Change>,
+) -> Result<Vec<RecordBatch>, Error> {
+    let mut first_rows = BTreeMap::new();
+    if let Some(proposed) = proposed {
+        for place in proposed.records.places().await? {
+            first_rows.entry(place.key).or_insert(place.row);
+        }
+    }
+    let mut places = Vec::new();
+    for change in written {
+        places.extend(change.records.places().await?);
+    }
+    places.sort_by_key(|place| place.partition);
+    let mut rows: Vec<(usize, usize)> = Vec::new();
+    for (index, batch) in batches.iter().enumerate() {
+        rows.extend((0..batch.num_rows()).map(|row| (index, row)));
+    }
+    // A function such as `unnest` gives any number of rows per record.
+    if rows.len() != places.len() {
+        return Ok(batches);
+    }
+    let mut pairs = Vec::from_iter(places.iter().zip(rows));
+    pairs.sort_by_key(|(place, _)| first_rows.get(&place.key).copied().unwrap_or(place.row));
+    let order = Vec::from_iter(pairs.into_iter().map(|(_, row)| row));
+    let sorted = interleave_record_batch(&Vec::from_iter(&batches), &order);
+    Ok(vec![sorted.map_err(|error| Error::Internal {
+        reason: error.to_string(),
+    })?])
 }

@@ -31,3 +31,13 @@ described = raw.describe_prepared(b"create")
 same([(described.param_type(n), described.fname(n), described.ftype(n)) for n in range(2)], [(23, b"id", 23), (25, b"upper", 25)])
 same(raw.exec_prepared(b"create", [b"6", b"new"]).get_value(0, 1), b"NEW")
 Client().lists("SELECT id FROM t ORDER BY id", [2, 3, 4, 6])
+
+# ORMs match the rows with their objects by position.
+db.run("CREATE TABLE spread (id int PRIMARY KEY, note text) WITH (partitions = 3)")
+for ids, conflict, returned in [
+    ([5, 1, 6, 2, 4, 3], "", [5, 1, 6, 2, 4, 3]),
+    ([3, 9, 1, 7, 5, 8], "ON CONFLICT (id) DO UPDATE SET note = 'x'", [3, 9, 1, 7, 5, 8]),
+    ([12, 1, 10, 13, 12, 11], "ON CONFLICT DO NOTHING", [12, 10, 13, 11]),
+]:
+    values = ", ".join(f"({one})" for one in ids)
+    db.lists(f"INSERT INTO spread (id) VALUES {values} {conflict} RETURNING id", returned)
