@@ -14,6 +14,9 @@ db.fails("INSERT INTO t (qty) VALUES (2147483648)", "22000", "2147483648")
 db.fails("INSERT INTO t (qty, small) VALUES (2, 32768)", "22000", "32767")
 db.run("CREATE TABLE copies (qty integer); CREATE STREAM copier WITH (topic = 'copies') AS SELECT qty FROM t")
 db.lists("SELECT qty FROM copies", [1])
+db.run("CREATE STREAM too_large WITH (topic = 'copies') AS SELECT qty * 1099511627776 AS qty FROM t")
+db.lists('SELECT _value FROM "copies$quarantine"', ['{"qty":1099511627776}'])
+db.lists("SELECT count(*) FROM copies", [1])
 db.fails("SELECT later + qty FROM t", "22000", "out of range")
 
 db.run("""CREATE TABLE nested AS SELECT named_struct('city', 'Oslo', 'at', named_struct('floor', 3)) AS address,

@@ -371,15 +371,14 @@ fn scalar(
                 cursor.at = start;
                 return Err(type_mismatch("an integer of 64 bits", cursor));
             };
+            // A record must also be invalid for the queries that do not select this column.
+            if matches!(shape, Shape::Int32) && i32::try_from(value).is_err() {
+                cursor.at = start;
+                return Err(type_mismatch("an integer of 32 bits", cursor));
+            }
             match &mut column.store {
                 Store::I64(values) => values.push(value),
-                Store::I32(values) => {
-                    let Ok(value) = i32::try_from(value) else {
-                        cursor.at = start;
-                        return Err(type_mismatch("an integer of 32 bits", cursor));
-                    };
-                    values.push(value);
-                }
+                Store::I32(values) => values.push(value as i32),
                 _ => {}
             }
             column.pushed();
