@@ -447,6 +447,11 @@ async fn a_message_is_copied_once_although_a_crash_prevented_its_deletion() {
     content.headers.push((source, Some(b"orders".to_vec())));
     let mut received = crate::Received::default();
     let mut ends = Vec::new();
+    let log = || Records {
+        runtime: world.log.runtime.clone(),
+        topics: world.topics.clone(),
+        lookup: world.log.lookup.clone(),
+    };
     // Before the third task, the copy fails too and becomes a second dead letter.
     for has_failed in [true, false, true] {
         if has_failed {
@@ -465,12 +470,7 @@ async fn a_message_is_copied_once_although_a_crash_prevented_its_deletion() {
             });
         }
         let history = ResendHistory::default();
-        let log = Records {
-            runtime: world.log.runtime.clone(),
-            topics: world.topics.clone(),
-            lookup: world.log.lookup.clone(),
-        };
-        let mut copier = MessageCopier::new(log, &history, "ann");
+        let mut copier = MessageCopier::new(log(), &history, "ann");
         let refused = copier.copy(from, &received, |_| Ok(orders.clone())).await;
         assert!(refused.unwrap().is_empty());
         let to = partition(&orders, 0).unwrap();
@@ -478,4 +478,13 @@ async fn a_message_is_copied_once_although_a_crash_prevented_its_deletion() {
     }
     assert!(ends[0] > Offset::ZERO && ends[1] == ends[0], "{ends:?}");
     assert_eq!(ends[2].0, 2 * ends[0].0);
+
+    // The copies in `orders` do not count for another target.
+    let other = partition(&dead, 0).unwrap();
+    let before = world.topics.log_end(other).await.unwrap();
+    let history = ResendHistory::default();
+    let mut copier = MessageCopier::new(log(), &history, "ann");
+    let refused = copier.copy(from, &received, |_| Ok(dead.clone())).await;
+    assert!(refused.unwrap().is_empty());
+    assert!(world.topics.log_end(other).await.unwrap() > before);
 }

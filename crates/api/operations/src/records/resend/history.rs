@@ -94,6 +94,13 @@ impl ResendHistory {
         ))
     }
 
+    /// Returns whether a dead letter that [`Self::send`] has skipped went to another topic.
+    pub(super) async fn has_other_target(&self, from: TopicPartition, letter: &Planned) -> bool {
+        let index = self.0.lock().await;
+        let sent = index.ranges.get(from, letter.offset);
+        sent.is_some_and(|sent| sent.topic != letter.topic)
+    }
+
     /// Counts the records of a topic that were not sent.
     pub async fn unsent(&self, log: &Records, topic: &TopicView) -> Result<u64, Error> {
         let sent = self.sent(log, topic).await?;

@@ -86,7 +86,14 @@ impl<'a> MessageCopier<'a> {
                 .history
                 .send(&self.log, (from, next.as_slice()), self.user, false)
                 .await?;
-            for (one, result) in next.iter().zip(results) {
+            for (mut one, result) in next.into_iter().zip(results) {
+                let is_skipped = matches!(result, Resent::Before) && !one.is_duplicate;
+                // A copy elsewhere, as `topic resend --to` of 0.1.0 made it, is not this move.
+                if is_skipped && self.history.has_other_target(from, &one).await {
+                    one.is_dead_letter = false;
+                    waiting.push(one);
+                    continue;
+                }
                 match (result, one.origin) {
                     (Resent::Refused(error), _) => drop(refused.insert(one.offset, error)),
                     (Resent::At(_), Some(origin)) => self.origins.add(origin),
