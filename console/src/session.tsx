@@ -80,7 +80,9 @@ export function Authenticated({ children }: { children: ReactNode }) {
   const isOther = Boolean(last && data?.user && data.user.name !== last.user.name)
   if (data?.user && data !== last && !isOther) setLast(data as Session)
   useEffect(() => {
-    const check = () => void mutate()
+    // A new check discards the answer of a running one, so on a slow node none would ever end.
+    let running: Promise<unknown> | undefined
+    const check = () => void (running ??= mutate().finally(() => (running = undefined)))
     logins.addEventListener('needed', check)
     return () => logins.removeEventListener('needed', check)
   }, [mutate])
