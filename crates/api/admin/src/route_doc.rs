@@ -169,7 +169,7 @@ fn any_schema() -> RefOr<Schema> {
 }
 
 /// Derives a schema from an example: all fields of an object are required, and all items of an
-/// array are like the first.
+/// array are like the first. A field that is null in any item can have any value.
 fn schema_of_example(example: &Value) -> RefOr<Schema> {
     let scalar = |kind: Type| {
         ObjectBuilder::new()
@@ -183,9 +183,16 @@ fn schema_of_example(example: &Value) -> RefOr<Schema> {
         Value::Number(_) => scalar(Type::Integer),
         Value::String(_) => scalar(Type::String),
         Value::Array(items) => {
-            let item = ArrayItems::RefOrSchema(Box::new(
-                items.first().map_or_else(any_schema, schema_of_example),
-            ));
+            let mut first = items.first().cloned().unwrap_or_default();
+            for (name, value) in first.as_object_mut().into_iter().flatten() {
+                if items
+                    .iter()
+                    .any(|item| item.get(name) == Some(&Value::Null))
+                {
+                    *value = Value::Null;
+                }
+            }
+            let item = ArrayItems::RefOrSchema(Box::new(schema_of_example(&first)));
             ArrayBuilder::new().items(item).into()
         }
         Value::Object(fields) => {

@@ -29,12 +29,15 @@ pub fn routes() -> Api {
         "has_progress": true, "has_tasks": true, "paused": false, "inputs": ["bus.shop"], "by_key": [], "outputs": ["big"],
         "dead_letters": ["rules.dead-letters"], "owned": [], "uses": ["function/enrich"],
         "health": {"state": "running", "backlog": 12, "oldest_seconds": 3, "problems": []}});
+    let in_sql = json!({"kind": "sql-function", "path": null, "verbs": [], "has_progress": false});
+    let mut hidden = object.clone();
+    hide(&mut hidden);
     let doc = RouteDoc::new(
         "List the kinds of objects, and all objects with their topics, authors, projects and health. An object that the caller may not list has no name, and only the topics that the caller may describe.",
     )
     .needs(Permission::Login)
     .query("health", "`false` measures nothing, and asks no other node.")
-    .response_like(json!({"kinds": [kind], "objects": [object]}));
+    .response_like(json!({"kinds": [kind, in_sql], "objects": [object, hidden]}));
     let take_doc = RouteDoc::new(
         "Become the author of a plain view, a queue, a webhook or another object without tasks.",
     )
@@ -86,6 +89,14 @@ fn path(about: &About) -> Option<String> {
     (!about.path.is_empty()).then(|| format!("/v1/{}", about.path))
 }
 
+/// Empties the fields that need the permission to list an object.
+fn hide(row: &mut Value) {
+    for field in ["name", "path", "generation", "author", "project", "health"] {
+        row[field] = Value::Null;
+    }
+    row["uses"] = json!([]);
+}
+
 fn row(
     caller: &Caller,
     graph: &Graph,
@@ -95,7 +106,7 @@ fn row(
     let Object { id, footprint, .. } = object;
     let about = &object.kind.about;
     let is_listed = caller.may_list(object);
-    let mut row = json!({"kind": id.kind, "name": null, "uses": [], "has_progress": about.has_progress,
+    let mut row = json!({"kind": id.kind, "has_progress": about.has_progress,
         "has_tasks": object.key.is_some(), "paused": object.is_paused});
     let mut has_topics = false;
     for (field, mut topics) in [
@@ -110,6 +121,7 @@ fn row(
         row[field] = json!(topics);
     }
     if !is_listed {
+        hide(&mut row);
         return has_topics.then_some(row);
     }
     let queried = object.query_names.get().into_iter().flatten();
