@@ -123,6 +123,11 @@ impl Tracker {
                     Search::Lost(_) => self.end(),
                 }
             } else if self.is_done(&position)? {
+                if self.settings.follow && position.file.is_none() {
+                    // The search notes the subfolder to which the file has moved, where later
+                    // rotations are too. The file is still open, so the result is not needed.
+                    drop(self.search(&position));
+                }
                 self.end();
             } else if self.settings.follow {
                 self.is_at_end = self.idle_polls == 0;

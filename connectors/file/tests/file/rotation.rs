@@ -182,6 +182,19 @@ async fn rotated_files_are_found_in_their_subfolder_only() {
 }
 
 #[tokio::test]
+async fn an_open_log_that_is_rotated_twice_into_a_subfolder_loses_nothing() {
+    let node = Node::new();
+    let path = node.write("app.log", b"a\n");
+    let host = follow(&node, &path, &["a"]).await;
+    std::fs::create_dir(beside(&path, "old")).unwrap();
+    std::fs::rename(&path, beside(&path, "old/app.log.2")).unwrap();
+    append(&beside(&path, "old/app.log.1"), "b\n");
+    append(&path, "c\n");
+    until("all lines", || node.values() == ["a", "b", "c"]).await;
+    assert!(host.stop().await);
+}
+
+#[tokio::test]
 async fn a_rotated_file_that_is_gone_is_a_warning_until_it_is_accepted() {
     let (node, path, host) = while_stopped(|path| std::fs::write(path, "c\n").unwrap()).await;
     until("the new file", || node.values().len() == 3).await;
