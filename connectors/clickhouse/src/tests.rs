@@ -266,9 +266,15 @@ fn small_inserts_wait_and_too_many_parts_are_retried_with_clickhouse() {
 #[test]
 fn a_malformed_url_does_not_show_its_password() {
     let process = Process::start(types());
-    for url in ["http://u:hunter#2@h:1", "http://u:123#4@h", "u:hunter@h"] {
+    for (url, expected) in [
+        ("http://u:hunter#2@h:1", "# as %23"),
+        ("http://u:123#4@h", "# as %23"),
+        ("u:hunter@h", "settings.url: expected a URL"),
+    ] {
         let spec = json!({"type": "clickhouse", "topics": ["t"], "settings": {"url": url}});
         let error = process.block_on(process.host().deploy(key(), spec));
-        assert_has(&error.unwrap_err().message, "settings.url: expected a URL");
+        let message = error.unwrap_err().message;
+        assert_has(&message, expected);
+        assert!(!message.contains("hunter"), "{message}");
     }
 }
