@@ -98,12 +98,13 @@ impl Link {
         let partition = TopicPartition::new(topic.id, PartitionIndex(cursor.partition));
         let bounds = Topics::bounds(&self.router, partition).await?;
         let mut last = Offset(bounds.high_watermark.0 - 1);
+        let time = match topic.config.retention_ms {
+            retention @ 0.. => self.time().wall.0.saturating_sub(retention),
+            _ => 0,
+        };
+        let of_empty_copy = (last, Sample::ExpiredBefore(TimestampMs(time)));
         if last < bounds.log_start {
-            let time = match topic.config.retention_ms {
-                retention @ 0.. => self.time().wall.0.saturating_sub(retention),
-                _ => 0,
-            };
-            return Ok(Some((last, Sample::ExpiredBefore(TimestampMs(time)))));
+            return Ok(Some(of_empty_copy));
         }
         for _ in 0..EMPTY_BATCHES_MAX {
             let read = Topics::read(&self.router, partition, last, 1).await?;
@@ -116,7 +117,9 @@ impl Link {
                 return Ok(Some((record.offset, Sample::Record(record))));
             }
             if start <= bounds.log_start {
-                break;
+                // Only empty batches stand for the offsets that the source had removed. Compaction
+                // can also empty a copy before it empties the source.
+                return Ok((!topic.config.compact).then_some(of_empty_copy));
             }
             last = Offset(start.0 - 1);
         }
