@@ -56,7 +56,13 @@ impl Call {
                 self.caller.require(Right::Write(&Buses::topic(bus)))?;
                 self.create_if_default(bus).await?;
             }
-            self.check_dead_letter_queue(&target["labels"]["DeadLetterConfig"])?;
+            if let Some(name) = target["queue"].as_str() {
+                self.check_queue(name, "be a target")?;
+            }
+            let dead_letters = target["labels"]["DeadLetterConfig"]["Arn"].as_str();
+            if let Some(Arn::Queue(name)) = dead_letters.and_then(Arn::parse) {
+                self.check_queue(name, "take dead letters")?;
+            }
         }
         let mut targets = items(&rule.spec["targets"]).to_vec();
         targets.retain(|old| added.iter().all(|new| new["id"] != old["id"]));
@@ -98,18 +104,16 @@ impl Call {
         )
     }
 
-    /// The rule knows its dead-letter queue only as a topic, which it would create.
-    fn check_dead_letter_queue(&self, config: &Value) -> Answer<()> {
-        let Some(Arn::Queue(name)) = config["Arn"].as_str().and_then(Arn::parse) else {
-            return Ok(());
-        };
+    /// The rule's own check is not enough: it knows its dead-letter queue only as a topic, and
+    /// clients take its "not found" for a missing rule.
+    fn check_queue(&self, name: &str, purpose: &str) -> Answer<()> {
         self.caller
             .require(Right::Write(&WorkQueue::own_topic(name)))?;
         let spec = Queue::find(&self.node, name).map(|queue| queue.document.spec);
         match WorkQueue::refusal_of_rules(spec.as_ref()) {
             None => Ok(()),
             Some(reason) => Err(AwsError::invalid(format!(
-                "queue {name:?} can't take dead letters: {reason}"
+                "queue {name:?} can't {purpose}: {reason}"
             ))),
         }
     }
