@@ -30,7 +30,6 @@ pub fn registry() -> Registry {
 mod tests {
     use super::*;
     use millstream_coordinator::group::deployment_of;
-    use serde_json::json;
 
     /// Otherwise a client could fence the transactions of a deployment, or move its offsets.
     #[test]
@@ -48,6 +47,7 @@ mod tests {
     #[test]
     #[cfg(feature = "functions")]
     fn a_footprint_has_every_topic_and_every_way_out() {
+        use serde_json::json;
         let secret = json!({"a": ["${env:MILLSTREAM_SECRET_A}"]});
         let rule = |targets| json!({"input": {"bus": "b"}, "pattern": {}, "dead_letter_topic": "d", "targets": targets});
         let call = json!({"name": "n", "headers": {"a": "${env:MILLSTREAM_SECRET_A}"}});
