@@ -40,6 +40,8 @@ pub(crate) struct Tracker {
     position: Option<Position>,
     reading: Option<OpenFile>,
     idle_polls: u32,
+    /// Set if the last batch was followed by a poll that found the file unchanged at its path.
+    was_idle: bool,
     history: History,
     /// Position at which a followed file was opened, until its first row is read. No content
     /// identifies the file until then, so only its copy shows that it was filled, copied and
@@ -77,6 +79,7 @@ impl Tracker {
             position,
             reading: None,
             idle_polls: 0,
+            was_idle: false,
             history,
             opened: None,
             examined: Vec::new(),
@@ -105,6 +108,7 @@ impl Tracker {
             }
             if let Some(batch) = batch {
                 (self.idle_polls, self.opened) = (0, None);
+                self.was_idle = false;
                 let is_open = |here: Metadata| Identity::of(&here).is(position.identity);
                 self.is_at_end =
                     is_drained && std::fs::metadata(&self.settings.path).is_ok_and(is_open);
@@ -124,13 +128,13 @@ impl Tracker {
                 }
             } else if self.is_done(&position)? {
                 if self.settings.follow && position.file.is_none() {
-                    // The search notes the subfolder to which the file has moved, where later
-                    // rotations are too. The file is still open, so the result is not needed.
-                    drop(self.search(&position));
+                    self.locate_rotated(&position);
                 }
                 self.end();
             } else if self.settings.follow {
                 self.is_at_end = self.idle_polls == 0;
+                let here = self.at_path()?.map(|here| Identity::of(&here));
+                self.was_idle |= here.is_some_and(|here| here.is(position.identity));
                 return Ok(Step::Wait);
             } else {
                 let position = Position {
@@ -145,6 +149,17 @@ impl Tracker {
                     ..SourceBatch::default()
                 }));
             }
+        }
+    }
+
+    /// Notes the subfolder to which the open file has moved, because later rotations are there too.
+    /// Warns if the file is nowhere, unless the source has watched the path since its last row.
+    fn locate_rotated(&mut self, position: &Position) {
+        if !matches!(self.search(position), Ok(Search::Found(_))) && !self.was_idle {
+            self.history.warn(format!(
+                "{} left its folder while the source was behind, and was read to its end. If it was rotated again meanwhile, those lines were not read: keep rotated files in its folder or a subfolder",
+                self.settings.path.display()
+            ));
         }
     }
 
@@ -639,4 +654,28 @@ fn may_be_copy(other: &Sibling, position: &Position) -> bool {
         .modified_us
         .is_some_and(|at| other.modified_us.saturating_add(MODIFIED_SLACK_US) >= at);
     other.is_rotated && written && position.offset > 0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_log_that_leaves_its_folder_unwatched_is_a_warning() {
+        for is_behind in [true, false] {
+            let folder = tempfile::tempdir().unwrap();
+            let path = folder.path().join("app.log");
+            std::fs::write(&path, "a\n").unwrap();
+            let settings = serde_json::json!({"path": path, "format": "lines", "follow": true});
+            let settings = Arc::new(serde_json::from_value(settings).unwrap());
+            let mut tracker = Tracker::new(settings, ErrorPolicy::Fail, None);
+            while matches!(tracker.step().unwrap(), Step::Batch(_)) && !is_behind {}
+            std::fs::remove_file(&path).unwrap();
+            std::fs::write(&path, "c\n").unwrap();
+            for _ in 0..3 * IDLE_POLLS_MIN {
+                tracker.step().unwrap();
+            }
+            assert_eq!(tracker.warnings().len(), usize::from(is_behind));
+        }
+    }
 }
