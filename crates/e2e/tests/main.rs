@@ -56,6 +56,7 @@ mod suites;
 mod tools;
 mod tour;
 mod transactions;
+mod types;
 mod upgrade;
 mod verbs;
 mod views;

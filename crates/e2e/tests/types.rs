@@ -1,0 +1,61 @@
+//! A value keeps its type from each source, through each step, to each target.
+//!
+//! This module starts the servers. `clients/python/type_matrix/main.py` has the cells, and explains
+//! how to choose some of them.
+
+use millstream_connector_clickhouse::testing::ClickHouse;
+use millstream_connector_database::testing::{Database, Engine};
+use millstream_connector_redis::testing::Redis;
+use millstream_connector_search::testing::OpenSearch;
+use millstream_e2e::{Moto, Node, binary, guest, run_script};
+use serde_json::{Value, json};
+
+#[test]
+fn targets_answer_as_the_origin() {
+    let redis = Redis::start(&[]);
+    let moto = Moto::start();
+    run_matrix(json!({"redis": redis.url(), "s3": format!("http://{}", moto.address)}));
+}
+
+#[test]
+#[ignore = "starts OpenSearch; `cargo xtask test --all` runs it"]
+fn indexes_answer_as_the_origin_with_opensearch() {
+    let server = OpenSearch::start();
+    run_matrix(json!({"search": server.url()}));
+}
+
+#[test]
+#[ignore = "starts ClickHouse; `cargo xtask test --all` runs it"]
+fn tables_answer_as_the_origin_with_clickhouse() {
+    let server = ClickHouse::start();
+    run_matrix(json!({"clickhouse": server.settings()}));
+}
+
+#[test]
+fn a_misfit_of_an_inferred_schema_affects_only_its_field() {
+    let database = Database::start(Engine::Postgres);
+    run("inferred.py", json!({"postgres": database.url("postgres")}));
+}
+
+fn run_matrix(mut servers: Value) {
+    let postgres = Database::start(Engine::Postgres);
+    let mysql = Database::start(Engine::Mysql);
+    postgres.create_database("shop");
+    mysql.create_database("shop");
+    servers["postgres"] = json!(postgres.url("shop"));
+    servers["mysql"] = json!(mysql.url("shop"));
+    servers["function"] = json!(guest::conformance("rust"));
+    run("type_matrix/main.py", servers);
+}
+
+/// Runs a script against a new node. Its input has the addresses of the other servers.
+fn run(script: &str, mut servers: Value) {
+    let node = Node::start(&["num.partitions=1"]);
+    servers["sql"] = json!(node.postgres);
+    servers["folder"] = json!(node.folder());
+    let binary = binary();
+    let args = [binary.to_str().unwrap(), &node.http, &node.kafka];
+    for line in run_script(script, &args, &[servers]) {
+        eprintln!("{line}");
+    }
+}
