@@ -8,6 +8,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::net::TcpSocket;
 
+/// File in the folder of a test with the offset of the node's clock.
+const CLOCK_FILE: &str = "clock-offset";
+
 /// Makes nodes choose a free port for their cluster listener. A node that got the default port
 /// could lose it to another test during a restart, and its members would not find it again.
 fn occupy_default_cluster_port() {
@@ -74,6 +77,10 @@ fn serve(folder: &tempfile::TempDir, options: &StartOptions, kafka: &str, http: 
     for setting in &options.settings {
         command.args(["--set", setting]);
     }
+    let clock = folder.path().join(CLOCK_FILE);
+    if clock.exists() {
+        command.env("MILLSTREAM_CLOCK_OFFSET_FILE", clock);
+    }
     command
 }
 
@@ -138,6 +145,24 @@ impl Node {
             ..StartOptions::new(settings)
         };
         Self::start_in(folder, options, "127.0.0.1:0", "127.0.0.1:0")
+    }
+
+    /// Starts a node whose clock [`Self::set_clock_ahead`] moves. It needs a dev build.
+    #[must_use]
+    pub fn start_with_clock(settings: &[&str]) -> Self {
+        let no_runner = |folder: &Path| {
+            std::fs::write(folder.join(CLOCK_FILE), "0").unwrap();
+            Vec::new()
+        };
+        Self::start_with_runner(no_runner, settings)
+    }
+
+    /// Sets the wall clock of the node and its SQL workers to the real time plus `ahead`. Unless the
+    /// node came from [`Self::start_with_clock`], it needs a restart after the first call.
+    pub fn set_clock_ahead(&self, ahead: Duration) {
+        let next = self.folder().join("next-clock-offset");
+        std::fs::write(&next, ahead.as_millis().to_string()).unwrap();
+        std::fs::rename(next, self.folder().join(CLOCK_FILE)).unwrap();
     }
 
     fn start_in(

@@ -2,14 +2,30 @@
 
 use async_trait::async_trait;
 use millstream_types::TimestampMs;
+use std::ffi::OsString;
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::time::Instant;
+
+/// Environment variable that names a file with a number of milliseconds, which a dev build adds to
+/// the wall-clock time. Tests replace the file while the node runs. Optimized builds ignore it.
+pub const CLOCK_OFFSET_VARIABLE: &str = "MILLSTREAM_CLOCK_OFFSET_FILE";
 
 #[async_trait]
 pub trait Clock: Send + Sync + 'static {
     /// Returns the wall-clock time. It can jump: use it for timestamps, never to measure durations.
     fn now(&self) -> TimestampMs;
+
+    /// Returns the wall-clock time for deletions by age, or `None` while this clock may be far ahead
+    /// of the majority of the cluster. The caller must then delete nothing because of its age.
+    fn trusted_now(&self) -> Option<TimestampMs> {
+        Some(self.now())
+    }
+
+    /// Sets the latest time that [`Self::trusted_now`] accepts. The limit advances with the elapsed
+    /// time, so it also catches a later jump at once. A simulated clock ignores it.
+    fn trust_up_to(&self, _latest: TimestampMs) {}
 
     /// Returns the time since a fixed moment of this process. It never decreases.
     fn elapsed(&self) -> Duration;
@@ -21,6 +37,8 @@ pub trait Clock: Send + Sync + 'static {
 /// Clock of the operating system.
 pub struct SystemClock {
     start: Instant,
+    /// Limit of [`Clock::trust_up_to`] at the moment `start`.
+    trusted_at_start_ms: AtomicI64,
 }
 
 impl SystemClock {
@@ -29,8 +47,26 @@ impl SystemClock {
     pub fn new() -> Self {
         Self {
             start: Instant::now(),
+            trusted_at_start_ms: AtomicI64::new(i64::MAX),
         }
     }
+
+    /// Returns what a clock that shows `time` now, and has never jumped, showed at `start`.
+    fn at_start_ms(&self, time: TimestampMs) -> i64 {
+        let elapsed_ms = i64::try_from(self.elapsed().as_millis()).unwrap_or(i64::MAX);
+        time.0.saturating_sub(elapsed_ms)
+    }
+}
+
+/// Reads the offset of [`CLOCK_OFFSET_VARIABLE`].
+fn offset_ms() -> Option<i64> {
+    static FILE: LazyLock<Option<OsString>> =
+        LazyLock::new(|| std::env::var_os(CLOCK_OFFSET_VARIABLE));
+    if !cfg!(debug_assertions) {
+        return None;
+    }
+    let text = std::fs::read_to_string(FILE.as_ref()?).ok()?;
+    text.trim().parse().ok()
 }
 
 impl Default for SystemClock {
@@ -49,7 +85,18 @@ impl Clock for SystemClock {
         let since_epoch = SystemTime::now()
             .duration_since(UNIX_EPOCH)
             .unwrap_or_default();
-        TimestampMs(i64::try_from(since_epoch.as_millis()).unwrap_or(i64::MAX))
+        let real_ms = i64::try_from(since_epoch.as_millis()).unwrap_or(i64::MAX);
+        TimestampMs(real_ms.saturating_add(offset_ms().unwrap_or(0)))
+    }
+
+    fn trusted_now(&self) -> Option<TimestampMs> {
+        let now = self.now();
+        (self.at_start_ms(now) <= self.trusted_at_start_ms.load(Ordering::Relaxed)).then_some(now)
+    }
+
+    fn trust_up_to(&self, latest: TimestampMs) {
+        self.trusted_at_start_ms
+            .store(self.at_start_ms(latest), Ordering::Relaxed);
     }
 
     fn elapsed(&self) -> Duration {

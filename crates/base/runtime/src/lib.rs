@@ -18,7 +18,7 @@ mod slots;
 mod tasks;
 
 pub use backoff::Backoff;
-pub use clock::{Clock, SimClock, SystemClock};
+pub use clock::{CLOCK_OFFSET_VARIABLE, Clock, SimClock, SystemClock};
 pub use compute::{Compute, ComputeError};
 pub use disk::{Disk, DiskFile, DiskWork, EntryKind, FileRange, OpenMode};
 pub use folder_lock::{LOCK_FILE, lock_folder};

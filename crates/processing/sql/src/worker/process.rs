@@ -86,7 +86,9 @@ impl Process {
             .args([WORKER_COMMAND, &serde_json::to_string(setup)?])
             // The environment has secrets.
             .env_clear()
-            .envs(std::env::vars_os().filter(|(name, _)| name == "LD_LIBRARY_PATH"))
+            .envs(std::env::vars_os().filter(|(name, _)| {
+                name == "LD_LIBRARY_PATH" || name == millstream_runtime::CLOCK_OFFSET_VARIABLE
+            }))
             .envs(ALLOCATOR_SETTINGS)
             // Ctrl-C must reach only the node, which then stops in order.
             .process_group(0)
