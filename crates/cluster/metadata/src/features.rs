@@ -7,7 +7,9 @@ use crate::{Decision, Error, Image, Record};
 use millstream_types::{BrokerEpoch, BrokerId};
 
 /// Highest level that this version supports, and the level of a new cluster.
-pub const LEVEL_SUPPORTED: i16 = 1;
+pub const LEVEL_SUPPORTED: i16 = 2;
+/// First level with [`Record::Grown`].
+pub(crate) const LEVEL_GROWN: i16 = 2;
 
 /// Raises the level to [`LEVEL_SUPPORTED`] if the registration of every broker is among
 /// `upgraded`. Returns whether the level has changed.

@@ -156,6 +156,8 @@ pub struct Topic {
     /// Number of changes of `cleanup.policy` or its default. A reader that finds the same number as
     /// before, and no compaction now, knows that none has run meanwhile.
     pub policy_changes: u64,
+    /// Set once partitions were added, so that a key can have records in several of them.
+    pub has_grown: bool,
     /// Options that are set for this topic, as text.
     pub overrides: BTreeMap<String, String>,
     /// Effective options. In order of precedence: topic, this broker, all brokers, startup options

@@ -151,6 +151,9 @@ pub enum Record {
     /// Sets [`crate::Topic::policy_changes`].
     #[serde(rename = "policy-changes.1")]
     PolicyChanges { topic: TopicId, count: u64 },
+    /// Sets [`crate::Topic::has_grown`].
+    #[serde(rename = "grown.1")]
+    Grown { topic: TopicId },
     /// Sets [`crate::Image::is_spread`].
     #[serde(rename = "spread.1")]
     Spread {},

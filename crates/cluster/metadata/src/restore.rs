@@ -103,9 +103,9 @@ pub(crate) fn begin(image: &Image, request: &Begin) -> Result<Decision<()>, Erro
             is_restoring: true,
         });
         let history = request.records.iter().filter(|record| match record {
-            Record::Fork { topic, .. } | Record::PolicyChanges { topic, .. } => {
-                *topic == recover.create.id
-            }
+            Record::Fork { topic, .. }
+            | Record::PolicyChanges { topic, .. }
+            | Record::Grown { topic } => *topic == recover.create.id,
             // Without its link, a topic could never be promoted.
             Record::Link { topic, .. } => is_whole && *topic == recover.create.id,
             _ => false,
@@ -217,6 +217,7 @@ const fn belongs_to_topic(record: &Record) -> bool {
             | Record::Fork { .. }
             | Record::Link { .. }
             | Record::PolicyChanges { .. }
+            | Record::Grown { .. }
             | Record::FixedReplication { .. }
             | Record::WantedReplicas { .. }
             | Record::Reassignment { .. }

@@ -116,6 +116,7 @@ impl Image {
             Record::PolicyChanges { topic, count } => {
                 self.topic_mut(*topic)?.policy_changes = *count
             }
+            Record::Grown { topic } => self.topic_mut(*topic)?.has_grown = true,
             Record::Spread {} => self.is_spread = true,
             Record::Node { node, directory } => {
                 self.nodes.insert(*node, *directory);
@@ -217,6 +218,7 @@ impl Image {
             forks: Vec::new(),
             link: None,
             policy_changes: 0,
+            has_grown: false,
             overrides,
             config,
         };

@@ -176,6 +176,7 @@ impl Image {
                 .chain(partitions)
                 .chain(config_records(topic))
                 .chain(policy_changes(topic))
+                .chain(topic.has_grown.then_some(Record::Grown { topic: topic.id }))
         })
     }
 

@@ -372,7 +372,7 @@ proptest! {
     #[test]
     fn every_history_replays_alike(history in prop::collection::vec(requests(), 1..120)) {
         let mut start = cluster(&[(1, None, false), (2, Some("a"), false)]);
-        start.replay(&Record::Cluster { cluster_id: ClusterId::ZERO, feature_level: 1 }).unwrap();
+        start.replay(&Record::Cluster { cluster_id: ClusterId::ZERO, feature_level: 2 }).unwrap();
         let mut image = start.clone();
         let mut log: Vec<Vec<u8>> = Vec::new();
         for request in &history {
