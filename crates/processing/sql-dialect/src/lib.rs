@@ -52,6 +52,7 @@ pub use names::resolve_names;
 pub use plan::{build_session, logical_plan, optimize};
 pub use semantics::Semantics;
 pub use semantics::json::rewrite_json;
+pub use semantics::local_time::zoned_type;
 pub use set_returning::call_with;
 pub use sizes::{array_bytes, constant_bytes_max};
 pub use source_types::{interval_text, time_text, uuid_key};

@@ -35,7 +35,9 @@ pub async fn logical_plan(state: &SessionState, mut statement: Statement) -> Res
     let planned = lateral::rewrite(crate::source_types::rewrite(planned)?)?;
     subqueries::check(&planned)?;
     let planned = subqueries::outer_types::rewrite(planned, state)?;
-    subqueries::rewrite(semantics::rewrite(planned, state)?)
+    let planned = semantics::rewrite(planned, state)?;
+    functions::text_form::check(&planned)?;
+    subqueries::rewrite(planned)
 }
 
 /// Optimizes the plan of a batch query.

@@ -74,12 +74,19 @@ db.gives("SELECT id, (SELECT id FROM large l WHERE l.id = c.id + 1) FROM cities 
 db.lists("SELECT city FROM large NATURAL JOIN latest(cities)", ["Oslo"])
 
 db.run("CREATE TABLE prices (price numeric, cents numeric(5, 2)); INSERT INTO prices VALUES (1.5, 1.5), (100, 100), (0, 0)")
-everywhere("prices", "SELECT price::text || ' ' || cents AS v FROM prices", [("0 0.00",), ("1.5 1.50",), ("100 100.00",)])
+everywhere("prices", "SELECT price::numeric(5, 1) || ' ' || cents AS v FROM prices", [("0.0 0.00",), ("1.5 1.50",), ("100.0 100.00",)])
+for query in ["1.50::numeric::text", "1.5::numeric(38, 10)::text", "(price * 1.1)::text FROM prices", "concat(price) FROM prices",
+              "'a' || p FROM (SELECT avg(price) AS p FROM prices) t", "ARRAY[price]::text FROM prices"]:
+    db.fails(f"SELECT {query}", "0A000", "state its decimal places")
+db.fails("CREATE STREAM texts AS SELECT price::text AS p FROM prices", "0A000", "state its decimal places")
+for call in ["left(now(), 13)", "lpad(2::float8, 5)", "length(now())", "string_agg(now(), ',')"]:
+    db.fails(f"SELECT {call}", "0A000", "cast the value to text")
 
 db.run("CREATE TABLE notes (id int PRIMARY KEY, inserted text, updated text); SET TIME ZONE 'Asia/Tokyo'")
 for number, (value, text) in enumerate([
     ("timestamptz '2026-01-01 10:00Z'", "2026-01-01 19:00:00+09"), ("interval '1 day 2 hours'", "1 day 02:00:00"),
-    ("2::float8", "2"), ("1.5::numeric", "1.5"), ("ARRAY[1, 2]", "{1,2}"),
+    ("2::float8", "2"), ("1.50", "1.50"), ("ARRAY[1, 2]", "{1,2}"),
+    ("ARRAY[timestamptz '2026-01-01 10:00Z']", '{"2026-01-01 19:00:00+09"}'),
 ]):
     db.run(f"INSERT INTO notes (id, inserted) SELECT {number}, {value}")
     db.gives(f"UPDATE notes SET updated = {value} WHERE id = {number} RETURNING inserted, updated", [(text, text)])

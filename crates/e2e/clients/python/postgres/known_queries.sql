@@ -288,6 +288,7 @@ SELECT * FROM generate_series(DATE '2024-03-11' - INTERVAL '2 days', DATE '2024-
 SELECT * FROM generate_series(TIMESTAMP '2024-03-09', TIMESTAMPTZ '2024-03-11 12:00+00', INTERVAL '1 day')
 SELECT coalesce(day, '9999-12-31') AS a, coalesce(day::timestamptz, '2030-01-01') AS b, coalesce(day > '2024-01-01', 'f') AS c FROM lists -- view
 SET TIME ZONE 'America/New_York'
+SELECT ARRAY[at]::text AS a, ARRAY[at]::text[] AS b, array_to_string(ARRAY[at], ',') AS c, concat(ARRAY[at]) AS d, ARRAY[ARRAY[at]]::text AS e FROM spelled
 SELECT date_trunc('month', day), date_trunc('month', day) AT TIME ZONE 'Asia/Tokyo' AS tokyo FROM lists
 SELECT date_trunc('day', later), later AT TIME ZONE 'Asia/Tokyo' FROM (SELECT day + INTERVAL '1 hour' AS later FROM lists) t
 SELECT id, d FROM lists, generate_series(day, day + 1, '12 hours') d

@@ -3,8 +3,9 @@
 
 use super::array_text::TEXT_AS_ARRAY;
 use super::by_row::{ByRow, Definition, Type, text_field};
+use crate::statement::unsupported;
 use crate::syntax::time_calls::clock_in_words;
-use crate::{SqlState, value_text};
+use crate::{Error, SqlState, value_text};
 use arrow::array::{Array, ArrayRef, AsArray, StringArray};
 use arrow::compute::cast;
 use arrow::datatypes::{
@@ -15,6 +16,7 @@ use arrow::util::display::array_value_to_string;
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::common::utils::take_function_args;
 use datafusion::common::{DFSchema, Result};
+use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{
     ColumnarValue, Expr, ExprSchemable, LogicalPlan, Operator, ScalarFunctionArgs, ScalarUDF,
     ScalarUDFImpl, Signature, Volatility,
@@ -22,8 +24,21 @@ use datafusion::logical_expr::{
 use std::sync::Arc;
 
 pub(super) const NAME: &str = "text_form";
-/// Type of a `numeric` without a scale, whose trailing zeros are padding.
+/// Type of a `numeric` without a scale. PostgreSQL keeps a scale with each such value, and we do not.
 const NUMERIC: DataType = DataType::Decimal128(38, 10);
+/// Functions for which DataFusion converts any argument to text, in Arrow's spelling.
+const TAKING_TEXT: [&str; 10] = [
+    "character_length",
+    "left",
+    "right",
+    "lpad",
+    "rpad",
+    "reverse",
+    "translate",
+    "string_agg",
+    "split_part",
+    "overlay",
+];
 
 /// Prepares the text of an interval for Arrow's cast, which cannot read `02:30:00`.
 pub(super) const INTERVAL_WORDS: Definition = Definition {
@@ -60,6 +75,54 @@ pub fn postgres_texts(values: &ArrayRef) -> Result<Option<StringArray>> {
         .transpose()
 }
 
+/// Refuses the conversions to text for which PostgreSQL has another result, or none.
+pub(crate) fn check(plan: &LogicalPlan) -> Result<()> {
+    let mut has_numeric = false;
+    let mut prints_padding = false;
+    plan.apply_with_subqueries(|node| {
+        let schema = merge_schema(&node.inputs());
+        let type_of =
+            |value: &Expr| element_type(value.get_type(&schema).unwrap_or(DataType::Null));
+        let mut visit = |part: &Expr| {
+            has_numeric |= matches!(part, Expr::Column(_) | Expr::Cast(_) | Expr::TryCast(_))
+                && type_of(part) == NUMERIC;
+            let (name, args) = match part {
+                Expr::ScalarFunction(call) => (call.name(), call.args.as_slice()),
+                Expr::AggregateFunction(call) => (call.func.name(), call.params.args.as_slice()),
+                Expr::WindowFunction(call) => (call.fun.name(), call.params.args.as_slice()),
+                _ => ("", &[][..]),
+            };
+            if TAKING_TEXT.contains(&name)
+                && args.first().is_some_and(|value| differs(&type_of(value)))
+            {
+                let what = format!("{name} of a time or a fraction");
+                return Err(unsupported(&what, "cast the value to text").into());
+            }
+            let printed = match part {
+                Expr::Cast(_) | Expr::TryCast(_) if !type_of(part).is_string() => Vec::new(),
+                Expr::Cast(cast) => vec![&*cast.expr],
+                Expr::TryCast(cast) => vec![&*cast.expr],
+                Expr::BinaryExpr(both) if is_chain(part) => vec![&*both.left, &*both.right],
+                _ if matches!(name, "concat" | "concat_ws" | "format" | "array_to_string") => {
+                    args.iter().collect()
+                }
+                _ => Vec::new(),
+            };
+            // Every result of arithmetic on a `numeric` without a scale has such a type.
+            let is_padded = |value: &Expr| {
+                !is_chain(value) && matches!(type_of(value), DataType::Decimal128(38, 10..))
+            };
+            prints_padding |= printed.into_iter().any(is_padded) && type_of(part).is_string();
+            Ok(TreeNodeRecursion::Continue)
+        };
+        node.apply_expressions(|expr| expr.apply(&mut visit))
+    })?;
+    match has_numeric && prints_padding {
+        true => Err(unknown_scale().into()),
+        false => Ok(()),
+    }
+}
+
 /// Converts the operands that an expression takes as text, and returns whether there were any.
 pub(super) fn rewrite(expr: &mut Expr, schema: &DFSchema) -> bool {
     let type_of = |value: &Expr| value.get_type(schema).unwrap_or(DataType::Null);
@@ -80,8 +143,6 @@ pub(super) fn rewrite(expr: &mut Expr, schema: &DFSchema) -> bool {
         Expr::TryCast(cast) if cast.field.data_type().is_string() => vec![cast.expr.as_mut()],
         Expr::BinaryExpr(both) if both.op == Operator::StringConcat => {
             let sides = vec![both.left.as_mut(), both.right.as_mut()];
-            // The types of all parts of a chain would take quadratic time.
-            let is_chain = |side: &Expr| matches!(side, Expr::BinaryExpr(inner) if inner.op == Operator::StringConcat);
             if sides
                 .iter()
                 .all(|side| is_chain(side) || !differs(&type_of(side)))
@@ -105,6 +166,26 @@ pub(super) fn rewrite(expr: &mut Expr, schema: &DFSchema) -> bool {
         is_changed = true;
     }
     is_changed
+}
+
+/// Returns whether a value is a result of `||`. The types of all parts of such a chain would take
+/// quadratic time.
+fn is_chain(value: &Expr) -> bool {
+    matches!(value, Expr::BinaryExpr(inner) if inner.op == Operator::StringConcat)
+}
+
+fn element_type(data_type: DataType) -> DataType {
+    match data_type {
+        DataType::List(item) => element_type(item.data_type().clone()),
+        other => other,
+    }
+}
+
+fn unknown_scale() -> Error {
+    unsupported(
+        "the text of a numeric without a scale, which is numeric(38, 10),",
+        "state its decimal places, as in price::numeric(12, 2)::text",
+    )
 }
 
 fn text_form(value: &mut Expr) -> Expr {
@@ -215,13 +296,7 @@ fn text(values: &ArrayRef, row: usize) -> Result<String> {
             });
             format!("{{{}}}", Vec::from_iter(elements).join(","))
         }
-        numeric if *numeric == NUMERIC => {
-            let padded = array_value_to_string(values, row)?;
-            padded
-                .trim_end_matches('0')
-                .trim_end_matches('.')
-                .to_owned()
-        }
+        numeric if *numeric == NUMERIC => return Err(unknown_scale().into()),
         bytes if bytes.is_binary() => format!("\\x{}", array_value_to_string(values, row)?),
         _ => array_value_to_string(values, row)?,
     })

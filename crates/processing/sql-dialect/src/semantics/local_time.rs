@@ -131,7 +131,9 @@ impl<'a> Zone<'a> {
         let from = type_of(value, schema);
         let parses = is_instant(to) && from.is_string() && text_of(value).is_none();
         match to {
-            _ if parses || (to.is_string() && is_instant(&from)) => Some(self.zoned(value)),
+            _ if parses => Some(self.zoned(value)),
+            _ if to.is_string() => self.printed(value, schema),
+            DataType::List(item) if item.data_type().is_string() => self.printed(value, schema),
             _ if is_instant(to) => self.instant(value, schema),
             DataType::Date32 | DataType::Time64(_) | DataType::Timestamp(_, None) => {
                 self.wall_time(value, schema)
@@ -164,7 +166,7 @@ impl<'a> Zone<'a> {
                 .or(Some(Expr::ScalarFunction(call)));
         }
         let on_wall_time = || with(&|arg| self.wall_time(arg, schema));
-        let in_zone = || with(&|arg| is_instant(&type_of(arg, schema)).then(|| self.zoned(arg)));
+        let in_zone = || with(&|arg| self.printed(arg, schema));
         let result_type = || type_of(&Expr::ScalarFunction(call.clone()), schema);
         match (call.name(), unit.as_str()) {
             ("date_part", "epoch")
@@ -173,7 +175,7 @@ impl<'a> Zone<'a> {
             ("date_trunc", "hour") if self.has_whole_hours => None,
             ("date_trunc", _) => on_wall_time().map(|start| self.convert(start)),
             ("date_part" | "age" | "to_date", _) => on_wall_time(),
-            ("to_char", _) => in_zone(),
+            ("to_char" | "array_to_string", _) => in_zone(),
             ("concat" | "concat_ws" | "format", _) => with(&|arg| self.text(arg, schema)),
             ("generate_series" | "range", _) => in_zone().map(|series| cast(series, result_type())),
             ("current_date" | "current_time", _) => {
@@ -239,7 +241,15 @@ impl<'a> Zone<'a> {
     }
 
     fn text(&self, value: &Expr, schema: &DFSchema) -> Option<Expr> {
-        is_instant(&type_of(value, schema)).then(|| cast(self.zoned(value), DataType::Utf8))
+        Some(cast(self.printed(value, schema)?, DataType::Utf8))
+    }
+
+    /// Attaches the zone to an instant, or to the instants of an array.
+    fn printed(&self, value: &Expr, schema: &DFSchema) -> Option<Expr> {
+        Some(cast(
+            value.clone(),
+            zoned_type(&type_of(value, schema), self.name)?,
+        ))
     }
 
     fn convert(&self, time: Expr) -> Expr {
@@ -274,6 +284,19 @@ pub(super) fn dates_as_times(expr: &mut Expr, schema: &DFSchema, is_utc: bool) -
             replace(&mut call.args, |arg| convert(arg, timestamp(UTC)))
         }
         _ => false,
+    }
+}
+
+/// Returns the type whose text shows instants, or arrays of them, in a time zone. Returns `None` for
+/// other values.
+#[must_use]
+pub fn zoned_type(data_type: &DataType, zone: &str) -> Option<DataType> {
+    match data_type {
+        DataType::List(item) => Some(DataType::new_list(
+            zoned_type(item.data_type(), zone)?,
+            true,
+        )),
+        other => is_instant(other).then(|| timestamp(zone)),
     }
 }
 

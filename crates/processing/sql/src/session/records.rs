@@ -22,7 +22,7 @@ use millstream_schema::{
 };
 use millstream_sql_dialect::{
     SqlState, interval_text, jsonb_text, parse_bytea, parse_instant, postgres_texts, text_array,
-    time_text, unsupported, uuid_key, wall_clock_text,
+    time_text, unsupported, uuid_key, wall_clock_text, zoned_type,
 };
 use millstream_types::TimestampMs;
 use serde_json::Value;
@@ -376,11 +376,10 @@ impl RecordWriter {
 
     /// Returns the result of `::text`, or `None` if Arrow's cast gives the same.
     fn cast_to_text(&self, column: &ArrayRef) -> Result<Option<ArrayRef>, String> {
-        let column = match (column.data_type(), self.time_zone.as_deref()) {
-            (DataType::Timestamp(unit, Some(_)), Some(zone)) => {
-                cast(column, &DataType::Timestamp(*unit, Some(zone.into())))?
-            }
-            _ => column.clone(),
+        let zone = self.time_zone.as_deref();
+        let column = match zone.and_then(|zone| zoned_type(column.data_type(), zone)) {
+            Some(zoned) => cast(column, &zoned)?,
+            None => column.clone(),
         };
         let texts = postgres_texts(&column).map_err(|error| error.to_string())?;
         Ok(texts.map(|texts| -> ArrayRef { Arc::new(texts) }))

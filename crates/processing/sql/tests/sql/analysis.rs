@@ -129,8 +129,8 @@ async fn numbers_keep_their_digits() {
             "-1234567890123456.789",
         ),
         (
-            "(id * 19999999.99)::numeric::text v FROM t WHERE id = 1",
-            "19999999.99",
+            "(id * 19999999.99)::numeric(20, 10)::text v FROM t WHERE id = 1",
+            "19999999.9900000000",
         ),
         ("1e-300::numeric(3, 1)::text v", "0.0"),
         ("count(*) v FROM raw WHERE _value->>'n' > 2", "2"),
