@@ -4,6 +4,7 @@
 mod addresses;
 mod audit;
 mod authors;
+mod expiry;
 pub mod http;
 mod isolation;
 mod permissions;

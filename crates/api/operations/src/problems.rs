@@ -88,6 +88,7 @@ kinds! {
     NodeNotReady "node_not_ready" Warning "read its log if this lasts",
     ReplicasOutOfSync "replicas_out_of_sync" Warning "if this lasts, check its disks and network; the table system.replicas has the lags",
     DiskAlmostFull "disk_almost_full" Warning "free space, lower the retention of large topics, or add a node",
+    CertificateExpiry "certificate_expiry" Warning "replace the file, which the node reads without a restart; first give a certificate that is its own authority to the clients",
     BucketFailing "bucket_failing" Warning "see `millstream tier status`",
     BackupBehind "backup_behind" Warning "see `millstream tier status`; `millstream tier backup` tries now",
     DeploymentBlocked "deployment_blocked" Warning "remove the cause and resume it, or pause it if it is not needed",

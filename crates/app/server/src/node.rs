@@ -108,6 +108,10 @@ impl Node {
         let http_address = http.address;
         #[cfg(feature = "sql")]
         let postgres = postgres::Listener::bind(&runtime, &settings, files).await?;
+        let tls = dynamic.iter().map(|one| &one.tls).chain([&http.tls]);
+        #[cfg(feature = "sql")]
+        let tls = tls.chain(postgres.as_ref().map(|one| &one.tls));
+        let tls = tls.flatten().cloned().collect();
         let metrics = Metrics::new();
         let addresses = addresses(&listeners);
         let (http, routers) = http::serve(&runtime, http, files);
@@ -142,12 +146,12 @@ impl Node {
             metrics: metrics.clone(),
             environment,
             testing,
+            tls,
         };
         let processing = processing::start(&parts.runtime(&runtime), &parts, &links)?;
         routers.replace(&processing.routers);
-        links
-            .services
-            .serve_http(Box::new(http.for_nodes(&routers)));
+        let for_nodes = Box::new(http.for_nodes(&routers));
+        links.services.serve_http(for_nodes);
         #[cfg(feature = "sql")]
         let postgres =
             postgres.map(|one| one.serve(&runtime, &parts.settings, processing.postgres.clone()));

@@ -38,4 +38,4 @@ pub use error::Error;
 pub use handler::{Answer, Authentication, ConnectionContext, Frame, Handler, Part};
 pub use listener::{Listener, Serving, serve};
 pub use rate::Rate;
-pub use tls::{ClientAuth, Tls, TlsFiles, principal};
+pub use tls::{ClientAuth, Expiry, Tls, TlsFiles, principal};

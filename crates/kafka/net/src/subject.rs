@@ -1,14 +1,16 @@
 //! Reads the subject of a certificate in the form of Kafka's default principal: RFC 2253, as
-//! formatted by Java.
+//! formatted by Java. Also reads the end of its validity.
 //!
 //! ```text
 //! Certificate ::= SEQUENCE { SEQUENCE { [0] version OPTIONAL, serial, algorithm, issuer, validity, subject, .. }, .. }
 //! Name        ::= SEQUENCE OF SET OF SEQUENCE { type OBJECT IDENTIFIER, value ANY }
 //! ```
 
+use chrono::{DateTime, NaiveDateTime, Utc};
 use std::fmt::Write;
 
 const OBJECT_IDENTIFIER: u8 = 0x06;
+const UTC_TIME: u8 = 0x17;
 const SEQUENCE: u8 = 0x30;
 const SET: u8 = 0x31;
 const VERSION: u8 = 0xa0;
@@ -35,14 +37,7 @@ const KEYWORDS: [(&[u8], &str); 9] = [
 /// Returns the subject of a DER certificate, most specific attribute first, or `None` if the
 /// certificate is malformed.
 pub fn subject(certificate: &[u8]) -> Option<String> {
-    let (certificate, _) = tagged(SEQUENCE, certificate)?;
-    let (mut rest, _) = tagged(SEQUENCE, certificate)?;
-    if rest.first() == Some(&VERSION) {
-        (_, _, rest) = element(rest)?;
-    }
-    for _serial_algorithm_issuer_validity in 0..4 {
-        (_, _, rest) = element(rest)?;
-    }
+    let (_, rest) = validity(certificate)?;
     let (mut name, _) = tagged(SEQUENCE, rest)?;
     let mut parts = Vec::new();
     while !name.is_empty() {
@@ -58,6 +53,36 @@ pub fn subject(certificate: &[u8]) -> Option<String> {
     }
     parts.reverse();
     Some(parts.join(","))
+}
+
+/// Returns the time at which a DER certificate expires (RFC 5280, section 4.1.2.5).
+pub fn not_after(certificate: &[u8]) -> Option<DateTime<Utc>> {
+    let (_, _not_before, rest) = element(validity(certificate)?.0)?;
+    let (tag, digits, _) = element(rest)?;
+    let century = match (tag, digits.first()?) {
+        (UTC_TIME, ..b'5') => "20",
+        (UTC_TIME, _) => "19",
+        _ => "",
+    };
+    let text = format!("{century}{}", String::from_utf8_lossy(digits));
+    Some(
+        NaiveDateTime::parse_from_str(&text, "%Y%m%d%H%M%SZ")
+            .ok()?
+            .and_utc(),
+    )
+}
+
+/// Returns the content of the field `validity`, and the fields after it.
+fn validity(certificate: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (certificate, _) = tagged(SEQUENCE, certificate)?;
+    let (mut rest, _) = tagged(SEQUENCE, certificate)?;
+    if rest.first() == Some(&VERSION) {
+        (_, _, rest) = element(rest)?;
+    }
+    for _serial_algorithm_issuer in 0..3 {
+        (_, _, rest) = element(rest)?;
+    }
+    tagged(SEQUENCE, rest)
 }
 
 fn value(attribute: &[u8]) -> Option<String> {

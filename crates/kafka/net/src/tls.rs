@@ -5,10 +5,12 @@
 //! certificates of their handshake.
 
 use crate::Error;
-use crate::subject::subject;
+use crate::subject::{not_after, subject};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
+use chrono::{DateTime, Utc};
 use millstream_runtime::{Disk, Runtime};
+use millstream_types::TimestampMs;
 use rustls::pki_types::pem::{Error as PemError, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
@@ -20,6 +22,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio_rustls::TlsAcceptor;
+
+/// Time before the end of a certificate from which the node warns: 30 days.
+const EXPIRY_NOTICE_MS: i64 = 30 * 86_400_000;
 
 /// Client certificate policy (`ssl.client.auth`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,6 +47,61 @@ pub struct TlsFiles {
     pub client_auth: ClientAuth,
 }
 
+impl TlsFiles {
+    /// Checks that the files are valid, and returns when their certificates expire.
+    ///
+    /// # Errors
+    /// Returns [`Error::Certificate`], which names the invalid file and the expected content.
+    pub async fn check(&self, disk: &dyn Disk, listener: &str) -> Result<Vec<Expiry>, Error> {
+        let contents = read(disk, listener, self).await?;
+        configure(listener, self, &contents)?;
+        Ok(self.expiries(&contents))
+    }
+
+    /// A chain ends with its first certificate, and a truststore with its last one.
+    fn expiries(&self, contents: &Contents) -> Vec<Expiry> {
+        let ends = |pem: &[u8]| {
+            chain(pem)
+                .into_iter()
+                .flatten()
+                .filter_map(|one| not_after(&one))
+        };
+        let own = Some(self.keystore.clone()).zip(ends(&contents.keystore).min());
+        let trusted = contents
+            .truststore
+            .as_deref()
+            .and_then(|pem| ends(pem).max());
+        let all = own.into_iter().chain(self.truststore.clone().zip(trusted));
+        all.map(|(file, time)| Expiry { file, time }).collect()
+    }
+}
+
+/// End of the validity of the certificates in a file.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Expiry {
+    pub file: PathBuf,
+    pub time: DateTime<Utc>,
+}
+
+impl Expiry {
+    /// Returns whether the end has passed, or is less than 30 days away.
+    #[must_use]
+    pub const fn is_near(&self, now: TimestampMs) -> bool {
+        self.time.timestamp_millis() < now.0 + EXPIRY_NOTICE_MS
+    }
+}
+
+impl fmt::Display for Expiry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "the certificate in {} has the expiry date {}",
+            self.file.display(),
+            self.time
+        )
+    }
+}
+
 /// Contents of the files.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Contents {
@@ -57,6 +117,7 @@ pub struct Tls {
     /// Notified when the paths change.
     files_changed: Notify,
     config: ArcSwap<ServerConfig>,
+    expiries: ArcSwap<Vec<Expiry>>,
 }
 
 impl Tls {
@@ -72,6 +133,7 @@ impl Tls {
     ) -> Result<Arc<Self>, Error> {
         let contents = read(&*runtime.disk, listener, &files).await?;
         let config = ArcSwap::new(configure(listener, &files, &contents)?);
+        let expiries = ArcSwap::from_pointee(files.expiries(&contents));
         let disk = runtime.disk.clone();
         let files = ArcSwap::from_pointee(files);
         let files_changed = Notify::new();
@@ -81,6 +143,7 @@ impl Tls {
             files,
             files_changed,
             config,
+            expiries,
         });
         let following = tls.clone();
         let clock = runtime.clock.clone();
@@ -110,8 +173,13 @@ impl Tls {
     /// # Errors
     /// Returns the same errors as [`Self::open`].
     pub async fn check(&self, files: &TlsFiles) -> Result<(), Error> {
-        let contents = read(&*self.disk, &self.listener, files).await?;
-        configure(&self.listener, files, &contents).map(drop)
+        files.check(&*self.disk, &self.listener).await.map(drop)
+    }
+
+    /// Returns when the certificates in use expire.
+    #[must_use]
+    pub fn expiries(&self) -> Vec<Expiry> {
+        Vec::clone(&self.expiries.load())
     }
 
     /// Switches to other files, which are read soon. If they are invalid, an error is logged and
@@ -137,6 +205,8 @@ impl Tls {
         match found.as_ref().map_err(Clone::clone).and_then(configure) {
             Ok(config) => {
                 self.config.store(config);
+                let expiries = found.iter().flat_map(|contents| files.expiries(contents));
+                self.expiries.store(Arc::new(expiries.collect()));
                 tracing::info!(%listener, "certificates were reloaded; new connections use them");
             }
             Err(error) => {

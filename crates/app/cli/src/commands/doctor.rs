@@ -88,6 +88,7 @@ pub async fn run(command: Doctor) -> Result<(), Error> {
     findings.push(check_port("http port", settings.http));
     findings.push(check_clock(&runtime));
     findings.push(check_open_files());
+    findings.extend(check_certificates(&runtime, &settings).await);
     for limitation in millstream_os::LIMITATIONS {
         findings.push(Finding::warn(
             "platform",
@@ -150,6 +151,36 @@ async fn check_bucket(settings: &Settings) -> Option<Finding> {
         problem,
         "create the bucket, or correct tier.url, tier.store.* or the AWS variables: the node runs, but offloads nothing",
     ))
+}
+
+async fn check_certificates(runtime: &Runtime, settings: &Settings) -> Vec<Finding> {
+    let check = "certificate";
+    let kafka = settings.listeners.iter().map(|one| (&*one.name, &one.tls));
+    let others = [
+        ("HTTP", &settings.http_security.tls),
+        ("postgres", &settings.postgres.tls),
+    ];
+    let mut findings = Vec::new();
+    for (listener, files) in kafka.chain(others) {
+        let Some(files) = files else { continue };
+        match files.check(&*runtime.disk, listener).await {
+            Ok(expiries) => findings.extend(expiries.iter().map(|expiry| {
+                match expiry.is_near(runtime.clock.now()) {
+                    true => Finding::warn(
+                        check,
+                        expiry.to_string(),
+                        "replace the file: clients can't connect after that date",
+                    ),
+                    false => Finding::ok(check, expiry.to_string()),
+                }
+            })),
+            Err(error) => {
+                findings.push(Finding::fail(check, error.to_string(), "correct the file"))
+            }
+        }
+    }
+    findings.dedup_by(|a, b| a.found == b.found);
+    findings
 }
 
 fn check_clock(runtime: &Runtime) -> Finding {

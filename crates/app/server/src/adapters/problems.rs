@@ -15,6 +15,7 @@ use millstream_access::Access;
 use millstream_admin::Traffic;
 use millstream_backup::Backup;
 use millstream_metadata::Image;
+use millstream_net::Tls;
 use millstream_operations::{
     BackupStatus, Cluster, ObjectHealth, Problem, ProblemKind as Kind, Problems, Records,
     ResendHistory, Tiering,
@@ -41,6 +42,7 @@ const CLUSTER: &str = "cluster";
 pub struct NodeProblems {
     pub cluster: Arc<QuorumCluster>,
     pub backup: Backup,
+    pub tls: Vec<Arc<Tls>>,
     pub host: Host,
     pub traffic: Arc<Traffic>,
     pub access: Arc<Access>,
@@ -55,6 +57,7 @@ impl NodeProblems {
         let quorum = &self.cluster.log.quorum;
         let image = quorum.image();
         let mut problems = self.of_folders().await;
+        problems.extend(self.of_certificates());
         if let Err(reason) = quorum.check_majority() {
             problems.push(Problem::new(Kind::NoMajority, CLUSTER.to_owned(), reason));
         } else if problems.iter().all(|one| one.kind != Kind::FolderFailed)
@@ -88,6 +91,21 @@ impl NodeProblems {
 
     fn node(&self) -> String {
         format!("node {}", self.cluster.log.quorum.node_id())
+    }
+
+    fn of_certificates(&self) -> impl Iterator<Item = Problem> {
+        let now = self.cluster.log.runtime.clock.now();
+        let expiries = self.tls.iter().flat_map(|tls| tls.expiries());
+        expiries
+            .filter(move |one| one.is_near(now))
+            .map(move |expiry| {
+                let subject = format!("{} {}", self.node(), expiry.file.display());
+                let message = format!(
+                    "{}: {expiry}, from which clients can't connect",
+                    self.node()
+                );
+                Problem::new(Kind::CertificateExpiry, subject, message)
+            })
     }
 
     async fn of_folders(&self) -> Vec<Problem> {

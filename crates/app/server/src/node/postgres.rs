@@ -22,7 +22,7 @@ const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 pub struct Listener {
     socket: TcpListener,
     address: SocketAddr,
-    tls: Option<Arc<Tls>>,
+    pub tls: Option<Arc<Tls>>,
     connections_max: usize,
     addresses: AddressQuota,
 }

@@ -47,6 +47,8 @@ pub struct Parts {
     pub metrics: Metrics,
     pub environment: Environment,
     pub testing: Option<Testing>,
+    /// TLS of all listeners.
+    pub tls: Vec<Arc<millstream_net::Tls>>,
     /// Authentication of PostgreSQL's clients.
     #[cfg(feature = "sql")]
     pub postgres_access: Arc<Access>,
@@ -263,6 +265,7 @@ impl Parts {
             traffic: self.traffic(runtime, cluster.clone(), host),
             cluster,
             backup: self.core.backup.clone(),
+            tls: self.tls.clone(),
             access: self.access.clone(),
             records: millstream_operations::Records {
                 runtime: runtime.clone(),
