@@ -21,6 +21,12 @@ pub fn boot_id() -> Option<String> {
     (status == 0 && !id.is_empty()).then(|| id.to_owned())
 }
 
+pub fn memory_bytes() -> Option<usize> {
+    // SAFETY: the call takes no pointer.
+    let value = |name| usize::try_from(unsafe { libc::sysconf(name) }).ok();
+    value(libc::_SC_PHYS_PAGES)?.checked_mul(value(libc::_SC_PAGESIZE)?)
+}
+
 pub fn path_of(file: &File) -> io::Result<PathBuf> {
     Ok(OsString::from_vec(rustix::fs::getpath(file)?.into_bytes()).into())
 }

@@ -4,13 +4,37 @@ use std::fmt::Display;
 use std::fs::{self, File};
 use std::io;
 use std::os::fd::AsRawFd;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// Returns an id that changes with each start of the operating system.
 pub fn boot_id() -> Option<String> {
     let id = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
     Some(id.trim().to_owned())
+}
+
+/// Returns the memory of the machine, or the lower limit of this process's container or service.
+pub fn memory_bytes() -> Option<usize> {
+    memory_below(Path::new("/"))
+}
+
+/// Reads the files below `root`. The limit of a cgroup also applies to the groups in it.
+pub(crate) fn memory_below(root: &Path) -> Option<usize> {
+    let groups = fs::read_to_string(root.join("proc/self/cgroup")).unwrap_or_default();
+    let mut limits = vec![number(&root.join("proc/meminfo"), "MemTotal:").map(|kib| kib << 10)];
+    for line in groups.lines() {
+        let (mount, file, group) = match line
+            .split_once(':')
+            .and_then(|(_, rest)| rest.split_once(":/"))
+        {
+            Some(("", group)) => ("sys/fs/cgroup", "memory.max", group),
+            Some(("memory", group)) => ("sys/fs/cgroup/memory", "memory.limit_in_bytes", group),
+            _ => continue,
+        };
+        let limit = |group: &Path| number(&root.join(mount).join(group).join(file), "");
+        limits.extend(Path::new(group).ancestors().map(limit));
+    }
+    limits.into_iter().flatten().min()
 }
 
 /// Returns the real path of an open file, even if a link has changed since it was opened.
@@ -52,7 +76,12 @@ pub(crate) fn status_bytes(process: impl Display, field: &str) -> Option<usize> 
 }
 
 fn status(process: impl Display, field: &str) -> Option<usize> {
-    let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
-    let value = status.lines().find_map(|line| line.strip_prefix(field))?;
+    number(Path::new(&format!("/proc/{process}/status")), field)
+}
+
+/// Returns the number in the first line that starts with `field`.
+fn number(file: &Path, field: &str) -> Option<usize> {
+    let text = fs::read_to_string(file).ok()?;
+    let value = text.lines().find_map(|line| line.strip_prefix(field))?;
     value.split_ascii_whitespace().next()?.parse().ok()
 }

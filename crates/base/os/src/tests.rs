@@ -52,3 +52,27 @@ fn a_changed_link_misleads_neither_paths_nor_syncs() {
     fs::remove_dir_all(&folder).unwrap();
     assert!(sync_tree(&folder).is_err());
 }
+
+#[cfg(target_os = "linux")]
+#[test]
+fn memory_is_the_lowest_limit_of_machine_and_cgroups() {
+    let root = std::env::temp_dir().join(format!("millstream-cgroups-{}", std::process::id()));
+    let after = |file: &str, text: &str| {
+        std::fs::create_dir_all(root.join(file).parent().unwrap()).unwrap();
+        std::fs::write(root.join(file), text).unwrap();
+        crate::procfs::memory_below(&root).unwrap()
+    };
+    assert_eq!(after("proc/meminfo", "MemTotal:   8 kB\n"), 8192);
+    assert_eq!(
+        after("proc/self/cgroup", "4:memory:/hidden\n0::/a/b\n"),
+        8192
+    );
+    assert_eq!(after("sys/fs/cgroup/a/b/memory.max", "max\n"), 8192);
+    assert_eq!(after("sys/fs/cgroup/a/memory.max", "4000\n"), 4000);
+    assert_eq!(
+        after("sys/fs/cgroup/memory/memory.limit_in_bytes", "3000\n"),
+        3000
+    );
+    std::fs::remove_dir_all(root).unwrap();
+    assert!(crate::memory_bytes() > crate::resident_bytes());
+}

@@ -76,7 +76,7 @@ const NODE_CONFIGS: &[ConfigDef] = &[
         "function.memory.bytes",
         Long,
         "2147483648",
-        "Maximum memory in bytes of all functions together. When it is used up, batches wait, and the function that holds the most gets new instances.",
+        "Maximum memory in bytes of all functions together. When it is used up, batches wait, and the function that holds the most gets new instances. On a machine or in a container with less than 8 GiB, the default is a quarter of the memory, and at least 256 MiB.",
     )
     .min(64 << 20),
     ConfigDef::new("function.component.bytes", Long, "67108864", "Maximum size of a Wasm component in bytes.")
@@ -132,10 +132,10 @@ const NODE_CONFIGS: &[ConfigDef] = &[
         "sql.memory.bytes",
         Long,
         "1073741824",
-        "Maximum memory of one query in bytes; its worker process may allocate 1.5 times as much plus 128 MiB. A higher value allows larger joins and sorts.",
+        "Maximum memory of one query in bytes; its worker process may allocate 1.5 times as much plus 128 MiB. A higher value allows larger joins and sorts. On a machine or in a container with less than 8 GiB, the default is an eighth of the memory, and at least 128 MiB.",
     )
     .min(1_048_576),
-    ConfigDef::new("sql.memory.total.bytes", Long, "2147483648", "Maximum memory of all queries together in bytes, without the first 96 MiB of each; at least sql.memory.bytes. Beyond it, large queries fail. All streams and materialized views of a node together get the same amount again.").min(1_048_576),
+    ConfigDef::new("sql.memory.total.bytes", Long, "2147483648", "Maximum memory of all queries together in bytes, without the first 96 MiB of each; at least sql.memory.bytes. Beyond it, large queries fail. All streams and materialized views of a node together get the same amount again. On a machine or in a container with less than 8 GiB, the default is a quarter of the memory, and at least 256 MiB.").min(1_048_576),
     ConfigDef::new("sql.time.ms", Long, "300000", "Queries are cancelled after this many milliseconds. A stream or materialized view gets as much CPU time for each batch.").min(1),
     ConfigDef::new(
         "ssl.client.auth",

@@ -6,6 +6,13 @@ use millstream_types::{ConfigDef, ConfigError};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
+/// Options whose default follows the memory: name, divisor of the memory, and least value.
+const MEMORY_SHARES: [(&str, usize, usize); 3] = [
+    ("function.memory.bytes", 4, 256 << 20),
+    ("sql.memory.bytes", 8, 128 << 20),
+    ("sql.memory.total.bytes", 4, 256 << 20),
+];
+
 /// Command line and environment of the process. Only the binary reads them; no other code accesses
 /// the environment.
 #[derive(Debug, Clone, Default)]
@@ -30,9 +37,10 @@ impl Sources {
     ) -> Result<(BTreeMap<String, String>, BTreeSet<String>), SettingsError> {
         let definitions = all_definitions();
         let mut given = BTreeMap::new();
+        let memory = millstream_os::memory_bytes().unwrap_or(usize::MAX);
         let defaults: BTreeMap<String, String> = definitions
             .iter()
-            .map(|(name, def)| ((*name).to_owned(), def.default.to_owned()))
+            .map(|(name, def)| ((*name).to_owned(), default_of(def, memory)))
             .collect();
         for (name, value) in self.defaults.iter().filter_map(|text| text.split_once('=')) {
             validate_and_insert(&mut given, &definitions, "default", name, value.to_owned())?;
@@ -96,6 +104,15 @@ impl Sources {
         let mut found = Vec::new();
         flatten("", &table, &mut found);
         Ok(found)
+    }
+}
+
+/// Returns the default of an option on a machine with this many bytes of memory.
+fn default_of(def: &ConfigDef, memory: usize) -> String {
+    let share = MEMORY_SHARES.iter().find(|(name, ..)| *name == def.name);
+    match share.zip(def.default.parse().ok()) {
+        Some(((_, divisor, least), most)) => (memory / divisor).clamp(*least, most).to_string(),
+        None => def.default.to_owned(),
     }
 }
 
@@ -187,6 +204,20 @@ fn validate_and_insert(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn memory_limits_follow_the_machine() {
+        let definitions = all_definitions();
+        let mebibytes = |memory: usize| {
+            MEMORY_SHARES.map(|(name, ..)| {
+                let default = default_of(definition(&definitions, name).unwrap(), memory << 20);
+                default.parse::<usize>().unwrap() >> 20
+            })
+        };
+        assert_eq!(mebibytes(512), [256, 128, 256]);
+        assert_eq!(mebibytes(2048), [512, 256, 512]);
+        assert_eq!(mebibytes(65_536), [2048, 1024, 2048]);
+    }
 
     #[test]
     fn flags_override_variables_which_override_the_file() {

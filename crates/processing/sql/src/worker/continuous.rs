@@ -89,6 +89,11 @@ pub(crate) async fn work(
 ) -> Result<Work, TaskError> {
     let state = StreamSpec::from_value(&deployment.spec)?.state;
     let state_bytes = state.map_or(0, |state| state.options.state_bytes);
+    // The default follows the node's memory. A worker needs twice the size of its state.
+    let state_bytes = match state_bytes == crate::dataflow::Options::default().state_bytes_max {
+        true => state_bytes.min(workers.total_bytes_max() / 2),
+        false => state_bytes,
+    };
     let supervisor = Arc::new(Supervisor {
         engine: engine.clone(),
         workers: workers.clone(),

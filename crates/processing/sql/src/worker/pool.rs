@@ -172,7 +172,7 @@ impl Workers {
         }
     }
 
-    fn total_bytes_max(&self) -> usize {
+    pub(super) fn total_bytes_max(&self) -> usize {
         self.limits
             .total_memory_bytes_max
             .max(self.limits.memory_bytes_max)
