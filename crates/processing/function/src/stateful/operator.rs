@@ -147,8 +147,13 @@ impl StatefulFunction {
         Ok(())
     }
 
+    /// Returns the memory for the state. Its default follows the node's memory.
     fn limit(&self) -> usize {
-        usize::try_from(self.spec.limits.state_bytes).unwrap_or(usize::MAX)
+        let bytes = usize::try_from(self.spec.limits.state_bytes).unwrap_or(usize::MAX);
+        match self.spec.limits.state_bytes == crate::spec::LimitsSpec::default().state_bytes {
+            true => bytes.min(self.ports.engine.limits().memory_bytes_total / 8),
+            false => bytes,
+        }
     }
 
     fn held_bytes(&self) -> usize {
